@@ -17,3 +17,10 @@ pub struct Now {
     /// Monotonic clock in microseconds; only differences mean something.
     pub mono_us: Micros,
 }
+
+/// Whether a key with this expiry time has expired at `now`. It is still live in
+/// the millisecond of its expiry, as in Redis.
+#[inline]
+pub fn has_expired(expiry: Millis, now: Millis) -> bool {
+    expiry < now
+}

@@ -16,7 +16,7 @@ use ochre_base::slot_set::SlotSet;
 use ochre_keyspace::db::{Db, Edited, Key, NewValue, Stored, Text};
 use ochre_keyspace::entry::Kind;
 use ochre_keyspace::evict::AccessClock;
-use ochre_keyspace::expire::delete;
+use ochre_keyspace::expire::expire;
 use ochre_keyspace::lazyfree::Bin;
 use ochre_keyspace::lock::{Locked, ShardId, Shards};
 use ochre_keyspace::log::{Effects, Log};
@@ -225,10 +225,18 @@ impl<'a> Data<'a> {
                     continue;
                 }
                 let data = shard.db(db);
-                let expiry = data.find(Key::new(name)).and_then(|slot| data.entry(slot).expiry);
-                if expiry.is_some_and(|at| at < env.expiry_now) {
-                    let why = (Class::Expired, "expired");
-                    delete(shard, db, name, why, env.log, &mut effects, env.bin, env.listener);
+                if data
+                    .find(Key::new(name))
+                    .is_some_and(|at| !data.entry(at).is_live(env.expiry_now))
+                {
+                    expire(
+                        shard,
+                        db,
+                        name,
+                        (env.log, env.bin, env.listener),
+                        &mut effects,
+                        &mut self.work.ready,
+                    );
                     dropped += 1;
                 }
             }
@@ -282,49 +290,23 @@ impl<'a> Data<'a> {
         let db = self.locked.db(self.db, key);
         let slot = db.find(key)?;
         if db.expires() > 0 {
-            return self.live(key, slot);
+            return self.expire_if_needed(key, slot);
         }
         Some(slot)
     }
 
-    fn live(&mut self, key: Key<'_>, slot: Slot) -> Option<Slot> {
-        let expiry = self.locked.db(self.db, key).entry(slot).expiry;
-        if expiry.is_none_or(|at| at >= self.env.expiry_now) {
+    fn expire_if_needed(&mut self, key: Key<'_>, slot: Slot) -> Option<Slot> {
+        let (env, work) = (self.env, &mut *self.work);
+        if self.locked.db(self.db, key).entry(slot).is_live(env.expiry_now) {
             return Some(slot);
         }
-        if self.env.keeps_expired && !self.work.writes {
-            return None;
+        if !env.keeps_expired || work.writes {
+            let (shard, sinks) =
+                (self.locked.shard_mut(key.hash), (env.log, env.bin, env.listener));
+            expire(shard, self.db, key.name, sinks, &mut work.effects, &mut work.ready);
+            work.counts.expired += 1;
         }
-        let old = self.locked.db_mut(self.db, key).remove(slot);
-        self.env.bin.free(old);
-        self.work.counts.expired += 1;
-        if self.env.log.is_on() {
-            self.work.effects.push_expired(self.env.log, self.db, key.name);
-        }
-        self.tell_expired(key);
         None
-    }
-
-    /// Tells of a key that was found past its time. That is nobody's doing: clients that cache hear of it
-    /// even if they want to hear nothing of their own changes (NOLOOP).
-    #[cold]
-    fn tell_expired(&mut self, key: Key<'_>) {
-        self.announce(key, Class::Expired, "expired");
-        if self.env.interest.has_prefixes() {
-            self.env.listener.changed_keys(&[key.name.to_vec()], 0);
-        }
-        let shard = self.locked.shard_mut(key.hash);
-        if shard.is_unobserved() {
-            return;
-        }
-        shard.mark_changed(self.db, key.name);
-        let readers = shard.take_readers(key.name);
-        if shard.is_awaited(self.db, key.name) {
-            self.work.note_ready(self.db, key.name);
-        }
-        if !readers.is_empty() {
-            self.env.listener.stale(key.name, &readers, 0);
-        }
     }
 
     /// The same for reads: counts a hit or miss, and notes the access.
@@ -414,7 +396,7 @@ impl<'a> Data<'a> {
     pub fn view(&self, key: Key<'_>) -> Option<Stored<'_>> {
         let db = self.locked.db(self.db, key);
         let entry = db.entry(db.find(key)?);
-        let live = entry.expiry.is_none_or(|at| at >= self.env.expiry_now);
+        let live = entry.is_live(self.env.expiry_now);
         live.then(|| db.stored(&entry))
     }
 

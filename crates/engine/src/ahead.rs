@@ -5,7 +5,6 @@
 //! is held elsewhere is skipped), in two passes: the buckets first, and once they are on their way for all keys, the
 //! entries that they point at.
 
-use ochre_base::slot::hash_key;
 use ochre_command::Key;
 use ochre_keyspace::db::Db;
 use ochre_keyspace::lock::Shards;
@@ -36,7 +35,7 @@ pub fn first_key(engine: &Engine, bytes: &[u8], room: &mut Vec<ArgRange>) -> Opt
     short_command(bytes, 0, room)?;
     let [name, key, ..] = room[..] else { return None };
     let row = engine.registry.find(name.of(bytes))?;
-    row.one_key.then(|| hash_key(key.of(bytes)))
+    row.one_key.then(|| Key::new(key.of(bytes)).hash)
 }
 
 /// Fetches what look-ups of keys with these hashes will touch.

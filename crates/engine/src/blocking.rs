@@ -19,7 +19,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ochre_base::compat::Compat;
-use ochre_base::slot::hash_key;
 use ochre_command::Key;
 use ochre_command::args::is;
 use ochre_command::ctx::{Block, OnTimeout};
@@ -75,12 +74,12 @@ pub(crate) fn enqueue(turn: &mut Turn<'_>, locked: &mut Locked<'static>, row: &R
         wants: block.wants,
         db: session.db,
         protocol: session.protocol.version() as u8,
-        also: block.also.iter().map(|name| hash_key(name)).collect(),
+        also: block.also.iter().map(|name| Key::new(name).hash).collect(),
         allowed_by: session.access.version,
     };
     let waiter = Arc::new(Waiter::new(turn.lp.index, session.id(), command));
     for name in &waiter.command.keys {
-        locked.shard_mut(hash_key(name)).wait(session.db, name, Arc::clone(&waiter));
+        locked.shard_mut(Key::new(name).hash).wait(session.db, name, Arc::clone(&waiter));
     }
     session.info.set_waiting(Some(Arc::clone(&waiter)));
     session.blocked = Some(Blocked {
@@ -192,7 +191,8 @@ fn serve_readers(engine: &'static Engine, data: &mut Data<'_>, key: Key<'_>) {
         // A transaction may have written several of its streams. Their shards are locked, so the reply has them all:
         // a client that goes on with `$` would never see what was left out.
         let locked = &*data.locked;
-        let all = waiting::narrow(&args, |name| name == key.name || locked.holds(hash_key(name)));
+        let all =
+            waiting::narrow(&args, |name| name == key.name || locked.holds(Key::new(name).hash));
         serve_one(engine, data, &all.unwrap_or(one), &waiter);
     }
 }
@@ -231,7 +231,7 @@ fn serve_one(engine: &'static Engine, data: &mut Data<'_>, args: &[&[u8]], waite
 /// evicted. No lock is held.
 pub fn tell_of_gone(engine: &'static Engine, lp: &mut LoopState, gone: &mut Gone) {
     for (db, name) in gone.drain(..) {
-        let locked = engine.shards.lock_one(engine.shards.of(hash_key(&name)));
+        let locked = engine.shards.lock_one(engine.shards.of(Key::new(&name).hash));
         let mut locked = with_destinations(engine, locked);
         lp.work.ready.push((db, name));
         let env = env!(engine, lp, true);
@@ -281,7 +281,7 @@ pub fn release(engine: &'static Engine, session: &mut Session) -> Option<Blocked
     engine.blocked.fetch_sub(1, Ordering::Relaxed);
     if let Some(waiter) = &blocked.waiter {
         for name in &waiter.command.keys {
-            let id = engine.shards.of(hash_key(name));
+            let id = engine.shards.of(Key::new(name).hash);
             engine.shards.visit(id, |shard| {
                 shard.forget_waiter(waiter.command.db, name, waiter);
             });

@@ -31,8 +31,7 @@ pub(crate) fn hex(digest: &Digest) -> String {
 /// The fingerprint of all databases. Keys past their time do not count, nor those of `hidden` cluster slots.
 pub(crate) fn whole(locked: &Locked<'static>, hidden: Option<&SlotSet>, now_ms: i64) -> Digest {
     let is_shown = |entry: &Entry<'_>| {
-        entry.expiry.is_none_or(|at| at >= now_ms)
-            && hidden.is_none_or(|hidden| !hidden.contains(slot_of(entry.key)))
+        entry.is_live(now_ms) && hidden.is_none_or(|hidden| !hidden.contains(slot_of(entry.key)))
     };
     let mut sum = Sum::default();
     let databases = locked.each().map(|shard| shard.numbers().end).max();
@@ -64,7 +63,7 @@ pub(crate) fn of_key(locked: &Locked<'static>, index: DbIndex, name: &[u8], now_
     let db = shard.db(index);
     let mut sum = Sum::default();
     if let Some(entry) = db.find(key).map(|slot| db.entry(slot))
-        && entry.expiry.is_none_or(|at| at >= now_ms)
+        && entry.is_live(now_ms)
     {
         add_value(&mut sum, shard, index, &entry, now_ms);
     }

@@ -1,6 +1,5 @@
 //! From a command to its lock set: the shards of its keys, each once, in ascending order.
 
-use ochre_base::slot::hash_key;
 use ochre_command::Key;
 use ochre_command::keys::each_key;
 use ochre_command::spec::{CommandSpec, Flags, KeyFlags};
@@ -31,7 +30,7 @@ impl Plan {
         }
         each_key(spec, args, |at, flags| {
             if !flags.contains(KeyFlags::NOT_KEY) {
-                self.add_hash(shards, hash_key(args[at]));
+                self.add_hash(shards, Key::new(args[at]).hash);
             }
         });
     }
@@ -90,11 +89,11 @@ mod tests {
         let mut plan = Plan::none();
         let names: Vec<Vec<u8>> = (0..40).map(|n| format!("key:{}", n % 20).into_bytes()).collect();
         for name in &names {
-            plan.add_hash(&shards, hash_key(name));
+            plan.add_hash(&shards, Key::new(name).hash);
         }
         let Plan::Set(ids) = &plan else { panic!("a set") };
         assert!(ids.is_sorted_by(|a, b| a < b));
         let locked = plan.lock(&shards);
-        assert!(names.iter().all(|name| locked.holds(hash_key(name))));
+        assert!(names.iter().all(|name| locked.holds(Key::new(name).hash)));
     }
 }

@@ -15,11 +15,11 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use ochre_keyspace::db::Key;
-use ochre_keyspace::expire::delete;
+use ochre_keyspace::expire::{self, Gone};
 use ochre_keyspace::log::Effects;
-use ochre_keyspace::notify::Class;
 use ochre_keyspace::shard::DbIndex;
 
+use crate::blocking;
 use crate::engine::Engine;
 use crate::turn::LoopState;
 
@@ -91,17 +91,25 @@ pub fn expire(engine: &'static Engine, lp: &mut LoopState) -> u64 {
         return 0;
     }
     let (mut deleted, now) = (0, lp.now.unix_ms);
+    let mut gone = Gone::new();
     for (db, name) in lp.own_keys.next_step() {
         let key = Key::new(&name);
         let is_known = engine.shards.visit(engine.shards.of(key.hash), |shard| {
             let data = shard.db(db);
-            let expiry = data.find(key).and_then(|slot| data.entry(slot).expiry);
-            let is_due = expiry.is_some_and(|at| at < now);
+            let entry = data.find(key).map(|at| data.entry(at));
+            let expiry = entry.and_then(|entry| entry.expiry);
+            let is_due = entry.is_some_and(|entry| !entry.is_live(now));
             if is_due {
-                let why = (Class::Expired, "expired");
-                // The log follows, and takes no effect of this server's own.
+                // A replica logs only its primary's stream, so the effect is dropped.
                 let mut effects = Effects::default();
-                delete(shard, db, &name, why, &engine.log, &mut effects, &lp.bin, engine);
+                expire::expire(
+                    shard,
+                    db,
+                    &name,
+                    (&engine.log, &lp.bin, engine),
+                    &mut effects,
+                    &mut gone,
+                );
                 deleted += 1;
             }
             (expiry.is_some() && !is_due) || shard.misses(key.hash)
@@ -110,6 +118,7 @@ pub fn expire(engine: &'static Engine, lp: &mut LoopState) -> u64 {
             lp.own_keys.names.remove(&(db, name));
         }
     }
+    blocking::tell_of_gone(engine, lp, &mut gone);
     deleted
 }
 

@@ -3,7 +3,6 @@
 
 use std::sync::atomic::Ordering;
 
-use ochre_base::slot::hash_key;
 use ochre_command::Key;
 use ochre_command::keys::each_key;
 use ochre_command::spec::{Flags, Group, KeyFlags};
@@ -274,7 +273,7 @@ fn look_up<'a>(
         let args = &flat[command.from..command.to];
         if row.one_key {
             let Some(name) = args.get(1) else { continue };
-            command.hash = hash_key(name);
+            command.hash = Key::new(name).hash;
         } else if has_keys(row) && row.spec.accepts(args.len()) {
             command.keys_from = keys.len();
             each_key(&row.spec, args, |at, flags| {

@@ -17,10 +17,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
-use ochre_base::slot::hash_key;
 use ochre_command::data::Work;
 use ochre_command::keys::each_key;
 use ochre_command::spec::{Flags, KeyFlags};
+use ochre_keyspace::db::Key;
 use ochre_keyspace::lock::{Locked, ShardId};
 use ochre_keyspace::notify::{Interest, Reader};
 use ochre_pubsub::{Prefixes, Target};
@@ -182,7 +182,7 @@ pub(crate) fn remember_keys(
         noloop: tracking.noloop,
     };
     for key in keys {
-        let (new, _) = locked.shard_mut(hash_key(key)).track(key, reader);
+        let (new, _) = locked.shard_mut(Key::new(key).hash).track(key, reader);
         engine.tracking.keys.fetch_add(i64::from(new), Ordering::Relaxed);
     }
 }

@@ -3,7 +3,7 @@
 //! Reads walk the shards one by one and hold one lock at a time (all of them in a transaction);
 //! flushes hold all locks for as long as it takes to unhook the tables, which are freed afterwards.
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{Millis, has_expired};
 use ochre_base::compat::Compat;
 use ochre_base::glob::{Case, is_match_all, matches};
 use ochre_base::slot::slot_of;
@@ -91,7 +91,7 @@ impl<'a> Shown<'a> {
     }
 
     fn lives(&self, expiry: Option<Millis>) -> bool {
-        expiry.is_none_or(|at| at >= self.now)
+        !expiry.is_some_and(|at| has_expired(at, self.now))
     }
 
     fn is_here(&self, name: &[u8]) -> bool {

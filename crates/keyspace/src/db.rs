@@ -111,7 +111,7 @@ struct Blocks<'a>(&'a Arena);
 impl Keyed for Blocks<'_> {
     #[inline]
     fn hash(&self, value: u32) -> u64 {
-        hash_key(Entry::key_of(self.0.bytes(Ref::from_raw(value))))
+        Key::new(Entry::key_of(self.0.bytes(Ref::from_raw(value)))).hash
     }
 
     #[inline]
@@ -658,7 +658,7 @@ impl Db {
             }
             let entry = Entry::parse(bytes);
             let Some(at) = entry.expiry else { continue };
-            if at >= now {
+            if entry.is_live(now) {
                 earliest = earliest.min(deadline(at));
             } else if due.len() - before < max {
                 due.push(entry.key.to_vec());

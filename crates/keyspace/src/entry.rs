@@ -12,7 +12,7 @@
 //! A key of 16 bytes with a value of 32 takes 54 bytes: a block of 56. The functions here only cut
 //! and write bytes; blocks and tables belong to [`crate::db`].
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{Millis, has_expired};
 
 /// 2020-01-01T00:00:00Z: five bytes reach from here to 2054.
 const EXPIRY_BASE: Millis = 1_577_836_800_000;
@@ -149,6 +149,12 @@ fn expiry_form(expiry: Option<Millis>) -> (u8, usize) {
 }
 
 impl<'a> Entry<'a> {
+    /// Whether the key has not expired at `now`, in Unix milliseconds.
+    #[inline]
+    pub fn is_live(&self, now: Millis) -> bool {
+        !self.expiry.is_some_and(|at| has_expired(at, now))
+    }
+
     /// Cuts an entry that begins at the start of `bytes`.
     #[inline]
     pub fn parse(bytes: &'a [u8]) -> Self {

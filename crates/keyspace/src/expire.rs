@@ -110,11 +110,14 @@ impl ExpireCycle {
             }
             self.effects.clear();
             for name in std::mem::take(&mut self.due) {
-                let why = (Class::Expired, "expired");
-                if shard.is_awaited(self.db, &name) {
-                    self.gone.push((self.db, name.clone()));
-                }
-                delete(shard, self.db, &name, why, log, &mut self.effects, bin, listener);
+                expire(
+                    shard,
+                    self.db,
+                    &name,
+                    (log, bin, listener),
+                    &mut self.effects,
+                    &mut self.gone,
+                );
                 *keys += 1;
             }
             if !self.effects.is_empty() {
@@ -124,6 +127,25 @@ impl ExpireCycle {
         }
         false
     }
+}
+
+/// Deletes an expired key. Every expiration, lazy or active, goes through this function.
+///
+/// The deletion is added to `effects`, which the caller logs under the shard's lock. If clients are
+/// blocked on the key, it is added to `gone`, and the caller serves them.
+#[cold]
+pub fn expire(
+    shard: &mut Shard,
+    db: DbIndex,
+    name: &[u8],
+    (log, bin, listener): (&Log, &Bin, &dyn Listener),
+    effects: &mut Effects,
+    gone: &mut Gone,
+) {
+    if shard.is_awaited(db, name) {
+        gone.push((db, name.to_vec()));
+    }
+    delete(shard, db, name, (Class::Expired, "expired"), log, effects, bin, listener);
 }
 
 /// Deletes a key that expired or is evicted: tells who watches, caches or listens, and notes the

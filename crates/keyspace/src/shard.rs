@@ -409,7 +409,7 @@ impl Shard {
             // A key past its time is not there, whether or not it has been deleted.
             let is_live = |db: &Db| {
                 let entry = db.find(key).map(|slot| db.entry(slot));
-                entry.is_some_and(|entry| entry.expiry.is_none_or(|at| at >= now))
+                entry.is_some_and(|entry| entry.is_live(now))
             };
             if is_live(self.db(db)) || other.is_some_and(is_live) {
                 flags.iter().for_each(|flag| flag.store(true, Ordering::Release));

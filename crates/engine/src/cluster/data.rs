@@ -10,9 +10,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use ochre_base::clock::{Millis, Now};
-use ochre_base::slot::{hash_key, stretch};
+use ochre_base::slot::stretch;
 use ochre_cluster::output::PubSub;
 use ochre_cluster::{Facts, Handle, Server, View};
+use ochre_keyspace::db::Key;
 use ochre_keyspace::expire::delete;
 use ochre_keyspace::lazyfree::Bin;
 use ochre_keyspace::log::Effects;
@@ -196,7 +197,10 @@ pub(crate) fn drop_keys(engine: &'static Engine, lp: &LoopState, slot: u16) -> b
             let names: Vec<Vec<u8>> = entries.take(left).map(|e| e.key.to_vec()).collect();
             left -= names.len();
             for name in names {
-                debug_assert_eq!(engine.shards.of(hash_key(&name)), engine.shards.of(stretch.hash));
+                debug_assert_eq!(
+                    engine.shards.of(Key::new(&name).hash),
+                    engine.shards.of(stretch.hash)
+                );
                 let why = (Class::Generic, "del");
                 delete(shard, index, &name, why, &engine.log, &mut effects, &lp.bin, engine);
             }

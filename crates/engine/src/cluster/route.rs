@@ -247,9 +247,8 @@ fn missing(turn: &Turn<'_>, names: &[&[u8]]) -> usize {
         let mut is_there = false;
         shards.visit(shards.of(key.hash), |shard| {
             let db = shard.db(db);
-            let expiry = db.find(key).map(|slot| db.entry(slot).expiry);
-            is_there = shard.misses(key.hash)
-                || expiry.is_some_and(|expiry| expiry.is_none_or(|at| at >= now));
+            is_there =
+                shard.misses(key.hash) || db.find(key).is_some_and(|at| db.entry(at).is_live(now));
         });
         !is_there
     };

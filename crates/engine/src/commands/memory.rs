@@ -56,7 +56,7 @@ fn usage(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let measure = |shard: &mut ochre_keyspace::shard::Shard| {
         let db = shard.db(index);
         let slot = db.find(key)?;
-        let live = db.entry(slot).expiry.is_none_or(|at| at >= now);
+        let live = db.entry(slot).is_live(now);
         live.then(|| db.key_bytes(slot))
     };
     let mut plan = Plan::none();

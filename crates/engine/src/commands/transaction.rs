@@ -8,7 +8,6 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ochre_base::slot::hash_key;
 use ochre_command::data::Data;
 use ochre_command::keys::each_key;
 use ochre_command::spec::{Flags, Group, KeyFlags, KeySpec};
@@ -147,7 +146,7 @@ fn unwatch(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 /// Forgets all watches of a session.
 pub fn drop_watches(engine: &crate::engine::Engine, session: &mut Session) {
     for Watch { db, name, .. } in session.watches.drain(..) {
-        let id = engine.shards.of(hash_key(&name));
+        let id = engine.shards.of(Key::new(&name).hash);
         engine.shards.visit(id, |shard| shard.unwatch(db, &name, &session.watch_flag));
     }
     forget_watches(session);
@@ -207,7 +206,7 @@ fn exec(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     // Before the queue runs, as the peers do, and under the locks that are held: an UNWATCH in the
     // queue finds nothing to take a lock for.
     for Watch { db, name, .. } in turn.session.watches.drain(..) {
-        locked.shard_mut(hash_key(&name)).unwatch(db, &name, &turn.session.watch_flag);
+        locked.shard_mut(Key::new(&name).hash).unwatch(db, &name, &turn.session.watch_flag);
     }
     forget_watches(turn.session);
     if dirty {
@@ -273,7 +272,7 @@ fn plan(turn: &Turn<'_>, queue: &[Queued]) -> Plan {
     let shards = &turn.engine.shards;
     let mut plan = Plan::none();
     for watch in &turn.session.watches {
-        plan.add_hash(shards, hash_key(&watch.name));
+        plan.add_hash(shards, Key::new(&watch.name).hash);
     }
     for queued in queue {
         let row = turn.engine.registry.row(queued.row);
@@ -293,7 +292,7 @@ fn is_dirty(turn: &Turn<'_>, locked: &Locked<'static>) -> bool {
         || turn.session.watches.iter().filter(|watch| watch.was_live).any(|watch| {
             let key = Key::new(&watch.name);
             let db = locked.db(watch.db, key);
-            db.find(key).is_some_and(|slot| db.entry(slot).expiry.is_some_and(|at| at < now))
+            db.find(key).is_some_and(|slot| !db.entry(slot).is_live(now))
         })
 }
 

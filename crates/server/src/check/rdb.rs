@@ -8,6 +8,7 @@ use std::fs::File;
 use std::io::{Read, Write};
 use std::path::Path;
 
+use ochre_base::clock::has_expired;
 use ochre_rdb::{Item, LoadError, RdbReader, ReadOptions};
 
 use super::Report;
@@ -141,7 +142,7 @@ fn count<W: Write>(
             counts.keys += 1;
             if let Some(at) = loaded.meta.expire_at_ms {
                 counts.expires += 1;
-                counts.expired += u64::from(at < now_ms);
+                counts.expired += u64::from(has_expired(at, now_ms));
             }
         }
         Item::Resize { .. } | Item::SlotInfo { .. } | Item::SlotImport { .. } | Item::End => {}

@@ -198,7 +198,7 @@ fn step(
         let last = u32::try_from(last).map_or(end, |last| last.min(end));
         for entry in db.slot_entries_between(slot, start.saturating_add(from)..=last) {
             *seen += 1;
-            let live = entry.expiry.is_none_or(|at| at >= now);
+            let live = entry.is_live(now);
             let fits = query.pattern.is_none_or(|p| matches(p, entry.key, Case::Sensitive));
             let kind = || ochre_command::data::type_of(&db.stored(&entry)).name();
             if live && fits && query.kind.is_none_or(|wanted| is(wanted, kind())) {

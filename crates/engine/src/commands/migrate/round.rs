@@ -14,7 +14,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ochre_base::slot::hash_key;
 use ochre_command::Key;
 use ochre_command::data::{Class, Data};
 use ochre_families::dump::{Form, payload};
@@ -387,7 +386,7 @@ fn settle(
 /// Ends the watch on an item; whether its key is what it was.
 fn end_watch(locked: &mut Locked<'static>, db: DbIndex, item: &Item) -> bool {
     let Some(flag) = &item.watch else { return true };
-    locked.shard_mut(hash_key(&item.name)).unwatch(db, &item.name, flag);
+    locked.shard_mut(Key::new(&item.name).hash).unwatch(db, &item.name, flag);
     !flag.load(Ordering::Acquire)
 }
 

@@ -21,12 +21,12 @@ use std::sync::atomic::Ordering;
 
 use ochre_aof::walk::{Step, Walk};
 use ochre_base::clock::Now;
-use ochre_base::slot::hash_key;
 use ochre_command::keys::each_key;
 use ochre_command::spec::{Flags, KeyFlags};
 use ochre_engine::engine::Engine;
 use ochre_engine::registry::Run;
 use ochre_engine::replay::{Refusal, Replay};
+use ochre_keyspace::db::Key;
 use ochre_keyspace::lazyfree::Bin;
 
 use super::lanes::{BATCH_BYTES, Lanes};
@@ -309,7 +309,7 @@ impl<'scope, 'env> Router<'scope, 'env> {
             if flags.contains(KeyFlags::NOT_KEY) {
                 return;
             }
-            let lane = Target::Lane(self.lanes.of(hash_key(args[at])));
+            let lane = Target::Lane(self.lanes.of(Key::new(args[at]).hash));
             target = match target {
                 Some(other) if other != lane => Some(Target::Alone),
                 _ => Some(lane),

@@ -22,7 +22,7 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ochre_base::clock::Now;
+use ochre_base::clock::{Now, has_expired};
 use ochre_engine::engine::Engine;
 use ochre_engine::replay::Replay;
 use ochre_families::dump::new_value;
@@ -358,7 +358,8 @@ impl Decoder<'_> {
         while let Some(loaded) =
             records.next_key().map_err(|error| explain(&batch, &records, &error))?
         {
-            let is_past = loaded.meta.expire_at_ms.is_some_and(|at| at < self.how.now.unix_ms);
+            let is_past =
+                loaded.meta.expire_at_ms.is_some_and(|at| has_expired(at, self.how.now.unix_ms));
             if is_past && !self.how.keep_expired {
                 expired += 1;
                 continue;
