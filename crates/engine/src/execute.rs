@@ -90,7 +90,7 @@ pub(crate) fn execute<'a>(
 
 fn run<'a>(turn: &mut Turn<'_>, row: &'static Row, args: &'a [&'a [u8]], keys: &'a [Key<'a>]) {
     match row.run {
-        Run::Data => drop(run_data(turn, row, args, keys, &[], Kept::default())),
+        Run::Data => run_data(turn, row, args, keys, &[]),
         Run::Session(run) => {
             // Scripts do not look at the counts; most others may.
             if row.spec.group != Group::Scripting {
@@ -124,16 +124,7 @@ pub(crate) fn hold_up(turn: &mut Turn<'_>, obstacle: Obstacle) -> Step {
     Step::Wait
 }
 
-/// The lock of a key that several commands in a row use.
-#[derive(Debug, Default)]
-pub(crate) struct Kept {
-    /// What the command before has left.
-    pub(crate) lock: Option<Locked<'static>>,
-    /// The next command can use it.
-    pub(crate) for_next: bool,
-}
-
-/// Takes the locks of a data command and runs it; gives the lock back if it is to be kept. `request`: see
+/// Takes the locks of a data command and runs it. `request`: see
 /// [`Data::request`]. Sets [`LoopState::put_back`] instead when the command cannot run now.
 pub(crate) fn run_data<'a>(
     turn: &mut Turn<'_>,
@@ -141,33 +132,34 @@ pub(crate) fn run_data<'a>(
     args: &'a [&'a [u8]],
     keys: &'a [Key<'a>],
     request: &'a [u8],
-    kept: Kept,
-) -> Option<Locked<'static>> {
+) {
     let engine = turn.engine;
-    let mut locked = match keys {
-        [_] if let Some(lock) = kept.lock => lock,
+    let locked = match keys {
         [key] => match engine.shards.lock_one_soon(engine.shards.of(key.hash)) {
-            Ok(locked) if !engine.shards.has_detached() || locked.missing(keys).is_none() => locked,
+            Ok(locked) if !engine.shards.has_detached() || locked.missing(keys).is_none() => {
+                Some(locked)
+            }
             other => {
                 drop(other);
-                lock_keys(turn, row, keys)?
+                lock_keys(turn, row, keys)
             }
         },
-        [] if !row.spec.flags.contains(Flags::ALL_KEYS) => engine.shards.lock_none(),
-        _ => lock_keys(turn, row, keys)?,
+        [] if !row.spec.flags.contains(Flags::ALL_KEYS) => Some(engine.shards.lock_none()),
+        _ => lock_keys(turn, row, keys),
     };
+    let Some(mut locked) = locked else { return };
     if row.spec.flags.contains(Flags::WRITE) {
         locked = blocking::with_destinations(engine, locked);
     }
     if gate::is_overtaken(turn) {
         turn.lp.put_back = Some(PutBack::Overtaken);
-        return None;
+        return;
     }
     if detach::is_long(turn, &locked, row, args, keys) {
         match detach::let_go(turn, locked, keys) {
             Ok(keys_out) => {
                 detach::run(turn, row, args, keys, keys_out);
-                return None;
+                return;
             }
             Err(held) => locked = held,
         }
@@ -207,12 +199,11 @@ pub(crate) fn run_data<'a>(
     if turn.session.tracking.is_some() {
         tracking::remember(engine, turn.session, &mut locked, row, args);
     }
-    let locked = Some(locked).filter(|locked| kept.for_next && !locked.holds_all());
+    drop(locked);
     splice_blobs(turn);
     if let Some(error) = error {
         fail(turn, row, &error);
     }
-    locked
 }
 
 /// The locks of a command, with its keys in their places; none when it is put back.

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use ochre_command::Key;
 use ochre_command::keys::each_key;
-use ochre_command::spec::{Flags, Group, KeyFlags};
+use ochre_command::spec::{Group, KeyFlags};
 use ochre_keyspace::shard::DbIndex;
 use ochre_resp::request::{ArgRange, Args, short_command};
 use ochre_resp::{Limits, Output, Parsed, Parser, ProtocolError};
@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 use crate::ahead::{Elements, element, fetch_elements, fetch_keys};
 use crate::detach::PutBack;
 use crate::engine::Engine;
-use crate::execute::{Kept, Step, execute, hold_up, run_data};
+use crate::execute::{Step, execute, hold_up, run_data};
 use crate::obey::Source;
 use crate::registry::{Row, Run};
 use crate::session::Session;
@@ -57,19 +57,6 @@ struct Command {
     /// Its keys are `keys[keys_from..keys_to]` otherwise.
     keys_from: usize,
     keys_to: usize,
-}
-
-impl Command {
-    /// Whether it uses the one key that the command `before` it used, and both are short: then the key's lock is kept
-    /// for it. What clients do to one key at the same time takes twice as long when the lock passes between two
-    /// processors with each command.
-    #[inline]
-    fn follows(&self, before: &Self) -> bool {
-        let is_short = |row: &Row| row.one_key && row.spec.flags.contains(Flags::FAST);
-        self.hash == before.hash
-            && self.row.is_some_and(is_short)
-            && before.row.is_some_and(is_short)
-    }
 }
 
 /// Room for a batch, which a loop keeps from one to the next.
@@ -343,7 +330,6 @@ fn run_found(
     let mut consumed = 0;
     let mut is_open = commands.len() > 1 && gate::is_open(turn);
     let mut fetched = 0;
-    let mut lock = None;
     for (at, command) in commands.iter().enumerate() {
         if at == fetched {
             fetched += fetch_ahead(engine, turn.session.db, &commands[at..], words);
@@ -361,10 +347,8 @@ fn run_found(
         let step = match command.row {
             Some(row) if is_open && gate::lets_in(row, args) => {
                 debug_assert!(gate::agrees(turn, row, args), "{row:?}: the gate would refuse it");
-                let for_next = commands.get(at + 1).is_some_and(|next| next.follows(command));
-                let kept = Kept { lock: lock.take(), for_next };
                 let request = &bytes[command.start..command.end];
-                lock = run_data(turn, row, args, keys, request, kept);
+                run_data(turn, row, args, keys, request);
                 match turn.lp.put_back.take() {
                     None => Step::Done,
                     Some(PutBack::InUse(obstacle)) => hold_up(turn, obstacle),
@@ -387,7 +371,6 @@ fn run_found(
                 break;
             }
             row => {
-                lock = None;
                 let start = turn.out.buffer().len();
                 if turn.lp.must_obey() {
                     obey::begin(turn, &bytes[consumed..command.end]);
@@ -428,7 +411,6 @@ fn run_found(
         }
         clock = now;
         if turn.out.pending() >= turn.lp.live.reply_max {
-            lock = None;
             cut_off::consider(turn);
         }
         if turn.lp.work.flushed_all {
@@ -438,7 +420,6 @@ fn run_found(
             break;
         }
     }
-    drop(lock);
     let last_end = commands.last().map_or(0, |command| command.end);
     if turn.lp.source == Source::Primary && consumed < found.consumed && last_end == consumed {
         // Empty lines: nothing to run, but bytes of the stream.
