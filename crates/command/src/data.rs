@@ -170,8 +170,6 @@ pub struct Data<'a> {
     pub keys: &'a [Key<'a>],
     /// The next of `keys` that the handler will ask for, as far as it keeps to their order.
     pub next: Cell<usize>,
-    /// The command as it came, when the log would write it in just these bytes; else empty.
-    pub request: &'a [u8],
 }
 
 impl std::fmt::Debug for Env<'_> {
@@ -190,7 +188,6 @@ impl<'a> Data<'a> {
             work: self.work,
             keys: &[],
             next: Cell::new(0),
-            request: &[],
         }
     }
 
@@ -587,10 +584,7 @@ impl<'a> Data<'a> {
     #[inline]
     pub fn finish(&mut self, before: u64, args: &[&[u8]]) {
         if self.work.counts.dirty != before && !self.work.own_effects && self.env.log.is_on() {
-            match self.request {
-                [] => self.work.effects.push(self.db, args.iter()),
-                request => self.work.effects.push_request(self.db, request),
-            }
+            self.work.effects.push(self.db, args.iter());
         }
     }
 }

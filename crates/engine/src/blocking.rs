@@ -242,7 +242,6 @@ pub fn tell_of_gone(engine: &'static Engine, lp: &mut LoopState, gone: &mut Gone
             work: &mut lp.work,
             keys: &[],
             next: Cell::new(0),
-            request: &[],
         };
         conclude(engine, &mut data);
     }

@@ -203,7 +203,6 @@ pub(crate) fn put_keys_back(
             work: &mut lp.work,
             keys: &[],
             next: Cell::new(0),
-            request: &[],
         };
         for (db, name) in &changes {
             data.db = *db;
@@ -255,7 +254,6 @@ pub(crate) fn run<'a>(
             work: &mut lp.work,
             keys,
             next: Cell::new(0),
-            request: &[],
         };
         let reply = cut_off::reply(turn.out, turn.session.protocol, env.reply_max);
         call(&mut data, reply, row, args, false).0

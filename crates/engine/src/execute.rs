@@ -90,7 +90,7 @@ pub(crate) fn execute<'a>(
 
 fn run<'a>(turn: &mut Turn<'_>, row: &'static Row, args: &'a [&'a [u8]], keys: &'a [Key<'a>]) {
     match row.run {
-        Run::Data => run_data(turn, row, args, keys, &[]),
+        Run::Data => run_data(turn, row, args, keys),
         Run::Session(run) => {
             // Scripts do not look at the counts; most others may.
             if row.spec.group != Group::Scripting {
@@ -124,14 +124,13 @@ pub(crate) fn hold_up(turn: &mut Turn<'_>, obstacle: Obstacle) -> Step {
     Step::Wait
 }
 
-/// Takes the locks of a data command and runs it. `request`: see
-/// [`Data::request`]. Sets [`LoopState::put_back`] instead when the command cannot run now.
+/// Takes the locks of a data command and runs it.
+/// Sets [`LoopState::put_back`] instead when the command cannot run now.
 pub(crate) fn run_data<'a>(
     turn: &mut Turn<'_>,
     row: &'static Row,
     args: &'a [&'a [u8]],
     keys: &'a [Key<'a>],
-    request: &'a [u8],
 ) {
     let engine = turn.engine;
     let locked = match keys {
@@ -178,7 +177,6 @@ pub(crate) fn run_data<'a>(
             work: &mut lp.work,
             keys,
             next: Cell::new(0),
-            request,
         };
         let reply = cut_off::reply(turn.out, turn.session.protocol, env.reply_max);
         let (error, block) = call(&mut data, reply, row, args, !obeys);
@@ -422,7 +420,6 @@ pub(crate) fn run_in_transaction(
             work: &mut lp.work,
             keys: &[],
             next: Cell::new(0),
-            request: &[],
         };
         let reply = cut_off::reply(turn.out, turn.session.protocol, env.reply_max);
         call(&mut data, reply, row, args, false).0
@@ -448,7 +445,6 @@ pub(crate) fn conclude_transaction(turn: &mut Turn<'_>, locked: &mut Locked<'sta
         work: &mut lp.work,
         keys: &[],
         next: Cell::new(0),
-        request: &[],
     };
     conclude(engine, &mut data);
 }

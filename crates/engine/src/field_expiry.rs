@@ -65,7 +65,6 @@ fn drop_fields(engine: &'static Engine, lp: &mut LoopState, db: u16, name: &[u8]
         work: &mut lp.work,
         keys: &[],
         next: Cell::new(0),
-        request: &[],
     };
     let dropped = drop_expired_fields(&mut data, key, FIELDS);
     conclude(engine, &mut data);

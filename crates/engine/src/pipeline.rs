@@ -49,8 +49,6 @@ struct Command {
     to: usize,
     /// Bytes of the batch up to its end.
     end: usize,
-    /// The same up to its start, when the log would write it as it is there; else up to its end.
-    start: usize,
     row: Option<&'static Row>,
     /// Hash of its key, when it has one by its row.
     hash: u64,
@@ -189,7 +187,7 @@ fn parse(
             true => short_command(bytes, at, ranges),
             false => None,
         };
-        let is_short = short.is_some();
+
         found.consumed = match short {
             Some(end) => end,
             None => match parser.next(&mut bytes[at..], &limits, &mut args) {
@@ -213,9 +211,8 @@ fn parse(
             },
         };
         let (to, end) = (ranges.len(), found.consumed);
-        let start = if is_short { at } else { end };
-        let nothing =
-            Command { hash: 0, row: None, keys_from: 0, keys_to: 0, from, to, start, end };
+
+        let nothing = Command { hash: 0, row: None, keys_from: 0, keys_to: 0, from, to, end };
         commands.push(nothing);
     }
 }
@@ -248,7 +245,6 @@ fn look_up<'a>(
                 let Some(row) = resolve(engine, lp, args) else { continue };
                 if row.is_renamed {
                     flat[command.from] = engine.registry.first_word(row).as_bytes();
-                    command.start = command.end;
                 } else if row.is_plain && row.parent.is_none() {
                     // A subcommand's row is not found by the first word alone.
                     last = Some((name, row));
@@ -347,8 +343,8 @@ fn run_found(
         let step = match command.row {
             Some(row) if is_open && gate::lets_in(row, args) => {
                 debug_assert!(gate::agrees(turn, row, args), "{row:?}: the gate would refuse it");
-                let request = &bytes[command.start..command.end];
-                run_data(turn, row, args, keys, request);
+
+                run_data(turn, row, args, keys);
                 match turn.lp.put_back.take() {
                     None => Step::Done,
                     Some(PutBack::InUse(obstacle)) => hold_up(turn, obstacle),

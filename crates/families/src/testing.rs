@@ -118,7 +118,6 @@ impl Bench {
                 work: &mut self.work,
                 keys: &[],
                 next: std::cell::Cell::new(0),
-                request: &[],
             };
             let reply = Reply::new(&mut out, self.protocol);
             let mut ctx = Ctx { args, spec, data, reply, may_block: self.may_block, block: None };

@@ -48,13 +48,6 @@ impl Effects {
         self.add(db, args);
     }
 
-    /// The same, when it is there as the log writes it.
-    pub fn push_request(&mut self, db: DbIndex, request: &[u8]) {
-        self.done = true;
-        self.bytes.extend_from_slice(request);
-        self.ends.push((self.bytes.len(), db));
-    }
-
     /// Adds the deletion of a key that was found past its time. Such deletions need no transaction to hold
     /// them together.
     pub fn push_expired(&mut self, log: &Log, db: DbIndex, name: &[u8]) {

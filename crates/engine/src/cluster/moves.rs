@@ -312,7 +312,6 @@ impl Exporter {
             work: &mut lp.work,
             keys: &[],
             next: Cell::new(0),
-            request: &[],
         };
         let mut out = Vec::new();
         let mut sent = 0;

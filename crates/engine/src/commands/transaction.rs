@@ -121,7 +121,6 @@ fn watch(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
             work: &mut lp.work,
             keys: &[],
             next: Cell::new(0),
-            request: &[],
         };
         // A key past its time is absent, and its deletion later would be a change. So it is deleted first.
         let was_live = data.find(key).is_some();

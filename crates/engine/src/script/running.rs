@@ -523,7 +523,6 @@ impl Running {
                 work: &mut lp.work,
                 keys: &keys,
                 next: Cell::new(0),
-                request: &[],
             };
             execute::call(&mut data, Reply::new(out, protocol), row, args, false).0
         };

@@ -607,7 +607,6 @@ fn expired_fields_are_dropped_in_portions() {
             work: &mut work,
             keys: &[],
             next: std::cell::Cell::new(0),
-            request: &[],
         };
         let key = Key::new(b"h");
         assert_eq!(drop_expired_fields(&mut data, key, 9), 0);

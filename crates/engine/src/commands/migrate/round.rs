@@ -227,7 +227,6 @@ pub(super) fn gather(
             work: &mut lp.work,
             keys: &[],
             next: Cell::new(0),
-            request: &[],
         };
         let mut bytes = 0;
         for _ in 0..ROUND_KEYS {
@@ -408,7 +407,6 @@ fn delete(
         work: &mut lp.work,
         keys: &[],
         next: Cell::new(0),
-        request: &[],
     };
     let before = data.begin();
     let mut words: Vec<&[u8]> = vec![b"DEL"];
