@@ -6,7 +6,6 @@
 //! A handler calls [`Data::changed`] once for each key it changed; its arguments are logged as they
 //! are unless it gives other effects ([`Data::effect`]).
 
-use std::cell::Cell;
 use std::sync::Arc;
 
 use ochre_base::clock::{Millis, Now};
@@ -168,8 +167,6 @@ pub struct Data<'a> {
     pub work: &'a mut Work,
     /// The command's keys as they were hashed for its locks, in the order of the arguments.
     pub keys: &'a [Key<'a>],
-    /// The next of `keys` that the handler will ask for, as far as it keeps to their order.
-    pub next: Cell<usize>,
 }
 
 impl std::fmt::Debug for Env<'_> {
@@ -181,14 +178,7 @@ impl std::fmt::Debug for Env<'_> {
 impl<'a> Data<'a> {
     /// The same data for another command: of a transaction, or in a waiting client's name.
     pub fn lend(&mut self, db: DbIndex) -> Data<'_> {
-        Data {
-            locked: self.locked,
-            db,
-            env: self.env,
-            work: self.work,
-            keys: &[],
-            next: Cell::new(0),
-        }
+        Data { locked: self.locked, db, env: self.env, work: self.work, keys: &[] }
     }
 
     /// Runs `visit` on one shard: under the lock that is held when the command holds all, else under
@@ -246,25 +236,11 @@ impl<'a> Data<'a> {
         self.work.counts.expired += dropped;
     }
 
-    /// `name` as a key. A handler that asks for its keys in the order of the arguments gets them with
-    /// the hash that was computed for the locks.
+    /// Returns `name` with its hash. The command's first key was hashed for its lock already.
     #[inline]
     pub fn key(&self, name: &'a [u8]) -> Key<'a> {
-        match self.keys.get(self.next.get()) {
-            Some(key) if std::ptr::eq(key.name, name) => {
-                self.next.set(self.next.get() + 1);
-                *key
-            }
-            _ => self.key_again(name),
-        }
-    }
-
-    /// A key that was asked for before, or that the command does not declare.
-    fn key_again(&self, name: &'a [u8]) -> Key<'a> {
-        // Looking through many would cost more than hashing again.
-        let few = if self.keys.len() <= 8 { self.keys } else { &[] };
-        let known = few.iter().find(|key| std::ptr::eq(key.name, name));
-        known.copied().unwrap_or_else(|| Key::new(name))
+        let first = self.keys.first().filter(|key| std::ptr::eq(key.name, name));
+        first.copied().unwrap_or_else(|| Key::new(name))
     }
 
     /// The database of `key` in its shard, for reading.

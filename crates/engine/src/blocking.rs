@@ -14,7 +14,6 @@
 //! them needs a shard that is not held. Such a waiter is rare, and the check costs one test of an empty
 //! map otherwise.
 
-use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -235,14 +234,7 @@ pub fn tell_of_gone(engine: &'static Engine, lp: &mut LoopState, gone: &mut Gone
         let mut locked = with_destinations(engine, locked);
         lp.work.ready.push((db, name));
         let env = env!(engine, lp, true);
-        let mut data = Data {
-            locked: &mut locked,
-            db,
-            env: &env,
-            work: &mut lp.work,
-            keys: &[],
-            next: Cell::new(0),
-        };
+        let mut data = Data { locked: &mut locked, db, env: &env, work: &mut lp.work, keys: &[] };
         conclude(engine, &mut data);
     }
 }

@@ -8,8 +8,6 @@
 //! waits, and its loop tries again when the way is clear. Threads without other clients, such as the link to the primary,
 //! wait themselves.
 
-use std::cell::Cell;
-
 use ochre_base::num::parse_i64;
 use ochre_command::Key;
 use ochre_command::args::is;
@@ -196,14 +194,7 @@ pub(crate) fn put_keys_back(
     let (mut locked, changes) = detached.attach(private);
     if !changes.is_empty() {
         let env = env!(engine, lp, true);
-        let mut data = Data {
-            locked: &mut locked,
-            db,
-            env: &env,
-            work: &mut lp.work,
-            keys: &[],
-            next: Cell::new(0),
-        };
+        let mut data = Data { locked: &mut locked, db, env: &env, work: &mut lp.work, keys: &[] };
         for (db, name) in &changes {
             data.db = *db;
             data.tell_observers(Key::new(name));
@@ -247,14 +238,8 @@ pub(crate) fn run<'a>(
             reply_max: reply_max(lp, turn.session),
             ..env!(engine, lp, turn.session.no_touch)
         };
-        let mut data = Data {
-            locked: &mut private,
-            db: turn.session.db,
-            env: &env,
-            work: &mut lp.work,
-            keys,
-            next: Cell::new(0),
-        };
+        let mut data =
+            Data { locked: &mut private, db: turn.session.db, env: &env, work: &mut lp.work, keys };
         let reply = cut_off::reply(turn.out, turn.session.protocol, env.reply_max);
         call(&mut data, reply, row, args, false).0
     };

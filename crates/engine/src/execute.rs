@@ -1,7 +1,5 @@
 //! Running one command: gate, locks, handler, waiting clients, log, counts.
 
-use std::cell::Cell;
-
 use ochre_command::ctx::Block;
 use ochre_command::data::{Data, Env};
 use ochre_command::spec::{Flags, Group};
@@ -170,14 +168,8 @@ pub(crate) fn run_data<'a>(
             reply_max: reply_max(lp, turn.session),
             ..env!(engine, lp, turn.session.no_touch)
         };
-        let mut data = Data {
-            locked: &mut locked,
-            db: turn.session.db,
-            env: &env,
-            work: &mut lp.work,
-            keys,
-            next: Cell::new(0),
-        };
+        let mut data =
+            Data { locked: &mut locked, db: turn.session.db, env: &env, work: &mut lp.work, keys };
         let reply = cut_off::reply(turn.out, turn.session.protocol, env.reply_max);
         let (error, block) = call(&mut data, reply, row, args, !obeys);
         if lp.follows && !obeys && row.spec.flags.contains(Flags::WRITE) {
@@ -413,14 +405,8 @@ pub(crate) fn run_in_transaction(
             reply_max: reply_max(lp, turn.session),
             ..env!(engine, lp, turn.session.no_touch)
         };
-        let mut data = Data {
-            locked,
-            db: turn.session.db,
-            env: &env,
-            work: &mut lp.work,
-            keys: &[],
-            next: Cell::new(0),
-        };
+        let mut data =
+            Data { locked, db: turn.session.db, env: &env, work: &mut lp.work, keys: &[] };
         let reply = cut_off::reply(turn.out, turn.session.protocol, env.reply_max);
         call(&mut data, reply, row, args, false).0
     };
@@ -438,13 +424,6 @@ pub(crate) fn conclude_transaction(turn: &mut Turn<'_>, locked: &mut Locked<'sta
     let engine = turn.engine;
     let lp = &mut *turn.lp;
     let env = env!(engine, lp, turn.session.no_touch);
-    let mut data = Data {
-        locked,
-        db: turn.session.db,
-        env: &env,
-        work: &mut lp.work,
-        keys: &[],
-        next: Cell::new(0),
-    };
+    let mut data = Data { locked, db: turn.session.db, env: &env, work: &mut lp.work, keys: &[] };
     conclude(engine, &mut data);
 }

@@ -7,7 +7,6 @@ use ochre_command::Key;
 use ochre_command::data::Data;
 use ochre_families::hash::drop_expired_fields;
 use ochre_keyspace::lock::ShardId;
-use std::cell::Cell;
 use std::sync::Arc;
 
 use crate::engine::Engine;
@@ -58,14 +57,7 @@ fn drop_fields(engine: &'static Engine, lp: &mut LoopState, db: u16, name: &[u8]
     let key = Key::new(name);
     let mut locked = engine.shards.lock_one(engine.shards.of(key.hash));
     let env = env!(engine, lp, true);
-    let mut data = Data {
-        locked: &mut locked,
-        db,
-        env: &env,
-        work: &mut lp.work,
-        keys: &[],
-        next: Cell::new(0),
-    };
+    let mut data = Data { locked: &mut locked, db, env: &env, work: &mut lp.work, keys: &[] };
     let dropped = drop_expired_fields(&mut data, key, FIELDS);
     conclude(engine, &mut data);
     dropped == FIELDS

@@ -117,7 +117,6 @@ impl Bench {
                 env: &env,
                 work: &mut self.work,
                 keys: &[],
-                next: std::cell::Cell::new(0),
             };
             let reply = Reply::new(&mut out, self.protocol);
             let mut ctx = Ctx { args, spec, data, reply, may_block: self.may_block, block: None };

@@ -23,7 +23,6 @@
 //!
 //! Source of the protocol: behaviour of valkey-server 9.1.2.
 
-use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -305,14 +304,8 @@ impl Exporter {
         let mut locked = lock_patiently(&engine.shards, &plan, &keys);
         lp.work.writes = false;
         let env = env!(engine, lp, true);
-        let mut data = Data {
-            locked: &mut locked,
-            db: 0,
-            env: &env,
-            work: &mut lp.work,
-            keys: &[],
-            next: Cell::new(0),
-        };
+        let mut data =
+            Data { locked: &mut locked, db: 0, env: &env, work: &mut lp.work, keys: &[] };
         let mut out = Vec::new();
         let mut sent = 0;
         for ((db, _), key) in names.iter().zip(&keys) {

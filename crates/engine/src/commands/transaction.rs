@@ -4,7 +4,6 @@
 //! watched key changed, runs the queue to the end, serves waiting clients, appends all effects as one
 //! record, and only then lets the locks go: nothing of another client comes between.
 
-use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -114,14 +113,8 @@ fn watch(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         let (lp, session) = (&mut *turn.lp, &mut *turn.session);
         lp.work.writes = false;
         let env = env!(engine, lp, true);
-        let mut data = Data {
-            locked: &mut locked,
-            db: session.db,
-            env: &env,
-            work: &mut lp.work,
-            keys: &[],
-            next: Cell::new(0),
-        };
+        let mut data =
+            Data { locked: &mut locked, db: session.db, env: &env, work: &mut lp.work, keys: &[] };
         // A key past its time is absent, and its deletion later would be a change. So it is deleted first.
         let was_live = data.find(key).is_some();
         execute::conclude(engine, &mut data);

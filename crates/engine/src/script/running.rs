@@ -16,7 +16,6 @@
 //! **Time.** Beyond busy-reply-threshold the script is listed for all loops to see. From then on the interpreter's
 //! interrupt function looks whether a client asked to end it. Another thread serves the loop's other clients by then.
 
-use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -516,14 +515,8 @@ impl Running {
         let kept = (!self.logged).then(|| std::mem::take(&mut lp.work.effects));
         let error = {
             let env = env!(engine, lp, self.session.no_touch);
-            let mut data = Data {
-                locked,
-                db: self.session.db,
-                env: &env,
-                work: &mut lp.work,
-                keys: &keys,
-                next: Cell::new(0),
-            };
+            let mut data =
+                Data { locked, db: self.session.db, env: &env, work: &mut lp.work, keys: &keys };
             execute::call(&mut data, Reply::new(out, protocol), row, args, false).0
         };
         if let Some(kept) = kept {

@@ -600,14 +600,7 @@ fn expired_fields_are_dropped_in_portions() {
             interest: ochre_keyspace::notify::Interest::default(),
             listener: &ochre_keyspace::notify::Silent,
         };
-        let mut data = Data {
-            locked: &mut locked,
-            db: 0,
-            env: &env,
-            work: &mut work,
-            keys: &[],
-            next: std::cell::Cell::new(0),
-        };
+        let mut data = Data { locked: &mut locked, db: 0, env: &env, work: &mut work, keys: &[] };
         let key = Key::new(b"h");
         assert_eq!(drop_expired_fields(&mut data, key, 9), 0);
         let made = data.edit(key, Some(new_hash), |value, limits, _| {

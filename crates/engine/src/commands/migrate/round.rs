@@ -9,7 +9,6 @@
 //! AUTH and SELECT are answered before any key is sent: were they refused, keys would land in a
 //! database that nobody asked for.
 
-use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -226,7 +225,6 @@ pub(super) fn gather(
             env: &env,
             work: &mut lp.work,
             keys: &[],
-            next: Cell::new(0),
         };
         let mut bytes = 0;
         for _ in 0..ROUND_KEYS {
@@ -400,14 +398,7 @@ fn delete(
     lp.work.writer = migration.client;
     lp.work.writes = true;
     let env = env!(engine, lp, true);
-    let mut data = Data {
-        locked,
-        db: migration.db,
-        env: &env,
-        work: &mut lp.work,
-        keys: &[],
-        next: Cell::new(0),
-    };
+    let mut data = Data { locked, db: migration.db, env: &env, work: &mut lp.work, keys: &[] };
     let before = data.begin();
     let mut words: Vec<&[u8]> = vec![b"DEL"];
     for name in moved {
