@@ -50,12 +50,6 @@ pub fn fetch_keys(shards: &Shards, db: DbIndex, hashes: impl Iterator<Item = u64
     };
     each(Db::note_bucket);
     each(Db::note_entries);
-    let long = hashes.clone().next().and_then(|hash| {
-        shards.try_lock_one(shards.of(hash), |shard| shard.db(db).has_long_entries())
-    });
-    if long == Some(true) {
-        each(|db, hash, _| db.prefetch_rest(hash));
-    }
 }
 
 /// The same for elements of large collections.

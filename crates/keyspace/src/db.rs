@@ -22,7 +22,7 @@ use ochre_base::num::parse_i64;
 use ochre_base::slot::hash_key;
 use ochre_types::arena::{Arena, Ref};
 use ochre_types::hash::Hash;
-use ochre_types::table::{Keyed, Lines, Slot, Stage, Table, prefetch, prefetch_many};
+use ochre_types::table::{Keyed, Lines, Slot, Stage, Table, prefetch};
 use ochre_types::value::Value;
 
 use crate::entry::{Entry, Kind, Parts, int_bytes, int_value, replace_value, set_access};
@@ -36,10 +36,6 @@ use slots::SlotCounts;
 pub const INLINE_STRING_MAX: usize = 1536;
 /// Longest packed collection that lies in its entry, in bytes.
 pub const INLINE_MAX: usize = 512;
-/// Bytes of an entry from which on it is long: three lines.
-const LONG: usize = 192;
-/// Bytes of a line of the cache.
-const LINE: usize = 64;
 /// Notes about hashes without fields that expire, after which [`Db::has_field_expiry`] looks no further.
 const STALE_MAX: usize = 1000;
 
@@ -238,23 +234,6 @@ impl Db {
             if let Some(end) = bytes.get(55) {
                 lines.add(end);
             }
-        });
-    }
-
-    /// Whether its entries are long on average: worth another look, for the lines beyond the first two.
-    #[inline]
-    pub fn has_long_entries(&self) -> bool {
-        self.arena.live_bytes() > LONG * self.table.len()
-    }
-
-    /// Fetches what [`Db::note_entries`] left out of a long entry; call it once that is there. At once, since the
-    /// page is known by then, and there may be many lines.
-    #[inline]
-    pub fn prefetch_rest(&self, hash: u64) {
-        self.table.candidates(hash, |value| {
-            let bytes = self.arena.bytes(Ref::from_raw(value));
-            let entry = Entry::parse(bytes).bytes;
-            entry.iter().skip(LINE).step_by(LINE).for_each(prefetch_many);
         });
     }
 
