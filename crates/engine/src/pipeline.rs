@@ -18,7 +18,6 @@ use crate::execute::{Step, execute, hold_up, run_data};
 use crate::obey::Source;
 use crate::registry::{Row, Run};
 use crate::session::Session;
-use crate::slowlog::ARG_BYTES;
 use crate::turn::{LoopState, Turn};
 use crate::{cut_off, gate, obey};
 
@@ -392,8 +391,6 @@ fn run_found(
             turn.lp.attention.push(id);
             break;
         }
-        // What the log of large requests counts for it, or a little more, without a look at each argument.
-        let request = command.end - consumed + ARG_BYTES * args.len();
         consumed = command.end;
         let now = engine.host.ticks_ns();
         if let Some(row) = command.row.filter(|_| step == Step::Done) {
@@ -402,7 +399,7 @@ fn run_found(
             if turn.session.blocked.is_some() {
                 turn.count_waiting(row, args, now - clock);
             } else {
-                turn.count_call(row, args, now - clock, request, replied);
+                turn.count_call(row, args, now - clock, replied);
             }
         }
         clock = now;

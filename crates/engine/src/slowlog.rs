@@ -14,7 +14,7 @@ use crate::session::Session;
 use crate::turn::{LoopState, Turn};
 
 /// What an argument counts for in the log of large requests, beside its own bytes.
-pub(crate) const ARG_BYTES: usize = 8;
+const ARG_BYTES: usize = 8;
 
 /// Bytes of a request as the log of large ones counts them.
 pub(crate) fn request_bytes(args: &[&[u8]]) -> usize {

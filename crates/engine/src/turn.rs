@@ -243,20 +243,12 @@ impl Turn<'_> {
         &self.lp.live
     }
 
-    /// Notes a call that ran, with its time and the bytes of its reply. `request`: no fewer bytes than
-    /// [`crate::slowlog::request_bytes`] finds.
+    /// Notes a call that ran, with its time and the bytes of its reply.
     // HOT PATH: a call of which no log wants to know costs three comparisons.
     #[inline]
-    pub(crate) fn count_call(
-        &mut self,
-        row: &Row,
-        args: &[&[u8]],
-        time_ns: u64,
-        request: usize,
-        replied: usize,
-    ) {
+    pub(crate) fn count_call(&mut self, row: &Row, args: &[&[u8]], time_ns: u64, replied: usize) {
         self.lp.calls.push((row.counts_as, time_ns));
-        let live = &self.lp.live;
+        let (live, request) = (&self.lp.live, crate::slowlog::request_bytes(args));
         if time_ns >= live.notable_ns || request.max(replied) as u64 >= live.notable_bytes {
             self.consider_call(row, args, time_ns, replied);
         }

@@ -327,6 +327,6 @@ fn run_one(
     let time = turn.engine.host.ticks_ns().saturating_sub(clock);
     let replied = turn.out.pending().saturating_sub(before);
     turn.count_for_slot(row, args, time, replied);
-    turn.count_call(row, args, time, crate::slowlog::request_bytes(args), replied);
+    turn.count_call(row, args, time, replied);
     locked
 }

@@ -572,7 +572,7 @@ impl Running {
     /// Counts a command as any client's is counted.
     fn count(&mut self, row: &Row, args: &[&[u8]], since_ns: u64, replied: usize) {
         let time = self.engine.host.ticks_ns().saturating_sub(since_ns);
-        self.turn().count_call(row, args, time, crate::slowlog::request_bytes(args), replied);
+        self.turn().count_call(row, args, time, replied);
     }
 
     fn turn(&mut self) -> Turn<'_> {
