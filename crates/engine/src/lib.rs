@@ -16,6 +16,7 @@ pub mod clients;
 pub mod cluster;
 pub mod commands;
 mod cut_off;
+pub mod delivery;
 mod detach;
 mod digest;
 pub mod docs;
@@ -42,6 +43,8 @@ pub mod script;
 pub mod session;
 pub mod shutdown;
 pub mod slowlog;
+#[cfg(all(test, not(feature = "shuttle")))]
+mod testing;
 pub mod tracking;
 pub mod transfer;
 pub mod turn;

@@ -6,12 +6,10 @@ use ochre_command::args::is;
 use ochre_command::spec::Flags;
 use ochre_config::snapshot::CommandLog as Rule;
 use ochre_observe::slowlog::CommandLog;
-use ochre_resp::Output;
 
-use crate::engine::{Engine, LogKind};
-use crate::registry::{Row, RowId};
-use crate::session::Session;
-use crate::turn::{LoopState, Turn};
+use crate::engine::LogKind;
+use crate::registry::Row;
+use crate::turn::Turn;
 
 /// What an argument counts for in the log of large requests, beside its own bytes.
 const ARG_BYTES: usize = 8;
@@ -39,21 +37,6 @@ pub(crate) fn consider(
     if slow || large_request || large_reply {
         note(turn, row, args, [slow, large_request, large_reply], time_ns, reply_bytes);
     }
-}
-
-/// Looks at a command whose wait is over; `replied` are the bytes of its reply.
-pub fn consider_served(
-    engine: &'static Engine,
-    lp: &mut Box<LoopState>,
-    session: &mut Box<Session>,
-    out: &mut Output,
-    row: RowId,
-    replied: usize,
-) {
-    let Some(call) = session.waiting_call.take() else { return };
-    let args: Vec<&[u8]> = call.args.iter().map(Vec::as_slice).collect();
-    let turn = Turn { engine, lp, session, out, held: None };
-    consider(&turn, engine.registry.row(row), &args, call.time_ns, replied);
 }
 
 #[cold]

@@ -29,12 +29,12 @@ use std::time::Duration;
 
 use mio::{Events, Poll, Registry, Token, Waker};
 use ochre_base::desk::Owner;
-use ochre_engine::cluster::moves;
+use ochre_engine::delivery::{self, Unblocked};
 use ochre_engine::engine::Engine;
 use ochre_engine::mailbox::{Mailbox, Message, Wake};
-use ochre_engine::session::{ClientInfo, FLAG_CLOSING};
+use ochre_engine::session::ClientInfo;
+use ochre_engine::tracking;
 use ochre_engine::turn::LoopState;
-use ochre_engine::{pubsub, tracking};
 use ochre_net::input::SCRATCH;
 use ochre_resp::request::ArgRange;
 
@@ -553,24 +553,8 @@ impl EventLoop {
             self.io.timers.remove(&(at, connection.session.id()));
         }
         let session = &mut connection.session;
-        session.info.set_flag(FLAG_CLOSING, true);
-        if session.paused {
-            self.engine.blocked.fetch_sub(1, Ordering::Relaxed);
-        }
-        pubsub::unsubscribe_all(self.engine, session);
-        tracking::stop(self.engine, session);
-        if let Some(import) = session.import.take() {
-            moves::abandon(self.engine, &import, self.lp.now.unix_ms / 1000);
-        }
-        if session.replica.is_some() {
-            self.engine.replicas.remove(session.id());
-            self.engine.log.unpin(session.id());
-        }
-        if session.monitor {
-            self.engine.monitors.fetch_sub(1, Ordering::Relaxed);
-        }
+        delivery::disconnect(self.engine, session, self.lp.now.unix_ms / 1000);
         self.io.by_id.remove(&session.id());
-        self.engine.clients.remove(session.id());
         self.own_intake().left();
     }
 
@@ -582,14 +566,11 @@ impl EventLoop {
         let Some(message) = kept else { return };
         match message {
             Message::Served { client, reply, time_ns } => {
-                self.finish_wait(client, |connection, _| {
-                    connection.output.buffer().extend_from_slice(&reply);
-                    if let Some(call) = &mut connection.session.waiting_call {
-                        call.time_ns += time_ns;
-                    }
-                });
+                self.finish_wait(client, Unblocked::Served { reply: &reply, time_ns });
             }
-            Message::Unblock { client, error } => self.unblock(client, error),
+            Message::Unblock { client, error } => {
+                self.finish_wait(client, Unblocked::by_command(error))
+            }
             Message::Kill { client } => {
                 if let Some(&index) = self.io.by_id.get(&client) {
                     self.close(index);

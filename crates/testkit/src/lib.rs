@@ -6,6 +6,7 @@
 //! * [`folder`]: a folder for the files of one test, which outlives its servers;
 //! * [`raw`]: a client that shows every byte and every type of a reply;
 //! * [`line`](mod@line): words of a command line, as redis-cli reads them, and replies as short text;
+//! * [`scenario`]: scripts with expected replies, for a server or the engine's test bench;
 //! * [`oracle`]: the same script against Ochre and a real server, compared reply by reply.
 //!
 //! What goes wrong here is a failed test: the functions panic with what was asked, what came and,
@@ -23,6 +24,7 @@ pub mod folder;
 pub mod line;
 pub mod oracle;
 pub mod raw;
+pub mod scenario;
 pub mod server;
 
 pub use access::{NO_PASSWORD, login, login_options};

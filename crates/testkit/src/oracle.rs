@@ -319,7 +319,7 @@ impl Pair {
 }
 
 /// `b: `, `b> ` or `b<` at the front of a step.
-fn client_prefix(line: &str) -> (&str, char, &str) {
+pub(crate) fn client_prefix(line: &str) -> (&str, char, &str) {
     let end = line.find(|c: char| !c.is_ascii_lowercase() && !c.is_ascii_digit());
     if let Some(end) = end.filter(|&end| end > 0 && end <= 3) {
         let mark = line[end..].chars().next().unwrap_or(' ');

@@ -66,6 +66,7 @@ mod replication;
 mod replication_rest;
 mod save_format;
 mod scan;
+mod scenarios;
 mod scripting;
 mod scripting_hostile;
 mod sentinel;

@@ -7,17 +7,13 @@
 //! may be held for long.
 
 use std::io;
-use std::sync::atomic::Ordering;
 
-use ochre_engine::blocking;
 use ochre_engine::cluster::route::{end_subscriptions, refusal_of_wait};
 use ochre_engine::commands::migrate::{self, Round};
-use ochre_engine::commands::transaction;
+use ochre_engine::delivery::{self, Unblocked};
 use ochre_engine::engine::Pause;
 use ochre_engine::mailbox::Message;
-use ochre_engine::session::Blocked;
-use ochre_engine::slowlog::consider_served;
-use ochre_resp::Reply;
+use ochre_engine::turn::Turn;
 
 use super::{EventLoop, Hands};
 use crate::connection::{Connection, Next};
@@ -26,20 +22,11 @@ use crate::connection::{Connection, Next};
 fn end_wait(
     connection: &mut Connection,
     hands: &mut Hands<'_>,
-    answer: impl FnOnce(&mut Connection, &Blocked),
+    result: Unblocked<'_>,
 ) -> io::Result<Next> {
-    let Some(blocked) = blocking::release(hands.engine, &mut connection.session) else {
-        return Ok(Next::Stay);
-    };
-    let before = connection.output.pending();
-    let start = connection.output.buffer().len();
-    answer(connection, &blocked);
-    let replied = connection.output.pending().saturating_sub(before);
-    let reply = connection.output.buffer().get(start..).unwrap_or_default();
-    hands.lp.count_served(blocked.row, reply);
-    let Connection { session, output, .. } = connection;
-    consider_served(hands.engine, hands.lp, session, output, blocked.row, replied);
-    go_on(connection, hands)
+    let Connection { session, output: out, .. } = connection;
+    let mut turn = Turn { engine: hands.engine, lp: hands.lp, session, out, held: None };
+    if delivery::unblock(&mut turn, result) { go_on(connection, hands) } else { Ok(Next::Stay) }
 }
 
 /// Runs what a client sent while it waited, unless it still waits.
@@ -52,18 +39,14 @@ fn go_on(connection: &mut Connection, hands: &mut Hands<'_>) -> io::Result<Next>
 
 impl EventLoop {
     /// Ends a client's wait, which somebody has claimed, and runs what it sent meanwhile.
-    pub(super) fn finish_wait(
-        &mut self,
-        client: u64,
-        answer: impl FnOnce(&mut Connection, &Blocked),
-    ) {
+    pub(super) fn finish_wait(&mut self, client: u64, result: Unblocked<'_>) {
         let Some(&index) = self.io.by_id.get(&client) else { return };
         let connection = self.io.connections.get(index).and_then(Option::as_deref);
         let blocked = connection.and_then(|connection| connection.session.blocked.as_ref());
         if let Some(at) = blocked.and_then(|blocked| blocked.deadline) {
             self.io.timers.remove(&(at, client));
         }
-        self.run_for(client, |connection, hands| end_wait(connection, hands, answer));
+        self.run_for(client, |connection, hands| end_wait(connection, hands, result));
     }
 
     /// Runs something with a client's connection, unless it is about to be closed.
@@ -98,27 +81,9 @@ impl EventLoop {
             let Some(done) = migrate::finish(hands.engine, hands.lp, *round) else {
                 return Ok(Next::Stay);
             };
-            end_wait(connection, hands, |connection, _| {
-                connection.output.buffer().extend_from_slice(&done.reply);
-                let written_to = &mut connection.session.written_to;
-                *written_to = done.written_to.max(*written_to);
-            })
-        });
-    }
-
-    pub(super) fn unblock(&mut self, client: u64, error: bool) {
-        let Some(&index) = self.io.by_id.get(&client) else { return };
-        let Some(Some(connection)) = self.io.connections.get(index) else { return };
-        let (protocol, engine) = (connection.session.protocol, self.engine);
-        self.finish_wait(client, |connection, blocked| {
-            let mut reply = Reply::new(connection.output.buffer(), protocol);
-            if error {
-                reply.error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
-            } else if let Some(acks) = blocked.acks {
-                acks.write(engine, &mut reply);
-            } else {
-                blocking::write_timeout(&mut reply, blocked.on_timeout);
-            }
+            let written_to = &mut connection.session.written_to;
+            *written_to = done.written_to.max(*written_to);
+            end_wait(connection, hands, Unblocked::Served { reply: &done.reply, time_ns: 0 })
         });
     }
 
@@ -129,7 +94,7 @@ impl EventLoop {
         if connection.handshake_until.is_some() {
             self.refuse_handshake(index, "it takes too long");
         } else if connection.session.info.claim_wait() {
-            self.unblock(client, false);
+            self.finish_wait(client, Unblocked::TimedOut);
         }
     }
 
@@ -139,15 +104,12 @@ impl EventLoop {
                             (master -> replica?)";
         while let Some(client) = self.io.demoted.pop() {
             let Some(&index) = self.io.by_id.get(&client) else { continue };
-            let Some(Some(connection)) = self.io.connections.get(index) else { continue };
+            let Some(Some(connection)) = self.io.connections.get_mut(index) else { continue };
             if connection.session.blocked.is_none() || !connection.session.info.claim_wait() {
                 continue;
             }
-            self.finish_wait(client, |connection, _| {
-                let protocol = connection.session.protocol;
-                Reply::new(connection.output.buffer(), protocol).error(TEXT);
-                connection.session.close_after_reply = true;
-            });
+            connection.session.close_after_reply = true;
+            self.finish_wait(client, Unblocked::Error(TEXT));
         }
     }
 
@@ -163,10 +125,7 @@ impl EventLoop {
             let (session, client) = (&connection.session, connection.session.id());
             let refusal = refusal_of_wait(self.engine, &mut self.lp, session);
             if let Some(error) = refusal.filter(|_| session.info.claim_wait()) {
-                self.finish_wait(client, |connection, _| {
-                    let protocol = connection.session.protocol;
-                    Reply::new(connection.output.buffer(), protocol).error(error.0.as_bytes());
-                });
+                self.finish_wait(client, Unblocked::Error(&error.0));
             }
         }
         if !self.has_loop() {
@@ -212,8 +171,7 @@ impl EventLoop {
             let Some(client) = self.io.paused.pop_front() else { return };
             let Some(&index) = self.io.by_id.get(&client) else { continue };
             if let Some(Some(connection)) = self.io.connections.get_mut(index) {
-                connection.session.paused = false;
-                self.engine.blocked.fetch_sub(1, Ordering::Relaxed);
+                delivery::unpause(self.engine, &mut connection.session);
                 self.run_for(client, go_on);
             }
         }
@@ -268,12 +226,7 @@ impl EventLoop {
                 self.io.timers.remove(&(at, session.id()));
             }
             let forgotten = self.lend(index, |connection, hands| {
-                let session = &mut connection.session;
-                // Whether or not a writer has served it, it is gone.
-                if !blocking::cancel(hands.engine, session) {
-                    blocking::release(hands.engine, session);
-                }
-                transaction::drop_watches(hands.engine, session);
+                delivery::leave_shards(hands.engine, &mut connection.session);
                 Ok(Next::Close)
             });
             if forgotten.is_some() {

@@ -1,0 +1,128 @@
+//! The test bench's [`Host`]: no files, sockets or threads.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use ochre_cluster::NodeId;
+use ochre_config::{Id, Settings};
+use ochre_resp::parse::Value;
+
+use crate::cluster::moves::Move;
+use crate::commands::migrate::Round;
+use crate::engine::{Engine, Facts, Host, LastSave};
+use crate::mailbox::Wake;
+use crate::transfer::SyncRequest;
+
+pub(super) struct NoProcess;
+
+#[track_caller]
+fn unsupported() -> ! {
+    panic!("this command needs a server process: test it in the conformance crate")
+}
+
+impl Wake for NoProcess {
+    fn wake(&self) {}
+}
+
+impl Host for NoProcess {
+    fn ticks_ns(&self) -> u64 {
+        0
+    }
+
+    fn apply(&self, _: &Settings, _: &[Id]) -> Result<(), (Id, String)> {
+        Ok(())
+    }
+
+    fn rewrite_file(&self, _: &Path, _: &dyn Fn(&[u8]) -> Vec<u8>) -> io::Result<()> {
+        unsupported()
+    }
+
+    fn read_file(&self, _: &Path) -> io::Result<Vec<u8>> {
+        unsupported()
+    }
+
+    fn facts(&self) -> Facts {
+        Facts::default()
+    }
+
+    fn save(&self, _: &'static Engine) -> Result<(), String> {
+        unsupported()
+    }
+
+    fn save_in_background(&self, _: &'static Engine, _: bool) -> io::Result<()> {
+        unsupported()
+    }
+
+    fn save_before_end(&self, _: &'static Engine, _: LastSave) -> bool {
+        unsupported()
+    }
+
+    fn reload(&self, _: &'static Engine) -> Result<(), String> {
+        unsupported()
+    }
+
+    fn send_snapshot(&self, _: &'static Engine, _: SyncRequest) -> io::Result<()> {
+        unsupported()
+    }
+
+    fn write_log(&self, _: &Engine, _: &Settings, _: i64) {}
+
+    fn rewrite_aof(&self, _: &'static Engine) -> io::Result<()> {
+        unsupported()
+    }
+
+    fn reload_aof(&self, _: &'static Engine) -> Result<(), String> {
+        unsupported()
+    }
+
+    fn aof_facts(&self) -> (bool, u64, u64) {
+        (false, 0, 0)
+    }
+
+    fn aof_synced(&self) -> Option<u64> {
+        None
+    }
+
+    fn migrate(&self, _: &'static Engine, _: Box<Round>) {
+        unsupported()
+    }
+
+    fn export_slots(&self, _: &'static Engine, _: Arc<Move>) -> io::Result<()> {
+        unsupported()
+    }
+
+    fn run_aside(&self, _: &'static str, _: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+        unsupported()
+    }
+
+    fn ask_node(&self, _: &Engine, _: &NodeId, _: &[&str]) -> Result<Value, String> {
+        unsupported()
+    }
+
+    fn migrate_connections(&self) -> usize {
+        0
+    }
+
+    fn purge_memory(&self) {
+        unsupported()
+    }
+
+    fn allocator_report(&self) -> String {
+        unsupported()
+    }
+
+    fn takes_long(&self, _: u16) {}
+
+    fn sleep(&self, _: f64) {
+        unsupported()
+    }
+
+    fn log(&self, text: &str) {
+        println!("{text}");
+    }
+
+    fn fail(&self, _: &str) {
+        unsupported()
+    }
+}
