@@ -27,7 +27,10 @@ impl ReplyError {
 
     /// Whether it sends the client of a cluster to another node, or tells it to try again.
     pub fn is_redirection(&self) -> bool {
-        matches!(self.code(), "MOVED" | "ASK" | "TRYAGAIN" | "CROSSSLOT" | "CLUSTERDOWN")
+        matches!(
+            self.code(),
+            "MOVED" | "REDIRECT" | "ASK" | "TRYAGAIN" | "CROSSSLOT" | "CLUSTERDOWN"
+        )
     }
 
     /// The first word: what INFO errorstats counts.

@@ -37,7 +37,6 @@ use crate::turn::{LoopState, Turn};
 /// The answer to a log-in that fails, whatever the reason.
 pub(crate) const WRONG_PASSWORD: ReplyError =
     ReplyError::fixed("WRONGPASS invalid username-password pair or user is disabled.");
-const NO_AUTH: ReplyError = ReplyError::fixed("NOAUTH Authentication required.");
 const FIRST_VERSION: u64 = 1;
 /// Most bytes of a key, and of the client's description, in the log of refusals.
 const OBJECT_BYTES: usize = 4096;
@@ -133,7 +132,7 @@ impl Acl {
     }
 
     /// Makes the gate look at each session again before its next command, also at a command that waits for locks
-    /// ([`crate::gate::is_overtaken`]). For whatever an answer to an administrator promises: pauses, killed clients.
+    /// ([`crate::gate::is_outdated`]). For whatever an answer to an administrator promises: pauses, killed clients.
     pub(crate) fn recheck(&self) {
         self.version.fetch_add(1, Ordering::AcqRel);
     }
@@ -288,14 +287,12 @@ fn renew(engine: &Engine, session: &mut Session) -> bool {
     there
 }
 
-/// Brings the session up to date when users have changed: the gate's first look.
+/// Updates the session's permissions. If its user was deleted, the connection is closed.
 #[cold]
-pub(crate) fn refresh(turn: &mut Turn<'_>) -> Result {
-    if renew(turn.engine, turn.session) {
-        return Ok(());
+pub(crate) fn refresh(turn: &mut Turn<'_>) {
+    if !renew(turn.engine, turn.session) {
+        turn.session.close_after_reply = true;
     }
-    turn.session.close_after_reply = true;
-    Err(NO_AUTH)
 }
 
 /// AUTH and HELLO AUTH. `word` is the command's name as it was sent.

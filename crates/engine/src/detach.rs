@@ -38,8 +38,8 @@ const FEW: i64 = 2000;
 /// Why a command that has passed the gate was put back. It has had no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PutBack {
-    /// It has to pass the gate again ([`crate::gate::is_overtaken`]).
-    Overtaken,
+    /// It has to pass the gate again ([`crate::gate::is_outdated`]).
+    Outdated,
     /// What it needs is in use by a command that takes long.
     InUse(Obstacle),
 }

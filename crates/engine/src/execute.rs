@@ -10,11 +10,11 @@ use ochre_resp::Reply;
 
 use crate::commands::replication::answered;
 use crate::detach::{self, PutBack};
-use crate::gate::{self, Verdict};
+use crate::gate::{self, Gate, Request, Stop};
 use crate::lockplan::Plan;
 use crate::registry::{Row, Run};
 use crate::session::{FLAG_MULTI, Queued, ReplyMode, Session};
-use crate::turn::{LoopState, Turn, env};
+use crate::turn::{LoopState, SessionFn, Turn, env};
 use crate::{apply, blocking, cluster, cut_off, monitor, obey, tracking};
 
 /// What became of a command.
@@ -28,94 +28,117 @@ pub enum Step {
     Wait,
 }
 
-/// Runs one command. `keys` are its keys, hashed, when it is a data command.
+/// Runs one command: the only path for commands from clients, the primary and files.
+///
+/// `keys` are the hashed keys of a data command. `gate` caches the armed rules within a batch.
 // HOT PATH: a small GET or SET allocates nothing from here to the log.
 #[inline]
 pub(crate) fn execute<'a>(
     turn: &mut Turn<'_>,
-    args: &'a [&'a [u8]],
+    gate: &mut Option<Gate>,
     row: Option<&'static Row>,
+    args: &'a [&'a [u8]],
     keys: &'a [Key<'a>],
 ) -> Step {
-    let start = turn.out.buffer().len();
-    let Some(row) = row else {
-        refuse(turn, None, &gate::unknown_command(args));
-        finish_reply(turn, None, start);
-        return Step::Unrun;
-    };
-    let mut step = Step::Done;
-    match gate::check(turn, row, args) {
-        Verdict::Wait => return Step::Wait,
-        Verdict::Close => {
-            turn.session.close_after_reply = true;
-            return Step::Unrun;
+    // A command that is tried again has been shown to monitors already.
+    let mut is_shown = turn.session.held_up_since_ns.is_some();
+    loop {
+        let armed = match *gate {
+            Some(armed) if !gate::is_outdated(turn) => armed,
+            _ => Gate::of_session(turn),
+        };
+        let Some(row) = row else { return stop(turn, None, args, gate::unknown(turn, args)) };
+        // Any other command may change the session or the configuration.
+        *gate = row.is_plain.then_some(armed);
+        let verdict = armed.check(turn, &Request { row, args, script: None });
+        // The gate may have evicted keys. Their invalidations precede the reply, as in Redis.
+        if turn.session.tracking.is_some() {
+            tracking::deliver_own(turn);
         }
-        Verdict::Refuse(error) => {
-            refuse(turn, Some(row), &error);
-            step = Step::Unrun;
+        if let Err(reason) = verdict {
+            return stop(turn, Some(row), args, reason);
         }
-        Verdict::Queue => {
-            queue(turn, row, args);
-            step = Step::Unrun;
+        let start = turn.out.buffer().len();
+        turn.lp.imports = turn.session.imports;
+        let is_monitored = monitor::is_on(turn.engine);
+        if is_monitored && !is_shown && !monitor::is_shown_late(row) {
+            monitor::feed(turn, row, args);
+            is_shown = true;
         }
-        Verdict::Run => {
-            turn.lp.imports = turn.session.imports;
-            let is_late = monitor::is_shown_late(row);
-            let is_new = turn.session.held_up_since_ns.is_none();
-            if !is_late && is_new && monitor::is_on(turn.engine) {
-                monitor::feed(turn, row, args);
-            }
-            run(turn, row, args, keys);
-            match turn.lp.put_back.take() {
-                None => {}
-                Some(PutBack::Overtaken) => return execute(turn, args, Some(row), keys),
-                Some(PutBack::InUse(obstacle)) => return hold_up(turn, obstacle),
-            }
-            if is_late && monitor::is_on(turn.engine) {
-                monitor::feed(turn, row, args);
-            }
-            if turn.session.tracking.is_some() {
-                tracking::after_command(turn, row);
-            }
+        match row.run {
+            Run::Data => run_data(turn, row, args, keys),
+            Run::Session(handler) => run_session(turn, row, args, handler),
         }
+        match turn.lp.put_back.take() {
+            None => {}
+            Some(PutBack::Outdated) => continue,
+            Some(PutBack::InUse(obstacle)) => return hold_up(turn, obstacle),
+        }
+        if is_monitored && monitor::is_shown_late(row) {
+            monitor::feed(turn, row, args);
+        }
+        if turn.session.tracking.is_some() {
+            tracking::after_command(turn, row);
+        }
+        finish(turn, Some(row), start);
+        return Step::Done;
     }
-    if turn.session.asking {
-        cluster::route::end_asking(turn, row);
-    }
-    finish_reply(turn, Some(row), start);
-    step
 }
 
-fn run<'a>(turn: &mut Turn<'_>, row: &'static Row, args: &'a [&'a [u8]], keys: &'a [Key<'a>]) {
-    match row.run {
-        Run::Data => run_data(turn, row, args, keys),
-        Run::Session(run) => {
-            // Scripts do not look at the counts; most others may.
-            if row.spec.group != Group::Scripting {
-                turn.flush_counts();
-            }
-            // Managers ask for a slot's keys, and take what they are not told of for absent.
-            let lists_slots =
-                row.spec.group == Group::Cluster && row.spec.flags.contains(Flags::WALKS_SHARDS);
-            let _whole = match lists_slots.then(|| turn.engine.shards.try_whole()).transpose() {
-                Ok(whole) => whole,
-                Err(obstacle) => {
-                    turn.lp.put_back = Some(PutBack::InUse(obstacle));
-                    return;
-                }
-            };
-            let start = turn.out.buffer().len();
-            if let Err(error) = run(turn, args, row) {
-                turn.out.buffer().truncate(start);
-                fail(turn, row, &error);
-            }
+/// Handles a command that the gate has stopped.
+fn stop(turn: &mut Turn<'_>, row: Option<&Row>, args: &[&[u8]], reason: Stop) -> Step {
+    let start = turn.out.buffer().len();
+    match (reason, row) {
+        (Stop::Wait, _) => return Step::Wait,
+        (Stop::Refuse(error), _) => refuse(turn, row, &error),
+        (Stop::Queue, Some(row)) => queue(turn, row, args),
+        (Stop::Close | Stop::Queue, _) => turn.session.close_after_reply = true,
+    }
+    finish(turn, row, start);
+    Step::Unrun
+}
+
+/// Ends a command whose reply begins at offset `start` of the output.
+#[inline]
+fn finish(turn: &mut Turn<'_>, row: Option<&Row>, start: usize) {
+    if turn.session.asking
+        && let Some(row) = row
+    {
+        cluster::route::end_asking(turn, row);
+    }
+    let session = &turn.session;
+    if session.reply_mode != ReplyMode::On || session.replica.is_some() || session.import.is_some()
+    {
+        suppress_reply(turn, row, start);
+    }
+}
+
+/// Runs a command that acts on the session or the server, and takes its own locks.
+fn run_session(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]], handler: SessionFn) {
+    // Scripts do not look at the counts; most others may.
+    if row.spec.group != Group::Scripting {
+        turn.flush_counts();
+    }
+    // Managers ask for a slot's keys, and take what they are not told of for absent.
+    let lists_slots =
+        row.spec.group == Group::Cluster && row.spec.flags.contains(Flags::WALKS_SHARDS);
+    let _whole = match lists_slots.then(|| turn.engine.shards.try_whole()).transpose() {
+        Ok(whole) => whole,
+        Err(obstacle) => {
+            turn.lp.put_back = Some(PutBack::InUse(obstacle));
+            return;
         }
+    };
+    let start = turn.out.buffer().len();
+    if let Err(error) = handler(turn, args, row) {
+        turn.out.buffer().truncate(start);
+        fail(turn, row, &error);
     }
 }
 
 /// Has the client wait until its next command can have its keys.
 #[cold]
-pub(crate) fn hold_up(turn: &mut Turn<'_>, obstacle: Obstacle) -> Step {
+fn hold_up(turn: &mut Turn<'_>, obstacle: Obstacle) -> Step {
     turn.session.held_up = Some(obstacle);
     let now_ns = turn.engine.host.ticks_ns();
     turn.session.held_up_since_ns.get_or_insert(now_ns);
@@ -124,12 +147,8 @@ pub(crate) fn hold_up(turn: &mut Turn<'_>, obstacle: Obstacle) -> Step {
 
 /// Takes the locks of a data command and runs it.
 /// Sets [`LoopState::put_back`] instead when the command cannot run now.
-pub(crate) fn run_data<'a>(
-    turn: &mut Turn<'_>,
-    row: &'static Row,
-    args: &'a [&'a [u8]],
-    keys: &'a [Key<'a>],
-) {
+#[inline]
+fn run_data<'a>(turn: &mut Turn<'_>, row: &'static Row, args: &'a [&'a [u8]], keys: &'a [Key<'a>]) {
     let engine = turn.engine;
     let locked = match keys {
         [key] => match engine.shards.lock_one_soon(engine.shards.of(key.hash)) {
@@ -148,8 +167,8 @@ pub(crate) fn run_data<'a>(
     if row.spec.flags.contains(Flags::WRITE) {
         locked = blocking::with_destinations(engine, locked);
     }
-    if gate::is_overtaken(turn) {
-        turn.lp.put_back = Some(PutBack::Overtaken);
+    if gate::is_outdated(turn) {
+        turn.lp.put_back = Some(PutBack::Outdated);
         return;
     }
     if detach::is_long(turn, &locked, row, args, keys) {
@@ -337,9 +356,9 @@ pub(crate) fn fail(turn: &mut Turn<'_>, row: &Row, error: &ReplyError) {
     turn.count_error(Some(row), false, error);
 }
 
-/// Drops the reply when CLIENT REPLY says so.
-#[inline]
-fn finish_reply(turn: &mut Turn<'_>, row: Option<&Row>, start: usize) {
+/// Drops the reply to a replica or a slot migration, or as CLIENT REPLY demands.
+#[cold]
+fn suppress_reply(turn: &mut Turn<'_>, row: Option<&Row>, start: usize) {
     if turn.session.replica.is_some()
         && turn.out.buffer().len() > start
         && !row.is_some_and(|row| matches!(row.spec.name, "sync" | "psync"))

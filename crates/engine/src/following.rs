@@ -18,14 +18,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ochre_command::ReplyError;
-use ochre_command::spec::Flags;
-
 use crate::engine::Engine;
-use crate::gate::may_write;
-use crate::registry::Row;
-use crate::session::{FLAG_CAPA_REDIRECT, FLAG_READONLY};
-use crate::turn::{LoopState, Turn};
+use crate::turn::LoopState;
 
 /// The server that is followed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,15 +70,6 @@ pub struct LinkView {
     pub incoming: Option<Incoming>,
 }
 
-/// The stream of a primary from which to go on after a restart.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Resume {
-    /// Offset after the last byte.
-    pub offset: u64,
-    /// The database that is selected there.
-    pub db: u16,
-}
-
 /// See the module's head.
 #[derive(Debug)]
 pub struct Following {
@@ -102,13 +87,6 @@ pub struct Following {
     halts: AtomicUsize,
     view: Mutex<LinkView>,
 }
-
-const READ_ONLY: ReplyError =
-    ReplyError::fixed("READONLY You can't write against a read only replica.");
-/// The answer of a replica whose data may be old, when it is not to serve it.
-pub(crate) const MASTER_DOWN: ReplyError = ReplyError::fixed(
-    "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
-);
 
 impl Following {
     /// No primary, with so many loops.
@@ -278,54 +256,6 @@ impl LoopState {
     pub(crate) fn is_read_only(&self) -> bool {
         self.follows && !self.must_obey() && self.live.settings.replica.read_only
     }
-}
-
-/// The primary, for a client that has said that it follows redirections (CLIENT CAPA REDIRECT) and whose command
-/// belongs there: one that writes, or reads without READONLY.
-fn redirects_to(turn: &Turn<'_>, row: &Row) -> Option<Primary> {
-    let info = &turn.session.info;
-    if turn.lp.must_obey() || !info.has_flag(FLAG_CAPA_REDIRECT) {
-        return None;
-    }
-    let flags = row.spec.flags;
-    let reads = flags.contains(Flags::READONLY) && !info.has_flag(FLAG_READONLY);
-    if reads || flags.contains(Flags::WRITE) { turn.engine.following.primary() } else { None }
-}
-
-/// Why a replica does not run a client's command.
-#[cold]
-pub(crate) fn refusal(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> Option<ReplyError> {
-    let writes = |row: &Row| row.spec.flags.contains(Flags::WRITE);
-    if let Some(primary) = redirects_to(turn, row) {
-        return Some(ReplyError::new(format!("REDIRECT {}:{}", primary.host, primary.port)));
-    }
-    if turn.lp.is_read_only() {
-        let is_write = match row.spec.name {
-            "exec" => {
-                let queue = turn.session.multi.iter().flat_map(|multi| &multi.queue);
-                queue.into_iter().any(|queued| writes(turn.engine.registry.row(queued.row)))
-            }
-            _ => writes(row),
-        };
-        if is_write {
-            return Some(READ_ONLY);
-        }
-    }
-    let stale = !turn.lp.live.settings.replica.serve_stale && !turn.engine.following.is_linked();
-    let runs_stale = |row: &Row| row.spec.flags.contains(Flags::STALE);
-    let queue = turn.session.multi.iter().flat_map(|multi| &multi.queue);
-    let mut queued = queue.map(|queued| turn.engine.registry.row(queued.row));
-    let may_run = match row.spec.name {
-        // It has become stale since they were queued.
-        "exec" => queued.all(runs_stale),
-        _ => runs_stale(row),
-    };
-    if stale && !may_run {
-        // What writes is told so above; the rest must not read.
-        debug_assert!(!turn.lp.is_read_only() || !may_write(turn, row, args) || !writes(row));
-        return Some(MASTER_DOWN);
-    }
-    None
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //!
 //! Their effects belong to the data set already. So nothing that limits clients applies to them: no passwords and
 //! access rules, no limits of memory, values or output, no pause, no role, no missing replicas, no trouble with
-//! the disk. The gate sends them here (`check`), and refuses only what cannot stand in a stream.
+//! the disk. The gate refuses only what cannot stand in a stream.
 //!
 //! **Errors are never silent.** Each command that gives an error is logged, the first `ERRORS_SHOWN` one by one.
 //! A command that a file cannot mean (`stops`) ends its replay: the start fails with the file, the offset and the
@@ -11,12 +11,11 @@
 use std::sync::atomic::Ordering;
 
 use ochre_command::ReplyError;
-use ochre_command::outcome::wrong_arity;
 use ochre_command::spec::Flags;
 
 use crate::apply;
-use crate::gate::{self, Verdict};
-use crate::registry::{Row, Run};
+use crate::gate;
+use crate::registry::Row;
 use crate::session::Session;
 use crate::turn::{LoopState, Turn};
 
@@ -71,35 +70,6 @@ pub(crate) fn allow_all(session: &mut Session) {
     session.access.authenticated = true;
 }
 
-/// The gate of obeyed commands.
-#[cold]
-pub(crate) fn check(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> Verdict {
-    if !row.spec.accepts(args.len()) {
-        return Verdict::Refuse(wrong_arity(&row.full_name));
-    }
-    if !row.subcommands.is_empty() || !may_stand_in_stream(row) {
-        let source = match turn.lp.source {
-            Source::Primary => "from a primary",
-            _ => "in an append-only file",
-        };
-        return Verdict::Refuse(ReplyError::new(format!(
-            "ERR '{}' is not accepted {source}",
-            row.full_name
-        )));
-    }
-    if turn.lp.source == Source::Primary
-        && turn.engine.saves.has_trouble()
-        && row.spec.flags.contains(Flags::WRITE)
-    {
-        warn_of_disk(turn);
-    }
-    let ends_multi = matches!(row.spec.name, "exec" | "discard" | "multi");
-    if turn.session.multi.is_some() && !ends_multi {
-        return Verdict::Queue;
-    }
-    Verdict::Run
-}
-
 /// Logs every ten seconds that this replica's own copy on disk is out of date. The replica goes on: if one full
 /// disk ended all replicas, the primary would be alone.
 #[cold]
@@ -110,19 +80,6 @@ fn warn_of_disk(turn: &Turn<'_>) {
         let text = "Replica is applying a command even though it is unable to write to disk.";
         turn.engine.host.log(text);
     }
-}
-
-/// Whether a command may stand in a replication stream or an append-only file.
-fn may_stand_in_stream(row: &Row) -> bool {
-    const ALONE: [&str; 9] =
-        ["multi", "exec", "discard", "select", "ping", "echo", "replconf", "publish", "spublish"];
-    const SCRIPTS: [&str; 5] = ["eval", "evalsha", "fcall", "script", "function"];
-    matches!(row.run, Run::Data)
-        || ALONE.contains(&row.spec.name)
-        || SCRIPTS.iter().any(|name| {
-            row.full_name == *name
-                || row.full_name.strip_prefix(name).is_some_and(|rest| rest.starts_with('|'))
-        })
 }
 
 /// Whether an error ends the replay of a file. A command that was refused before it ran is none that a server
@@ -155,8 +112,13 @@ fn shown(text: &str) -> String {
 }
 
 /// Before an obeyed command runs: `raw` are its bytes.
-pub(crate) fn begin(turn: &mut Turn<'_>, raw: &[u8]) {
+pub(crate) fn begin(turn: &mut Turn<'_>, row: Option<&Row>, raw: &[u8]) {
     if turn.lp.source == Source::Primary {
+        if turn.engine.saves.has_trouble()
+            && row.is_some_and(|row| row.spec.flags.contains(Flags::WRITE))
+        {
+            warn_of_disk(turn);
+        }
         turn.lp.work.raw.extend_from_slice(raw);
     }
 }

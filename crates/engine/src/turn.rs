@@ -14,6 +14,7 @@ use ochre_keyspace::expire::ExpireCycle;
 use ochre_keyspace::lazyfree::Bin;
 use ochre_keyspace::lock::{Locked, ShardId};
 use ochre_keyspace::shard::Shard;
+use ochre_resp::request::ArgRange;
 use ochre_resp::{Output, Reply};
 
 use crate::detach::PutBack;
@@ -21,7 +22,6 @@ use crate::engine::{Engine, Pause};
 use crate::live::Live;
 use crate::obey::{Obeyed, Source};
 use crate::own_keys::OwnKeys;
-use crate::pipeline::Room;
 use crate::registry::{Row, RowId};
 use crate::session::{ClientInfo, Session, WaitingCall};
 
@@ -82,8 +82,8 @@ pub struct LoopState {
     pub imports: bool,
     /// The loop brings the counts into the shared statistics itself, once a turn, before replies go out.
     pub defers_counts: bool,
-    /// Room for the commands of a batch.
-    pub(crate) room: Room,
+    /// Positions of the current batch's arguments in the input. Kept to reuse the allocation.
+    pub(crate) arg_ranges: Vec<ArgRange>,
 }
 
 impl LoopState {
@@ -116,7 +116,7 @@ impl LoopState {
             obeyed: Obeyed::default(),
             imports: false,
             defers_counts: false,
-            room: Room::default(),
+            arg_ranges: Vec::new(),
         })
     }
 

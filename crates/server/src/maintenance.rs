@@ -173,7 +173,7 @@ impl Maintenance {
         }
         self.more |= !paused
             && over_maxmemory(lp)
-            && ochre_engine::gate::make_room(engine, lp)
+            && ochre_engine::eviction::make_room(engine, lp)
             && over_maxmemory(lp);
         if !self.more {
             self.compact(engine, clock, now_ns + STEP_NS);

@@ -3,7 +3,7 @@
 //!
 //! Event loops read the map of the cluster, an immutable [`View`], and keep it until its version changes. **A change of the
 //! map holds from its publication on**: it makes every command pass the gate again that has not got its locks yet
-//! (`gate::is_overtaken`), as changes of users and pauses do. So no write lands in a slot that this node has given
+//! (`gate::is_outdated`), as changes of users and pauses do. So no write lands in a slot that this node has given
 //! away, and no read misses a key that MIGRATE has just taken.
 
 pub mod data;

@@ -20,7 +20,7 @@ use crate::commands::scripting::{ANY_KEYS, ANY_KEYS_RO, RUNS, RUNS_RO, split_key
 use crate::registry::{Row, SessionRow};
 use crate::script::Kind;
 use crate::script::local::{self, Local};
-use crate::script::running::{self, Call, Rules};
+use crate::script::running::{self, Call};
 use crate::turn::{SessionFn, Turn};
 
 const COST: &str = "Depends on the function that is executed.";
@@ -146,12 +146,11 @@ fn fcall(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
         let bad_number = ReplyError::fixed("ERR Bad number of keys provided");
         let (keys, rest) = split_keys(args, bad_number)?;
         let facts = &callable.facts;
-        let read_only = row.spec.flags.contains(Flags::READONLY);
         let call = Call {
             kind: Kind::Function,
             name: facts.name.as_bytes(),
             function: &callable.function,
-            rules: Rules::of(turn, Some(facts.flags), read_only)?,
+            script: running::admit(turn, row, args, Some(facts.flags))?,
             confined: false,
             widened: &facts.widened,
             keys,

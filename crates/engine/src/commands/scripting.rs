@@ -18,7 +18,7 @@ use crate::commands::help;
 use crate::registry::{Row, SessionRow};
 use crate::script::Kind;
 use crate::script::local::{self, Chunk, Local};
-use crate::script::running::{self, Call, Rules};
+use crate::script::running::{self, Call};
 use crate::session::FLAG_DEBUGS;
 use crate::turn::{SessionFn, Turn};
 
@@ -249,12 +249,11 @@ fn run(
 ) -> Result {
     let script = &chunk.script;
     script.used.store(turn.lp.now.unix_us, Ordering::Relaxed);
-    let read_only = row.spec.flags.contains(Flags::READONLY);
     let call = Call {
         kind: Kind::Script,
         name: &script.sha,
         function: &chunk.function,
-        rules: Rules::of(turn, script.flags, read_only)?,
+        script: running::admit(turn, row, command, script.flags)?,
         confined: script.proven,
         widened: &script.widened,
         keys,

@@ -19,7 +19,7 @@ use crate::blocking;
 use crate::detach::{self, PutBack};
 use crate::engine::Engine;
 use crate::execute::{self, show_multi};
-use crate::gate;
+use crate::gate::{self, Gate, Request};
 use crate::lockplan::Plan;
 use crate::monitor;
 use crate::registry::{Row, Run, SessionRow};
@@ -188,8 +188,8 @@ fn exec(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     if multi.queue.iter().any(writes) {
         locked = blocking::with_destinations(engine, locked);
     }
-    if gate::is_overtaken(turn) {
-        turn.lp.put_back = Some(PutBack::Overtaken);
+    if gate::is_outdated(turn) {
+        turn.lp.put_back = Some(PutBack::Outdated);
         turn.session.multi = Some(multi);
         show_multi(turn);
         return Ok(());
@@ -301,9 +301,8 @@ fn run_one(
     if !is_late && monitor::is_on(turn.engine) {
         monitor::feed(turn, row, args);
     }
-    if !turn.session.access.unrestricted
-        && let Err(error) = crate::acl::check_again(turn, row, args)
-    {
+    let request = Request { row, args, script: None };
+    if let Err(error) = Gate::arm(turn, gate::EXEC).check_nested(turn, &request) {
         execute::fail(turn, row, &error);
         return locked;
     }

@@ -131,7 +131,13 @@ impl ScriptEngine {
     /// The answer to commands while a script runs too long.
     #[inline]
     pub(crate) fn busy(&self) -> Option<ReplyError> {
-        (self.busy.load(Ordering::Relaxed) > 0).then(|| self.busy_text())
+        self.is_busy().then(|| self.busy_text())
+    }
+
+    /// Whether a script has run for longer than `busy-reply-threshold`.
+    #[inline]
+    pub(crate) fn is_busy(&self) -> bool {
+        self.busy.load(Ordering::Relaxed) > 0
     }
 
     #[cold]

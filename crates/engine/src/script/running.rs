@@ -37,13 +37,14 @@ use smallvec::SmallVec;
 
 use crate::detach::{self, PutBack};
 use crate::engine::Engine;
+use crate::gate::{Gate, Request, ScriptState};
 use crate::lockplan::Plan;
 use crate::registry::{Row, Run};
 use crate::script::local::Local;
 use crate::script::{Kind, Slow};
 use crate::session::Session;
 use crate::turn::{LoopState, Turn, env};
-use crate::{acl, blocking, cluster, cut_off, execute, gate, monitor, obey, tracking};
+use crate::{acl, blocking, cut_off, execute, gate, monitor, obey, tracking};
 
 /// Words of the calling command that FUNCTION STATS shows, and bytes of each.
 const SHOWN_WORDS: usize = 32;
@@ -51,64 +52,18 @@ const SHOWN_BYTES: usize = 1024;
 /// Time that a script runs before its keys leave their shards, in nanoseconds.
 const DETACH_NS: u64 = 1_000_000;
 
-/// What a script may do.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Rules {
-    /// No command that writes.
-    pub(crate) read_only: bool,
-    /// Memory does not matter.
-    pub(crate) allow_oom: bool,
-    /// In a cluster: all keys are of one slot.
-    one_slot: bool,
-}
-
-impl Rules {
-    /// The rules of a script with these flags (none: it has no first line that says so), called by a
-    /// command that may be of the `_RO` kind.
-    pub(crate) fn of(
-        turn: &Turn<'_>,
-        flags: Option<shebang::Flags>,
-        ro_command: bool,
-    ) -> Result<Self> {
-        let Some(flags) = flags else {
-            return Ok(Self { read_only: ro_command, ..Self::default() });
-        };
-        let is_in_cluster = turn.engine.cluster.is_on();
-        if is_in_cluster && flags.has(shebang::Flags::NO_CLUSTER) {
-            return Err(ReplyError::fixed(
-                "ERR Can not run script on cluster, 'no-cluster' flag is set.",
-            ));
-        }
-        let no_writes = flags.has(shebang::Flags::NO_WRITES);
-        if ro_command && !no_writes {
-            return Err(ReplyError::fixed(
-                "ERR Can not execute a script with write flag using *_ro command.",
-            ));
-        }
-        if !no_writes && turn.lp.is_read_only() {
-            return Err(ReplyError::fixed("READONLY You can't write against a read only replica."));
-        }
-        let stale = turn.lp.follows
-            && !turn.lp.must_obey()
-            && !turn.live().settings.replica.serve_stale
-            && !turn.engine.following.is_linked();
-        if stale && !flags.has(shebang::Flags::ALLOW_STALE) {
-            return Err(crate::following::MASTER_DOWN);
-        }
-        let allow_oom = flags.has(shebang::Flags::ALLOW_OOM) || no_writes;
-        if !allow_oom && is_short_of_memory(turn.lp) {
-            return Err(ReplyError::fixed(
-                "OOM allow-oom flag is not set on the script, can not run it when used memory > \
-                 'maxmemory'",
-            ));
-        }
-        let one_slot = is_in_cluster && !flags.has(shebang::Flags::ALLOW_CROSS_SLOT);
-        Ok(Self { read_only: no_writes, allow_oom, one_slot })
-    }
-}
-
-fn is_short_of_memory(lp: &LoopState) -> bool {
-    !lp.must_obey() && lp.live.maxmemory > 0 && ochre_base::memory::used() > lp.live.maxmemory
+/// Passes a script with these flags through the gate. `row` and `args` are those of EVAL or FCALL.
+pub(crate) fn admit(
+    turn: &mut Turn<'_>,
+    row: &Row,
+    args: &[&[u8]],
+    flags: Option<shebang::Flags>,
+) -> Result<ScriptState> {
+    let by_ro_command = row.spec.name.ends_with("_ro");
+    let script = ScriptState { flags, by_ro_command, ..ScriptState::default() };
+    let request = Request { row, args, script: Some(&script) };
+    Gate::arm(turn, gate::SCRIPT_START).check_nested(turn, &request)?;
+    Ok(script)
 }
 
 /// What to run.
@@ -118,7 +73,7 @@ pub(crate) struct Call<'a> {
     /// What error texts call it.
     pub(crate) name: &'a [u8],
     pub(crate) function: &'a Function,
-    pub(crate) rules: Rules,
+    pub(crate) script: ScriptState,
     /// It is proven to stay within its declared keys.
     pub(crate) confined: bool,
     /// It left them once.
@@ -140,10 +95,9 @@ pub(crate) struct Running {
     locked: Option<Locked<'static>>,
     right: Option<ScriptLock<'static>>,
     kind: Kind,
-    rules: Rules,
-    oom: bool,
+    script: ScriptState,
+    gate: Gate,
     logged: bool,
-    wrote: bool,
     /// It has read something for a client that caches.
     read: bool,
     widened: bool,
@@ -152,8 +106,6 @@ pub(crate) struct Running {
     /// When it ran its first command, or was interrupted for the first time: a look at the clock less.
     started_ns: Option<u64>,
     slow: Option<Arc<Slow>>,
-    /// In a cluster: the slot of the keys so far.
-    slot: Option<u16>,
     /// Its declared keys, one after another, and where each ends.
     declared: (Vec<u8>, Vec<usize>),
     /// Its keys may leave their shards when it has run for a while.
@@ -172,17 +124,15 @@ impl Running {
             locked: None,
             right: None,
             kind: Kind::Script,
-            rules: Rules::default(),
-            oom: false,
+            script: ScriptState::default(),
+            gate: Gate::default(),
             logged: true,
-            wrote: false,
             read: false,
             widened: false,
             name: Vec::new(),
             command: Vec::new(),
             started_ns: None,
             slow: None,
-            slot: None,
             declared: Default::default(),
             may_detach: false,
             detached: None,
@@ -191,17 +141,15 @@ impl Running {
 
     fn begin(&mut self, turn: &Turn<'_>, call: &Call<'_>) {
         self.kind = call.kind;
-        self.rules = call.rules;
-        self.oom = is_short_of_memory(turn.lp);
+        self.script = call.script.clone();
+        self.gate = Gate::of_script(turn);
         self.logged = true;
-        self.wrote = false;
         self.read = false;
         self.widened = false;
         self.started_ns = None;
-        self.slot = match call.rules.one_slot {
-            true => call.keys.first().map(|key| slot_of(key)),
-            false => None,
-        };
+        if turn.engine.cluster.is_on() {
+            self.script.slot.set(call.keys.first().map(|key| slot_of(key)));
+        }
         let (names, ends) = &mut self.declared;
         names.clear();
         ends.clear();
@@ -235,8 +183,8 @@ pub(crate) fn run(local: &mut Local, turn: &mut Turn<'_>, row: &Row, call: &Call
         local.spare = Some(state);
         return;
     };
-    if !in_transaction && gate::is_overtaken(turn) {
-        turn.lp.put_back = Some(PutBack::Overtaken);
+    if !in_transaction && gate::is_outdated(turn) {
+        turn.lp.put_back = Some(PutBack::Outdated);
         local.spare = Some(state);
         return;
     }
@@ -332,100 +280,26 @@ fn lock(
     let mut plan = Plan::none();
     plan.add_keys(&engine.shards, &keys);
     let locked = detach::lock(turn, &plan, |locked| locked.missing(&keys))?;
-    if call.rules.read_only {
+    if call.script.is_read_only() {
         return Some((locked, right));
     }
     Some((blocking::with_destinations(engine, locked), right))
 }
 
-/// Why a command of a script does not run.
-fn check<'e>(
-    state: &mut Running,
-    args: &[&[u8]],
-) -> std::result::Result<&'e Row, (Option<&'e Row>, ReplyError)>
-where
-    'static: 'e,
-{
-    let registry = state.engine.registry;
-    let unknown = ReplyError::fixed("ERR Unknown Redis command called from script");
-    let row = registry.resolve_called(args).ok_or((None, unknown.clone()))?;
-    if !row.subcommands.is_empty() && args.len() > 1 {
-        return Err((None, unknown));
-    }
-    let refuse = |text| Err((Some(row), ReplyError::fixed(text)));
-    if !row.spec.accepts(args.len()) {
-        return refuse("ERR Wrong number of args calling Redis command from script");
-    }
-    let flags = row.spec.flags;
-    if state.engine.cluster.is_on()
-        && !state.lp.must_obey()
-        && let Some(error) = cluster::route::refusal_in_script(&mut state.turn(), row, args)
-    {
-        return Err((Some(row), error));
-    }
-    if state.rules.one_slot && !state.lp.must_obey() && !state.keeps_to_slot(row, args) {
-        return refuse("ERR Script attempted to access keys that do not hash to the same slot");
-    }
-    if flags.contains(Flags::WRITE) && state.lp.is_read_only() {
-        return refuse("READONLY You can't write against a read only replica.");
-    }
-    let stale = state.lp.follows
-        && !state.lp.must_obey()
-        && !state.lp.live.settings.replica.serve_stale
-        && !state.engine.following.is_linked();
-    if stale && !flags.contains(Flags::STALE) {
-        return refuse("ERR Can not execute the command on a stale replica");
-    }
-    let all_allowed = state.engine.scripts_run_all.load(Ordering::Relaxed);
-    if flags.contains(Flags::NOSCRIPT) && !all_allowed {
-        return refuse("ERR This Redis command is not allowed from script");
-    }
-    if flags.contains(Flags::BLOCKING) && state.lp.live.settings.compat == Compat::Redis70 {
-        refuse_blocking(row, args).map_err(|error| (Some(row), error))?;
-    }
-    if state.rules.read_only && flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE)) {
-        return refuse("ERR Write commands are not allowed from read-only scripts.");
-    }
-    if flags.contains(Flags::WRITE)
-        && !state.wrote
-        && !state.lp.must_obey()
-        && let Some(error) = gate::cannot_write(&state.turn())
-    {
-        return Err((Some(row), error));
-    }
-    if state.oom && !state.rules.allow_oom && !state.wrote && flags.contains(Flags::DENYOOM) {
-        return refuse("OOM command not allowed when used memory > 'maxmemory'.");
-    }
-    if !state.session.access.unrestricted {
-        let checked = acl::check_in_script(&mut state.turn(), row, args);
-        checked.map_err(|error| (Some(row), error))?;
-    }
-    Ok(row)
-}
-
-/// Redis 7.0 refuses commands that may block; later releases let them run as if their time was out.
-fn refuse_blocking(row: &Row, args: &[&[u8]]) -> Result {
-    let name = row.spec.name;
-    if !name.starts_with("xread") {
-        return Err(ReplyError::fixed("ERR This Redis command is not allowed from script"));
-    }
-    if args.iter().any(|word| word.eq_ignore_ascii_case(b"block")) {
-        return Err(ReplyError::new(format!(
-            "ERR {name} command is not allowed with BLOCK option from scripts"
-        )));
-    }
-    Ok(())
-}
-
 impl Running {
-    /// Whether a command's keys are of the slot of all keys before.
-    fn keeps_to_slot(&mut self, row: &Row, args: &[&[u8]]) -> bool {
-        let mut keeps = true;
-        each_key(&row.spec, args, |at, _| {
-            let slot = slot_of(args[at]);
-            keeps &= *self.slot.get_or_insert(slot) == slot;
-        });
-        keeps
+    /// Looks up a command of the script and passes it through the gate.
+    fn admit(
+        &mut self,
+        args: &[&[u8]],
+    ) -> std::result::Result<&'static Row, (Option<&'static Row>, ReplyError)> {
+        let Self { engine, lp, session, scratch: out, script, gate, .. } = self;
+        let found = engine.registry.resolve_called(args);
+        let Some(row) = found.filter(|row| row.subcommands.is_empty() || args.len() < 2) else {
+            return Err((None, ReplyError::fixed("ERR Unknown Redis command called from script")));
+        };
+        let mut turn = Turn { engine, lp, session, out, held: None };
+        let request = Request { row, args, script: Some(script) };
+        gate.check_nested(&mut turn, &request).map(|()| row).map_err(|error| (Some(row), error))
     }
 
     fn declared_keys(&self) -> impl Iterator<Item = &[u8]> {
@@ -587,8 +461,8 @@ impl Running {
 
     /// Notes that the script changes data: from here on it cannot be ended.
     fn note_write(&mut self) {
-        if !self.wrote {
-            self.wrote = true;
+        if !self.script.has_written {
+            self.script.has_written = true;
             if let Some(slow) = &self.slow {
                 slow.wrote.store(true, Ordering::Release);
             }
@@ -609,7 +483,7 @@ impl Running {
             name: self.name.clone(),
             command: self.command.clone(),
             since_ns,
-            wrote: AtomicBool::new(self.wrote),
+            wrote: AtomicBool::new(self.script.has_written),
             killed: AtomicBool::new(false),
         });
         self.engine.scripts.add_slow(Arc::clone(&slow));
@@ -625,7 +499,7 @@ const NO_LOCKS: ReplyError = ReplyError::fixed("ERR the script's locks are in us
 
 impl Host for Box<Running> {
     fn call(&mut self, args: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>) {
-        let row = match check(self, args) {
+        let row = match self.admit(args) {
             Ok(row) => row,
             Err((row, error)) => {
                 let text = wording::of(self.lp.live.settings.compat, &error.0);
@@ -634,7 +508,6 @@ impl Host for Box<Running> {
                 return;
             }
         };
-        let row: &'static Row = self.engine.registry.row(row.id);
         let mut own_name = Vec::new();
         let args = match row.is_renamed {
             true => {
