@@ -1,16 +1,11 @@
 //! ACL rules on the default user; what the list of users says of it is understood again, and then says the same.
 
-use std::sync::OnceLock;
-
 use ochre_acl::{Context, Users};
 use ochre_base::compat::Compat;
-use ochre_engine::registry::Registry;
 
 /// See the module's head.
 pub fn check(data: &[u8]) {
-    static TABLE: OnceLock<Registry> = OnceLock::new();
-    let table =
-        TABLE.get_or_init(|| Registry::new(ochre_families::TABLES, ochre_engine::commands::TABLES));
+    let table = ochre_engine::commands::table::standard();
     let context = Context { commands: table, all_channels: false, terse: false };
     // A parenthesis within a pattern of a selector is written as it is, which cannot be read again: the peers
     // have the same gap.

@@ -13,7 +13,7 @@
 
 use ochre_command::Reply;
 
-use crate::registry::{Registry, Row};
+use crate::state::registry::{Registry, Row};
 
 /// One argument.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -374,7 +374,7 @@ mod tests {
     /// Every row's syntax parses to something that names its arguments.
     #[test]
     fn every_row_parses() {
-        let table = Registry::new(ochre_families::TABLES, crate::commands::TABLES);
+        let table = crate::commands::table::standard();
         for row in table.rows() {
             let parsed = parse(row.spec.syntax);
             assert_eq!(parsed.is_empty(), row.spec.syntax.is_empty(), "{}", row.full_name);

@@ -1,52 +1,29 @@
-//! Execution of commands, without I/O: sessions, the gate, locks from a command's keys, transactions,
-//! blocking, and what the loops tell one another.
+//! Executes commands, without I/O. Read the modules from the bottom up:
 //!
-//! The way of a command: [`pipeline`] parses a batch and prefetches what it will touch; [`execute`]
-//! resolves the row, passes the [`gate`], takes the locks ([`lockplan`]), runs the handler, serves
-//! waiting clients ([`blocking`]), appends the effects to the log, lets the locks go, and counts.
+//! | layer | modules | content |
+//! |---|---|---|
+//! | 1 | [`state`] | data that all threads share |
+//! | 2 | [`engine`], [`host`], [`worker`], [`session`], [`context`] | one server, its process, one thread, one client, one command |
+//! | 3 | [`actions`] | operations on those that run no command |
+//! | 4 | [`request`], [`maintenance`], [`cluster`] | the path of a command; eviction; routing and slot migration |
+//! | 5 | [`commands`] | handlers of commands that act on the session or the server |
+//!
+//! Handlers of commands on keys are in `ochre-families`. `testing` is the test bench.
 
 #![forbid(unsafe_code)]
 
-pub mod acl;
-pub mod ahead;
-pub mod apply;
-pub mod blocking;
-mod client_filter;
-pub mod clients;
+pub mod actions;
 pub mod cluster;
 pub mod commands;
-mod cut_off;
-pub mod delivery;
-mod detach;
-mod digest;
+pub mod context;
 pub mod docs;
 pub mod engine;
-pub mod eviction;
-pub mod execute;
-pub mod failover;
-pub mod field_expiry;
-pub mod following;
-mod gate;
-pub mod live;
-pub mod loading;
-pub mod lockplan;
-pub mod mailbox;
-pub mod monitor;
-pub mod obey;
-pub mod own_keys;
-pub mod pipeline;
-pub mod pubsub;
-pub mod registry;
-pub mod replay;
-pub mod replicas;
-pub mod saves;
-pub mod script;
+pub mod host;
+pub mod maintenance;
+pub mod request;
 pub mod session;
-pub mod shutdown;
-pub mod slowlog;
+pub mod state;
 #[cfg(all(test, not(feature = "shuttle")))]
 mod testing;
-pub mod tracking;
-pub mod transfer;
-pub mod turn;
 pub mod version;
+pub mod worker;

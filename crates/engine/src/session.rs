@@ -3,216 +3,22 @@
 //! [`Session`] belongs to the client's loop and needs no lock. [`ClientInfo`] is the part that other
 //! loops may read (CLIENT LIST, INFO): atomics that only the owner writes, and names behind a mutex.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use ochre_acl::User;
 use ochre_base::clock::Millis;
 use ochre_keyspace::detach::Obstacle;
 use ochre_keyspace::shard::{DbIndex, Waiter, WatchFlag};
+use ochre_pubsub::Kind;
 use ochre_resp::Protocol;
 
-use crate::acl::Access;
 use crate::cluster::moves::Move;
-use crate::pubsub::Subscriptions;
-use crate::registry::RowId;
-use crate::replicas::{AckWait, Replica};
-use crate::tracking::Tracking;
-use crate::transfer::{SnapshotKind, StreamReader};
-
-/// What other loops may read of a client.
-#[derive(Debug)]
-pub struct ClientInfo {
-    /// Unique for the life of the process, from 1.
-    pub id: u64,
-    /// The loop that owns it.
-    pub event_loop: u16,
-    /// Peer's address.
-    pub addr: String,
-    /// Our address.
-    pub laddr: String,
-    /// File descriptor, for CLIENT LIST.
-    pub fd: i32,
-    /// It came by the unix socket.
-    pub is_unix: bool,
-    /// When it connected, in Unix seconds.
-    pub created: i64,
-    /// When it last sent something, in Unix seconds.
-    pub last_seen: AtomicI64,
-    /// Selected database.
-    pub db: AtomicU16,
-    /// Protocol version: 2 or 3.
-    pub protocol: AtomicU16,
-    /// Queued commands, plus one; 0 outside MULTI.
-    pub multi: AtomicU32,
-    /// Watched keys.
-    pub watching: AtomicU32,
-    /// Channels, patterns and shard channels it listens to.
-    pub subscriptions: [AtomicU32; 3],
-    /// The client that its invalidations go to; 0: itself; -1: it does not track.
-    pub redirect: AtomicI64,
-    /// Last command's row, plus one.
-    pub last_row: AtomicU16,
-    /// Bytes in the query buffer, and its free room.
-    pub query_bytes: AtomicU64,
-    /// Free room of the query buffer.
-    pub query_room: AtomicU64,
-    /// Bytes of queued commands.
-    pub multi_bytes: AtomicU64,
-    /// Bytes of pending output.
-    pub output_bytes: AtomicU64,
-    /// All memory of the client.
-    pub memory: AtomicU64,
-    /// Bytes received.
-    pub net_in: AtomicU64,
-    /// Bytes sent.
-    pub net_out: AtomicU64,
-    /// Commands run.
-    pub commands: AtomicU64,
-    /// Bits: see the `FLAG_` constants.
-    pub flags: AtomicU32,
-    /// Something has asked to close it; its loop will.
-    pub doomed: AtomicBool,
-    /// Names it gave itself.
-    pub names: Mutex<Names>,
-    /// What it waits with, for CLIENT UNBLOCK to claim.
-    pub waiting: Mutex<Option<Arc<Waiter>>>,
-}
-
-/// Flag of [`ClientInfo`]: blocked.
-pub const FLAG_BLOCKED: u32 = 1;
-/// Flag of [`ClientInfo`]: inside MULTI.
-pub const FLAG_MULTI: u32 = 1 << 1;
-/// Flag of [`ClientInfo`]: MONITOR.
-pub const FLAG_MONITOR: u32 = 1 << 2;
-/// Flag of [`ClientInfo`]: will be closed after its reply.
-pub const FLAG_CLOSING: u32 = 1 << 4;
-/// Flag of [`ClientInfo`]: CLIENT NO-EVICT.
-pub const FLAG_NO_EVICT: u32 = 1 << 5;
-/// Flag of [`ClientInfo`]: CLIENT NO-TOUCH.
-pub const FLAG_NO_TOUCH: u32 = 1 << 6;
-/// Flag of [`ClientInfo`]: CLIENT IMPORT-SOURCE.
-pub const FLAG_IMPORTS: u32 = 1 << 15;
-/// Flag of [`ClientInfo`]: not yet authenticated.
-pub const FLAG_UNAUTHENTICATED: u32 = 1 << 7;
-/// Flag of [`ClientInfo`]: READONLY, so that it may read from a replica.
-pub const FLAG_READONLY: u32 = 1 << 16;
-/// Flag of [`ClientInfo`]: CLIENT CAPA REDIRECT.
-pub const FLAG_CAPA_REDIRECT: u32 = 1 << 8;
-
-/// Flag of [`ClientInfo`]: it listens to channels.
-pub const FLAG_PUBSUB: u32 = 1 << 9;
-/// Flag of [`ClientInfo`]: CLIENT TRACKING.
-pub const FLAG_TRACKING: u32 = 1 << 10;
-/// Flag of [`ClientInfo`]: CLIENT TRACKING by prefix.
-pub const FLAG_TRACKING_BCAST: u32 = 1 << 11;
-/// Flag of [`ClientInfo`]: the client it redirects invalidations to has gone.
-pub const FLAG_TRACKING_BROKEN: u32 = 1 << 12;
-
-/// Flag of [`ClientInfo`]: a replica.
-pub const FLAG_REPLICA: u32 = 1 << 13;
-
-/// Flag of [`ClientInfo`]: the link to our primary.
-pub const FLAG_PRIMARY: u32 = 1 << 14;
-
-/// Flag of [`ClientInfo`]: SCRIPT DEBUG YES, which is not supported: its scripts are refused.
-pub const FLAG_DEBUGS: u32 = 1 << 17;
-
-/// Flag of [`ClientInfo`]: it is connected with TLS.
-pub const FLAG_TLS: u32 = 1 << 18;
-
-/// A client's names.
-#[derive(Debug, Default, Clone)]
-pub struct Names {
-    /// CLIENT SETNAME.
-    pub name: String,
-    /// CLIENT SETINFO LIB-NAME.
-    pub lib_name: String,
-    /// CLIENT SETINFO LIB-VER.
-    pub lib_ver: String,
-    /// The user it logged in as; none: `default`.
-    pub user: Option<Box<[u8]>>,
-}
-
-impl ClientInfo {
-    /// Adds to one of the counters that only the client's own loop writes: no locked instruction.
-    #[inline]
-    pub fn add(counter: &AtomicU64, count: u64) {
-        counter.store(counter.load(Ordering::Relaxed) + count, Ordering::Relaxed);
-    }
-
-    /// The client in whose name files are replayed: it has no id and no address, and no loop knows it.
-    pub fn nobody() -> Self {
-        Self {
-            id: 0,
-            event_loop: 0,
-            addr: String::new(),
-            laddr: String::new(),
-            fd: -1,
-            is_unix: false,
-            created: 0,
-            last_seen: AtomicI64::new(0),
-            db: AtomicU16::new(0),
-            protocol: AtomicU16::new(2),
-            multi: AtomicU32::new(0),
-            watching: AtomicU32::new(0),
-            subscriptions: Default::default(),
-            redirect: AtomicI64::new(-1),
-            last_row: AtomicU16::new(0),
-            query_bytes: AtomicU64::new(0),
-            query_room: AtomicU64::new(0),
-            multi_bytes: AtomicU64::new(0),
-            output_bytes: AtomicU64::new(0),
-            memory: AtomicU64::new(0),
-            net_in: AtomicU64::new(0),
-            net_out: AtomicU64::new(0),
-            commands: AtomicU64::new(0),
-            flags: AtomicU32::new(0),
-            doomed: AtomicBool::new(false),
-            names: Mutex::default(),
-            waiting: Mutex::default(),
-        }
-    }
-
-    /// Its names; they are short.
-    pub fn names(&self) -> Names {
-        self.names.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone()
-    }
-
-    /// The name of its user.
-    pub fn user(&self) -> Box<[u8]> {
-        self.names().user.unwrap_or_else(|| (*b"default").into())
-    }
-
-    /// Changes its names. Only the owner calls it.
-    pub fn change_names(&self, change: impl FnOnce(&mut Names)) {
-        change(&mut self.names.lock().unwrap_or_else(std::sync::PoisonError::into_inner));
-    }
-
-    /// Claims the client's wait: true for exactly one caller, which then ends it.
-    pub fn claim_wait(&self) -> bool {
-        let waiting = self.waiting.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        waiting.as_ref().is_some_and(|waiter| waiter.claim())
-    }
-
-    /// Notes what the client waits with. Only the owner calls it.
-    pub(crate) fn set_waiting(&self, waiter: Option<Arc<Waiter>>) {
-        *self.waiting.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = waiter;
-    }
-
-    /// Sets or clears flag bits. Only the owner calls it.
-    pub fn set_flag(&self, bits: u32, on: bool) {
-        if on {
-            self.flags.fetch_or(bits, Ordering::Relaxed);
-        } else {
-            self.flags.fetch_and(!bits, Ordering::Relaxed);
-        }
-    }
-
-    /// Whether all of these bits are set.
-    pub fn has_flag(&self, bits: u32) -> bool {
-        self.flags.load(Ordering::Relaxed) & bits == bits
-    }
-}
+use crate::state::clients::ClientInfo;
+use crate::state::registry::RowId;
+use crate::state::replicas::{AckWait, Replica};
+use crate::state::transfer::{SnapshotKind, StreamReader};
 
 /// Commands queued since MULTI.
 #[derive(Debug, Default)]
@@ -313,7 +119,7 @@ pub struct ReplicaState {
     pub replica: Arc<Replica>,
     /// The log's offset up to which it was sent.
     pub offset: u64,
-    /// The epoch of the history that it was told of: see [`crate::replicas`].
+    /// The epoch of the history that it was told of: see [`crate::state::replicas`].
     pub epoch: u64,
     /// What it gets next.
     pub supply: Supply,
@@ -457,5 +263,94 @@ impl Session {
     pub fn select(&mut self, db: DbIndex) {
         self.db = db;
         self.info.db.store(db, Ordering::Relaxed);
+    }
+}
+
+/// Who a session is.
+#[derive(Debug, Default)]
+pub struct Access {
+    /// None: it has not sent anything yet.
+    pub(crate) user: Option<Arc<User>>,
+    /// The state of the users that this is from; 0: none.
+    pub(crate) version: u64,
+    /// Nothing is forbidden to it.
+    pub(crate) unrestricted: bool,
+    /// It has logged in, or need not.
+    pub(crate) authenticated: bool,
+    /// It has logged in, or could do without when it connected.
+    pub(crate) logged_in: bool,
+}
+
+impl Access {
+    /// Its user; none before its first command.
+    pub fn user(&self) -> Option<&Arc<User>> {
+        self.user.as_ref()
+    }
+
+    /// The name of its user.
+    pub fn name(&self) -> Vec<u8> {
+        self.user.as_ref().map_or_else(|| b"default".to_vec(), |user| user.name.to_vec())
+    }
+}
+
+/// How a session tracks.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Tracking {
+    /// By prefix.
+    pub bcast: bool,
+    /// Only what CLIENT CACHING YES says.
+    pub optin: bool,
+    /// All but what CLIENT CACHING NO says.
+    pub optout: bool,
+    /// Its own changes do not matter.
+    pub noloop: bool,
+    /// The client that gets the invalidations; 0: itself.
+    pub redirect: u64,
+    /// CLIENT CACHING, for the next command or transaction.
+    pub caching: Option<bool>,
+    /// Its prefixes.
+    pub prefixes: Vec<Vec<u8>>,
+    /// Bytes that they take, in the registry too: part of the client's memory.
+    pub prefix_bytes: usize,
+    /// The client it redirects to has gone.
+    pub broken: bool,
+}
+
+impl Tracking {
+    /// Whether a read now registers.
+    pub(crate) fn registers(&self) -> bool {
+        !self.bcast
+            && match self.caching {
+                Some(says) => says,
+                None => !self.optin,
+            }
+    }
+}
+
+/// What a session listens to, by [`Kind`].
+#[derive(Debug, Default)]
+pub struct Subscriptions {
+    pub(crate) names: [BTreeSet<Box<[u8]>>; 3],
+    pub(crate) bytes: usize,
+}
+
+impl Subscriptions {
+    /// How many of a kind.
+    pub fn count(&self, kind: Kind) -> usize {
+        self.names[kind as usize].len()
+    }
+
+    /// The names of a kind.
+    pub fn names(&self, kind: Kind) -> Vec<Box<[u8]>> {
+        self.names[kind as usize].iter().cloned().collect()
+    }
+
+    /// Heap bytes held.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.names.iter().all(BTreeSet::is_empty)
     }
 }

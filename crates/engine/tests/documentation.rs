@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
-use ochre_engine::registry::{Registry, Row};
+use ochre_engine::state::registry::{Registry, Row};
 
 /// The peers' commands; see its first line.
 const PEERS: &str = include_str!("data/commands.csv");
@@ -24,7 +24,7 @@ fn the_list_of_commands_is_up_to_date() {
 }
 
 fn document() -> String {
-    let registry = Registry::new(ochre_families::TABLES, ochre_engine::commands::TABLES);
+    let registry = ochre_engine::commands::table::standard();
     let mut families: Vec<(&str, Vec<String>)> = Vec::new();
     let (mut have, mut all) = (0, 0);
     for line in PEERS.lines().filter(|line| !line.starts_with('#')) {
@@ -76,7 +76,7 @@ fn document() -> String {
         );
     }
     out.push_str("\n## Only in Ochre\n\n| command | arguments | |\n|---|---|---|\n");
-    for row in own(&registry) {
+    for row in own(registry) {
         let name = row.full_name.to_uppercase().replace('|', " ");
         let syntax = row.spec.syntax.replace('|', "\\|");
         let _ = writeln!(out, "| {name} | {syntax} | {} |", row.spec.summary);

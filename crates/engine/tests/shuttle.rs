@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use ochre_engine::mailbox::{Mailbox, Message, Wake};
+use ochre_engine::state::mailbox::{Mailbox, Message, Wake};
 use shuttle::sync::{Condvar, Mutex};
 
 /// What an eventfd is to a loop: a wake-up that comes early is kept.

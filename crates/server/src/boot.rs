@@ -223,7 +223,7 @@ pub(crate) fn fatal(line: &str, message: &str) -> String {
 
 /// `rename-command` lines, which must name commands, and names that are free.
 fn check_renames(lines: &[(Vec<u8>, Vec<u8>)]) -> Result<(), String> {
-    ochre_engine::registry::check_renames(lines).map_err(|(at, why)| {
+    ochre_engine::commands::table::renamed(lines).map(drop).map_err(|(at, why)| {
         let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
         let words = lines.get(at).map(|(old, new)| format!("{} \"{}\"", text(old), text(new)));
         fatal(&format!("rename-command {}", words.unwrap_or_default()), why)
@@ -242,7 +242,12 @@ pub(crate) fn check_users(config: &Config, lines: &[Vec<Vec<u8>>]) -> Result<(),
              configuration, but not both.",
         ));
     }
-    ochre_engine::acl::check_lines(lines, &settings).map_err(|error| {
+    ochre_engine::state::acl::check_lines(
+        ochre_engine::commands::table::standard(),
+        lines,
+        &settings,
+    )
+    .map_err(|error| {
         let words = lines.get(error.at).map(|words| words.join(&b' ')).unwrap_or_default();
         fatal(&format!("user {}", String::from_utf8_lossy(&words)), &error.message)
     })

@@ -8,9 +8,10 @@ use std::io::{self, IoSlice};
 use std::sync::atomic::Ordering;
 
 use ochre_engine::engine::Engine;
-use ochre_engine::pipeline::{Processed, process};
-use ochre_engine::session::{ClientInfo, Queued, Session, Watch};
-use ochre_engine::turn::LoopState;
+use ochre_engine::request::batch::{Processed, process};
+use ochre_engine::session::{Queued, Session, Watch};
+use ochre_engine::state::clients::ClientInfo;
+use ochre_engine::worker::LoopState;
 use ochre_net::input::{Got, Input};
 use ochre_net::socket::Socket;
 use ochre_resp::{Output, Parser};

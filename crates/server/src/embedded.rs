@@ -17,10 +17,10 @@ use std::time::Duration;
 use ochre_config::get_set::SetContext;
 use ochre_config::snapshot::{OomMode, Supervised};
 use ochre_config::{Config, Id, Settings, Surroundings, parse, table};
+use ochre_engine::actions::shutdown;
 use ochre_engine::commands::config;
-use ochre_engine::engine::LastSave;
-use ochre_engine::mailbox::Message;
-use ochre_engine::shutdown::Order;
+use ochre_engine::state::mailbox::Message;
+use ochre_engine::state::shutdown::{LastSave, Order};
 
 use crate::boot::{self, Disk, REPORTED_AS};
 use crate::instance::Instance;
@@ -241,7 +241,7 @@ fn stop(running: Running, instance: &Instance) {
     }
     if !engine.stopping.load(Ordering::Relaxed) {
         let order = Order { save: LastSave::AsConfigured, now: false, force: true };
-        engine.shutdown.begin(engine, order, shared.clock.now().unix_ms);
+        shutdown::begin(engine, order, shared.clock.now().unix_ms);
     }
     // Its failure has no reader: the server's files are as the failure left them.
     drop(running.wait());

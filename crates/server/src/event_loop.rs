@@ -29,18 +29,15 @@ use std::time::Duration;
 
 use mio::{Events, Poll, Registry, Token, Waker};
 use ochre_base::desk::Owner;
-use ochre_engine::delivery::{self, Unblocked};
+use ochre_engine::actions::{failover, shutdown, tracking};
 use ochre_engine::engine::Engine;
-use ochre_engine::mailbox::{Mailbox, Message, Wake};
-use ochre_engine::session::ClientInfo;
-use ochre_engine::tracking;
-use ochre_engine::turn::LoopState;
+use ochre_engine::request::delivery::{self, Unblocked};
+use ochre_engine::state::clients::ClientInfo;
+use ochre_engine::state::mailbox::{Mailbox, Message, Wake};
+use ochre_engine::worker::LoopState;
 use ochre_net::input::SCRATCH;
 use ochre_resp::request::ArgRange;
 
-pub(crate) use self::accept::Intake;
-pub(crate) use self::hand_off::Crew;
-pub(crate) use self::hand_off::Hands;
 use self::hand_off::{Away, Laid};
 use crate::clock::Clock;
 use crate::connection::{Connection, Next, Traffic};
@@ -50,6 +47,10 @@ use crate::maintenance::Maintenance;
 use crate::oom_score::OomScore;
 use crate::persist::aof::Aof;
 use crate::persist::save;
+
+pub(crate) use self::accept::Intake;
+pub(crate) use self::hand_off::Crew;
+pub(crate) use self::hand_off::Hands;
 
 const WAKER: Token = Token(usize::MAX);
 /// Events taken in one turn: bounds how long the first ones wait for the last.
@@ -643,10 +644,10 @@ fn keep_data(maintenance: &mut Maintenance, hands: &mut Hands<'_>) {
         return;
     }
     if engine.failover.is_on() {
-        engine.failover.tick(engine, now_ms);
+        failover::tick(engine, now_ms);
     }
     if engine.shutdown.is_on() {
-        engine.shutdown.tick(engine, now_ms);
+        shutdown::tick(engine, now_ms);
     }
     if engine.cron_paused.load(Ordering::Relaxed) || !maintenance.files_are_due(now_ms) {
         return;

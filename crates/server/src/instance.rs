@@ -19,7 +19,7 @@ use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
 use ochre_engine::engine::Engine;
-use ochre_engine::mailbox::Message;
+use ochre_engine::state::mailbox::Message;
 
 use crate::log::{self, Log};
 

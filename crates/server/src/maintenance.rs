@@ -7,12 +7,14 @@
 //! nothing came back rests for a while or until it has lost more keys, so that an arena that cannot be packed
 //! better costs nothing.
 
-use ochre_engine::blocking;
-use ochre_engine::engine::{Engine, Pause};
-use ochre_engine::turn::LoopState;
-use ochre_keyspace::lock::ShardId;
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
+
+use ochre_engine::engine::Engine;
+use ochre_engine::request::blocking;
+use ochre_engine::state::pause::Pause;
+use ochre_engine::worker::LoopState;
+use ochre_keyspace::lock::ShardId;
 
 use crate::clock::Clock;
 use crate::host::resident;
@@ -168,12 +170,12 @@ impl Maintenance {
             self.more |= ochre_engine::cluster::data::drop_some(engine, lp);
         }
         if lp.follows && engine.active_expire.load(Ordering::Relaxed) && !paused {
-            let keys = ochre_engine::own_keys::expire(engine, lp);
+            let keys = ochre_engine::maintenance::own_keys::expire(engine, lp);
             engine.stats(lp.index).expired_keys += keys;
         }
         self.more |= !paused
             && over_maxmemory(lp)
-            && ochre_engine::eviction::make_room(engine, lp)
+            && ochre_engine::maintenance::eviction::make_room(engine, lp)
             && over_maxmemory(lp);
         if !self.more {
             self.compact(engine, clock, now_ns + STEP_NS);
@@ -200,10 +202,12 @@ impl Maintenance {
         let mut gone = std::mem::take(&mut lp.expire.gone);
         blocking::tell_of_gone(engine, lp, &mut gone);
         lp.expire.gone = gone;
-        let fields_left =
-            ochre_engine::field_expiry::run(engine, lp, (self.owner, self.loops), || {
-                clock.ticks_ns() - began_ns >= step_ns
-            });
+        let fields_left = ochre_engine::maintenance::field_expiry::run(
+            engine,
+            lp,
+            (self.owner, self.loops),
+            || clock.ticks_ns() - began_ns >= step_ns,
+        );
         let elapsed_ms = (clock.ticks_ns() - began_ns) / 1_000_000;
         let threshold_ms = lp.live.settings.latency_monitor_threshold_ms;
         if threshold_ms > 0 && elapsed_ms >= threshold_ms {

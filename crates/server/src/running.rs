@@ -9,11 +9,13 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use ochre_config::{Config, Settings};
+use ochre_engine::actions::acl;
 use ochre_engine::cluster::data::NodeData;
+use ochre_engine::commands;
 use ochre_engine::engine::Engine;
-use ochre_engine::live::Live;
-use ochre_engine::mailbox::{Mailbox, Message};
-use ochre_engine::turn::LoopState;
+use ochre_engine::state::config::Live;
+use ochre_engine::state::mailbox::{Mailbox, Message};
+use ochre_engine::worker::LoopState;
 use ochre_keyspace::lazyfree::{self, Bin};
 
 use crate::clock::Clock;
@@ -76,9 +78,15 @@ pub(crate) fn assemble(
     let run_id: String = random_bytes::<20>()?.iter().map(|byte| format!("{byte:02x}")).collect();
     let host = Process::new(shared, settings, run_id, manager);
     let host: &'static Process = Box::leak(Box::new(host));
-    let backlog = usize::try_from(settings.backlog_bytes).unwrap_or(usize::MAX);
+    let registry = match config.renames() {
+        [] => commands::table::standard(),
+        renames => {
+            let renamed = commands::table::renamed(renames);
+            Box::leak(Box::new(renamed.map_err(|(_, why)| anyhow::anyhow!(why))?))
+        }
+    };
     let live = Live::of(settings.clone());
-    let engine = Engine::new(mailboxes, live, config, backlog, &[], host);
+    let engine = Engine::new(mailboxes, live, config, registry, host);
     let engine: &'static Engine = Box::leak(Box::new(engine));
     host.attach(engine);
     let slots = settings.cluster.enabled.then(|| engine.shards.count());
@@ -199,7 +207,7 @@ impl Running {
         (mut polls, seed): (Vec<LoopPoll>, u64),
     ) -> anyhow::Result<()> {
         let (engine, shared) = (self.engine, self.shared);
-        engine.acl.load_at_start(engine, settings).map_err(|reason| {
+        acl::load_at_start(engine, settings).map_err(|reason| {
             anyhow::anyhow!("Aborting Ochre startup because of ACL errors: {reason}")
         })?;
         let node = match settings.cluster.enabled {

@@ -10,8 +10,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ochre_config::snapshot::ShutdownFlags;
-use ochre_engine::engine::{Engine, LastSave};
-use ochre_engine::shutdown::Order;
+use ochre_engine::actions::shutdown;
+use ochre_engine::engine::Engine;
+use ochre_engine::state::shutdown::{LastSave, Order};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -33,7 +34,7 @@ pub(crate) fn watch(engine: &'static Engine, clock: &'static Clock) -> io::Resul
                 crate::log::warning("You insist... exiting now.");
                 std::process::exit(1);
             }
-            if engine.shutdown.outlasts_pause(engine, || std::thread::sleep(STEP)) {
+            if shutdown::outlasts_pause(engine, || std::thread::sleep(STEP)) {
                 stop(engine, clock, signal == SIGINT);
             }
         }
@@ -55,7 +56,7 @@ fn stop(engine: &'static Engine, clock: &Clock, interrupted: bool) {
     }
     let order = Order { save: last_save(flags), now: flags.now(), force: flags.force() };
     // Whether it ends, waits or stays is in the log.
-    engine.shutdown.begin(engine, order, clock.now().unix_ms);
+    shutdown::begin(engine, order, clock.now().unix_ms);
 }
 
 fn last_save(flags: ShutdownFlags) -> LastSave {

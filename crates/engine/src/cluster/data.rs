@@ -19,12 +19,13 @@ use ochre_keyspace::lazyfree::Bin;
 use ochre_keyspace::log::Effects;
 use ochre_keyspace::notify::Class;
 
-use crate::apply;
+use crate::actions::{pubsub, replication};
 use crate::engine::Engine;
-use crate::following::{LinkState, Primary};
-use crate::mailbox::Message;
-use crate::pubsub;
-use crate::turn::LoopState;
+use crate::request::apply;
+use crate::state::mailbox::Message;
+use crate::state::pause::Holder;
+use crate::state::primary_link::{LinkState, Primary};
+use crate::worker::LoopState;
 
 /// Keys that are deleted under one hold of a shard's lock.
 const STEP: usize = 64;
@@ -84,19 +85,19 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
             }
             Job::Lead => {
                 if engine.following.is_on() {
-                    engine.following.lead(engine);
+                    replication::promote(engine);
                     engine.tell_all(|| Message::LookAround);
                 }
             }
             Job::DropAll(now) => apply::empty(engine, &Bin::inline(), now, false),
             Job::Pause(limit) => {
-                engine.hold_writes_in_cluster(true);
+                engine.hold_writes(Holder::ClusterFailover, true);
                 engine.settled_end();
                 handle.writes_paused();
                 patience = limit;
             }
             Job::Resume => {
-                engine.hold_writes_in_cluster(false);
+                engine.hold_writes(Holder::ClusterFailover, false);
                 engine.tell_all(|| Message::LookAround);
                 patience = IDLE;
             }

@@ -24,8 +24,9 @@ use ochre_command::ReplyError;
 use crate::cluster::moves::Move;
 use crate::cluster::usage::Usage;
 use crate::engine::Engine;
-use crate::session::{FLAG_TLS, Session};
-use crate::turn::LoopState;
+use crate::session::Session;
+use crate::state::clients::FLAG_TLS;
+use crate::worker::LoopState;
 
 /// How long CONFIG SET waits for the thread of the bus.
 const PATIENCE: Duration = Duration::from_secs(1);

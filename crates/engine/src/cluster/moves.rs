@@ -38,11 +38,12 @@ use ochre_keyspace::shard::DbIndex;
 use ochre_resp::{Reply, push_command};
 
 use crate::cluster::Cluster;
-use crate::detach::lock_patiently;
+use crate::context::env;
 use crate::engine::Engine;
-use crate::execute::conclude;
-use crate::lockplan::Plan;
-use crate::turn::{LoopState, env};
+use crate::request::detach::lock_patiently;
+use crate::request::lockplan::Plan;
+use crate::request::run::conclude;
+use crate::worker::LoopState;
 
 /// Keys taken under one hold of their locks, and bytes after which it is enough.
 const BATCH_KEYS: usize = 64;

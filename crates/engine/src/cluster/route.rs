@@ -30,12 +30,14 @@ use ochre_resp::Reply;
 use smallvec::{SmallVec, smallvec};
 
 use super::client_of;
+use crate::actions::pubsub;
+use crate::context::Turn;
 use crate::engine::Engine;
-use crate::gate::says_it_writes;
-use crate::pubsub;
-use crate::registry::Row;
-use crate::session::{FLAG_READONLY, Session};
-use crate::turn::{LoopState, Turn};
+use crate::request::gate::says_it_writes;
+use crate::session::Session;
+use crate::state::clients::FLAG_READONLY;
+use crate::state::registry::Row;
+use crate::worker::LoopState;
 
 const CROSS_SLOT: ReplyError =
     ReplyError::fixed("CROSSSLOT Keys in request don't hash to the same slot");

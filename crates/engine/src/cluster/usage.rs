@@ -18,8 +18,8 @@ use ochre_base::slot_set::SlotSet;
 use ochre_command::keys::each_key;
 
 use crate::commands::hotkeys::request_bytes;
-use crate::registry::Row;
-use crate::turn::Turn;
+use crate::context::Turn;
+use crate::state::registry::Row;
 
 /// What one slot has taken.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

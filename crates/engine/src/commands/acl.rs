@@ -10,10 +10,12 @@ use ochre_command::spec::{Flags, Group};
 use ochre_command::{Reply, ReplyError, Result};
 use ochre_config::Compat;
 
-use crate::acl;
+use crate::actions::acl;
 use crate::commands::help;
-use crate::registry::{Row, SessionRow};
-use crate::turn::{SessionFn, Turn};
+use crate::commands::table::SessionRow;
+use crate::context::{SessionFn, Turn};
+use crate::state::acl::is_inner;
+use crate::state::registry::Row;
 
 const BASIC: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE);
 const ADMIN: Flags = BASIC.union(Flags::ADMIN);
@@ -113,7 +115,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
 )];
 
 fn context(turn: &Turn<'_>) -> ochre_acl::Context<'static> {
-    acl::context(turn.engine.registry, &turn.live().settings)
+    crate::state::acl::context(turn.engine.registry, &turn.live().settings)
 }
 
 /// Too many arguments for a subcommand whose number of arguments is open.
@@ -139,7 +141,7 @@ fn cat(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
             })?;
             let rows = registry.rows().iter();
             let rows: Vec<&Row> = rows
-                .filter(|row| !acl::is_inner(registry, row))
+                .filter(|row| !is_inner(registry, row))
                 .filter(|row| registry.categories(row.id).intersects(wanted))
                 .collect();
             let mut reply = turn.reply();

@@ -10,17 +10,19 @@ use ochre_command::outcome::{NOT_INTEGER, SYNTAX, wrong_arity};
 use ochre_command::spec::{Categories, Flags, Group};
 use ochre_command::{ReplyError, Result};
 
-use crate::acl;
-use crate::client_filter::{Filter, describe};
+use crate::actions::acl;
+use crate::actions::client_filter::{Filter, describe};
 use crate::commands::connection::valid_name;
 use crate::commands::help;
-use crate::engine::Pause;
-use crate::mailbox::Message;
-use crate::registry::{Row, SessionRow};
-use crate::session::{
-    ClientInfo, FLAG_CAPA_REDIRECT, FLAG_IMPORTS, FLAG_NO_EVICT, FLAG_NO_TOUCH, ReplyMode,
+use crate::commands::table::SessionRow;
+use crate::context::{SessionFn, Turn};
+use crate::session::ReplyMode;
+use crate::state::clients::{
+    ClientInfo, FLAG_CAPA_REDIRECT, FLAG_IMPORTS, FLAG_NO_EVICT, FLAG_NO_TOUCH,
 };
-use crate::turn::{SessionFn, Turn};
+use crate::state::mailbox::Message;
+use crate::state::pause::Pause;
+use crate::state::registry::Row;
 
 const BASIC: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE);
 const ADMIN: Flags = BASIC.union(Flags::ADMIN);
@@ -347,7 +349,7 @@ fn pause(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
     let until = until.max(if turn.engine.pause(now) == Pause::Off {
         0
     } else {
-        turn.engine.pause_until_ms()
+        turn.engine.pauses.until_ms()
     });
     turn.engine.set_pause(stricter, until);
     turn.reply().ok();

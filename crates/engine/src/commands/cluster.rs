@@ -7,8 +7,7 @@
 //! A server that is not part of a cluster refuses all of them. The rows are there all the same, since clients ask for
 //! them, and users' access rules name them.
 
-use std::sync::Arc;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use ochre_base::num::parse_i64;
@@ -23,19 +22,20 @@ use ochre_keyspace::db::Db;
 use ochre_keyspace::shard::Shard;
 use ochre_resp::Reply;
 
+use super::help;
+use crate::cluster::data::drop_keys;
+use crate::cluster::{DISABLED, client_of};
+use crate::commands::table::SessionRow;
+use crate::context::{SessionFn, Turn};
+use crate::request::blocking;
+use crate::state::clients::{FLAG_CAPA_REDIRECT, FLAG_READONLY};
+use crate::state::mailbox::Message;
+use crate::state::registry::Row;
+
 mod moves;
 mod rebalance;
 mod scan;
 mod stats;
-
-use super::help;
-use crate::blocking;
-use crate::cluster::data::drop_keys;
-use crate::cluster::{DISABLED, client_of};
-use crate::mailbox::Message;
-use crate::registry::{Row, SessionRow};
-use crate::session::{FLAG_CAPA_REDIRECT, FLAG_READONLY};
-use crate::turn::{SessionFn, Turn};
 
 /// How long a transaction waits for a change of the cluster to be on disk.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -9,9 +9,10 @@ use ochre_command::spec::{Begin, Categories, Find, Flags, Group, KeyFlags, KeySp
 use ochre_command::{Reply, ReplyError, Result};
 
 use crate::commands::help;
+use crate::commands::table::SessionRow;
+use crate::context::Turn;
 use crate::docs;
-use crate::registry::{Registry, Row, SessionRow};
-use crate::turn::Turn;
+use crate::state::registry::{Registry, Row};
 
 const FLAGS: Flags = Flags::LOADING.union(Flags::STALE);
 
@@ -24,7 +25,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow {
         -1,
         FLAGS,
         Group::Server,
-        crate::registry::runs_in_engine,
+        crate::commands::table::runs_in_engine,
     )
     .also(Categories::CONNECTION)
     .docs("2.8.13", "Describes all commands.", "O(N) with N the number of commands", "")
@@ -59,7 +60,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow {
 const fn sub(
     name: &'static str,
     arity: i32,
-    run: crate::turn::SessionFn,
+    run: crate::context::SessionFn,
     summary: &'static str,
     syntax: &'static str,
 ) -> SessionRow {

@@ -9,12 +9,13 @@ use ochre_config::get_set::{SetContext, SetError};
 use ochre_config::{Id, Settings, Value, table};
 
 use crate::commands::help;
+use crate::commands::table::SessionRow;
+use crate::context::Turn;
 use crate::engine::Engine;
-use crate::gate::loading_error;
-use crate::live::Live;
-use crate::mailbox::Message;
-use crate::registry::{Row, SessionRow};
-use crate::turn::Turn;
+use crate::request::gate::loading_error;
+use crate::state::config::Live;
+use crate::state::mailbox::Message;
+use crate::state::registry::Row;
 
 const FLAGS: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
 
@@ -139,7 +140,7 @@ fn user_lines(turn: &Turn<'_>) -> Option<Vec<Vec<u8>>> {
         return Some(Vec::new());
     }
     let users = turn.engine.acl.users();
-    let context = crate::acl::context(turn.engine.registry, settings);
+    let context = crate::state::acl::context(turn.engine.registry, settings);
     // requirepass says as much of the default user.
     let said = users.are_default(&settings.requirepass, context);
     (!said).then(|| users.lines(settings.compat))

@@ -7,13 +7,15 @@ use ochre_command::{ReplyError, Result};
 use ochre_config::Compat;
 use ochre_resp::Protocol;
 
-use crate::acl;
+use crate::actions::acl;
+use crate::commands::table::SessionRow;
 use crate::commands::{module, transaction};
-use crate::registry::{Row, SessionRow};
-use crate::session::{
-    FLAG_DEBUGS, FLAG_IMPORTS, FLAG_MONITOR, FLAG_NO_EVICT, FLAG_NO_TOUCH, FLAG_READONLY, ReplyMode,
+use crate::context::{SessionFn, Turn};
+use crate::session::ReplyMode;
+use crate::state::clients::{
+    FLAG_DEBUGS, FLAG_IMPORTS, FLAG_MONITOR, FLAG_NO_EVICT, FLAG_NO_TOUCH, FLAG_READONLY,
 };
-use crate::turn::{SessionFn, Turn};
+use crate::state::registry::Row;
 
 const ANYWHERE: Flags = Flags::LOADING.union(Flags::STALE).union(Flags::FAST);
 const BEFORE_AUTH: Flags =
@@ -239,8 +241,8 @@ fn reset(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
         turn.session.monitor = false;
         turn.engine.monitors.fetch_sub(1, std::sync::atomic::Ordering::Relaxed);
     }
-    crate::tracking::stop(turn.engine, turn.session);
-    crate::pubsub::unsubscribe_all(turn.engine, turn.session);
+    crate::actions::tracking::stop(turn.engine, turn.session);
+    crate::actions::pubsub::unsubscribe_all(turn.engine, turn.session);
     let session = &mut *turn.session;
     session.select(0);
     session.set_protocol(Protocol::Resp2);

@@ -10,10 +10,11 @@ use ochre_command::{Key, ReplyError, Result};
 use ochre_keyspace::db::NewValue;
 use ochre_keyspace::lock::Locked;
 
+use crate::actions::digest;
 use crate::commands::help;
-use crate::digest;
-use crate::registry::{Row, SessionRow};
-use crate::turn::{SessionFn, Turn};
+use crate::commands::table::SessionRow;
+use crate::context::{SessionFn, Turn};
+use crate::state::registry::Row;
 
 const FLAGS: Flags = Flags::ADMIN
     .union(Flags::NOSCRIPT)
@@ -328,7 +329,7 @@ fn aof_flush_sleep(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn replicate(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    crate::script::running::log_command(turn, &args[2..]);
+    crate::request::script::running::log_command(turn, &args[2..]);
     turn.reply().ok();
     Ok(())
 }

@@ -17,11 +17,12 @@ use ochre_script::{dump, shebang};
 
 use crate::commands::help;
 use crate::commands::scripting::{ANY_KEYS, ANY_KEYS_RO, RUNS, RUNS_RO, split_keys};
-use crate::registry::{Row, SessionRow};
-use crate::script::Kind;
-use crate::script::local::{self, Local};
-use crate::script::running::{self, Call};
-use crate::turn::{SessionFn, Turn};
+use crate::commands::table::SessionRow;
+use crate::context::{SessionFn, Turn};
+use crate::request::script::local::{self, Local};
+use crate::request::script::running::{self, Call};
+use crate::state::registry::Row;
+use crate::state::scripts::Kind;
 
 const COST: &str = "Depends on the function that is executed.";
 

@@ -3,8 +3,9 @@
 use ochre_command::Result;
 use ochre_command::spec::{Flags, Group};
 
-use crate::registry::{Row, SessionRow};
-use crate::turn::Turn;
+use crate::commands::table::SessionRow;
+use crate::context::Turn;
+use crate::state::registry::Row;
 
 /// The row of a container's HELP.
 pub(crate) const fn row(since: &'static str, group: Group) -> SessionRow {

@@ -18,11 +18,13 @@ use ochre_pubsub::Kind;
 
 use crate::commands::keysizes::{self, KeySizes};
 use crate::commands::module::BUILT_IN;
-use crate::engine::{Facts, Pause};
-use crate::following::{LinkState, Primary};
-use crate::gate;
-use crate::registry::{Row, SessionRow};
-use crate::turn::Turn;
+use crate::commands::table::SessionRow;
+use crate::context::Turn;
+use crate::host::Facts;
+use crate::request::gate;
+use crate::state::pause::Pause;
+use crate::state::primary_link::{LinkState, Primary};
+use crate::state::registry::Row;
 
 /// The rows of this file.
 pub const COMMANDS: &[SessionRow] = &[SessionRow::new(
@@ -265,18 +267,19 @@ fn server(numbers: &Numbers<'_>, out: &mut String) {
 fn clients(numbers: &Numbers<'_>, out: &mut String) {
     let engine = numbers.turn.engine;
     let all = engine.clients.all();
-    let largest = |pick: fn(&crate::session::ClientInfo) -> u64| {
+    let largest = |pick: fn(&crate::state::clients::ClientInfo) -> u64| {
         all.iter().map(|info| pick(info)).max().unwrap_or(0)
     };
     let watching = all.iter().filter(|info| info.watching.load(Ordering::Relaxed) > 0).count();
-    let timed = all.iter().filter(|info| info.has_flag(crate::session::FLAG_BLOCKED)).count();
+    let timed =
+        all.iter().filter(|info| info.has_flag(crate::state::clients::FLAG_BLOCKED)).count();
     let now = numbers.turn.lp.now.unix_ms;
     let (kind, reason) = match engine.pause(now) {
         Pause::Off => ("none", "none"),
         Pause::Write => ("write", "client_pause"),
         Pause::All => ("all", "client_pause"),
     };
-    let left = if kind == "none" { 0 } else { (engine.pause_until_ms() - now).max(0) };
+    let left = if kind == "none" { 0 } else { (engine.pauses.until_ms() - now).max(0) };
     out.push_str("# Clients\r\n");
     fields!(out,
         "connected_clients": all.len().saturating_sub(engine.replicas.count()),
@@ -317,7 +320,7 @@ fn memory(numbers: &Numbers<'_>, out: &mut String) {
     for info in turn.engine.clients.all() {
         let bytes = info.memory.load(Ordering::Relaxed);
         clients += bytes;
-        replicas += if info.has_flag(crate::session::FLAG_REPLICA) { bytes } else { 0 };
+        replicas += if info.has_flag(crate::state::clients::FLAG_REPLICA) { bytes } else { 0 };
     }
     let log = &turn.engine.log;
     let backlog = if log.is_kept() { log.end() - log.start() } else { 0 };
@@ -409,7 +412,7 @@ fn persistence(numbers: &Numbers<'_>, out: &mut String) {
         "current_fork_perc": "0.00",
         "current_save_keys_processed": 0,
         "current_save_keys_total": 0,
-        "rdb_changes_since_last_save": engine.saves.dirty(engine),
+        "rdb_changes_since_last_save": engine.unsaved_changes(),
         "rdb_bgsave_in_progress": u8::from(under_way),
         "rdb_last_save_time": saves.last_s,
         "rdb_last_bgsave_status": if engine.saves.has_failed() { "err" } else { "ok" },

@@ -23,7 +23,7 @@ use ochre_keyspace::entry::Entry;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
 
-use crate::turn::Turn;
+use crate::context::Turn;
 
 /// Keys beyond which INFO of all sections does without this one: some 5 ms.
 const KEYS_MAX: usize = 100_000;

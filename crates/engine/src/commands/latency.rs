@@ -7,8 +7,9 @@ use ochre_command::{ReplyError, Result};
 use ochre_observe::latency::{LatencyMonitor, graph};
 
 use crate::commands::help;
-use crate::registry::{Row, SessionRow};
-use crate::turn::{SessionFn, Turn};
+use crate::commands::table::SessionRow;
+use crate::context::{SessionFn, Turn};
+use crate::state::registry::Row;
 
 const FLAGS: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
 

@@ -8,9 +8,10 @@ use ochre_command::{ReplyError, Result};
 use ochre_observe::slowlog::Entry;
 
 use crate::commands::help;
+use crate::commands::table::SessionRow;
+use crate::context::{SessionFn, Turn};
 use crate::engine::LogKind;
-use crate::registry::{Row, SessionRow};
-use crate::turn::{SessionFn, Turn};
+use crate::state::registry::Row;
 
 const FLAGS: Flags = Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE);
 

@@ -7,10 +7,11 @@ use ochre_command::spec::{Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Key, Result};
 
 use crate::commands::help;
-use crate::detach;
-use crate::lockplan::Plan;
-use crate::registry::{Row, SessionRow};
-use crate::turn::Turn;
+use crate::commands::table::SessionRow;
+use crate::context::Turn;
+use crate::request::detach;
+use crate::request::lockplan::Plan;
+use crate::state::registry::Row;
 
 /// The rows of this file.
 pub const COMMANDS: &[SessionRow] = &[SessionRow::container(

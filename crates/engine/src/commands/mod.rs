@@ -22,10 +22,11 @@ pub mod pubsub;
 pub mod replication;
 pub mod scripting;
 pub mod server;
+pub mod table;
 mod tracking;
 pub mod transaction;
 
-use crate::registry::SessionRow;
+use crate::commands::table::SessionRow;
 
 /// All tables of this crate.
 pub const TABLES: &[&[SessionRow]] = &[

@@ -9,8 +9,9 @@ use ochre_command::spec::{Flags, Group};
 use ochre_command::{Reply, ReplyError, Result};
 
 use crate::commands::help;
-use crate::registry::{Row, SessionRow};
-use crate::turn::{SessionFn, Turn};
+use crate::commands::table::SessionRow;
+use crate::context::{SessionFn, Turn};
+use crate::state::registry::Row;
 
 const LISTS: Flags = Flags::ADMIN.union(Flags::NOSCRIPT);
 const LOADS: Flags = LISTS.union(Flags::NO_ASYNC_LOADING).union(Flags::PROTECTED);

@@ -5,8 +5,9 @@ use ochre_command::outcome::SYNTAX;
 use ochre_command::spec::{Flags, Group};
 use ochre_command::{ReplyError, Result};
 
-use crate::registry::{Row, SessionRow};
-use crate::turn::Turn;
+use crate::commands::table::SessionRow;
+use crate::context::Turn;
+use crate::state::registry::Row;
 
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::NO_ASYNC_LOADING);
 

@@ -5,11 +5,12 @@ use ochre_command::spec::{Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{ReplyError, Result};
 use ochre_pubsub::Kind;
 
+use crate::actions::pubsub;
 use crate::commands::help;
-use crate::pubsub;
-use crate::registry::{Row, SessionRow};
-use crate::script::running;
-use crate::turn::{SessionFn, Turn};
+use crate::commands::table::SessionRow;
+use crate::context::{SessionFn, Turn};
+use crate::request::script::running;
+use crate::state::registry::Row;
 
 const LISTEN: Flags =
     Flags::PUBSUB.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);

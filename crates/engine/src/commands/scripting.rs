@@ -15,12 +15,13 @@ use ochre_command::{ReplyError, Result};
 use ochre_script::store::Sha;
 
 use crate::commands::help;
-use crate::registry::{Row, SessionRow};
-use crate::script::Kind;
-use crate::script::local::{self, Chunk, Local};
-use crate::script::running::{self, Call};
-use crate::session::FLAG_DEBUGS;
-use crate::turn::{SessionFn, Turn};
+use crate::commands::table::SessionRow;
+use crate::context::{SessionFn, Turn};
+use crate::request::script::local::{self, Chunk, Local};
+use crate::request::script::running::{self, Call};
+use crate::state::clients::FLAG_DEBUGS;
+use crate::state::registry::Row;
+use crate::state::scripts::Kind;
 
 /// Flags of all commands that run a script. `WALKS_SHARDS`: EXEC holds all locks for it.
 pub(crate) const RUNS: Flags = Flags::NOSCRIPT

@@ -8,12 +8,13 @@ use ochre_command::outcome::{NOT_INTEGER, SYNTAX};
 use ochre_command::spec::{Flags, Group};
 use ochre_command::{ReplyError, Result};
 
-use crate::blocking;
-use crate::engine::LastSave;
-use crate::registry::{Row, SessionRow};
-use crate::session::FLAG_MONITOR;
-use crate::shutdown::{self, Begun, Order};
-use crate::turn::Turn;
+use crate::actions::shutdown::{self, Begun};
+use crate::commands::table::SessionRow;
+use crate::context::Turn;
+use crate::request::blocking;
+use crate::state::clients::FLAG_MONITOR;
+use crate::state::registry::Row;
+use crate::state::shutdown::{LastSave, Order};
 
 const ANYWHERE: Flags = Flags::LOADING.union(Flags::STALE).union(Flags::FAST);
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
@@ -118,7 +119,7 @@ fn shutdown(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
         return Err(SYNTAX);
     }
     if abort {
-        if !turn.engine.shutdown.abort(turn.engine) {
+        if !shutdown::abort(turn.engine) {
             return Err(ReplyError::fixed("ERR No shutdown in progress."));
         }
         turn.reply().ok();
@@ -133,7 +134,7 @@ fn shutdown(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
     // A script that runs too long may keep the log from coming to rest: replicas are not waited for then.
     let now = now || turn.engine.scripts.busy().is_some();
     let order = Order { save, now, force };
-    match turn.engine.shutdown.begin(turn.engine, order, turn.lp.now.unix_ms) {
+    match shutdown::begin(turn.engine, order, turn.lp.now.unix_ms) {
         Begun::Ends => turn.session.close_after_reply = true,
         Begun::Failed => return Err(shutdown::FAILED),
         Begun::Waits => return wait_for_end(turn, row),

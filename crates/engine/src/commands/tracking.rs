@@ -4,9 +4,10 @@ use ochre_command::args::{Cursor, is};
 use ochre_command::outcome::SYNTAX;
 use ochre_command::{ReplyError, Result};
 
-use crate::registry::Row;
-use crate::tracking::{self, Tracking};
-use crate::turn::Turn;
+use crate::actions::tracking;
+use crate::context::Turn;
+use crate::session::Tracking;
+use crate::state::registry::Row;
 
 pub(super) fn tracking(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let asked = parse(turn, args)?;

@@ -15,16 +15,17 @@ use ochre_config::Compat;
 use ochre_keyspace::db::Key;
 use ochre_keyspace::lock::Locked;
 
-use crate::blocking;
-use crate::detach::{self, PutBack};
+use crate::actions::monitor;
+use crate::commands::table::{self, SessionRow};
+use crate::context::{Turn, env};
 use crate::engine::Engine;
-use crate::execute::{self, show_multi};
-use crate::gate::{self, Gate, Request};
-use crate::lockplan::Plan;
-use crate::monitor;
-use crate::registry::{Row, Run, SessionRow};
+use crate::request::gate::{self, Gate, Request};
+use crate::request::lockplan::Plan;
+use crate::request::run::{self, show_multi};
+use crate::request::{blocking, detach};
 use crate::session::{Multi, Queued, Session, Watch};
-use crate::turn::{Turn, env};
+use crate::state::registry::{Row, Run};
+use crate::worker::PutBack;
 
 const FLAGS: Flags =
     Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE).union(Flags::ALLOW_BUSY);
@@ -117,7 +118,7 @@ fn watch(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
             Data { locked: &mut locked, db: session.db, env: &env, work: &mut lp.work, keys: &[] };
         // A key past its time is absent, and its deletion later would be a change. So it is deleted first.
         let was_live = data.find(key).is_some();
-        execute::conclude(engine, &mut data);
+        run::conclude(engine, &mut data);
         if !locked.shard_mut(key.hash).watch(session.db, name, &session.watch_flag) {
             continue;
         }
@@ -223,7 +224,7 @@ fn exec(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     }
     match detached {
         Some(detached) => drop(detach::come_back(turn, detached, locked)),
-        None => execute::conclude_transaction(turn, &mut locked),
+        None => run::conclude_transaction(turn, &mut locked),
     }
     Ok(())
 }
@@ -303,20 +304,20 @@ fn run_one(
     }
     let request = Request { row, args, script: None };
     if let Err(error) = Gate::arm(turn, gate::EXEC).check_nested(turn, &request) {
-        execute::fail(turn, row, &error);
+        run::fail(turn, row, &error);
         return locked;
     }
     match row.run {
-        Run::Data => execute::run_in_transaction(turn, &mut locked, row, args),
-        Run::Session(run) => {
+        Run::Data => run::run_in_transaction(turn, &mut locked, row, args),
+        Run::Server => {
             let start = turn.out.buffer().len();
             turn.held = Some(locked);
-            let result = run(turn, args, row);
+            let result = table::handler(turn.engine.registry, row)(turn, args, row);
             // Nobody but this function takes the locks back.
             locked = turn.held.take().unwrap_or_else(|| turn.engine.shards.lock_none());
             if let Err(error) = result {
                 turn.out.buffer().truncate(start);
-                execute::fail(turn, row, &error);
+                run::fail(turn, row, &error);
             }
         }
     }

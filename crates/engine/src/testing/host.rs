@@ -9,10 +9,12 @@ use ochre_config::{Id, Settings};
 use ochre_resp::parse::Value;
 
 use crate::cluster::moves::Move;
-use crate::commands::migrate::Round;
-use crate::engine::{Engine, Facts, Host, LastSave};
-use crate::mailbox::Wake;
-use crate::transfer::SyncRequest;
+use crate::engine::Engine;
+use crate::host::{Facts, Host};
+use crate::state::mailbox::Wake;
+use crate::state::migrate_round::Round;
+use crate::state::shutdown::LastSave;
+use crate::state::transfer::SyncRequest;
 
 pub(super) struct NoProcess;
 

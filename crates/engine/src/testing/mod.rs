@@ -25,14 +25,17 @@ use ochre_testkit::line::{show, words};
 use ochre_testkit::scenario::Target;
 
 use self::host::NoProcess;
-use crate::acl;
-use crate::delivery::{self, Unblocked};
+use crate::actions::acl;
+use crate::commands::table;
+use crate::context::Turn;
 use crate::engine::Engine;
-use crate::live::Live;
-use crate::mailbox::{Mailbox, Message};
-use crate::pipeline::process;
-use crate::session::{ClientInfo, Session};
-use crate::turn::{LoopState, Turn};
+use crate::request::batch::process;
+use crate::request::delivery::{self, Unblocked};
+use crate::session::Session;
+use crate::state::clients::ClientInfo;
+use crate::state::config::Live;
+use crate::state::mailbox::{Mailbox, Message};
+use crate::worker::LoopState;
 
 /// Unix time at which every test starts.
 const START: Duration = Duration::from_secs(1_800_000_000);
@@ -60,8 +63,13 @@ impl Bench {
         let config = Config::new(&Surroundings { cores: loops.into(), folder: ".".into() });
         let live = Live::of(Settings::of(&config));
         let mailboxes = (0..loops).map(|_| Mailbox::new(Box::new(NoProcess))).collect();
-        let engine =
-            Box::leak(Box::new(Engine::new(mailboxes, live, config, 1 << 20, &[], &NoProcess)));
+        let engine = Box::leak(Box::new(Engine::new(
+            mailboxes,
+            live,
+            config,
+            table::standard(),
+            &NoProcess,
+        )));
         let loops = (0..loops).map(|n| (n, LoopState::new(engine, n, Bin::inline(), 1))).collect();
         Self { engine, loops, clients: BTreeMap::new(), ids: BTreeMap::new(), unix_time: START }
     }

@@ -17,9 +17,10 @@ use mio::Token;
 use ochre_config::Settings;
 use ochre_config::snapshot::TlsUser;
 use ochre_engine::engine::Engine;
-use ochre_engine::mailbox::Wake;
-use ochre_engine::session::{ClientInfo, FLAG_TLS, Session};
-use ochre_engine::turn::LoopState;
+use ochre_engine::session::Session;
+use ochre_engine::state::clients::{ClientInfo, FLAG_TLS};
+use ochre_engine::state::mailbox::Wake;
+use ochre_engine::worker::LoopState;
 use ochre_net::socket::Socket;
 
 use super::hand_off::Returned;
@@ -149,7 +150,7 @@ impl EventLoop {
             return self.turn_away(&mut socket, TOO_MANY);
         }
         let mut session = Session::new(info, false);
-        ochre_engine::acl::admit(self.engine, &mut session);
+        ochre_engine::actions::acl::admit(self.engine, &mut session);
         let index = self.io.free.pop().unwrap_or(self.io.connections.len());
         if let Err(error) = socket.register(self.io.registry()?, Token(index)) {
             if index < self.io.connections.len() {
@@ -242,7 +243,7 @@ impl EventLoop {
         }
         let names = user_names(user, certificate);
         let session = &mut connection.session;
-        match ochre_engine::acl::admit_certified(self.engine, session, &names, &self.lp) {
+        match ochre_engine::actions::acl::admit_certified(self.engine, session, &names, &self.lp) {
             Some(_) => crate::log::verbose("TLS: the client's certificate names its user"),
             None => crate::log::verbose("TLS: the client's certificate names no user"),
         }

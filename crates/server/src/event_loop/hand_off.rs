@@ -33,9 +33,9 @@ use std::time::Duration;
 
 use ochre_base::desk::Desk;
 use ochre_engine::engine::Engine;
-use ochre_engine::mailbox::Message;
-use ochre_engine::own_keys::OwnKeys;
-use ochre_engine::turn::LoopState;
+use ochre_engine::maintenance::own_keys::OwnKeys;
+use ochre_engine::state::mailbox::Message;
+use ochre_engine::worker::LoopState;
 
 use super::{EventLoop, Io, Ready, Shared};
 use crate::connection::{Connection, Next, Traffic};

@@ -16,8 +16,8 @@ use std::sync::atomic::Ordering;
 
 use ochre_config::special::{CLASS_NORMAL, CLASS_PUBSUB, CLASS_REPLICA, OutputLimit};
 use ochre_engine::cluster::moves;
-use ochre_engine::mailbox::Message;
-use ochre_engine::session::{ClientInfo, FLAG_NO_EVICT, FLAG_PUBSUB};
+use ochre_engine::state::clients::{ClientInfo, FLAG_NO_EVICT, FLAG_PUBSUB};
+use ochre_engine::state::mailbox::Message;
 
 use super::{EventLoop, shown};
 

@@ -1,7 +1,7 @@
 //! What reaches a client without its asking: published messages, invalidations, lines of MONITOR.
 
-use ochre_engine::delivery;
-use ochre_engine::tracking::{Cause, Names};
+use ochre_engine::request::delivery;
+use ochre_engine::state::tracking::{Cause, Names};
 
 use super::EventLoop;
 

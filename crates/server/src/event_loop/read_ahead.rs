@@ -1,10 +1,10 @@
 //! Several clients with one small command each: their keys are fetched together.
 //!
 //! A look-up waits two or three times for memory, which is a quarter of the time of a GET that comes alone. Within a
-//! pipeline the waits overlap (`ochre_engine::pipeline`); here they do for clients that are ready in the same turn. The next
+//! pipeline the waits overlap (`ochre_engine::request::batch`); here they do for clients that are ready in the same turn. The next
 //! sockets are read before their turn comes, and their bytes wait in their connections.
 
-use ochre_engine::ahead::{fetch_keys, first_key};
+use ochre_engine::request::prefetch::{fetch_keys, first_key};
 
 use super::EventLoop;
 use crate::listening::FIRST_TOKEN;

@@ -13,12 +13,13 @@ use std::io::Read;
 use std::sync::atomic::Ordering;
 
 use ochre_config::special::CLASS_REPLICA;
+use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
-use ochre_engine::mailbox::{Form, Snapshot};
-use ochre_engine::replicas::Replica;
 use ochre_engine::session::{ReplicaState, Supply};
-use ochre_engine::transfer::Taken;
-use ochre_engine::turn::LoopState;
+use ochre_engine::state::mailbox::{Form, Snapshot};
+use ochre_engine::state::replicas::Replica;
+use ochre_engine::state::transfer::Taken;
+use ochre_engine::worker::LoopState;
 
 use super::{EventLoop, Shared};
 use crate::connection::Connection;
@@ -180,7 +181,7 @@ impl EventLoop {
         if before.0 == end {
             return;
         }
-        self.engine.replicas.wake_loops(self.engine, Some(self.lp.index));
+        replication::wake_loops(self.engine, Some(self.lp.index));
     }
 
     /// About once a second: closes replicas that have not been heard of for repl-timeout, and sends those that
@@ -222,7 +223,7 @@ impl EventLoop {
     pub(super) fn ping_replicas(&mut self) {
         let now_ms = self.lp.now.unix_ms;
         let period_ms = self.lp.live.settings.replica_ping_ms;
-        let rests = self.engine.failover.is_on() || self.engine.holds_writes();
+        let rests = self.engine.failover.is_on() || self.engine.pauses.holds_writes();
         if self.engine.replicas.count() == 0 || self.lp.follows || rests {
             // A replica passes its primary's on, and before a failover the log is to come to rest.
             // The first PING comes a whole period after the first replica.

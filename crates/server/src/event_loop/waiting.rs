@@ -9,11 +9,12 @@
 use std::io;
 
 use ochre_engine::cluster::route::{end_subscriptions, refusal_of_wait};
-use ochre_engine::commands::migrate::{self, Round};
-use ochre_engine::delivery::{self, Unblocked};
-use ochre_engine::engine::Pause;
-use ochre_engine::mailbox::Message;
-use ochre_engine::turn::Turn;
+use ochre_engine::commands::migrate;
+use ochre_engine::context::Turn;
+use ochre_engine::request::delivery::{self, Unblocked};
+use ochre_engine::state::mailbox::Message;
+use ochre_engine::state::migrate_round::Round;
+use ochre_engine::state::pause::Pause;
 
 use super::{EventLoop, Hands};
 use crate::connection::{Connection, Next};

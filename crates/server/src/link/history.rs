@@ -11,7 +11,7 @@ use std::path::Path;
 
 use ochre_config::{Value, table};
 use ochre_engine::engine::Engine;
-use ochre_engine::following::Primary;
+use ochre_engine::state::primary_link::Primary;
 use ochre_rdb::{Item, RdbReader, ReadOptions};
 
 use crate::log;

@@ -21,9 +21,9 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ochre_engine::commands::migrate::{Broken, Login, Round, Target};
 use ochre_engine::engine::Engine;
-use ochre_engine::mailbox::Message;
+use ochre_engine::state::mailbox::Message;
+use ochre_engine::state::migrate_round::{Broken, Login, Round, Target};
 use ochre_net::outgoing;
 
 use super::stream::Stream;

@@ -1,6 +1,6 @@
 //! The thread of the link to the primary that this server follows.
 //!
-//! It waits for a primary ([`ochre_engine::following`]), sees the loops into their new part, and then connects,
+//! It waits for a primary ([`ochre_engine::state::primary_link`]), sees the loops into their new part, and then connects,
 //! converses ([`ochre_replication::link`]), takes a snapshot in ([`super::transfer`]) and follows the stream, again
 //! and again until the primary is another one. All of this is one thread with a blocking socket whose reads
 //! end after [`PATIENCE`], so that it looks at the time and at what others want several times a second.
@@ -28,11 +28,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ochre_config::Settings;
-use ochre_engine::apply::Applier;
-use ochre_engine::engine::{Engine, Pause};
-use ochre_engine::following::{Incoming, LinkState, Primary};
-use ochre_engine::mailbox::Message;
-use ochre_engine::session::ClientInfo;
+use ochre_engine::actions::{failover, replication};
+use ochre_engine::engine::Engine;
+use ochre_engine::request::apply::Applier;
+use ochre_engine::state::clients::ClientInfo;
+use ochre_engine::state::mailbox::Message;
+use ochre_engine::state::pause::Pause;
+use ochre_engine::state::primary_link::{Incoming, LinkState, Primary};
 use ochre_keyspace::lazyfree::Bin;
 use ochre_net::outgoing;
 use ochre_replication::link::{Event, Failure, Introduction, Link, Received};
@@ -171,9 +173,9 @@ impl Follower {
             return;
         }
         if why.contains("can't be sent to a master") {
-            engine.failover.end(engine, "Failover complete: the target is a primary");
+            failover::end(engine, "Failover complete: the target is a primary");
         } else {
-            engine.failover.refused(engine, why);
+            failover::refused(engine, why);
         }
     }
 
@@ -485,7 +487,7 @@ impl Conversation<'_> {
     fn handed_over(&self) {
         let engine = self.wire.engine;
         if engine.failover.is_in_progress() {
-            engine.failover.end(engine, "Failover complete");
+            failover::end(engine, "Failover complete");
         }
     }
 
@@ -575,7 +577,7 @@ impl Conversation<'_> {
             self.input.shrink_to(ROOM);
         }
         engine.host.write_log(engine, &engine.live().0.settings, now.unix_ms / 1000);
-        engine.replicas.wake_loops(engine, None);
+        replication::wake_loops(engine, None);
         self.info.last_seen.store(now.unix_ms / 1000, Ordering::Relaxed);
         self.info.query_bytes.store(self.input.len() as u64, Ordering::Relaxed);
         if applier.was_asked() {

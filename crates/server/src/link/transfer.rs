@@ -24,9 +24,9 @@ use std::io::{self, Read, Write};
 use std::time::Duration;
 
 use ochre_config::snapshot::DisklessLoad;
-use ochre_engine::apply;
 use ochre_engine::engine::Engine;
-use ochre_engine::following::Incoming;
+use ochre_engine::request::apply;
+use ochre_engine::state::primary_link::Incoming;
 use ochre_keyspace::lock::ShardId;
 
 use super::history::Origin;

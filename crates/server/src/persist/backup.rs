@@ -27,7 +27,7 @@ use ochre_backup::{Async, Destination, Keep, Schedule, name, retry_after_s, surp
 use ochre_config::snapshot::BackupSettings;
 use ochre_config::special;
 use ochre_engine::engine::Engine;
-use ochre_engine::saves::Backup;
+use ochre_engine::state::snapshots::Backup;
 
 use super::save;
 use crate::clock::Clock;

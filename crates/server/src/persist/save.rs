@@ -14,16 +14,16 @@ use std::time::Duration;
 
 use ochre_base::clock::Now;
 use ochre_config::Settings;
-use ochre_engine::engine::{Engine, LastSave};
+use ochre_engine::engine::Engine;
+use ochre_engine::state::shutdown::LastSave;
 use ochre_keyspace::evict::AccessClock;
 use ochre_keyspace::shard::{DbIndex, Shard};
 use ochre_keyspace::snapshot::{self, Capture, Walker};
 use ochre_rdb::{IoSink, RdbWriter};
 
-use super::aof;
 use super::capture::Records;
 use super::share::Share;
-use super::{Form, Reader};
+use super::{Form, Reader, aof};
 use crate::clock::Clock;
 use crate::host::reason;
 use crate::{instance, log};
@@ -521,7 +521,7 @@ pub(crate) fn when_due(engine: &'static Engine, now_s: i64) -> bool {
     if points.is_empty() || (saves.has_failed() && now_s - state.tried_s < REST_S) {
         return false;
     }
-    let dirty = i64::try_from(saves.dirty(engine)).unwrap_or(i64::MAX);
+    let dirty = i64::try_from(engine.unsaved_changes()).unwrap_or(i64::MAX);
     let due = points.iter().find(|p| dirty >= p.changes && now_s - state.last_s > p.seconds);
     let Some(point) = due else { return false };
     if dirty == 0 || !saves.begin(now_s) {

@@ -27,9 +27,10 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ochre_base::clock::Now;
+use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
-use ochre_engine::mailbox::{Form, Message, Snapshot};
-use ochre_engine::transfer::{SnapshotContent, SnapshotStream, SyncRequest};
+use ochre_engine::state::mailbox::{Form, Message, Snapshot};
+use ochre_engine::state::transfer::{SnapshotContent, SnapshotStream, SyncRequest};
 
 use super::Reader;
 use super::capture::Records;
@@ -359,7 +360,7 @@ impl ToReplicas {
         };
         let pushed = self.stream.push(&self.chunk, &is_wanted);
         self.chunk.clear();
-        engine.replicas.wake_loops(engine, None);
+        replication::wake_loops(engine, None);
         pushed.map_err(|_| {
             let why = match (self.stream.readers(), self.records.is_given_up()) {
                 (0, _) => "no replica is left that wants it",
@@ -433,7 +434,7 @@ fn send_stream(
     let is_wanted = !engine.saves.is_cancelled() && !engine.stopping.load(Ordering::Relaxed);
     *were_slow = sent.is_err() && is_wanted && stream.readers() > 0;
     stream.end(sent.is_ok());
-    engine.replicas.wake_loops(engine, None);
+    replication::wake_loops(engine, None);
     sent
 }
 

@@ -10,7 +10,7 @@ use ochre_acl::commands::{CATEGORIES, Commands};
 use ochre_base::num::parse_i64;
 use ochre_command::args::is;
 use ochre_command::spec::Flags;
-use ochre_engine::registry::Row;
+use ochre_engine::state::registry::Row;
 use ochre_engine::version::{OCHRE, REPORTED};
 use ochre_resp::{Protocol, Reply};
 

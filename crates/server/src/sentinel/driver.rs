@@ -18,7 +18,7 @@ use ochre_base::clock::Now;
 use ochre_base::glob::{Case, matches};
 use ochre_config::snapshot::LogLevel;
 use ochre_config::{Config, Settings};
-use ochre_engine::registry::Registry;
+use ochre_engine::state::registry::Registry;
 use ochre_net::socket::Socket;
 use ochre_resp::Reply;
 use ochre_sentinel::config::LOG_LEVELS;

@@ -3,7 +3,7 @@
 //! Names, arity, flags and categories follow redis-sentinel 7.0.15, with the newer names of valkey-sentinel 9.1 beside.
 
 use ochre_command::spec::{Categories, CommandSpec, Flags, Group};
-use ochre_engine::registry::runs_in_engine;
+use ochre_engine::commands::table::runs_in_engine;
 
 const ALWAYS: Flags = Flags::LOADING.union(Flags::STALE).union(Flags::NOSCRIPT);
 const ADMIN: Flags = ALWAYS.union(Flags::ADMIN);

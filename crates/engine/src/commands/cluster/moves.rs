@@ -10,7 +10,7 @@ use ochre_command::{ReplyError, Result};
 
 use super::parse_slot;
 use crate::cluster::moves::{Move, Side, say};
-use crate::turn::Turn;
+use crate::context::Turn;
 
 /// Words from `at` on that are ranges of slots, in order; and how many words these are.
 fn parse_ranges(words: &[&[u8]]) -> Result<(Vec<(u16, u16)>, usize)> {

@@ -22,11 +22,11 @@ use ochre_resp::Reply;
 use ochre_resp::parse::Value;
 
 use super::stats::METRICS;
-use crate::blocking;
+use crate::context::Turn;
 use crate::engine::Engine;
-use crate::mailbox::Message;
-use crate::registry::Row;
-use crate::turn::Turn;
+use crate::request::blocking;
+use crate::state::mailbox::Message;
+use crate::state::registry::Row;
 
 /// Percent by which shares may differ from the mean, unless the command says otherwise: as redis-cli's `rebalance`.
 const TOLERANCE: u64 = 2;

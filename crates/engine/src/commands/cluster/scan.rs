@@ -20,8 +20,8 @@ use ochre_types::value::Type;
 
 use super::{parse_slot, visit_slot};
 use crate::cluster::DISABLED;
-use crate::registry::Row;
-use crate::turn::Turn;
+use crate::context::Turn;
+use crate::state::registry::Row;
 
 const BAD_CURSOR: ReplyError = ReplyError::fixed("ERR Invalid cursor");
 const SLOT_BITS: u32 = 14;

@@ -13,7 +13,7 @@ use ochre_command::outcome::SYNTAX;
 use ochre_command::{ReplyError, Result};
 
 use super::{count_all, parse_slot, sum_over};
-use crate::turn::Turn;
+use crate::context::Turn;
 
 const BAD_SLOT: ReplyError = ReplyError::fixed("ERR Invalid or out of range slot");
 const BAD_METRIC: ReplyError = ReplyError::fixed("ERR Unrecognized sort metric for ORDERBY.");

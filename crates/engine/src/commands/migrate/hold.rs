@@ -3,9 +3,9 @@
 //! One count that the gate looks at, and behind it the slots whose owner is about to change, and a map from the names of
 //! keys that MIGRATE moves to how many of its calls hold them. Names stand for the key in every database: a command that names another database (COPY,
 //! MOVE, a SELECT in a transaction) is then held too, which costs it a wait and nothing else. Length: the
-//! keys of [`super::AT_ONCE`] commands. A command that waits is tried again when a move ends.
+//! keys of [`crate::state::migrations::AT_ONCE`] commands. A command that waits is tried again when a move ends.
 //!
-//! A hold of a key lasts for `HOLD_MS`, so that a target that does not answer cannot keep writers out. A key that is written
+//! A hold of a key lasts for five seconds, so that a target that does not answer cannot keep writers out. A key that is written
 //! afterwards is noticed by its watch, and sent again.
 //!
 //! A slot is held for as long as the hand-over takes. Scripts may write keys that they do not declare, so they wait for
@@ -13,105 +13,18 @@
 //!
 //! The map is a leaf among the locks: nothing is locked while it is.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::Ordering;
 
 use ochre_base::slot::slot_of;
-use ochre_base::slot_set::SlotSet;
 use ochre_command::keys::each_key;
 use ochre_command::spec::{Flags, Group, KeyFlags};
 
-use super::AT_ONCE;
+use crate::context::Turn;
 use crate::engine::Engine;
-use crate::gate::may_write;
-use crate::mailbox::Message;
-use crate::registry::Row;
-use crate::turn::Turn;
-
-/// Longest time for which writers wait for a move, in milliseconds.
-const HOLD_MS: i64 = 5000;
-
-/// What is held.
-#[derive(Debug, Default)]
-struct Held {
-    slots: SlotSet,
-    keys: BTreeMap<Box<[u8]>, HeldKey>,
-}
-
-/// A key that is being moved.
-#[derive(Debug, Clone, Copy)]
-struct HeldKey {
-    /// Moves that hold it.
-    count: usize,
-    /// End of the hold, in Unix milliseconds.
-    until_ms: i64,
-}
-
-/// See the module's head.
-#[derive(Debug, Default)]
-pub struct Migrations {
-    under_way: AtomicUsize,
-    /// Moves that hold keys or slots.
-    holding: AtomicUsize,
-    held: Mutex<Held>,
-}
-
-/// The keys that one move holds. It has to be given back ([`Migrations::end`]).
-#[derive(Debug)]
-pub(super) struct Hold(Vec<Box<[u8]>>);
-
-impl Migrations {
-    fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Whether any key or slot is held.
-    #[inline]
-    pub fn hold_any(&self) -> bool {
-        self.holding.load(Ordering::Acquire) > 0
-    }
-
-    /// Holds keys; none when too many moves are under way.
-    pub(super) fn begin(&self, names: Vec<Box<[u8]>>, now_ms: i64) -> Option<Hold> {
-        if self.under_way.fetch_add(1, Ordering::AcqRel) >= AT_ONCE {
-            self.under_way.fetch_sub(1, Ordering::AcqRel);
-            return None;
-        }
-        let mut held = self.held();
-        for name in &names {
-            let until_ms = now_ms + HOLD_MS;
-            let one = held.keys.entry(name.clone()).or_insert(HeldKey { count: 0, until_ms });
-            one.count += 1;
-        }
-        drop(held);
-        if !names.is_empty() {
-            self.holding.fetch_add(1, Ordering::AcqRel);
-        }
-        Some(Hold(names))
-    }
-
-    /// Lets them go, and has the loops look after the clients that waited.
-    pub(super) fn end(&self, engine: &Engine, hold: &mut Hold) {
-        self.under_way.fetch_sub(1, Ordering::AcqRel);
-        let names = std::mem::take(&mut hold.0);
-        if names.is_empty() {
-            return;
-        }
-        let mut held = self.held();
-        for name in &names {
-            if let Some(one) = held.keys.get_mut(name) {
-                one.count -= 1;
-                if one.count == 0 {
-                    held.keys.remove(name);
-                }
-            }
-        }
-        drop(held);
-        self.holding.fetch_sub(1, Ordering::AcqRel);
-        engine.tell_all(|| Message::LookAround);
-    }
-}
+use crate::request::gate::may_write;
+use crate::state::mailbox::Message;
+use crate::state::migrations::Held;
+use crate::state::registry::Row;
 
 impl Engine {
     /// Holds back writes to these slots. When it returns none is under way.

@@ -2,7 +2,7 @@
 //!
 //! The peers stop everything while they talk to the target. Here no lock is held during I/O, so it goes in
 //! *rounds*, each of which is: payloads taken under the locks of their keys, with a watch on each as
-//! WATCH has it; the conversation, on a thread of the process ([`crate::engine::Host::migrate`]) while the
+//! WATCH has it; the conversation, on a thread of the process ([`crate::host::Host::migrate`]) while the
 //! client waits as in a blocking command; and on the client's own loop, under the locks again, the
 //! deletion of what the target has acknowledged.
 //!
@@ -41,16 +41,16 @@ use ochre_command::spec::{Begin, Categories, Find, Flags, Group, KeyFlags, KeySp
 use ochre_command::{ReplyError, Result};
 use ochre_families::dump::Form;
 
-use crate::blocking;
-use crate::registry::{Row, SessionRow};
-use crate::turn::Turn;
+use crate::commands::table::SessionRow;
+use crate::context::Turn;
+use crate::request::blocking;
+use crate::state::migrate_round::{Login, Migration, Pending, Round, Target};
+use crate::state::registry::Row;
 
 pub mod hold;
 pub mod round;
 
-pub use round::{Broken, Item, Put, Round, finish};
-
-use round::{Migration, Pending};
+pub use round::finish;
 
 /// Payload bytes of one round, beyond which no further key is taken in.
 pub const ROUND_BYTES: usize = 16 << 20;
@@ -58,8 +58,6 @@ pub const ROUND_BYTES: usize = 16 << 20;
 pub const ROUND_KEYS: usize = 1000;
 /// Rounds that were in vain because keys changed meanwhile, before the command gives up.
 pub const TRIES: u32 = 4;
-/// Commands under way at one time: bounds their payloads together.
-pub const AT_ONCE: usize = 64;
 /// The time-out when none is asked for.
 const DEFAULT_TIMEOUT_MS: u64 = 1000;
 
@@ -90,30 +88,6 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::new(
     "host port <key | \"\"> destination-db timeout [COPY] [REPLACE] \
      [AUTH password | AUTH2 username password] [KEYS key [key ...]]",
 )];
-
-/// What a client of the target says of itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Login {
-    /// Its user; none: the password alone.
-    pub user: Option<Vec<u8>>,
-    /// Its password.
-    pub password: Vec<u8>,
-}
-
-/// Where keys go.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
-    /// Host name or address.
-    pub host: String,
-    /// Port; 0 when what was given is none.
-    pub port: u16,
-    /// The database there.
-    pub db: i64,
-    /// How to log in.
-    pub login: Option<Login>,
-    /// How long to wait for the target each time that it has to do something.
-    pub timeout: Duration,
-}
 
 /// What the arguments say.
 struct Request<'a> {

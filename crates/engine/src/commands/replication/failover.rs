@@ -7,10 +7,11 @@ use ochre_command::args::is;
 use ochre_command::outcome::{NOT_INTEGER, SYNTAX};
 use ochre_command::{ReplyError, Result};
 
-use crate::failover::Wish;
-use crate::following::Primary;
-use crate::registry::Row;
-use crate::turn::Turn;
+use crate::actions::failover;
+use crate::context::Turn;
+use crate::state::failover::Wish;
+use crate::state::primary_link::Primary;
+use crate::state::registry::Row;
 
 pub(super) fn failover(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let engine = turn.engine;
@@ -24,7 +25,7 @@ pub(super) fn failover(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Resul
     if let [_, word] = args
         && is(word, "abort")
     {
-        if !engine.failover.abort(engine) {
+        if !failover::abort(engine) {
             return Err(ReplyError::fixed("ERR No failover in progress."));
         }
         turn.lp.take_role(engine);
@@ -57,7 +58,7 @@ pub(super) fn failover(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Resul
         }
     }
     engine.host.log("FAILOVER requested");
-    if !engine.failover.begin(engine, wish) {
+    if !failover::begin(engine, wish) {
         return Err(ReplyError::fixed("ERR FAILOVER already in progress."));
     }
     turn.reply().ok();

@@ -14,8 +14,8 @@ pub(crate) use primary::answered;
 
 use ochre_command::spec::{Categories, Flags, Group};
 
-use crate::registry::SessionRow;
-use crate::turn::SessionFn;
+use crate::commands::table::SessionRow;
+use crate::context::SessionFn;
 
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT);
 const SYNCS: Flags = ADMIN.union(Flags::NO_ASYNC_LOADING).union(Flags::NO_MULTI);

@@ -11,14 +11,16 @@ use ochre_command::args::is;
 use ochre_command::outcome::{NOT_INTEGER, SYNTAX, TIMEOUT_NEGATIVE, TIMEOUT_RANGE};
 use ochre_command::{ReplyError, Result};
 
-use crate::blocking;
-use crate::failover::show_primary;
-use crate::mailbox::Message;
-use crate::registry::Row;
-use crate::replicas::{AckWait, Replica};
-use crate::session::{FLAG_REPLICA, ReplicaState, Supply};
-use crate::transfer::{SnapshotContent, SyncRequest};
-use crate::turn::Turn;
+use crate::actions::failover::show_primary;
+use crate::actions::replication;
+use crate::context::Turn;
+use crate::request::blocking;
+use crate::session::{ReplicaState, Supply};
+use crate::state::clients::FLAG_REPLICA;
+use crate::state::mailbox::Message;
+use crate::state::registry::Row;
+use crate::state::replicas::{AckWait, Replica};
+use crate::state::transfer::{SnapshotContent, SyncRequest};
 
 /// Characters of a reply that are shown in the log.
 const SHOWN_MAX: usize = 200;
@@ -99,7 +101,7 @@ fn take_over(turn: &mut Turn<'_>, id: &[u8]) -> Result {
         return Err(ReplyError::fixed("ERR PSYNC FAILOVER replid must match my replid."));
     }
     show_primary(engine, None);
-    engine.following.lead(engine);
+    replication::promote(engine);
     turn.lp.take_role(engine);
     engine.tell_all(|| Message::LookAround);
     engine.host.log("MASTER MODE enabled (failover request)");
@@ -250,7 +252,7 @@ fn acknowledge(turn: &mut Turn<'_>, offset: Option<u64>, synced: Option<u64>) {
         state.replica.synced.fetch_max(synced, Ordering::Relaxed);
     }
     state.replica.acknowledged_ms.store(turn.lp.now.unix_ms, Ordering::Relaxed);
-    turn.engine.replicas.serve_waiting(turn.engine);
+    replication::serve_waiting(turn.engine);
 }
 
 const ON_REPLICA: &str = "cannot be used with replica instances. Please also note that writes to \
@@ -320,6 +322,6 @@ fn wait_for(
     if let Some(blocked) = &mut turn.session.blocked {
         (blocked.deadline, blocked.acks) = (deadline, Some(wait));
     }
-    engine.replicas.wait(engine, waiter, wait);
+    replication::wait(engine, waiter, wait);
     Ok(())
 }

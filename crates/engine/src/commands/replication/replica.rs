@@ -7,13 +7,14 @@ use ochre_base::num::parse_i64;
 use ochre_command::args::is;
 use ochre_command::{ReplyError, Result};
 
-use crate::execute;
-use crate::failover::show_primary;
-use crate::following::{LinkState, Primary};
-use crate::mailbox::Message;
-use crate::registry::Row;
-use crate::replicas::Replica;
-use crate::turn::Turn;
+use crate::actions::failover::show_primary;
+use crate::actions::replication;
+use crate::context::Turn;
+use crate::request::run;
+use crate::state::mailbox::Message;
+use crate::state::primary_link::{LinkState, Primary};
+use crate::state::registry::Row;
+use crate::state::replicas::Replica;
 
 pub(super) fn replicaof(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let Some(mut locked) = turn.held.take() else { return change_role(turn, args) };
@@ -21,7 +22,7 @@ pub(super) fn replicaof(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Resu
     if has_keys {
         // The change waits for the link's thread, which may wait for these locks. So the transaction is one
         // before it and another one behind it, as its effects have to be: they are of different histories.
-        execute::conclude_transaction(turn, &mut locked);
+        run::conclude_transaction(turn, &mut locked);
     }
     drop(locked);
     let result = change_role(turn, args);
@@ -53,7 +54,7 @@ fn change_role(turn: &mut Turn<'_>, args: &[&[u8]]) -> Result {
             engine.following.follow(target);
         }
         None if current.is_some() => {
-            engine.following.lead(engine);
+            replication::promote(engine);
             engine.host.log("MASTER MODE enabled (user request)");
         }
         None => {}

@@ -21,7 +21,7 @@ use std::thread::Scope;
 
 use ochre_base::clock::Now;
 use ochre_engine::engine::Engine;
-use ochre_engine::replay::Replay;
+use ochre_engine::request::replay::Replay;
 use ochre_keyspace::lazyfree::Bin;
 use ochre_keyspace::shard::DbIndex;
 

@@ -38,6 +38,7 @@ use ochre_aof::manifest::Manifest;
 use ochre_aof::notes;
 use ochre_config::Settings;
 use ochre_config::snapshot::AppendSync;
+use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
 
 use crate::host::reason;
@@ -160,7 +161,7 @@ impl Aof {
         }
         engine.saves.aof_works();
         drop(state);
-        engine.replicas.serve_waiting(engine);
+        replication::serve_waiting(engine);
     }
 
     fn complain(
@@ -263,7 +264,7 @@ impl Aof {
         match files.iter().try_for_each(|file| file.sync_data()) {
             Ok(()) => {
                 self.state().synced = written;
-                engine.replicas.serve_waiting(engine);
+                replication::serve_waiting(engine);
             }
             Err(error) => {
                 let reason = reason(&error);

@@ -24,8 +24,8 @@ use ochre_base::clock::Now;
 use ochre_command::keys::each_key;
 use ochre_command::spec::{Flags, KeyFlags};
 use ochre_engine::engine::Engine;
-use ochre_engine::registry::Run;
-use ochre_engine::replay::{Refusal, Replay};
+use ochre_engine::request::replay::{Refusal, Replay};
+use ochre_engine::state::registry::Run;
 use ochre_keyspace::db::Key;
 use ochre_keyspace::lazyfree::Bin;
 
@@ -299,8 +299,8 @@ impl<'scope, 'env> Router<'scope, 'env> {
         let Some(row) = found else { return Target::Alone };
         match row.run {
             _ if !row.spec.accepts(args.len()) => return Target::Alone,
-            Run::Session(_) if row.full_name == "select" => return Target::Select,
-            Run::Session(_) => return Target::Alone,
+            Run::Server if row.full_name == "select" => return Target::Select,
+            Run::Server => return Target::Alone,
             Run::Data if row.spec.flags.intersects(ALONE) => return Target::Alone,
             Run::Data => {}
         }

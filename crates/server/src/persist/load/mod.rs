@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ochre_base::clock::{Now, has_expired};
 use ochre_engine::engine::Engine;
-use ochre_engine::replay::Replay;
+use ochre_engine::request::replay::Replay;
 use ochre_families::dump::new_value;
 use ochre_keyspace::db::Key;
 use ochre_keyspace::evict::AccessClock;
@@ -35,11 +35,12 @@ use ochre_rdb::{Family, Item, LoadError, Loaded, Piece, RdbReader, ReadOptions, 
 use ochre_types::limits::Limits;
 use ochre_types::table::Lines;
 
-pub(crate) use self::aside::Aside;
-pub(crate) use self::pace::Pace;
 use self::parallel::{Feeder, Load, with_workers};
 use crate::host::reason;
 use crate::log;
+
+pub(crate) use self::aside::Aside;
+pub(crate) use self::pace::Pace;
 
 /// Bytes of records, and how many of them, after which a batch is handed over.
 const BATCH_BYTES: usize = 128 << 10;

@@ -1,0 +1,455 @@
+//! Users in the running server: who each session is, whether its command may run, and the words of
+//! refusals.
+//!
+//! Users stand behind one mutex (a leaf) and are immutable; a change replaces one and raises the
+//! version. A session keeps its user and the version it saw: each command compares the two (one load
+//! of a line that is hardly ever written), and only a user with restrictions is asked about the
+//! command itself.
+//!
+//! A user that is removed takes its clients along: each gets a letter, and one that sends a command
+//! before the letter arrives is refused and closed.
+//!
+//! Source: behaviour and texts of Redis 7.0, Redis 7.2 and Valkey 9.1, by `compat`.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+
+use ochre_acl::{Denied, Digest, Entry, Reason, Request, User, Users};
+use ochre_command::args::is;
+use ochre_command::{ReplyError, Result};
+use ochre_config::{Compat, Settings};
+use ochre_keyspace::shard::Waiter;
+use ochre_pubsub::Kind;
+
+use crate::actions::client_filter::describe;
+use crate::actions::pubsub;
+use crate::actions::slowlog::{NAME_BYTES, shortened};
+use crate::context::Turn;
+use crate::engine::Engine;
+use crate::session::{Access, Session};
+use crate::state::acl::{context, outer};
+use crate::state::clients::{ClientInfo, FLAG_PRIMARY, FLAG_UNAUTHENTICATED};
+use crate::state::mailbox::Message;
+use crate::state::registry::Row;
+use crate::worker::LoopState;
+
+/// The answer to a log-in that fails, whatever the reason.
+pub(crate) const WRONG_PASSWORD: ReplyError =
+    ReplyError::fixed("WRONGPASS invalid username-password pair or user is disabled.");
+/// Most bytes of a key, and of the client's description, in the log of refusals.
+const OBJECT_BYTES: usize = 4096;
+
+/// Makes a session one of the user `default`, as a new one is. `engine` decides whether it has to log
+/// in. The gate looks at the session again if anything changed since its last look, as after a login.
+pub fn admit(engine: &Engine, session: &mut Session) {
+    let version = session.access.version;
+    session.access = Access::default();
+    session.info.change_names(|names| names.user = None);
+    renew(engine, session);
+    session.access.version = version;
+}
+
+/// Brings a session up to the present state of the users; false when its user is gone.
+fn renew(engine: &Engine, session: &mut Session) -> bool {
+    let access = &mut session.access;
+    let users = engine.acl.users();
+    // Under the lock: no change comes between the version and the users.
+    access.version = engine.acl.version();
+    let default = users.find(b"default");
+    let open = default.is_some_and(|user| user.is_open());
+    let user = match &access.user {
+        None => {
+            access.logged_in = open;
+            default.cloned()
+        }
+        Some(old) => users.find(&old.name).filter(|user| user.id == old.id).cloned(),
+    };
+    drop(users);
+    let there = user.is_some();
+    access.unrestricted = user.as_ref().is_some_and(|user| user.is_unrestricted());
+    access.authenticated = there && (access.logged_in || open);
+    if there {
+        access.user = user;
+    }
+    session.authenticated = access.authenticated;
+    session.info.set_flag(FLAG_UNAUTHENTICATED, !access.authenticated);
+    there
+}
+
+/// Updates the session's permissions. If its user was deleted, the connection is closed.
+#[cold]
+pub(crate) fn refresh(turn: &mut Turn<'_>) {
+    if !renew(turn.engine, turn.session) {
+        turn.session.close_after_reply = true;
+    }
+}
+
+/// AUTH and HELLO AUTH. `word` is the command's name as it was sent.
+pub(crate) fn log_in(turn: &mut Turn<'_>, name: &[u8], password: &[u8], word: &[u8]) -> Result {
+    // Taken for users that are not there, too, so that time does not tell who is.
+    let digest = Digest::of(password);
+    let user = {
+        let users = turn.engine.acl.users();
+        users.find(name).filter(|user| user.accepts(&digest)).cloned()
+    };
+    let Some(user) = user else {
+        let context = source(turn);
+        note(turn, Reason::Auth, context, word, name);
+        return Err(WRONG_PASSWORD);
+    };
+    become_user(turn.session, user);
+    end_forbidden_subscriptions(turn);
+    Ok(())
+}
+
+/// Ends the subscriptions that a session made as another user and may not have as this one. Else they would outlive
+/// the rights of both: only the present user's rights are looked at.
+fn end_forbidden_subscriptions(turn: &mut Turn<'_>) {
+    let Some(user) = turn.session.access.user.clone() else { return };
+    for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
+        let names = turn.session.subscriptions.as_ref().map(|held| held.names(kind));
+        for name in names.unwrap_or_default() {
+            if !user.may_listen(&name, kind == Kind::Pattern) {
+                pubsub::unsubscribe(turn.engine, turn.session, kind, &name);
+            }
+        }
+    }
+}
+
+/// Makes a session that of a user who has shown who it is; `version` is the state of the users that it is
+/// from.
+/// Gives the session to a user. The version stays that of the gate's last look: else a kill or a pause that came since
+/// would never be seen.
+fn become_user(session: &mut Session, user: Arc<User>) {
+    session.info.change_names(|names| names.user = Some(user.name.clone()));
+    session.access = Access {
+        version: session.access.version,
+        unrestricted: user.is_unrestricted(),
+        authenticated: true,
+        logged_in: true,
+        user: Some(user),
+    };
+    session.authenticated = true;
+    session.info.set_flag(FLAG_UNAUTHENTICATED, false);
+}
+
+/// Makes a new session that of the first of these names that is a user who may log in: the client's
+/// certificate says who it is, so no password is asked for. Without such a user the session stays that of
+/// the user `default`, and the refusal is noted with the first name. Gives the user's name.
+pub fn admit_certified(
+    engine: &Engine,
+    session: &mut Session,
+    names: &[Vec<u8>],
+    lp: &LoopState,
+) -> Option<Vec<u8>> {
+    let user = {
+        let users = engine.acl.users();
+        let mut known = names.iter().filter_map(|name| users.find(name));
+        known.find(|user| user.is_enabled()).cloned()
+    };
+    if let Some(user) = user {
+        let name = user.name.to_vec();
+        become_user(session, user);
+        return Some(name);
+    }
+    let name = names.first().map_or(&b""[..], Vec::as_slice);
+    note_of(engine, session, lp, (Reason::TlsCert, "toplevel"), b"", name);
+    None
+}
+
+/// Where a refused command came from, for the log.
+fn source(turn: &Turn<'_>) -> &'static str {
+    if turn.session.multi.is_some() { "multi" } else { "toplevel" }
+}
+
+/// Whether the session's user may run a command.
+fn verdict(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> std::result::Result<(), Denied> {
+    let Some(user) = turn.session.access.user() else { return Err(Denied::Command) };
+    user.check(&request(turn, row, args))
+}
+
+fn request<'a>(turn: &Turn<'_>, row: &'a Row, args: &'a [&'a [u8]]) -> Request<'a> {
+    let outer = outer(turn.engine.registry, row);
+    Request { row: outer.id, spec: &row.spec, args, db: u32::from(turn.session.db) }
+}
+
+fn reason(denied: Denied) -> Reason {
+    match denied {
+        Denied::Command => Reason::Command,
+        Denied::Database(_) => Reason::Database,
+        Denied::Key(_) => Reason::Key,
+        Denied::Channel(_) => Reason::Channel,
+    }
+}
+
+fn object<'a>(denied: Denied, row: &'a Row, args: &[&'a [u8]]) -> &'a [u8] {
+    match denied {
+        Denied::Command => row.full_name.as_bytes(),
+        Denied::Database(at) | Denied::Key(at) | Denied::Channel(at) => args[at],
+    }
+}
+
+/// Notes a refusal of the session's user.
+#[cold]
+fn note_denied(turn: &Turn<'_>, denied: Denied, row: &Row, args: &[&[u8]], context: &'static str) {
+    turn.session.info.last_row.store(row.id + 1, Ordering::Relaxed);
+    let name = turn.session.access.name();
+    let row = outer(turn.engine.registry, row);
+    let object = match denied {
+        Denied::Database(0) => row.full_name.as_bytes(),
+        _ => object(denied, row, args),
+    };
+    note(turn, reason(denied), context, object, &name);
+}
+
+#[cold]
+fn note(turn: &Turn<'_>, reason: Reason, context: &'static str, object: &[u8], username: &[u8]) {
+    note_of(turn.engine, turn.session, turn.lp, (reason, context), object, username);
+}
+
+/// Counts and notes a refusal.
+#[cold]
+fn note_of(
+    engine: &Engine,
+    session: &Session,
+    lp: &LoopState,
+    (reason, context): (Reason, &'static str),
+    object: &[u8],
+    username: &[u8],
+) {
+    let acl = &engine.acl;
+    acl.denied[reason as usize].fetch_add(1, Ordering::Relaxed);
+    let now = lp.now.unix_ms;
+    let mut client = String::new();
+    describe(engine, &session.info, now / 1000, &mut client);
+    let entry = Entry {
+        count: 1,
+        reason,
+        context,
+        object: object[..object.len().min(OBJECT_BYTES)].to_vec(),
+        username: username[..username.len().min(NAME_BYTES)].to_vec(),
+        client: shortened(client.trim_end(), OBJECT_BYTES).to_owned(),
+        id: 0,
+        created_ms: now,
+        updated_ms: now,
+    };
+    acl.log().note(entry, lp.live.settings.acl_log_max);
+}
+
+/// The gate's question about a command of a user with restrictions.
+#[cold]
+pub(crate) fn check(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) -> Result {
+    if let Err(denied) = verdict(turn, row, args) {
+        let context = source(turn);
+        note_denied(turn, denied, row, args, context);
+        let text = words_for(turn, denied, row);
+        return Err(ReplyError::new(format!("NOPERM {text}")));
+    }
+    // In a transaction this is an error of the command that runs, not of its queueing.
+    if turn.session.multi.is_none() { check_sort(turn, row, args) } else { Ok(()) }
+}
+
+/// Whether a client that waits may have what it waits for, although users have changed since it began to: the
+/// question of who serves it. What is refused stays for the next.
+#[cold]
+pub(crate) fn still_allows(
+    engine: &Engine,
+    waiter: &Waiter,
+    row: &Row,
+    args: &[&[u8]],
+    compat: Compat,
+) -> Result {
+    let Some(info) = engine.clients.by_id(waiter.client) else { return Ok(()) };
+    let name = info.user();
+    let user = engine.acl.users().find(&name).cloned();
+    let row = outer(engine.registry, row);
+    let request = Request { row: row.id, spec: &row.spec, args, db: u32::from(waiter.command.db) };
+    let denied = user.map_or(Err(Denied::Command), |user| user.check(&request));
+    denied
+        .map_err(|denied| ReplyError::new(format!("NOPERM {}", words(compat, &name, denied, row))))
+}
+
+/// A refusal of the session's user, without the code.
+fn words_for(turn: &Turn<'_>, denied: Denied, row: &Row) -> String {
+    let row = outer(turn.engine.registry, row);
+    words(turn.live().settings.compat, &turn.session.access.name(), denied, row)
+}
+
+/// A refusal of the user `name` in the words of the family that is followed, without the code.
+fn words(compat: Compat, name: &[u8], denied: Denied, row: &Row) -> String {
+    let old = compat == Compat::Redis70;
+    match denied {
+        Denied::Command if old => {
+            format!("this user has no permissions to run the '{}' command", row.full_name)
+        }
+        Denied::Command => {
+            let name = String::from_utf8_lossy(name);
+            format!("User {name} has no permissions to run the '{}' command", row.full_name)
+        }
+        Denied::Key(_) if old => {
+            "this user has no permissions to access one of the keys used as arguments".to_owned()
+        }
+        Denied::Key(_) => "No permissions to access a key".to_owned(),
+        Denied::Channel(_) if old => {
+            "this user has no permissions to access one of the channels used as arguments"
+                .to_owned()
+        }
+        Denied::Channel(_) => "No permissions to access a channel".to_owned(),
+        Denied::Database(_) => "No permissions to access database".to_owned(),
+    }
+}
+
+/// EXEC's question about a queued command: rules may have changed since.
+#[cold]
+pub(crate) fn check_again(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) -> Result {
+    let Err(denied) = verdict(turn, row, args) else { return check_sort(turn, row, args) };
+    note_denied(turn, denied, row, args, "multi");
+    let reason = match denied {
+        Denied::Command => "no permission to execute the command or subcommand",
+        Denied::Key(_) => "no permission to touch the specified keys",
+        Denied::Channel(_) => "no permission to access one of the channels used as arguments",
+        Denied::Database(_) => "no permission",
+    };
+    Err(ReplyError::new(format!(
+        "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC \
+         call. This command is no longer allowed for the following reason: {reason}"
+    )))
+}
+
+/// A script's question about a command.
+#[cold]
+pub(crate) fn check_in_script(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) -> Result {
+    let Err(denied) = verdict(turn, row, args) else { return check_sort(turn, row, args) };
+    note_denied(turn, denied, row, args, "lua");
+    if turn.live().settings.compat != Compat::Redis70 {
+        let text = words_for(turn, denied, row);
+        return Err(ReplyError::new(format!("ERR ACL failure in script: {text}")));
+    }
+    Err(ReplyError::fixed(match denied {
+        Denied::Command => "ERR The user executing the script can't run this command or subcommand",
+        Denied::Key(_) => {
+            "ERR The user executing the script can't access at least one of the keys mentioned in \
+             the command arguments"
+        }
+        Denied::Channel(_) => {
+            "ERR The user executing the script can't publish to the channel mentioned in the command"
+        }
+        Denied::Database(_) => "ERR ACL failure in script: No permissions to access database",
+    }))
+}
+
+/// Whether the session's user may run a command, without a note: for acl_check_cmd of scripts.
+pub(crate) fn may_run(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> bool {
+    turn.session.access.unrestricted || verdict(turn, row, args).is_ok()
+}
+
+/// What ACL DRYRUN says of a command of `user`; none when it may run.
+pub(crate) fn dry_run(turn: &Turn<'_>, user: &User, row: &Row, args: &[&[u8]]) -> Option<Vec<u8>> {
+    let denied = user.check(&request(turn, row, args)).err()?;
+    let who = match turn.live().settings.compat {
+        Compat::Redis70 => "This user".to_owned(),
+        _ => format!("User {}", String::from_utf8_lossy(&user.name)),
+    };
+    let object = object(denied, outer(turn.engine.registry, row), args);
+    let object = String::from_utf8_lossy(object);
+    let text = match denied {
+        Denied::Command => format!("run the '{object}' command"),
+        Denied::Key(_) => format!("access the '{object}' key"),
+        Denied::Channel(_) => format!("access the '{object}' channel"),
+        Denied::Database(_) => format!("access database {object}"),
+    };
+    Some(format!("{who} has no permissions to {text}").into_bytes())
+}
+
+/// BY and GET of SORT reach keys that no specification names: they need the right to read all.
+fn check_sort(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> Result {
+    if !matches!(row.full_name.as_str(), "sort" | "sort_ro") {
+        return Ok(());
+    }
+    let mut at = 2;
+    while let Some(word) = args.get(at) {
+        let pattern = args.get(at + 1);
+        let option = match pattern {
+            Some(pattern) if is(word, "by") && pattern.contains(&b'*') => "BY",
+            Some(_) if is(word, "get") => "GET",
+            _ => {
+                let one = is(word, "asc") || is(word, "desc") || is(word, "alpha");
+                at += if one { 1 } else { 2 + usize::from(is(word, "limit")) };
+                continue;
+            }
+        };
+        let user = turn.session.access.user();
+        if user.is_some_and(|user| user.reads_everything(&request(turn, row, args))) {
+            return Ok(());
+        }
+        return Err(ReplyError::new(format!(
+            "ERR {option} option of SORT denied due to insufficient ACL permissions."
+        )));
+    }
+    Ok(())
+}
+
+/// Ends clients, the calling one after its reply. When this returns, none of the others runs another command or
+/// takes an element that it waited for. Their loops close the connections soon afterwards.
+pub(crate) fn kill(turn: &mut Turn<'_>, victims: impl IntoIterator<Item = Arc<ClientInfo>>) {
+    for victim in victims {
+        if victim.id == turn.session.id() {
+            turn.session.close_after_reply = true;
+            continue;
+        }
+        victim.doomed.store(true, Ordering::Release);
+        victim.claim_wait();
+        // No loop knows the link to the primary; its thread looks at `doomed` now and then.
+        if !victim.has_flag(FLAG_PRIMARY) {
+            turn.engine.tell(victim.event_loop, Message::Kill { client: victim.id });
+        }
+    }
+    turn.engine.acl.recheck();
+}
+
+/// Closes the clients whose user's name is chosen.
+pub(crate) fn close_clients_of(turn: &mut Turn<'_>, chosen: impl Fn(&[u8]) -> bool) {
+    let all = turn.engine.clients.all().into_iter();
+    kill(turn, all.filter(|info| chosen(&info.user())));
+}
+
+/// Closes the clients of a user that listen to what it may not hear any more.
+pub(crate) fn close_listeners_of(turn: &mut Turn<'_>, user: &User) {
+    let mut suspects = BTreeSet::new();
+    for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
+        turn.engine.channels.each(kind, |name, subscribers| {
+            if !user.may_listen(name, kind == Kind::Pattern) {
+                suspects.extend(subscribers.iter().map(|subscriber| subscriber.client));
+            }
+        });
+    }
+    let clients = &turn.engine.clients;
+    let listeners = suspects.into_iter().filter_map(|client| clients.by_id(client));
+    kill(turn, listeners.filter(|info| *info.user() == *user.name));
+}
+
+/// Takes the users of the configuration, or of the file: at the start. Failure: what to tell the
+/// operator.
+pub fn load_at_start(engine: &Engine, settings: &Settings) -> std::result::Result<(), String> {
+    let lines = {
+        let config = engine.config.lock().unwrap_or_else(PoisonError::into_inner);
+        config.users().to_vec()
+    };
+    let context = context(engine.registry, settings);
+    if let Some(path) = &settings.aclfile {
+        let shown = path.display().to_string();
+        let text = engine.host.read_file(path).map_err(|error| {
+            let reason = error.to_string();
+            let reason = reason.split(" (os error").next().unwrap_or_default().to_owned();
+            format!("Error loading ACLs, opening file '{shown}': {reason}")
+        })?;
+        engine.acl.change(|users| {
+            *users = Users::parse_file(&text, &shown, users, context)?;
+            Ok(())
+        })
+    } else {
+        let added = engine.acl.change(|users| users.add_lines(&lines, context));
+        added.map_err(|error| error.message)
+    }
+}

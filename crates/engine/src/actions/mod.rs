@@ -1,0 +1,15 @@
+//! Operations on the shared state and on sessions that do not run a command.
+//!
+//! No file here imports `request`, `maintenance` or `commands`. `cargo xtask tidy` checks that.
+
+pub mod acl;
+pub(crate) mod client_filter;
+pub(crate) mod digest;
+pub mod failover;
+pub mod monitor;
+pub(crate) mod output_limit;
+pub mod pubsub;
+pub mod replication;
+pub mod shutdown;
+pub mod slowlog;
+pub mod tracking;

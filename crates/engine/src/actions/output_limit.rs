@@ -1,0 +1,48 @@
+//! Clients whose pending output reaches the hard limit (`client-output-buffer-limit normal`): cut off at once.
+//!
+//! The limit is looked at after each command, before anything of the reply is written: what a client asked for is
+//! dropped and its connection closed, however much the socket would take. A transaction or script has run to its
+//! end by then. Commands that give many elements stop as soon as it is certain (`Env::reply_max`). Listeners and
+//! replicas have limits of their own, which the event loop looks at when it writes; a primary's commands have none.
+//!
+//! Source: behaviour of redis-server 7.0.15 and its documentation of the directive.
+
+use ochre_resp::{Output, Protocol, Reply};
+
+use crate::context::Turn;
+use crate::session::Session;
+use crate::state::clients::FLAG_PUBSUB;
+use crate::worker::LoopState;
+
+/// The reply of the command at hand. It takes no more strings once the client has reached its limit: whatever makes
+/// a reply, it stays close to the limit.
+#[inline]
+pub(crate) fn reply<'o>(out: &'o mut Output, protocol: Protocol, reply_max: usize) -> Reply<'o> {
+    if reply_max == usize::MAX {
+        return Reply::new(out.buffer(), protocol);
+    }
+    let room = reply_max.saturating_sub(out.pending());
+    Reply::new(out.buffer(), protocol).within(room)
+}
+
+/// Whether the limit of usual clients is this one's.
+#[cold]
+pub(crate) fn applies(lp: &LoopState, session: &Session) -> bool {
+    !lp.must_obey() && session.replica.is_none() && !session.info.has_flag(FLAG_PUBSUB)
+}
+
+/// Drops the output of a client that has reached the limit, and has it closed.
+#[cold]
+pub(crate) fn consider(turn: &mut Turn<'_>) {
+    if !applies(turn.lp, turn.session) {
+        return;
+    }
+    *turn.out = Output::default();
+    turn.session.close_after_reply = true;
+    turn.engine.stats(turn.lp.index).output_limit_disconnections += 1;
+    let info = &turn.session.info;
+    turn.engine.host.log(&format!(
+        "Client id={} addr={} closed for overcoming of output buffer limits.",
+        info.id, info.addr
+    ));
+}

@@ -1,0 +1,119 @@
+//! Promotion to primary, and the clients that wait for replicas (WAIT, WAITAOF).
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+
+use ochre_keyspace::shard::Waiter;
+use ochre_resp::{Protocol, Reply};
+
+use crate::engine::Engine;
+use crate::state::mailbox::Message;
+use crate::state::replicas::{AckWait, Replica};
+
+/// REPLICAOF NO ONE: from here on this server's data is a history of its own, whose beginning is its
+/// primary's. The caller holds no lock.
+pub fn promote(engine: &'static Engine) {
+    engine.following.set(None);
+    let _batch = engine.following.applying.lock().unwrap_or_else(PoisonError::into_inner);
+    let _all = engine.shards.lock_all();
+    if engine.log.follows() {
+        engine.replicas.begin_history(engine.log.lead());
+    }
+    if engine.saves.has_trouble() {
+        engine.host.log(
+                "This server is a primary now, but it could not save its data. It may refuse writes until a save \
+                 succeeds: look at rdb_last_bgsave_status and aof_last_write_status in INFO persistence",
+            );
+    }
+}
+
+/// Makes the loops that own replicas, but for the calling one, look after them.
+pub fn wake_loops(engine: &Engine, but: Option<u16>) {
+    if engine.replicas.count() == 0 {
+        return;
+    }
+    let mut loops: Vec<u16> =
+        engine.replicas.all().iter().map(|replica| replica.event_loop).collect();
+    loops.sort_unstable();
+    loops.dedup();
+    for event_loop in loops.into_iter().filter(|event_loop| Some(*event_loop) != but) {
+        engine.tell(event_loop, Message::LookAround);
+    }
+}
+
+/// Adds a client that waits, and asks replicas how far they are.
+pub(crate) fn wait(engine: &Engine, waiter: Arc<Waiter>, wait: AckWait) {
+    {
+        let mut waiting = engine.replicas.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        waiting.retain(|(waiter, _)| !waiter.is_claimed());
+        waiting.push((waiter, wait));
+        engine.replicas.waiting_count.store(waiting.len(), Ordering::Release);
+    }
+    if engine.replicas.asked_at.load(Ordering::Relaxed) != engine.log.end() {
+        let end = engine.log.append_control(&[b"REPLCONF", b"GETACK", b"*"]);
+        engine.replicas.asked_at.store(end, Ordering::Relaxed);
+    }
+    // An acknowledgement may have come before the client was in the list.
+    serve_waiting(engine);
+}
+
+/// Serves the clients whose wait is over.
+pub fn serve_waiting(engine: &Engine) {
+    if engine.replicas.waiting_count.load(Ordering::Acquire) == 0 {
+        return;
+    }
+    let mut waiting = engine.replicas.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+    waiting.retain(|(waiter, wait)| {
+        if waiter.is_claimed() || !wait.is_met(engine) {
+            return !waiter.is_claimed();
+        }
+        if waiter.claim() {
+            let protocol = match waiter.command.protocol {
+                3 => Protocol::Resp3,
+                _ => Protocol::Resp2,
+            };
+            let mut reply = Vec::new();
+            wait.write(engine, &mut Reply::new(&mut reply, protocol));
+            engine.tell(
+                waiter.event_loop,
+                Message::Served { client: waiter.client, reply, time_ns: 0 },
+            );
+        }
+        false
+    });
+    engine.replicas.waiting_count.store(waiting.len(), Ordering::Release);
+}
+
+impl AckWait {
+    /// How many disks of our own, and how many replicas, have reached the offset.
+    fn counts(&self, engine: &Engine) -> (u64, u64) {
+        let is_disk = self.local.is_some();
+        if !engine.cluster.is_trusted((engine.host.ticks_ns() / 1_000_000) as i64) {
+            // Another node may have taken over: what these replicas have is not the cluster's data any more.
+            return (0, 0);
+        }
+        let reached = |replica: &Arc<Replica>| {
+            let at = if is_disk { &replica.synced } else { &replica.acknowledged };
+            replica.online.load(Ordering::Relaxed) && at.load(Ordering::Relaxed) >= self.offset
+        };
+        let replicas = engine.replicas.all().iter().filter(|replica| reached(replica)).count();
+        let local = is_disk && engine.host.aof_synced().is_some_and(|synced| synced >= self.offset);
+        (u64::from(local), replicas as u64)
+    }
+
+    /// Whether the wait is over.
+    pub fn is_met(&self, engine: &Engine) -> bool {
+        let (local, replicas) = self.counts(engine);
+        local >= self.local.unwrap_or(0) && replicas >= self.replicas
+    }
+
+    /// Writes how far it is.
+    pub fn write(&self, engine: &Engine, reply: &mut Reply<'_>) {
+        let (local, replicas) = self.counts(engine);
+        if self.local.is_some() {
+            reply.array(2);
+            reply.integer(local as i64);
+        }
+        reply.integer(replicas as i64);
+    }
+}

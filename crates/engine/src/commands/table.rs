@@ -1,0 +1,182 @@
+//! Builds the command table, and maps its rows to the handlers of this crate.
+
+use std::sync::LazyLock;
+
+use ochre_command::spec::{Categories, CommandSpec, Flags, Group, KeySpec};
+
+use super::TABLES;
+use crate::context::SessionFn;
+use crate::state::registry::{Registry, Row};
+
+/// A session or server command: a row whose handler runs outside the locks.
+#[derive(Clone, Copy)]
+pub struct SessionRow {
+    /// The facts; its `handler` is never called.
+    pub spec: CommandSpec,
+    /// What runs it.
+    pub run: SessionFn,
+    /// Subcommands, when it is a container; `run` then answers for unknown ones only.
+    pub subcommands: &'static [SessionRow],
+}
+
+impl SessionRow {
+    /// A row with what every command has.
+    pub const fn new(
+        name: &'static str,
+        arity: i32,
+        flags: Flags,
+        group: Group,
+        run: SessionFn,
+    ) -> Self {
+        let spec = CommandSpec::new(name, arity, flags, group, runs_in_engine);
+        Self { spec, run, subcommands: &[] }
+    }
+
+    /// A container: its own handler answers when no subcommand is named.
+    pub const fn container(
+        name: &'static str,
+        group: Group,
+        since: &'static str,
+        summary: &'static str,
+        subcommands: &'static [SessionRow],
+    ) -> Self {
+        let spec = CommandSpec::new(name, -2, Flags::empty(), group, runs_in_engine).docs(
+            since,
+            summary,
+            "Depends on the subcommand.",
+            "",
+        );
+        Self { spec, run: names_no_subcommand, subcommands }
+    }
+
+    /// See [`CommandSpec::docs`].
+    pub const fn docs(
+        mut self,
+        since: &'static str,
+        summary: &'static str,
+        complexity: &'static str,
+        syntax: &'static str,
+    ) -> Self {
+        self.spec = self.spec.docs(since, summary, complexity, syntax);
+        self
+    }
+
+    /// See [`CommandSpec::keys`].
+    pub const fn keys(mut self, keys: &'static [KeySpec]) -> Self {
+        self.spec = self.spec.keys(keys);
+        self
+    }
+
+    /// See [`CommandSpec::also`].
+    pub const fn also(mut self, extra: Categories) -> Self {
+        self.spec = self.spec.also(extra);
+        self
+    }
+
+    /// See [`CommandSpec::tips`].
+    pub const fn tips(mut self, tips: &'static [&'static str]) -> Self {
+        self.spec = self.spec.tips(tips);
+        self
+    }
+
+    /// See [`CommandSpec::deprecated`].
+    pub const fn deprecated(mut self, since: &'static str, instead: &'static str) -> Self {
+        self.spec = self.spec.deprecated(since, instead);
+        self
+    }
+}
+
+/// A container called with a word that is no subcommand: the gate has refused it already.
+fn names_no_subcommand(
+    _: &mut crate::context::Turn<'_>,
+    args: &[&[u8]],
+    row: &Row,
+) -> ochre_command::Result {
+    let given = args.get(1).copied().unwrap_or_default();
+    Err(ochre_command::outcome::unknown_subcommand(row.spec.name, given))
+}
+
+/// A handler for rows that run in the engine: calling it is a bug.
+pub fn runs_in_engine(_: &mut ochre_command::Ctx<'_>) -> ochre_command::Result {
+    Err(ochre_command::ReplyError::fixed("ERR this command has no data handler"))
+}
+
+fn build() -> Registry {
+    let spec =
+        |row: &SessionRow| CommandSpec { flags: row.spec.flags | Flags::SESSION, ..row.spec };
+    let rows = TABLES.iter().copied().flatten();
+    let specs: Vec<_> =
+        rows.map(|row| (spec(row), row.subcommands.iter().map(spec).collect())).collect();
+    Registry::new(ochre_families::TABLES, &specs)
+}
+
+/// The command table without renames. All servers of a process share it.
+pub fn standard() -> &'static Registry {
+    static STANDARD: LazyLock<Registry> = LazyLock::new(build);
+    &STANDARD
+}
+
+/// The command table after these `rename-command` directives. The error has the index of the first
+/// invalid directive, and the reason.
+pub fn renamed(renames: &[(Vec<u8>, Vec<u8>)]) -> Result<Registry, (usize, &'static str)> {
+    let mut registry = build();
+    for (at, (old, new)) in renames.iter().enumerate() {
+        registry.rename(old, new).map_err(|why| (at, why))?;
+    }
+    Ok(registry)
+}
+
+/// The handler of a row that runs as [`crate::state::registry::Run::Server`].
+pub(crate) fn handler(registry: &Registry, row: &Row) -> SessionFn {
+    static HANDLERS: LazyLock<Vec<SessionFn>> = LazyLock::new(|| {
+        let rows = TABLES.iter().copied().flatten();
+        rows.flat_map(|row| std::iter::once(row).chain(row.subcommands))
+            .map(|row| row.run)
+            .collect()
+    });
+    HANDLERS[usize::from(row.id) + HANDLERS.len() - registry.rows().len()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn renamed_commands() {
+        let mut table = build();
+        let id = |table: &Registry, words: &[&[u8]]| table.resolve_called(words).map(|row| row.id);
+        let get = id(&table, &[b"get"]);
+        let config_get = id(&table, &[b"config", b"get"]);
+        assert_eq!(table.rename(b"nosuch", b"x"), Err("No such command in rename-command"));
+        assert_eq!(table.rename(b"GET", b"set"), Err("Target command name already exists"));
+        assert_eq!(table.rename(b"FLUSHALL", b""), Ok(()));
+        assert_eq!(table.rename(b"flushall", b"y"), Err("No such command in rename-command"));
+        assert_eq!(table.rename(b"Get", b"FETCH"), Ok(()));
+        assert_eq!(table.rename(b"config", b"guarded"), Ok(()));
+        assert_eq!((id(&table, &[b"GET"]), id(&table, &[b"Fetch", b"k"])), (None, get));
+        assert_eq!(id(&table, &[b"guarded", b"GET", b"x"]), config_get);
+        assert_eq!(table.by_called_name(b"guarded|get").map(|row| row.id), config_get);
+        // What does not come from a client knows the old names only.
+        assert_eq!(table.resolve(&[b"get"]).map(|row| row.id), get);
+        assert!(table.resolve(&[b"fetch"]).is_none() && table.find(b"flushall").is_some());
+        let callable =
+            |name: &[u8]| table.by_full_name(name).is_some_and(|row| table.is_callable(row));
+        assert!(callable(b"get") && callable(b"config|get") && callable(b"set"));
+        assert!(!callable(b"flushall"));
+        // A name that is free may be given again.
+        assert_eq!(table.rename(b"set", b"get"), Ok(()));
+        assert_eq!(table.find_called(b"GET").map(|row| row.spec.name), Some("set"));
+    }
+
+    #[test]
+    fn every_row_is_found_by_its_name_in_any_case() {
+        let table = build();
+        for row in table.rows() {
+            let upper = row.full_name.to_uppercase();
+            assert_eq!(table.by_full_name(upper.as_bytes()).map(|r| r.id), Some(row.id));
+        }
+        assert!(table.find(b"get\0").is_none());
+        assert!(table.find(b"nosuchcommand").is_none());
+        assert!(table.find(b"a-name-of-more-than-sixteen-bytes").is_none());
+    }
+}

@@ -1,0 +1,5 @@
+//! Deletions that no client asks for: eviction and active expiry.
+
+pub mod eviction;
+pub mod field_expiry;
+pub mod own_keys;

@@ -1,0 +1,147 @@
+//! Applying a primary's stream: its commands run through the same door as clients', and its bytes go to the log
+//! as they came.
+//!
+//! **Log and data stay together.** The log of a replica holds the primary's bytes ([`ochre_keyspace::log`]), so
+//! effects are not collected while it follows. The bytes of the command at hand are kept in `Work::raw` instead,
+//! and where a command's effects would be appended, under its locks, these bytes are (`commit`). A snapshot cut
+//! holds all locks, so it finds a command's effects and its bytes both or neither. A transaction's bytes are kept
+//! from MULTI to EXEC and appended as one piece, under the locks of EXEC; an offset is therefore never within one.
+//! What changes no data (PING, SELECT, a command that fails) is appended when it has run, without a lock: where
+//! a cut falls then makes no difference, but for the selected database, which the log notes with the bytes.
+//!
+//! **What a primary may.** Its commands are obeyed ([`crate::request::obey`]). Keys do not expire for it: it deletes them
+//! itself, and until then its commands may count on them.
+//!
+//! Failure: a command that gives an error is logged and passed over, as the peers do; its bytes are in the log
+//! all the same, for offsets must agree.
+
+use std::sync::Arc;
+
+use ochre_base::clock::Now;
+use ochre_command::data::Work;
+use ochre_keyspace::db::Db;
+use ochre_keyspace::lazyfree::Bin;
+use ochre_keyspace::shard::DbIndex;
+use ochre_resp::{Output, Parser};
+
+use crate::actions::tracking;
+use crate::engine::Engine;
+use crate::request::batch::{Processed, process};
+use crate::request::obey::allow_all;
+use crate::session::Session;
+use crate::state::clients::{ClientInfo, FLAG_PRIMARY};
+use crate::worker::{LoopState, Source};
+
+/// Runs a primary's commands. See the module's head.
+#[derive(Debug)]
+pub struct Applier {
+    engine: &'static Engine,
+    lp: Box<LoopState>,
+    session: Box<Session>,
+    parser: Parser,
+    out: Output,
+}
+
+impl Applier {
+    /// For the pseudo-client `info`, from where `db` is selected.
+    pub fn new(engine: &'static Engine, bin: Bin, info: Arc<ClientInfo>, db: DbIndex) -> Self {
+        let mut lp = LoopState::new(engine, 0, bin, info.id);
+        (lp.source, lp.follows) = (Source::Primary, true);
+        info.set_flag(FLAG_PRIMARY, true);
+        let mut session = Session::new(info, true);
+        allow_all(&mut session);
+        session.select(db);
+        Self { engine, lp, session, parser: Parser::new(), out: Output::default() }
+    }
+
+    /// Runs the complete commands at the start of `bytes`; the caller has the right to apply
+    /// ([`crate::state::primary_link::Following::begin_batch`]).
+    pub fn run(&mut self, bytes: &mut [u8], now: Now) -> Processed {
+        self.lp.begin_turn(self.engine, now);
+        let done = process(
+            self.engine,
+            &mut self.lp,
+            &mut self.session,
+            &mut self.parser,
+            bytes,
+            &mut self.out,
+        );
+        // Nobody waits for a reply or for a turn of this loop.
+        self.out.retract(0);
+        self.lp.attention.clear();
+        done
+    }
+}
+
+impl Applier {
+    /// Whether the primary has asked for an acknowledgement since the last time.
+    pub fn was_asked(&mut self) -> bool {
+        std::mem::take(&mut self.session.ack_wanted)
+    }
+}
+
+/// Removes all data and functions: before another server's are loaded. The history ends here. The old tables
+/// are freed on the calling thread, or behind it (`lazy`).
+pub fn empty(engine: &'static Engine, bin: &Bin, now: Now, lazy: bool) {
+    let mut tables = Vec::new();
+    {
+        let mut locked = engine.shards.lock_all();
+        engine.replicas.forget_history();
+        for shard in locked.each_mut() {
+            for index in shard.numbers() {
+                shard.mark_db_changed(index, None, now.unix_ms);
+                tables.push(shard.take_db(index).0);
+            }
+        }
+        tracking::invalidate_all(engine, &mut locked);
+        engine.scripts.clear_libraries();
+    }
+    for table in tables {
+        if lazy {
+            bin.free_db(table);
+        }
+    }
+}
+
+/// Puts other data in the place of all there is, with its history `id` at `offset`, where `db` is selected. `fresh`
+/// has the databases of each shard. Functions are removed. The old tables are freed on the calling thread, or behind
+/// it (`lazy`).
+pub fn exchange(
+    engine: &'static Engine,
+    (bin, lazy): (&Bin, bool),
+    now: Now,
+    fresh: Vec<Vec<Db>>,
+    (id, offset, db): (String, u64, DbIndex),
+) {
+    let mut tables = Vec::new();
+    {
+        let mut locked = engine.shards.lock_all();
+        for (shard, fresh) in locked.each_mut().zip(fresh) {
+            let count = shard.numbers().len().max(fresh.len());
+            let fresh = fresh.into_iter().chain(std::iter::repeat_with(Db::default));
+            for (index, new) in (0..count as DbIndex).zip(fresh) {
+                shard.mark_db_changed(index, Some(&new), now.unix_ms);
+                tables.push(shard.take_db(index).0);
+                shard.put_db(index, new);
+            }
+        }
+        tracking::invalidate_all(engine, &mut locked);
+        engine.scripts.clear_libraries();
+        engine.log.restart_at(offset, Some(db));
+        engine.replicas.join_history(id);
+    }
+    for table in tables {
+        if lazy {
+            bin.free_db(table);
+        }
+    }
+}
+
+/// Appends the bytes at hand to the log. `db` is selected after them.
+pub(crate) fn commit(engine: &Engine, work: &mut Work, db: DbIndex) {
+    work.effects.clear();
+    if !work.raw.is_empty() {
+        engine.log.append_raw(&work.raw, db);
+        work.raw.clear();
+    }
+}

@@ -1,0 +1,318 @@
+//! Turns a client's input into commands and runs them in order, up to [`BATCH`] at a time.
+//!
+//! A batch is parsed and its keys are hashed first, so that their memory can be prefetched together
+//! ([`crate::request::prefetch`]). A single command is a batch of one. If a command has to wait, the rest of
+//! the batch stays in the input and is parsed again later.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use ochre_command::Key;
+use ochre_command::keys::each_key;
+use ochre_command::spec::{Group, KeyFlags};
+use ochre_resp::request::{ArgRange, Args, short_command};
+use ochre_resp::{Limits, Output, Parsed, Parser, ProtocolError};
+use smallvec::SmallVec;
+
+use crate::actions::output_limit;
+use crate::context::Turn;
+use crate::engine::Engine;
+use crate::request::obey;
+use crate::request::prefetch::{Elements, element, fetch_elements, fetch_keys};
+use crate::request::run::{Step, execute};
+use crate::session::Session;
+use crate::state::registry::{Row, Run};
+use crate::worker::{LoopState, Source};
+
+/// Commands per batch: enough memory accesses in flight for one core.
+const BATCH: usize = 16;
+/// Keys that are prefetched together. Their entries fit into the L1 cache.
+const KEYS_AHEAD: usize = 64;
+/// Calls that an event loop may buffer before it adds them to the shared statistics.
+const CALLS_KEPT: usize = 512;
+
+/// The result of [`process`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Processed {
+    /// Bytes of input that the caller can discard.
+    pub consumed: usize,
+    /// Bytes that the incomplete command after `consumed` needs in total, or 0.
+    pub wanted: usize,
+    /// The input has a protocol error. The caller writes the output and closes the connection.
+    pub broken: bool,
+}
+
+/// One command of a batch.
+struct Command {
+    /// `None` for an unknown name.
+    row: Option<&'static Row>,
+    /// Position in [`Operands::args`].
+    args: Range<usize>,
+    /// Position in [`Operands::keys`].
+    keys: Range<usize>,
+    /// Offset of the command's end in the input.
+    end: usize,
+}
+
+type Commands = SmallVec<[Command; BATCH]>;
+
+/// The arguments and hashed keys of all commands of a batch.
+struct Operands<'a> {
+    args: SmallVec<[&'a [u8]; 4 * BATCH]>,
+    keys: SmallVec<[Key<'a>; BATCH]>,
+}
+
+/// The input that follows a batch.
+enum Rest {
+    /// The batch is full, and more commands may follow.
+    Unparsed,
+    /// The next command needs this many bytes.
+    Incomplete(usize),
+    Broken(ProtocolError),
+}
+
+/// Runs the complete commands at the start of `input` and writes their replies to `out`. Stops
+/// early if the client has to wait or will be disconnected.
+pub fn process(
+    engine: &'static Engine,
+    lp: &mut Box<LoopState>,
+    session: &mut Box<Session>,
+    parser: &mut Parser,
+    input: &mut [u8],
+    out: &mut Output,
+) -> Processed {
+    lp.work.writer = session.id();
+    let turn = &mut Turn { engine, lp, session, out, held: None };
+    let mut result = Processed::default();
+    loop {
+        let input = &mut input[result.consumed..];
+        let mut commands = Commands::new();
+        let (parsed, rest) = parse(turn, parser, input, &mut commands);
+        let mut operands = Operands { args: SmallVec::new(), keys: SmallVec::new() };
+        operands.args.extend(turn.lp.arg_ranges.iter().map(|range| range.of(input)));
+        look_up(turn, &mut commands, &mut operands);
+        result.consumed += run_all(turn, &input[..parsed], &commands, &operands);
+        match rest {
+            _ if must_stop(turn.session) => *parser = Parser::new(),
+            Rest::Unparsed => continue,
+            Rest::Incomplete(wanted) => result.wanted = wanted,
+            Rest::Broken(error) => {
+                let mut text = b"ERR ".to_vec();
+                error.append_text(&mut text);
+                turn.reply().error(&text);
+                turn.count_protocol_error();
+                result.broken = true;
+            }
+        }
+        break;
+    }
+    if turn.lp.defers_counts && turn.lp.calls.len() < CALLS_KEPT {
+        turn.count_for_client();
+    } else {
+        turn.flush_counts();
+    }
+    result
+}
+
+#[inline]
+fn must_stop(session: &Session) -> bool {
+    session.is_waiting() || session.close_after_reply
+}
+
+/// Parses one batch into `commands` and the loop's `arg_ranges`. Returns its length in bytes.
+fn parse(
+    turn: &mut Turn<'_>,
+    parser: &mut Parser,
+    input: &mut [u8],
+    commands: &mut Commands,
+) -> (usize, Rest) {
+    let authenticated = turn.session.authenticated;
+    let limits = Limits { max_bulk_len: turn.lp.string_max() as u64, authenticated };
+    // AUTH raises the limits, so commands before the login are parsed one at a time.
+    let most = if authenticated { BATCH } else { 1 };
+    let ranges = &mut turn.lp.arg_ranges;
+    ranges.clear();
+    let mut args = Args::new();
+    let mut end = 0;
+    while commands.len() < most {
+        let first = ranges.len();
+        if authenticated
+            && parser.is_idle()
+            && let Some(next) = short_command(input, end, ranges)
+        {
+            end = next;
+        } else {
+            match parser.next(&mut input[end..], &limits, &mut args) {
+                Parsed::Complete { consumed } => {
+                    let shift = |arg: &ArgRange| ArgRange { start: end as u32 + arg.start, ..*arg };
+                    ranges.extend(args.iter().map(shift));
+                    end += consumed;
+                }
+                Parsed::Skipped { consumed } => {
+                    end += consumed;
+                    continue;
+                }
+                Parsed::Incomplete { wanted } => return (end, Rest::Incomplete(wanted)),
+                Parsed::Error(error) => return (end, Rest::Broken(error)),
+            }
+        }
+        commands.push(Command { row: None, args: first..ranges.len(), keys: 0..0, end });
+    }
+    (end, Rest::Unparsed)
+}
+
+/// Finds each command in the command table and hashes its keys.
+fn look_up(turn: &Turn<'_>, commands: &mut [Command], operands: &mut Operands<'_>) {
+    let registry = turn.engine.registry;
+    let (all_args, keys) = (&mut operands.args[..], &mut operands.keys);
+    // Pipelines often repeat one command, so the last lookup is cached.
+    let mut last: Option<(&[u8], &'static Row)> = None;
+    for command in commands {
+        let args = &mut all_args[command.args.clone()];
+        command.row = match last {
+            Some((name, row)) if name == args[0] => Some(row),
+            // The primary and files use the original names of renamed commands.
+            _ if turn.lp.must_obey()
+                && let Some(row) = registry.resolve(args) =>
+            {
+                Some(row)
+            }
+            _ => registry.resolve_called(args),
+        };
+        let first_key = keys.len();
+        if let Some(row) = command.row {
+            if row.is_renamed {
+                args[0] = registry.first_word(row).as_bytes();
+            } else if row.is_plain && row.parent.is_none() {
+                last = Some((args[0], row));
+            }
+            let uses_keys = matches!(row.run, Run::Data) || row.spec.group == Group::Scripting;
+            if row.one_key && args.len() > 1 {
+                keys.push(Key::new(args[1]));
+            } else if uses_keys && row.spec.accepts(args.len()) {
+                each_key(&row.spec, args, |at, flags| {
+                    if !flags.contains(KeyFlags::NOT_KEY) {
+                        keys.push(Key::new(args[at]));
+                    }
+                });
+            }
+        }
+        command.keys = first_key..keys.len();
+    }
+}
+
+/// Prefetches for the first commands, up to [`KEYS_AHEAD`] keys. Returns their number, at least 1.
+fn prefetch(turn: &Turn<'_>, commands: &[Command], args: &[&[u8]], keys: &[Key<'_>]) -> usize {
+    let first_key = commands[0].keys.start;
+    let count =
+        commands.partition_point(|command| command.keys.end - first_key <= KEYS_AHEAD).max(1);
+    let ahead = &keys[first_key..commands[count - 1].keys.end];
+    let (shards, db) = (&turn.engine.shards, turn.session.db);
+    // Prefetching a single key gains nothing, and would add contention on a hot key's lock.
+    if ahead.iter().any(|key| key.hash != ahead[0].hash) {
+        fetch_keys(shards, db, ahead.iter().map(|key| key.hash));
+    }
+    let mut elements = Elements::new();
+    for command in &commands[..count] {
+        if let Some(row) = command.row
+            && !command.keys.is_empty()
+            && let Some(element) =
+                element(row, &args[command.args.clone()], keys[command.keys.start])
+        {
+            elements.push(element);
+        }
+    }
+    if elements.len() > 1 {
+        fetch_elements(shards, db, elements);
+    }
+    count
+}
+
+/// Runs the commands of a batch until the client must stop. Returns the consumed bytes of `input`.
+fn run_all(
+    turn: &mut Turn<'_>,
+    input: &[u8],
+    commands: &[Command],
+    operands: &Operands<'_>,
+) -> usize {
+    let (all_args, all_keys) = (&operands.args[..], &operands.keys[..]);
+    let (engine, obeys) = (turn.engine, turn.lp.must_obey());
+    let (mut gate, mut consumed, mut prefetched) = (None, 0, 0);
+    let mut start_ns = engine.host.ticks_ns();
+    for (at, command) in commands.iter().enumerate() {
+        if at == prefetched && all_keys.len() > 1 {
+            prefetched += prefetch(turn, &commands[at..], all_args, all_keys);
+        }
+        let (args, keys) = (&all_args[command.args.clone()], &all_keys[command.keys.clone()]);
+        let (reply_start, pending) = (turn.out.buffer().len(), turn.out.pending());
+        if obeys {
+            obey::begin(turn, command.row, &input[consumed..command.end]);
+        }
+        let step = execute(turn, &mut gate, command.row, args, keys);
+        if obeys {
+            obey::end(turn, reply_start);
+        }
+        debug_assert!(turn.lp.work.ready.is_empty(), "{:?} left blocked clients", command.row);
+        if turn.lp.work.logged_to > 0 {
+            turn.session.written_to = std::mem::take(&mut turn.lp.work.logged_to);
+        }
+        if step == Step::Wait {
+            suspend(turn);
+            return consumed;
+        }
+        consumed = command.end;
+        // One clock reading ends this command and starts the next.
+        let end_ns = engine.host.ticks_ns();
+        if let Some(row) = command.row.filter(|_| step == Step::Done) {
+            let replied = turn.out.pending().saturating_sub(pending);
+            turn.count_for_slot(row, args, end_ns - start_ns, replied);
+            match turn.session.blocked {
+                Some(_) => turn.count_waiting(row, args, end_ns - start_ns),
+                None => turn.count_call(row, args, end_ns - start_ns, replied),
+            }
+        }
+        start_ns = end_ns;
+        if turn.out.pending() >= turn.lp.live.reply_max {
+            output_limit::consider(turn);
+        }
+        if turn.lp.work.flushed_all {
+            save_flushed(turn);
+        }
+        if must_stop(turn.session) {
+            return consumed;
+        }
+    }
+    if turn.lp.source == Source::Primary && consumed < input.len() {
+        // Empty lines are not commands, but they count for the replication offset.
+        obey::begin(turn, None, &input[consumed..]);
+        obey::end(turn, usize::MAX);
+    }
+    input.len()
+}
+
+/// Hands a client whose command has to wait to its event loop, which resumes it later.
+#[cold]
+fn suspend(turn: &mut Turn<'_>) {
+    if turn.session.held_up.is_none() {
+        turn.session.paused = true;
+        turn.engine.blocked.fetch_add(1, Ordering::Relaxed);
+    }
+    turn.lp.attention.push(turn.session.id());
+}
+
+/// Saves the empty data set before FLUSHALL replies, if there are save points. If another save is
+/// running, this one stays scheduled.
+#[cold]
+fn save_flushed(turn: &mut Turn<'_>) {
+    turn.lp.work.flushed_all = false;
+    let engine = turn.engine;
+    if !engine.saves.state().scheduled || engine.loading.is_on() {
+        return;
+    }
+    turn.flush_counts();
+    if engine.saves.begin(turn.lp.now.unix_ms / 1000) {
+        engine.saves.change(|state| state.scheduled = false);
+        // A failure is in the log and in INFO; the changes count as not saved.
+        drop(engine.host.save(engine));
+    }
+}

@@ -1,0 +1,244 @@
+//! Commands on large values run with their keys out of their shards, so that only clients who want these keys wait.
+//!
+//! The keyspace moves the keys ([`ochre_keyspace::detach`]). This file decides for which commands that is worth it, and does
+//! what belongs to a command before and after. A wrong guess costs time and nothing else: a command that keeps its locks
+//! holds up those who need the same shards, and one that moves small values takes some microseconds longer.
+//!
+//! A command that meets a lock or a key that stays in use is put back ([`PutBack`]): it has done nothing yet, its client
+//! waits, and its loop tries again when the way is clear. Threads without other clients, such as the link to the primary,
+//! wait themselves.
+
+use ochre_base::num::parse_i64;
+use ochre_command::Key;
+use ochre_command::args::is;
+use ochre_command::data::Data;
+use ochre_command::spec::Flags;
+use ochre_keyspace::db::Stored;
+use ochre_keyspace::detach::{Detached, Obstacle};
+use ochre_keyspace::lock::{Locked, Shards};
+use ochre_keyspace::shard::DbIndex;
+
+use crate::actions::{output_limit, tracking};
+use crate::context::{Turn, env};
+use crate::engine::Engine;
+use crate::request::blocking::destinations_held;
+use crate::request::lockplan::Plan;
+use crate::request::run::{call, conclude_transaction, fail, reply_max, splice_blobs};
+use crate::state::registry::{Extent, Row};
+use crate::worker::{LoopState, PutBack};
+
+/// Bytes of a value that takes about a millisecond to walk.
+const LARGE: usize = 512 << 10;
+/// Arguments that take as long.
+const ARGS: usize = 5000;
+/// Most keys that are moved for one command.
+const KEYS: usize = 64;
+/// Elements asked for that are a small part of a large value.
+const FEW: i64 = 2000;
+
+impl Extent {
+    /// Whether these arguments may ask for much.
+    fn may_be_much(self, args: &[&[u8]]) -> bool {
+        let limits = |word: &&[u8]| is(word, "limit") || is(word, "count");
+        match self {
+            Self::Part => false,
+            Self::Whole => true,
+            Self::Bounds => !args.iter().skip(4).any(limits),
+            Self::Ranks => match (parse_i64(args[2]), parse_i64(args[3])) {
+                (Some(from), Some(to)) if (from < 0) == (to < 0) => to.saturating_sub(from) > FEW,
+                _ => !args.iter().skip(4).any(limits),
+            },
+        }
+    }
+}
+
+/// Whether a command is likely to take longer than a millisecond. Its locks are held.
+#[inline]
+pub(crate) fn is_long(
+    turn: &Turn<'_>,
+    locked: &Locked<'static>,
+    row: &Row,
+    args: &[&[u8]],
+    keys: &[Key<'_>],
+) -> bool {
+    let may_be = row.extent != Extent::Part || args.len() > ARGS || turn.lp.all_are_slow;
+    may_be && (1..=KEYS).contains(&keys.len()) && has_much_to_do(turn, locked, row, args, keys)
+}
+
+fn has_much_to_do(
+    turn: &Turn<'_>,
+    locked: &Locked<'static>,
+    row: &Row,
+    args: &[&[u8]],
+    keys: &[Key<'_>],
+) -> bool {
+    let is_large = |key: &Key<'_>| {
+        let db = locked.db(turn.session.db, *key);
+        let Some(slot) = db.find(*key) else { return false };
+        matches!(db.stored(&db.entry(slot)), Stored::Object(value) if value.heap_bytes() > LARGE)
+    };
+    // A command that may wait for its keys waits in their shards.
+    let may_block = row.spec.flags.contains(Flags::BLOCKING);
+    if may_block {
+        return false;
+    }
+    args.len() > ARGS
+        || turn.lp.all_are_slow
+        || (row.extent.may_be_much(args) && keys.iter().any(is_large))
+}
+
+/// The locks of a plan with the keys that `is_missing` looks for in their places. None: the command was put back.
+pub(crate) fn lock(
+    turn: &mut Turn<'_>,
+    plan: &Plan,
+    is_missing: impl Fn(&Locked<'static>) -> Option<Obstacle>,
+) -> Option<Locked<'static>> {
+    let shards = &turn.engine.shards;
+    loop {
+        let locked = match turn.lp.backs_off {
+            true => plan.lock_soon(shards),
+            false => Ok(plan.lock(shards)),
+        };
+        let obstacle = match locked {
+            Ok(locked) if !shards.has_detached() => return Some(locked),
+            Ok(locked) => match is_missing(&locked) {
+                None => return Some(locked),
+                Some(obstacle) => obstacle,
+            },
+            Err(obstacle) => obstacle,
+        };
+        if turn.lp.backs_off {
+            turn.lp.put_back = Some(PutBack::InUse(obstacle));
+            return None;
+        }
+        shards.wait_for(obstacle);
+    }
+}
+
+/// The locks of a plan with these keys in their places, for work that cannot be put back.
+pub(crate) fn lock_patiently(
+    shards: &'static Shards,
+    plan: &Plan,
+    keys: &[Key<'_>],
+) -> Locked<'static> {
+    loop {
+        let locked = plan.lock(shards);
+        match locked.missing(keys) {
+            None => return locked,
+            Some(obstacle) => {
+                drop(locked);
+                shards.wait_for(obstacle);
+            }
+        }
+    }
+}
+
+/// Moves the keys of a command out of their shards; gives what it is to run on. An error: the locks, when that cannot be now.
+pub(crate) fn let_go(
+    turn: &Turn<'_>,
+    locked: Locked<'static>,
+    keys: &[Key<'_>],
+) -> Result<(Detached<'static>, Locked<'static>), Locked<'static>> {
+    let detached = locked.detach(keys, false)?;
+    turn.engine.host.takes_long(turn.lp.index);
+    let private = detached.lock();
+    Ok((detached, private))
+}
+
+/// Moves the keys back under their locks, and tells who watches, caches or waits for those that have changed.
+pub(crate) fn put_keys_back(
+    engine: &'static Engine,
+    lp: &mut LoopState,
+    db: DbIndex,
+    detached: Detached<'static>,
+    private: Locked<'static>,
+) -> Locked<'static> {
+    let (mut locked, changes) = detached.attach(private);
+    if !changes.is_empty() {
+        let env = env!(engine, lp, true);
+        let mut data = Data { locked: &mut locked, db, env: &env, work: &mut lp.work, keys: &[] };
+        for (db, name) in &changes {
+            data.db = *db;
+            data.tell_observers(Key::new(name));
+        }
+    }
+    locked
+}
+
+/// Moves the keys back, tells who watches, caches or waits for those that have changed, and logs the effects.
+pub(crate) fn come_back(
+    turn: &mut Turn<'_>,
+    detached: Detached<'static>,
+    private: Locked<'static>,
+) -> Locked<'static> {
+    let engine = turn.engine;
+    let mut locked = put_keys_back(engine, turn.lp, turn.session.db, detached, private);
+    if !turn.lp.work.ready.is_empty() && !destinations_held(&locked) {
+        // Clients wait that will write other keys. The effects are logged first, since others may change the keys next.
+        let ready = std::mem::take(&mut turn.lp.work.ready);
+        conclude_transaction(turn, &mut locked);
+        drop(locked);
+        locked = engine.shards.lock_all();
+        turn.lp.work.ready = ready;
+    }
+    conclude_transaction(turn, &mut locked);
+    locked
+}
+
+/// Runs a data command on keys that are detached, and moves them back.
+pub(crate) fn run<'a>(
+    turn: &mut Turn<'_>,
+    row: &'static Row,
+    args: &'a [&'a [u8]],
+    keys: &'a [Key<'a>],
+    (detached, mut private): (Detached<'static>, Locked<'static>),
+) {
+    let engine = turn.engine;
+    let error = {
+        let lp = &mut *turn.lp;
+        let env = ochre_command::data::Env {
+            reply_max: reply_max(lp, turn.session),
+            ..env!(engine, lp, turn.session.no_touch)
+        };
+        let mut data =
+            Data { locked: &mut private, db: turn.session.db, env: &env, work: &mut lp.work, keys };
+        let reply = output_limit::reply(turn.out, turn.session.protocol, env.reply_max);
+        call(&mut data, reply, row, args, false).0
+    };
+    let mut locked = come_back(turn, detached, private);
+    if turn.session.tracking.is_some() {
+        tracking::remember(engine, turn.session, &mut locked, row, args);
+    }
+    drop(locked);
+    splice_blobs(turn);
+    if let Some(error) = error {
+        fail(turn, row, &error);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Extent;
+
+    #[test]
+    fn a_page_of_a_large_value_is_not_much() {
+        let much = |line: &str| {
+            let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            Extent::of(&line.split(' ').next().unwrap().to_lowercase()).may_be_much(&args)
+        };
+        for line in [
+            "LRANGE k 0 49",
+            "lrange k -50 -1",
+            "zrange k 1000 1010 withscores",
+            "zrange k 5 +inf byscore limit 0 10",
+            "xrange k - + count 10",
+            "get k",
+        ] {
+            assert!(!much(line), "{line}");
+        }
+        for line in ["LRANGE k 0 -1", "zrange k 0 5000", "zrangebyscore k -inf +inf", "smembers k"]
+        {
+            assert!(much(line), "{line}");
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! The gate decides whether a command may run. [`RULES`] lists every reason why it may not, in the
+//! order of Redis, for clients, transactions, scripts, the primary's stream and the AOF.
+//!
+//! Most rules cannot fire for most clients. [`Gate::arm`] therefore tests the condition of each
+//! rule once per batch and keeps a bit mask. A command is checked only against the armed rules.
+//!
+//! The mask is computed again after a command that can change the session, and when
+//! [`is_outdated`] is true. Any other change by another thread applies from the next batch.
+//!
+//! To add a reason, add a row to [`RULES`] and its check to [`checks`] or [`script`].
+
+mod checks;
+mod script;
+
+use std::sync::atomic::Ordering;
+
+use ochre_command::ReplyError;
+
+use crate::actions::acl;
+use crate::context::Turn;
+use crate::state::pause::Pause;
+use crate::state::registry::Row;
+
+pub(crate) use self::checks::{disk_error, loading_error, may_write, says_it_writes, unknown};
+pub(crate) use self::script::ScriptState;
+
+/// A set of the origins of a command, one bit each.
+pub(crate) type Origins = u8;
+/// A client sent the command.
+const CLIENT: Origins = 1;
+/// The command comes from the primary or from a file ([`crate::request::obey`]).
+const STREAM: Origins = 1 << 1;
+/// EXEC runs the command, which passed the gate when it was queued.
+pub(crate) const EXEC: Origins = 1 << 2;
+/// EVAL or FCALL has found its script and is about to start it.
+pub(crate) const SCRIPT_START: Origins = 1 << 3;
+/// A client's script calls the command.
+const SCRIPT: Origins = 1 << 4;
+/// A script from the primary or from a file calls the command.
+const STREAM_SCRIPT: Origins = 1 << 5;
+
+/// The reasons to stop a command. The first rule that fires decides.
+#[rustfmt::skip]
+const RULES: &[Rule] = &[
+    //   check                      applies to              armed while
+    rule(checks::killed,            CLIENT,                 |t| is_killed(t)),
+    rule(checks::unread_output,     CLIENT,                 |t| !t.session.access.authenticated),
+    form(checks::arity,             CLIENT | STREAM),
+    form(checks::not_replicable,    STREAM),
+    form(script::malformed,         SCRIPT | STREAM_SCRIPT),
+    rule(script::forbidden,         SCRIPT | STREAM_SCRIPT, |_| true),
+    rule(checks::no_auth,           CLIENT,                 |t| !t.session.access.authenticated),
+    form(checks::subcommand,        CLIENT),
+    form(checks::protected,         CLIENT),
+    rule(checks::permission,        CLIENT,                 |t| !t.session.access.unrestricted),
+    rule(checks::queued_permission, EXEC,                   |t| !t.session.access.unrestricted),
+    rule(script::permission,        SCRIPT,                 |t| !t.session.access.unrestricted),
+    rule(checks::cluster,           CLIENT,                 |t| t.engine.cluster.is_on()),
+    rule(script::cluster,           SCRIPT,                 |t| t.engine.cluster.is_on()),
+    rule(checks::busy_script,       CLIENT,                 |t| t.engine.scripts.is_busy()),
+    rule(checks::out_of_memory,     CLIENT,                 |t| t.lp.live.maxmemory > 0),
+    rule(checks::subscribed,        CLIENT,                 |t| t.session.only_listens()),
+    rule(checks::too_few_replicas,  CLIENT | SCRIPT,        |t| t.live().settings.min_replicas > 0),
+    rule(checks::disk_failure,      CLIENT | SCRIPT,        |t| t.engine.saves.has_trouble()),
+    rule(checks::sent_by_replica,   CLIENT,                 |t| t.session.replica.is_some()),
+    rule(checks::redirect,          CLIENT,                 |t| t.lp.follows),
+    rule(checks::read_only,         CLIENT | SCRIPT,        |t| t.lp.is_read_only()),
+    rule(checks::stale,             CLIENT | SCRIPT,        |t| t.lp.follows),
+    rule(script::declared_flags,    SCRIPT_START,           |t| !t.lp.must_obey()),
+    rule(script::out_of_memory,     SCRIPT,                 |t| is_over_maxmemory(t)),
+    rule(checks::loading,           CLIENT,                 |t| may_load(t)),
+    rule(checks::in_multi,          CLIENT | STREAM,        |t| t.session.multi.is_some()),
+    rule(checks::migrating,         CLIENT,                 |t| t.engine.migrations.hold_any()),
+    rule(checks::paused,            CLIENT,                 |t| is_paused(t)),
+];
+
+fn is_killed(turn: &Turn<'_>) -> bool {
+    turn.session.info.doomed.load(Ordering::Acquire)
+}
+
+fn is_paused(turn: &Turn<'_>) -> bool {
+    turn.engine.pause(turn.lp.now.unix_ms) != Pause::Off
+}
+
+fn is_over_maxmemory(turn: &Turn<'_>) -> bool {
+    turn.lp.live.maxmemory > 0 && ochre_base::memory::used() > turn.lp.live.maxmemory
+}
+
+/// A replica can start to load in the middle of a batch.
+fn may_load(turn: &Turn<'_>) -> bool {
+    turn.lp.follows || turn.engine.loading.is_on() || turn.engine.loading.is_aside()
+}
+
+/// A command at the gate.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Request<'a> {
+    pub(crate) row: &'a Row,
+    /// The arguments, starting with the command's name.
+    pub(crate) args: &'a [&'a [u8]],
+    /// The script that calls the command, or that is about to start.
+    pub(crate) script: Option<&'a ScriptState>,
+}
+
+/// The fate of a command that does not run now. Scripts and EXEC only get `Refuse`.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Stop {
+    /// The caller gets this error.
+    Refuse(ReplyError),
+    /// The command is queued for EXEC.
+    Queue,
+    /// The client waits, and the command is tried again.
+    Wait,
+    /// The connection is closed without a reply.
+    Close,
+}
+
+impl From<ReplyError> for Stop {
+    fn from(error: ReplyError) -> Self {
+        Self::Refuse(error)
+    }
+}
+
+type Verdict = Result<(), Stop>;
+type Check = fn(&mut Turn<'_>, &Request<'_>) -> Verdict;
+
+struct Rule {
+    check: Check,
+    origins: Origins,
+    /// `None` for a rule on the form of the command.
+    is_armed: Option<fn(&Turn<'_>) -> bool>,
+}
+
+/// A rule on the state of the server or the session.
+const fn rule(check: Check, origins: Origins, is_armed: fn(&Turn<'_>) -> bool) -> Rule {
+    Rule { check, origins, is_armed: Some(is_armed) }
+}
+
+/// A rule on the form of the command. A plain data command with the right arity skips it.
+const fn form(check: Check, origins: Origins) -> Rule {
+    Rule { check, origins, is_armed: None }
+}
+
+const _: () = assert!(RULES.len() <= u32::BITS as usize);
+
+/// The rules that can fire for one caller. Bit `n` stands for `RULES[n]`.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Gate {
+    state_rules: u32,
+    form_rules: u32,
+}
+
+impl Gate {
+    /// The gate for the commands that a session sends. Updates the session's permissions first.
+    pub(crate) fn of_session(turn: &mut Turn<'_>) -> Self {
+        if turn.lp.must_obey() {
+            return Self::arm(turn, STREAM);
+        }
+        // The version is read before the conditions, so `is_outdated` finds any later change.
+        if is_outdated(turn) {
+            acl::refresh(turn);
+        }
+        Self::arm(turn, CLIENT)
+    }
+
+    /// The gate for the commands that a script calls. It is valid until the script ends.
+    pub(crate) fn of_script(turn: &Turn<'_>) -> Self {
+        if turn.lp.must_obey() { Self::arm(turn, STREAM_SCRIPT) } else { Self::arm(turn, SCRIPT) }
+    }
+
+    /// Finds the rules that can fire now for commands of this origin.
+    // With a constant origin, the compiler unrolls the loop into a few loads.
+    #[inline(always)]
+    pub(crate) fn arm(turn: &Turn<'_>, origin: Origins) -> Self {
+        let mut gate = Self::default();
+        for (bit, rule) in RULES.iter().enumerate() {
+            match rule.is_armed {
+                _ if rule.origins & origin == 0 => {}
+                Some(is_armed) => gate.state_rules |= u32::from(is_armed(turn)) << bit,
+                None => gate.form_rules |= 1 << bit,
+            }
+        }
+        gate
+    }
+
+    /// Checks a command against the armed rules, in order.
+    #[inline]
+    pub(crate) fn check(self, turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+        let is_plain = request.row.is_plain && request.row.spec.accepts(request.args.len());
+        let mut rules = self.state_rules | if is_plain { 0 } else { self.form_rules };
+        while rules != 0 {
+            (RULES[rules.trailing_zeros() as usize].check)(turn, request)?;
+            rules &= rules - 1;
+        }
+        Ok(())
+    }
+
+    /// [`Gate::check`] for a command inside a script or EXEC, which cannot wait or be queued.
+    #[inline]
+    pub(crate) fn check_nested(
+        self,
+        turn: &mut Turn<'_>,
+        request: &Request<'_>,
+    ) -> Result<(), ReplyError> {
+        self.check(turn, request).map_err(|stop| match stop {
+            Stop::Refuse(error) => error,
+            _ => ReplyError::fixed("ERR the command cannot run inside a script or transaction now"),
+        })
+    }
+}
+
+/// Whether the session must pass the gate again: a user changed, a pause began, a client was killed
+/// or a slot moved since the gate was armed.
+///
+/// A command asks this once more when it holds its locks and has had no effect yet. So no effect
+/// contradicts a reply that an administrator has received.
+#[inline]
+pub(crate) fn is_outdated(turn: &Turn<'_>) -> bool {
+    turn.session.access.version != turn.engine.acl.version() && !turn.lp.must_obey()
+}

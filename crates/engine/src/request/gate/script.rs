@@ -1,0 +1,124 @@
+//! The checks of [`super::RULES`] that apply only to scripts and to the commands that they call.
+
+use std::cell::Cell;
+use std::sync::atomic::Ordering;
+
+use ochre_base::slot::slot_of;
+use ochre_command::ReplyError;
+use ochre_command::keys::each_key;
+use ochre_command::spec::Flags;
+use ochre_config::Compat;
+use ochre_script::shebang::Flags as Declared;
+
+use super::checks::{MASTER_DOWN, OOM, READ_ONLY, is_stale, refuse_if};
+use super::{Request, Verdict, is_over_maxmemory};
+use crate::actions::acl;
+use crate::cluster::route;
+use crate::context::Turn;
+
+/// The facts about a running script that decide which commands it may call.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ScriptState {
+    /// Flags from the script's `#!` line or the function's registration; `None` without either.
+    pub(crate) flags: Option<Declared>,
+    /// EVAL_RO, EVALSHA_RO or FCALL_RO started the script.
+    pub(crate) by_ro_command: bool,
+    /// The script has called a write command.
+    pub(crate) has_written: bool,
+    /// The cluster slot of the keys that the script has declared or used.
+    pub(crate) slot: Cell<Option<u16>>,
+}
+
+impl ScriptState {
+    fn declares(&self, flag: Declared) -> bool {
+        self.flags.is_some_and(|flags| flags.has(flag))
+    }
+
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.by_ro_command || self.declares(Declared::NO_WRITES)
+    }
+
+    fn ignores_maxmemory(&self) -> bool {
+        self.has_written || self.declares(Declared::ALLOW_OOM) || self.declares(Declared::NO_WRITES)
+    }
+}
+
+pub(super) fn malformed(_: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+    refuse_if(
+        !request.row.spec.accepts(request.args.len()),
+        "ERR Wrong number of args calling Redis command from script",
+    )
+}
+
+pub(super) fn forbidden(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+    const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+    let (name, flags) = (request.row.spec.name, request.row.spec.flags);
+    refuse_if(
+        flags.contains(Flags::NOSCRIPT) && !turn.engine.scripts_run_all.load(Ordering::Relaxed),
+        NOT_ALLOWED,
+    )?;
+    // Redis 7.0 refuses blocking commands. Later versions let them time out at once.
+    if flags.contains(Flags::BLOCKING) && turn.lp.live.settings.compat == Compat::Redis70 {
+        refuse_if(!name.starts_with("xread"), NOT_ALLOWED)?;
+        if request.args.iter().any(|arg| arg.eq_ignore_ascii_case(b"block")) {
+            let error = format!("ERR {name} command is not allowed with BLOCK option from scripts");
+            return Err(ReplyError::new(error).into());
+        }
+    }
+    refuse_if(
+        flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE)
+            && request.script.is_some_and(ScriptState::is_read_only),
+        "ERR Write commands are not allowed from read-only scripts.",
+    )
+}
+
+pub(super) fn permission(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+    Ok(acl::check_in_script(turn, request.row, request.args)?)
+}
+
+/// Keys must be on this node. A script with flags must also keep to one slot.
+pub(super) fn cluster(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+    let Request { row, args, script } = *request;
+    route::refusal_in_script(turn, row, args).map_or(Ok(()), Err)?;
+    let mut crosses = false;
+    if let Some(script) = script
+        && script.flags.is_some()
+        && !script.declares(Declared::ALLOW_CROSS_SLOT)
+    {
+        each_key(&row.spec, args, |at, _| {
+            let slot = Some(slot_of(args[at]));
+            script.slot.set(script.slot.get().or(slot));
+            crosses |= script.slot.get() != slot;
+        });
+    }
+    refuse_if(crosses, "ERR Script attempted to access keys that do not hash to the same slot")
+}
+
+/// A script with flags is refused before it starts, so that it cannot fail halfway.
+pub(super) fn declared_flags(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+    let Some(script) = request.script.filter(|script| script.flags.is_some()) else {
+        return Ok(());
+    };
+    let writes = !script.declares(Declared::NO_WRITES);
+    refuse_if(
+        turn.engine.cluster.is_on() && script.declares(Declared::NO_CLUSTER),
+        "ERR Can not run script on cluster, 'no-cluster' flag is set.",
+    )?;
+    refuse_if(
+        writes && script.by_ro_command,
+        "ERR Can not execute a script with write flag using *_ro command.",
+    )?;
+    refuse_if(writes && turn.lp.is_read_only(), READ_ONLY)?;
+    refuse_if(is_stale(turn) && !script.declares(Declared::ALLOW_STALE), MASTER_DOWN)?;
+    refuse_if(
+        !script.ignores_maxmemory() && is_over_maxmemory(turn),
+        "OOM allow-oom flag is not set on the script, can not run it when used memory > \
+         'maxmemory'",
+    )
+}
+
+/// Applies if memory was over the limit when the script started.
+pub(super) fn out_of_memory(_: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+    let is_exempt = request.script.is_some_and(ScriptState::ignores_maxmemory);
+    refuse_if(request.row.spec.flags.contains(Flags::DENYOOM) && !is_exempt, OOM)
+}

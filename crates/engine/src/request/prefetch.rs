@@ -1,0 +1,68 @@
+//! Fetching into the cache what commands will touch, before their locks are taken.
+//!
+//! A look-up waits two or three times for memory, some 100 ns each. Asked for ahead, the waits of several keys overlap;
+//! and nobody else waits for locks that are held meanwhile. That takes each key's lock for a moment (some 5 ns; one that
+//! is held elsewhere is skipped), in two passes: the buckets first, and once they are on their way for all keys, the
+//! entries that they point at.
+
+use ochre_command::Key;
+use ochre_keyspace::db::Db;
+use ochre_keyspace::lock::Shards;
+use ochre_keyspace::shard::DbIndex;
+use ochre_resp::request::{ArgRange, short_command};
+use ochre_types::table::{Lines, Stage};
+use smallvec::SmallVec;
+
+use crate::engine::Engine;
+use crate::state::registry::Row;
+
+/// Elements of as many commands as run together.
+pub(crate) type Elements<'a> = SmallVec<[Element<'a>; 16]>;
+
+/// An element of a large collection that a command will look up, with the collection's key.
+pub(crate) type Element<'a> = (Key<'a>, &'a [u8]);
+
+/// The element that a command will look up first, when its row says where it stands.
+#[inline]
+pub(crate) fn element<'a>(row: &Row, args: &[&'a [u8]], key: Key<'a>) -> Option<Element<'a>> {
+    let at = usize::from(row.spec.element);
+    args.get(at).filter(|_| at > 0).map(|element| (key, *element))
+}
+
+/// The hash of the key of the small command that `bytes` begin with; `room` is room for its arguments.
+pub fn first_key(engine: &Engine, bytes: &[u8], room: &mut Vec<ArgRange>) -> Option<u64> {
+    room.clear();
+    short_command(bytes, 0, room)?;
+    let [name, key, ..] = room[..] else { return None };
+    let row = engine.registry.find(name.of(bytes))?;
+    row.one_key.then(|| Key::new(key.of(bytes)).hash)
+}
+
+/// Fetches what look-ups of keys with these hashes will touch.
+pub fn fetch_keys(shards: &Shards, db: DbIndex, hashes: impl Iterator<Item = u64> + Clone) {
+    shards.fetch_locks(hashes.clone().map(|hash| shards.of(hash)));
+    let mut lines = Lines::default();
+    let mut each = |note: fn(&Db, u64, &mut Lines)| {
+        for hash in hashes.clone() {
+            shards.try_lock_one(shards.of(hash), |shard| note(shard.db(db), hash, &mut lines));
+        }
+        lines.fetch();
+    };
+    each(Db::note_bucket);
+    each(Db::note_entries);
+}
+
+/// The same for elements of large collections.
+pub(crate) fn fetch_elements(shards: &Shards, db: DbIndex, mut elements: Elements<'_>) {
+    let mut lines = Lines::default();
+    for stage in [Stage::Buckets, Stage::Blocks] {
+        // Small collections have nothing to fetch, and leave the second pass.
+        elements.retain(|(key, element)| {
+            let large = shards.try_lock_one(shards.of(key.hash), |shard| {
+                shard.db(db).note_element(*key, element, stage, &mut lines)
+            });
+            large.unwrap_or(false)
+        });
+        lines.fetch();
+    }
+}

@@ -1,0 +1,611 @@
+//! A script under way: its locks, its commands, its limits.
+//!
+//! **Locks.** A script that is proven to stay within its declared keys takes their shards' locks and
+//! nothing else, so that scripts on other keys run beside it. Any other takes the script lock first:
+//! then it may widen its set when it touches a key that it did not declare. One that did so once takes
+//! all locks from then on. Inside EXEC all locks are held already.
+//!
+//! After a millisecond its declared keys leave their shards, and the locks are let go ([`crate::request::detach`]). When it needs
+//! another key, they come back first.
+//!
+//! **Commands** run as in EXEC: the row is looked up, the script's own rules are checked, the handler
+//! runs under the locks that are held, its effects are collected. The client's session serves them
+//! while the script runs, with its database put back afterwards; so does the loop's state. Both are
+//! moved in and out, since the interpreter's functions can only reach what they own.
+//!
+//! **Time.** Beyond busy-reply-threshold the script is listed for all loops to see. From then on the interpreter's
+//! interrupt function looks whether a client asked to end it. Another thread serves the loop's other clients by then.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use ochre_base::compat::Compat;
+use ochre_base::slot::slot_of;
+use ochre_command::data::Data;
+use ochre_command::keys::each_key;
+use ochre_command::spec::{Flags, KeyFlags};
+use ochre_command::{Key, ReplyError, Result};
+use ochre_keyspace::detach::Detached;
+use ochre_keyspace::lock::{Locked, ScriptLock};
+use ochre_keyspace::log::Effects;
+use ochre_keyspace::shard::DbIndex;
+use ochre_resp::{Output, Protocol, Reply};
+use ochre_script::vm::{Done, Entry};
+use ochre_script::{Function, Host, Tick, shebang, wording};
+use smallvec::SmallVec;
+
+use crate::actions::{acl, monitor, output_limit, tracking};
+use crate::commands::table;
+use crate::context::{Turn, env};
+use crate::engine::Engine;
+use crate::request::gate::{self, Gate, Request, ScriptState};
+use crate::request::lockplan::Plan;
+use crate::request::script::local::Local;
+use crate::request::{blocking, detach, obey, run};
+use crate::session::Session;
+use crate::state::registry::{Row, Run};
+use crate::state::scripts::{Kind, Slow};
+use crate::worker::{LoopState, PutBack};
+
+/// Words of the calling command that FUNCTION STATS shows, and bytes of each.
+const SHOWN_WORDS: usize = 32;
+const SHOWN_BYTES: usize = 1024;
+/// Time that a script runs before its keys leave their shards, in nanoseconds.
+const DETACH_NS: u64 = 1_000_000;
+
+/// Passes a script with these flags through the gate. `row` and `args` are those of EVAL or FCALL.
+pub(crate) fn admit(
+    turn: &mut Turn<'_>,
+    row: &Row,
+    args: &[&[u8]],
+    flags: Option<shebang::Flags>,
+) -> Result<ScriptState> {
+    let by_ro_command = row.spec.name.ends_with("_ro");
+    let script = ScriptState { flags, by_ro_command, ..ScriptState::default() };
+    let request = Request { row, args, script: Some(&script) };
+    Gate::arm(turn, gate::SCRIPT_START).check_nested(turn, &request)?;
+    Ok(script)
+}
+
+/// What to run.
+#[derive(Debug)]
+pub(crate) struct Call<'a> {
+    pub(crate) kind: Kind,
+    /// What error texts call it.
+    pub(crate) name: &'a [u8],
+    pub(crate) function: &'a Function,
+    pub(crate) script: ScriptState,
+    /// It is proven to stay within its declared keys.
+    pub(crate) confined: bool,
+    /// It left them once.
+    pub(crate) widened: &'a AtomicBool,
+    pub(crate) keys: &'a [&'a [u8]],
+    pub(crate) args: &'a [&'a [u8]],
+    /// The whole command.
+    pub(crate) command: &'a [&'a [u8]],
+}
+
+/// See the module's head.
+#[derive(Debug)]
+pub(crate) struct Running {
+    engine: &'static Engine,
+    lp: Box<LoopState>,
+    session: Box<Session>,
+    /// Where session commands write.
+    scratch: Output,
+    locked: Option<Locked<'static>>,
+    right: Option<ScriptLock<'static>>,
+    kind: Kind,
+    script: ScriptState,
+    gate: Gate,
+    logged: bool,
+    /// It has read something for a client that caches.
+    read: bool,
+    widened: bool,
+    name: Vec<u8>,
+    command: Vec<Vec<u8>>,
+    /// When it ran its first command, or was interrupted for the first time: a look at the clock less.
+    started_ns: Option<u64>,
+    slow: Option<Arc<Slow>>,
+    /// Its declared keys, one after another, and where each ends.
+    declared: (Vec<u8>, Vec<usize>),
+    /// Its keys may leave their shards when it has run for a while.
+    may_detach: bool,
+    /// They have: `locked` is the private shard.
+    detached: Option<Detached<'static>>,
+}
+
+impl Running {
+    fn new(turn: &Turn<'_>) -> Self {
+        Self {
+            engine: turn.engine,
+            lp: LoopState::new(turn.engine, turn.lp.index, turn.lp.bin.clone(), 0),
+            session: Session::new(Arc::clone(&turn.session.info), true),
+            scratch: Output::default(),
+            locked: None,
+            right: None,
+            kind: Kind::Script,
+            script: ScriptState::default(),
+            gate: Gate::default(),
+            logged: true,
+            read: false,
+            widened: false,
+            name: Vec::new(),
+            command: Vec::new(),
+            started_ns: None,
+            slow: None,
+            declared: Default::default(),
+            may_detach: false,
+            detached: None,
+        }
+    }
+
+    fn begin(&mut self, turn: &Turn<'_>, call: &Call<'_>) {
+        self.kind = call.kind;
+        self.script = call.script.clone();
+        self.gate = Gate::of_script(turn);
+        self.logged = true;
+        self.read = false;
+        self.widened = false;
+        self.started_ns = None;
+        if turn.engine.cluster.is_on() {
+            self.script.slot.set(call.keys.first().map(|key| slot_of(key)));
+        }
+        let (names, ends) = &mut self.declared;
+        names.clear();
+        ends.clear();
+        for name in call.keys {
+            names.extend_from_slice(name);
+            ends.push(names.len());
+        }
+        self.name.clear();
+        self.name.extend_from_slice(call.name);
+        self.command.clear();
+        if call.kind == Kind::Function {
+            let words = call.command.iter().take(SHOWN_WORDS);
+            self.command.extend(words.map(|w| w[..w.len().min(SHOWN_BYTES)].to_vec()));
+        }
+    }
+
+    /// Moves the session and the loop's state in, or out again.
+    fn swap(&mut self, turn: &mut Turn<'_>) {
+        std::mem::swap(&mut self.lp, turn.lp);
+        std::mem::swap(&mut self.session, turn.session);
+    }
+}
+
+/// Runs a script and writes its reply, or its error, which is counted here.
+pub(crate) fn run(local: &mut Local, turn: &mut Turn<'_>, row: &Row, call: &Call<'_>) {
+    let engine = turn.engine;
+    let mut state = local.spare.take().unwrap_or_else(|| Box::new(Running::new(turn)));
+    state.begin(turn, call);
+    let in_transaction = turn.held.is_some();
+    let Some((locked, right)) = lock(turn, call) else {
+        local.spare = Some(state);
+        return;
+    };
+    if !in_transaction && gate::is_outdated(turn) {
+        turn.lp.put_back = Some(PutBack::Outdated);
+        local.spare = Some(state);
+        return;
+    }
+    state.may_detach = !in_transaction && turn.session.tracking.is_none();
+    (state.locked, state.right) = (Some(locked), right);
+    let (db, protocol) = (turn.session.db, turn.session.protocol);
+    state.swap(turn);
+    // `turn` holds the spare state now, and the client's own output.
+    let reply_max = run::reply_max(&state.lp, &state.session);
+    let mut reply = output_limit::reply(turn.out, protocol, reply_max);
+    let entry = match call.kind {
+        Kind::Script => Entry::Script,
+        Kind::Function => Entry::Function,
+    };
+    let (state, done) =
+        local.vm.run(state, call.function, (entry, call.name), call.keys, call.args, &mut reply);
+    // The interpreter gives back what it was lent, whatever the script did.
+    let Some(mut state) = state else { return };
+    state.session.protocol = protocol;
+    if state.session.db != db {
+        state.session.select(db);
+    }
+    state.swap(turn);
+    if let Some(detached) = state.detached.take()
+        && let Some(private) = state.locked.take()
+    {
+        state.locked = Some(detach::come_back(turn, detached, private));
+    }
+    if state.read
+        && turn.live().settings.compat == Compat::Redis70
+        && let Some(locked) = &mut state.locked
+    {
+        tracking::remember_keys(engine, turn.session, locked, call.keys);
+    }
+    if let Some(slow) = state.slow.take() {
+        engine.scripts.remove_slow(&slow);
+    }
+    if state.widened {
+        call.widened.store(true, Ordering::Relaxed);
+    }
+    finish(turn, &mut state, in_transaction);
+    local.spare = Some(state);
+    if let Done::Failed { text, counted } = done {
+        turn.reply().error(&text);
+        let error = ReplyError::new(String::from_utf8_lossy(&text).into_owned());
+        if turn.lp.must_obey() {
+            obey::note(turn, Some(row), false, &error);
+        }
+        if !counted {
+            turn.count_error(Some(row), false, &error);
+        } else {
+            turn.count_failure(row);
+        }
+    }
+}
+
+/// Serves waiting clients, logs the effects, and lets the locks go, unless EXEC will.
+fn finish(turn: &mut Turn<'_>, state: &mut Running, in_transaction: bool) {
+    let Some(mut locked) = state.locked.take() else { return };
+    if in_transaction {
+        turn.held = Some(locked);
+        return;
+    }
+    run::conclude_transaction(turn, &mut locked);
+    drop(locked);
+    state.right = None;
+}
+
+/// The locks that a script begins with. None: the command was put back.
+fn lock(
+    turn: &mut Turn<'_>,
+    call: &Call<'_>,
+) -> Option<(Locked<'static>, Option<ScriptLock<'static>>)> {
+    let engine = turn.engine;
+    if let Some(held) = turn.held.take() {
+        return Some((held, None));
+    }
+    if call.widened.load(Ordering::Relaxed) {
+        return Some((detach::lock(turn, &Plan::All, |_| None)?, None));
+    }
+    let right = match (call.confined, turn.lp.backs_off) {
+        (true, _) => None,
+        (false, false) => Some(engine.shards.script_lock()),
+        (false, true) => match engine.shards.script_lock_soon() {
+            Ok(right) => Some(right),
+            Err(obstacle) => {
+                turn.lp.put_back = Some(PutBack::InUse(obstacle));
+                return None;
+            }
+        },
+    };
+    let keys: SmallVec<[Key<'_>; 8]> = call.keys.iter().map(|name| Key::new(name)).collect();
+    let mut plan = Plan::none();
+    plan.add_keys(&engine.shards, &keys);
+    let locked = detach::lock(turn, &plan, |locked| locked.missing(&keys))?;
+    if call.script.is_read_only() {
+        return Some((locked, right));
+    }
+    Some((blocking::with_destinations(engine, locked), right))
+}
+
+impl Running {
+    /// Looks up a command of the script and passes it through the gate.
+    fn admit(
+        &mut self,
+        args: &[&[u8]],
+    ) -> std::result::Result<&'static Row, (Option<&'static Row>, ReplyError)> {
+        let Self { engine, lp, session, scratch: out, script, gate, .. } = self;
+        let found = engine.registry.resolve_called(args);
+        let Some(row) = found.filter(|row| row.subcommands.is_empty() || args.len() < 2) else {
+            return Err((None, ReplyError::fixed("ERR Unknown Redis command called from script")));
+        };
+        let mut turn = Turn { engine, lp, session, out, held: None };
+        let request = Request { row, args, script: Some(script) };
+        gate.check_nested(&mut turn, &request).map(|()| row).map_err(|error| (Some(row), error))
+    }
+
+    fn declared_keys(&self) -> impl Iterator<Item = &[u8]> {
+        let (names, ends) = &self.declared;
+        let starts = std::iter::once(0).chain(ends.iter().copied());
+        starts.zip(ends).map(|(from, &to)| &names[from..to])
+    }
+
+    /// Moves its keys out of their shards, so that other clients can have the locks.
+    #[cold]
+    fn detach(&mut self) {
+        self.may_detach = false;
+        self.engine.host.takes_long(self.lp.index);
+        let Some(locked) = self.locked.take() else { return };
+        let keys: Vec<Key<'_>> = self.declared_keys().map(Key::new).collect();
+        match locked.detach(&keys, self.right.is_some()) {
+            Ok(detached) => {
+                self.locked = Some(detached.lock());
+                self.detached = Some(detached);
+            }
+            Err(held) => self.locked = Some(held),
+        }
+    }
+
+    /// Moves them back, since it needs more than these keys.
+    #[cold]
+    fn attach(&mut self) {
+        let Some(detached) = self.detached.take() else { return };
+        let Some(private) = self.locked.take() else { return };
+        let (engine, lp) = (self.engine, &mut self.lp);
+        self.locked = Some(detach::put_keys_back(engine, lp, self.session.db, detached, private));
+    }
+
+    /// The locks of a command's keys, or none when it may not have them.
+    fn reach(&mut self, row: &Row, keys: &[Key<'_>]) -> Result {
+        if self.detached.is_some() {
+            let is_declared = |key: &Key<'_>| self.declared_keys().any(|name| name == key.name);
+            let walks = row.spec.flags.intersects(Flags::ALL_KEYS.union(Flags::WALKS_SHARDS));
+            if !walks && matches!(row.run, Run::Data) && keys.iter().all(is_declared) {
+                return Ok(());
+            }
+            self.attach();
+        }
+        let locked = self.locked.as_mut().ok_or(NO_LOCKS)?;
+        if locked.holds_all() {
+            return Ok(());
+        }
+        let everything = row.spec.flags.intersects(Flags::ALL_KEYS.union(Flags::WALKS_SHARDS));
+        if everything {
+            let right = self.right.as_ref().ok_or(UNDECLARED)?;
+            locked.widen_all(right);
+            self.widened = true;
+            return Ok(());
+        }
+        for key in keys {
+            if !locked.holds(key.hash) {
+                let right = self.right.as_ref().ok_or(UNDECLARED)?;
+                locked.widen(key.hash, right);
+                self.widened = true;
+            }
+        }
+        let writes = row.spec.flags.contains(Flags::WRITE);
+        if writes && self.widened && !blocking::destinations_held(locked) {
+            let right = self.right.as_ref().ok_or(UNDECLARED)?;
+            locked.widen_all(right);
+        }
+        Ok(())
+    }
+
+    fn run_data(
+        &mut self,
+        row: &Row,
+        args: &[&[u8]],
+        protocol: Protocol,
+        out: &mut Vec<u8>,
+    ) -> Result {
+        let mut keys: SmallVec<[Key<'_>; 8]> = SmallVec::new();
+        each_key(&row.spec, args, |at, flags| {
+            if !flags.contains(KeyFlags::NOT_KEY) {
+                keys.push(Key::new(args[at]));
+            }
+        });
+        self.reach(row, &keys)?;
+        let engine = self.engine;
+        let locked = self.locked.as_mut().ok_or(NO_LOCKS)?;
+        let lp = &mut self.lp;
+        let kept = (!self.logged).then(|| std::mem::take(&mut lp.work.effects));
+        let error = {
+            let env = env!(engine, lp, self.session.no_touch);
+            let mut data =
+                Data { locked, db: self.session.db, env: &env, work: &mut lp.work, keys: &keys };
+            run::call(&mut data, Reply::new(out, protocol), row, args, false).0
+        };
+        if let Some(kept) = kept {
+            lp.work.effects = kept;
+        }
+        if self.session.tracking.is_some() {
+            self.read |= row.spec.flags.contains(Flags::READONLY);
+            tracking::remember(engine, &self.session, locked, row, args);
+        }
+        if !lp.work.blobs.is_empty() {
+            for (at, blob) in std::mem::take(&mut lp.work.blobs).into_iter().rev() {
+                out.splice(at..at, blob.iter().copied());
+            }
+        }
+        error.map_or(Ok(()), Err)
+    }
+
+    fn run_session(
+        &mut self,
+
+        row: &Row,
+        args: &[&[u8]],
+        protocol: Protocol,
+        out: &mut Vec<u8>,
+    ) -> Result {
+        self.reach(row, &[])?;
+        self.session.protocol = protocol;
+        let held = self.locked.take();
+        // A script sees one time, also when it sleeps (DEBUG SLEEP). Only TIME goes on in Redis 7.0.
+        let now = self.lp.now;
+        if row.spec.name == "time" && self.lp.live.settings.compat == Compat::Redis70 {
+            let ticks_ns = self.engine.host.ticks_ns();
+            let since_ns = self.started_ns.unwrap_or(ticks_ns);
+            self.lp.now.unix_us += ticks_ns.saturating_sub(since_ns) / 1000;
+        }
+        let mut turn = Turn {
+            engine: self.engine,
+            lp: &mut self.lp,
+            session: &mut self.session,
+            out: &mut self.scratch,
+            held,
+        };
+        let result = table::handler(turn.engine.registry, row)(&mut turn, args, row);
+        self.locked = turn.held.take();
+        self.lp.now = now;
+        if result.is_ok() {
+            out.extend_from_slice(self.scratch.buffer());
+        }
+        self.scratch.retract(0);
+        result
+    }
+
+    /// Counts a command as any client's is counted.
+    fn count(&mut self, row: &Row, args: &[&[u8]], since_ns: u64, replied: usize) {
+        let time = self.engine.host.ticks_ns().saturating_sub(since_ns);
+        self.turn().count_call(row, args, time, replied);
+    }
+
+    fn turn(&mut self) -> Turn<'_> {
+        Turn {
+            engine: self.engine,
+            lp: &mut self.lp,
+            session: &mut self.session,
+            out: &mut self.scratch,
+            held: None,
+        }
+    }
+
+    /// Notes that the script changes data: from here on it cannot be ended.
+    fn note_write(&mut self) {
+        if !self.script.has_written {
+            self.script.has_written = true;
+            if let Some(slow) = &self.slow {
+                slow.wrote.store(true, Ordering::Release);
+            }
+        }
+    }
+
+    #[cold]
+    fn become_slow(&mut self, since_ns: u64, elapsed_ns: u64) {
+        let name = String::from_utf8_lossy(&self.name);
+        self.engine.host.log(&format!(
+            "Slow script detected: still in execution after {} milliseconds. You can try killing \
+             the script using the {} command. Script name is: {name}.",
+            elapsed_ns / 1_000_000,
+            if self.kind == Kind::Script { "SCRIPT KILL" } else { "FUNCTION KILL" },
+        ));
+        let slow = Arc::new(Slow {
+            kind: self.kind,
+            name: self.name.clone(),
+            command: self.command.clone(),
+            since_ns,
+            wrote: AtomicBool::new(self.script.has_written),
+            killed: AtomicBool::new(false),
+        });
+        self.engine.scripts.add_slow(Arc::clone(&slow));
+        self.slow = Some(slow);
+    }
+}
+
+/// A proven script never needs this text; it is here so that a mistake in the proof is an error of one
+/// script and no panic.
+const UNDECLARED: ReplyError =
+    ReplyError::fixed("ERR Script attempted to access a key that it did not declare");
+const NO_LOCKS: ReplyError = ReplyError::fixed("ERR the script's locks are in use");
+
+impl Host for Box<Running> {
+    fn call(&mut self, args: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>) {
+        let row = match self.admit(args) {
+            Ok(row) => row,
+            Err((row, error)) => {
+                let text = wording::of(self.lp.live.settings.compat, &error.0);
+                Reply::new(out, protocol).error(text.as_bytes());
+                self.turn().count_error(row, true, &error);
+                return;
+            }
+        };
+        let mut own_name = Vec::new();
+        let args = match row.is_renamed {
+            true => {
+                own_name.extend_from_slice(args);
+                own_name[0] = self.engine.registry.first_word(row).as_bytes();
+                &own_name[..]
+            }
+            false => args,
+        };
+        if monitor::is_on(self.engine) {
+            monitor::feed_script(&self.turn(), row, args);
+        }
+        if row.spec.flags.contains(Flags::WRITE) {
+            self.note_write();
+        }
+        let start = self.engine.host.ticks_ns();
+        self.started_ns.get_or_insert(start);
+        let result = match row.run {
+            Run::Data => self.run_data(row, args, protocol, out),
+            Run::Server => self.run_session(row, args, protocol, out),
+        };
+        if let Err(error) = result {
+            debug_assert!(error != UNDECLARED, "a proven script left its keys: {args:?}");
+            out.clear();
+            Reply::new(out, protocol).error(error.0.as_bytes());
+            self.turn().count_error(Some(row), false, &error);
+        }
+        self.count(row, args, start, out.len());
+    }
+
+    fn tick(&mut self) -> Tick {
+        let threshold_ms = self.lp.live.settings.busy_reply_threshold_ms;
+        if threshold_ms == 0 && !self.may_detach {
+            return Tick::Continue;
+        }
+        let now = self.engine.host.ticks_ns();
+        let since = *self.started_ns.get_or_insert(now);
+        let elapsed = now.saturating_sub(since);
+        if self.may_detach && elapsed >= DETACH_NS {
+            self.detach();
+        }
+        if threshold_ms == 0 {
+            return Tick::Continue;
+        }
+        if self.slow.is_none() {
+            if elapsed < threshold_ms.saturating_mul(1_000_000) {
+                return Tick::Continue;
+            }
+            self.become_slow(since, elapsed);
+        }
+        if self.slow.as_ref().is_some_and(|slow| slow.killed.load(Ordering::Acquire)) {
+            return Tick::Stop(match (self.lp.live.settings.compat, self.kind) {
+                (Compat::Valkey9, Kind::Function) => {
+                    "ERR Script killed by user with FUNCTION KILL."
+                }
+                (Compat::Valkey9, Kind::Script) => "ERR Script killed by user with SCRIPT KILL.",
+                _ => "ERR Script killed by user with SCRIPT KILL...",
+            });
+        }
+        if self.engine.stopping.load(Ordering::Relaxed) {
+            return Tick::Stop("ERR Script ended: the server is shutting down");
+        }
+        Tick::Continue
+    }
+
+    fn log(&mut self, _level: u8, text: &str) {
+        self.engine.host.log(text);
+    }
+
+    fn allows(&mut self, args: &[&[u8]]) -> Option<bool> {
+        let row = self.engine.registry.resolve_called(args)?;
+        let known = row.subcommands.is_empty() || args.len() < 2;
+        let sound = known && row.spec.accepts(args.len());
+        sound.then(|| acl::may_run(&self.turn(), row, args))
+    }
+
+    fn set_logged(&mut self, logged: bool) {
+        self.logged = logged;
+    }
+
+    fn cpu_seconds(&self) -> f64 {
+        let (kernel, user) = self.engine.host.facts().cpu;
+        kernel + user
+    }
+}
+
+/// Logs a command that changes scripts or libraries: with the transaction under way, or by itself.
+pub(crate) fn log_command(turn: &mut Turn<'_>, args: &[&[u8]]) {
+    if !turn.engine.log.is_on() {
+        return;
+    }
+    let db: DbIndex = turn.session.db;
+    if turn.held.is_some() {
+        turn.lp.work.effects.push(db, args.iter());
+        return;
+    }
+    let mut effects = Effects::default();
+    effects.push(db, args.iter());
+    turn.engine.log.append(&effects);
+}

@@ -1,0 +1,170 @@
+//! The ACL users and the log of denied commands.
+//!
+//! Users are immutable and stand behind one mutex, a leaf lock. A change replaces a user and raises
+//! the version. Each command compares that version with the one that its client has cached.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use ochre_acl::commands::RowId;
+use ochre_acl::file::LineError;
+use ochre_acl::{Commands, Context, Log, Reason, Users};
+use ochre_command::spec::Categories;
+use ochre_config::{Compat, Settings};
+
+use crate::state::registry::{Registry, Row};
+
+const FIRST_VERSION: u64 = 1;
+
+impl Commands for Registry {
+    fn count(&self) -> usize {
+        self.rows().len()
+    }
+
+    fn by_name(&self, name: &[u8]) -> Option<RowId> {
+        self.by_full_name(name).filter(|row| !is_inner(self, row)).map(|row| row.id)
+    }
+
+    fn full_name(&self, row: RowId) -> &str {
+        &self.row(row).full_name
+    }
+
+    fn categories(&self, row: RowId) -> Categories {
+        let row = self.row(row);
+        if row.full_name == ONE_COMMAND {
+            return Categories::ADMIN | Categories::DANGEROUS | Categories::SLOW;
+        }
+        // A container itself does nothing: its subcommands have the categories.
+        match row.subcommands.is_empty() {
+            true => row.spec.categories(),
+            false => row.spec.extra | Categories::SLOW,
+        }
+    }
+
+    fn subcommands(&self, row: RowId) -> &[RowId] {
+        let row = self.row(row);
+        if row.full_name == ONE_COMMAND { &[] } else { &row.subcommands }
+    }
+}
+
+/// A container here that is one command to rules, as it is in the peers: its words are first
+/// arguments.
+const ONE_COMMAND: &str = "debug";
+
+/// Whether an unknown word behind a container is a first argument to rules.
+pub(crate) fn is_one_command(row: &Row) -> bool {
+    row.full_name == ONE_COMMAND
+}
+
+/// Whether a row is none to rules.
+pub(crate) fn is_inner(registry: &Registry, row: &Row) -> bool {
+    row.parent.is_some_and(|parent| registry.row(parent).full_name == ONE_COMMAND)
+}
+
+/// The row that rules speak of when they speak of this one.
+pub(crate) fn outer<'a>(registry: &'a Registry, row: &'a Row) -> &'a Row {
+    match row.parent {
+        Some(parent) if is_inner(registry, row) => registry.row(parent),
+        _ => row,
+    }
+}
+
+/// What all loops share. See the module's head.
+#[derive(Debug)]
+pub struct Acl {
+    users: Mutex<Users>,
+    version: AtomicU64,
+    log: Mutex<Log>,
+    /// Refusals since the start, by [`Reason`].
+    pub(crate) denied: [AtomicU64; 6],
+}
+
+impl Acl {
+    /// Only the user `default`, with the password of `requirepass`.
+    pub(crate) fn new(registry: &Registry, settings: &Settings) -> Self {
+        let context = context(registry, settings);
+        let mut users = Users::new(context, 0);
+        set_password(&mut users, &settings.requirepass, context);
+        Self {
+            users: Mutex::new(users),
+            version: AtomicU64::new(FIRST_VERSION),
+            log: Mutex::default(),
+            denied: Default::default(),
+        }
+    }
+
+    /// The users, to look at.
+    pub fn users(&self) -> MutexGuard<'_, Users> {
+        self.users.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes users; sessions will see it with their next command.
+    pub(crate) fn change<R>(&self, change: impl FnOnce(&mut Users) -> R) -> R {
+        let mut users = self.users();
+        let result = change(&mut users);
+        self.version.fetch_add(1, Ordering::Release);
+        result
+    }
+
+    /// Makes the gate look at each session again before its next command, also at a command that waits for locks
+    /// (`gate::is_outdated`). For whatever an answer to an administrator promises: pauses, killed clients.
+    pub(crate) fn recheck(&self) {
+        self.version.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Version of the users, and of all else that [`Acl::recheck`] announces.
+    #[inline]
+    pub(crate) fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
+    }
+
+    /// Whether whoever connects gets in without a password: what protected mode asks.
+    pub fn needs_no_password(&self) -> bool {
+        self.users().find(b"default").is_some_and(|user| user.needs_no_password())
+    }
+
+    /// Whether a new connection may do anything without logging in.
+    pub fn is_open(&self) -> bool {
+        self.users().find(b"default").is_some_and(|user| user.is_open())
+    }
+
+    /// The log of refusals.
+    pub(crate) fn log(&self) -> MutexGuard<'_, Log> {
+        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Refusals for a reason since the start.
+    pub fn denied(&self, reason: Reason) -> u64 {
+        self.denied[reason as usize].load(Ordering::Relaxed)
+    }
+
+    /// CONFIG SET requirepass: the password of the user `default`, or none.
+    pub(crate) fn set_default_password(&self, password: &[u8], context: Context<'_>) {
+        self.change(|users| set_password(users, password, context));
+    }
+}
+
+/// What rules are read against.
+pub(crate) fn context<'a>(registry: &'a Registry, settings: &Settings) -> Context<'a> {
+    Context {
+        commands: registry,
+        all_channels: settings.acl_all_channels,
+        terse: settings.compat == Compat::Redis70,
+    }
+}
+
+/// Looks at the `user` lines of a configuration before there is a server.
+pub fn check_lines(
+    registry: &Registry,
+    lines: &[Vec<Vec<u8>>],
+    settings: &Settings,
+) -> std::result::Result<(), LineError> {
+    let context = context(registry, settings);
+    Users::new(context, 0).add_lines(lines, context)
+}
+
+fn set_password(users: &mut Users, password: &[u8], context: Context<'_>) {
+    let mut user = users.draft(b"default", context);
+    user.set_password(password);
+    users.put(user);
+}

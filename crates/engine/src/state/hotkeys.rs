@@ -1,0 +1,98 @@
+//! The counters of HOTKEYS: one sketch per event loop and metric.
+
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::state::top_keys::Top;
+
+/// Names kept for each one that is asked for.
+const PLACES: usize = 16;
+
+/// What is asked for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Wanted {
+    pub(crate) cpu: bool,
+    pub(crate) net: bool,
+    pub(crate) count: usize,
+    /// How long; none: until STOP.
+    pub(crate) duration_ms: Option<i64>,
+    pub(crate) ratio: u64,
+}
+
+/// The process' numbers at one moment.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Moment {
+    pub(crate) at_ms: i64,
+    /// Processor time in the kernel and in user mode, in seconds.
+    pub(crate) cpu: (f64, f64),
+    /// Bytes read and written.
+    pub(crate) net: u64,
+}
+
+/// One tracking, under way or over.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Tracking {
+    pub(crate) wanted: Wanted,
+    pub(crate) began: Moment,
+    pub(crate) ended: Option<Moment>,
+}
+
+/// What one loop has found.
+#[derive(Debug, Default)]
+pub(crate) struct Part {
+    pub(crate) cpu: Option<Top>,
+    pub(crate) net: Option<Top>,
+    pub(crate) time_ns: u64,
+    pub(crate) bytes: u64,
+}
+
+/// See the module's head.
+#[derive(Debug)]
+pub struct HotKeys {
+    pub(crate) active: AtomicBool,
+    /// 1/probability with which a command is taken.
+    pub(crate) ratio: AtomicU64,
+    /// When tracking ends by itself, in Unix milliseconds.
+    pub(crate) until_ms: AtomicI64,
+    pub(crate) tracking: Mutex<Option<Tracking>>,
+    pub(crate) parts: Vec<Mutex<Part>>,
+}
+
+impl HotKeys {
+    /// Nothing tracked, for so many loops.
+    pub fn new(loops: usize) -> Self {
+        Self {
+            active: AtomicBool::new(false),
+            ratio: AtomicU64::new(1),
+            until_ms: AtomicI64::new(i64::MAX),
+            tracking: Mutex::default(),
+            parts: (0..loops).map(|_| Mutex::default()).collect(),
+        }
+    }
+
+    /// Whether commands are looked at.
+    #[inline]
+    pub fn is_active(&self) -> bool {
+        self.active.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn tracking(&self) -> MutexGuard<'_, Option<Tracking>> {
+        self.tracking.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn part(&self, index: usize) -> Option<MutexGuard<'_, Part>> {
+        Some(self.parts.get(index)?.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(crate) fn clear(&self, wanted: Option<Wanted>) {
+        for index in 0..self.parts.len() {
+            let Some(mut part) = self.part(index) else { continue };
+            let top = |on: bool, count: usize| on.then(|| Top::new(count * PLACES));
+            *part = Part {
+                cpu: wanted.and_then(|wanted| top(wanted.cpu, wanted.count)),
+                net: wanted.and_then(|wanted| top(wanted.net, wanted.count)),
+                ..Part::default()
+            };
+        }
+    }
+}

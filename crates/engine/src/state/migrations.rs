@@ -1,0 +1,94 @@
+//! The keys and slots that are moving to another server. Writes to them wait at the gate.
+//! The mutex is a leaf lock.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use ochre_base::slot_set::SlotSet;
+
+/// Commands under way at one time: bounds their payloads together.
+pub const AT_ONCE: usize = 64;
+
+/// Longest time for which writers wait for a move, in milliseconds.
+const HOLD_MS: i64 = 5000;
+
+/// What is held.
+#[derive(Debug, Default)]
+pub(crate) struct Held {
+    pub(crate) slots: SlotSet,
+    pub(crate) keys: BTreeMap<Box<[u8]>, HeldKey>,
+}
+
+/// A key that is being moved.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct HeldKey {
+    /// Moves that hold it.
+    pub(crate) count: usize,
+    /// End of the hold, in Unix milliseconds.
+    pub(crate) until_ms: i64,
+}
+
+/// See the module's head.
+#[derive(Debug, Default)]
+pub struct Migrations {
+    pub(crate) under_way: AtomicUsize,
+    /// Moves that hold keys or slots.
+    pub(crate) holding: AtomicUsize,
+    pub(crate) held: Mutex<Held>,
+}
+
+/// The keys that one move holds. It has to be given back ([`Migrations::end`]).
+#[derive(Debug)]
+pub(crate) struct Hold(Vec<Box<[u8]>>);
+
+impl Migrations {
+    pub(crate) fn held(&self) -> MutexGuard<'_, Held> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether any key or slot is held.
+    #[inline]
+    pub fn hold_any(&self) -> bool {
+        self.holding.load(Ordering::Acquire) > 0
+    }
+
+    /// Holds keys; none when too many moves are under way.
+    pub(crate) fn begin(&self, names: Vec<Box<[u8]>>, now_ms: i64) -> Option<Hold> {
+        if self.under_way.fetch_add(1, Ordering::AcqRel) >= AT_ONCE {
+            self.under_way.fetch_sub(1, Ordering::AcqRel);
+            return None;
+        }
+        let mut held = self.held();
+        for name in &names {
+            let until_ms = now_ms + HOLD_MS;
+            let one = held.keys.entry(name.clone()).or_insert(HeldKey { count: 0, until_ms });
+            one.count += 1;
+        }
+        drop(held);
+        if !names.is_empty() {
+            self.holding.fetch_add(1, Ordering::AcqRel);
+        }
+        Some(Hold(names))
+    }
+
+    /// Releases the keys. The caller wakes the event loops, which resume the clients that waited.
+    pub(crate) fn end(&self, hold: &mut Hold) {
+        self.under_way.fetch_sub(1, Ordering::AcqRel);
+        let names = std::mem::take(&mut hold.0);
+        if names.is_empty() {
+            return;
+        }
+        let mut held = self.held();
+        for name in &names {
+            if let Some(one) = held.keys.get_mut(name) {
+                one.count -= 1;
+                if one.count == 0 {
+                    held.keys.remove(name);
+                }
+            }
+        }
+        drop(held);
+        self.holding.fetch_sub(1, Ordering::AcqRel);
+    }
+}

@@ -1,0 +1,24 @@
+//! The state that all threads share: data, its locks and its atomics.
+//!
+//! No file here imports another part of this crate, and none names the engine, a session or a
+//! worker. `cargo xtask tidy` checks that. Code that changes several parts belongs in `actions`.
+
+pub mod acl;
+pub mod clients;
+pub mod config;
+pub mod failover;
+pub mod hotkeys;
+pub mod loading;
+pub mod mailbox;
+pub mod migrate_round;
+pub mod migrations;
+pub mod pause;
+pub mod primary_link;
+pub mod registry;
+pub mod replicas;
+pub mod scripts;
+pub mod shutdown;
+pub mod snapshots;
+pub(crate) mod top_keys;
+pub mod tracking;
+pub mod transfer;

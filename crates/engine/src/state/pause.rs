@@ -1,0 +1,93 @@
+//! CLIENT PAUSE, and the holds on writes during a failover or shutdown.
+//!
+//! Each reason has its own bit in one atomic word. So CLIENT UNPAUSE cannot end a failover's hold,
+//! and the gate needs one load to see that nothing is paused.
+
+use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
+
+/// The commands that have to wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pause {
+    /// No command waits.
+    Off = 0,
+    /// Commands that may write wait.
+    Write = 1,
+    /// All commands wait.
+    All = 2,
+}
+
+/// The bits of CLIENT PAUSE.
+const BY_CLIENT: u32 = Pause::Write as u32 | Pause::All as u32;
+
+/// An operation that holds writes until it ends.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Holder {
+    Failover = 4,
+    Shutdown = 8,
+    ClusterFailover = 16,
+}
+
+/// All pauses and holds of a server.
+#[derive(Debug, Default)]
+pub struct Pauses {
+    bits: AtomicU32,
+    until_ms: AtomicI64,
+}
+
+impl Pauses {
+    /// The commands that wait at `now_ms`, in Unix milliseconds.
+    #[inline]
+    pub fn at(&self, now_ms: i64) -> Pause {
+        let mut bits = self.bits.load(Ordering::Acquire);
+        if bits != 0 && self.until_ms() <= now_ms {
+            bits &= !BY_CLIENT;
+        }
+        match bits {
+            0 => Pause::Off,
+            _ if bits & Pause::All as u32 != 0 => Pause::All,
+            _ => Pause::Write,
+        }
+    }
+
+    /// Whether a failover or shutdown holds writes.
+    pub fn holds_writes(&self) -> bool {
+        self.bits.load(Ordering::Acquire) & !BY_CLIENT != 0
+    }
+
+    /// End of CLIENT PAUSE, in Unix milliseconds.
+    #[inline]
+    pub fn until_ms(&self) -> i64 {
+        self.until_ms.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set(&self, pause: Pause, until_ms: i64) {
+        self.until_ms.store(until_ms, Ordering::Relaxed);
+        self.bits
+            .update(Ordering::AcqRel, Ordering::Acquire, |bits| bits & !BY_CLIENT | pause as u32);
+    }
+
+    pub(crate) fn hold_writes(&self, holder: Holder, on: bool) {
+        match on {
+            true => self.bits.fetch_or(holder as u32, Ordering::AcqRel),
+            false => self.bits.fetch_and(!(holder as u32), Ordering::AcqRel),
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hold_outlasts_client_pause_and_other_holds() {
+        let pauses = Pauses::default();
+        pauses.hold_writes(Holder::Failover, true);
+        pauses.set(Pause::All, 10);
+        assert_eq!((pauses.at(9), pauses.at(10)), (Pause::All, Pause::Write));
+        pauses.set(Pause::Off, 0);
+        pauses.hold_writes(Holder::Shutdown, false);
+        assert_eq!(pauses.at(9), Pause::Write);
+        pauses.hold_writes(Holder::Failover, false);
+        assert_eq!(pauses.at(9), Pause::Off);
+    }
+}

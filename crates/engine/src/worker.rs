@@ -1,0 +1,269 @@
+//! The private state of a thread that runs commands: an event loop, the link to the primary, or a
+//! thread that replays a file.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ochre_base::clock::Now;
+use ochre_cluster::View;
+use ochre_command::data::Work;
+use ochre_keyspace::detach::Obstacle;
+use ochre_keyspace::evict::{AccessClock, Evictor};
+use ochre_keyspace::expire::ExpireCycle;
+use ochre_keyspace::lazyfree::Bin;
+use ochre_resp::request::ArgRange;
+
+use crate::engine::Engine;
+use crate::maintenance::own_keys::OwnKeys;
+use crate::state::config::Live;
+use crate::state::pause::Pause;
+use crate::state::registry::RowId;
+
+/// One event loop's own state; no other thread touches it.
+#[derive(Debug)]
+pub struct LoopState {
+    /// Number of the loop.
+    pub index: u16,
+    /// The configuration as this loop sees it.
+    pub live: Arc<Live>,
+    /// Version of `live`.
+    pub live_version: u64,
+    /// The moment, as of the last look at the clock.
+    pub now: Now,
+    /// What commands share: effects, random numbers, counters.
+    pub work: Work,
+    /// Its sampler for eviction.
+    pub evictor: Evictor,
+    /// Where its active expiry stands.
+    pub expire: ExpireCycle,
+    /// Where it sends large values to be freed.
+    pub bin: Bin,
+    /// Calls that are not yet in the shared statistics: row and nanoseconds.
+    pub calls: Vec<(RowId, u64)>,
+    /// How many of them are in their clients' own.
+    pub told: usize,
+    /// Error replies of the batch under way: the row, and whether it was refused before it ran.
+    pub errors: Vec<(Option<RowId>, bool, String)>,
+    /// Clients of this loop that were blocked, unblocked or paused by the commands of this turn, for
+    /// the loop to look after.
+    pub attention: Vec<u64>,
+    /// Clients of this loop that have become replicas in this turn.
+    pub new_replicas: Vec<u64>,
+    /// This server follows a primary, as the loop knows.
+    pub follows: bool,
+    /// Version of the role that `follows` is of.
+    pub role_version: u64,
+    /// The version that this loop has last said it knows.
+    pub(crate) confirmed_role: Option<u64>,
+    /// Keys with an expiry that clients wrote to this replica.
+    pub own_keys: OwnKeys,
+    /// The source of the commands that run here.
+    pub source: Source,
+    /// The command at hand did not run, and why.
+    pub(crate) put_back: Option<PutBack>,
+    /// DEBUG SLOW-COMMANDS: every command on data is taken for a slow one.
+    pub(crate) all_are_slow: bool,
+    /// A command that finds its locks or keys in use is put back. Else the thread waits.
+    pub backs_off: bool,
+    /// The map of the cluster, in the version that was last looked at.
+    pub(crate) cluster_view: Option<Arc<View>>,
+    /// Outcome of commands that must be obeyed.
+    pub(crate) obeyed: Obeyed,
+    /// The commands that run here are an import source's (CLIENT IMPORT-SOURCE).
+    pub imports: bool,
+    /// The loop brings the counts into the shared statistics itself, once a turn, before replies go out.
+    pub defers_counts: bool,
+    /// Positions of the current batch's arguments in the input. Kept to reuse the allocation.
+    pub(crate) arg_ranges: Vec<ArgRange>,
+}
+
+/// The longest value that an obeyed command may make: as long as a request can be. The limit that was configured
+/// when the value was made is not known any more.
+const STRING_MAX: usize = u32::MAX as usize;
+
+/// The source of the commands that a loop state runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Source {
+    /// Clients: the gate checks each command.
+    #[default]
+    Clients,
+    /// The primary's replication stream.
+    Primary,
+    /// An append-only file, or the functions of a snapshot.
+    File,
+}
+
+/// Outcome of the obeyed commands of one call.
+#[derive(Debug, Default)]
+pub(crate) struct Obeyed {
+    /// Commands that ran.
+    pub(crate) count: usize,
+    /// Reason for which the replay of a file ends.
+    pub(crate) refusal: Option<String>,
+    /// Error of the last command, if it gave one.
+    pub(crate) error: Option<String>,
+}
+
+/// Why a command that has passed the gate was put back. It has had no effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PutBack {
+    /// It has to pass the gate again ([`crate::request::gate::is_outdated`]).
+    Outdated,
+    /// What it needs is in use by a command that takes long.
+    InUse(Obstacle),
+}
+
+impl LoopState {
+    /// The state of loop `index`. Behind a pointer, since a script that begins takes it over, and gives it back.
+    pub fn new(engine: &Engine, index: u16, bin: Bin, seed: u64) -> Box<Self> {
+        let (live, live_version) = engine.live();
+        Box::new(Self {
+            index,
+            live,
+            live_version,
+            now: Now::default(),
+            work: Work::new(seed),
+            evictor: Evictor::new(seed ^ 0x5DEE_CE66),
+            expire: ExpireCycle::default(),
+            bin,
+            calls: Vec::new(),
+            told: 0,
+            errors: Vec::new(),
+            attention: Vec::new(),
+            new_replicas: Vec::new(),
+            follows: false,
+            role_version: 0,
+            confirmed_role: None,
+            own_keys: OwnKeys::default(),
+            source: Source::Clients,
+            put_back: None,
+            backs_off: false,
+            all_are_slow: false,
+            cluster_view: None,
+            obeyed: Obeyed::default(),
+            imports: false,
+            defers_counts: false,
+            arg_ranges: Vec::new(),
+        })
+    }
+
+    /// The thread of this state serves another loop from now on.
+    pub fn serve(&mut self, index: u16) {
+        self.index = index;
+        self.confirmed_role = None;
+    }
+
+    /// At the start of a turn: takes the time, and a new configuration if there is one.
+    pub fn begin_turn(&mut self, engine: &Engine, now: Now) {
+        self.now = now;
+        if engine.live_version() != self.live_version {
+            (self.live, self.live_version) = engine.live();
+        }
+        self.all_are_slow = engine.all_are_slow.load(Ordering::Relaxed);
+        self.take_role(engine);
+    }
+
+    /// The moment by which keys are past their time, for the commands that run here.
+    #[inline]
+    pub fn expiry_now(&self) -> i64 {
+        let sees_all = self.must_obey() || (self.imports && self.live.settings.import_mode);
+        if sees_all { 0 } else { self.now.unix_ms }
+    }
+
+    /// Whether what is past its time is hidden but stays: on a replica, in import mode, and during CLIENT
+    /// PAUSE.
+    #[inline]
+    pub fn keeps_expired(&self, engine: &Engine) -> bool {
+        self.follows
+            || self.live.settings.import_mode
+            || engine.pause(self.now.unix_ms) != Pause::Off
+    }
+
+    /// Brings what was noted since the last time into the loop's shared statistics.
+    pub fn flush_counts(&mut self, engine: &Engine) {
+        if self.calls.is_empty() && self.errors.is_empty() {
+            return;
+        }
+        self.told = 0;
+        let mut stats = engine.stats(self.index);
+        stats.total_commands += self.calls.len() as u64;
+        stats.command_us += self.calls.iter().map(|(_, time_ns)| time_ns).sum::<u64>() / 1000;
+        for (row, time_ns) in self.calls.drain(..) {
+            stats.commands[usize::from(row)].record(time_ns, self.live.settings.latency_tracking);
+        }
+        for (row, rejected, code) in self.errors.drain(..) {
+            if !code.is_empty() {
+                stats.record_error(&code);
+            }
+            if let Some(row) = row {
+                let command = &mut stats.commands[usize::from(row)];
+                if rejected {
+                    command.rejected += 1;
+                } else {
+                    command.failed += 1;
+                }
+            }
+        }
+        let counts = std::mem::take(&mut self.work.counts);
+        stats.keyspace_hits += counts.hits;
+        stats.keyspace_misses += counts.misses;
+        stats.expired_keys += counts.expired;
+        stats.expired_fields += counts.expired_fields;
+        stats.dirty += counts.dirty;
+    }
+
+    /// Notes how a wait of command `row` ended: with an error, when its `reply` is one.
+    pub fn count_served(&mut self, row: RowId, reply: &[u8]) {
+        let Some((b'-', text)) = reply.split_first() else { return };
+        let code = text.split(|byte| byte.is_ascii_whitespace()).next().unwrap_or_default();
+        self.errors.push((Some(row), false, String::from_utf8_lossy(code).into_owned()));
+    }
+
+    /// How accesses are noted now.
+    pub fn access_clock(&self) -> AccessClock {
+        AccessClock {
+            lfu: self.live.policy.is_lfu(),
+            seconds: (self.now.unix_ms / 1000) as u32,
+            log_factor: self.live.settings.lfu_log_factor,
+            decay_minutes: self.live.settings.lfu_decay_minutes,
+        }
+    }
+
+    /// At the start of a turn: takes note of a change of role.
+    #[inline]
+    pub(crate) fn take_role(&mut self, engine: &Engine) {
+        let version = engine.following.version();
+        if version != self.role_version && !self.must_obey() {
+            self.role_version = version;
+            self.follows = engine.following.is_on();
+        }
+    }
+
+    /// Says that the loop's gate goes by the role that it has taken note of. No command of the loop may be under way:
+    /// one that began under an older role may still write.
+    #[inline]
+    pub fn confirm_role(&mut self, engine: &Engine) {
+        if self.confirmed_role != Some(self.role_version) {
+            self.confirmed_role = Some(self.role_version);
+            engine.following.loop_knows(self.index, self.role_version);
+        }
+    }
+
+    /// Whether clients may not write: a replica whose replica-read-only is on.
+    #[inline]
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.follows && !self.must_obey() && self.live.settings.replica.read_only
+    }
+
+    /// Whether the commands are the primary's or a file's.
+    #[inline]
+    pub fn must_obey(&self) -> bool {
+        self.source != Source::Clients
+    }
+
+    /// The longest value that a command may make, in bytes.
+    #[inline]
+    pub fn string_max(&self) -> usize {
+        if self.must_obey() { STRING_MAX } else { self.live.string_max }
+    }
+}
