@@ -103,11 +103,6 @@ pub fn is_match_all(pattern: &[u8]) -> bool {
     pattern == b"*"
 }
 
-/// Whether the pattern has no special byte, so that it matches only itself.
-pub fn is_literal(pattern: &[u8]) -> bool {
-    !pattern.iter().any(|b| b"*?[\\".contains(b))
-}
-
 /// Number of literals at the start of a pattern, or 0 if there are not more than [`LONG`].
 fn long_literals(pattern: &[u8]) -> usize {
     if pattern.len() <= LONG {

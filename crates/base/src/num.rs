@@ -69,12 +69,6 @@ fn digit(byte: u8) -> Option<u8> {
     (value < 10).then_some(value)
 }
 
-/// Whether `text` is the one spelling that [`format_i64`] gives to some `i64`.
-#[inline]
-pub fn is_canonical_i64(text: &[u8]) -> bool {
-    parse_i64(text).is_some()
-}
-
 /// Writes `n` in decimal into `buf` and returns the used part.
 #[inline]
 pub fn format_i64(n: i64, buf: &mut [u8; I64_TEXT_MAX]) -> &[u8] {

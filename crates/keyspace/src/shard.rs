@@ -451,11 +451,6 @@ impl Shard {
             exports.changed.borrow_mut().insert((db, key.into()));
         }
     }
-
-    /// Keys that clients watch.
-    pub fn watched_keys(&self) -> usize {
-        self.watches.len()
-    }
 }
 
 #[cfg(test)]

@@ -329,11 +329,6 @@ impl<R: Read> RdbReader<R> {
         self.failed_key.as_deref().zip(self.kind)
     }
 
-    /// The type of the last key.
-    pub fn last_kind(&self) -> Option<u8> {
-        self.kind
-    }
-
     /// The next item; [`Item::End`] again and again after the end.
     pub fn next_item(&mut self) -> Result<Item> {
         loop {

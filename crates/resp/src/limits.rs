@@ -17,10 +17,6 @@ pub const BULK_BYTES_MAX_UNAUTHENTICATED: u64 = 16 * 1024;
 /// Default of `proto-max-bulk-len`, in bytes. Peers: 512 MB.
 pub const BULK_BYTES_MAX_DEFAULT: u64 = 512 * 1024 * 1024;
 
-/// Arguments from this size on are worth reading straight into their final buffer, in bytes.
-/// Peers: 32 KB (`PROTO_MBULK_BIG_ARG`).
-pub const BIG_ARG_BYTES: usize = 32 * 1024;
-
 /// Room for argument ranges that a count in a header may reserve before any argument arrived, so
 /// that a hostile count of two thousand million costs nothing. Peers: 1024.
 pub const ARGS_RESERVE_MAX: usize = 1024;

@@ -474,11 +474,6 @@ impl Sentinel {
         &self.core.globals
     }
 
-    /// The same, to set what the process knows: its port, its password.
-    pub fn globals_mut(&mut self) -> &mut Globals {
-        &mut self.core.globals
-    }
-
     /// The greatest epoch that was heard of.
     pub fn current_epoch(&self) -> u64 {
         self.core.current_epoch

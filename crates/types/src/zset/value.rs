@@ -444,12 +444,6 @@ impl Zset {
         }
     }
 
-    /// Removes the entries whose scores are in `range`, and says how many.
-    pub fn remove_by_score(&mut self, range: &ScoreRange) -> usize {
-        let span = self.view().score_span(range);
-        self.remove_span(span)
-    }
-
     /// Removes the entries whose members are in `range`, and says how many.
     pub fn remove_by_lex(&mut self, range: &LexRange<'_>) -> usize {
         let span = self.view().lex_span(range);
