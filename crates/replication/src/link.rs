@@ -125,7 +125,7 @@ impl std::fmt::Display for Failure {
             }
             Failure::NotReady(words) => write!(f, "MASTER is not ready: {words}"),
             Failure::Refused(words) => f.write_str(words),
-            Failure::Nonsense(words) => write!(f, "unexpected answer: {words}"),
+            Failure::Nonsense(words) => write!(f, "unexpected reply from the primary: {words}"),
         }
     }
 }
@@ -261,7 +261,10 @@ impl Link {
             return Ok(Received { consumed, event: None });
         }
         if let Some(words) = line.strip_prefix(b"-") {
-            return Err(Failure::Refused(format!("the snapshot failed: {}", shown(words))));
+            return Err(Failure::Refused(format!(
+                "the primary failed to create the RDB: {}",
+                shown(words)
+            )));
         }
         let payload = line.strip_prefix(b"$").and_then(Payload::announced);
         let payload = payload.ok_or_else(|| Failure::Nonsense(shown(line)))?;
@@ -288,7 +291,7 @@ impl Link {
             }
             Step::Auth => {
                 if line.starts_with(b"-") {
-                    return Err(refused("Unable to AUTH to MASTER: it", line));
+                    return Err(refused("Unable to AUTH to MASTER: AUTH", line));
                 }
                 self.introduce(out);
             }
@@ -438,7 +441,7 @@ fn line(bytes: &[u8]) -> Result<Option<(&[u8], usize)>, Failure> {
             let line = &bytes[..at];
             Ok(Some((line.strip_suffix(b"\r").unwrap_or(line), at + 1)))
         }
-        None if bytes.len() >= LINE_MAX => Err(Failure::Nonsense("a line without an end".into())),
+        None if bytes.len() >= LINE_MAX => Err(Failure::Nonsense("line too long".into())),
         None => Ok(None),
     }
 }

@@ -49,7 +49,7 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-/// Gives all dirty pages back to the system now. Decay does the same within seconds.
+/// Returns all dirty pages to the OS immediately. Decay does the same within seconds.
 pub(crate) fn purge() {
     // 4096 stands for all arenas (MALLCTL_ARENAS_ALL).
     const PURGE_ALL: &[u8] = b"arena.4096.purge\0";
@@ -57,33 +57,35 @@ pub(crate) fn purge() {
     // unit type.
     let purged = unsafe { tikv_jemalloc_ctl::raw::write(PURGE_ALL, ()) };
     if purged.is_err() {
-        crate::log::debug("The allocator refused to purge its arenas");
+        crate::log::debug(
+            "Failed to purge jemalloc arenas: dirty pages will be released by decay instead",
+        );
     }
 }
 
-/// How long a dirty page may lie before it goes back to the system, in milliseconds: long enough to be
-/// used again by a load that comes in waves, short enough for a drop to be seen soon.
+/// Milliseconds before a dirty page is returned to the OS: long enough for a bursty load to reuse
+/// it, short enough that freed memory shows soon.
 const DIRTY_DECAY_MS: isize = 5000;
 
-/// Sets how fast memory goes back, for the first arena and those to come. Call it before other threads exist: each makes
-/// its own arena.
+/// Sets the decay time of the first arena and of future ones. Call it before spawning threads,
+/// because each thread creates its own arena.
 pub(crate) fn configure_decay() {
-    // The number that stands for all arenas elsewhere (MALLCTL_ARENAS_ALL) is none here: jemalloc would read behind
-    // the end of its list, and may crash.
+    // MALLCTL_ARENAS_ALL is not valid for this control: jemalloc would read past the end of its
+    // arena list and may crash.
     for name in [&b"arenas.dirty_decay_ms\0"[..], b"arena.0.dirty_decay_ms\0"] {
         // SAFETY: both controls take an `ssize_t`, which is `isize` on every platform with jemalloc.
         let set = unsafe { tikv_jemalloc_ctl::raw::write(name, DIRTY_DECAY_MS) };
         if set.is_err() {
-            crate::log::debug("The allocator keeps its own decay of dirty pages");
+            crate::log::debug("Failed to set jemalloc's dirty page decay time: using its default");
         }
     }
 }
 
-/// Starts or ends the allocator's own threads (`jemalloc-bg-thread`). They give dirty pages back in time
-/// although the thread that freed them does nothing more. Threads do not survive a fork: call it after.
+/// Starts or stops jemalloc's background threads (`jemalloc-bg-thread`), which purge dirty pages
+/// even when the freeing thread is idle. Call it after any fork, which threads do not survive.
 pub(crate) fn run_in_background(on: bool) {
     if tikv_jemalloc_ctl::background_thread::write(on).is_err() {
-        crate::log::debug("The allocator has no background threads here");
+        crate::log::debug("Failed to apply jemalloc-bg-thread: background threads are unavailable");
     }
 }
 
@@ -103,7 +105,7 @@ mod tests {
         allocated - tikv_jemalloc_ctl::thread::deallocatedp::read().unwrap().get()
     }
 
-    /// A value of each type with so many elements of so many bytes.
+    /// One value of each type, with `elements` elements of `len` bytes.
     fn values(elements: usize, len: usize) -> Vec<Value> {
         let limits = Limits::default();
         let (mut list, mut hash, mut set) = (List::new(), Hash::new(), Set::new());
@@ -127,7 +129,7 @@ mod tests {
         ]
     }
 
-    /// What a value says that it holds is what the allocator gave for it, spare room included.
+    /// A value's reported size equals its allocated size, including spare capacity.
     #[test]
     fn values_know_what_they_hold() {
         for (elements, len) in [(3, 20), (25, 20), (40, 100), (200, 12), (200, 200), (5000, 150)] {

@@ -1,20 +1,20 @@
-//! Running in the background (`daemonize`), and the file that tells others the process' number.
+//! Daemonizing (`daemonize`) and the PID file.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Where the number goes when the process runs in the background and no `pidfile` is named.
+/// PID file of a daemonized server without a `pidfile` directive.
 pub(crate) const DEFAULT_PID_FILE: &str = "/var/run/ochre.pid";
 
-/// Goes on as a child of the system's first process, without a terminal; the process that was started
-/// exits with 0. The working folder stays. It must be called before any thread exists: only the calling
-/// one lives on.
+/// Detaches from the terminal and continues as a child of init; the original process exits with 0.
+/// Keeps the working directory. Must be called before any thread is spawned, because only the
+/// caller survives.
 pub(crate) fn daemonize() -> io::Result<()> {
     nix::unistd::daemon(true, false).map_err(io::Error::from)
 }
 
-/// The file of the process' number, while the process runs.
+/// The PID file of the running process.
 #[derive(Debug)]
 pub(crate) struct PidFile {
     /// Absolute, since `dir` may change.
@@ -22,7 +22,7 @@ pub(crate) struct PidFile {
 }
 
 impl PidFile {
-    /// Writes the number. A file that cannot be written is noted, and is no reason not to start.
+    /// Writes the PID. A failure is logged and does not prevent startup.
     pub(crate) fn write(path: &Path) -> Option<Self> {
         let written = std::path::absolute(path).and_then(|path| {
             fs::write(&path, format!("{}\n", std::process::id()))?;
@@ -38,12 +38,12 @@ impl PidFile {
         }
     }
 
-    /// Removes the file, unless another process has written its number there.
+    /// Removes the file, unless another process has written its PID there.
     pub(crate) fn remove(self) {
         let number = format!("{}\n", std::process::id());
         if fs::read_to_string(&self.path).is_ok_and(|text| text == number) {
             crate::log::notice("Removing the pid file.");
-            // A file that is gone meanwhile is what was wanted.
+            // The file may already be gone, which is fine.
             drop(fs::remove_file(self.path));
         }
     }

@@ -1,7 +1,7 @@
-//! From the argument list to a configuration, and from there to a server that runs.
+//! Startup: parses the arguments, builds the configuration and starts the server.
 //!
-//! Failure: what is wrong with the arguments or the configuration is printed to the standard error output, as
-//! the peers print it, with exit code 1; what goes wrong later goes to the log, with exit code 1 too.
+//! Failure: argument and configuration errors go to stderr in Redis' format; later errors go to the
+//! log. Both exit with code 1.
 
 use std::ffi::OsString;
 use std::io;
@@ -43,8 +43,8 @@ with --recover-until what that would leave out; it changes nothing.
 --in-process WORKLOAD THREADS SECONDS runs commands without sockets, and says how many, for the same.
 ";
 
-/// Runs the program `ochre-server` with the arguments of the process, to its end. The process is its own: it changes
-/// the working folder, limits and signal handlers, and may exit or abort.
+/// Runs `ochre-server` with the process arguments until shutdown. Takes over the process: changes
+/// the working directory, limits and signal handlers, and may exit or abort.
 pub fn run() -> ExitCode {
     crate::instance::own_process();
     let mut args = title::arguments();
@@ -58,7 +58,7 @@ pub fn run() -> ExitCode {
     match args.first().and_then(|arg| arg.to_str()) {
         Some("-v" | "--version") => {
             println!(
-                // Libraries take the first number with dots for the version of Redis.
+                // Client libraries read the first dotted number as the Redis version.
                 "Ochre server v={REPORTED} malloc=jemalloc bits={} ochre={OCHRE}",
                 usize::BITS
             );
@@ -76,7 +76,7 @@ pub fn run() -> ExitCode {
         return crate::sentinel::run(&args);
     }
     let bare = args.is_empty();
-    // Loading the configuration enters the folder that it names.
+    // Loading the configuration changes the working directory.
     let folder = std::env::current_dir().unwrap_or_default();
     let started =
         take_recovery(&mut args).and_then(|recovery| Ok((recovery, load(defaults()?, &args)?)));
@@ -84,7 +84,7 @@ pub fn run() -> ExitCode {
         Ok((Recovery { list: true, until }, (config, _))) => list(&Settings::of(&config), until),
         Ok((Recovery { until, .. }, (config, notices))) => {
             if until.is_some() && !Settings::of(&config).append_only {
-                eprintln!("--recover-until is of the append-only file: it needs appendonly yes");
+                eprintln!("--recover-until replays the AOF and requires 'appendonly yes'");
                 return ExitCode::FAILURE;
             }
             let mode = if Settings::of(&config).cluster.enabled { "[cluster]" } else { "" };
@@ -99,15 +99,15 @@ pub fn run() -> ExitCode {
     }
 }
 
-/// What the arguments say of recovery.
+/// Command-line options for point-in-time recovery.
 #[derive(Debug, Default)]
 struct Recovery {
     list: bool,
     until: Option<Until>,
 }
 
-/// Takes what concerns recovery out of the arguments: it is of this start, not of the configuration, which
-/// might be written to a file and act again.
+/// Removes the recovery options from `args`. They apply to this start only: as part of the
+/// configuration they could be written to a file and applied again.
 fn take_recovery(args: &mut Vec<OsString>) -> Result<Recovery, String> {
     let mut recovery = Recovery::default();
     if let Some(at) = args.iter().position(|arg| arg == "--recover-list") {
@@ -117,7 +117,7 @@ fn take_recovery(args: &mut Vec<OsString>) -> Result<Recovery, String> {
     if let Some(at) = args.iter().position(|arg| arg == "--recover-until") {
         args.remove(at);
         if at >= args.len() {
-            return Err("--recover-until needs to be told until where".to_owned());
+            return Err("--recover-until requires a target (time:, offset: or before:)".to_owned());
         }
         recovery.until = Some(Until::parse(&args.remove(at).to_string_lossy())?);
     }
@@ -138,7 +138,7 @@ fn list(settings: &Settings, until: Option<Until>) -> ExitCode {
     }
 }
 
-/// The bare loop of the benchmarks.
+/// Runs the no-op server that benchmarks use as a baseline.
 fn floor(args: &[OsString]) -> ExitCode {
     let port = match args {
         [] => Some(6379),
@@ -177,8 +177,8 @@ fn defaults() -> Result<Config, String> {
     Ok(Config::new(&Surroundings { cores, folder }))
 }
 
-/// Reads file, standard input and options over the defaults, one over the other; gives what there is to note about
-/// values without effect, too. Failure: what to print.
+/// Applies the file, stdin and options on top of the defaults, in that order. Also returns notices
+/// about ineffective values. The error is the message to print.
 pub(crate) fn load(mut config: Config, args: &[OsString]) -> Result<(Config, Vec<Notice>), String> {
     let (file, options) = match args.split_first() {
         Some((first, rest)) if !first.as_encoded_bytes().starts_with(b"-") => (Some(first), rest),
@@ -215,13 +215,13 @@ pub(crate) fn load(mut config: Config, args: &[OsString]) -> Result<(Config, Vec
 /// Name and version in reports about the configuration.
 pub(crate) const REPORTED_AS: &str = concat!("Ochre ", env!("CARGO_PKG_VERSION"));
 
-/// The report for a line whose number is not known any more.
+/// Formats a fatal configuration error without a line number.
 pub(crate) fn fatal(line: &str, message: &str) -> String {
     let shown = if line.is_empty() { String::new() } else { format!(">>> '{line}'\n") };
     format!("\n*** FATAL CONFIG FILE ERROR ({REPORTED_AS}) ***\n{shown}{message}\n")
 }
 
-/// `rename-command` lines, which must name commands, and names that are free.
+/// Checks that each `rename-command` names an existing command and an unused new name.
 fn check_renames(lines: &[(Vec<u8>, Vec<u8>)]) -> Result<(), String> {
     ochre_engine::registry::check_renames(lines).map_err(|(at, why)| {
         let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
@@ -230,7 +230,7 @@ fn check_renames(lines: &[(Vec<u8>, Vec<u8>)]) -> Result<(), String> {
     })
 }
 
-/// Lines of users, which must be right and must not stand beside a file of users.
+/// Checks that the `user` directives are valid and not combined with an ACL file.
 pub(crate) fn check_users(config: &Config, lines: &[Vec<Vec<u8>>]) -> Result<(), String> {
     let settings = Settings::of(config);
     if !lines.is_empty() && settings.aclfile.is_some() {
@@ -248,14 +248,13 @@ pub(crate) fn check_users(config: &Config, lines: &[Vec<Vec<u8>>]) -> Result<(),
     })
 }
 
-/// What the configuration asks of the process before anything runs: the working folder, a log file that
-/// can be written.
+/// Changes to the working directory and checks that the log file is writable.
 pub(crate) fn prepare(config: &mut Config) -> Result<(), String> {
     let dir = const { table::id("dir") };
     let settings = Settings::of(config);
     let path = enter_folder(&settings.dir)
         .map_err(|error| fatal(&format!("dir \"{}\"", settings.dir.display()), &reason(&error)))?;
-    // From here on it is shown and written as what it is from anywhere.
+    // Store the absolute path, for CONFIG GET and CONFIG REWRITE.
     config.replace(dir, Value::Text(path.into_os_string().into_encoded_bytes()));
     log::open(&settings);
     if let Some(path) = &settings.logfile {

@@ -5,10 +5,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ochre_base::clock::Now;
 
-/// The date is never moved further than this, about 30,000 years, so that its milliseconds can be added to.
+/// Maximum clock advance (about 30,000 years), so that arithmetic on milliseconds cannot overflow.
 const AHEAD_US_MAX: u64 = 1_000_000_000_000_000_000;
 
-/// The clocks of a server: the processor's counter for short times, the system's for the date.
+/// A server's clocks: the CPU's counter for durations and the system clock for wall time.
 #[derive(Debug)]
 pub(crate) struct Clock {
     fast: quanta::Clock,
@@ -25,7 +25,8 @@ impl Clock {
         Self { fast, base, ahead_us: AtomicU64::new(0) }
     }
 
-    /// Moves the date forward. Short times go on as before, so that a command under way does not look slow.
+    /// Advances wall time. The monotonic clock is unaffected, so a running command does not appear
+    /// slow.
     pub(crate) fn advance(&self, time: Duration) {
         let us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let add = |ahead: u64| Some(ahead.saturating_add(us).min(AHEAD_US_MAX));
@@ -33,13 +34,13 @@ impl Clock {
         let _ = self.ahead_us.fetch_update(Ordering::AcqRel, Ordering::Acquire, add);
     }
 
-    /// Nanoseconds since the process began: 10 ns to read.
+    /// Nanoseconds since process start. Cheap to read.
     #[inline]
     pub(crate) fn ticks_ns(&self) -> u64 {
         self.fast.delta_as_nanos(self.base, self.fast.raw())
     }
 
-    /// Both clocks, for a turn of a loop.
+    /// Samples both clocks for one event loop iteration.
     pub(crate) fn now(&self) -> Now {
         #[expect(clippy::disallowed_methods, reason = "the data plane's only look at the date")]
         let date = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

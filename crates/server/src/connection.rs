@@ -1,8 +1,8 @@
 //! One client's connection in its loop: socket, unread bytes, session, pending output.
 //!
-//! Limits: a turn reads at most [`READS_MAX`] blocks of a connection, and runs them in windows of [`WINDOW`]
-//! bytes, so that many small commands with large replies cannot pile up more output than one window asks
-//! for before it is written and the limits are looked at.
+//! Limits: each iteration reads at most [`READS_MAX`] blocks per connection and runs them in
+//! windows of [`WINDOW`] bytes. Output is flushed and limits are checked between windows, so small
+//! commands with large replies cannot accumulate unbounded output.
 
 use std::io::{self, IoSlice};
 use std::sync::atomic::Ordering;
@@ -17,24 +17,24 @@ use ochre_resp::{Output, Parser};
 
 use crate::event_loop::Hands;
 
-/// Parts gathered for one write.
+/// Slices per vectored write.
 const PARTS: usize = 16;
 /// Reads of one connection in one turn, so that a fast sender does not starve the others.
 const READS_MAX: usize = 4;
-/// Bytes of requests run before the output is looked at: about a hundred small commands.
+/// Request bytes to run between output checks: about a hundred small commands.
 const WINDOW: usize = 4 * 1024;
-/// Bytes of a read that is taken for one small command.
+/// Largest read that is assumed to hold one small command.
 const SMALL: usize = 256;
-/// Pending output that is written although the turn has not come to its end.
+/// Pending output size that triggers a write before the end of the iteration.
 const WRITE_AT: usize = 256 * 1024;
-/// Times that output may take more room than it needs before what is written is dropped from it.
+/// Ratio of buffer size to pending output above which the written prefix is dropped.
 const SLACK: usize = 4;
-/// Most unread bytes of a client that has not authenticated. Peers: 1 MB.
+/// Query buffer limit of an unauthenticated client, as in Redis.
 const UNAUTHENTICATED_MAX: u64 = 1 << 20;
-/// What a client takes beside its connection: its place in the loop's and the server's lists.
+/// Per-client overhead in the event loop's and the server's lists, in bytes.
 const BOOKS: usize = 128;
 
-/// See the module's head.
+/// A client connection: socket, query buffer, session and pending output.
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) socket: Socket,
@@ -42,40 +42,40 @@ pub(crate) struct Connection {
     pub(crate) output: Output,
     input: Input,
     parser: Parser,
-    /// It is in the loop's list of connections with output to write.
+    /// The connection is in the event loop's list of pending writes.
     pub(crate) dirty: bool,
-    /// The socket takes no more for now; an edge will tell.
+    /// The socket is full; wait for a writable event.
     pub(crate) stuck: bool,
-    /// What a read before its turn gave; its bytes are in `input`.
+    /// Result of a read-ahead. The bytes are in `input`.
     ahead: Option<io::Result<Got>>,
-    /// The last read gave what is taken for one small command.
+    /// The last read looked like a single small command.
     sends_small: bool,
-    /// Bytes may be waiting in the socket although no edge will tell: it was not read empty.
+    /// The socket was not drained, so it may hold bytes that trigger no further event.
     pub(crate) unread: bool,
-    /// It is to be closed as soon as its shards have forgotten it; none of its commands runs any more.
+    /// Close once the client is unregistered from its shards. No further commands run.
     pub(crate) is_leaving: bool,
-    /// The peer has closed its side: what is left in the socket is read to its end.
+    /// The peer has closed its side; read the socket to EOF.
     pub(crate) hung_up: bool,
-    /// Until when its handshake has to be done, in Unix milliseconds; none: it is done.
+    /// TLS handshake deadline in Unix milliseconds; `None` once the handshake is done.
     pub(crate) handshake_until: Option<i64>,
-    /// Since when the output has been above its soft limit, in Unix seconds.
+    /// Unix second at which the output exceeded the soft limit.
     pub(crate) over_soft_since: Option<i64>,
-    /// Bytes of it that the loop's sum holds.
+    /// This connection's share of the event loop's client memory total.
     pub(crate) counted: usize,
-    /// Watched keys whose bytes are known, and these bytes.
+    /// Number of watched keys already accounted for, and their size in bytes.
     watched: (usize, usize),
 }
 
-/// What is to happen with a connection next.
+/// The next action for a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Nothing special.
+    /// Keep the connection open.
     Stay,
-    /// It is to be closed, when its output is written or at once.
+    /// Close the connection, immediately or after flushing its output.
     Close,
 }
 
-/// What a turn's reads and writes add to the statistics.
+/// I/O counters of one event loop iteration.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Traffic {
     pub(crate) reads: u64,
@@ -106,7 +106,7 @@ impl Connection {
         }
     }
 
-    /// Reads before its turn has come, if its client sends small commands one at a time: what came.
+    /// Reads early if the client sends one small command at a time. Returns the bytes read.
     pub(crate) fn read_ahead<'s>(&mut self, scratch: &'s mut [u8]) -> Option<&'s [u8]> {
         let session = &self.session;
         let is_ordinary = session.authenticated
@@ -130,18 +130,19 @@ impl Connection {
         Some(&scratch[..bytes])
     }
 
-    /// Reads what has come and runs its commands. The output is written later.
+    /// Reads available input and runs its commands. The output is written later.
     pub(crate) fn on_readable(&mut self, hands: &mut Hands<'_>) -> io::Result<Next> {
         let Hands { engine, lp, scratch, traffic, .. } = hands;
         self.unread = false;
         let mut ahead = self.ahead.take();
         for _ in 0..READS_MAX {
             if self.session.is_waiting() && self.hung_up {
-                // It has gone, so there is nobody left to wait for.
+                // The client has disconnected, so stop waiting.
                 return Ok(Next::Close);
             }
             if self.session.is_waiting() || self.session.close_after_reply {
-                // Left in the socket: a blocked client's pipeline is not to grow here.
+                // Leave the bytes in the socket, so that a blocked client's query buffer does not
+                // grow.
                 self.unread = true;
                 return Ok(Next::Stay);
             }
@@ -165,10 +166,10 @@ impl Connection {
             ClientInfo::add(&info.net_in, bytes as u64);
             info.last_seen.store(lp.now.unix_ms / 1000, Ordering::Relaxed);
             if let Some(state) = &self.session.replica {
-                // One that loads a snapshot says no more than empty lines.
+                // A replica that is loading an RDB sends only newlines.
                 state.replica.acknowledged_ms.store(lp.now.unix_ms, Ordering::Relaxed);
             }
-            // Also a command that the last bytes complete may have become too long.
+            // A command completed by this read may also exceed the limit.
             if !was_empty && self.over_query_limit(engine, lp) {
                 return Ok(Next::Close);
             }
@@ -182,7 +183,8 @@ impl Connection {
             }
             let more = self.socket.may_hold_more(bytes, scratch.len());
             if (!more && !self.hung_up) || self.over_hard_limit(lp) {
-                // The socket is empty, and the next edge tells of more; or this client is done for.
+                // Either the socket is drained and an event will signal more, or the client is
+                // closing.
                 return Ok(Next::Stay);
             }
         }
@@ -205,7 +207,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Runs what is pending: more bytes came, or the session no longer waits.
+    /// Runs buffered commands after more input arrives or the client is unblocked.
     pub(crate) fn run_pending(
         &mut self,
         engine: &'static Engine,
@@ -213,7 +215,7 @@ impl Connection {
         traffic: &mut Traffic,
     ) -> io::Result<()> {
         let mut bytes = self.input.take();
-        // Before a command can show up elsewhere in the client's memory, it goes from here.
+        // Update the count first, so that a command is never counted twice in the client's memory.
         let memory = &self.session.info.memory;
         let counted = memory.load(Ordering::Relaxed);
         memory.store(counted.saturating_sub(bytes.len() as u64), Ordering::Release);
@@ -223,8 +225,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Runs the complete commands of `bytes`; says how many bytes are dealt with, and how many the
-    /// command under way needs.
+    /// Runs the complete commands in `bytes`. Returns the bytes consumed and the bytes that the
+    /// incomplete command needs.
     fn run_windows(
         &mut self,
         engine: &'static Engine,
@@ -248,7 +250,7 @@ impl Connection {
             }
             if self.output.pending() > WRITE_AT {
                 if !self.stuck {
-                    // No reply goes out before what its command changed is written.
+                    // Write the AOF before sending any reply.
                     engine.host.write_log(engine, &lp.live.settings, lp.now.unix_ms / 1000);
                     self.flush(traffic)?;
                 }
@@ -267,7 +269,7 @@ impl Connection {
         info.query_room.store(self.input.room() as u64, Ordering::Relaxed);
     }
 
-    /// Whether it holds more of requests than it may: unread bytes and commands queued for EXEC.
+    /// Whether unparsed input plus commands queued by MULTI exceed the query buffer limit.
     fn over_query_limit(&self, engine: &Engine, lp: &LoopState) -> bool {
         let queued = self.session.multi.as_ref().map_or(0, |multi| multi.bytes);
         let mut limit = lp.live.settings.query_buffer_limit;
@@ -285,7 +287,7 @@ impl Connection {
         true
     }
 
-    /// Whether its output is above the hard limit although the socket takes no more.
+    /// Whether the socket is full and the output exceeds the hard limit.
     fn over_hard_limit(&self, lp: &LoopState) -> bool {
         let limit = lp.live.settings.output_limits[ochre_config::special::CLASS_NORMAL].hard_bytes;
         self.stuck && limit > 0 && self.output.pending() as u64 >= limit
@@ -324,8 +326,8 @@ impl Connection {
         !self.output.is_empty() || self.socket.has_unsent()
     }
 
-    /// Drops what is written of output of which the rest stays pending: a client that is always a little
-    /// behind (MONITOR, say) would otherwise hold all that it ever received.
+    /// Drops the written prefix of the output buffer. Otherwise a client that always lags slightly,
+    /// such as a monitor, would retain everything it ever received.
     fn trim_output(&mut self) {
         let pending = self.output.pending();
         if self.output.held() > SLACK * pending.max(WRITE_AT)
@@ -338,12 +340,12 @@ impl Connection {
     }
 
     /// Heap bytes that the connection and its session hold.
-    // HOT PATH: a few loads; nothing is walked but what is new.
+    // HOT PATH: a few loads; only new items are visited.
     pub(crate) fn memory(&mut self) -> usize {
         let session = &self.session;
         let watches = &session.watches;
         if watches.len() != self.watched.0 {
-            // The list only grows until it is emptied, so that its new end is all there is to look at.
+            // The list is append-only until cleared, so only its new tail needs counting.
             let from = if watches.len() > self.watched.0 { self.watched } else { (0, 0) };
             let grown =
                 watches[from.0..].iter().map(|watch| watch.name.capacity() + size_of::<Watch>());
@@ -372,7 +374,7 @@ impl Connection {
             + session.tracking.as_ref().map_or(0, |tracking| tracking.prefix_bytes)
     }
 
-    /// Gives back the rooms of a client that has been idle for a while.
+    /// Frees the spare buffer capacity of an idle client.
     pub(crate) fn release_rooms(&mut self) {
         self.input.release();
         self.output.release();

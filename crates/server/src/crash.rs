@@ -1,21 +1,21 @@
-//! What is said when the server panics: a report in the log, with a backtrace, and an abort.
+//! Panic handling: logs a crash report with a backtrace, then aborts.
 //!
-//! A panic is a bug of ours. No thread goes on after one, since the locks that it held would leave data in
-//! between; the service manager starts the process anew. The exit is by SIGABRT, as the peers' failed
-//! assertions, so that the system can keep a core.
+//! A panic is a bug. No thread continues after one, because data under its locks may be
+//! inconsistent; the service manager restarts the process. Like a failed Redis assertion, it raises
+//! SIGABRT, so that the OS can dump core.
 
 use std::backtrace::Backtrace;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// crash-log-enabled
+/// The value of `crash-log-enabled`.
 static REPORTS: AtomicBool = AtomicBool::new(true);
 
-/// Whether a crash is to be reported in full.
+/// Enables or disables full crash reports.
 pub(crate) fn configure(reports: bool) {
     REPORTS.store(reports, Ordering::Relaxed);
 }
 
-/// From here on a panic of any thread ends the process.
+/// Installs a panic hook that aborts the process.
 pub(crate) fn install() {
     std::panic::set_hook(Box::new(|info| {
         let thread = std::thread::current();

@@ -1,11 +1,12 @@
 //! A server in the process of another program.
 //!
-//! It is the program's server ([`crate::running`]) with other defaults: one loop, a socket in a folder of its own, no
-//! save points, no log. What concerns the whole process is refused by name ([`refused`]).
+//! This is the normal server ([`crate::running`]) with different defaults: one event loop, a Unix
+//! socket in a private directory, no save points and no log. Process-wide directives are rejected
+//! ([`refused`]).
 //!
-//! **The end.** The server saves what its options ask for, as at SIGTERM, joins its threads and frees its data. Its
-//! frame (tables of commands and directives, locks of empty shards) stays allocated, since all threads refer to it
-//! for as long as the process lives.
+//! **Shutdown.** The server saves as it would on SIGTERM, joins its threads and frees its data. The
+//! command and directive tables and the empty shards stay allocated, because threads hold `'static`
+//! references to them.
 
 use std::ffi::OsString;
 use std::io;
@@ -29,13 +30,13 @@ use crate::private_folder::PrivateFolder;
 use crate::running::{self, Running};
 use crate::supervise::Manager;
 
-/// Time between two looks whether a server that does not answer has ended.
+/// Interval for checking whether an unresponsive server has stopped.
 const STEP: Duration = Duration::from_millis(10);
 const MILLISECOND: Duration = Duration::from_millis(1);
-/// Longest wait for the first append-only file before the end.
+/// Maximum wait for the initial AOF at shutdown.
 const FIRST_FILE: Duration = Duration::from_secs(10);
 
-/// A server in this process. It ends when it is dropped.
+/// A server in this process. Dropping it shuts it down.
 ///
 /// Several may run side by side, each with its own data, settings and clock. An error of a server never ends the
 /// process: the server closes its connections, and [`Ochre::port`] gives the reason.
@@ -68,7 +69,7 @@ impl Ochre {
     /// Starts a server with one event loop. It listens on a socket in a private folder, saves nothing and logs nothing.
     ///
     /// # Errors
-    /// The system gives no thread, no memory or no socket.
+    /// A thread, memory or the socket cannot be allocated.
     pub fn start() -> io::Result<Ochre> {
         Self::with(&[])
     }
@@ -80,7 +81,8 @@ impl Ochre {
     /// [`Allocator`](crate::Allocator).
     ///
     /// # Errors
-    /// An option is wrong, saved data cannot be loaded, or the system gives no thread, no memory or no socket.
+    /// An option is invalid, saved data cannot be loaded, or a thread, memory or the socket cannot
+    /// be allocated.
     pub fn with(options: &[&str]) -> io::Result<Ochre> {
         let folder = PrivateFolder::new()?;
         let instance = Arc::new(Instance::default());
@@ -101,10 +103,11 @@ impl Ochre {
         &self.url
     }
 
-    /// Port on 127.0.0.1, for clients that know no unix sockets. The server listens there from the first call on.
+    /// TCP port on 127.0.0.1, for clients without Unix socket support. The first call opens it.
     ///
     /// # Errors
-    /// The system gives no port, or the server has ended: by SHUTDOWN, or by an error, which is the reason given.
+    /// No port is available, or the server has stopped through SHUTDOWN or an error. The message
+    /// gives the reason.
     pub fn port(&self) -> io::Result<u16> {
         let Some(running) = &self.running else { return Err(ended(None)) };
         let _one = self.port.lock().unwrap_or_else(PoisonError::into_inner);
@@ -118,8 +121,8 @@ impl Ochre {
         self.instance.run(|| listen(running)).map_err(io::Error::other)?
     }
 
-    /// Moves the server's clock forward. Keys and leases that end within this time have ended when this returns, and
-    /// blocked commands time out. The clocks of other servers, and of the process, stay.
+    /// Advances the server's clock. Keys and leases due within `time` have expired on return, and
+    /// blocked commands time out. Other servers and the process clock are unaffected.
     pub fn advance(&self, time: Duration) {
         let Some(running) = &self.running else { return };
         running.shared.clock.advance(time);
@@ -128,7 +131,7 @@ impl Ochre {
         let (told, all_know) = mpsc::channel();
         running.engine.tell_all(|| Message::DateChanged(told.clone()));
         drop(told);
-        // A loop that has ended reads no message.
+        // A stopped event loop never answers.
         while all_know.recv_timeout(STEP) == Err(mpsc::RecvTimeoutError::Timeout)
             && !running.engine.stopping.load(Ordering::Relaxed)
         {}
@@ -138,19 +141,22 @@ impl Ochre {
 impl Drop for Ochre {
     fn drop(&mut self) {
         let Some(running) = self.running.take() else { return };
-        // A failure is noted, and there is nobody to give it to.
+        // The instance records a failure; `drop` cannot return it.
         drop(self.instance.run(|| stop(running, &self.instance)));
     }
 }
 
 fn ended(failure: Option<String>) -> io::Error {
-    let why = failure.unwrap_or_else(|| "the server has ended".to_owned());
+    let why = failure.unwrap_or_else(|| "the server has stopped".to_owned());
     io::Error::new(io::ErrorKind::NotConnected, why)
 }
 
 fn start(folder: &Path, options: &[&str]) -> Result<Running, String> {
     if options.contains(&"-") {
-        return Err("'-' reads the standard input, which belongs to the program".to_owned());
+        return Err(
+            "'-' (read the configuration from stdin) is not supported in an embedded server"
+                .to_owned(),
+        );
     }
     let mut config = Config::new(&Surroundings { cores: 1, folder: folder.to_owned() });
     let socket = folder.join("socket");
@@ -176,9 +182,9 @@ fn start(folder: &Path, options: &[&str]) -> Result<Running, String> {
         .map_err(|error| error.to_string())
 }
 
-/// A directive that an embedded server cannot have, with the reason.
+/// Finds a directive that an embedded server does not support, with the reason.
 pub(crate) fn refused(settings: &Settings) -> Option<(Id, String)> {
-    const PROCESS: &str = "it concerns the whole process, which is not the server's";
+    const PROCESS: &str = "it affects the whole process, which an embedded server does not own";
     const COUNTS: &str =
         "memory is not counted unless the program's global allocator is ochre_server::Allocator";
     let counts = ochre_base::memory::used() > 0;
@@ -210,7 +216,7 @@ fn url(settings: &Settings) -> String {
     }
 }
 
-/// Percent-encodes what means something in a URL.
+/// Percent-encodes characters that are special in a URL.
 fn encoded(text: &[u8]) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-_.~".contains(&byte);
     let encode = |byte: &u8| match is_plain(*byte) {
@@ -231,7 +237,7 @@ fn listen(running: &Running) -> io::Result<u16> {
     Ok(port)
 }
 
-/// Ends the server: see the module's head.
+/// Shuts the server down: saves as configured, joins its threads and frees its data.
 fn stop(running: Running, instance: &Instance) {
     let (engine, shared, host) = (running.engine, running.shared, running.host);
     let waited_from_ns = shared.clock.ticks_ns();
@@ -243,7 +249,7 @@ fn stop(running: Running, instance: &Instance) {
         let order = Order { save: LastSave::AsConfigured, now: false, force: true };
         engine.shutdown.begin(engine, order, shared.clock.now().unix_ms);
     }
-    // Its failure has no reader: the server's files are as the failure left them.
+    // There is no caller to report a failure to. The files stay as they are.
     drop(running.wait());
     host.end();
     engine.following.interrupt();

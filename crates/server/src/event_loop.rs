@@ -1,17 +1,18 @@
 //! An event loop: owns connections, reads, runs commands, writes. Loop 0 also accepts.
 //!
-//! A turn: accept; wait for events; take the mailbox; read each ready connection once and run its commands; take
-//! the mailbox again; look after clients whose state changed; write each connection's output once; a slice of maintenance.
-//! Nothing here blocks but the wait, and the wait ends with an event, a message, or the next timer. What may take long
-//! runs while the loop can go on without this thread ([`hand_off`]).
+//! One iteration: accept; poll; drain the mailbox; read each ready connection once and run its
+//! commands; drain the mailbox again; handle clients whose state changed; write each connection's
+//! output once; do a slice of maintenance. Only the poll blocks, until an event, a message or the
+//! next timer. During potentially slow work, another thread can take over the event loop
+//! ([`hand_off`]).
 //!
 //! - [`accept`]: new connections, from the listening sockets to the loop that owns them;
 //! - [`replicas`]: the stream to replicas;
-//! - [`read_ahead`]: keys of clients that are ready together, fetched together;
-//! - [`waiting`]: clients that wait in a blocking command or for the end of a pause;
-//! - [`hand_off`]: another thread goes on as the loop while a command takes long;
-//! - [`push`]: what reaches a client without its asking;
-//! - [`limits`]: what a client may take of memory and time.
+//! - [`read_ahead`]: batched key prefetch across ready clients;
+//! - [`waiting`]: blocked and paused clients;
+//! - [`hand_off`]: takeover by another thread during a slow command;
+//! - [`push`]: push messages;
+//! - [`limits`]: client memory limits and timeouts.
 
 mod accept;
 mod hand_off;
@@ -52,20 +53,20 @@ use crate::persist::aof::Aof;
 use crate::persist::save;
 
 const WAKER: Token = Token(usize::MAX);
-/// Events taken in one turn: bounds how long the first ones wait for the last.
+/// Maximum events per iteration. Bounds how long the first client waits for the last.
 const EVENTS: usize = 256;
-/// How long the end waits for clients to read what is written already.
+/// Time allowed at shutdown for clients to read their pending replies.
 const FAREWELL: Duration = Duration::from_millis(500);
-/// Keys cached by clients that are forgotten at once, when the tables are full.
+/// Tracked keys evicted per step when the tracking tables are full.
 const TRACKED_KEYS: usize = 10_000;
 /// Time between two inspections of all clients, in milliseconds.
 const INSPECTION_MS: i64 = 1000;
-/// Longest wait for events while another thread does the loop's work on the data, in milliseconds.
+/// Poll timeout in milliseconds while another thread runs this loop's keyspace maintenance.
 const AWAY_MS: u64 = 100;
-/// Time between two looks at the clients that have not read it.
+/// Retry interval for flushing replies at shutdown.
 const FAREWELL_STEP: Duration = Duration::from_millis(2);
 
-/// What all loops share of the process.
+/// Process state shared by all event loops.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) clock: Clock,
@@ -74,7 +75,7 @@ pub(crate) struct Shared {
     pub(crate) aof: Aof,
     /// The process' score for the kernel's out-of-memory killer.
     pub(crate) oom_score: OomScore,
-    /// One for each loop.
+    /// One intake queue per event loop.
     pub(crate) intakes: Vec<Intake>,
     /// Bytes that each loop's clients hold; each is written by its loop only.
     pub(crate) client_memory: Vec<AtomicI64>,
@@ -97,7 +98,7 @@ impl Wake for LoopWaker {
     }
 }
 
-/// Where a loop waits for events.
+/// The poller of an event loop.
 #[derive(Debug)]
 pub(crate) struct LoopPoll {
     poll: Poll,
@@ -115,13 +116,13 @@ impl LoopPoll {
         self.poll.registry()
     }
 
-    /// What ends a wait from any thread.
+    /// Returns a waker that interrupts the poll from any thread.
     pub(crate) fn waker(&self) -> LoopWaker {
         LoopWaker(Arc::downgrade(&self.waker))
     }
 }
 
-/// A client in a line of the log.
+/// Formats a client for log messages.
 pub(crate) fn shown(info: &ClientInfo) -> String {
     let names = info.names();
     format!(
@@ -136,26 +137,26 @@ pub(crate) fn shown(info: &ClientInfo) -> String {
     )
 }
 
-/// A thread with its loop, or without one. See the module's head.
+/// A worker thread's state. The thread either owns an event loop or is a spare.
 pub(crate) struct EventLoop {
     engine: &'static Engine,
     shared: &'static Shared,
     lp: Box<LoopState>,
-    /// All that belongs to the loop. Empty while another thread has the loop.
+    /// The event loop's state. Empty while another thread has the loop.
     io: Box<Io>,
-    /// What is exchanged with the loop's desk.
+    /// Buffer swapped with the event loop's hand-off slot.
     laid: Laid,
-    /// This thread's number as the loop's owner.
+    /// This thread's owner ID for the hand-off slot.
     owner: Owner,
     scratch: Box<[u8]>,
-    /// Room for the arguments of a command that was read ahead.
+    /// Reusable buffer for the arguments of a read-ahead command.
     args: Vec<ArgRange>,
-    /// Room for messages.
+    /// Reusable buffer for mailbox messages.
     mail: Vec<Message>,
     traffic: Traffic,
 }
 
-/// A loop's connections and what it knows of them.
+/// An event loop's connections and their bookkeeping.
 #[derive(Default)]
 struct Io {
     /// None when another thread has the loop.
@@ -165,50 +166,51 @@ struct Io {
     by_id: HashMap<u64, usize>,
     /// Connections with output to write.
     dirty: Vec<usize>,
-    /// Connections that were not read empty.
+    /// Connections whose sockets were not drained.
     unread: Vec<usize>,
-    /// What is left to do of the sockets that were ready. No edge will tell of it again.
+    /// Readiness events not yet handled. The poller will not repeat them.
     ready: VecDeque<Ready>,
-    /// Messages that are left to be looked at.
+    /// Messages not yet handled.
     messages: VecDeque<Message>,
-    /// Messages for the next turn.
+    /// Messages deferred to the next iteration.
     put_off: Vec<Message>,
-    /// Connections to be closed that watch keys or wait for them, which their shards have to forget.
+    /// Closing connections that must first unregister their watched or awaited keys from the
+    /// shards.
     unclosed: Vec<usize>,
-    /// Connections that other threads have.
+    /// Connections currently held by other threads.
     away: HashMap<usize, Away>,
     /// Clients that commands have blocked, unblocked or paused.
     attention: Vec<u64>,
-    /// Clients that may wait for what a replica does not get from its clients.
+    /// Clients that may need unblocking because the server became a replica.
     demoted: Vec<u64>,
-    /// The loop's work on the data; none while another thread does it.
+    /// Keyspace maintenance state; `None` while another thread holds it.
     maintenance: Option<Box<Maintenance>>,
-    /// When clients were last inspected, in Unix milliseconds.
+    /// Time of the last client inspection, in Unix milliseconds.
     inspected_ms: i64,
-    /// Listeners that may have more connections, and when to look, in Unix milliseconds.
+    /// Listeners that may have more connections, and when to retry, in Unix milliseconds.
     unaccepted: Vec<(usize, i64)>,
-    /// Ends of waits: time in Unix milliseconds, client.
+    /// Timeouts of blocked clients: deadline in Unix milliseconds and client ID.
     timers: BTreeSet<(i64, u64)>,
     /// Clients held back by a pause.
     paused: VecDeque<u64>,
-    /// Clients whose next command waits for a lock or a key in use, in the order in which they came.
+    /// Clients whose next command waits for a busy lock or key, in arrival order.
     held_up: VecDeque<u64>,
     memory: limits::MemoryWatch,
     /// Clients that are replicas.
     replicas: Vec<u64>,
-    /// The replicas' outputs could be filled further.
+    /// More data is ready to send to replicas.
     feeding: bool,
-    /// The log has got something that replicas are to get soon, with what follows.
+    /// New replication data is being batched before it is sent.
     gathering: bool,
-    /// The log's end when replicas were last fed, here and by other loops, and when that was in ticks.
+    /// Log end offset and time in ticks when replicas, of this and other loops, were last fed.
     fed: (u64, u64),
-    /// When replicas were last sent a PING, in Unix milliseconds.
+    /// Time of the last PING to replicas, in Unix milliseconds.
     pinged_ms: i64,
-    /// Version of the server's role that clients who wait were told of.
+    /// The role version last applied to blocked clients.
     role_version: u64,
 }
 
-/// What a socket is ready for.
+/// A socket's readiness event.
 #[derive(Debug, Clone, Copy)]
 struct Ready {
     token: usize,
@@ -246,7 +248,7 @@ impl EventLoop {
         event_loop
     }
 
-    /// A thread without a loop.
+    /// Creates the state of a spare thread, which owns no event loop.
     pub(crate) fn spare(
         engine: &'static Engine,
         shared: &'static Shared,
@@ -268,13 +270,14 @@ impl EventLoop {
         }
     }
 
-    /// Runs until the server is to stop, or until another thread has the loop.
+    /// Runs until shutdown, or until another thread takes over the event loop.
     fn run(&mut self) -> io::Result<()> {
-        /// Each of these may end with another thread having the loop, which goes on with what is left in `io`.
+        /// The phases of an iteration. Another thread may take over during any of them and resumes
+        /// from the state in `io`.
         const PHASES: [fn(&mut EventLoop); 9] = [
             EventLoop::catch_up,
             EventLoop::resume_held_up,
-            // What others sent before a client's next command reaches it before the command's reply.
+            // Messages sent before a client's next command must arrive before that command's reply.
             EventLoop::take_messages,
             EventLoop::handle,
             EventLoop::accept_rest,
@@ -317,7 +320,7 @@ impl EventLoop {
         }
         self.say_farewell();
         if !instance::owns_process() {
-            // What others know of the clients would stay.
+            // Otherwise the clients would stay registered in shared state.
             for index in 0..self.io.connections.len() {
                 self.close(index);
             }
@@ -325,7 +328,7 @@ impl EventLoop {
         Ok(())
     }
 
-    /// Takes note of the connections that were not read empty, and of what became ready.
+    /// Queues undrained connections and new readiness events.
     fn note(&mut self, events: &Events) {
         let Io { ready, unread, .. } = &mut *self.io;
         let unread = unread.drain(..);
@@ -382,7 +385,7 @@ impl EventLoop {
         &self.engine.mailboxes[usize::from(self.lp.index)]
     }
 
-    /// What this turn's commands changed goes to the append-only file before their replies go out.
+    /// Writes this iteration's changes to the AOF, before replies are sent.
     fn write_log(&self) {
         let now_s = self.lp.now.unix_ms / 1000;
         self.shared.aof.end_turn(self.engine, &self.lp.live.settings, now_s);
@@ -395,13 +398,13 @@ impl EventLoop {
         }
     }
 
-    /// At the end: what commands answered goes out, as far as their clients read it soon.
+    /// Flushes pending replies at shutdown, waiting briefly for slow clients.
     fn say_farewell(&mut self) {
         if self.lp.index == 0 {
             self.shared.listening.close();
         }
         let began = self.shared.clock.ticks_ns();
-        // What of the log fits: replicas that were not waited for are as near as can be. What is left is lost.
+        // Best effort: send replicas as much of the log as their sockets accept. The rest is lost.
         self.feed_replicas();
         loop {
             for index in 0..self.io.connections.len() {
@@ -418,7 +421,7 @@ impl EventLoop {
 
     fn timeout(&self) -> Duration {
         let Io { unread, ready, messages, dirty, unclosed, .. } = &*self.io;
-        // Some of these are left when the loop has changed its thread in the middle of a turn.
+        // Work may remain if the event loop changed threads mid-iteration.
         let is_left = !(ready.is_empty() && messages.is_empty() && dirty.is_empty());
         let has_more = is_left || !unread.is_empty() || !unclosed.is_empty();
         if has_more || self.io.feeding || self.io.gathering {
@@ -452,7 +455,7 @@ impl EventLoop {
         }
     }
 
-    /// Sees to a connection of which commands ran.
+    /// Post-processes a connection after its commands ran.
     fn after_run(&mut self, index: usize, close: bool) {
         let Some(Some(connection)) = self.io.connections.get(index) else { return };
         if connection.unread && !connection.session.is_waiting() {
@@ -466,8 +469,8 @@ impl EventLoop {
         }
     }
 
-    /// The peer has closed its side. No further edge will tell, so the connection is read to its end;
-    /// a client that waits is not read, and goes at once.
+    /// Handles a hang-up. No further event will arrive, so the socket is read to EOF. A waiting
+    /// client is closed immediately instead.
     fn hung_up(&mut self, index: usize) {
         let Some(Some(connection)) = self.io.connections.get_mut(index) else { return };
         connection.hung_up = true;
@@ -507,7 +510,7 @@ impl EventLoop {
         }
     }
 
-    /// Writes a connection's output before the turn's end: what its commands changed goes to disk first.
+    /// Flushes a connection mid-iteration, after writing its changes to the AOF.
     fn flush(&mut self, index: usize) {
         self.write_log();
         self.flush_written(index);
@@ -629,7 +632,7 @@ impl EventLoop {
         stats.cycle_us += (self.shared.clock.ticks_ns() - began_ns) / 1000;
     }
 
-    /// The loop's own work on the data, when some is due.
+    /// Runs keyspace maintenance if it is due.
     fn work_on_data(&mut self) {
         let (engine, lp) = (self.engine, &self.lp);
         let Some(maintenance) = &self.io.maintenance else { return };
@@ -649,10 +652,10 @@ impl EventLoop {
     }
 }
 
-/// One step of the loop's work on the data. Loop 0 also does what there is to do once for the whole server.
+/// One step of keyspace maintenance. Loop 0 also runs the server-wide periodic tasks.
 fn keep_data(maintenance: &mut Maintenance, hands: &mut Hands<'_>) {
     let Hands { engine, shared, lp, .. } = hands;
-    // What is being loaded is not the data set yet: nothing of it expires, is evicted or saved.
+    // No expiry, eviction or saving while loading.
     let loading = engine.loading.is_on();
     if !loading {
         maintenance.turn(engine, lp, &shared.clock);
@@ -675,7 +678,7 @@ fn keep_data(maintenance: &mut Maintenance, hands: &mut Hands<'_>) {
     }
     replicas::keep_log(engine, shared, lp);
     if !loading && save::when_due(engine, now_ms / 1000) {
-        // A failure is in the log and in INFO; there is a next time.
+        // A failure is logged, shown in INFO and retried later.
         drop(engine.host.save_in_background(engine, false));
     }
     let max = lp.live.settings.tracking_table_max_keys;
@@ -696,7 +699,7 @@ fn keep_aof(engine: &'static Engine, shared: &Shared, lp: &LoopState) {
         || engine.saves.state().rewrite_scheduled
         || aof.is_rewrite_due(settings);
     if wanted && engine.saves.begin_rewrite(lp.now.unix_ms / 1000) {
-        // A failure is in the log and in INFO; there is a next time.
+        // A failure is logged, shown in INFO and retried later.
         drop(engine.host.rewrite_aof(engine));
     }
 }

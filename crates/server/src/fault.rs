@@ -1,17 +1,17 @@
-//! Places at which tests have the process die: between every two steps that change files, so that what a crash
-//! leaves behind is tried for each of them, not only for those that a random moment hits.
+//! Fault injection. A crash point sits between every two steps that modify files, so tests can
+//! cover each intermediate state instead of relying on random timing.
 //!
-//! `OCHRE_FAULT=N` in the environment ends the process at the N-th place that it comes to after [`arm`]. Builds
-//! without debug assertions have none of this.
+//! `OCHRE_FAULT=N` aborts the process at the N-th crash point after [`arm`]. Only builds with debug
+//! assertions include this.
 
 #[cfg(debug_assertions)]
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// Places that are left until the end; 0: not armed, or past.
+/// Crash points left before the abort; 0 if disarmed.
 #[cfg(debug_assertions)]
 static LEFT: AtomicI64 = AtomicI64::new(0);
 
-/// From here on places count.
+/// Starts counting crash points.
 pub(crate) fn arm() {
     #[cfg(debug_assertions)]
     if let Some(count) = std::env::var("OCHRE_FAULT").ok().and_then(|text| text.parse().ok()) {
@@ -19,12 +19,12 @@ pub(crate) fn arm() {
     }
 }
 
-/// A place.
+/// A crash point: aborts if the countdown reaches zero.
 #[inline]
 pub(crate) fn point() {
     #[cfg(debug_assertions)]
     if LEFT.load(Ordering::Relaxed) > 0 && LEFT.fetch_sub(1, Ordering::Relaxed) == 1 {
-        // As SIGKILL would: nothing is flushed, nothing is said.
+        // As SIGKILL would: nothing is flushed, nothing is logged.
         std::process::abort();
     }
 }

@@ -1,8 +1,8 @@
-//! What the process does for the engine: clocks, facts about itself, files, and directives that act on the
-//! process when they change.
+//! The engine's interface to the process: clocks, process information, files, and applying
+//! process-level directives.
 //!
-//! CONFIG SET is all or nothing: what may fail (limit of open files, `dir`, listening sockets) is done in an
-//! order in which it can be undone, and only then the log and the rest change.
+//! CONFIG SET is atomic. Fallible steps (open file limit, `dir`, listeners) run first, in an order
+//! that allows rollback. Logging and other settings change afterwards.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -42,32 +42,32 @@ pub(crate) struct Process {
     movers: Arc<Movers>,
     /// Replicas that wait for a snapshot.
     syncs: Arc<Syncs>,
-    /// Set once the engine is there.
+    /// Set once the engine is constructed.
     engine: OnceLock<&'static Engine>,
     fixed: Facts,
-    /// Its score for the kernel's out-of-memory killer.
+    /// The process' OOM killer score.
     oom_score: &'static OomScore,
-    /// Event loops.
+    /// Number of event loops.
     loops: usize,
     /// Used memory once the server was up.
     startup_memory: usize,
     /// Directory in use; `dir` may change it.
     folder: Mutex<PathBuf>,
-    /// The service manager that started it.
+    /// The service manager that started the process.
     manager: Manager,
 }
 
-/// The text for a score that the kernel does not take.
+/// Error text for an OOM score that the kernel rejects.
 const OOM_FAILED: &str = "Failed to apply new oom_score_adj configuration, check server logs.";
 
-/// The system's words for an error, without its number: how the peers show it.
+/// The OS error message without the error number, as Redis prints it.
 pub(crate) fn reason(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or(&text).to_owned()
 }
 
 impl Process {
-    /// Collects what does not change while the process lives.
+    /// Collects the information that is constant for the life of the process.
     pub(crate) fn new(
         shared: &'static Shared,
         settings: &Settings,
@@ -110,19 +110,19 @@ impl Process {
         }
     }
 
-    /// Ends the threads that wait for work of their own.
+    /// Stops the idle worker threads.
     pub(crate) fn end(&self) {
         self.movers.end();
     }
 
-    /// Goes to the folder of the settings; gives the one before.
+    /// Changes to the configured directory and returns the previous one.
     fn change_folder(&self, settings: &Settings) -> io::Result<PathBuf> {
         enter_folder(&settings.dir)?;
         let mut folder = self.folder.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(std::mem::replace(&mut folder, settings.dir.clone()))
     }
 
-    /// Tells of the engine, which is made after this.
+    /// Attaches the engine, which is constructed later than the host.
     pub(crate) fn attach(&self, engine: &'static Engine) {
         self.engine.get_or_init(|| engine);
         log::written_by(log::Writer::Server(engine));
@@ -135,14 +135,14 @@ impl Process {
         }
     }
 
-    /// Begins or ends the append-only file. When a snapshot is under way it begins with its end.
+    /// Starts or stops the AOF. If a snapshot is in progress, the AOF starts after it.
     fn switch_aof(&self, engine: &'static Engine, on: bool) {
         let now_s = self.clock.now().unix_ms / 1000;
         if !on {
             self.aof.finish(engine, now_s);
             self.aof.switch_off(engine);
             if engine.saves.cancel_rewrite() {
-                log::notice("Killing the AOF rewrite under way (in the peers, a child process)");
+                log::notice("Killing the running AOF rewrite (a thread, not a child process)");
             }
         } else if !self.aof.is_on() && engine.saves.begin_rewrite(now_s) {
             // A failure is in the log and in INFO; the loop's periodic work tries again.
@@ -163,19 +163,19 @@ impl Process {
     }
 
     fn go_back(&self, before: PathBuf) {
-        // It could be entered a moment ago; if it is gone by now, staying in the new one is all there is.
+        // If the old directory has just disappeared, the only option is to stay in the new one.
         if enter_folder(&before).is_ok() {
             *self.folder.lock().unwrap_or_else(PoisonError::into_inner) = before;
         }
     }
 }
 
-/// Makes sure that a folder can be used as `dir`, and gives its absolute path. It becomes the working folder of a process
-/// that is the program's own: a core goes there, as do relative paths of other directives.
+/// Validates a directory for `dir` and returns its absolute path. A standalone server also makes it
+/// the working directory, for core dumps and relative paths.
 pub(crate) fn enter_folder(folder: &Path) -> io::Result<PathBuf> {
     if instance::owns_process() {
         std::env::set_current_dir(folder)?;
-        // A folder whose path cannot be found out is used by the path that was given.
+        // Fall back to the given path if the absolute one is unavailable.
         return Ok(std::env::current_dir().unwrap_or_else(|_| folder.to_owned()));
     }
     let path = folder.canonicalize()?;
@@ -200,7 +200,7 @@ pub(crate) fn resident() -> usize {
 /// Processor time in the kernel and in user mode, in seconds: fields 15 and 14 of /proc/self/stat.
 pub(crate) fn processor_time() -> (f64, f64) {
     let text = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The name in brackets may hold blanks; what follows it does not.
+    // The name in parentheses may contain spaces; later fields do not.
     let rest = text.rsplit_once(')').map_or("", |(_, rest)| rest);
     let field = |at: usize| {
         rest.split(' ').nth(at).and_then(|word| word.parse::<f64>().ok()).unwrap_or(0.0)
@@ -210,7 +210,8 @@ pub(crate) fn processor_time() -> (f64, f64) {
 }
 
 impl Process {
-    /// What may fail comes first and is undone when the next fails; the rest cannot fail.
+    /// Applies changed directives. Fallible steps come first and are rolled back if a later one
+    /// fails.
     fn apply_all(&self, settings: &Settings, changed: &[Id]) -> Result<(), (Id, String)> {
         if !instance::owns_process()
             && let Some(refused) = embedded::refused(settings)
@@ -254,7 +255,7 @@ impl Process {
                 }
             }
         }
-        // Before the port, so that whoever connects to it finds TLS there.
+        // Install TLS before opening the port, so that the first client can use it.
         let tls_before = prepared.map(|prepared| self.listening.tls.put(prepared));
         let (port, tls_port, bind) =
             const { (table::id("port"), table::id("tls-port"), table::id("bind")) };
@@ -266,7 +267,7 @@ impl Process {
                 self.go_back(before);
             }
             if let Some(before) = oom_before {
-                // It was in effect a moment ago.
+                // Restores a value that the kernel accepted before.
                 drop(self.oom_score.change(before, is_replica));
             }
             if let Some(before) = tls_before {
@@ -336,7 +337,7 @@ impl Host for Process {
         };
         let result = write();
         if result.is_err() {
-            // What is left of the attempt; the error that is reported is the first one.
+            // Best-effort cleanup; the original error is reported.
             drop(std::fs::remove_file(&temporary));
         }
         result
@@ -348,7 +349,7 @@ impl Host for Process {
 
     fn facts(&self) -> Facts {
         use tikv_jemalloc_ctl::{epoch, stats};
-        // Numbers of the allocator are as of the last epoch; without them they are 0.
+        // jemalloc's statistics refresh when the epoch advances. They read as 0 if that fails.
         let fresh = epoch::advance().is_ok();
         let read = |value: Result<usize, tikv_jemalloc_ctl::Error>| {
             if fresh { value.unwrap_or(0) } else { 0 }
@@ -377,7 +378,7 @@ impl Host for Process {
 
     fn save_before_end(&self, engine: &'static Engine, how: LastSave) -> bool {
         if self.aof.writes_first(engine) {
-            // Until its first files are there, what clients were told is on disk nowhere.
+            // Acknowledged writes are not on disk until the initial AOF exists.
             log::warning("Writing initial AOF, can't exit.");
             return false;
         }
@@ -386,7 +387,7 @@ impl Host for Process {
             LastSave::AsConfigured => !engine.live().0.settings.save_points.is_empty(),
             LastSave::Always => true,
         };
-        let _busy = saves.then(|| self.manager.busy("Saving data before the end"));
+        let _busy = saves.then(|| self.manager.busy("Saving data before shutdown"));
         save::before_end(engine, &|| self.clock.now(), how)
     }
 

@@ -1,13 +1,13 @@
 //! `ochre-server --in-process`: the engine without sockets, from one thread or several, for the benchmarks.
 //!
-//! Each thread is a client and its loop in one: it takes a batch of encoded requests that was made before the clock
-//! started, copies it to where a socket would have been read to, and runs it through the same door as a
-//! connection's bytes. What is measured is therefore parsing, locks, the command and the reply, and nothing of
-//! the kernel. One line of results goes to the standard output.
+//! Each thread is a client and its loop in one: it takes a batch of encoded requests that was made
+//! before the clock started, copies it to where a socket would have been read to, and runs it
+//! through the same entry point as a connection's bytes. What is measured is therefore parsing,
+//! locks, the command and the reply, and nothing of the kernel. One line of results goes to the
+//! standard output.
 //!
-//! The workload `grow` is another matter: it inserts keys one by one, as many as it is told to instead of
-//! seconds, and gives the distribution of the processor time that each took. Beside it stands what the machine takes
-//! to give as many bytes of fresh memory, page by page.
+//! The `grow` workload inserts a given number of keys one by one and reports the distribution of
+//! CPU time per insert. For comparison, it also times faulting in the same amount of fresh memory.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -30,7 +30,7 @@ use crate::huge_pages::HugePages;
 use crate::running::{Parts, assemble};
 use crate::supervise::Manager;
 
-/// Keys that there are.
+/// Number of distinct keys.
 const KEYS: u64 = 1_000_000;
 /// Commands of a batch, as a pipelining client sends them.
 const BATCH: usize = 16;
@@ -38,7 +38,7 @@ const BATCH: usize = 16;
 const BATCHES: usize = 4096;
 /// Bytes of a value.
 const VALUE: usize = 32;
-/// Batches run between two looks whether the time is up.
+/// Batches between deadline checks.
 const ROUND: usize = 64;
 
 /// Bytes of a page of memory.
@@ -48,10 +48,10 @@ const PAGE: usize = 4096;
 const SCRIPT: &str = "redis.call('set', KEYS[1], ARGV[1]) redis.call('incr', KEYS[2]) \
                       return redis.call('get', KEYS[1])";
 
-/// What the threads do.
+/// The workload that each thread runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Workload {
-    /// GET and SET of any key, in turns.
+    /// Alternating GET and SET of random keys.
     Uniform,
     /// INCR of one key.
     Hot,
@@ -89,7 +89,7 @@ fn engine(threads: usize) -> anyhow::Result<Parts> {
     let mut config = Config::new(&Surroundings { cores: threads, folder });
     config.replace(const { table::id("io-threads") }, Value::Int(threads as i64));
     let settings = Settings::of(&config);
-    // As a server does unless it is told otherwise.
+    // Match the server's default.
     HugePages::begin();
     assemble(config, &settings, &Manager::Nobody)
 }
@@ -183,7 +183,7 @@ fn measure(name: &str, threads: &str, seconds: &str) -> anyhow::Result<String> {
     ))
 }
 
-/// One thread's work; commands run and the processor time that they took.
+/// Runs one thread's workload. Returns the command count and the CPU time used.
 fn drive(
     parts: &Parts,
     index: usize,
@@ -237,8 +237,8 @@ fn batch(workload: Workload, rng: &mut Rng) -> Vec<u8> {
     requests
 }
 
-/// Touches so many bytes of fresh memory page by page: how many pages took more than 200 us of processor time, and the
-/// longest, in nanoseconds.
+/// Faults in `bytes` of fresh memory. Returns the number of pages that took over 200 us of CPU
+/// time, and the maximum in nanoseconds.
 fn touch(bytes: usize) -> (u64, u64) {
     let mut memory = vec![0u8; bytes];
     let (mut over, mut longest) = (0, 0);
@@ -249,12 +249,12 @@ fn touch(bytes: usize) -> (u64, u64) {
         over += u64::from(took > 200_000);
         longest = longest.max(took);
     }
-    // What was written counts as used.
+    // Keep the writes from being optimized away.
     std::hint::black_box(&memory);
     (over, longest)
 }
 
-/// Inserts keys one by one; the processor time of each insert, and memory on the way.
+/// Inserts keys one by one and reports per-insert CPU time and memory use.
 fn grow(keys: u64) -> anyhow::Result<String> {
     let parts = engine(1)?;
     let mut driver = Driver::new(&parts, 0);

@@ -1,9 +1,10 @@
-//! The server that a thread belongs to, and the end of a server that cannot go on.
+//! Associates threads with their server instance, and handles fatal errors.
 //!
-//! The program `ochre-server` owns its process: its log is the standard output, a fatal error exits, and a panic
-//! aborts ([`crate::crash`]). A server that is embedded in another program ([`crate::Ochre`]) may do none of this, and
-//! several of them share one process. So each thread of an embedded server carries its [`Instance`]: the log, the
-//! threads that its end waits for, and its first failure.
+//! The program `ochre-server` owns its process: its log is the standard output, a fatal error
+//! exits, and a panic aborts ([`crate::crash`]). A server that is embedded in another program
+//! ([`crate::Ochre`]) may do none of this, and several of them share one process. So each thread of
+//! an embedded server carries its [`Instance`]: the log, the threads to join at shutdown, and its
+//! first failure.
 //!
 //! **Failure.** A fatal error unwinds its thread, as a panic does. That releases the thread's locks, perhaps with data
 //! half changed, so [`Instance::run`] stops the server at once: it runs no further command, takes no last snapshot,
@@ -23,7 +24,7 @@ use ochre_engine::mailbox::Message;
 
 use crate::log::{self, Log};
 
-/// Time between two looks whether the threads have ended.
+/// Polling interval while waiting for threads to exit.
 const STEP: Duration = Duration::from_millis(1);
 
 /// Whether the process is that of the program `ochre-server`.
@@ -34,12 +35,12 @@ thread_local! {
     static CURRENT: RefCell<Option<Arc<Instance>>> = const { RefCell::new(None) };
 }
 
-/// Declares the process to be the program's own. Called first, by the program only.
+/// Marks the process as a standalone server. Only `ochre-server` calls this, first thing.
 pub(crate) fn own_process() {
     OWNS_PROCESS.store(true, Ordering::Relaxed);
 }
 
-/// Whether what concerns the whole process may be changed: working folder, limits, allocator, signals.
+/// Whether process-wide state may be changed: working directory, limits, allocator, signals.
 pub(crate) fn owns_process() -> bool {
     OWNS_PROCESS.load(Ordering::Relaxed)
 }
@@ -49,7 +50,7 @@ pub(crate) fn current() -> Option<Arc<Instance>> {
     CURRENT.try_with(|current| current.borrow().clone()).ok().flatten()
 }
 
-/// Starts a thread of the calling thread's server. The end of an embedded server waits for it.
+/// Spawns a thread for the current server. An embedded server joins it at shutdown.
 pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let handle = spawn_joined(name, work)?;
     if let Some(instance) = current() {
@@ -75,24 +76,24 @@ pub(crate) fn spawn_joined(
     }
 }
 
-/// Ends the program, or the embedded server of the calling thread, for this reason.
+/// Reports a fatal error: exits the process, or stops the current embedded server.
 pub(crate) fn fail(why: &str) -> ! {
     log::warning(why);
     if owns_process() {
         std::process::exit(1);
     }
     if let Some(instance) = current() {
-        // Before the clients' connections are closed, since that may make them ask for the reason.
+        // Record the reason first, because clients may ask for it once their connections close.
         instance.fail(why);
     }
-    // Without a panic's message: the panic hook is the embedding program's.
+    // Bypass the panic hook, which belongs to the embedding program.
     resume_unwind(Box::new(why.to_owned()))
 }
 
-/// See the module's head.
+/// An embedded server's log, threads and first failure.
 #[derive(Debug, Default)]
 pub(crate) struct Instance {
-    /// Silent unless the options name a file.
+    /// The server log; disabled unless the options name a file.
     pub(crate) log: Log,
     engine: OnceLock<&'static Engine>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -104,12 +105,13 @@ impl Instance {
         self.threads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes the engine, for a failure to stop.
+    /// Registers the engine, so that a failure can stop it.
     pub(crate) fn attach(&self, engine: &'static Engine) {
         self.engine.get_or_init(|| engine);
     }
 
-    /// Runs something in the name of this server. Failure: the reason for which it stops.
+    /// Runs `work` with this instance as the current one. A panic or fatal error stops the server
+    /// and returns the reason.
     pub(crate) fn run<R>(self: &Arc<Self>, work: impl FnOnce() -> R) -> Result<R, String> {
         let before = CURRENT.replace(Some(Arc::clone(self)));
         let result = catch_unwind(AssertUnwindSafe(work));
@@ -131,7 +133,7 @@ impl Instance {
         }
     }
 
-    /// The reason for which the server has stopped by itself.
+    /// The error that stopped the server, if any.
     pub(crate) fn failure(&self) -> Option<String> {
         self.failure.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -139,7 +141,7 @@ impl Instance {
     /// Waits until all threads have ended. `Engine::stopping` is set, and no loop runs any more.
     pub(crate) fn join(&self) {
         loop {
-            // One that ends may have started another just before.
+            // An exiting thread may have just spawned another.
             let threads = std::mem::take(&mut *self.threads());
             if threads.is_empty() {
                 return;
@@ -153,7 +155,7 @@ impl Instance {
                     }
                     std::thread::sleep(STEP);
                 }
-                // Its failure is noted.
+                // The instance has already recorded any failure.
                 drop(thread.join());
             }
         }

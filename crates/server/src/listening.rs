@@ -1,10 +1,10 @@
 //! The listening sockets, shared by the acceptor and by CONFIG SET `port`, `tls-port` and `bind`.
 //!
-//! The acceptor's poll watches them; CONFIG SET runs on any loop and changes the set from there, through a
-//! clone of that poll's registry. A change is all or nothing: addresses that stay keep their sockets (and the
-//! connections waiting in them), new ones are opened next, and only when all are open the others are closed.
-//! An old socket that stands in the way of a new one (`*` and `127.0.0.1` on the same port) has to go first;
-//! when the change fails afterwards, it is opened again.
+//! The acceptor's poll watches them; CONFIG SET runs on any loop and changes the set from there,
+//! through a clone of that poll's registry. A change is atomic: addresses that stay keep their
+//! sockets (and the connections waiting in them), new ones are opened next, and only when all are
+//! open the others are closed. An old socket that conflicts with a new one (`*` and `127.0.0.1` on
+//! the same port) is closed first, and reopened if the change fails.
 //!
 //! Lock: one mutex, a leaf; held by the acceptor for one non-blocking accept, and by a change.
 
@@ -24,23 +24,24 @@ use crate::tls::Tls;
 /// The first token of a listener; connections' tokens are far below.
 pub(crate) const FIRST_TOKEN: usize = usize::MAX - 1024;
 
-/// See the module's head.
+/// The server's listening sockets and TLS configuration.
 #[derive(Debug)]
 pub(crate) struct Listening {
     state: Mutex<State>,
-    /// What is put over the connections of the TLS port, and over links.
+    /// TLS configuration for the TLS port and for outbound links.
     pub(crate) tls: Tls,
     /// Sockets that are open already: see [`Early`].
     early: Mutex<Early>,
 }
 
-/// Sockets that are opened before the process goes into the background, so that clients can connect as soon as the
-/// process that was started has ended. They wait until the server accepts.
+/// Sockets opened before daemonizing, so that clients can connect as soon as the parent process
+/// exits. Their connections queue until the server accepts.
 #[derive(Debug, Default)]
 pub(crate) struct Early(Vec<(Place, Listener)>);
 
 impl Early {
-    /// Opens what can be opened. What cannot is tried again, and reported, when the server starts to listen.
+    /// Opens as many sockets as possible. Failures are retried and reported when the server starts
+    /// listening.
     pub(crate) fn open(settings: &Settings) -> Self {
         let tcp = wanted(settings).unwrap_or_default().into_iter().map(|wanted| wanted.place);
         let unix = settings.unixsocket.iter().map(|path| Place::unix(path, settings));
@@ -48,7 +49,8 @@ impl Early {
             let listener = place.listen(settings.tcp_backlog)?;
             Ok((place, listener))
         };
-        // The unix socket comes last, and only when all else was free: it would replace that of a server which runs.
+        // Open the Unix socket last and only if all ports were free, because it would replace a
+        // running server's socket.
         Self(tcp.chain(unix).map(open).map_while(io::Result::ok).collect())
     }
 
@@ -69,7 +71,7 @@ impl Early {
 
 #[derive(Debug, Default)]
 struct State {
-    /// That of the acceptor's poll; none when the server has ended.
+    /// The acceptor's poll registry; `None` after shutdown.
     registry: Option<Registry>,
     open: Vec<Open>,
     port: u16,
@@ -88,11 +90,11 @@ struct Open {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Place {
     Tcp(SocketAddr),
-    /// As `Tcp`, for connections with TLS.
+    /// A TCP address for TLS connections.
     Tls(SocketAddr),
     Unix {
         path: PathBuf,
-        /// Permissions of the file; 0: the usual ones.
+        /// File permissions; 0 for the default.
         mode: u32,
     },
 }
@@ -116,7 +118,7 @@ impl Place {
         }
     }
 
-    /// The word of INFO and the log for it.
+    /// The listener type as named in INFO and the log.
     fn kind(&self) -> &'static str {
         match self {
             Self::Tcp(_) => "tcp",
@@ -125,7 +127,7 @@ impl Place {
         }
     }
 
-    /// Whether two sockets that are not the same cannot be open at the same time.
+    /// Whether two different addresses conflict.
     fn overlaps(&self, other: &Self) -> bool {
         let (Some(a), Some(b)) = (self.addr(), other.addr()) else { return false };
         a.port() == b.port()
@@ -134,18 +136,18 @@ impl Place {
     }
 }
 
-/// Why addresses cannot be listened to; what is wrong is in the log.
+/// Listening failed; the cause has been logged.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct CannotListen;
 
 impl Listening {
-    /// No sockets yet; `registry` is that of the acceptor's poll.
+    /// Creates an empty set that registers with the acceptor's poll.
     pub(crate) fn new(registry: Registry) -> Self {
         let state = State { registry: Some(registry), ..State::default() };
         Self { state: Mutex::new(state), tls: Tls::default(), early: Mutex::default() }
     }
 
-    /// Takes over sockets that are open, for when their addresses are listened to.
+    /// Adopts pre-opened sockets, to be used when their addresses are requested.
     pub(crate) fn adopt(&self, early: Early) {
         *self.early.lock().unwrap_or_else(PoisonError::into_inner) = early;
     }
@@ -154,7 +156,7 @@ impl Listening {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Listens on the TCP and TLS addresses of the settings instead of those so far.
+    /// Replaces the TCP and TLS listeners with the configured ones.
     pub(crate) fn change(&self, settings: &Settings) -> Result<(), CannotListen> {
         let wanted = wanted(settings)?;
         let mut state = self.state();
@@ -199,7 +201,7 @@ impl Listening {
             state.words.clone_from(&settings.bind);
             return Ok(());
         }
-        // Back to what was: what this change opened goes, what it closed comes again.
+        // Roll back: close the new sockets and reopen the closed ones.
         kept.truncate(kept_before);
         kept.append(&mut leaving);
         for place in in_the_way {
@@ -207,7 +209,7 @@ impl Listening {
             match self.open(&state, place, settings.tcp_backlog, &busy) {
                 Ok(open) => kept.push(open),
                 Err(error) => crate::log::warning(&format!(
-                    "An address listened to before cannot be opened again: {}",
+                    "Failed to restore a previous listening socket: {}. Check bind and port.",
                     reason(&error)
                 )),
             }
@@ -227,7 +229,7 @@ impl Listening {
     }
 
     fn open(&self, state: &State, place: Place, backlog: u32, busy: &[usize]) -> io::Result<Open> {
-        let ended = || io::Error::other("the server has ended");
+        let ended = || io::Error::other("the server has stopped");
         let registry = state.registry.as_ref().ok_or_else(ended)?;
         let early = self.early.lock().unwrap_or_else(PoisonError::into_inner).take(&place);
         let mut listener = match early {
@@ -240,8 +242,7 @@ impl Listening {
         Ok(Open { token, place, listener })
     }
 
-    /// Takes one connection of the listener of this token; none when there is none now, or the
-    /// listener has gone.
+    /// Accepts one connection. Returns `None` if none is pending or the listener is closed.
     pub(crate) fn accept(&self, token: usize) -> io::Result<Option<Socket>> {
         let (socket, is_tls) = {
             let state = self.state();
@@ -269,18 +270,18 @@ impl Listening {
         state.registry = None;
     }
 
-    /// Whether nothing is listened to.
+    /// Whether there are no listeners.
     pub(crate) fn is_empty(&self) -> bool {
         self.state().open.is_empty()
     }
 
-    /// TCP port in use, that of TLS when there is no other.
+    /// The TCP port in use, or the TLS port if there is no plain one.
     pub(crate) fn port(&self) -> u16 {
         let state = self.state();
         if state.port == 0 { state.tls_port } else { state.port }
     }
 
-    /// The kinds of sockets there are, each once.
+    /// The distinct listener types in use.
     pub(crate) fn kinds(&self) -> Vec<&'static str> {
         let state = self.state();
         let is_there = |kind: &&str| state.open.iter().any(|open| open.place.kind() == *kind);
@@ -305,20 +306,20 @@ impl Listening {
     }
 }
 
-/// An address of the settings.
+/// A configured listen address.
 struct Wanted<'a> {
-    /// As written.
+    /// The address as written in `bind`.
     word: &'a str,
-    /// It may be missing.
+    /// The address has a `-` prefix and may be unavailable.
     optional: bool,
     place: Place,
     port: u16,
 }
 
-/// Makes a place of an address.
+/// Constructor of a TCP or TLS `Place`.
 type AsPlace = fn(SocketAddr) -> Place;
 
-/// The addresses of the settings, each once.
+/// The configured addresses, deduplicated.
 fn wanted(settings: &Settings) -> Result<Vec<Wanted<'_>>, CannotListen> {
     let mut wanted: Vec<Wanted<'_>> = Vec::new();
     let kinds: [AsPlace; 2] = [Place::Tcp, Place::Tls];
@@ -344,8 +345,8 @@ fn wanted(settings: &Settings) -> Result<Vec<Wanted<'_>>, CannotListen> {
     Ok(wanted)
 }
 
-/// Whether an address with a `-` may fail for this reason: it does not exist here, or its family does
-/// not. A port that is taken is never forgiven.
+/// Whether a bind error is tolerated: the address is optional (`-`) and it or its family is
+/// unavailable. A port in use is never tolerated.
 fn forgiven(optional: bool, error: &io::Error) -> bool {
     use rustix::io::Errno;
     const MISSING: [Errno; 5] = [
@@ -423,7 +424,8 @@ mod tests {
         let (_poll, listening) = listening();
         let port = free_port();
         listening.change(&settings(port, &["*"])).unwrap();
-        // 192.0.2.77 is documentation's, so it is nobody's here; 127.0.0.1 makes `*` go first.
+        // 192.0.2.77 is reserved for documentation, so binding fails; 127.0.0.1 forces `*` to close
+        // first.
         let bad = settings(port, &["127.0.0.1", "192.0.2.77"]);
         assert_eq!(listening.change(&bad), Err(CannotListen));
         assert!(TcpStream::connect(("127.0.0.9", port)).is_ok());
@@ -432,14 +434,14 @@ mod tests {
         let (_poll2, second) = super::tests::listening();
         second.change(&settings(port, &["127.0.0.1"])).unwrap_err();
         assert!(second.is_empty());
-        // A missing address is forgiven, a taken port is not.
+        // An unavailable address is tolerated; a port in use is not.
         listening.change(&settings(port, &["*", "-192.0.2.77"])).unwrap();
         assert_eq!(second.change(&settings(port, &["-127.0.0.1"])), Err(CannotListen));
         assert_eq!(listening.change(&settings(port, &["no.such.host.invalid"])), Err(CannotListen));
         assert!(TcpStream::connect(("127.0.0.1", port)).is_ok());
     }
 
-    /// The TLS port has sockets of its own, and may take over what was the other's.
+    /// The TLS port has its own sockets, and can swap numbers with the plain port.
     #[test]
     fn ports_change_places() {
         let (_poll, listening) = listening();
@@ -456,11 +458,11 @@ mod tests {
         listening.change(&with(0, one)).unwrap();
         assert_eq!((listening.kinds(), listening.port()), (vec!["tls"], one));
         assert!(TcpStream::connect(("127.0.0.1", two)).is_err());
-        // One port for both cannot be, and what was there comes again.
+        // Using one port for both fails and is rolled back.
         assert_eq!(listening.change(&with(one, one)), Err(CannotListen));
         assert_eq!(listening.kinds(), ["tls"]);
         let _waiting = TcpStream::connect(("127.0.0.1", one)).unwrap();
-        // Nothing is configured to be put over it here.
+        // This test has no TLS configuration.
         let token = listening.state().open[0].token;
         assert!(listening.is_tls(token));
         let mut result = listening.accept(token);
@@ -470,7 +472,7 @@ mod tests {
         assert!(result.is_err());
     }
 
-    /// A client that connects between the two is served.
+    /// A client that connects to a pre-opened socket before it is adopted is served.
     #[test]
     fn sockets_that_are_open_are_taken_over() {
         let (_poll, listening) = listening();

@@ -1,12 +1,12 @@
-//! The server's log: lines in the peers' form, logfmt or JSON, to the standard output, a file or syslog.
+//! The server log: Redis' format, logfmt or JSON, written to stdout, a file or syslog.
 //!
-//! Lines are rare (nothing is logged for a command), so a mutex and one write each do. The file is opened by
-//! its path for each line: whoever rotates logs may move or remove it at any time.
+//! Logging is rare (never per command), so a mutex and one write per line suffice. The file is
+//! reopened for each line, so log rotation may move or remove it at any time.
 //!
 //! An embedded server has a log of its own ([`crate::instance`]), which is silent unless `logfile` or syslog is set.
 //!
-//! Stamps are in local time (`TZ`, else /etc/localtime, read once at the start). Failure: a line that cannot
-//! be written is lost, since a full disk must not stop the server.
+//! Timestamps are in local time (`TZ`, else /etc/localtime, read once at the start). Failure: a
+//! line that cannot be written is lost, since a full disk must not stop the server.
 //!
 //! Source: formats of redis-server 7.2 and valkey-server 9.1 (`log-format`, `log-timestamp-format`).
 
@@ -40,7 +40,8 @@ struct Rules {
 #[derive(Debug)]
 pub(crate) struct Log {
     rules: Mutex<Rules>,
-    /// None before there is a role: then lines are those of a primary, as in the peers.
+    /// The source of the role marker. Until it is set, lines are marked as a primary's, as in
+    /// Redis.
     writer: OnceLock<Writer>,
 }
 
@@ -88,14 +89,14 @@ pub(crate) enum Writer {
     Sentinel,
 }
 
-/// Says whose lines they are from now on: once, at the start.
+/// Sets the source of the role marker. Called once at startup.
 pub(crate) fn written_by(writer: Writer) {
     with(|log| {
         log.writer.get_or_init(|| writer);
     });
 }
 
-/// The letter behind the process' number, and the name in the other formats.
+/// The role character that follows the PID, and the role name used by the other formats.
 fn role(writer: Option<&Writer>) -> (char, &'static str) {
     match writer {
         Some(Writer::Sentinel) => ('X', "sentinel"),
@@ -104,7 +105,7 @@ fn role(writer: Option<&Writer>) -> (char, &'static str) {
     }
 }
 
-/// Finds out the local time zone and connects to syslog: once, at the start.
+/// Determines the local time zone and connects to syslog. Called once at startup.
 pub(crate) fn open(settings: &Settings) {
     with(|log| {
         let mut rules = log.rules();
@@ -115,7 +116,7 @@ pub(crate) fn open(settings: &Settings) {
     });
 }
 
-/// Takes over what may change at run time.
+/// Applies the log settings that can change at run time.
 pub(crate) fn configure(settings: &Settings) {
     with(|log| {
         let mut rules = log.rules();
@@ -126,7 +127,7 @@ pub(crate) fn configure(settings: &Settings) {
     });
 }
 
-/// Changes the least important level that is logged.
+/// Sets the minimum log level.
 pub(crate) fn set_level(level: LogLevel) {
     with(|log| log.rules().level = level);
 }
@@ -136,27 +137,27 @@ pub(crate) fn try_file(path: &Path) -> io::Result<()> {
     OpenOptions::new().create(true).append(true).open(path).map(drop)
 }
 
-/// A line for those who look for an error in the server.
+/// Logs at debug level, for debugging the server.
 pub(crate) fn debug(text: &str) {
     line(LogLevel::Debug, text);
 }
 
-/// A line that is rarely of interest.
+/// Logs at verbose level, for details that rarely matter.
 pub(crate) fn verbose(text: &str) {
     line(LogLevel::Verbose, text);
 }
 
-/// A line that matters in production.
+/// Logs at notice level, for events that matter in production.
 pub(crate) fn notice(text: &str) {
     line(LogLevel::Notice, text);
 }
 
-/// A line that needs attention.
+/// Logs at warning level, for events that need attention.
 pub(crate) fn warning(text: &str) {
     line(LogLevel::Warning, text);
 }
 
-/// The last words of a thread that panics: it may hold the log's lock, so it never waits for it.
+/// Logs from a panicking thread. Never blocks on the log's lock, which the thread may hold.
 pub(crate) fn last_words(text: &str) {
     let writer = PROGRAM.writer.get();
     match PROGRAM.rules.try_lock() {
@@ -256,7 +257,7 @@ fn json(text: &str) -> String {
     escaped
 }
 
-/// A moment in local time.
+/// A timestamp in local time.
 pub(crate) struct Stamp {
     year: i16,
     month: i8,
@@ -270,7 +271,7 @@ const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
 impl Stamp {
-    /// The moment in a zone.
+    /// Converts Unix milliseconds to local time in `zone`.
     pub(crate) fn of(unix_ms: i64, zone: &TimeZone) -> Self {
         // A clock beyond the year 9999 shows 1970.
         let at = Timestamp::from_millisecond(unix_ms).unwrap_or(Timestamp::UNIX_EPOCH);

@@ -1,11 +1,11 @@
-//! What a loop does for its share of the shards between turns: active expiry and compaction, in steps.
+//! Background work on an event loop's share of the shards: incremental active expiry and
+//! compaction.
 //!
-//! A loop looks around `hz` times a second. While there are keys due, expiry goes on in steps of [`STEP_NS`], with a
-//! look at the sockets between any two, and takes a bounded part of the loop's time: a client waits for one step at
-//! most. Compaction looks at so many shards at each look that all are seen within about
-//! [`ROUND_LOOKS`] looks, and moves the entries of a sparse one in the same steps. A shard of which next to
-//! nothing came back rests for a while or until it has lost more keys, so that an arena that cannot be packed
-//! better costs nothing.
+//! Maintenance ticks `hz` times a second. While keys are due, expiry runs in steps of [`STEP_NS`]
+//! with a poll between steps, within a bounded share of the loop's time. A client waits for at most
+//! one step. Compaction checks enough shards per tick to cover all of them in about [`ROUND_LOOKS`]
+//! ticks, and moves the entries of a sparse shard in the same steps. A shard whose compaction freed
+//! little is skipped for a while, or until it loses more keys.
 
 use ochre_engine::blocking;
 use ochre_engine::engine::{Engine, Pause};
@@ -18,32 +18,32 @@ use crate::clock::Clock;
 use crate::host::resident;
 use crate::huge_pages::HugePages;
 
-/// What may be done at once after a time without work, at effort 1, in nanoseconds; each step of
-/// active-expire-effort adds half.
+/// Maximum burst of work after idle time, in nanoseconds. Each `active-expire-effort` level above 1
+/// adds half.
 const SLICE_NS: u64 = 500_000;
-/// A step of it: as long as a command may take beside its neighbours.
+/// Duration of one maintenance step, in nanoseconds.
 const STEP_NS: u64 = 50_000;
-/// At most this part of the loop's time: bounds the share of the processor.
+/// Maintenance uses at most 1/`SHARE` of the event loop's time.
 const SHARE: u64 = 4;
-/// Segments compacted under one hold of a lock: some 20 us each.
+/// Segments compacted per lock acquisition.
 const COMPACT_SEGMENTS: usize = 1;
-/// Looks within which every shard of the loop is looked at: one second at `hz 10`.
+/// Ticks needed to check all of a loop's shards: one second at `hz 10`.
 const ROUND_LOOKS: usize = 10;
-/// Part of an arena that a compaction has to bring back; else the shard rests.
+/// A compaction must free 1/`GAIN` of the arena, or the shard backs off.
 const GAIN: usize = 16;
-/// Rounds for which a shard rests.
+/// Length of a shard's back-off, in rounds.
 const REST_ROUNDS: u32 = 60;
 
-/// See the module's head.
+/// An event loop's active expiry and compaction state.
 #[derive(Debug)]
 pub(crate) struct Maintenance {
     owner: usize,
     loops: usize,
     /// Start of the last step, in nanoseconds.
     last_ns: u64,
-    /// When the kernel was last asked for resident memory.
+    /// Time of the last RSS query, in nanoseconds.
     asked_ns: u64,
-    /// Time that may be taken now, in nanoseconds.
+    /// Remaining time budget, in nanoseconds.
     credit_ns: u64,
     /// The last step of expiry stopped for lack of time.
     more: bool,
@@ -54,22 +54,22 @@ pub(crate) struct Maintenance {
     huge_pages: HugePages,
 }
 
-/// Why a shard is not compacted again at once.
+/// Back-off state of a shard whose compaction freed little.
 #[derive(Debug)]
 struct Rest {
     /// Rounds that are left.
     rounds: u32,
-    /// Keys that the database had.
+    /// The database's key count when the back-off began.
     keys: usize,
     db: u16,
 }
 
-/// Whether eviction has more to do than the commands that came had time for.
+/// Whether eviction work remains that commands did not finish.
 fn over_maxmemory(lp: &LoopState) -> bool {
     lp.live.maxmemory > 0 && ochre_base::memory::used() > lp.live.maxmemory
 }
 
-/// A compaction under way: which part of the table is next.
+/// Progress of a running compaction.
 #[derive(Debug)]
 struct Compaction {
     shard: ShardId,
@@ -96,7 +96,7 @@ impl Maintenance {
         }
     }
 
-    /// Time between looks when nothing is due, in milliseconds.
+    /// Tick interval when no work is due, in milliseconds.
     fn look_ms(lp: &LoopState) -> u64 {
         1000 / u64::from(lp.live.settings.hz.max(1))
     }
@@ -111,7 +111,7 @@ impl Maintenance {
         }
     }
 
-    /// Whether the files are to be looked after, once a second.
+    /// Whether the once-a-second persistence tasks are due.
     pub(crate) fn files_are_due(&mut self, now_ms: i64) -> bool {
         let due = now_ms - self.files_at_ms >= 1000;
         if due {
@@ -129,14 +129,14 @@ impl Maintenance {
         }
     }
 
-    /// Time that may be taken now, in nanoseconds.
+    /// The current time budget, in nanoseconds.
     fn earned_ns(&self, lp: &LoopState, now_ns: u64) -> u64 {
         let effort = u64::from(lp.live.settings.active_expire_effort.max(1));
         let slice = SLICE_NS + SLICE_NS / 2 * (effort - 1);
         self.credit_ns.saturating_add((now_ns - self.last_ns) / SHARE).min(slice)
     }
 
-    /// At the end of a turn: a step, when one is due.
+    /// Runs one step at the end of an iteration, if due.
     pub(crate) fn turn(&mut self, engine: &'static Engine, lp: &mut LoopState, clock: &Clock) {
         if !self.is_due(lp, clock) {
             return;
@@ -151,14 +151,14 @@ impl Maintenance {
     /// One step of each kind of work.
     fn look(&mut self, engine: &'static Engine, lp: &mut LoopState, clock: &Clock, now_ns: u64) {
         ochre_base::memory::note_peak();
-        // Steps follow one another at once; the kernel is not asked that often.
+        // Steps run back to back; query the kernel only once per tick.
         let is_time = now_ns - self.asked_ns >= Self::look_ms(lp) * 1_000_000;
         if self.owner == 0 && is_time {
             self.asked_ns = now_ns;
             let (used, resident) = (ochre_base::memory::used() as u64, resident() as u64);
             self.huge_pages.look(lp.live.settings.huge_pages, used, resident);
         }
-        // A replica leaves what is past its time to its primary; before a failover the log is to come to rest.
+        // A replica leaves expiry to its primary, and the log must not grow during a failover.
         let paused = engine.pause(lp.now.unix_ms) != Pause::Off;
         let rests = lp.follows || engine.failover.is_on() || paused || lp.live.settings.import_mode;
         if engine.active_expire.load(Ordering::Relaxed) && !rests {
@@ -219,7 +219,7 @@ impl Maintenance {
         }
     }
 
-    /// Moves entries out of sparse chunks, a few segments at a time, so that memory goes back.
+    /// Moves entries out of sparse chunks, a few segments at a time, to free memory.
     fn compact(&mut self, engine: &'static Engine, clock: &Clock, until_ns: u64) {
         let shards = engine.shards.count() / self.loops;
         let mut looks = (shards / ROUND_LOOKS).max(1);
@@ -245,7 +245,7 @@ impl Maintenance {
                 }
                 None
             });
-            // A lock that is held, by a script perhaps that takes long, is not waited for.
+            // Do not wait for a busy lock: a slow script may hold it.
             let Some(left) = left else { return };
             if let Some((left, keys)) = left {
                 if held.saturating_sub(left) < *held / GAIN {

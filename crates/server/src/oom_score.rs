@@ -1,13 +1,12 @@
-//! The score that the process gives itself for the kernel's out-of-memory killer: `oom-score-adj` and
-//! `oom-score-adj-values`.
+//! The process' OOM killer score: `oom-score-adj` and `oom-score-adj-values`.
 //!
-//! The kernel kills the process with the highest score first; a replica is less of a loss than its primary. The
-//! values are added to the score that the process had when the directive was switched on (`yes`, `relative`), or are
-//! the score (`absolute`). Switched off, the process has its first score again. While it is off nobody's setting
-//! of the score is touched.
+//! The kernel kills the process with the highest score first; a replica is less of a loss than its
+//! primary. The values are added to the score that the process had when the directive was switched
+//! on (`yes`, `relative`), or are the score (`absolute`). Switching it off restores the original
+//! score, which is then left alone.
 //!
-//! Failure: a score below the one at the process' start takes a privilege; the kernel's refusal is the directive's.
-//! At a change of role it is noted in the log, and the score stays.
+//! Failure: lowering the score below its initial value needs a privilege. If the kernel refuses,
+//! setting the directive fails. On a role change, the failure is logged and the score stays.
 //!
 //! Source: proc_pid_oom_score_adj(5); behaviour of redis-server 7.0.15.
 
@@ -20,11 +19,11 @@ use ochre_config::snapshot::{OomMode, OomScore as Rule};
 use crate::log;
 
 const FILE: &str = "/proc/self/oom_score_adj";
-/// The scores that the kernel knows: -1000 is never, 1000 is first.
+/// Lowest score, meaning "never kill". The kernel's range is -1000 to 1000.
 const MIN: i64 = -1000;
 const MAX: i64 = 1000;
 
-/// See the module's head.
+/// Keeps the OOM killer score in line with the configuration and the replication role.
 #[derive(Debug, Default)]
 pub(crate) struct OomScore {
     state: Mutex<State>,
@@ -34,21 +33,21 @@ pub(crate) struct OomScore {
 
 #[derive(Debug, Default)]
 struct State {
-    /// What was asked for last.
+    /// The most recently requested rule.
     rule: Option<Rule>,
-    /// The score before the first change; none while it is left alone.
+    /// The original score; `None` while the score is unmanaged.
     base: Option<i64>,
 }
 
 impl OomScore {
-    /// Brings a rule into effect, and gives the one before.
+    /// Applies a rule and returns the previous one.
     pub(crate) fn change(&self, rule: Rule, is_replica: bool) -> io::Result<Option<Rule>> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.act(rule, is_replica)?;
         Ok(state.rule.replace(rule))
     }
 
-    /// Takes note of the server's role; `version` changes with it.
+    /// Updates the score if the role `version` has changed.
     #[inline]
     pub(crate) fn follow_role(&self, version: u64, is_replica: impl FnOnce() -> bool) {
         if self.role.load(Ordering::Relaxed) != version {

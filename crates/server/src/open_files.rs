@@ -1,16 +1,17 @@
 //! The limit of open files, and how many clients it allows (`maxclients`).
 //!
-//! A connection is an open file. The limit is raised as far as the system lets us; what is missing then is
-//! taken off `maxclients`, so that clients are refused with a reply instead of never being accepted.
+//! Each connection needs a file descriptor. The limit is raised as far as possible, and any
+//! shortfall reduces `maxclients`. Excess clients then get an error reply instead of never being
+//! accepted.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Files that are no connections: the standard three, log, listeners, and those of the loops. Peers: 32.
+/// Descriptors reserved for stdio, the log, listeners and event loops. Redis also reserves 32.
 const RESERVED: u64 = 32;
 /// Loops for which [`RESERVED`] is enough, at two files each.
 const LOOPS_WITHIN: u64 = 8;
 
-/// Makes room for `maxclients` connections of `loops` loops. Failure: how many there is room for.
+/// Raises the open file limit for `maxclients` connections. The error is the number that fits.
 pub(crate) fn allow(maxclients: u32, loops: usize) -> Result<(), u32> {
     let reserved = reserved(loops);
     let wanted = u64::from(maxclients) + reserved;

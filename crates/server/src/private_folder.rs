@@ -1,9 +1,9 @@
 //! The folder of an embedded server: its socket, and its files unless `dir` names another folder.
 //!
-//! The folder lies in the system's folder for temporary files. Only its owner may enter it, and so connect. It is removed
-//! with the server. A process that is killed, or ends with a server in a `static`, leaves its folder behind, so each
-//! process first removes those of dead ones. A folder is in use while the file `lock` in it is locked, which the
-//! kernel ends with the process.
+//! The directory is created under the system's temporary directory. Only its owner can enter it,
+//! and thus connect. It is removed with the server. A killed process, or a server held in a
+//! `static`, leaves it behind, so each process first removes stale directories. A directory is in
+//! use while its `lock` file is locked; the kernel releases that lock at process exit.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;
@@ -13,12 +13,12 @@ use std::sync::Once;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How the names begin.
+/// Prefix of the directory names.
 const PREFIX: &str = "ochre-embedded-";
-/// A folder without a locked file may be one that is being made, unless it is older than this.
+/// Minimum age of a stale directory. A younger unlocked one may still be being set up.
 const SETTLED: Duration = Duration::from_secs(60);
 
-/// See the module's head.
+/// An embedded server's temporary directory, removed on drop.
 #[derive(Debug)]
 pub(crate) struct PrivateFolder {
     path: PathBuf,
@@ -40,7 +40,7 @@ impl PrivateFolder {
             let count = COUNT.fetch_add(1, Ordering::Relaxed);
             let path = parent.join(format!("{PREFIX}{}-{count}", std::process::id()));
             match DirBuilder::new().mode(0o700).create(&path) {
-                // Left behind by an earlier process of this number.
+                // Left by an earlier process with the same PID.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
                 other => other?,
             }
@@ -62,7 +62,7 @@ impl Drop for PrivateFolder {
     }
 }
 
-/// Removes the folders of dead processes. What cannot be looked at or removed stays.
+/// Removes the directories of dead processes, ignoring errors.
 fn sweep(parent: &Path) {
     let user = rustix::process::geteuid().as_raw();
     for entry in std::fs::read_dir(parent).into_iter().flatten().flatten() {
@@ -77,7 +77,7 @@ fn sweep(parent: &Path) {
 }
 
 fn is_abandoned(folder: &Path) -> bool {
-    // What else lies there by that name must not be waited for.
+    // Do not block if the path is a special file, such as a FIFO.
     let flags = rustix::fs::OFlags::NONBLOCK.bits().cast_signed();
     match OpenOptions::new().read(true).custom_flags(flags).open(folder.join("lock")) {
         Ok(lock) => lock.try_lock().is_ok(),

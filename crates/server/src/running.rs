@@ -1,8 +1,8 @@
-//! A server that runs: its sockets, its data and its threads, from the first to the last.
+//! A running server's lifecycle: sockets, data and threads.
 //!
-//! Order of the start: sockets, so that no second server touches the files; users; data, while the loops answer that it
-//! is being loaded; then the other threads. Order of the end: the loops; backups; what the append-only file has not got
-//! yet; the unix socket's file.
+//! Startup order: sockets (so that a second server never touches the files), users, data (while
+//! event loops reply -LOADING), then the other threads. Shutdown order: event loops, backups, the
+//! final AOF flush, the Unix socket file.
 
 use std::io;
 use std::path::PathBuf;
@@ -36,13 +36,13 @@ pub(crate) struct Parts {
     pub(crate) engine: &'static Engine,
     pub(crate) shared: &'static Shared,
     pub(crate) host: &'static Process,
-    /// One for each loop.
+    /// One poller per event loop.
     pub(crate) polls: Vec<LoopPoll>,
-    /// For the loops' random numbers.
+    /// Seed for the event loops' random generators.
     pub(crate) seed: u64,
 }
 
-/// Makes the engine and what the loops share; nothing is opened and nothing runs.
+/// Builds the engine and shared state without opening or starting anything.
 pub(crate) fn assemble(
     config: Config,
     settings: &Settings,
@@ -84,24 +84,25 @@ pub(crate) fn assemble(
     let slots = settings.cluster.enabled.then(|| engine.shards.count());
     anyhow::ensure!(
         slots.is_none() || instance::owns_process(),
-        "A server within another program cannot be a node of a cluster."
+        "Cluster mode is not supported in an embedded server."
     );
-    // An embedded server hashes keys as the program does that it is part of.
+    // The key hashing mode is process-wide, so embedded servers share it.
     let is_chosen = ochre_base::slot::choose(slots);
     anyhow::ensure!(
         is_chosen || slots.is_none(),
-        "The process has hashed keys for another server."
+        "Another server in this process already uses a different key hashing mode."
     );
     Ok(Parts { engine, shared, host, polls, seed })
 }
 
 fn random_bytes<const N: usize>() -> anyhow::Result<[u8; N]> {
     let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).map_err(|error| anyhow::anyhow!("no random numbers: {error}"))?;
+    getrandom::fill(&mut bytes)
+        .map_err(|error| anyhow::anyhow!("cannot get random bytes from the OS: {error}"))?;
     Ok(bytes)
 }
 
-/// See the module's head.
+/// Handle to a started server.
 #[derive(Debug)]
 pub(crate) struct Running {
     pub(crate) engine: &'static Engine,
@@ -112,8 +113,8 @@ pub(crate) struct Running {
     unixsocket: Option<PathBuf>,
 }
 
-/// Opens the sockets, loads the data and starts the threads. `early`: sockets that are open already. `listens` runs when
-/// all are open, and no other server has them.
+/// Opens the sockets, loads the data and starts the threads. `early` holds pre-opened sockets.
+/// `listens` is called once all sockets are bound.
 pub(crate) fn start(
     config: Config,
     settings: &Settings,
@@ -144,7 +145,7 @@ pub(crate) fn start(
     Ok(running)
 }
 
-/// Frees the data and closes the files of a server that has ended, in a process that goes on.
+/// Frees a stopped embedded server's data and closes its files.
 pub(crate) fn free(engine: &'static Engine, shared: &'static Shared) {
     shared.aof.close();
     shared.listening.close();
@@ -153,7 +154,7 @@ pub(crate) fn free(engine: &'static Engine, shared: &'static Shared) {
 }
 
 impl Running {
-    /// Waits for the server's end, and completes its files.
+    /// Waits for shutdown and finalizes the files.
     pub(crate) fn wait(self) -> anyhow::Result<()> {
         let (engine, shared) = (self.engine, self.shared);
         shared.crew.join();
@@ -213,7 +214,7 @@ impl Running {
         let began = shared.clock.now();
         engine.saves.change(|state| state.last_s = began.unix_ms / 1000);
         if let Err(error) = received::remove_left(&settings.dir) {
-            log::warning(&format!("Old temporary files were not removed: {}", reason(&error)));
+            log::warning(&format!("Failed to remove old temporary files: {}", reason(&error)));
         }
         restore::at_start(engine, began.unix_ms / 1000)?;
         link::history::take_primary(engine);
@@ -221,7 +222,7 @@ impl Running {
             true => shared.aof.find(engine)?,
             false => load::size_at_start(engine),
         };
-        // The loops answer that data is being loaded, when there is any.
+        // Event loops reply -LOADING if there is data to load.
         let loading = (bytes > 0).then(|| engine.loading.begin(began.unix_ms / 1000, bytes));
         if loading.is_some() {
             self.start_loops(std::mem::take(&mut polls), seed)?;
@@ -233,9 +234,10 @@ impl Running {
             false => load::at_start(engine, began, &now),
         };
         drop(busy);
-        // To end a process that is loading is no failure of loading.
+        // A shutdown during loading is not a load failure.
         if loaded.is_err() && !engine.stopping.load(Ordering::Relaxed) {
-            // While they believe that data is being loaded, they do not touch the files.
+            // Stop the event loops while still in the loading state, so that they do not touch the
+            // files.
             self.stop_loops();
             return loaded;
         }
@@ -298,7 +300,7 @@ fn join_cluster(
     Ok((driver, data))
 }
 
-/// Opens all addresses. One that is not optional and cannot be had stops the start.
+/// Opens all listeners. Failure on a non-optional address aborts startup.
 fn open_all(listening: &Listening, settings: &Settings, port: u16) -> anyhow::Result<()> {
     anyhow::ensure!(
         listening.change(settings).is_ok(),

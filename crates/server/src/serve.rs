@@ -1,7 +1,8 @@
-//! The program's server, from a configuration to the end of the process.
+//! Runs the standalone server, from a parsed configuration to process exit.
 //!
-//! Order: into the background and under supervision while there is one thread; the log's first lines; limits
-//! of the process; then the server ([`crate::running`]). At the end the files that others look for are removed.
+//! Order: daemonize and set up supervision while single-threaded, log the banner, set process
+//! limits, then run the server ([`crate::running`]). The PID and socket files are removed at
+//! shutdown.
 
 use std::process::ExitCode;
 
@@ -16,8 +17,8 @@ use crate::running::{self, Running};
 use crate::supervise::Manager;
 use crate::{log, open_files};
 
-/// Serves until the process is told to stop; gives its exit code. `bare` says that it was started without
-/// any argument; `until`: recover to there.
+/// Serves until shutdown and returns the exit code. `bare` means that no arguments were given;
+/// `until` is the recovery target.
 pub(crate) fn serve(
     config: Config,
     notices: &[Notice],
@@ -45,8 +46,7 @@ fn run(
     let mut early = Early::default();
     if background {
         early = Early::open(&settings);
-        background::daemonize()
-            .map_err(|error| anyhow::anyhow!("Cannot go into the background: {error}"))?;
+        background::daemonize().map_err(|error| anyhow::anyhow!("Failed to daemonize: {error}"))?;
     }
     first_lines(bare);
     for notice in notices {
@@ -83,7 +83,7 @@ fn first_lines(bare: bool) {
     }
 }
 
-/// The facts beside the peers' logo, which programs that start a server look for in its log.
+/// Logs the text of Redis' startup banner, which some launchers search for.
 pub(crate) fn show_logo(mode: &str, port: i64) {
     log::notice(&format!(" Ochre {OCHRE} (redis {REPORTED}), {} bit", usize::BITS));
     log::notice(&format!(" Running in {mode} mode"));
@@ -91,7 +91,7 @@ pub(crate) fn show_logo(mode: &str, port: i64) {
     log::notice(&format!(" PID: {}", std::process::id()));
 }
 
-/// Takes off `maxclients` what the limit of open files does not allow.
+/// Reduces `maxclients` to fit the open file limit.
 fn fit_clients(config: &mut Config, settings: Settings) -> Settings {
     let wanted = settings.maxclients;
     let Err(most) = open_files::allow(wanted, settings.io_threads.max(1)) else { return settings };

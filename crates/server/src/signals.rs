@@ -1,7 +1,7 @@
 //! Signals: SIGTERM and SIGINT stop the server, a second SIGINT ends it at once; SIGHUP does nothing.
 //!
-//! What they do about data that is not saved is `shutdown-on-sigterm` and `shutdown-on-sigint`. When it cannot
-//! be saved the server stays, unless `force` says otherwise.
+//! `shutdown-on-sigterm` and `shutdown-on-sigint` control the final save. If it fails, the server
+//! keeps running unless `force` is set.
 //!
 //! Source: behaviour of redis-server 7.0.15.
 
@@ -17,7 +17,7 @@ use signal_hook::iterator::Signals;
 
 use crate::clock::Clock;
 
-/// Between two looks while periodic work is held back.
+/// Polling interval while periodic work is paused.
 const STEP: Duration = Duration::from_millis(10);
 
 /// Starts the thread that waits for signals.
@@ -54,7 +54,7 @@ fn stop(engine: &'static Engine, clock: &Clock, interrupted: bool) {
         crate::log::warning(&format!("Received {name} scheduling shutdown..."));
     }
     let order = Order { save: last_save(flags), now: flags.now(), force: flags.force() };
-    // Whether it ends, waits or stays is in the log.
+    // The outcome of the shutdown request is logged.
     engine.shutdown.begin(engine, order, clock.now().unix_ms);
 }
 

@@ -1,11 +1,11 @@
-//! Service managers (`supervised`): they start the process and want to know when it is ready.
+//! Readiness notification for service managers (`supervised`).
 //!
-//! - systemd names a datagram socket in `NOTIFY_SOCKET`, a path or, after `@`, an abstract name; it is sent
-//!   `READY=1` and `STOPPING=1`. While data is loaded, or saved before the end, it is sent what goes on, and asked for
-//!   time ([`Busy`]): its time-outs for starting and stopping would kill a large server otherwise.
+//! - systemd names a datagram socket in `NOTIFY_SOCKET`, a path or, after `@`, an abstract name; it
+//!   is sent `READY=1` and `STOPPING=1`. During loading and the final save, the server sends its
+//!   status and extends the timeout ([`Busy`]). Otherwise systemd would kill a large server.
 //! - Upstart sets `UPSTART_JOB` (`expect stop`) and waits until the process stops itself, then lets it go on.
 //!
-//! A supervised process does not go into the background. Failure: what cannot be sent is noted in the log.
+//! A supervised process does not daemonize. Failure: send errors are logged.
 //!
 //! Source: sd_notify(3); behaviour of redis-server 7.0.15.
 
@@ -18,15 +18,15 @@ use std::time::Duration;
 use ochre_config::snapshot::Supervised;
 use rustix::process::{Signal, getpid, kill_process};
 
-/// Time between two requests for more time.
+/// Interval between timeout extensions.
 const EXTEND_EVERY: Duration = Duration::from_secs(10);
-/// Microseconds that each request asks for: several missed ones do no harm.
+/// Length of each timeout extension in microseconds. Long enough to survive several missed ones.
 const EXTEND_US: u64 = 60_000_000;
 
 /// The service manager of the process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Manager {
-    /// Nobody.
+    /// No service manager.
     Nobody,
     /// Upstart.
     Upstart,
@@ -52,7 +52,7 @@ impl Manager {
         })
     }
 
-    /// What INFO says.
+    /// The manager's name in INFO.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Nobody => "no",
@@ -61,27 +61,27 @@ impl Manager {
         }
     }
 
-    /// Before the start: Upstart takes the process as ready when it stops itself.
+    /// Signals readiness to Upstart by stopping the process. Called before startup.
     pub(crate) fn begin(&self) {
         if *self == Self::Upstart {
             crate::log::notice("supervised by upstart, will stop to signal readiness");
             if let Err(error) = kill_process(getpid(), Signal::STOP) {
-                crate::log::warning(&format!("Stopping for upstart: {error}"));
+                crate::log::warning(&format!("Failed to signal readiness to upstart: {error}"));
             }
         }
     }
 
-    /// Connections are accepted.
+    /// Notifies the manager that the server accepts connections.
     pub(crate) fn ready(&self) {
         self.tell("STATUS=Ready to accept connections\nREADY=1\n");
     }
 
-    /// The process is about to end.
+    /// Notifies the manager of the shutdown.
     pub(crate) fn stopping(&self) {
         self.tell("STOPPING=1\n");
     }
 
-    /// Says what goes on, and asks for time until the result is dropped. Only systemd hears of it.
+    /// Reports a status to systemd and extends its timeout until the guard is dropped.
     pub(crate) fn busy(&self, what: &'static str) -> Option<Busy> {
         let Self::Systemd(_) = self else { return None };
         let (over, is_over) = mpsc::channel();
@@ -94,7 +94,9 @@ impl Manager {
             }
         });
         if let Err(error) = &spawned {
-            crate::log::warning(&format!("systemd is not asked for time: {error}"));
+            crate::log::warning(&format!(
+                "Cannot extend the systemd timeout: failed to start a thread: {error}"
+            ));
         }
         spawned.ok().map(|_| Busy { _over: over })
     }
@@ -108,7 +110,7 @@ impl Manager {
     }
 }
 
-/// Something that takes long: see [`Manager::busy`]. Its thread ends when this is dropped.
+/// Guard for a long operation: see [`Manager::busy`]. Dropping it stops its thread.
 #[derive(Debug)]
 pub(crate) struct Busy {
     _over: Sender<()>,

@@ -16,7 +16,7 @@ use ochre_config::snapshot::LogLevel;
 
 use crate::log::Stamp;
 
-/// See the module's head.
+/// A non-blocking syslog client.
 #[derive(Debug)]
 pub(crate) struct Syslog {
     socket: UnixDatagram,
@@ -26,7 +26,7 @@ pub(crate) struct Syslog {
 }
 
 impl Syslog {
-    /// A socket to send from; none when the system gives none.
+    /// Creates the sending socket, or returns `None` on failure.
     pub(crate) fn open(ident: &str, facility: i32) -> Option<Self> {
         Self::at(Path::new("/dev/log"), ident, facility)
     }
@@ -53,7 +53,7 @@ impl Syslog {
             self.ident,
             std::process::id()
         );
-        // See the module's head.
+        // A line that cannot be sent is dropped.
         drop(self.socket.send_to(line.as_bytes(), &self.path));
     }
 }
@@ -75,7 +75,7 @@ mod tests {
         let expected = format!("<133>Jan  1 00:00:00 redis[{}]: ready", std::process::id());
         assert_eq!(String::from_utf8_lossy(&buf[..bytes]), expected);
         drop(logger);
-        // Nobody listens any more: nothing happens.
+        // Sending without a listener is harmless.
         syslog.send(LogLevel::Warning, &Stamp::of(0, &jiff::tz::TimeZone::UTC), "lost");
         drop(std::fs::remove_dir_all(folder));
     }

@@ -1,9 +1,9 @@
-//! What several unit tests of this crate need.
+//! Helpers for this crate's unit tests.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// A new folder of the calling test's own; the test removes it.
+/// Creates a unique directory, which the test must remove.
 pub(crate) fn scratch_folder(what: &str) -> PathBuf {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let count = COUNT.fetch_add(1, Ordering::Relaxed);

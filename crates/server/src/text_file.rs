@@ -1,11 +1,11 @@
-//! Files of configuration and of users, read whole. A path that was mistyped may name a device that never ends, so
-//! there is a limit: [`BYTES_MAX`].
+//! Reads configuration and ACL files into memory. [`BYTES_MAX`] guards against a mistyped path that
+//! names an endless device.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// Most bytes of such a file: hundreds of thousands of users.
+/// Maximum file size, enough for hundreds of thousands of users.
 const BYTES_MAX: u64 = 64 << 20;
 
 /// Reads a file. One that is larger than [`BYTES_MAX`] is refused.

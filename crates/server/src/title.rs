@@ -1,9 +1,10 @@
 //! The process title: what `ps` shows as the command line (`set-proc-title`, `proc-title-template`).
 //!
-//! Redis overwrites the memory of its arguments, which takes unsafe code. This program executes itself once more
-//! instead, with the title as its only argument, as soon as it knows its configuration: it has no threads, files or
-//! connections by then, and keeps its process id. The true arguments go on in environment variables, which other users
-//! cannot read. So the title is that of the start: it does not follow CONFIG SET.
+//! Redis overwrites the memory of its arguments, which takes unsafe code. This program executes
+//! itself once more instead, with the title as its only argument, as soon as it knows its
+//! configuration: it has no threads, files or connections by then, and keeps its process id. The
+//! true arguments are passed in environment variables, which other users cannot read. So the title
+//! is fixed at startup: it does not follow CONFIG SET.
 //!
 //! The command line stays as it is when the configuration comes from the standard input, which can be read only once,
 //! and when the system refuses the execution.
@@ -18,7 +19,7 @@ use ochre_config::{Config, Settings, table};
 
 /// Holds the process id of the process that has its title. A child process inherits the variable, but has another id.
 const TITLED: &str = "OCHRE_TITLED";
-/// First part of the variables that hold the arguments; their numbers follow.
+/// Prefix of the numbered environment variables that hold the arguments.
 const ARGUMENT: &str = "OCHRE_ARGUMENT_";
 
 fn has_title() -> bool {
@@ -33,8 +34,8 @@ pub(crate) fn arguments() -> Vec<OsString> {
     (0..).map_while(|number| std::env::var_os(format!("{ARGUMENT}{number}"))).collect()
 }
 
-/// Takes the title that the configuration asks for. `mode` is what `{server-mode}` stands for, and `folder` the working
-/// folder at the start. This returns only if there is nothing to change, or no way to.
+/// Re-executes the process with the configured title. `mode` replaces `{server-mode}`, and `folder`
+/// is the initial working directory. Returns only if no change is needed or possible.
 pub(crate) fn take(config: &Config, mode: &str, folder: &Path) {
     let args = arguments();
     let is_wanted = config.boolean(const { table::id("set-proc-title") });
@@ -51,13 +52,13 @@ pub(crate) fn take(config: &Config, mode: &str, folder: &Path) {
     for (number, arg) in args.iter().enumerate() {
         command.env(format!("{ARGUMENT}{number}"), arg);
     }
-    // One more is left of another process, or none.
+    // Terminate the list, in case another process left a further argument.
     command.env_remove(format!("{ARGUMENT}{}", args.len()));
     // The server runs without the title.
     drop(command.exec());
 }
 
-/// The path by which this program was started: its last part is the name that the system knows the process by.
+/// The path used to start this program. Its last component becomes the process name.
 fn program(name: &OsStr, folder: &Path) -> Option<PathBuf> {
     let identity = |path: &Path| path.metadata().ok().map(|meta| (meta.dev(), meta.ino()));
     let own = std::env::current_exe().ok()?;

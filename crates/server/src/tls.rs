@@ -1,12 +1,12 @@
-//! TLS in this process: what accepts and what opens connections at the moment, and when it is made anew.
+//! The current TLS acceptor and connector, and their reloading.
 //!
-//! Both are made from the settings at the start and whenever CONFIG SET touches a directive of TLS, and from the
-//! same settings when the files have changed (`tls-auto-reload-interval`). New connections use the new ones;
-//! old connections keep theirs. When they cannot be made the old ones stay, and the log says why.
+//! Both are built at startup, when CONFIG SET changes a TLS directive, and when the files change
+//! (`tls-auto-reload-interval`). Existing connections keep their configuration. If a rebuild fails,
+//! the old configuration stays and the error is logged.
 //!
-//! Lock: one mutex, a leaf; held to copy or replace a pointer, once for each connection that is accepted or
-//! opened.
-//! Files are read before it is taken. Thread: `tls-reload`, for the time of looking at the files.
+//! Lock: one mutex, a leaf; held to copy or replace a pointer, once for each connection that is
+//! accepted or opened. Files are read before it is taken. Thread: `tls-reload`, while checking the
+//! files.
 
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -22,10 +22,10 @@ use ochre_net::tls::{
 
 use crate::{instance, log};
 
-/// Sessions remembered when no number is set; their bytes are bounded apart.
+/// Session cache size when no limit is configured. Its memory is bounded separately.
 const SESSIONS_MAX: usize = 1 << 20;
 
-/// See the module's head.
+/// The server's reloadable TLS configuration.
 #[derive(Debug, Default)]
 pub(crate) struct Tls {
     state: Mutex<State>,
@@ -34,44 +34,44 @@ pub(crate) struct Tls {
 #[derive(Debug, Default)]
 struct State {
     made: Both,
-    /// Grows with each change by CONFIG SET, so that a reload from older settings is not put over it.
+    /// Incremented by CONFIG SET, so that a reload based on older settings is discarded.
     version: u64,
-    /// How the files looked when they were last read, or when reading them last failed.
+    /// Metadata of the files at the last read attempt.
     stamp: Option<Stamp>,
-    /// When the files were last looked at, in Unix milliseconds.
+    /// Time of the last file check, in Unix milliseconds.
     looked_ms: i64,
-    /// They are being looked at.
+    /// A file check is in progress.
     looking: bool,
 }
 
-/// What accepts connections, and what opens them.
+/// The TLS acceptor and connector.
 #[derive(Debug, Default)]
 struct Both {
-    /// None: there is no TLS port.
+    /// The acceptor; `None` without a TLS port.
     acceptor: Option<Acceptor>,
-    /// None: no link has TLS.
+    /// The connector; `None` if no link uses TLS.
     connector: Option<Connector>,
 }
 
-/// What the settings ask for, if they ask for anything.
+/// A TLS configuration that is built but not installed. May be empty.
 #[derive(Debug)]
 pub(crate) struct Prepared {
     made: Both,
     stamp: Option<Stamp>,
 }
 
-/// Why there is no TLS; what is wrong is in the log.
+/// TLS configuration failed; the cause has been logged.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct CannotConfigure;
 
-/// Whether a change of a directive asks for a new configuration.
+/// Whether changing this directive requires rebuilding the TLS configuration.
 pub(crate) fn concerns(id: Id) -> bool {
     let apart =
         const { [table::id("tls-auth-clients-user"), table::id("tls-auto-reload-interval")] };
     id.directive().name.starts_with("tls-") && !apart.contains(&id)
 }
 
-/// The settings in the words of the TLS layer.
+/// Converts the settings to the TLS layer's options.
 fn options(settings: &TlsSettings) -> Options {
     let sessions = SessionLimits {
         entries: match settings.session_cache_entries {
@@ -102,7 +102,7 @@ fn options(settings: &TlsSettings) -> Options {
     }
 }
 
-/// What is to be made.
+/// Selects whether to build the acceptor and the connector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Wanted {
     acceptor: bool,
@@ -113,7 +113,7 @@ fn wanted(settings: &TlsSettings) -> Wanted {
     Wanted { acceptor: settings.port != 0, connector: settings.replication || settings.cluster }
 }
 
-/// Reads the files; what is worth knowing goes to the log.
+/// Builds the TLS configuration from its files, logging any warnings.
 fn make(options: &Options, wanted: Wanted) -> Result<Both, CannotConfigure> {
     let mut told = Vec::new();
     let mut both = || -> Result<Both, ConfigError> {
@@ -136,7 +136,7 @@ fn make(options: &Options, wanted: Wanted) -> Result<Both, CannotConfigure> {
     })
 }
 
-/// Notes what there is to know of something that was made, each line once.
+/// Logs each warning of a build once and returns the result.
 fn noted<T>(made: Made<T>, told: &mut Vec<String>) -> T {
     for line in made.notices {
         if !told.contains(&line) {
@@ -146,7 +146,7 @@ fn noted<T>(made: Made<T>, told: &mut Vec<String>) -> T {
     made.made
 }
 
-/// The names in a client's certificate that may be its user's, as the settings choose.
+/// Candidate user names from the configured field of a client certificate.
 pub(crate) fn user_names(user: TlsUser, certificate: &[u8]) -> Vec<Vec<u8>> {
     match user {
         TlsUser::Off => Vec::new(),
@@ -160,7 +160,7 @@ impl Tls {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes what the settings ask for, without putting it in place.
+    /// Builds a TLS configuration without installing it.
     pub(crate) fn prepare(settings: &Settings) -> Result<Prepared, CannotConfigure> {
         let wanted = wanted(&settings.tls);
         if !wanted.acceptor && !wanted.connector {
@@ -171,7 +171,7 @@ impl Tls {
         Ok(Prepared { made: make(&options, wanted)?, stamp })
     }
 
-    /// Puts something in place and gives what was there, to put it back.
+    /// Installs a configuration and returns the previous one, for rollback.
     pub(crate) fn put(&self, prepared: Prepared) -> Prepared {
         let mut state = self.state();
         state.version += 1;
@@ -181,20 +181,20 @@ impl Tls {
         }
     }
 
-    /// A connection that was accepted, with TLS over it; the handshake is for its loop.
+    /// Wraps an accepted connection in TLS. Its event loop performs the handshake.
     pub(crate) fn accept(&self, stream: TcpStream) -> io::Result<Socket> {
         let acceptor = self.state().made.acceptor.clone();
         let acceptor = acceptor.ok_or_else(|| io::Error::other("TLS is not configured"))?;
         Ok(Socket::Tls(Box::new(TlsStream::accept(stream, &acceptor)?)))
     }
 
-    /// What opens connections to other servers; it is there when a directive asks for TLS on links.
+    /// The connector for outbound links. Available if any directive enables TLS for them.
     pub(crate) fn connector(&self) -> io::Result<Connector> {
         let connector = self.state().made.connector.clone();
         connector.ok_or_else(|| io::Error::other("TLS is not configured"))
     }
 
-    /// Looks whether the files have changed when it is time to, on a thread of its own.
+    /// Checks the files for changes when due, on a separate thread.
     pub(crate) fn reload_when_due(&'static self, settings: &TlsSettings, now_ms: i64) {
         let interval_ms = settings.reload_interval_s.saturating_mul(1000);
         let wanted = wanted(settings);
@@ -215,7 +215,9 @@ impl Tls {
             self.state().looking = false;
         });
         if let Err(error) = started {
-            log::warning(&format!("The TLS files cannot be looked at: {error}"));
+            log::warning(&format!(
+                "Cannot check the TLS files for changes: failed to start a thread: {error}"
+            ));
             self.state().looking = false;
         }
     }
@@ -230,12 +232,12 @@ impl Tls {
         if state.version != version {
             return;
         }
-        // A failure is told once for each state of the files: one that is being replaced may be half.
+        // Report a failure once per file state: a file being replaced may be incomplete.
         state.stamp = Some(stamp);
         if let Ok(made) = made {
             state.made = made;
             drop(state);
-            log::notice("The TLS files have changed and were read again.");
+            log::notice("TLS files changed: configuration reloaded.");
         }
     }
 }

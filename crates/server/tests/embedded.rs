@@ -1,4 +1,4 @@
-//! Servers in the process of a program: what [`Ochre`] promises.
+//! Tests of the embedded server, [`Ochre`].
 
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
@@ -22,7 +22,7 @@ fn text(client: &mut Connection, words: &[&str]) -> Option<String> {
     cmd(name).arg(args).query(client).unwrap()
 }
 
-/// A new folder of the calling test's own.
+/// A temporary directory for one test.
 struct Folder(PathBuf);
 
 impl Folder {
@@ -68,7 +68,7 @@ fn time_passes_when_the_test_says_so() {
         text(client, &["SET", "lease", "x", "EX", "3600"]);
         text(client, &["SET", "longer", "x", "EX", "7200"]);
     }
-    // Other commands are under way all the time, so that turns of the loop overlap the jump.
+    // Keep commands running, so that event loop iterations overlap the clock jump.
     let (stop, mut busy) = (AtomicBool::new(false), connect(&ochre));
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -87,7 +87,7 @@ fn time_passes_when_the_test_says_so() {
     assert_eq!(text(&mut client, &["GET", "lease"]), None);
     assert!(text(&mut client, &["GET", "longer"]).is_some());
     assert!(text(&mut to_other, &["GET", "lease"]).is_some());
-    // A client that waits is answered when its time is up.
+    // A blocked client times out.
     std::thread::scope(|scope| {
         let mut blocked = connect(&ochre);
         let waits = scope.spawn(move || -> Option<Value> {
@@ -200,7 +200,7 @@ fn wrong_options_are_errors() {
         (&["/no/such/file.conf"], "can't open config file"),
         (&["--maxmemory", "1gb"], "maxmemory: memory is not counted"),
         (&["--daemonize", "yes"], "daemonize: it concerns the whole process"),
-        (&["-"], "standard input"),
+        (&["-"], "stdin"),
     ] {
         let error = Ochre::with(options).unwrap_err().to_string();
         assert!(error.contains(expected), "{options:?}: {error}");

@@ -1,5 +1,5 @@
-//! What a server leaves in its process when it is dropped. The only test of its program: it counts what the whole
-//! process has.
+//! Checks what a dropped server leaks. It is the only test in its binary, because it measures the
+//! whole process.
 
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
@@ -12,7 +12,7 @@ static ALLOCATOR: Allocator = Allocator;
 
 /// Servers that are started and dropped one after another.
 const SERVERS: usize = 20;
-/// Bytes that one may leave: the locks of its shards take half of them.
+/// Bytes that one server may leak. Its shard locks account for half.
 const LEFT_MAX: usize = 120_000;
 
 /// Threads and open files.
@@ -38,7 +38,7 @@ fn use_one() -> (u128, u128) {
 
 #[test]
 fn a_dropped_server_leaves_next_to_nothing() {
-    // The first one makes what all of them share.
+    // The first server initializes shared state.
     use_one();
     let (before, used) = (count(), ochre_base::memory::used());
     let times: Vec<_> = (0..SERVERS).map(|_| use_one()).collect();

@@ -194,7 +194,7 @@ fn a_broken_backup_is_not_restored() {
     let server = fresh.server(&["--restore-url", &url]);
     assert_eq!(server.client().integer("EXISTS key"), 1);
     let log = server.log();
-    assert_eq!(log.matches("is broken and passed over").count(), 2, "{log}");
+    assert_eq!(log.matches("Skipping corrupt backup").count(), 2, "{log}");
     assert!(log.contains(&format!("Restored {name}")), "{log}");
     stop(server);
 
@@ -206,7 +206,7 @@ fn a_broken_backup_is_not_restored() {
     assert!(text.contains("checksum") || text.contains("CRC"), "{text}");
     fs::remove_file(&good).unwrap();
     let text = fails_to_start(&[], &fresh, &url);
-    assert!(text.contains("none of the 2 backups is whole"), "{text}");
+    assert!(text.contains("all 2 backups are corrupt"), "{text}");
     let text = fails_to_start(&[], &fresh, "file:///no/such/folder");
     assert!(text.contains("there is no backup"), "{text}");
     let text = fails_to_start(&[], &fresh, "ftp://host/x");

@@ -208,7 +208,7 @@ fn who_comes_during_a_transfer_waits_for_the_next() {
     assert!(!is_linked(&mut theirs));
     drop(stalled);
     same(&mut client, &mut [&mut theirs]);
-    assert!(primary.log().contains("no replica is left that wants it"));
+    assert!(primary.log().contains("all replicas have disconnected"));
     wait_until("the rewrite has run by itself", || {
         (client.info("persistence", "aof_rewrite_scheduled") == "0").then_some(())
     });
@@ -246,7 +246,7 @@ fn when_replicas_are_too_slow_for_the_writes_the_next_snapshot_goes_by_a_file() 
     // Each key that changes is kept as it was; that has a limit.
     fill(&mut client, 80_000);
     wait_until("it is given up", || {
-        primary.log().contains("the replicas are too slow for the writes").then_some(())
+        primary.log().contains("the replicas are too slow").then_some(())
     });
     same(&mut client, &mut [&mut theirs]);
     assert!(primary.log().contains("target: disk"));

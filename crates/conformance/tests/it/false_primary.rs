@@ -91,5 +91,5 @@ fn a_file_that_was_not_received_whole_goes_at_the_next_start() {
     assert_eq!(received(&folder), 1);
     let server = folder.server(&[]);
     assert_eq!(received(&folder), 0);
-    assert!(server.log().contains("which was not received whole"), "{}", server.log());
+    assert!(server.log().contains("from an incomplete transfer"), "{}", server.log());
 }

@@ -118,7 +118,7 @@ fn a_flush_is_left_out() {
     let (good, text) = folder.run(&["--recover-list", "--recover-until", "before:FLUSHALL"]);
     assert!(good, "{text}");
     assert!(text.to_ascii_lowercase().contains("flushall of about 304 keys"), "{text}");
-    assert!(text.contains("recovering would end before offset:appendonly.aof."), "{text}");
+    assert!(text.contains("recovery would stop before offset:appendonly.aof."), "{text}");
     assert_eq!(files(&folder.parts()), old, "the dry run changes nothing");
 
     let mut server = folder.server(&["--recover-until", "before:FLUSHALL"]);
@@ -189,16 +189,16 @@ fn what_cannot_be_done_is_refused_and_changes_nothing() {
     let old = files(&folder.parts());
     for (until, expected) in [
         ("before:SWAPDB", "there is no such command"),
-        ("offset:nosuch:5", "is none of the files"),
+        ("offset:nosuch:5", "is not in the AOF manifest"),
         ("time:5", "the base was written at"),
         ("time:99999999999", "nothing was written after that time"),
-        ("yesterday", "is none of time:"),
+        ("yesterday", "expected time:"),
     ] {
         let (good, text) = folder.run(&["--recover-until", until]);
         assert!(!good && text.contains(expected), "{until}: {text}");
     }
     let (good, text) = folder.run(&["--appendonly", "no", "--recover-until", "before:FLUSHALL"]);
-    assert!(!good && text.contains("needs appendonly yes"), "{text}");
+    assert!(!good && text.contains("requires 'appendonly yes'"), "{text}");
     assert_eq!(files(&folder.parts()), old);
     assert!(folder.aside().is_empty());
 }

@@ -152,7 +152,7 @@ fn what_a_format_lacks_is_refused_and_not_lost() {
             assert!(!matches!(reply, Value::Error(_)), "{what}: {reply:?}");
         }
         assert_eq!(client.cmd(&["SAVE"]), Value::Error(b"ERR".to_vec()), "{what}");
-        let wanted = format!("save-format redis-7.2 has no form for key {what}");
+        let wanted = format!("save-format redis-7.2 cannot represent key {what}");
         assert!(server.log().contains(&wanted), "{wanted}");
         assert_eq!(std::fs::read(&file).unwrap().len(), before.len(), "the old file stays: {what}");
         assert_eq!(client.shown("BGSAVE"), "Background saving started");

@@ -429,7 +429,9 @@ fn slow_handshakes() {
     // It holds a place among the clients until then, but nothing else.
     await_clients(&server, 2);
     assert_eq!(silent.read(&mut [0; 10]).unwrap(), 0);
-    assert!(server.plain.log().contains("Error accepting a client connection: it takes too long"));
+    assert!(
+        server.plain.log().contains("Error accepting a client connection: TLS handshake timed out")
+    );
     slow.talk(b"PING\r\n", b"+PONG\r\n");
     await_clients(&server, 1);
 }

@@ -236,7 +236,7 @@ fn a_wrong_authority() {
     fs::write(&believed, fs::read(setup.folder().join("ca.crt")).unwrap()).unwrap();
     await_link(&mut b);
     same(&mut a, &mut [&mut b]);
-    assert!(replica.plain.log().contains("The TLS files have changed and were read again."));
+    assert!(replica.plain.log().contains("TLS files changed: configuration reloaded."));
 }
 
 /// A primary that wants a certificate gets the one for links, else the server's own.
@@ -302,7 +302,7 @@ fn who_does_not_speak_tls() {
     said("MASTER sync: Error condition on socket for SYNC: TLS: ");
     let mute = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     follow(&mut b, mute.local_addr().unwrap().port());
-    said("Error condition on socket for SYNC: TLS: the TLS handshake takes too long");
+    said("Error condition on socket for SYNC: TLS: handshake timed out");
     // A handshake that hangs does not keep it from being led elsewhere.
     ok(&mut b, "CONFIG SET repl-timeout 3600");
     follow(&mut b, primary.plain.port());
@@ -470,7 +470,7 @@ fn a_sentinel_by_tls_only() {
     let log = || fs::read_to_string(folder.join("sentinel.log")).unwrap_or_default();
     wait_until("the primary is taken for down", || log().contains("+sdown master m").then_some(()));
     let line = format!(
-        "A link to 127.0.0.1:{} is closed: invalid peer certificate: UnknownIssuer (TLS handshake)",
+        "Closing link to 127.0.0.1:{}: invalid peer certificate: UnknownIssuer (TLS handshake)",
         primary.port
     );
     // Once for the link of commands, once for that of messages.
@@ -479,7 +479,7 @@ fn a_sentinel_by_tls_only() {
     fs::write(folder.join("ca.crt"), own + &authorities(&strange)).unwrap();
     wait_until("it is believed", || log().contains("-sdown master m").then_some(()));
     client.talk(b"PING\r\n", b"+PONG\r\n");
-    let line = format!("A link to 127.0.0.1:{mute_port} is closed: timed out (TLS handshake)");
+    let line = format!("Closing link to 127.0.0.1:{mute_port}: timed out (TLS handshake)");
     wait_until("the silent one is given up", || log().contains(&line).then_some(()));
     drop(child);
 }

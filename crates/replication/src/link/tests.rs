@@ -121,7 +121,7 @@ fn a_password_is_given_after_the_greeting() {
     assert_eq!(
         wrong,
         Err(Failure::Refused(
-            "Unable to AUTH to MASTER: it was answered with: WRONGPASS no".into()
+            "Unable to AUTH to MASTER: AUTH was answered with: WRONGPASS no".into()
         ))
     );
 }

@@ -1,13 +1,14 @@
-//! `ochre-check-aof [--fix | --truncate-to-timestamp SECONDS] FILE`: checks an append-only file of several parts
-//! (its manifest), one of them, or an old one of one piece; the form of every record, transactions, and the
-//! snapshot it may begin with. What commands do is not checked.
+//! `ochre-check-aof [--fix | --truncate-to-timestamp SECONDS] FILE`: checks a multi-part AOF (given
+//! its manifest), one part, or a legacy single-file AOF. Validates record syntax, transactions and
+//! the RDB preamble. Commands are not executed.
 //!
-//! `--fix` cuts a file that is torn or broken back to its last good record, outside of a transaction, after asking.
-//! `--truncate-to-timestamp` cuts before the first note of a later time (`aof-timestamp-enabled`). Both shrink the
-//! last file of a manifest only, since what follows a cut would not fit. Recovery that keeps what it leaves out is
-//! the server's `--recover-until`.
+//! `--fix` asks for confirmation, then truncates a torn or corrupt file to the last valid record
+//! outside a transaction. `--truncate-to-timestamp` truncates before the first later timestamp
+//! annotation (`aof-timestamp-enabled`). Both only truncate the last file of a manifest, because
+//! later files would no longer be consistent. For non-destructive recovery, use the server's
+//! `--recover-until`.
 //!
-//! The form of the report is that of the peers' tools, for the scripts that read it.
+//! The output format matches `redis-check-aof`, for scripts that parse it.
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
@@ -23,21 +24,21 @@ use crate::persist::aof::load::begins_with_snapshot;
 
 const USAGE: &str = "Usage: ochre-check-aof [--fix|--truncate-to-timestamp $timestamp] \
                      <file.manifest|file.aof>";
-/// Commands taken at once.
+/// Commands per batch.
 const RUN: usize = 1024;
 
-/// What to do about what is found.
+/// The action requested on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Task {
-    /// Say it.
+    /// Only report.
     Look,
-    /// Cut off what is torn or broken.
+    /// Truncate the torn or corrupt tail.
     Fix,
-    /// Cut before the first note of a later Unix second.
+    /// Truncate before the first annotation later than this Unix second.
     CutTo(i64),
 }
 
-/// Runs the tool; whether all is well, or was made so.
+/// Runs the tool. Returns true if the AOF is valid or was repaired.
 pub(super) fn run<W: Write>(
     args: &[OsString],
     report: &mut Report<W>,
@@ -77,24 +78,24 @@ struct Check<'a, W, A> {
     answers: &'a mut A,
 }
 
-/// One file.
+/// One file of the AOF.
 struct Part {
     path: PathBuf,
-    /// Its name, as it is shown.
+    /// File name shown in the report.
     name: String,
-    /// What its line begins with, as `BASE AOF`.
+    /// Prefix of the report line, such as `BASE AOF`.
     label: &'static str,
     is_last: bool,
 }
 
-/// Where a file could end, and how far it goes.
+/// Result of scanning a file: its valid prefix and its size.
 struct Found {
     bytes: u64,
     good: u64,
     lines: u64,
-    /// What is wrong, if anything.
+    /// The problem found, if any.
     wrong: Option<String>,
-    /// The first note of a later time begins here.
+    /// Offset of the first annotation later than the requested time.
     later: Option<u64>,
 }
 
@@ -104,7 +105,7 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
         let mut start = Vec::new();
         let file = File::open(path).map_err(cannot)?;
         file.take(5).read_to_end(&mut start).map_err(cannot)?;
-        // A manifest is lines that begin with this word or are comments; a note of a time has no blank.
+        // Manifest lines start with this word or are comments. A timestamp annotation has no space.
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         if start == b"file " || name.ends_with(".manifest") {
             return self.parts(path);
@@ -114,7 +115,7 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
         self.part(&Part { path: path.to_owned(), name: shown, label: "AOF", is_last: true })
     }
 
-    /// The files that a manifest names.
+    /// Checks the files listed in a manifest.
     fn parts(&mut self, path: &Path) -> Result<(), String> {
         self.report.line("Start checking Multi Part AOF");
         let text = std::fs::read_to_string(path)
@@ -146,7 +147,7 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
         Ok(())
     }
 
-    /// Checks one file, and does what is to be done about it.
+    /// Checks one file and applies the requested action.
     fn part(&mut self, part: &Part) -> Result<(), String> {
         let found = self.look(part)?;
         let name = &part.name;
@@ -165,7 +166,7 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
             return Ok(());
         }
         let Found { bytes, good, .. } = found;
-        // As the peers count: the line that would come next.
+        // Like Redis, report the number of the next line.
         let line = found.lines + 1;
         if let Some(wrong) = &found.wrong {
             self.report.line(wrong);
@@ -191,7 +192,7 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
         ));
         self.report.ask("Continue? [y/N]: ");
         let mut answer = String::new();
-        // What cannot be read is no yes.
+        // A read error counts as "no".
         drop(self.answers.read_line(&mut answer));
         if !answer.trim_start().starts_with(['y', 'Y']) {
             return Err("Aborting...".to_owned());
@@ -210,7 +211,7 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
         cut.map_err(|error| format!("Failed to truncate AOF {}: {}", part.name, reason(&error)))
     }
 
-    /// Opens a file; with whether it begins with a snapshot.
+    /// Opens a file and reports whether it starts with an RDB preamble.
     fn magic(&self, part: &Part) -> Result<(File, bool), String> {
         let cannot = |error| format!("Cannot open file {}: {}", part.name, reason(&error));
         let mut file = File::open(&part.path).map_err(cannot)?;
@@ -220,7 +221,7 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
         Ok((file, begins_with_snapshot(&magic)))
     }
 
-    /// Reads a file to its end, or to what is wrong, or to what is later than wanted.
+    /// Scans a file up to its end, the first error, or the requested timestamp.
     fn look(&mut self, part: &Part) -> Result<Found, String> {
         let cannot = |error| format!("Cannot open file {}: {}", part.name, reason(&error));
         let (mut file, has_snapshot) = self.magic(part)?;
@@ -242,7 +243,7 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
                 Step::Commands | Step::Note(None) => None,
                 Step::Note(Some(time)) => {
                     if matches!(self.task, Task::CutTo(wanted) if time > wanted) {
-                        // Within a transaction that is its start.
+                        // Inside a transaction, use the transaction's start.
                         found.later = Some(walk.good().min(walk.offset()));
                         return Ok(found);
                     }

@@ -1,10 +1,11 @@
-//! The tools that check files: what the program does under the names `ochre-check-rdb` and `ochre-check-aof`
-//! (links to it, as with the peers), or with `--check-rdb` and `--check-aof` as its first argument.
+//! The file checkers. They run when the binary is invoked as `ochre-check-rdb` or `ochre-check-aof`
+//! (through links, as in Redis), or with `--check-rdb` or `--check-aof` as the first argument.
 //!
-//! One program, since the tools need the server's own readers and a second one would only be another copy of
-//! them. Files are only read, but for what `--fix` and `--truncate-to-timestamp` say.
+//! They share the server's binary because they need its readers. Only `--fix` and
+//! `--truncate-to-timestamp` modify files.
 //!
-//! Exit code: 0 when all is well or was made so, 1 otherwise. The report goes to the standard output.
+//! Exit code: 0 if the file is valid or was repaired, 1 otherwise. The report goes to the standard
+//! output.
 
 mod aof;
 mod rdb;
@@ -14,23 +15,23 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
-/// The report, line by line.
+/// Line-oriented writer for the report.
 struct Report<W>(W);
 
 impl<W: Write> Report<W> {
     fn line(&mut self, text: &str) {
-        // Whoever closes the output early still gets the exit code.
+        // The exit code is still delivered if stdout was closed early.
         drop(writeln!(self.0, "{text}"));
     }
 
-    /// A question, whose answer is read next.
+    /// Prints a prompt without a newline.
     fn ask(&mut self, text: &str) {
         // As above.
         drop(write!(self.0, "{text}").and_then(|()| self.0.flush()));
     }
 }
 
-/// Runs a tool if that is what the process was started as; `args` begin with the program's name.
+/// Runs a checker if the process was invoked as one. `args[0]` is the program name.
 pub(crate) fn dispatch(args: &[OsString]) -> Option<ExitCode> {
     let (program, rest) = args.split_first()?;
     let name = Path::new(program).file_name()?.to_string_lossy();
@@ -49,7 +50,7 @@ pub(crate) fn dispatch(args: &[OsString]) -> Option<ExitCode> {
     Some(if good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Whether the tool finds nothing wrong with a snapshot.
+/// Whether an RDB file passes the checker.
 #[cfg(test)]
 pub(crate) fn is_good_snapshot(bytes: &[u8]) -> bool {
     rdb::check(bytes, bytes.len() as u64, "", &mut Report(std::io::sink())).is_some()

@@ -1,7 +1,7 @@
-//! `ochre-check-rdb FILE`: walks a snapshot of either family, decodes every value as the server would, and says
-//! what it found; where something is wrong, at which offset, doing what, in which key.
+//! `ochre-check-rdb FILE`: reads a Redis or Valkey RDB file, decodes every value as the server
+//! would, and prints a summary. An error is reported with its offset, operation and key.
 //!
-//! The form of the report is that of the peers' tools, for the scripts that read it.
+//! The output format matches `redis-check-rdb`, for scripts that parse it.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -16,7 +16,7 @@ use crate::host::reason;
 
 const USAGE: &str = "Usage: ochre-check-rdb <rdb-file-name>";
 
-/// The names of the types, by their numbers.
+/// Type names, indexed by RDB type byte.
 const TYPES: [&str; 26] = [
     "string",
     "list-linked",
@@ -46,7 +46,7 @@ const TYPES: [&str; 26] = [
     "hash-listpack-with-expiry",
 ];
 
-/// Runs the tool; whether the file is good.
+/// Runs the tool. Returns true if the file is valid.
 pub(super) fn run<W: Write>(args: &[OsString], report: &mut Report<W>) -> bool {
     let [path] = args else {
         report.line(USAGE);
@@ -63,7 +63,7 @@ pub(super) fn run<W: Write>(args: &[OsString], report: &mut Report<W>) -> bool {
     }
 }
 
-/// What was counted.
+/// Totals for the report.
 #[derive(Debug, Default)]
 struct Counts {
     keys: u64,
@@ -72,8 +72,8 @@ struct Counts {
     functions: u64,
 }
 
-/// Checks a snapshot of at most `bytes` bytes; gives back the reader with what was read behind the snapshot,
-/// or nothing when it is broken.
+/// Checks an RDB of at most `bytes` bytes. Returns the reader and any bytes read past the RDB, or
+/// `None` if it is corrupt.
 pub(super) fn check<R: Read, W: Write>(
     read: R,
     bytes: u64,
@@ -107,12 +107,14 @@ pub(super) fn check<R: Read, W: Write>(
     let offset = reader.offset();
     match reader.checksum() {
         None => {}
-        Some(0) => report.line(&format!("[offset {offset}] Checksum not there: it was disabled")),
+        Some(0) => report.line(&format!(
+            "[offset {offset}] RDB file was saved with checksum disabled: no check performed"
+        )),
         Some(_) => report.line(&format!("[offset {offset}] Checksum OK")),
     }
     if reader.skipped_empty() > 0 {
         let keys = reader.skipped_empty();
-        report.line(&format!("[info] {keys} keys without elements, which are left out"));
+        report.line(&format!("[info] {keys} empty keys skipped"));
     }
     report.line(&format!("[offset {offset}] \\o/ RDB looks OK! \\o/"));
     say_counts(&counts, report);

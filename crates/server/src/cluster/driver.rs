@@ -1,10 +1,11 @@
-//! The loop of the bus: sockets, time, and everything that the machine wants done.
+//! The event loop of the cluster bus: drives sockets and timers, and executes the state machine's
+//! outputs.
 //!
-//! Outputs are carried out one after the other. nodes.conf is written and synced in between, so that no message behind it
-//! tells of anything that a crash could undo.
+//! Outputs are executed in order, including writing and syncing nodes.conf. A later message
+//! therefore never announces state that a crash could undo.
 //!
-//! Limits: [`STRANGERS_MAX`] accepted connections that have not opened yet; queues of messages as
-//! `cluster-link-sendbuf-limit` says.
+//! Limits: [`STRANGERS_MAX`] accepted connections may be in their handshake;
+//! `cluster-link-sendbuf-limit` bounds the send queues.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -29,7 +30,7 @@ use crate::tls::Tls;
 
 const WAKER: Token = Token(usize::MAX);
 
-/// First token of the listeners; those of connections are their numbers.
+/// First listener token. Connections use their link ID as the token.
 const LISTENERS: usize = usize::MAX - 64;
 
 /// Time between two ticks of the machine, in milliseconds.
@@ -44,22 +45,22 @@ const HANDSHAKE: i64 = 10_000;
 /// Bytes read at once.
 const BLOCK: usize = 64 * 1024;
 
-/// Time between two looks whether the server goes on.
+/// Polling interval while DEBUG SLEEP suspends the server.
 const STANDSTILL: Duration = Duration::from_millis(10);
 
-/// Everything that the thread needs of the process.
+/// Dependencies of the bus thread.
 pub(crate) struct Parts {
     pub(crate) clock: &'static Clock,
     pub(crate) tls: &'static Tls,
-    /// The settings of the moment, and a number that changes with them.
+    /// Returns the current settings and their version.
     pub(crate) settings: Box<dyn Fn() -> (u64, Settings) + Send>,
-    /// Whether the whole server is to stand still, as a test of a failover: DEBUG SLEEP.
+    /// Whether DEBUG SLEEP has suspended the whole server, to test a failover.
     pub(crate) stands_still: Box<dyn Fn() -> bool + Send>,
-    /// For identifiers and delays.
+    /// Random seed for IDs and delays.
     pub(crate) seed: u64,
 }
 
-/// See the module's head.
+/// Runs the cluster state machine over real sockets and files.
 pub(crate) struct Driver {
     parts: Parts,
     settings: Settings,
@@ -73,7 +74,7 @@ pub(crate) struct Driver {
     listeners: Vec<Listener>,
     links: BTreeMap<LinkId, Link>,
     next_inbound: LinkId,
-    /// Connections that have ended, which the machine does not know yet.
+    /// Closed connections not yet reported to the state machine.
     lost: VecDeque<LinkId>,
     names: Names,
     answerers: BTreeMap<u64, Answerer>,
@@ -129,7 +130,7 @@ impl Driver {
         })
     }
 
-    /// The way for event loops to reach the thread.
+    /// The handle through which event loops reach the bus thread.
     pub(crate) fn handle(&self) -> Arc<Handle> {
         Arc::clone(&self.handle)
     }
@@ -139,7 +140,7 @@ impl Driver {
         self.server = Some(server);
         std::thread::Builder::new().name("cluster-bus".into()).spawn(move || {
             let error = self.run();
-            // Without its bus the node would be taken for dead, and serve old slots.
+            // Without the bus, other nodes would mark this one failed while it serves stale slots.
             log::warning(&format!("Fatal: the cluster bus has failed: {}", reason(&error)));
             std::process::exit(1);
         })?;
@@ -178,7 +179,7 @@ impl Driver {
         }
     }
 
-    /// Passes changed directives on.
+    /// Forwards configuration changes to the state machine.
     fn take_settings(&mut self) {
         let (version, settings) = (self.parts.settings)();
         if version != self.settings_version {
@@ -214,7 +215,7 @@ impl Driver {
         }
     }
 
-    /// Requests of event loops, and host names that were found.
+    /// Handles event loop requests and resolved host names.
     fn serve_requests(&mut self) {
         for request in self.handle.take() {
             match request {
@@ -254,7 +255,7 @@ impl Driver {
             };
             if self.links.values().filter(|link| !link.is_open()).count() >= STRANGERS_MAX {
                 log::verbose(
-                    "Refusing a connection to the cluster bus: too many wait for their TLS handshake",
+                    "Rejecting a cluster bus connection: too many TLS handshakes are pending",
                 );
                 continue;
             }
@@ -310,7 +311,7 @@ impl Driver {
         }
     }
 
-    /// Opens a connection further, sends what waits, and reads all that came.
+    /// Advances the connection's handshake, sends queued messages and reads all input.
     fn use_link(&mut self, id: LinkId) -> io::Result<()> {
         let Some(link) = self.links.get_mut(&id) else { return Ok(()) };
         if let Some(ends) = link.advance()? {
@@ -341,7 +342,8 @@ impl Driver {
         }
     }
 
-    /// Ends accepted connections whose TLS handshake takes too long. The machine ends its own.
+    /// Closes inbound connections whose TLS handshake timed out. The state machine times out
+    /// outbound ones.
     fn close_overdue(&mut self) {
         let oldest = self.now_ms() - HANDSHAKE;
         self.links
@@ -358,8 +360,8 @@ impl Driver {
         self.report_lost();
     }
 
-    /// Tells the machine of connections that have ended: only after all outputs so far, since those that follow from it
-    /// are newer.
+    /// Reports closed connections to the state machine. Runs after all pending outputs, to keep
+    /// outputs in order.
     fn report_lost(&mut self) {
         while let Some(link) = self.lost.pop_front() {
             let outputs = self.machine.handle(self.parts.clock.now(), Input::Closed { link });
@@ -425,7 +427,7 @@ impl Driver {
 /// Number of [`WAKER`], to match on.
 const WAKER_NUMBER: usize = WAKER.0;
 
-/// Passes on an output that concerns the data.
+/// Forwards a keyspace-related output to the server.
 fn instruct(server: &mut dyn Server, output: Output) {
     match output {
         Output::Follow { ip, port, is_same_shard } => server.follow(&ip, port, is_same_shard),

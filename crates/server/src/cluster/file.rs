@@ -1,9 +1,11 @@
 //! nodes.conf on disk, and the lock against a second server that uses it.
 //!
-//! The file is written beside and renamed, so that there is the old file or the new one whenever the process ends. What other
-//! nodes have been promised is synced, too, the folder included. The rest is not: a slot that moves would wait for the disk
-//! several times. After a loss of power such a file may be empty. So the last one that was synced stays beside it
-//! (`nodes.conf.synced`), and is read in its place. The lock is held on a file of its own (`nodes.conf.lock`), since a rename takes a lock on nodes.conf away.
+//! The file is replaced by an atomic rename, so a process crash leaves either the old or the new
+//! version. State promised to other nodes is also fsynced, along with the directory. Other changes
+//! are not, because a slot migration would wait for the disk several times. An unsynced file may be
+//! empty after a power loss, so the last synced version is kept as a fallback
+//! (`nodes.conf.synced`). The lock is on a separate file (`nodes.conf.lock`), because a rename
+//! would drop a lock on nodes.conf.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
@@ -11,17 +13,17 @@ use std::path::{Path, PathBuf};
 
 use crate::host::reason;
 
-/// See the module's head.
+/// The nodes.conf file, locked for this process.
 #[derive(Debug)]
 pub(super) struct NodesFile {
     path: PathBuf,
-    /// What is at `path` was synced, and has no other name yet.
+    /// The file at `path` is synced but not yet linked as the fallback.
     is_synced: bool,
     /// Locked as long as it is open.
     _lock: File,
 }
 
-/// The path with something behind its name.
+/// Appends `suffix` to the file name.
 fn beside(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(suffix);
@@ -29,7 +31,7 @@ fn beside(path: &Path, suffix: &str) -> PathBuf {
 }
 
 impl NodesFile {
-    /// Locks the file, and gives its text; none if there is no file yet.
+    /// Locks the file and returns its contents, or `None` if it does not exist yet.
     pub(super) fn open(path: &Path) -> Result<(Self, Option<String>), String> {
         let shown = path.display();
         let failed = |error: io::Error| format!("Can't open {shown}: {}", reason(&error));
@@ -58,15 +60,15 @@ impl NodesFile {
         Ok((Self { path: path.to_owned(), is_synced: true, _lock: lock }, text))
     }
 
-    /// Replaces the text; `is_promise`: durably.
+    /// Replaces the contents, durably if `is_promise` is set.
     pub(super) fn write(&mut self, text: &str, is_promise: bool) -> io::Result<()> {
         let temporary = beside(&self.path, &format!(".tmp-{}", std::process::id()));
         if !is_promise && self.is_synced && self.path.exists() {
             let synced = beside(&self.path, ".synced");
-            // There is none yet, or an older one.
+            // The fallback is either missing or outdated.
             drop(fs::remove_file(&synced));
             if fs::hard_link(&self.path, &synced).is_err() {
-                // A file system without links.
+                // The file system does not support hard links.
                 return self.write(text, true);
             }
         }

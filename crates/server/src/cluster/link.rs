@@ -27,19 +27,19 @@ pub(super) struct Ends {
     pub(super) peer: IpAddr,
 }
 
-/// See the module's head.
+/// A non-blocking cluster bus connection with its send queue.
 #[derive(Debug)]
 pub(super) struct Link {
     socket: Socket,
     phase: Phase,
-    /// Time at which it was begun, in milliseconds of the process.
+    /// Creation time, in milliseconds since process start.
     pub(super) began_ms: i64,
     queue: VecDeque<Arc<[u8]>>,
     /// Bytes of the queue's first message that are sent.
     sent: usize,
     /// Bytes of the queue that are not sent.
     pub(super) queued_bytes: u64,
-    /// `queued_bytes` as the machine knows it.
+    /// The value of `queued_bytes` last reported to the state machine.
     pub(super) reported_bytes: u64,
 }
 
@@ -93,7 +93,8 @@ impl Link {
         self.phase == Phase::Open
     }
 
-    /// Goes on with connecting and the handshake. Gives the addresses at the moment at which the connection is open.
+    /// Advances the connect and the handshake. Returns the addresses once, when the connection
+    /// becomes open.
     pub(super) fn advance(&mut self) -> io::Result<Option<Ends>> {
         if self.phase == Phase::Connecting {
             let stream = self.tcp()?;
@@ -110,7 +111,7 @@ impl Link {
             return Ok(None);
         }
         while !self.socket.handshake()? {
-            // Bytes that TLS holds already cause no further event.
+            // Bytes already buffered by TLS trigger no further event.
             if !self.socket.may_hold_more(0, 1) {
                 return Ok(None);
             }
@@ -122,7 +123,8 @@ impl Link {
         Ok(Some(Ends { local: ip(stream.local_addr()?), peer: ip(stream.peer_addr()?) }))
     }
 
-    /// Reads once; none if nothing is there now. Failure: the connection has ended.
+    /// Reads once. Returns `None` if the read would block, and an error if the connection is
+    /// closed.
     pub(super) fn read(&mut self, into: &mut [u8]) -> io::Result<Option<usize>> {
         loop {
             match self.socket.read(into)? {
@@ -157,7 +159,7 @@ impl Link {
                 self.sent = 0;
             }
         }
-        // A rest that TLS holds goes out with the next event of the socket.
+        // Bytes still buffered by TLS are sent on the next socket event.
         self.socket.finish_write().map(drop)
     }
 }

@@ -7,8 +7,9 @@
 //! - [`driver`]: the loop; [`link`](mod@link): connections; [`file`](mod@file): nodes.conf and its lock;
 //! - [`names`]: host names, looked up on a thread of their own; [`settings`]: the machine's configuration.
 //!
-//! Failure: nodes.conf that cannot be read, is in use, or a bus port that is taken stop the start. If nodes.conf cannot be
-//! written later, the process ends, or goes on with `cluster-config-save-behavior best-effort`.
+//! Failure: startup fails if nodes.conf is unreadable or locked, or the bus port is in use. A later
+//! failure to write nodes.conf exits the process, unless `cluster-config-save-behavior` is
+//! `best-effort`.
 
 pub(crate) mod driver;
 mod file;

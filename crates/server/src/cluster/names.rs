@@ -1,6 +1,6 @@
 //! Host names, looked up on a thread of their own: a name server that does not answer must not stop heartbeats.
 //!
-//! Limit: [`WAITING_MAX`] names wait; the machine asks again for those that do not fit.
+//! Limit: the queue holds [`WAITING_MAX`] names. The state machine retries those that are dropped.
 
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -15,7 +15,7 @@ const WAITING_MAX: usize = 1024;
 /// A name with its addresses.
 pub(super) type Found = (String, Vec<IpAddr>);
 
-/// See the module's head.
+/// Asynchronous host name resolver.
 #[derive(Debug)]
 pub(super) struct Names {
     asked: SyncSender<String>,
@@ -47,7 +47,7 @@ impl Names {
         drop(self.asked.try_send(host));
     }
 
-    /// The next answer.
+    /// The next resolved name, if any.
     pub(super) fn next(&self) -> Option<Found> {
         self.found.try_recv().ok()
     }

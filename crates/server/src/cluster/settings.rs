@@ -1,4 +1,4 @@
-//! The configuration of the machine, out of the server's settings.
+//! Derives the cluster state machine's configuration from the server settings.
 
 use ochre_cluster::config::{Announced, Config, Endpoint};
 use ochre_config::Settings;
@@ -19,19 +19,19 @@ pub(super) fn bus_port(settings: &Settings) -> Option<u16> {
     }
 }
 
-/// A word of `cluster-seeds`: host and bus port. One that is malformed is logged and left out.
+/// Parses one `cluster-seeds` item into host and bus port. A malformed item is logged and skipped.
 fn seed(word: &String) -> Option<(String, u16)> {
     let parts = word.rsplit_once(':').and_then(|(host, port)| {
         let host = host.trim_matches(['[', ']']);
         Some((host.to_owned(), port.parse().ok()?))
     });
     if parts.is_none() {
-        log::warning(&format!("Ignoring '{word}' in cluster-seeds: it is not a host and a port"));
+        log::warning(&format!("Ignoring '{word}' in cluster-seeds: expected host:port"));
     }
     parts
 }
 
-/// The settings in the words of the machine.
+/// Converts the settings to the state machine's configuration.
 pub(super) fn config(settings: &Settings, bus_port: u16) -> Config {
     let (cluster, announced) = (&settings.cluster, &settings.cluster.announced);
     Config {

@@ -1,13 +1,14 @@
-//! New connections: taken by loop 0, handed to the loop with the fewest, admitted or refused there.
+//! Accepting connections. Loop 0 accepts and passes each socket to the least loaded event loop,
+//! which admits or rejects it.
 //!
-//! A listener's edge comes once for any number of connections, so what is left after a turn's share is
-//! looked at again in the next turn. When no file can be opened any more (the limit of the process or the
-//! system), the listener is looked at again after a while: connections wait in the kernel meanwhile.
+//! Listeners are edge-triggered, so connections beyond one iteration's quota are accepted in the
+//! next. When file descriptors run out, accepting is retried after a delay, and connections wait in
+//! the kernel's backlog.
 //!
-//! A connection with TLS is a client from the start, as it is in the peers, so that `maxclients` bounds
-//! handshakes too; but it is admitted ([`EventLoop::welcome`]) only when its handshake is done: protected mode
-//! refuses it then, over TLS, and its certificate may name its user. A handshake that is not done in
-//! [`HANDSHAKE_MS`] ends the connection. Peers: only `timeout` does.
+//! As in Redis, a TLS connection counts as a client immediately, so `maxclients` also bounds
+//! handshakes. It is admitted ([`EventLoop::welcome`]) after the handshake: protected mode can then
+//! reject it over TLS, and its certificate may select its user. A handshake times out after
+//! [`HANDSHAKE_MS`]; Redis and Valkey apply only `timeout`.
 
 use std::io;
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
@@ -28,9 +29,9 @@ use crate::connection::Connection;
 use crate::host::reason;
 use crate::tls::user_names;
 
-/// Time for a handshake, in milliseconds: enough for a client far away that tries a few times.
+/// TLS handshake timeout in milliseconds. Allows for a distant client and a few retransmissions.
 const HANDSHAKE_MS: i64 = 10_000;
-/// How long accepting rests after a failure, in milliseconds.
+/// Delay before retrying a failed accept, in milliseconds.
 const REST_MS: i64 = 100;
 
 const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
@@ -40,12 +41,13 @@ interface. To connect from other hosts, either set a password (directive require
 that nobody can reach this server from outside, disable protected mode: with 'CONFIG SET protected-mode no' \
 from the same host, followed by CONFIG REWRITE to keep it so, or with '--protected-mode no' at the start.\r\n";
 
-/// Sockets on their way from the acceptor to a loop, what other threads give back to it, and how many connections the loop has.
+/// An event loop's inbox of new sockets and of state returned by other threads, with its connection
+/// count.
 #[derive(Debug)]
 pub(crate) struct Intake {
     queue: Mutex<(Vec<Socket>, Vec<Returned>)>,
     waker: LoopWaker,
-    /// Connections owned and on their way: the acceptor's measure of load.
+    /// Owned plus queued connections: the acceptor's measure of load.
     load: AtomicU32,
 }
 
@@ -60,18 +62,18 @@ impl Intake {
         self.waker.wake();
     }
 
-    /// Gives back what a thread had when it lost the loop.
+    /// Returns the state that a thread held when its event loop was taken over.
     pub(super) fn give_back(&self, returned: Returned) {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner).1.push(returned);
         self.waker.wake();
     }
 
-    /// Closes what is left, since the server has ended.
+    /// Closes everything still queued, at shutdown.
     pub(crate) fn clear(&self) {
         *self.queue.lock().unwrap_or_else(PoisonError::into_inner) = Default::default();
     }
 
-    /// A connection of the loop has gone.
+    /// Decrements the connection count.
     pub(super) fn left(&self) {
         self.load.fetch_sub(1, Ordering::Relaxed);
     }
@@ -82,7 +84,7 @@ impl EventLoop {
         &self.shared.intakes[usize::from(self.lp.index)]
     }
 
-    /// Takes a turn's share of a listener's connections.
+    /// Accepts up to one iteration's quota of connections from a listener.
     pub(super) fn accept(&mut self, token: usize) {
         self.io.unaccepted.retain(|(other, _)| *other != token);
         let settings = &self.lp.live.settings;
@@ -112,7 +114,7 @@ impl EventLoop {
         self.io.unaccepted.push((token, self.lp.now.unix_ms));
     }
 
-    /// Goes on with listeners whose connections were not all taken by earlier turns.
+    /// Resumes accepting on listeners that earlier iterations did not drain.
     pub(super) fn accept_rest(&mut self) {
         let now = self.lp.now.unix_ms;
         let due = self.io.unaccepted.iter().filter(|(_, at)| *at <= now).map(|(token, _)| *token);
@@ -131,7 +133,7 @@ impl EventLoop {
         for socket in sockets {
             if let Err(error) = self.admit(socket) {
                 intake.left();
-                crate::log::verbose(&format!("Client connection not taken: {error}"));
+                crate::log::verbose(&format!("Dropped a client connection during setup: {error}"));
             }
         }
     }
@@ -178,7 +180,7 @@ impl EventLoop {
         Ok(())
     }
 
-    /// Goes on with the handshake of a connection that has one before it. True when commands may be read.
+    /// Advances a pending TLS handshake. Returns true once commands can be read.
     pub(super) fn shake_hands(&mut self, index: usize) -> bool {
         let Some(Some(connection)) = self.io.connections.get_mut(index) else { return false };
         let Some(until) = connection.handshake_until else { return true };
@@ -196,8 +198,8 @@ impl EventLoop {
                 false
             }
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                // Whoever only looks whether the port is open: nothing to warn of.
-                crate::log::verbose(&format!("Client connection not taken: {error}"));
+                // Probably a port probe, which does not deserve a warning.
+                crate::log::verbose(&format!("Dropped a client connection during setup: {error}"));
                 self.engine.stats(self.lp.index).tls_handshake_failures += 1;
                 self.close(index);
                 false
@@ -209,7 +211,7 @@ impl EventLoop {
         }
     }
 
-    /// Ends a connection that is not to get through its handshake.
+    /// Closes a connection whose handshake failed.
     pub(super) fn refuse_handshake(&mut self, index: usize, why: &str) {
         let Some(Some(connection)) = self.io.connections.get(index) else { return };
         let info = &connection.session.info;
@@ -221,7 +223,7 @@ impl EventLoop {
         self.close(index);
     }
 
-    /// Admits a client whose handshake is done, as what its certificate says it is.
+    /// Admits a client after its handshake, as the user named by its certificate, if any.
     fn welcome(&mut self, index: usize) {
         let Some(Some(connection)) = self.io.connections.get(index) else { return };
         let denied = self.is_denied(&connection.socket);
@@ -243,20 +245,22 @@ impl EventLoop {
         let names = user_names(user, certificate);
         let session = &mut connection.session;
         match ochre_engine::acl::admit_certified(self.engine, session, &names, &self.lp) {
-            Some(_) => crate::log::verbose("TLS: the client's certificate names its user"),
-            None => crate::log::verbose("TLS: the client's certificate names no user"),
+            Some(_) => crate::log::verbose(
+                "TLS: client authenticated as the user named in its certificate",
+            ),
+            None => crate::log::verbose("TLS: client certificate matches no enabled user"),
         }
     }
 
-    /// Protected mode: whether a client may not stay.
+    /// Whether protected mode rejects this client.
     fn is_denied(&self, socket: &Socket) -> bool {
         let open = self.engine.acl.needs_no_password();
         is_denied(&self.lp.live.settings, open, socket.is_local())
     }
 
     fn turn_away(&self, socket: &mut Socket, line: &[u8]) -> io::Result<()> {
-        // The socket's buffer is empty, so a line fits; if it does not, there is nobody to tell. Before its
-        // handshake a client with TLS cannot be told.
+        // The send buffer is empty, so one line fits; errors are ignored. A TLS client cannot
+        // receive anything before its handshake.
         if !socket.is_tls() {
             drop(socket.write(line));
         }

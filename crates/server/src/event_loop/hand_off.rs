@@ -1,24 +1,25 @@
-//! A loop goes on while one of its commands takes long: another thread takes the loop over.
+//! Event loop hand-off: during a slow command, another thread takes over the event loop.
 //!
-//! A thread that runs a command serves no other client. So it first puts all that belongs to the loop ([`Io`]) on the
-//! loop's [`Desk`]. One spare thread, the watchdog, looks at the desks every few milliseconds. A run that it finds again
-//! takes longer than ordinary commands do. The watchdog then takes the loop from the desk and serves it, and the next
-//! spare becomes the watchdog. The first thread finishes its command, sends the connection back to the loop
-//! ([`Returned`]), and becomes a spare itself.
+//! A thread that runs a command cannot serve other clients. It therefore first parks the event
+//! loop's state ([`Io`]) in a shared slot, the [`Desk`]. One spare thread, the watchdog, checks the
+//! slots every few milliseconds. If it sees the same run again, the command is slow: the watchdog
+//! takes over the event loop, and the next spare becomes the watchdog. The original thread finishes
+//! its command, returns the connection ([`Returned`]) and becomes a spare.
 //!
-//! No cost is estimated. So this holds for all commands and scripts, and for the loop's own work on the data: expiry,
-//! eviction, the beginning of a snapshot.
+//! No cost estimate is needed, so this covers all commands, scripts and keyspace maintenance
+//! (expiry, eviction, starting a snapshot).
 //!
-//! **What belongs to whom.** The thread has its stack, its buffers, its interpreter and its [`LoopState`]. The loop has `Io`,
-//! its mailbox, its intake, and the statistics under its number. A connection has its socket, session and output, and is
-//! with one thread at a time.
+//! **Ownership.** The thread has its stack, its buffers, its interpreter and its [`LoopState`]. The
+//! loop has `Io`, its mailbox, its intake, and the statistics under its number. A connection has
+//! its socket, session and output, and belongs to one thread at a time.
 //!
 //! **Invariants**
-//! - A loop has one owner, and its desk knows which thread that is. A thread that has lost its loop holds an empty `Io`, and
-//!   touches neither the mailbox nor the intake but to give back what it has.
-//! - What may wait for a shard's lock, or take long, runs while the loop lies on its desk.
-//! - What is left to do in a turn lies in `Io`, never on a thread's stack, when a run begins.
-//! - What arrives for a connection that is away waits in the loop ([`Away`]), in order, until it is back.
+//! - An event loop has one owner, recorded in its slot. A thread that lost its loop holds an empty
+//!   `Io`, and uses the mailbox and intake only to return its state.
+//! - Work that may block on a shard lock or be slow runs only while the event loop is parked.
+//! - When a run starts, the iteration's remaining work is in `Io`, never on the thread's stack.
+//! - Events and messages for a connection held by another thread are queued in order ([`Away`])
+//!   until it returns.
 //!
 //! **Limits.** There are up to [`SPARES_MAX`] threads more than loops. When all of them are busy, a loop waits for its
 //! command. DEBUG SLEEP stops the whole server, as in the peers, so that a failover can be tried out: then no loop
@@ -42,28 +43,29 @@ use crate::connection::{Connection, Next, Traffic};
 use crate::instance;
 use crate::maintenance::Maintenance;
 
-/// Threads that there are beside one for each loop, at the most.
+/// Maximum number of threads beyond one per event loop.
 const SPARES_MAX: usize = 16;
-/// Threads without a loop that are kept for the next time.
+/// Idle spare threads kept for reuse.
 const SPARES_KEPT: usize = 3;
-/// Time between two looks at the desks.
+/// The watchdog's polling interval.
 const LOOK: Duration = Duration::from_millis(4);
-/// The same while a run is known to be long.
+/// The watchdog's polling interval while a run is known to be slow.
 const LOOK_AGAIN: Duration = Duration::from_millis(1);
-/// Processor time since the first look, in nanoseconds, that tells a long command from a thread that lost its processor.
+/// CPU nanoseconds since the first check that distinguish a slow command from a preempted thread.
 const WORK_NS: u64 = 500_000;
-/// Looks after which a run is long although its thread has not worked: it waits for a lock or a disk.
+/// Checks after which a run counts as slow without using CPU, as when blocked on a lock or the
+/// disk.
 const PATIENCE: u32 = 5;
-/// Looks without any client's command before the watchdog sleeps.
+/// Consecutive checks without client commands before the watchdog sleeps.
 const QUIET: u32 = 25;
-/// Time between two looks whether a server that stands still may go on.
+/// Polling interval while DEBUG SLEEP suspends the server.
 const STANDSTILL: Duration = Duration::from_millis(1);
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What lies on a loop's desk.
+/// The state parked in an event loop's hand-off slot.
 #[derive(Default)]
 pub(super) struct Laid {
     io: Box<Io>,
@@ -71,21 +73,21 @@ pub(super) struct Laid {
     away: Option<usize>,
 }
 
-/// A loop's desk, and what is said about the loop beside it.
+/// An event loop's hand-off slot and the flags shared with the watchdog.
 #[derive(Default)]
 struct Place {
     desk: Desk<Laid>,
-    /// Times that the loop lay there for a client.
+    /// Number of times the event loop was parked to run client commands.
     client_runs: AtomicU64,
-    /// The kernel's number of the thread that has the loop.
+    /// Kernel thread ID of the event loop's owner.
     thread: AtomicI32,
-    /// The watchdog sleeps, and is to be woken for the next client.
+    /// The watchdog is asleep; the next client command must wake it.
     unwatched: AtomicBool,
-    /// The command under way takes long: it says so itself.
+    /// The running command has declared itself slow.
     is_long: AtomicBool,
 }
 
-/// The threads of all loops, and the loops' desks.
+/// The thread pool and hand-off slots of all event loops.
 pub(crate) struct Crew {
     places: Vec<Place>,
     /// Held by the watchdog. The other spares wait for it.
@@ -93,10 +95,10 @@ pub(crate) struct Crew {
     watchdog: Mutex<Option<Thread>>,
     /// Threads that have no loop and run no command.
     spares: AtomicUsize,
-    /// All threads.
+    /// Total number of threads.
     count: AtomicUsize,
     handles: Mutex<Vec<JoinHandle<()>>>,
-    /// Why a loop has ended without being told to.
+    /// The error that stopped an event loop unexpectedly.
     failure: Mutex<Option<io::Error>>,
 }
 
@@ -130,7 +132,7 @@ impl Crew {
         }
     }
 
-    /// Why a loop has ended without being told to, if one has.
+    /// Takes the error that stopped an event loop unexpectedly, if any.
     pub(crate) fn take_failure(&self) -> Option<io::Error> {
         lock(&self.failure).take()
     }
@@ -142,7 +144,7 @@ impl Crew {
         }
     }
 
-    /// A loop's command takes long. The watchdog need not find out.
+    /// Notifies the watchdog that an event loop's current command is slow.
     pub(crate) fn hurry(&self, event_loop: u16) {
         if let Some(place) = self.places.get(usize::from(event_loop)) {
             place.is_long.store(true, Ordering::Relaxed);
@@ -150,17 +152,18 @@ impl Crew {
         }
     }
 
-    /// Has the next command of a client wake the watchdog. False when a command is under way.
+    /// Arranges for the next client command to wake the watchdog. Returns false if a command is
+    /// running.
     fn may_rest(&self) -> bool {
         self.places.iter().all(|place| {
-            // In this order: a command that begins now sees the mark, or is seen here.
+            // Order matters: a command that starts now either sees the flag or is seen here.
             place.unwatched.store(true, Ordering::SeqCst);
             !place.desk.look().1
         })
     }
 }
 
-/// What a thread has beside the loop: lent to what it runs.
+/// Per-thread resources, borrowed by the work that the thread runs.
 pub(crate) struct Hands<'t> {
     pub(crate) engine: &'static Engine,
     pub(crate) shared: &'static Shared,
@@ -169,10 +172,10 @@ pub(crate) struct Hands<'t> {
     pub(crate) traffic: &'t mut Traffic,
 }
 
-/// What a thread gives back to a loop that it has lost meanwhile.
+/// State that a thread returns to an event loop after a takeover.
 #[derive(Default)]
 pub(super) struct Returned {
-    /// With its index, and whether it is to be closed.
+    /// The connection's index, the connection, and whether to close it.
     connection: Option<(usize, Box<Connection>, bool)>,
     maintenance: Option<Box<Maintenance>>,
     attention: Vec<u64>,
@@ -186,27 +189,27 @@ impl std::fmt::Debug for Returned {
     }
 }
 
-/// What has come for a connection that another thread has.
+/// Events and messages queued for a connection that another thread holds.
 #[derive(Default)]
 pub(super) struct Away {
     messages: VecDeque<Message>,
     read: bool,
     write: bool,
     closed: bool,
-    /// It is to be closed.
+    /// Close the connection when it returns.
     is_doomed: bool,
-    /// The server's role when it went.
+    /// The role version when the connection left.
     role_version: u64,
 }
 
-/// What the watchdog knows of a loop.
+/// The watchdog's observations of one event loop.
 #[derive(Default, Clone, Copy)]
 struct Seen {
     runs: u64,
     client_runs: u64,
-    /// Looks at the same run after the first.
+    /// Number of repeated sightings of the same run.
     looks: u32,
-    /// Processor time of the thread at the first of them, in nanoseconds.
+    /// The thread's CPU time at the first of those sightings, in nanoseconds.
     used_ns: u64,
 }
 
@@ -264,7 +267,7 @@ impl EventLoop {
         &self.shared.crew.places[usize::from(self.lp.index)]
     }
 
-    /// Whether this thread has its loop, and no other.
+    /// Whether this thread still owns its event loop.
     #[inline]
     pub(super) fn has_loop(&self) -> bool {
         self.io.poll.is_some()
@@ -289,14 +292,15 @@ impl EventLoop {
             let lp = LoopState::new(self.engine, 0, self.lp.bin.clone(), seed);
             if let Err(error) = Self::spare(self.engine, self.shared, lp).start() {
                 crate::log::warning(&format!(
-                    "No thread could be started for slow commands: {error}"
+                    "Failed to start a spare thread: {error}. Slow commands may delay other \
+                     clients."
                 ));
             }
         }
         taken
     }
 
-    /// Looks at the desks until there is a loop to take over; false when the server ends.
+    /// Polls the hand-off slots until an event loop needs a takeover. Returns false at shutdown.
     fn watch(&mut self) -> bool {
         let crew = &self.shared.crew;
         let mut all = vec![Seen::default(); crew.places.len()];
@@ -343,7 +347,7 @@ impl EventLoop {
         false
     }
 
-    /// Takes a loop from its desk, if that run still goes on.
+    /// Takes over a parked event loop if `run` is still in progress.
     fn take_over(&mut self, index: usize, run: u64) -> bool {
         let desk = &self.shared.crew.places[index].desk;
         let Some(owner) = desk.take_over(&mut self.laid, run) else { return false };
@@ -358,7 +362,8 @@ impl EventLoop {
         true
     }
 
-    /// Runs something while the loop lies on its desk. An error: another thread has the loop by now.
+    /// Runs a closure with the event loop parked. Returns `Err` if another thread took over
+    /// meanwhile.
     fn step_aside<R>(
         &mut self,
         away: Option<usize>,
@@ -370,7 +375,7 @@ impl EventLoop {
         place.is_long.store(false, Ordering::Relaxed);
         place.desk.lay_down(&mut self.laid);
         if away.is_some() {
-            // Only the loop's thread counts.
+            // Only the owning thread writes this counter.
             let runs = place.client_runs.load(Ordering::Relaxed);
             place.client_runs.store(runs + 1, Ordering::Relaxed);
             if place.unwatched.load(Ordering::SeqCst) {
@@ -387,8 +392,9 @@ impl EventLoop {
         Ok(result)
     }
 
-    /// Runs something with a connection, such as its commands, while the loop lies on its desk. None: there is no such
-    /// connection, or another thread has the loop by now, and gets the connection back.
+    /// Runs a closure on a connection with the event loop parked. Returns `None` if the connection
+    /// does not exist, or if another thread took over; the connection is then returned to that
+    /// thread.
     pub(super) fn lend(
         &mut self,
         index: usize,
@@ -419,8 +425,8 @@ impl EventLoop {
         }
     }
 
-    /// Does the loop's own work on the data while the loop lies on its desk. What it knows of the data is away then, and
-    /// the work begins again when it is back.
+    /// Runs keyspace maintenance with the event loop parked. After a takeover, maintenance pauses
+    /// until its state is returned.
     pub(super) fn work_aside(&mut self, work: impl FnOnce(&mut Maintenance, &mut Hands<'_>)) {
         let Some(mut maintenance) = self.io.maintenance.take() else { return };
         match self.step_aside(None, |hands| work(&mut maintenance, hands)) {
@@ -442,7 +448,7 @@ impl EventLoop {
         self.own_intake().give_back(returned);
     }
 
-    /// Takes back what another thread had when this one took over the loop.
+    /// Reintegrates the state that the previous owner held at the takeover.
     pub(super) fn take_back(&mut self, returned: Returned) {
         self.io.attention.extend(returned.attention);
         self.io.replicas.extend(returned.new_replicas);
@@ -452,7 +458,7 @@ impl EventLoop {
         }
         let Some((index, mut connection, close)) = returned.connection else { return };
         let away = self.io.away.remove(&index).unwrap_or_default();
-        // The loop has worked off its lists without it.
+        // The event loop drained its lists while the connection was away.
         connection.dirty = false;
         let client = connection.session.id();
         if let Some(place) = self.io.connections.get_mut(index) {
@@ -466,7 +472,7 @@ impl EventLoop {
             let Away { read, write, closed, .. } = away;
             self.io.ready.push_back(Ready { token: index, read, closed, write });
         }
-        // They are older than all others.
+        // These messages predate all queued ones.
         for message in away.messages.into_iter().rev() {
             self.io.messages.push_front(message);
         }
@@ -476,7 +482,8 @@ impl EventLoop {
         self.after_run(index, close || away.is_doomed);
     }
 
-    /// Notes what a socket is ready for while its connection is away. False when it is here.
+    /// Records a readiness event for a connection held by another thread. Returns false if it is
+    /// local.
     pub(super) fn note_away(&mut self, ready: Ready) -> bool {
         let Some(away) = self.io.away.get_mut(&ready.token) else { return false };
         away.read |= ready.read;
@@ -485,13 +492,14 @@ impl EventLoop {
         true
     }
 
-    /// Has a connection that is away closed when it is back. False when it is here.
+    /// Marks a connection held by another thread for closing. Returns false if it is local.
     pub(super) fn doom_away(&mut self, index: usize) -> bool {
         let away = self.io.away.get_mut(&index);
         away.map(|away| away.is_doomed = true).is_some()
     }
 
-    /// Keeps what a message says to connections that are away; gives the rest of it.
+    /// Queues the parts of a message addressed to connections held by other threads, and returns
+    /// the rest.
     #[cold]
     pub(super) fn keep_for_away(&mut self, message: Message) -> Option<Message> {
         match message {
@@ -519,7 +527,7 @@ impl EventLoop {
                 clients.retain(|&client| {
                     let is_here = self.away_client(client).is_none();
                     if !is_here {
-                        // Its thread looks there before each reply.
+                        // The thread that holds the connection checks this before each reply.
                         mailbox.keep(client, names.clone(), cause);
                     }
                     is_here
@@ -548,7 +556,7 @@ impl EventLoop {
         away.get_mut(by_id.get(&client)?)
     }
 
-    /// While DEBUG SLEEP has the server stand still, so does this loop.
+    /// Blocks while DEBUG SLEEP suspends the server.
     #[cold]
     pub(super) fn stand_still(&self) {
         while self.engine.following.is_halted() && !self.engine.stopping.load(Ordering::Relaxed) {

@@ -1,4 +1,4 @@
-//! What a client may take: pending output, memory, time without a word.
+//! Client limits: output buffer, memory and idle timeout.
 //!
 //! Memory (`maxmemory-clients`): each connection's bytes are counted whenever it was read or written; each
 //! loop keeps the sum of its own and publishes it once a turn. About every 100 ms, and as soon as its own sum
@@ -21,38 +21,38 @@ use ochre_engine::session::{ClientInfo, FLAG_NO_EVICT, FLAG_PUBSUB};
 
 use super::{EventLoop, shown};
 
-/// Growth of a loop's sum that is looked at at once, in bytes.
+/// Growth of an event loop's client memory, in bytes, that triggers an immediate check.
 const GROWTH: i64 = 64 << 10;
-/// Time between two looks otherwise, in milliseconds.
+/// Interval between regular client memory checks, in milliseconds.
 const LOOK_MS: i64 = 100;
-/// Seconds after which an idle client's rooms are given back. Peers shrink them after 2 to 5 seconds.
+/// Idle seconds before a client's spare buffers are freed. Redis and Valkey use 2 to 5 seconds.
 const IDLE_S: i64 = 5;
 
 /// A loop's sum of its clients' memory, and when it was last compared with the limit.
 #[derive(Debug, Default)]
 pub(super) struct MemoryWatch {
     sum: i64,
-    /// The sum at the last look, or the smallest since.
+    /// The total at the last check, or its minimum since.
     looked_at: i64,
     looked_ms: i64,
 }
 
 impl MemoryWatch {
-    /// A connection that was counted with so many bytes has gone.
+    /// Subtracts a closed connection's bytes.
     pub(super) fn forget(&mut self, bytes: usize) {
         self.sum -= bytes as i64;
     }
 }
 
-/// All memory of a client, as CLIENT LIST shows it. In this order: a command on its way from the unread
-/// bytes to the queue of MULTI is seen once or not at all by another loop, but never twice.
+/// A client's total memory, as in CLIENT LIST. The load order ensures that a command moving from
+/// the query buffer to the MULTI queue is never counted twice.
 pub(super) fn memory_of(info: &ClientInfo) -> u64 {
     let queued = info.multi_bytes.load(Ordering::Acquire);
     queued + info.memory.load(Ordering::Acquire)
 }
 
-/// Whether output may not stay as it is. `since` is when it went above the soft limit, `now` the
-/// present, in seconds.
+/// Whether pending output violates the limit. `since` is when the soft limit was first exceeded;
+/// times are in seconds.
 fn is_over(limit: &OutputLimit, pending: u64, since: &mut Option<i64>, now: i64) -> bool {
     let reaches = |bytes: u64| bytes > 0 && pending >= bytes;
     let soft = if reaches(limit.soft_bytes) {
@@ -65,7 +65,7 @@ fn is_over(limit: &OutputLimit, pending: u64, since: &mut Option<i64>, now: i64)
 }
 
 impl EventLoop {
-    /// Whether a client that does not take its output is to be closed; says so in the log.
+    /// Whether a client must be closed for exceeding its output buffer limit. Logs the reason.
     pub(super) fn is_over_output_limit(&mut self, index: usize) -> bool {
         let Some(Some(connection)) = self.io.connections.get_mut(index) else { return false };
         let listens = connection.session.info.has_flag(FLAG_PUBSUB);
@@ -96,13 +96,14 @@ impl EventLoop {
         self.io.memory.sum += bytes as i64 - connection.counted as i64;
         connection.counted = bytes;
         let info = &connection.session.info;
-        // Queued commands are shown beside it, and added by whoever wants all.
+        // Queued commands are reported separately and added by `memory_of`.
         let queued = info.multi_bytes.load(Ordering::Relaxed);
         info.memory.store((bytes as u64).saturating_sub(queued), Ordering::Release);
         info.output_bytes.store(connection.output.pending() as u64, Ordering::Relaxed);
     }
 
-    /// At the end of a turn: publishes the sum, and compares all sums with the limit when that is due.
+    /// Publishes this loop's client memory after an iteration, and checks the global limit when
+    /// due.
     pub(super) fn watch_memory(&mut self) {
         let sums = &self.shared.client_memory;
         let sum = self.io.memory.sum;
@@ -125,8 +126,8 @@ impl EventLoop {
     /// Closes the largest clients until the others fit; `published` is the sum of all loops' sums.
     #[cold]
     fn evict_clients(&mut self, published: i64, limit: i64) {
-        // Added up anew: other loops may have closed clients since they published their sums, and those
-        // that are on their way out, by this loop's or another's decision, count no more.
+        // Recompute the total: other loops may have closed clients since publishing, and clients
+        // that are already closing do not count.
         let mut clients: Vec<(u64, Arc<ClientInfo>)> = self
             .engine
             .clients
@@ -136,7 +137,7 @@ impl EventLoop {
             .map(|info| (memory_of(&info), info))
             .collect();
         let listed: i64 = clients.iter().map(|(bytes, _)| *bytes as i64).sum();
-        // What is closed for a moment's peak is closed for good: the smaller sum decides.
+        // Eviction is irreversible, so use the smaller total and ignore a transient peak.
         let mut excess = listed.min(published) - limit;
         clients.retain(|(_, info)| !info.has_flag(FLAG_NO_EVICT));
         clients.sort_by_key(|(bytes, info)| (Reverse(*bytes), info.id));
@@ -160,8 +161,8 @@ impl EventLoop {
         }
     }
 
-    /// Once a second: closes clients that have been idle for too long or do not read, gives back the
-    /// rooms of idle ones, and brings sizes up to date for CLIENT LIST.
+    /// Once a second: closes clients that have been idle for too long or do not read, frees the
+    /// spare buffers of idle ones, and brings sizes up to date for CLIENT LIST.
     pub(super) fn inspect_clients(&mut self) {
         let now = self.lp.now.unix_ms / 1000;
         let timeout = self.lp.live.settings.timeout_s as i64;
@@ -170,7 +171,7 @@ impl EventLoop {
             if let Some(import) = &connection.session.import
                 && !import.is_over()
             {
-                // The source gives up without it, and so does this node.
+                // Both the source and this node abort the migration without heartbeats.
                 if now - import.heard_s() > self.lp.live.settings.repl_timeout_ms / 1000 {
                     self.close(index);
                     continue;

@@ -1,4 +1,4 @@
-//! What reaches a client without its asking: published messages, invalidations, lines of MONITOR.
+//! Push messages: pub/sub deliveries, invalidations and MONITOR output.
 
 use std::sync::atomic::Ordering;
 
@@ -10,7 +10,7 @@ use ochre_resp::{Protocol, Reply};
 use super::EventLoop;
 
 impl EventLoop {
-    /// Delivers a message that is encoded for RESP2: its first byte is the mark of an array.
+    /// Delivers a RESP2-encoded message, whose first byte is the array marker.
     pub(super) fn deliver(&mut self, clients: &[u64], bytes: &[u8]) {
         for client in clients {
             let Some(&index) = self.io.by_id.get(client) else { continue };
@@ -26,7 +26,7 @@ impl EventLoop {
         }
     }
 
-    /// Tells clients that what they cache is stale.
+    /// Sends invalidation messages to tracking clients.
     pub(super) fn invalidate(&mut self, clients: &[u64], names: &Names, cause: Cause) {
         for &client in clients {
             let Some(&index) = self.io.by_id.get(&client) else { continue };
@@ -64,7 +64,7 @@ impl EventLoop {
     }
 }
 
-/// The client that invalidations should go to has gone: the one that tracks is told once.
+/// Notifies a tracking client, once, that its redirect target has disconnected.
 fn note_broken(session: &mut Session, target: u64, out: &mut Vec<u8>) {
     let Some(tracking) = &mut session.tracking else { return };
     tracking.broken = true;

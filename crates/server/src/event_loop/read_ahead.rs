@@ -1,8 +1,9 @@
-//! Several clients with one small command each: their keys are fetched together.
+//! Batched key prefetch across clients that each send one small command.
 //!
-//! A look-up waits two or three times for memory, which is a quarter of the time of a GET that comes alone. Within a
-//! pipeline the waits overlap (`ochre_engine::pipeline`); here they do for clients that are ready in the same turn. The next
-//! sockets are read before their turn comes, and their bytes wait in their connections.
+//! A lookup incurs two or three cache misses, a large part of the cost of an unpipelined GET.
+//! Within a pipeline the engine overlaps them; this module does the same for clients that are ready
+//! in the same iteration. Upcoming sockets are read early, and their bytes are buffered in their
+//! connections.
 
 use ochre_engine::ahead::{fetch_keys, first_key};
 
@@ -13,7 +14,7 @@ use crate::listening::FIRST_TOKEN;
 const AHEAD: usize = 16;
 
 impl EventLoop {
-    /// Reads the next of the sockets that are ready; how many it has looked at.
+    /// Reads the next ready sockets early. Returns the number examined.
     pub(super) fn read_ahead(&mut self) -> usize {
         if self.io.ready.len() < 2 {
             return 1;

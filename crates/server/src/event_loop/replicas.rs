@@ -1,13 +1,13 @@
-//! Feeding this loop's replicas: first the snapshot, block by block from its file or as it is made, then the log.
+//! Sending to this event loop's replicas: first the RDB, from a file or streamed, then the
+//! replication log.
 //!
-//! A replica holds a position in the log, which is pinned there; nothing is copied for it beyond what its
-//! socket takes next. One that falls behind by more than its class of client-output-buffer-limit allows is
-//! closed, its snapshot sent or not. The file of a snapshot has no name any more when it is sent, so that nothing
-//! is left behind whatever happens.
+//! Each replica pins its position in the log; only the next chunk for its socket is copied. A
+//! replica that lags beyond its `client-output-buffer-limit` is disconnected, even during the RDB
+//! transfer. The RDB file is unlinked before it is sent, so it is never left behind.
 //!
-//! A snapshot that is sent as it is made is held up by its slowest replica: one that takes nothing for
-//! repl-timeout is closed. After it, the log follows when the replica has said that it is loaded, as with
-//! the peers: until then its first acknowledgement could not be told from an answer to what follows.
+//! A diskless transfer runs at the speed of its slowest replica; one that stalls for `repl-timeout`
+//! is disconnected. As in Redis, the command stream starts only after the replica acknowledges the
+//! load. Otherwise its first acknowledgement would be ambiguous.
 
 use std::io::Read;
 use std::sync::atomic::Ordering;
@@ -24,25 +24,27 @@ use super::{EventLoop, Shared};
 use crate::connection::Connection;
 use crate::log;
 
-/// Bytes that one replica's output is filled to.
+/// Target size of a replica's output buffer.
 const FILL: usize = 256 << 10;
-/// Times that one replica is filled and written in one turn.
+/// Maximum fill-and-write rounds per replica and iteration.
 const ROUNDS: usize = 16;
-/// Bytes of the log that a busy loop gathers for replicas at the most, and for how long.
+/// Maximum log bytes that a busy event loop batches before sending to replicas.
 const GATHERED: u64 = 64 << 10;
-/// See [`GATHERED`].
+/// Maximum batching delay before sending to replicas, in nanoseconds.
 const GATHERED_NS: u64 = 1_000_000;
 
 impl EventLoop {
-    /// A snapshot for a replica is ready, or has failed.
+    /// Starts sending a replica its snapshot, or handles the snapshot's failure.
     pub(super) fn start_stream(&mut self, client: u64, snapshot: Option<Snapshot>) {
         let Some(&index) = self.io.by_id.get(&client) else {
-            // It went before the cut, which pinned the log for it.
+            // The replica disconnected before the snapshot cut, which pinned the log for it.
             self.engine.log.unpin(client);
             return;
         };
         let Some(snapshot) = snapshot else {
-            log::warning("SYNC failed: no snapshot could be taken");
+            log::warning(
+                "SYNC failed: could not create the RDB snapshot. Disconnecting the replica.",
+            );
             self.close(index);
             return;
         };
@@ -70,9 +72,9 @@ impl EventLoop {
         };
     }
 
-    /// Near the end of a turn: what the log got goes to the replicas, of this loop and of others. A busy loop
-    /// gathers a little first, since writing to a socket costs as much as several commands; one that found
-    /// nothing to do (`quiet`) keeps nothing back.
+    /// Propagates new log data to the replicas of all event loops. A busy loop batches first,
+    /// because a socket write costs as much as several commands. An idle loop (`quiet`) sends
+    /// immediately.
     pub(super) fn pass_on(&mut self, quiet: bool, now_ns: u64) {
         self.io.gathering = !quiet && !self.io.feeding && self.may_gather(now_ns);
         if !self.io.gathering {
@@ -81,7 +83,7 @@ impl EventLoop {
         }
     }
 
-    /// Whether the log has got something since replicas were last fed, but little, and not long ago.
+    /// Whether unsent log data is small and recent enough to keep batching.
     fn may_gather(&self, now_ns: u64) -> bool {
         let replicas = &self.engine.replicas;
         if replicas.count() == 0 || replicas.are_awaited() {
@@ -107,7 +109,8 @@ impl EventLoop {
 
     /// Fills and writes one replica's output until it takes no more; true when it could take more.
     fn feed(&mut self, index: usize) -> bool {
-        // What the backlog may hold is no reason to close anyone: it would come back and ask for the same.
+        // Never disconnect for a lag that the backlog covers: the replica would reconnect and
+        // request the same data.
         let settings = &self.lp.live.settings;
         let limit = match settings.output_limits[CLASS_REPLICA].hard_bytes {
             0 => 0,
@@ -118,7 +121,10 @@ impl EventLoop {
         for _ in 0..ROUNDS {
             let Some(Some(connection)) = self.io.connections.get_mut(index) else { return false };
             if connection.session.replica.as_ref().is_some_and(|state| state.epoch != epoch) {
-                log::notice("The history has another name: a replica is closed to learn it");
+                log::notice(&format!(
+                    "Replication ID changed: disconnecting replica {} so that it resynchronizes",
+                    connection.session.info.addr
+                ));
                 self.close(index);
                 return false;
             }
@@ -149,7 +155,8 @@ impl EventLoop {
         true
     }
 
-    /// Closes a replica that is too far behind while nothing of the log can be sent to it; whether it was.
+    /// Disconnects a replica that lags too far while the log cannot be sent to it. Returns true if
+    /// it did.
     fn cut_off_when_behind(&mut self, index: usize, limit: u64) -> bool {
         let Some(Some(connection)) = self.io.connections.get(index) else { return false };
         let Some(state) = &connection.session.replica else { return false };
@@ -163,7 +170,8 @@ impl EventLoop {
             return false;
         }
         log::warning(&format!(
-            "Replica {} is {behind} bytes behind, above client-output-buffer-limit: it is closed",
+            "Disconnecting replica {}: it is {behind} bytes behind, above \
+             client-output-buffer-limit. Raise the replica limit if this recurs.",
             name(&state.replica)
         ));
         self.close(index);
@@ -183,8 +191,8 @@ impl EventLoop {
         self.engine.replicas.wake_loops(self.engine, Some(self.lp.index));
     }
 
-    /// About once a second: closes replicas that have not been heard of for repl-timeout, and sends those that
-    /// wait for a snapshot a sign of life.
+    /// Once a second: disconnects replicas silent for `repl-timeout`, and sends keepalives to those
+    /// awaiting a snapshot.
     pub(super) fn tend_replicas(&mut self) {
         let now_ms = self.lp.now.unix_ms;
         let timeout_ms = self.lp.live.settings.repl_timeout_ms;
@@ -205,7 +213,7 @@ impl EventLoop {
                 ));
                 self.close(index);
             } else if streams && connection.stuck && now_ms - state.took_ms > timeout_ms {
-                // It holds up the others that take the same snapshot.
+                // A stalled replica delays all others that share the snapshot.
                 log::warning(&format!(
                     "Disconnecting timedout replica (full sync): {}",
                     name(replica)
@@ -218,14 +226,14 @@ impl EventLoop {
         }
     }
 
-    /// About every ten seconds: a PING in the stream tells replicas that the primary lives.
+    /// Appends a periodic PING to the replication stream as a heartbeat.
     pub(super) fn ping_replicas(&mut self) {
         let now_ms = self.lp.now.unix_ms;
         let period_ms = self.lp.live.settings.replica_ping_ms;
         let rests = self.engine.failover.is_on() || self.engine.holds_writes();
         if self.engine.replicas.count() == 0 || self.lp.follows || rests {
-            // A replica passes its primary's on, and before a failover the log is to come to rest.
-            // The first PING comes a whole period after the first replica.
+            // A replica forwards its primary's PINGs, and the log must not grow during a failover.
+            // The first PING is sent one full period after the first replica connects.
             self.io.pinged_ms = now_ms;
             return;
         }
@@ -247,13 +255,13 @@ pub(super) fn keep_log(engine: &Engine, shared: &Shared, lp: &LoopState) {
     }
     let _all = engine.shards.lock_all();
     if engine.replicas.count() == 0 && !shared.aof.is_on() {
-        log::notice("Replication backlog freed: no replica came for repl-backlog-ttl");
+        log::notice("Replication backlog freed: no replica connected within repl-backlog-ttl");
         engine.stop_log();
     }
 }
 
-/// Appends up to `room` bytes of what a replica is to get next; how many there were. An error: the
-/// file cannot be read, or the log has moved on.
+/// Appends up to `room` bytes of a replica's pending data and returns the count. Fails if the file
+/// is unreadable or the log no longer holds the position.
 fn fill(
     engine: &Engine,
     state: &mut ReplicaState,
@@ -280,7 +288,7 @@ fn fill(
             Taken::Bytes(_) => {}
             Taken::Failed => {
                 log::warning(&format!(
-                    "The snapshot of replica {} has failed: its link is closed",
+                    "Disconnecting replica {}: its RDB transfer failed",
                     name(&state.replica)
                 ));
                 return Err(());
@@ -309,14 +317,14 @@ fn fill(
     Ok(filled)
 }
 
-/// A replica counts as one from here on, although it has to load its snapshot first.
+/// Marks a replica as online, although it still has to load the RDB.
 fn show_online(replica: &Replica, now_ms: i64) {
     replica.acknowledged_ms.store(now_ms, Ordering::Relaxed);
     replica.in_bulk.store(false, Ordering::Relaxed);
     replica.online.store(true, Ordering::Relaxed);
 }
 
-/// All of a snapshot that was sent as it was made is with the replica's output.
+/// Finishes a diskless transfer once the whole RDB is in the replica's output.
 fn end_stream(state: &mut ReplicaState, now_ms: i64) {
     show_online(&state.replica, now_ms);
     if state.rdb_only {
@@ -325,13 +333,13 @@ fn end_stream(state: &mut ReplicaState, now_ms: i64) {
     }
     state.supply = Supply::Acknowledgement { came: false };
     log::notice(&format!(
-        "Streamed replica with replica {} (socket). Waiting for REPLCONF ACK from replica to enable \
-         streaming",
+        "Streamed RDB transfer with replica {} succeeded (socket). Waiting for REPLCONF ACK from \
+         replica to enable streaming",
         name(&state.replica)
     ));
 }
 
-/// A replica in a line of the log.
+/// Formats a replica for log messages.
 fn name(replica: &Replica) -> String {
     format!("{}:{}", replica.ip, replica.port.load(Ordering::Relaxed))
 }

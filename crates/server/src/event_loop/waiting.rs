@@ -1,10 +1,10 @@
-//! Clients that wait: in a blocking command, or for the end of CLIENT PAUSE.
+//! Clients that are blocked in a command or paused by CLIENT PAUSE.
 //!
 //! A wait ends by a writer's reply (through the mailbox), by its time-out, by CLIENT UNBLOCK, or with the
 //! pause; then the commands that the client sent meanwhile run.
 //!
-//! Whatever asks the shards of a client's keys runs with the connection lent out ([`super::hand_off`]), since their locks
-//! may be held for long.
+//! Operations on a client's shards run with the event loop parked ([`super::hand_off`]), because
+//! the locks may be held for a long time.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -22,7 +22,7 @@ use ochre_resp::Reply;
 use super::{EventLoop, Hands};
 use crate::connection::{Connection, Next};
 
-/// Ends a client's wait, which somebody has claimed, and runs what it sent meanwhile.
+/// Unblocks a client whose waiter is already claimed, and runs its buffered commands.
 fn end_wait(
     connection: &mut Connection,
     hands: &mut Hands<'_>,
@@ -42,7 +42,7 @@ fn end_wait(
     go_on(connection, hands)
 }
 
-/// Runs what a client sent while it waited, unless it still waits.
+/// Runs a client's buffered commands unless it is still blocked.
 fn go_on(connection: &mut Connection, hands: &mut Hands<'_>) -> io::Result<Next> {
     if !connection.session.is_waiting() {
         connection.run_pending(hands.engine, hands.lp, hands.traffic)?;
@@ -51,7 +51,7 @@ fn go_on(connection: &mut Connection, hands: &mut Hands<'_>) -> io::Result<Next>
 }
 
 impl EventLoop {
-    /// Ends a client's wait, which somebody has claimed, and runs what it sent meanwhile.
+    /// Unblocks a client whose waiter is already claimed, and runs its buffered commands.
     pub(super) fn finish_wait(
         &mut self,
         client: u64,
@@ -66,7 +66,7 @@ impl EventLoop {
         self.run_for(client, |connection, hands| end_wait(connection, hands, answer));
     }
 
-    /// Runs something with a client's connection, unless it is about to be closed.
+    /// Runs a closure on a client's connection, unless the connection is closing.
     fn run_for(
         &mut self,
         client: u64,
@@ -82,7 +82,7 @@ impl EventLoop {
         }
     }
 
-    /// Acts on a round of a MIGRATE that is over. It may delete keys: while writes are held back it waits.
+    /// Completes a MIGRATE round. Deferred while writes are paused, because it may delete keys.
     pub(super) fn migrated(&mut self, round: Box<Round>) {
         if self.engine.pause(self.lp.now.unix_ms) != Pause::Off {
             self.io.put_off.push(Message::Migrated(round));
@@ -90,7 +90,7 @@ impl EventLoop {
         }
         let client = round.client();
         if !self.io.by_id.contains_key(&client) {
-            // What the target has got is still to be deleted here.
+            // Keys that reached the target must still be deleted locally.
             self.work_aside(|_, hands| drop(migrate::finish(hands.engine, hands.lp, *round)));
             return;
         }
@@ -122,18 +122,19 @@ impl EventLoop {
         });
     }
 
-    /// Ends a wait that has run out of time, unless somebody has ended it already.
+    /// Times out a blocked client, unless it was already unblocked.
     fn time_out(&mut self, client: u64) {
         let Some(&index) = self.io.by_id.get(&client) else { return };
         let Some(Some(connection)) = self.io.connections.get(index) else { return };
         if connection.handshake_until.is_some() {
-            self.refuse_handshake(index, "it takes too long");
+            self.refuse_handshake(index, "TLS handshake timed out");
         } else if connection.session.info.claim_wait() {
             self.unblock(client, false);
         }
     }
 
-    /// The server has become a replica: what clients wait for will not come by other clients any more.
+    /// Unblocks clients after the server becomes a replica, because no client write can serve them
+    /// now.
     fn end_waits(&mut self) {
         const TEXT: &str = "UNBLOCKED force unblock from blocking operation, instance state changed \
                             (master -> replica?)";
@@ -151,7 +152,8 @@ impl EventLoop {
         }
     }
 
-    /// The map of the cluster has changed: ends waits for keys, and subscriptions to channels, that other nodes have now.
+    /// After a slot map change, ends blocking commands and subscriptions for slots that moved to
+    /// other nodes.
     pub(super) fn follow_cluster(&mut self) {
         for index in 0..self.io.connections.len() {
             let Some(Some(connection)) = self.io.connections.get_mut(index) else { continue };
@@ -170,14 +172,14 @@ impl EventLoop {
             }
         }
         if !self.has_loop() {
-            // The thread that has the loop by now looks at all of them again.
+            // The event loop's new owner rechecks all clients.
             self.engine.tell(self.lp.index, Message::ClusterChanged);
         }
-        // What waits for the gate may have to go elsewhere.
+        // Paused commands may now need a redirect.
         self.resume_paused();
     }
 
-    /// Sees to the clients that commands of this turn blocked or paused.
+    /// Handles the clients that were blocked or paused in this iteration.
     pub(super) fn look_after(&mut self) {
         if self.lp.role_version != self.io.role_version {
             self.io.role_version = self.lp.role_version;
@@ -258,8 +260,8 @@ impl EventLoop {
         }
     }
 
-    /// Closes the connections that wait or watch: their keys' shards forget them first. What was put off is looked at with
-    /// the other messages.
+    /// Closes blocked or watching connections after unregistering them from their shards. Also
+    /// requeues deferred messages.
     pub(super) fn catch_up(&mut self) {
         while let Some(index) = self.io.unclosed.pop() {
             let Some(Some(connection)) = self.io.connections.get(index) else { continue };

@@ -1,7 +1,9 @@
-//! The source's thread of an atomic migration of slots: see [`ochre_engine::cluster::moves`], which has the protocol.
+//! The source side of atomic slot migration. [`ochre_engine::cluster::moves`] describes the
+//! protocol.
 //!
-//! One thread for each move. It speaks to the client port of the target, sends a sign of life every second, and gives up when
-//! the target says nothing for `repl-timeout`, when the move is cancelled, or when anything is out of order.
+//! Each migration has one thread, which connects to the target's client port and sends a heartbeat
+//! every second. It aborts on cancellation, on any error, or when the target is silent for
+//! `repl-timeout`.
 
 use std::io;
 use std::sync::Arc;
@@ -16,12 +18,12 @@ use crate::clock::Clock;
 use crate::tls::Tls;
 use crate::{instance, log};
 
-/// Bytes of changes after which writes are held back, unless the configuration says otherwise.
+/// Default lag threshold, in bytes, for pausing writes before the hand-over.
 const LAG: usize = 64 << 10;
-/// Rounds of changes after which writes are held back in any case.
+/// Maximum catch-up rounds before writes are paused regardless of lag.
 const ROUNDS: usize = 100;
 
-/// Starts the thread of a move.
+/// Spawns the thread for one migration.
 pub(crate) fn start(
     engine: &'static Engine,
     tls: &'static Tls,
@@ -50,7 +52,7 @@ struct Export {
     job: Arc<Move>,
     exporter: Exporter,
     target: NodeClient,
-    /// When a sign of life was last sent, in Unix milliseconds.
+    /// Time of the last heartbeat, in Unix milliseconds.
     told_ms: i64,
 }
 
@@ -112,12 +114,12 @@ impl Export {
         self.engine.live().0.settings.repl_timeout_ms.max(1000)
     }
 
-    /// Time for the target to take what is sent, or to answer.
+    /// Timeout for sending to the target or awaiting its reply.
     fn patience(&self) -> Duration {
         Duration::from_millis(self.timeout_ms().unsigned_abs())
     }
 
-    /// The next thing that the target says, if it comes soon.
+    /// Waits briefly for the target's next message.
     fn hear(&mut self) -> Result<Option<Value>, String> {
         let said = self.target.hear()?;
         if said.is_some() {
@@ -126,7 +128,7 @@ impl Export {
         Ok(said)
     }
 
-    /// Whether to go on; sends a sign of life when it is time.
+    /// Checks for abort conditions and sends a heartbeat if one is due.
     fn look(&mut self) -> Result<(), String> {
         if self.job.is_cancelled() {
             return Err("Cancelled by an administrator".into());
@@ -136,19 +138,19 @@ impl Export {
         }
         let now_ms = self.now_ms();
         if now_ms - self.job.heard_s() * 1000 > self.timeout_ms() {
-            return Err("The target says nothing".into());
+            return Err("No response from the target within repl-timeout".into());
         }
         if now_ms - self.told_ms >= 1000 {
             self.say("ACK")?;
         }
-        let view = self.engine.cluster.handle().ok_or("There is no cluster")?.view();
+        let view = self.engine.cluster.handle().ok_or("Cluster mode is disabled")?.view();
         match self.job.slots().all(|slot| view.is_mine(slot)) {
             true => Ok(()),
-            false => Err("The slots have another owner".into()),
+            false => Err("This node no longer owns the slots".into()),
         }
     }
 
-    /// Waits until the target says `word`. `meanwhile` runs between two looks.
+    /// Waits for the target to send `word`, calling `meanwhile` between polls.
     fn await_word(
         &mut self,
         word: &str,
@@ -159,7 +161,10 @@ impl Export {
             meanwhile(self)?;
             let Some(said) = self.hear()? else { continue };
             if let Value::Error(text) = &said {
-                return Err(format!("The target refuses: {}", String::from_utf8_lossy(text)));
+                return Err(format!(
+                    "The target rejected the migration: {}",
+                    String::from_utf8_lossy(text)
+                ));
             }
             let last = said.items().and_then(<[Value]>::last).and_then(Value::bytes);
             if last.is_some_and(|last| last.eq_ignore_ascii_case(word.as_bytes())) {
@@ -168,7 +173,7 @@ impl Export {
         }
     }
 
-    /// Sends what has changed; how many bytes there were.
+    /// Sends pending changes and returns their size in bytes.
     fn send_changes(&mut self) -> Result<usize, String> {
         let changes = self.exporter.changes(self.clock.now())?;
         if !changes.is_empty() {
@@ -204,7 +209,7 @@ impl Export {
         result
     }
 
-    /// The end of the move, while nothing writes to the slots.
+    /// Completes the migration while writes to the slots are paused.
     fn hand_over(&mut self) -> Result<(), String> {
         let patience_ms = 2 * self.engine.live().0.settings.cluster.manual_failover_timeout_ms;
         let until_ms = self.now_ms() + patience_ms;
@@ -212,24 +217,24 @@ impl Export {
         self.set("failover-paused");
         self.say("PAUSED")?;
         self.await_word("REQUEST-FAILOVER", |export| match export.now_ms() > until_ms {
-            true => Err("The target does not take the slots".into()),
+            true => Err("Timed out waiting for the target to request the slots".into()),
             false => Ok(()),
         })?;
         self.set("failover-granted");
         self.say("FAILOVER-GRANTED")?;
-        let handle = self.engine.cluster.handle().ok_or("There is no cluster")?;
+        let handle = self.engine.cluster.handle().ok_or("Cluster mode is disabled")?;
         let (job, target) = (Arc::clone(&self.job), self.job.target);
         while self.now_ms() <= until_ms {
             let view = handle.view();
             if job.slots().all(|slot| view.owner(slot).is_some_and(|owner| owner.id == target)) {
                 return Ok(());
             }
-            // Whether it closes the connection or not: from here on only its claim counts.
+            // Only the target's slot claim matters now, even if it closes the connection.
             drop(self.hear());
             std::thread::sleep(Duration::from_millis(1));
         }
-        Err("The target was to take the slots, and has not said so in time. Writes may be lost if it has \
-             taken them"
+        Err("Timed out waiting for the target to confirm that it owns the slots. Writes may be \
+             lost if it has taken them"
             .into())
     }
 }

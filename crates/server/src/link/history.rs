@@ -1,9 +1,9 @@
-//! Which history the data of a file belongs to: how a server goes on after a restart without a snapshot.
+//! Restores the replication ID and offset from an RDB file, to avoid a full resync after a restart.
 //!
-//! A file names the history and the offset of its cut, and the database that is selected there. A replica goes
-//! on from there. A primary begins a history of its own, and remembers that up to this offset it is the same as
-//! the old one, so that its replicas may go on. That holds only if loading changed nothing: when keys were past
-//! their time and left out, the replicas would never hear of it, so they have to take a snapshot.
+//! The file records the replication ID, offset and selected database at its snapshot cut. A replica
+//! resumes from there. A primary takes a new ID and keeps the old one as valid up to that offset,
+//! so its replicas can resync partially. This requires that loading changed nothing: if expired
+//! keys were skipped, replicas would miss the deletions and need a full resync.
 
 use std::fs::File;
 use std::io::Read;
@@ -16,19 +16,19 @@ use ochre_rdb::{Item, RdbReader, ReadOptions};
 
 use crate::log;
 
-/// What a file says of its data.
+/// Replication metadata of an RDB file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Origin {
-    /// The history's name.
+    /// The replication ID.
     pub(crate) id: Option<String>,
-    /// The offset at the cut.
+    /// The replication offset at the snapshot cut.
     pub(crate) offset: Option<u64>,
-    /// The database that is selected there.
+    /// The database selected at that offset.
     pub(crate) db: u16,
 }
 
 impl Origin {
-    /// Takes what stands at the start of a file; what cannot be read says nothing.
+    /// Reads the metadata from the file header. Unreadable fields stay unset.
     pub(crate) fn read(file: impl Read) -> Self {
         let mut origin = Self::default();
         let Ok(mut reader) = RdbReader::new(file, ReadOptions::default()) else { return origin };
@@ -45,7 +45,7 @@ impl Origin {
     }
 }
 
-/// At the start, before data is loaded: the primary that the configuration names.
+/// Sets the configured primary at startup, before data is loaded.
 pub(crate) fn take_primary(engine: &'static Engine) {
     let configured = {
         let config = engine.config.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
@@ -57,7 +57,7 @@ pub(crate) fn take_primary(engine: &'static Engine) {
     }
 }
 
-/// At the start, after a file was loaded and before anything changes: goes on with its history.
+/// Adopts a file's replication ID and offset at startup, after loading and before any write.
 pub(crate) fn take_up(engine: &'static Engine, path: &Path) {
     let Ok(file) = File::open(path) else { return };
     let Origin { id: Some(id), offset: Some(offset), db } = Origin::read(file) else { return };
@@ -65,9 +65,11 @@ pub(crate) fn take_up(engine: &'static Engine, path: &Path) {
     if engine.following.is_on() {
         engine.log.restart_at(offset, Some(db));
         engine.replicas.join_history(id);
-        // The link's thread turns it over to the primary's bytes; nothing is written before.
+        // The link thread feeds the log from the primary; nothing is written before that.
         engine.log.follow();
-        log::notice(&format!("The data is a replica's, up to offset {offset}"));
+        log::notice(&format!(
+            "Loaded replication state from the RDB: a partial resync can start at offset {offset}"
+        ));
     } else if engine.saves.state().expired_keys == 0 {
         engine.log.restart_at(offset, None);
         engine.log.turn_on();

@@ -1,18 +1,18 @@
-//! The conversations of MIGRATE with its targets: one thread for each target that keys go to.
+//! MIGRATE connections: one thread per target.
 //!
-//! A thread has one connection, takes one round after another ([`Round`]), and posts each back to its
-//! loop. After [`IDLE`] without a round it closes the connection and ends; so a connection that is kept
-//! is exactly a thread that waits, and at most [`TARGETS`] are. Rounds for one target queue up behind each
-//! other, for several they go on side by side; how many there are at all is bounded by the engine.
+//! Each thread owns one connection, processes one [`Round`] at a time and posts it back to its
+//! event loop. It exits after [`IDLE`] without work. There are at most [`TARGETS`] threads. Rounds
+//! for one target run in order, and different targets run concurrently. The engine bounds the total
+//! number of rounds.
 //!
-//! A kept connection may have been closed by the target meanwhile, which shows only when it is used: a
-//! round that was not answered at all on such a connection is tried once more on a new one.
+//! The target may have closed a cached connection. A round that gets no reply at all on one is
+//! retried once on a new connection.
 //!
-//! With `tls-cluster yes` connections have TLS, as in the peers; one that was made before that changed is not used
-//! again.
+//! As in Redis, `tls-cluster yes` enables TLS. Connections opened before that directive changed are
+//! not reused.
 //!
-//! Failure: whatever goes wrong is said in the round ([`Broken`]), with the answers that came before. Each
-//! wait for the target (to connect, to take bytes, to answer) ends after the command's time-out.
+//! Failure: errors are recorded in the round ([`Broken`]) along with earlier replies. The command's
+//! timeout applies to each connect, write and read.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -31,17 +31,17 @@ use crate::host::reason;
 use crate::tls::Tls;
 use crate::{instance, log};
 
-/// How long a connection is kept.
+/// Idle timeout of a cached connection.
 const IDLE: Duration = Duration::from_secs(10);
-/// Targets at one time.
+/// Maximum number of concurrent targets.
 const TARGETS: usize = 64;
-/// The longest line that a target answers.
+/// Maximum length of a reply line.
 const LINE_MAX: u64 = 64 << 10;
 
 /// Host and port of a target.
 type Address = (String, u16);
 
-/// The threads, by their targets. The lock is a leaf.
+/// The MIGRATE threads, keyed by target. The lock is a leaf.
 #[derive(Debug, Default)]
 pub(crate) struct Movers {
     queues: Mutex<BTreeMap<Address, Sender<Box<Round>>>>,
@@ -57,7 +57,7 @@ impl Movers {
         self.queues().clear();
     }
 
-    /// Threads, each with its connection.
+    /// Number of threads, and thus of cached connections.
     pub(crate) fn count(&self) -> usize {
         self.queues().len()
     }
@@ -72,7 +72,8 @@ impl Movers {
         let address = (round.target.host.clone(), round.target.port);
         let mut queues = self.queues();
         let left = match queues.get(&address) {
-            // A thread that waits takes its queue out of the map first: this one is listened to.
+            // An idle thread removes its queue from the map before exiting, so this queue has a
+            // receiver.
             Some(queue) => queue.send(round).err().map(|error| error.0),
             None if queues.len() >= TARGETS => Some(round),
             None => {
@@ -115,11 +116,11 @@ struct Mover {
     wire: Option<Wire>,
 }
 
-/// A connection, and what the target knows of it.
+/// A connection to a target, with its session state.
 struct Wire {
     stream: BufReader<Stream>,
     login: Option<Login>,
-    /// The selected database; none: it is new, and nobody has logged in.
+    /// The selected database; `None` on a new, unauthenticated connection.
     db: Option<i64>,
 }
 
@@ -131,7 +132,7 @@ impl Mover {
         }
     }
 
-    /// The next round; none when the thread is to end, which nobody knows any more then.
+    /// Waits for the next round. `None` means that the thread is unregistered and must exit.
     fn next(&mut self, rounds: &Receiver<Box<Round>>) -> Option<Box<Round>> {
         match rounds.recv_timeout(IDLE) {
             Ok(round) => Some(round),
@@ -161,7 +162,7 @@ impl Mover {
         round.broken = broken;
     }
 
-    /// Says everything and hears the answers.
+    /// Sends the round's commands and reads the replies.
     fn attempt(&mut self, round: &mut Round) -> Result<(), Broken> {
         let target = Arc::clone(&round.target);
         let is_tls = self.engine.live().0.settings.tls.cluster;
@@ -201,7 +202,7 @@ impl Mover {
     }
 }
 
-/// Puts TLS over a connection when it is wanted; the handshake takes as long as any wait for the target may.
+/// Wraps a connection in TLS if configured. The usual timeout applies to the handshake.
 fn over(
     engine: &Engine,
     tls: Option<&Tls>,
@@ -221,7 +222,7 @@ fn over(
     Ok(stream)
 }
 
-/// Connects to another server. An error: the reason.
+/// Connects to another server.
 pub(super) fn dial(
     engine: &Engine,
     tls: Option<&Tls>,
@@ -238,13 +239,13 @@ fn connect(
     patience: Duration,
 ) -> Result<Stream, (Broken, String)> {
     let failed = |error: io::Error| (Broken::Connecting, reason(&error));
-    let mut why = "the host has no address".to_owned();
+    let mut why = "the host name resolves to no address".to_owned();
     let live = engine.live().0;
     let source = live.settings.bind_source.as_deref();
     for address in address.to_socket_addrs().map_err(failed)? {
         match outgoing::connect(&address, source, patience) {
             Ok(tcp) => {
-                // Without it small moves take longer, and nothing else.
+                // A failure only slows down small migrations.
                 drop(tcp.set_nodelay(true));
                 return over(engine, tls, tcp, patience).map_err(failed);
             }
@@ -255,7 +256,7 @@ fn connect(
 }
 
 impl Wire {
-    /// Connects; failure: what the client is told, and why.
+    /// Connects to the target. The error holds the client-facing failure and its cause.
     fn open(engine: &Engine, tls: Option<&Tls>, target: &Target) -> Result<Self, (Broken, String)> {
         let address = (target.host.as_str(), target.port);
         let stream = connect(engine, tls, address, target.timeout)?;
@@ -272,7 +273,7 @@ impl Wire {
         self.stream.get_mut().write_all(bytes).map_err(|_| Broken::Writing)
     }
 
-    /// One line: an error without its mark, or anything else.
+    /// Reads one reply line. An error reply becomes the inner `Err`, without its `-` prefix.
     fn hear(&mut self) -> Result<Result<(), String>, Broken> {
         let mut line = Vec::new();
         let mut limited = self.stream.by_ref().take(LINE_MAX);

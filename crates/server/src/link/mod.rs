@@ -1,12 +1,12 @@
 //! Links to other servers, each driven by a thread of its own.
 //!
 //! - [`replica`]: to the primary that this server follows;
-//! - [`transfer`]: the snapshot that a primary sends, into the keyspace;
+//! - [`transfer`]: loads the RDB that a primary sends;
 //! - [`migrate`]: to targets of MIGRATE;
-//! - [`export`]: to the node that gets slots of this one;
+//! - [`export`]: to the target of a slot migration;
 //! - [`node`]: to other nodes of the cluster, command by command;
-//! - [`stream`]: what these talk over, with TLS or without;
-//! - [`history`]: which history the data of a file belongs to, at the start.
+//! - [`stream`]: the TCP or TLS transport;
+//! - [`history`]: restores the replication ID and offset at startup.
 
 pub(crate) mod export;
 pub(crate) mod history;
@@ -24,8 +24,8 @@ use ochre_keyspace::lazyfree::{self, Bin};
 use crate::event_loop::Shared;
 use crate::instance;
 
-/// Starts the thread of the link to a primary, which waits until there is one, and the one that frees what it
-/// drops.
+/// Spawns the replica link thread, which idles until a primary is set, and a thread that frees its
+/// discarded data.
 pub(crate) fn start(engine: &'static Engine, shared: &'static Shared) -> io::Result<()> {
     let (bin, queue) = Bin::with_thread();
     instance::spawn("link-free", move || lazyfree::drain(&queue))?;

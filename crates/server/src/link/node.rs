@@ -1,4 +1,4 @@
-//! A connection to the client port of another node of the cluster, for a thread that waits for its answers.
+//! A blocking connection to the client port of another cluster node.
 
 use std::io::{Read, Write};
 use std::time::Duration;
@@ -13,9 +13,9 @@ use super::stream::{Stream, is_silence};
 use crate::host::reason;
 use crate::tls::Tls;
 
-/// Time for the node's port to answer.
+/// Timeout for reaching the node.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Longest wait for a reply before the caller looks at the rest.
+/// Read timeout, after which control returns to the caller.
 const LOOK: Duration = Duration::from_millis(20);
 
 /// Sends a command to a node and waits for the answer.
@@ -30,7 +30,7 @@ pub(crate) fn ask(
     NodeClient::connect(engine, tls, node)?.ask(&request, PATIENCE)
 }
 
-/// See the module's head. All errors are texts that say why.
+/// A blocking client of another cluster node. Errors are readable messages.
 pub(super) struct NodeClient {
     stream: Stream,
     parser: ReplyParser,
@@ -44,8 +44,8 @@ impl NodeClient {
         tls: &'static Tls,
         node: &NodeId,
     ) -> Result<Self, String> {
-        let view = engine.cluster.handle().ok_or("There is no cluster")?.view();
-        let node = view.node(node).ok_or("The node is not known any more")?;
+        let view = engine.cluster.handle().ok_or("Cluster mode is disabled")?.view();
+        let node = view.node(node).ok_or("The node is no longer in the cluster")?;
         let settings = engine.live().0.settings.clone();
         let has_tls = settings.tls.cluster && node.tls_port > 0;
         let port = if has_tls { node.tls_port } else { node.port };
@@ -62,17 +62,19 @@ impl NodeClient {
         Ok(client)
     }
 
-    /// Sends bytes. The node may be busy with what it has got.
+    /// Sends bytes, waiting up to `patience` for a busy node.
     pub(super) fn send(&mut self, bytes: &[u8], patience: Duration) -> Result<(), String> {
         self.stream.tcp().set_write_timeout(Some(patience)).map_err(|error| reason(&error))?;
         self.stream.write_all(bytes).map_err(|error| format!("Sending failed: {}", reason(&error)))
     }
 
-    /// The next reply, if it comes soon.
+    /// Waits briefly for the next reply.
     pub(super) fn hear(&mut self) -> Result<Option<Value>, String> {
         loop {
-            let (taken, value) =
-                self.parser.next(&self.input).map_err(|error| format!("The node says {error}"))?;
+            let (taken, value) = self
+                .parser
+                .next(&self.input)
+                .map_err(|error| format!("Protocol error from the node: {error}"))?;
             self.input.drain(..taken);
             if value.is_some() {
                 return Ok(value);
@@ -94,9 +96,10 @@ impl NodeClient {
         for _ in 0..patience.as_millis() / LOOK.as_millis() {
             if let Some(value) = self.hear()? {
                 let refusal = value.error().map(|text| String::from_utf8_lossy(text).into_owned());
-                return refusal.map_or(Ok(value), |text| Err(format!("The node refuses: {text}")));
+                return refusal
+                    .map_or(Ok(value), |text| Err(format!("Error reply from the node: {text}")));
             }
         }
-        Err("The node does not answer".into())
+        Err("Timed out waiting for the node's reply".into())
     }
 }

@@ -1,24 +1,27 @@
-//! The thread of the link to the primary that this server follows.
+//! The replica link thread, which replicates from this server's primary.
 //!
-//! It waits for a primary ([`ochre_engine::following`]), sees the loops into their new part, and then connects,
-//! converses ([`ochre_replication::link`]), takes a snapshot in ([`super::transfer`]) and follows the stream, again
-//! and again until the primary is another one. All of this is one thread with a blocking socket whose reads
-//! end after [`PATIENCE`], so that it looks at the time and at what others want several times a second.
+//! The thread waits until a primary is set ([`ochre_engine::following`]) and the event loops have
+//! adopted the replica role. It then connects, handshakes ([`ochre_replication::link`]), loads the
+//! RDB ([`super::transfer`]) and applies the stream, reconnecting until the primary changes. The
+//! socket is blocking with a read timeout of [`PATIENCE`], so timers and requests are checked
+//! several times a second.
 //!
-//! **Keeping up.** One read takes up to [`BLOCK`] bytes; all complete commands of it run as one batch, sixteen at
-//! a time with their keys prefetched, on this thread and without a hand-over. What comes meanwhile waits in the
-//! kernel's buffer. So the stream is applied at the pace of one event loop that is sent pipelined commands
-//! without replies, which is more than one core of a primary writes; loops that serve readers run beside it.
+//! **Keeping up.** One read takes up to [`BLOCK`] bytes; all complete commands of it run as one
+//! batch, sixteen at a time with their keys prefetched, on this thread and without a hand-over.
+//! Further data waits in the kernel's buffer. So the stream is applied at the pace of one event
+//! loop that is sent pipelined commands without replies, which is more than one core of a primary
+//! writes; loops that serve readers run concurrently.
 //!
 //! **After each batch**, in this order: the append-only file is written, as a loop does at the end of its turn;
 //! loops with replicas of our own are woken; an acknowledgement goes out when the primary asked for one.
 //!
-//! With `tls-replication yes` the connection has TLS: the handshake takes `repl-timeout` at most, and the port that
-//! is announced is that of TLS, if there is one. A change of that directive, or of certificates, is for the next link.
+//! With `tls-replication yes` the link uses TLS. `repl-timeout` bounds the handshake, and the TLS
+//! port is announced if there is one. Changes to that directive or to certificates apply to the
+//! next connection.
 //!
-//! Failure: whatever goes wrong is logged, the link is closed, and a new one is tried: at once, or after [`RETRY`]
-//! if this one did not last. What was applied stays, and the next link goes on from there. A transaction of which
-//! the end did not come is dropped with the link, and comes again from its start.
+//! Failure: any error is logged and closes the link. The thread reconnects immediately, or after
+//! [`RETRY`] if the link was short-lived, and resumes from the applied offset. An incomplete
+//! transaction is discarded and received again from its start.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -43,49 +46,49 @@ use crate::event_loop::Shared;
 use crate::host::reason;
 use crate::log;
 
-/// Longest wait for bytes before other things are looked at.
+/// Read timeout, after which timers and requests are checked.
 const PATIENCE: Duration = Duration::from_millis(100);
-/// Longest wait for a connection.
+/// Connect timeout.
 const CONNECT: Duration = Duration::from_secs(5);
-/// How long a link lasts that was no vain attempt.
+/// Minimum link lifetime for an immediate reconnect, in milliseconds.
 const SETTLED_MS: i64 = 100;
-/// Time between two attempts.
+/// Delay between connection attempts.
 const RETRY: Duration = Duration::from_secs(1);
-/// Time between two looks whether all loops know their new part.
+/// Polling interval while event loops adopt the new role.
 const STEP: Duration = Duration::from_millis(1);
-/// Time between two looks whether a server that stands still goes on.
+/// Polling interval while DEBUG SLEEP suspends the server.
 const HALT: Duration = Duration::from_millis(20);
-/// Bytes of the stream that are taken in while writes are paused; what is more waits with the primary.
+/// Maximum stream bytes buffered while writes are paused. The primary holds the rest.
 const PAUSED_MAX: usize = 64 << 20;
 /// Bytes read at once.
 const BLOCK: usize = 256 << 10;
-/// Room for the stream that is kept between batches.
+/// Input buffer capacity retained between batches.
 const ROOM: usize = 1 << 20;
-/// The number of the loop that the link's client belongs to: none.
+/// Placeholder event loop index for the link's pseudo-client.
 const NO_LOOP: u16 = u16::MAX;
 
-/// What the thread works with.
+/// Resources of the link thread.
 pub(super) struct Wire {
     pub(super) engine: &'static Engine,
     pub(super) shared: &'static Shared,
     pub(super) bin: Bin,
 }
 
-/// Why a link is over.
+/// The reason a link ended.
 #[derive(Debug)]
 pub(super) enum Broken {
-    /// The primary is another one, or the process ends.
+    /// The primary changed, or the server is shutting down.
     Void,
-    /// For this reason.
+    /// The connection was lost.
     Lost(String),
-    /// The primary refuses, for this reason.
+    /// The primary rejected the replica.
     Refused(String),
 }
 
 impl std::fmt::Display for Broken {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Broken::Void => f.write_str("the primary is another one"),
+            Broken::Void => f.write_str("the primary changed or the server is shutting down"),
             Broken::Lost(why) | Broken::Refused(why) => f.write_str(why),
         }
     }
@@ -106,12 +109,13 @@ impl From<Failure> for Broken {
     }
 }
 
-/// See the module's head.
+/// State of the replica link thread across connections.
 pub(super) struct Follower {
     wire: Wire,
-    /// The version of the role that was acted on.
+    /// The last role version handled.
     version: u64,
-    /// The data is that of the history up to the log's end; none: not looked at yet.
+    /// Whether the data matches the log's end offset, allowing a partial resync; `None` if not yet
+    /// determined.
     resumable: Option<bool>,
 }
 
@@ -147,7 +151,7 @@ impl Follower {
             let ended = self.attempt(&primary, down_since_ms);
             let was_linked = engine.following.is_linked();
             let lasted_ms = self.wire.shared.clock.now().unix_ms - began_ms;
-            // A link that did its work is made anew at once.
+            // Reconnect immediately after a link that worked.
             pause = if was_linked && lasted_ms >= SETTLED_MS { Duration::ZERO } else { RETRY };
             if let Err(Broken::Lost(why) | Broken::Refused(why)) = &ended {
                 let what = if was_linked { "Connection with master lost" } else { "MASTER sync" };
@@ -163,21 +167,21 @@ impl Follower {
         }
     }
 
-    /// The server that was to take over from this one refuses: because it has done so already, which its
-    /// answer did not say before the link broke, or for another reason.
+    /// Handles a rejection by the failover target. The target may already be promoted, if the link
+    /// broke before its earlier reply.
     fn hand_over_refused(&self, why: &str) {
         let engine = self.wire.engine;
         if !engine.failover.is_in_progress() {
             return;
         }
         if why.contains("can't be sent to a master") {
-            engine.failover.end(engine, "Failover complete: the target is a primary");
+            engine.failover.end(engine, "Failover complete: the target is now a primary");
         } else {
             engine.failover.refused(engine, why);
         }
     }
 
-    /// Shows that there is no link.
+    /// Publishes the link status as down.
     fn show(&self, down_since_ms: i64) {
         self.wire.engine.following.show(self.version, |view| {
             view.state = LinkState::Connect;
@@ -186,8 +190,8 @@ impl Follower {
         });
     }
 
-    /// Waits until no loop writes any more, and turns the log over to the primary. False when the primary is
-    /// another one by then.
+    /// Waits until no event loop writes, then switches the log to follow the primary. Returns false
+    /// if the primary changed meanwhile.
     fn step_down(&mut self, version: u64) -> bool {
         let engine = self.wire.engine;
         while !engine.following.all_loops_know(version) {
@@ -234,7 +238,7 @@ impl Follower {
         let given = |text: &[u8]| Some(text.to_vec()).filter(|text| !text.is_empty());
         let who = Introduction {
             port: match replica.announce_port {
-                // Whoever reaches this server by the addresses of links uses TLS, too.
+                // Servers that use the announced address also connect with TLS.
                 0 if settings.tls.replication && settings.tls.port != 0 => settings.tls.port,
                 0 => wire.shared.listening.port(),
                 port => port,
@@ -285,7 +289,7 @@ impl Follower {
                 return Err(Broken::Void);
             }
             match shared.clock.now().unix_ms > end_ms {
-                true => Err(Broken::Lost("the TLS handshake takes too long".to_owned())),
+                true => Err(Broken::Lost("handshake timed out".to_owned())),
                 false => Ok(()),
             }
         });
@@ -300,7 +304,7 @@ impl Follower {
 }
 
 fn connect(primary: &Primary, source: Option<&str>) -> Result<TcpStream, Broken> {
-    let mut failure = Broken::Lost("the host has no address".to_owned());
+    let mut failure = Broken::Lost("the host name resolves to no address".to_owned());
     let addresses: Vec<SocketAddr> =
         (primary.host.as_str(), primary.port).to_socket_addrs()?.collect();
     for address in addresses {
@@ -335,15 +339,15 @@ fn pseudo_client(engine: &Engine, stream: &TcpStream, now_s: i64) -> ClientInfo 
 /// One connection with the primary.
 pub(super) struct Conversation<'w> {
     pub(super) wire: &'w Wire,
-    /// The version of the role that it is for.
+    /// The role version that this connection belongs to.
     pub(super) version: u64,
-    /// See [`Follower`].
+    /// Whether a partial resync is possible.
     pub(super) resumable: &'w mut bool,
     stream: Stream,
     link: Link,
-    /// To be sent.
+    /// Bytes to send.
     out: Vec<u8>,
-    /// Received, and not consumed yet.
+    /// Bytes received but not yet consumed.
     input: Vec<u8>,
     block: Box<[u8]>,
     info: Arc<ClientInfo>,
@@ -354,7 +358,7 @@ impl Conversation<'_> {
         self.wire.shared.clock.now().unix_ms
     }
 
-    /// Whether anybody wants this link to end.
+    /// Fails if the link has been asked to close.
     fn check(&self) -> Result<(), Broken> {
         let engine = self.wire.engine;
         let over = engine.stopping.load(Ordering::Relaxed);
@@ -367,7 +371,7 @@ impl Conversation<'_> {
         Ok(())
     }
 
-    /// What is due whatever the primary says.
+    /// Runs the link's periodic tasks.
     pub(super) fn pulse(&mut self) -> Result<(), Broken> {
         self.check()?;
         let engine = self.wire.engine;
@@ -385,11 +389,11 @@ impl Conversation<'_> {
         Ok(())
     }
 
-    /// Waits a little for bytes; how many came.
+    /// Waits briefly for input and returns the byte count.
     fn read(&mut self) -> Result<usize, Broken> {
         self.pulse()?;
         match self.stream.read(&mut self.block) {
-            Ok(0) => Err(Broken::Lost("the primary has closed it".to_owned())),
+            Ok(0) => Err(Broken::Lost("connection closed by the primary".to_owned())),
             Ok(bytes) => {
                 self.input.extend_from_slice(&self.block[..bytes]);
                 self.info.net_in.fetch_add(bytes as u64, Ordering::Relaxed);
@@ -400,7 +404,7 @@ impl Conversation<'_> {
         }
     }
 
-    /// Takes what lies at the start of what was received, and reads until something happens.
+    /// Parses buffered input, reading more until an event occurs.
     fn next(&mut self) -> Result<(Event, usize), Broken> {
         loop {
             let now_ms = self.now_ms();
@@ -418,7 +422,7 @@ impl Conversation<'_> {
     pub(super) fn pull(&mut self, into: &mut Vec<u8>) -> Result<bool, Broken> {
         let (event, consumed) = self.next()?;
         let Event::Payload { bytes, is_last } = event else {
-            return Err(Broken::Lost("the snapshot is not where it should be".to_owned()));
+            return Err(Broken::Lost("protocol error: expected RDB payload".to_owned()));
         };
         into.extend_from_slice(&self.input[..bytes]);
         self.input.drain(..consumed);
@@ -432,7 +436,7 @@ impl Conversation<'_> {
         Ok(is_last)
     }
 
-    /// Shows that a snapshot comes.
+    /// Publishes that an RDB transfer is in progress.
     pub(super) fn show_incoming(&self, incoming: Incoming) {
         let now_ms = self.now_ms();
         self.wire.engine.following.show(self.version, |view| {
@@ -442,7 +446,7 @@ impl Conversation<'_> {
         });
     }
 
-    /// From the greeting to the stream's beginning.
+    /// Runs the handshake and synchronization, up to the start of the command stream.
     fn synchronise(&mut self) -> Result<(), Broken> {
         let mut announced = None;
         loop {
@@ -458,7 +462,9 @@ impl Conversation<'_> {
                 }
                 Event::PayloadBegins { total } => {
                     let Some((id, offset)) = announced.take() else {
-                        return Err(Broken::Lost("a snapshot of nothing".to_owned()));
+                        return Err(Broken::Lost(
+                            "protocol error: RDB payload before +FULLRESYNC".to_owned(),
+                        ));
                     };
                     transfer::receive(self, (id, offset), total)?;
                     let now_ms = self.now_ms();
@@ -475,13 +481,15 @@ impl Conversation<'_> {
                     return Ok(());
                 }
                 Event::Stream | Event::Payload { .. } => {
-                    return Err(Broken::Lost("a stream without a beginning".to_owned()));
+                    return Err(Broken::Lost(
+                        "protocol error: data before the sync started".to_owned(),
+                    ));
                 }
             }
         }
     }
 
-    /// An answer to PSYNC that asked for a hand-over says that it is done.
+    /// Completes a failover after the target accepts PSYNC FAILOVER.
     fn handed_over(&self) {
         let engine = self.wire.engine;
         if engine.failover.is_in_progress() {
@@ -489,7 +497,7 @@ impl Conversation<'_> {
         }
     }
 
-    /// The history goes on, under another name if there is one.
+    /// Continues after a partial resync, adopting the new replication ID if given.
     fn rename(&self, id: Option<String>) -> Result<(), Broken> {
         let Some(id) = id else { return Ok(()) };
         let engine = self.wire.engine;
@@ -512,7 +520,7 @@ impl Conversation<'_> {
             view.last_io_ms = now_ms;
             view.received = wire.engine.log.end();
         });
-        // Replicas of ours that were cut off may come back, and those of an older epoch learn of it.
+        // Disconnected sub-replicas may now reconnect; event loops close those of an older epoch.
         wire.engine.tell_all(|| Message::LookAround);
         let mut fresh = self.input.len();
         let mut waits = false;
@@ -529,9 +537,9 @@ impl Conversation<'_> {
         }
     }
 
-    /// Takes note of bytes of the stream that have come.
+    /// Accounts for newly received stream bytes.
     fn note(&mut self, fresh: usize) -> Result<(), Broken> {
-        // Only for the time: in this phase all bytes are the stream's.
+        // This only refreshes the timeout: in this phase all bytes belong to the stream.
         let from = self.input.len() - fresh;
         let now_ms = self.now_ms();
         self.link.receive(&self.input[from..], now_ms, &mut self.out)?;
@@ -542,13 +550,13 @@ impl Conversation<'_> {
         Ok(())
     }
 
-    /// Whether the stream is not to be applied for the moment: CLIENT PAUSE, DEBUG SLEEP.
+    /// Whether CLIENT PAUSE or DEBUG SLEEP suspends applying the stream.
     fn is_paused(&self) -> bool {
         let engine = self.wire.engine;
         engine.pause(self.now_ms()) != Pause::Off || engine.following.is_halted()
     }
 
-    /// Waits a little for bytes while nothing is applied; how many came. A server that stands still reads nothing.
+    /// Buffers input while paused and returns the byte count. Reads nothing during DEBUG SLEEP.
     fn take_in(&mut self) -> Result<usize, Broken> {
         if self.wire.engine.following.is_halted() || self.input.len() >= PAUSED_MAX {
             self.check()?;
@@ -558,7 +566,7 @@ impl Conversation<'_> {
         self.read()
     }
 
-    /// Runs what is complete of what was received.
+    /// Applies all complete commands in the input buffer.
     fn apply(&mut self, applier: &mut Applier) -> Result<(), Broken> {
         let engine = self.wire.engine;
         let now = self.wire.shared.clock.now();
@@ -567,7 +575,7 @@ impl Conversation<'_> {
             let done = applier.run(&mut self.input, now);
             self.input.drain(..done.consumed);
             if done.broken {
-                return Err(Broken::Lost("the stream is broken".to_owned()));
+                return Err(Broken::Lost("protocol error in the replication stream".to_owned()));
             }
             self.input.reserve(done.wanted.saturating_sub(self.input.len()));
         }

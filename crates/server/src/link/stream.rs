@@ -1,16 +1,16 @@
-//! What a link talks over: a TCP connection, plain or with TLS, that blocks until its time-outs.
+//! The transport of a link: blocking TCP or TLS with timeouts.
 //!
-//! TLS needs a handshake before the first byte ([`Stream::shake_hands`]), between whose waits the caller is asked
-//! whether it still wants to; a plain connection has none. Beyond that nobody sees the difference.
+//! TLS needs a handshake first ([`Stream::shake_hands`]), which the caller can cancel between
+//! waits. Otherwise both variants behave alike.
 //!
-//! Failure: those of the socket, and of TLS (`InvalidData`, in rustls' words).
+//! Failure: socket errors, and TLS errors as `InvalidData` with rustls' message.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 
 use ochre_net::tls::{Connector, TlsClient};
 
-/// See the module's head.
+/// A blocking TCP or TLS connection to another server.
 #[derive(Debug)]
 pub(super) enum Stream {
     Plain(TcpStream),
@@ -18,7 +18,7 @@ pub(super) enum Stream {
 }
 
 impl Stream {
-    /// A connection that is open, with TLS if there is something to make it with; the handshake follows.
+    /// Wraps an open connection, in TLS if a connector is given. Does not perform the handshake.
     pub(super) fn new(tcp: TcpStream, connector: Option<&Connector>) -> io::Result<Self> {
         Ok(match connector {
             None => Self::Plain(tcp),
@@ -26,7 +26,7 @@ impl Stream {
         })
     }
 
-    /// The socket below, for its addresses and time-outs.
+    /// The underlying socket, for its addresses and time-outs.
     pub(super) fn tcp(&self) -> &TcpStream {
         match self {
             Self::Plain(tcp) => tcp,
@@ -34,13 +34,13 @@ impl Stream {
         }
     }
 
-    /// Whether what goes over it is encrypted.
+    /// Whether the connection uses TLS.
     pub(super) fn is_tls(&self) -> bool {
         matches!(self, Self::Tls(_))
     }
 
-    /// Does what has to come before the first byte. `look` is called after each wait, which is as long as the
-    /// socket's time-outs allow, and ends this when it fails.
+    /// Performs the TLS handshake, if any. Calls `look` after each socket timeout and aborts if it
+    /// fails.
     pub(super) fn shake_hands<E: From<io::Error>>(
         &mut self,
         mut look: impl FnMut() -> Result<(), E>,
@@ -83,7 +83,7 @@ impl Write for Stream {
     }
 }
 
-/// Whether a read has only waited for long enough.
+/// Whether the error is just a read timeout.
 pub(super) fn is_silence(error: &io::Error) -> bool {
     use io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
     matches!(error.kind(), WouldBlock | TimedOut | Interrupted)

@@ -1,23 +1,25 @@
-//! A primary's snapshot, from the link into the keyspace.
+//! Receives the primary's RDB and loads it into the keyspace.
 //!
-//! By a file (`repl-diskless-load disabled`): the old data is served until all of the snapshot is there, and
-//! only then dropped. The file then becomes this server's own snapshot (`dbfilename`), so that a restart finds the
-//! data. Straight from the connection: the old data goes first, or there was none; a save follows if there are save
-//! points.
+//! Via disk (`repl-diskless-load disabled`): the old data is served until the whole RDB has
+//! arrived. The file then becomes this server's `dbfilename`, so that a restart finds the data.
+//! Directly from the socket: any old data is dropped first, and a save follows if save points are
+//! configured.
 //!
-//! A file that would not leave enough of the disk free is given up: see [`crate::persist::received`].
+//! The transfer is aborted if it would leave too little disk space: see
+//! [`crate::persist::received`].
 //!
-//! Beside the old data (`swapdb`): the snapshot is loaded from the connection into databases of its own, which take
-//! the place of the old ones under all locks when all is there. Meanwhile clients read the old data if it is of the
-//! same history (`async_loading`), else they are told that data is being loaded; if the load fails, the old data
-//! and its history stay in either case.
+//! With `swapdb`: the RDB is loaded from the socket into temporary databases, which then replace
+//! the old ones under all locks. Meanwhile clients read the old data if the replication ID is the
+//! same (`async_loading`), and get -LOADING otherwise. A failed load keeps the old data and its
+//! replication ID.
 //!
-//! While data is loaded, clients are told so (`Engine::loading`). From the moment in which the old data goes until
-//! the new one is whole, the history has a name that nobody knows, so that neither a promotion nor a replica of
-//! ours can take what is there for something it is not. A load in place that fails leaves an empty keyspace.
+//! Clients get -LOADING during a load (`Engine::loading`). From dropping the old data until the
+//! load completes, the server uses a fresh replication ID, so that neither a promotion nor a
+//! sub-replica can mistake partial data for a known state. A failed in-place load leaves an empty
+//! keyspace.
 //!
-//! The append-only file is off meanwhile, and is begun anew afterwards by the loop's periodic work: what it
-//! held belonged to the old data.
+//! The AOF describes the old data, so it is off during the load. The event loop's periodic work
+//! restarts it afterwards.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -37,10 +39,10 @@ use crate::persist::aof::rewrite;
 use crate::persist::load::{self, Aside, Counts, How, Twice, load_functions};
 use crate::persist::received::Received;
 
-/// Bytes of a snapshot that are looked at for what it says of itself.
+/// Size of the RDB prefix that is parsed for metadata.
 const HEADER: usize = 16 << 10;
 
-/// Receives and loads the snapshot that was announced, as of `offset` in the history `id`.
+/// Receives and loads the announced RDB, which corresponds to replication ID `id` at `offset`.
 pub(super) fn receive(
     talk: &mut Conversation<'_>,
     (id, offset): (String, u64),
@@ -85,8 +87,8 @@ pub(super) fn receive(
     Ok(())
 }
 
-/// Makes a snapshot that was loaded this server's own. Without it, a restart before the next save finds the old data
-/// or none. A failure is logged: the data is there, and the next save tries again.
+/// Installs the received RDB as this server's own, so that a restart finds the new data. A failure
+/// is only logged, because the data is in memory for the next save.
 fn keep(talk: &Conversation<'_>, received: Received) {
     const STEP: Duration = Duration::from_millis(2);
     let (engine, clock) = (talk.wire.engine, &talk.wire.shared.clock);
@@ -96,7 +98,7 @@ fn keep(talk: &Conversation<'_>, received: Received) {
         log::notice("Removing the RDB file used to load the data from the primary");
         return;
     }
-    // A save under way is one of the old data, and must not come after this.
+    // A running save holds the old data and must not overwrite this file.
     while !engine.saves.begin(clock.now().unix_ms / 1000) {
         engine.saves.cancel();
         std::thread::sleep(STEP);
@@ -106,7 +108,7 @@ fn keep(talk: &Conversation<'_>, received: Received) {
     let kept = received
         .place(&settings.dbfilename)
         .and_then(|()| File::open(&settings.dir).and_then(|folder| folder.sync_all()))
-        // Until it is begun anew, the append-only file holds the old data.
+        // The AOF holds the old data until it is restarted.
         .and_then(|()| if is_logged { Ok(()) } else { rewrite::outdate(settings) });
     if let Err(error) = &kept {
         log::warning(&format!(
@@ -136,10 +138,10 @@ fn to_file(talk: &mut Conversation<'_>, file: &mut Received) -> Result<(), Broke
     }
 }
 
-/// Where a snapshot is read from.
+/// The source of the RDB bytes.
 enum From {
     File(File),
-    /// The link: what was received and not read yet, from `at` on, and whether that is the last.
+    /// The link: buffered bytes from `at` on, and whether they end the RDB.
     Link {
         ready: Vec<u8>,
         at: usize,
@@ -147,7 +149,7 @@ enum From {
     },
 }
 
-/// A snapshot as something to be read, while the link is kept alive.
+/// A reader of the RDB that keeps the link alive meanwhile.
 struct Source<'t, 'w> {
     talk: &'t mut Conversation<'w>,
     from: From,
@@ -174,7 +176,7 @@ impl Source<'_, '_> {
         }
     }
 
-    /// Passes over what is left behind the snapshot's end.
+    /// Discards the payload that remains after the end of the RDB.
     fn drain(&mut self) -> Result<(), Broken> {
         if let From::Link { ready, over, .. } = &mut self.from {
             while !*over {
@@ -196,7 +198,7 @@ impl Read for Source<'_, '_> {
     }
 }
 
-/// Loads a snapshot beside what there is, which it then takes the place of.
+/// Loads an RDB into temporary databases, then swaps them in.
 fn swap(
     talk: &mut Conversation<'_>,
     from: From,
@@ -258,7 +260,7 @@ fn show_counts(engine: &Engine, counts: Counts) {
     log::notice("MASTER <-> REPLICA sync: Finished with success");
 }
 
-/// Puts a snapshot in the place of what there is.
+/// Flushes the keyspace and loads an RDB in place.
 fn replace(
     talk: &mut Conversation<'_>,
     from: From,

@@ -1,20 +1,19 @@
-//! Backups: a thread that takes a snapshot when one is due, sends it to its destination, reads it back, and
-//! removes what is no longer wanted.
+//! The backup thread: takes scheduled snapshots, uploads and verifies them, and applies the
+//! retention policy.
 //!
-//! The snapshot is taken by the one mechanism there is, into `temp-backup-<pid>.rdb` in the working folder, so
-//! that a slow destination holds nothing up. While another snapshot is under way, or one that clients scheduled
-//! waits for its turn, this one waits. What the newest backup is follows from the names at the destination,
-//! which are listed once after the start, after each change of the URL, and after each backup.
+//! The snapshot is written to `temp-backup-<pid>.rdb` in the working directory, so a slow
+//! destination delays nothing else. It waits for running or scheduled snapshots. The newest backup
+//! is determined by listing the destination: at startup, after a URL change and after each backup.
 //!
-//! The directives are looked at about once a second, so CONFIG SET needs no message.
+//! The directives are polled about once a second, so CONFIG SET needs no message.
 //!
-//! **Failure.** Whatever fails is in the log and in INFO, and is tried again after 1, 2, 4 and so on seconds, up
-//! to five minutes. A backup that was sent and does not read back as it was written is removed, and counts as a
-//! failure; older ones are removed only after a new one is good. That an older one cannot be removed makes no
-//! failure of the new one: it is removed another time.
+//! **Failure.** Errors are logged, shown in INFO and retried with exponential back-off from one
+//! second to five minutes. A backup that fails verification is deleted and counts as a failure. Old
+//! backups are pruned only after a successful one. A pruning error does not fail the backup and is
+//! retried later.
 //!
-//! **The end** of the process gives up what is under way: the thread notices within a tenth of a second, and
-//! cleans up for a few seconds at most.
+//! **Shutdown** cancels a running backup. The thread notices within 100 ms and cleans up for at
+//! most a few seconds.
 
 use std::io;
 use std::path::Path;
@@ -34,19 +33,19 @@ use crate::clock::Clock;
 use crate::host::reason;
 use crate::{instance, log};
 
-/// Longest time between two looks at the directives and the clock.
+/// Maximum interval between checks of the settings and the schedule.
 const LOOK: Duration = Duration::from_secs(1);
-/// Time between two looks whether another snapshot has ended.
+/// Polling interval while another snapshot runs.
 const STEP: Duration = Duration::from_millis(20);
-/// Time between two looks whether the thread has ended.
+/// Polling interval while waiting for the thread to exit.
 const END_STEP: Duration = Duration::from_millis(1);
 
-/// The thread, from outside.
+/// Handle to the backup thread.
 #[derive(Debug)]
 pub(crate) struct Backups {
     engine: &'static Engine,
     thread: JoinHandle<()>,
-    /// It is taking a snapshot just now.
+    /// Set while the backup thread takes a snapshot.
     saves: Arc<AtomicBool>,
 }
 
@@ -71,7 +70,7 @@ impl Backups {
         Ok(Self { engine, thread, saves })
     }
 
-    /// Waits for its end: `Engine::stopping` is set by now.
+    /// Joins the thread. `Engine::stopping` must be set.
     pub(crate) fn finish(self) {
         self.thread.thread().unpark();
         while !self.thread.is_finished() {
@@ -85,21 +84,21 @@ impl Backups {
     }
 }
 
-/// The thread, from inside.
+/// State of the backup thread.
 #[derive(Debug)]
 struct Worker {
     engine: &'static Engine,
     clock: &'static Clock,
     run_id: String,
     saves: Arc<AtomicBool>,
-    /// Made for the first backup.
+    /// The async runtime, created for the first backup.
     runtime: Option<Async>,
-    /// Whose backups the following is about.
+    /// The destination that the cached state refers to.
     url: String,
     newest_s: Option<i64>,
     /// Whether `newest_s` is known.
     is_listed: bool,
-    /// In a row.
+    /// Number of consecutive failures.
     failures: u32,
     /// Nothing is tried before this Unix second.
     rest_until_s: i64,
@@ -147,7 +146,7 @@ impl Worker {
         let next_s = if self.is_listed { schedule.next(self.newest_s, now_s) } else { now_s };
         let next_s = next_s.max(self.rest_until_s);
         self.publish(|backup| backup.next_s = next_s);
-        // What is being loaded is not the data set.
+        // Never back up a partially loaded data set.
         if next_s > now_s || self.engine.loading.is_on() {
             return LOOK.min(until(next_s, self.clock.now().unix_ms));
         }
@@ -221,11 +220,11 @@ impl Worker {
             }
             Ok((at_s, name, sent))
         });
-        // It is of no more use either way; one that cannot be removed is written over by the next.
+        // If removal fails, the next backup overwrites the file.
         drop(std::fs::remove_file(&file));
         let (at_s, name, sent) = result?;
         let url = destination.url_of(&name);
-        log::notice(&format!("Backup of {} bytes is at {url}", sent.bytes));
+        log::notice(&format!("Backup of {} bytes saved to {url}", sent.bytes));
         self.newest_s = Some(at_s);
         self.publish(|backup| {
             (backup.last_s, backup.last_bytes, backup.last_url) = (at_s, sent.bytes, url);
@@ -236,12 +235,14 @@ impl Worker {
             weekly: settings.keep_weekly,
         };
         if let Err(error) = remove_old(destination, keep) {
-            log::warning(&format!("Backups that are no longer wanted are still there: {error}"));
+            log::warning(&format!(
+                "Failed to delete old backups, will retry after the next one: {error}"
+            ));
         }
         Ok(())
     }
 
-    /// Takes a snapshot into a file as soon as that may be; gives the Unix second of its cut.
+    /// Writes a snapshot once no other is running. Returns the Unix second of its cut.
     fn take(&self, file: &Path) -> Result<i64, String> {
         let engine = self.engine;
         self.saves.store(true, Ordering::Release);
@@ -257,7 +258,7 @@ impl Worker {
             let mut written = save::write_aside(engine, file, now).map_err(|error| reason(&error));
             engine.saves.end(self.now_s(), None, false);
             if engine.loading.is_on() {
-                written = Err("the data was replaced meanwhile".to_owned());
+                written = Err("the data set was reloaded during the snapshot".to_owned());
             }
             break written.map(|()| now.unix_ms / 1000);
         };
@@ -281,7 +282,7 @@ fn schedule(settings: &BackupSettings) -> Schedule {
     }
 }
 
-/// Reads a backup back and compares it with what was sent. One that is not the same goes.
+/// Reads a backup back and compares it with what was sent. Deletes it on a mismatch.
 fn verify(
     destination: &Destination<'_>,
     name: &str,
@@ -291,13 +292,13 @@ fn verify(
     let bytes = object.size();
     let why = match ochre_backup::inspect(object, bytes) {
         Ok(good) if (good.bytes, good.sum) == (sent.bytes, sent.sum) => return Ok(()),
-        Ok(_) => "it is not what was sent".to_owned(),
-        // What cannot be read now may be good: it stays, and is looked at when it is needed.
+        Ok(_) => "the content differs from the upload".to_owned(),
+        // A read error does not prove corruption, so keep the backup. A restore validates it.
         Err(ochre_rdb::LoadError::Io(error)) => return Err(error.to_string()),
         Err(error) => error.to_string(),
     };
     if let Err(error) = destination.remove_name(name) {
-        log::warning(&format!("A broken backup is still there: {error}"));
+        log::warning(&format!("Failed to delete a corrupt backup: {error}"));
     }
     Err(format!("reading '{name}' back: {why}"))
 }
@@ -307,7 +308,7 @@ fn remove_old(destination: &Destination<'_>, keep: Keep) -> Result<(), ochre_bac
     let times: Vec<i64> = found.iter().map(|found| found.at_s).collect();
     for at in surplus(&times, keep) {
         destination.remove(&found[at])?;
-        log::verbose(&format!("Backup {} is no longer wanted: removed", found[at].name));
+        log::verbose(&format!("Deleted backup {} under the retention policy", found[at].name));
     }
     Ok(())
 }

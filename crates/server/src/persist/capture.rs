@@ -1,12 +1,13 @@
-//! Entries of a cut on their way into a file.
+//! Encodes a snapshot's captured entries as RDB records.
 //!
-//! Under a shard's lock an entry is only copied ([`super::copies`]), as it lies there: by a writer that is about to
-//! change it, or by the walker. The thread that saves makes records of the copies between two steps of the walker, with no
-//! lock held. Large strings and sketches are not copied but shared, until their key changes.
+//! Under a shard lock, an entry is only copied verbatim ([`super::copies`]), either by a writer
+//! about to modify it or by the snapshot thread. The snapshot thread encodes the copies between
+//! scan steps, without holding a lock. Large strings and sketches are shared (copy on write)
+//! instead.
 //!
-//! A key that comes in parts has its record open for as long as that takes; nothing else is written then, and
-//! what writers capture waits. What may wait is bounded: when the sink does not keep up, the snapshot is
-//! given up, not the server. It is given up, too, over a value that the format which was asked for does not have.
+//! While a large key is captured in parts, its record stays open and writers' captures are queued.
+//! The queue is bounded: if the sink is too slow, the snapshot is aborted to protect the server. It
+//! is also aborted if the requested format cannot represent a value.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -25,47 +26,47 @@ use ochre_types::capture::Part;
 use super::Form;
 use super::copies::{Captured, Copies, Run, SharedValue};
 
-/// Steps of the walker between two looks at what writers have captured.
+/// Scan steps between collections of writers' captures.
 const LOOK_EVERY: u32 = 16;
 /// Bytes of a key's name that a message shows.
 const KEY_SHOWN: usize = 128;
 
-/// Records of one database that follow one another.
+/// Consecutive encoded records of one database.
 #[derive(Debug)]
 pub(super) struct Encoded {
     pub(super) db: DbIndex,
     pub(super) bytes: Vec<u8>,
-    /// Keys that they begin.
+    /// Number of keys whose records start in this run.
     pub(super) keys: u64,
 }
 
-/// See the module's head.
+/// Collects captured entries and encodes them as RDB records.
 #[derive(Debug)]
 pub(super) struct Records {
     copies: Copies,
-    /// Only the thread that saves locks it.
+    /// Encoder state, locked only by the snapshot thread.
     parts: Mutex<Parts>,
     form: Form,
-    /// Why the snapshot was given up, when that is for a value.
+    /// The abort reason, if a value was not representable.
     refusal: Mutex<Option<String>>,
     clock: AccessClock,
     /// Whether access clocks are written: an eviction policy uses them.
     with_access: bool,
     limit_bytes: usize,
-    /// Nothing is captured any more.
+    /// The snapshot is aborted; further captures are ignored.
     given_up: AtomicBool,
 }
 
-/// What the thread that saves has on its way to records.
+/// The snapshot thread's encoder state.
 #[derive(Debug)]
 struct Parts {
-    /// The key that comes in parts.
+    /// The key currently being captured in parts.
     open: Option<(DbIndex, PartsEncoder)>,
-    /// Records of such keys.
+    /// Encoded output of keys captured in parts.
     encoded: Vec<Encoded>,
-    /// Makes those of all others.
+    /// Encoder for keys captured whole.
     whole: KeysEncoder,
-    /// Steps since the last look at what writers have captured.
+    /// Scan steps since writers' captures were last collected.
     steps: u32,
 }
 
@@ -109,9 +110,9 @@ impl Records {
         self.parts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes, as records, what the walker captured since it was last asked, and now and then what writers did; all of
-    /// it if it is the last time. Of an open key nothing but its record. They come by database, `current` first. For the
-    /// thread that saves only.
+    /// Encodes and returns the scan's new captures, plus writers' captures periodically or if
+    /// `is_last`. While a key is open, returns only its record. Records are grouped by database,
+    /// `current` first. Snapshot thread only.
     pub(super) fn drain(&self, is_last: bool, current: Option<DbIndex>) -> Vec<Encoded> {
         let mut parts = self.parts();
         let mut encoded = std::mem::take(&mut parts.encoded);
@@ -124,39 +125,40 @@ impl Records {
             parts.steps = 0;
         }
         self.copies.take(with_writers, |run| encoded.push(self.encode(run, &mut parts.whole)));
-        // All records are whole here, but for the first, whose beginning is of the current database.
+        // Reordering is safe: only the first record can be partial, and it belongs to the current
+        // database.
         encoded.sort_by_key(|run| (Some(run.db) != current, run.db));
         encoded
     }
 
-    /// Whether so much was captured ahead of the walk that it is better written before anything else.
+    /// Whether writers have captured so much that writing it out is urgent.
     pub(super) fn is_pressed(&self) -> bool {
         self.copies.bytes() > self.limit_bytes / 4
     }
 
-    /// Forgets what was captured so far: the snapshot was given up.
+    /// Discards all captures of an aborted snapshot.
     pub(super) fn discard(&self) {
         self.copies.take(true, |_| ());
         let mut parts = self.parts();
         drop((parts.open.take(), std::mem::take(&mut parts.encoded)));
     }
 
-    /// Why the snapshot was given up, when that is for a value.
+    /// The abort reason, if a value was not representable.
     pub(super) fn refusal(&self) -> Option<String> {
         self.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Gives the snapshot up over a key of a type that the format does not have.
+    /// Aborts the snapshot because the format cannot represent a key's type.
     fn refuse(&self, key: &[u8], format: &str, what: &str) {
         self.give_up();
         let mut refusal = self.refusal.lock().unwrap_or_else(PoisonError::into_inner);
         refusal.get_or_insert_with(|| {
             let key = String::from_utf8_lossy(&key[..key.len().min(KEY_SHOWN)]).into_owned();
-            format!("save-format {format} has no form for key '{key}' of type {what}")
+            format!("save-format {format} cannot represent key '{key}' of type {what}")
         });
     }
 
-    /// Appends a key's record, unless the format has no form for its value.
+    /// Appends a key's record, unless the format cannot represent its value.
     fn encode_one(
         &self,
         encoder: &mut KeysEncoder,
@@ -170,7 +172,7 @@ impl Records {
         }
     }
 
-    /// Whether the snapshot was given up.
+    /// Whether the snapshot was aborted.
     pub(super) fn is_given_up(&self) -> bool {
         self.given_up.load(Ordering::Relaxed)
     }
@@ -210,13 +212,14 @@ impl Capture for Records {
                 None => {
                     let meta = self.meta(entry.expiry, entry.access);
                     let value = value.duplicate();
-                    // What the walker shares is written at once; a change makes it memory of its own.
+                    // The scan's shared values are written immediately. A writer's capture retains
+                    // the old value's memory.
                     let held = if by == By::Change { value.heap_bytes() } else { 0 };
                     Captured::Shared(SharedValue { key: entry.key.into(), meta, value }, held)
                 }
             },
         };
-        // One value may be larger than the limit by itself: what was there before it counts.
+        // A single value may exceed the limit, so check the size before adding it.
         let before = self.copies.bytes();
         self.copies.push(db, captured, by);
         if before > self.limit_bytes {
@@ -262,7 +265,7 @@ impl Capture for Records {
         }
     }
 
-    /// Captures nothing any more.
+    /// Aborts the snapshot and stops capturing.
     fn give_up(&self) {
         self.given_up.store(true, Ordering::Relaxed);
     }

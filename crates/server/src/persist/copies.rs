@@ -1,20 +1,20 @@
-//! Copies of entries, on their way from who captures them to the thread that saves.
+//! Queues that carry captured entries to the snapshot thread.
 //!
 //! ```text
-//! walker ------------------ walked --+
-//! loop 0 (a change) ------- lane 0 --+-- the thread that saves, which is the walker's
+//! snapshot scan ----------- walked --+
+//! loop 0 (a change) ------- lane 0 --+-- snapshot thread
 //! loop 1 (a change) ------- lane 1 --+
 //! ```
 //!
-//! Who captures holds a shard's lock, and must not wait there for somebody who has lost his processor. So each
-//! thread has a lane of its own, which only the thread that saves shares with it, to take all at once and seldom; and
-//! what the walker captures is in nobody's way. (One queue for all had writers and the walker sleep for one another a
-//! thousand times in a save, under the locks of shards.)
+//! Captures run under a shard lock, so they must not block on a preempted thread. Each writer
+//! thread therefore has its own queue ("lane"), shared only with the snapshot thread, which drains
+//! it rarely and in bulk. The scan has a separate queue. A single shared queue caused frequent
+//! sleeps under shard locks.
 //!
-//! A copy is the entry as it lies in its block; a collection of one page is copied as if it lay there. The walker copies
-//! whole pages of entries, which takes him a tenth of the time under a lock. Values that are large in one piece are shared
-//! instead. Bytes that wait in the lanes are counted in steps of
-//! [`COUNTED`], so that the count is not one more thing to meet at; those of the walker are taken after each step of his.
+//! An entry is copied in its arena layout; a single-page collection is copied as if it were inline.
+//! The scan copies whole pages of entries to shorten lock hold times. Large contiguous values are
+//! shared instead. Lane bytes are counted in steps of [`COUNTED`] to avoid contention on the
+//! counter. The scan's queue is drained after every step.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -26,31 +26,31 @@ use ochre_rdb::KeyMeta;
 use ochre_types::arena::{Blocks, Page};
 use ochre_types::value::Value;
 
-/// Bytes after which a run is full: moving them takes some 10 us.
+/// Maximum bytes per run, which bounds the cost of a reallocation.
 const RUN_BYTES: usize = 128 << 10;
-/// Values that are not copied after which a run is full.
+/// Maximum shared values per run.
 const RUN_SHARED: usize = 1024;
-/// Runs of which a lane keeps the room: a copy that has to grow is moved under a lock.
+/// Empty runs kept per lane, to avoid growing buffers under a shard lock.
 const SPARE: usize = 2;
-/// Lanes of writers; threads beyond them share.
+/// Number of writer lanes. Additional threads share them.
 const LANES: usize = 16;
-/// Bytes in a lane that are counted together.
+/// Granularity of the global byte count, per lane.
 const COUNTED: usize = 64 << 10;
 
-/// Copies of one database that follow one another.
+/// Consecutive captures from one database.
 #[derive(Debug, Default)]
 pub(super) struct Run {
     pub(super) db: DbIndex,
     /// Entries, one after another.
     entries: Vec<u8>,
-    /// Pages of entries, and what is known of each.
+    /// Bytes of the copied pages.
     paged: Vec<u8>,
     pages: Vec<CopiedPage>,
     pub(super) shared: Vec<SharedValue>,
 }
 
 impl Run {
-    /// Growing moves what is there, under a lock: another one is begun in time.
+    /// Whether to start a new run instead of reallocating this one under a lock.
     fn is_full(&self) -> bool {
         self.len() >= RUN_BYTES || self.shared.len() >= RUN_SHARED
     }
@@ -60,7 +60,7 @@ impl Run {
         self.entries.len() + self.paged.len()
     }
 
-    /// Forgets everything but the room.
+    /// Empties the run and keeps its capacity.
     fn clear(&mut self) {
         self.entries.clear();
         self.paged.clear();
@@ -68,7 +68,7 @@ impl Run {
         self.shared.clear();
     }
 
-    /// Gives `each` all entries that were copied.
+    /// Calls `each` for every copied entry.
     pub(super) fn for_each(&self, mut each: impl FnMut(Entry<'_>)) {
         for page in &self.pages {
             for number in page.live.iter() {
@@ -92,7 +92,7 @@ struct CopiedPage {
     live: Blocks,
 }
 
-/// A key whose value is not copied.
+/// A key whose value is shared instead of copied.
 #[derive(Debug)]
 pub(super) struct SharedValue {
     pub(super) key: Box<[u8]>,
@@ -100,28 +100,28 @@ pub(super) struct SharedValue {
     pub(super) value: Value,
 }
 
-/// What is captured of an entry.
+/// One item to capture.
 pub(super) enum Captured<'a> {
-    /// All of it, to be copied.
+    /// A whole entry, to be copied.
     Entry(&'a Entry<'a>),
-    /// Those of a page.
+    /// The entries of an arena page.
     Page(&'a Page<'a>),
     /// A collection of one page, to be copied with the key.
     Packed(&'a Entry<'a>, Kind, &'a [u8]),
-    /// A value that shares its memory, of which so many bytes are held for this alone.
+    /// A shared value, and the bytes retained only for this capture.
     Shared(SharedValue, usize),
 }
 
-/// See the module's head.
+/// The per-thread capture queues of one snapshot.
 #[derive(Debug, Default)]
 pub(super) struct Copies {
     lanes: [Lane; LANES],
     walked: Lane,
-    /// Bytes in the lanes, but for less than [`COUNTED`] in each.
+    /// Bytes queued in the lanes, undercounted by less than [`COUNTED`] per lane.
     bytes: AtomicUsize,
 }
 
-/// On cache lines of its own.
+/// One thread's queue, aligned to avoid false sharing.
 #[repr(align(128))]
 #[derive(Debug, Default)]
 struct Lane(Mutex<Queue>);
@@ -129,15 +129,15 @@ struct Lane(Mutex<Queue>);
 #[derive(Debug, Default)]
 struct Queue {
     runs: Vec<Run>,
-    /// Bytes here that [`Copies::bytes`] has.
+    /// This queue's bytes already included in [`Copies::bytes`].
     counted: usize,
     uncounted: usize,
-    /// Runs that were written, for their room.
+    /// Emptied runs, kept for their capacity.
     spare: Vec<Run>,
 }
 
 impl Queue {
-    /// Gives the bytes that it holds.
+    /// Appends a capture and returns its size in bytes.
     fn push(&mut self, db: DbIndex, captured: Captured<'_>) -> usize {
         if self.runs.last().is_none_or(|run| run.db != db || run.is_full()) {
             let spare = self.spare.pop().unwrap_or_default();
@@ -164,13 +164,13 @@ impl Queue {
     }
 }
 
-/// The lane of the thread that asks.
+/// The calling thread's lane index.
 fn lane() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     thread_local! {
         static MINE: usize = NEXT.fetch_add(1, Ordering::Relaxed) % LANES;
     }
-    // A thread that ends has none any more: it uses anybody's.
+    // An exiting thread has no thread-locals; it uses lane 0.
     MINE.try_with(|mine| *mine).unwrap_or_default()
 }
 
@@ -189,12 +189,12 @@ impl Copies {
         }
     }
 
-    /// Bytes that wait in the lanes: see the module's head.
+    /// Bytes queued in the lanes, undercounted by less than [`COUNTED`] per lane.
     pub(super) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Gives `each` what the walker captured and, if asked for, what all others did. For the thread that saves.
+    /// Drains the scan's captures, and the writers' if `with_lanes`. Snapshot thread only.
     pub(super) fn take(&self, with_lanes: bool, mut each: impl FnMut(&Run)) {
         let lanes = if with_lanes { &self.lanes[..] } else { &[] };
         for lane in lanes.iter().chain([&self.walked]) {
@@ -210,7 +210,7 @@ impl Copies {
             runs.iter().for_each(&mut each);
             let mut rooms: Vec<Run> = runs.into_iter().take(SPARE).collect();
             rooms.iter_mut().for_each(Run::clear);
-            // What was there is freed with the lock let go.
+            // Free the old buffers after releasing the lock.
             drop(std::mem::replace(&mut lane.0.lock().spare, rooms));
         }
     }

@@ -1,14 +1,14 @@
-//! Data on disk: written, and read at the start.
+//! Persistence: saving data and loading it at startup.
 //!
 //! - [`aof`]: the append-only file;
-//! - [`capture`]: from entries of a cut to encoded records;
-//! - [`copies`]: how they get there from under the locks;
-//! - [`save`]: the file, written beside the old one and renamed over it;
+//! - [`capture`]: encoding captured entries as RDB records;
+//! - [`copies`]: the queues of captured entries;
+//! - [`save`]: writing the RDB file atomically;
 //! - [`sync`]: a snapshot for a replica;
-//! - [`load`]: back into the keyspace;
-//! - [`backup`]: snapshots sent elsewhere, by a schedule;
+//! - [`load`]: RDB loading;
+//! - [`backup`]: scheduled backups;
 //! - [`received`]: files that another server sends;
-//! - [`restore`]: one of them fetched, when the server begins without data.
+//! - [`restore`]: fetching a backup when the server starts without data.
 
 pub(crate) mod aof;
 pub(crate) mod backup;
@@ -30,7 +30,7 @@ use ochre_base::compat::Compat;
 use ochre_config::Settings;
 use ochre_rdb::{Dialect, Family};
 
-/// Makes the folder of the append-only file, which only its owner may write to, whatever the umask is.
+/// Creates the AOF directory, writable only by its owner regardless of the umask.
 fn make_folder(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o755).create(path)
 }
@@ -38,24 +38,24 @@ fn make_folder(path: &Path) -> io::Result<()> {
 /// The purpose of a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Reader {
-    /// Whoever loads the file one day.
+    /// A standalone RDB file, for any future reader.
     File,
-    /// The start of this server, as the base of its append-only file.
+    /// The base file of this server's AOF.
     AofBase,
     /// A replica that is connected.
     Replica {
-        /// It reads Valkey 9's format.
+        /// The replica supports Valkey 9's RDB format.
         valkey: bool,
     },
 }
 
-/// What a snapshot is written as.
+/// The output format of a snapshot.
 #[derive(Debug, Clone, Copy)]
 struct Form {
-    /// The server that it is written as by.
+    /// The server version whose format is written.
     server: Compat,
     dialect: Dialect,
-    /// The name of the format that was asked for: what its readers could not load is not written.
+    /// The explicitly requested format, if any. Values that its readers cannot load are rejected.
     strict: Option<&'static str>,
 }
 
@@ -71,7 +71,8 @@ impl Form {
         let server = asked.unwrap_or(settings.compat);
         let dialect = match asked {
             Some(server) => Dialect::of(server),
-            // All replicas that read Valkey 9's format read this one, which has more of a stream's consumers.
+            // All replicas that read Valkey 9's format read this one, which stores more about
+            // stream consumers.
             None if reader == (Reader::Replica { valkey: true }) && !has_field_expiry => {
                 Dialect::REDIS_7_2
             }

@@ -1,12 +1,12 @@
-//! Files whose content comes from elsewhere: the snapshot of a primary, a backup that is restored.
+//! Files received over the network: a primary's RDB or a restored backup.
 //!
-//! The sender decides how much comes: a false primary may send without end. So the file leaves some of the file system
-//! free ([`Room::reserve`]), since the append-only file and the log may lie there, too. The writer looks at the free
-//! space before the first byte, if the sender has announced a size, and after every [`LOOK_EVERY`] bytes.
+//! A malicious primary could send unlimited data. The writer therefore keeps some disk space free
+//! ([`Room::reserve`]) for the AOF and the server log. It checks free space up front if the size is
+//! announced, and after every [`LOOK_EVERY`] bytes.
 //!
-//! The file is removed when its [`Received`] is dropped, unless [`Received::place`] has given it its name. Its writer
-//! holds a lock on it. A process that is killed leaves the file without a lock, and the next start removes it
-//! ([`remove_left`]).
+//! The file is removed when its [`Received`] is dropped, unless [`Received::place`] has renamed it.
+//! Its writer holds a lock on it. A process that is killed leaves the file without a lock, and the
+//! next start removes it ([`remove_left`]).
 //!
 //! Failure: errors of the file system, and one that says how much space has to stay free.
 
@@ -20,14 +20,14 @@ use crate::log;
 
 /// Bytes written between two looks at the free space.
 const LOOK_EVERY: u64 = 16 << 20;
-/// Part of the file system that stays free.
+/// 1/`RESERVE_SHARE` of the file system is kept free.
 const RESERVE_SHARE: u64 = 50;
-/// Most bytes that stay free.
+/// Upper bound of the reserved space, in bytes.
 const RESERVE_MAX: u64 = 1 << 30;
-/// First part of the names, in the server's working folder.
+/// Name prefix of the temporary files in the working directory.
 const PREFIX: &str = "temp-received-";
 
-/// Bytes of a file system.
+/// Total and free bytes of a file system.
 #[derive(Debug, Clone, Copy)]
 struct Room {
     free: u64,
@@ -47,7 +47,7 @@ impl Room {
     }
 }
 
-/// See the module's head.
+/// A temporary file being received. Guards free disk space and is removed on drop.
 #[derive(Debug)]
 pub(crate) struct Received {
     file: File,
@@ -59,7 +59,7 @@ pub(crate) struct Received {
 }
 
 impl Received {
-    /// Creates a file for `bytes` bytes, if the sender has said how many there will be.
+    /// Creates the file. `bytes` is the announced size, if any.
     pub(crate) fn create(folder: &Path, bytes: Option<u64>) -> io::Result<Self> {
         Self::create_in(folder, bytes, Room::of)
     }
@@ -78,7 +78,7 @@ impl Received {
         Ok(received)
     }
 
-    /// Fails when so many bytes more would not leave enough space.
+    /// Fails if writing `bytes` more would leave too little free space.
     fn look(&mut self, bytes: u64) -> io::Result<()> {
         let room = (self.room)(&self.file)?;
         if room.free < room.reserve().saturating_add(bytes) {
@@ -97,7 +97,7 @@ impl Received {
         Ok(())
     }
 
-    /// The path until the file is placed.
+    /// The temporary path.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
@@ -107,7 +107,7 @@ impl Received {
         self.file.sync_all()
     }
 
-    /// Gives the file its name, which it keeps.
+    /// Renames the file to its final path and keeps it.
     pub(crate) fn place(mut self, to: &Path) -> io::Result<()> {
         std::fs::rename(&self.path, to)?;
         self.is_placed = true;
@@ -139,7 +139,7 @@ impl Drop for Received {
     }
 }
 
-/// At the start: removes the files of processes that were killed while they received something.
+/// Removes partial files left by killed processes. Called at startup.
 pub(crate) fn remove_left(folder: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(folder)? {
         let entry = entry?;
@@ -150,7 +150,10 @@ pub(crate) fn remove_left(folder: &Path) -> io::Result<()> {
         let path = entry.path();
         if File::open(&path)?.try_lock().is_ok() {
             std::fs::remove_file(&path)?;
-            log::notice(&format!("Removed {}, which was not received whole", path.display()));
+            log::notice(&format!(
+                "Removed {}, left over from an incomplete transfer",
+                path.display()
+            ));
         }
     }
     Ok(())

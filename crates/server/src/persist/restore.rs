@@ -1,15 +1,15 @@
 //! Restoring at the start: a server that has no data file of any kind fetches one from `restore-url`.
 //!
-//! The URL is that of an object, or of a folder of backups; of these the newest one that is whole is taken.
-//! What is fetched is inspected while it is written beside the data file's place (checksum, structure, every
-//! value), synced, and only then renamed to what the start loads: the snapshot (`dbfilename`), or with
-//! `appendonly yes` the base of an append-only file that begins.
+//! The URL names one object, or a directory of backups from which the newest valid one is chosen.
+//! The download is validated (checksum, structure, every value) while it is written to a temporary
+//! file. It is then fsynced and renamed to `dbfilename`, or with `appendonly yes` to the base file
+//! of a new AOF.
 //!
-//! **Failure.** That there is no whole backup, or that one cannot be fetched, ends the start: a server that
-//! came up empty would be taken for one that has lost its data, and would soon back that up. A broken backup
-//! in a folder is passed over, with a warning; a broken object that was named itself is a failure.
+//! **Failure.** Startup fails if no valid backup exists or a download fails. Starting empty would
+//! look like data loss, and the empty state would soon be backed up. A corrupt backup in a
+//! directory is skipped with a warning; a corrupt object named directly is an error.
 //!
-//! A server that has data never looks at the URL, and says so in the log.
+//! A server that has data ignores the URL and logs that.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -27,7 +27,7 @@ use crate::host::reason;
 use crate::log;
 use crate::persist::received::Received;
 
-/// Room of the file's writer.
+/// Capacity of the write buffer.
 const BUFFER: usize = 256 << 10;
 
 /// Fetches a data file, if one is wanted and there is none.
@@ -40,7 +40,7 @@ pub(crate) fn at_start(engine: &'static Engine, now_s: i64) -> anyhow::Result<()
     }
     if let Some(file) = data_file(settings) {
         log::notice(&format!(
-            "Starting from {}; restore-url is passed over, since there is a data file",
+            "Starting from {}; ignoring restore-url because a data file exists",
             settings.shown(&file)
         ));
         return Ok(());
@@ -52,12 +52,12 @@ pub(crate) fn at_start(engine: &'static Engine, now_s: i64) -> anyhow::Result<()
         .map_err(|why| anyhow::anyhow!("Fatal error restoring from {url}: {why}. Exiting."))
 }
 
-/// A file that the start would load, or that a start with other directives would.
+/// Finds a data file that startup would load under this or another persistence setting.
 fn data_file(settings: &Settings) -> Option<PathBuf> {
     let manifest = settings.append_folder.join(format!("{}.manifest", settings.append_name));
     [settings.dbfilename.clone(), manifest, settings.dir.join(&settings.append_name)]
         .into_iter()
-        // One that cannot be looked at may be there.
+        // Assume that an inaccessible file exists.
         .find(|path| path.try_exists().unwrap_or(true))
 }
 
@@ -72,7 +72,7 @@ fn restore(engine: &'static Engine, settings: &Settings, url: &str) -> Result<()
     result
 }
 
-/// Writes the backup that the destination has into a file in `folder`.
+/// Downloads the backup into a temporary file in `folder`.
 fn fetch(destination: &Destination<'_>, folder: &Path) -> Result<Received, String> {
     if let Some(object) = destination.read_itself().map_err(|error| error.to_string())? {
         let (file, good) = copy(object, folder).map_err(|error| error.to_string())?;
@@ -87,16 +87,16 @@ fn fetch(destination: &Destination<'_>, folder: &Path) -> Result<Received, Strin
                 say(&good, &backup.name);
                 return Ok(file);
             }
-            // To take an older one because the newest cannot be reached would lose data.
+            // Falling back to an older backup after an I/O error would lose data.
             Err(LoadError::Io(error)) => return Err(error.to_string()),
             Err(error) => {
-                log::warning(&format!("Backup {} is broken and passed over: {error}", backup.name));
+                log::warning(&format!("Skipping corrupt backup {}: {error}", backup.name));
             }
         }
     }
     Err(match found.len() {
         0 => "there is no backup".to_owned(),
-        count => format!("none of the {count} backups is whole"),
+        count => format!("all {count} backups are corrupt"),
     })
 }
 
@@ -104,7 +104,7 @@ fn say(good: &Inspected, what: &str) {
     log::notice(&format!("Restored {what}: {} bytes, {} keys", good.bytes, good.keys));
 }
 
-/// Writes an object into a file while it is inspected.
+/// Downloads an object into a file while validating it.
 fn copy(object: Object<'_>, folder: &Path) -> Result<(Received, Inspected), LoadError> {
     let bytes = object.size();
     let mut file = BufWriter::with_capacity(BUFFER, Received::create(folder, Some(bytes))?);
@@ -114,7 +114,7 @@ fn copy(object: Object<'_>, folder: &Path) -> Result<(Received, Inspected), Load
     Ok((file, good))
 }
 
-/// Puts the file where the start finds it.
+/// Moves the file to the path that startup loads.
 fn place(settings: &Settings, file: Received) -> std::io::Result<()> {
     if !settings.append_only {
         file.place(&settings.dbfilename)?;
@@ -124,7 +124,7 @@ fn place(settings: &Settings, file: Received) -> std::io::Result<()> {
     std::fs::create_dir_all(folder)?;
     let base = Manifest::default().next_base(&settings.append_name);
     file.place(&folder.join(&base.name))?;
-    // The base has its name for good before anything refers to it.
+    // Make the base file's name durable before the manifest refers to it.
     File::open(folder)?.sync_all()?;
     let manifest = Manifest { base: Some(base), ..Manifest::default() };
     let temporary = folder.join(format!("temp_{}.manifest", settings.append_name));

@@ -1,4 +1,4 @@
-//! Taking a snapshot: the cut, the walk, the file.
+//! Saving a snapshot: take the cut, scan the keyspace, write the RDB file.
 //!
 //! The file is written beside the old one as `temp-<pid>.rdb`, synced, and renamed over it, so that
 //! there is a whole file at any time. A failure leaves the old one alone. SAVE does this on its client's loop,
@@ -28,20 +28,20 @@ use crate::clock::Clock;
 use crate::host::reason;
 use crate::{instance, log};
 
-/// Bytes that captures may hold: below it a snapshot is never given up.
+/// Minimum memory limit for queued captures, in bytes.
 const QUEUE_MIN: usize = 64 << 20;
-/// Part of the used memory that captures may hold.
+/// Queued captures may use 1/`QUEUE_SHARE` of used memory.
 const QUEUE_SHARE: usize = 8;
-/// Bytes written between two calls of fsync, so that the last one does not wait for all.
+/// Bytes between incremental fsyncs, which keep the final one short.
 const SYNC_EVERY: u64 = 4 << 20;
-/// Time between two looks whether a snapshot that was given up has ended.
+/// Polling interval while a cancelled snapshot finishes.
 const CANCEL_STEP: Duration = Duration::from_millis(2);
-/// Longest time without a look at whether a waiting snapshot is still wanted.
+/// Maximum sleep before a delayed snapshot checks for cancellation.
 const WAIT_STEP: Duration = Duration::from_millis(10);
-/// Room of the writer.
+/// Capacity of the write buffer.
 const BUFFER: usize = 256 << 10;
 
-/// Takes a snapshot into the configured file. The right to do so was claimed (`Saves::begin`).
+/// Saves a snapshot to the configured file. The caller must have called `Saves::begin`.
 pub(crate) fn save(
     engine: &'static Engine,
     now: &dyn Fn() -> Now,
@@ -52,7 +52,7 @@ pub(crate) fn save(
     save_cut(engine, cut, now, background)
 }
 
-/// Writes what was cut into the configured file.
+/// Writes an already started snapshot to the configured file.
 fn save_cut(
     engine: &'static Engine,
     cut: Cut,
@@ -79,7 +79,7 @@ fn save_cut(
             Ok(())
         }
         Err(error) => {
-            // What is left of the attempt; the error that is reported is the first one.
+            // Best-effort cleanup; the original error is reported.
             drop(std::fs::remove_file(&temporary));
             let reason = reason(&error);
             log::warning(&format!("Error saving DB on disk: {reason}"));
@@ -103,8 +103,8 @@ pub(super) fn write(
     Cut::take(reader, engine, now, at_cut).write(engine, settings, path, is_aof_base)
 }
 
-/// Takes a snapshot into a file that goes elsewhere. The right to do so was claimed. It names no history: a
-/// server that is restored from it begins one of its own, and must not be taken for this one.
+/// Writes a snapshot for a backup. The caller must have claimed the save. The file has no
+/// replication ID, so a server restored from it cannot be mistaken for this one.
 pub(super) fn write_aside(engine: &'static Engine, path: &Path, now: Now) -> io::Result<()> {
     let settings = &engine.live().0.settings;
     let mut cut = Cut::take(Reader::File, engine, now, || ());
@@ -123,12 +123,12 @@ struct Sections {
     current: Option<DbIndex>,
 }
 
-/// Where a snapshot is written to.
+/// The destination of a snapshot.
 pub(super) trait Target: Write {
-    /// Called now and then, so that what is written does not pile up somewhere.
+    /// Called periodically, so that written data does not accumulate in buffers.
     fn settle(&self) -> io::Result<()>;
 
-    /// What to say when it does not keep up.
+    /// The error message for when this destination is too slow.
     fn too_slow(&self) -> &'static str;
 }
 
@@ -138,39 +138,39 @@ impl Target for BufWriter<File> {
     }
 
     fn too_slow(&self) -> &'static str {
-        "the disk is too slow for the writes"
+        "the disk is too slow to keep up with client writes"
     }
 }
 
-/// A snapshot that has begun: from here on it has to be walked to its end, whatever happens.
+/// A started snapshot. Its scan must run to completion, even after an error.
 pub(super) struct Cut {
     records: Arc<Records>,
     walker: Walker,
     clock: Clock,
-    /// How long it took, waiting for the locks included.
+    /// Duration of the cut in nanoseconds, including the wait for locks.
     cut_ns: u64,
     sizes: Sizes,
-    /// The count of changes.
+    /// The dirty counter at the cut.
     dirty: u64,
     /// The append-only file was switched off before.
     is_newer_than_aof: bool,
     now: Now,
     form: Form,
     origin: Option<Origin>,
-    /// Others come first on a busy machine; nobody waits for it.
+    /// Throttle the snapshot on a busy machine, because no client waits for it.
     rests: bool,
 }
 
-/// Where in which history the cut lies, for who goes on from there.
+/// The replication ID and offset of the snapshot cut.
 struct Origin {
     id: String,
     offset: u64,
-    /// The database that is selected there.
+    /// The database selected in the replication stream at the cut.
     db: DbIndex,
 }
 
 impl Origin {
-    /// Under all locks. None when the log is not kept.
+    /// Reads the replication position; all locks must be held. `None` if the log is off.
     fn at_cut(engine: &Engine) -> Option<Self> {
         engine.log.is_kept().then(|| {
             let (offset, db) = engine.log.position();
@@ -226,7 +226,7 @@ impl Cut {
         }
     }
 
-    /// Walks it to its end, into a file; gives the count of changes at the cut.
+    /// Writes the whole snapshot to a file. Returns the dirty counter at the cut.
     pub(super) fn write(
         self,
         engine: &'static Engine,
@@ -250,7 +250,7 @@ impl Cut {
         Ok(dirty)
     }
 
-    /// Walks it to its end, into `target`, which is given back.
+    /// Writes the whole snapshot to `target` and returns it.
     pub(super) fn write_to<T: Target>(
         self,
         engine: &'static Engine,
@@ -264,7 +264,7 @@ impl Cut {
         Ok(writer.finish()?.0)
     }
 
-    /// What was captured so far; it tells when the snapshot was given up.
+    /// The capture buffer, which also reports whether the snapshot was aborted.
     pub(super) fn records(&self) -> Arc<Records> {
         Arc::clone(&self.records)
     }
@@ -307,8 +307,8 @@ impl Cut {
             }
         });
         log::debug(&format!(
-            "Snapshot: the cut took {} us; {} holds of a lock took {} us, the longest {} us, {} of them \
-             more than {} us",
+            "Snapshot: cut took {} us; shard locks held {} times, {} us in total, longest {} us, \
+             {} holds above {} us",
             self.cut_ns / 1000,
             holds.count,
             holds.total_ns / 1000,
@@ -326,7 +326,7 @@ impl Cut {
         if engine.saves.is_cancelled() {
             return Err(io::Error::other("cancelled"));
         }
-        // What is refused may be among the last records.
+        // An unrepresentable value may be among the last records.
         match records.refusal() {
             Some(why) => Err(io::Error::other(why)),
             None => Ok(()),
@@ -334,7 +334,7 @@ impl Cut {
     }
 }
 
-/// Writes a file without keys: the base of an append-only file that begins.
+/// Writes an empty RDB as the base file of a new AOF.
 pub(super) fn empty(engine: &'static Engine, path: &Path, now: Now) -> io::Result<()> {
     without_keys(engine, path, now, Reader::AofBase, true)
 }
@@ -428,7 +428,7 @@ fn drain(
     Ok(keys)
 }
 
-/// Waits after so many keys as `rdb-key-save-delay` asks: for tests of what happens during a snapshot.
+/// Sleeps for `rdb-key-save-delay` per key, so that tests can act during a snapshot.
 fn wait_after(engine: &Engine, keys: u64) {
     for key in 1..=keys {
         let delay = engine.live().0.settings.key_save_delay;
@@ -458,7 +458,7 @@ pub(crate) fn in_background(
     let began_s = now().unix_ms / 1000;
     engine.saves.change(|state| state.is_background = true);
     let cut = (!holds_locks).then(|| Cut::take(Reader::File, engine, now(), || ()));
-    // A thread that cannot be had takes its closure with it: what was cut is then walked here.
+    // A failed spawn drops the closure, so keep what is needed to finish the scan here.
     let begun = cut.as_ref().map(|cut| (Arc::clone(&cut.records), cut.walker.clone()));
     let result = instance::spawn("snapshot", move || {
         let saved = match cut {
@@ -486,11 +486,11 @@ pub(crate) fn in_background(
     }
 }
 
-/// Before the end of the process: takes a snapshot if one is wanted; false when it failed. One under way is
-/// given up, since it may have begun long ago.
+/// Saves at shutdown if required. Returns false on failure. Cancels a running snapshot, whose cut
+/// may be old.
 pub(crate) fn before_end(engine: &'static Engine, now: &dyn Fn() -> Now, how: LastSave) -> bool {
     if engine.loading.is_on() {
-        // What is there is not the data set: it must not replace the file that it comes from.
+        // Partially loaded data must not overwrite its source file.
         return true;
     }
     let configured = !engine.live().0.settings.save_points.is_empty();
@@ -505,9 +505,10 @@ pub(crate) fn before_end(engine: &'static Engine, now: &dyn Fn() -> Now, how: La
     save(engine, now, false).is_ok()
 }
 
-/// About once a second: takes a snapshot when a save point says so, or one was scheduled.
+/// Claims the save and returns true if a save point or a scheduled save is due. Called about once a
+/// second.
 pub(crate) fn when_due(engine: &'static Engine, now_s: i64) -> bool {
-    /// Time after a failure in which no save point counts, in seconds.
+    /// Seconds after a failed save during which save points are ignored.
     const REST_S: i64 = 5;
     let saves = &engine.saves;
     if saves.is_under_way() {

@@ -1,18 +1,17 @@
-//! How much of a processor the thread of a snapshot takes.
+//! CPU throttling of the snapshot thread.
 //!
-//! On an idle machine: all of one, so that a save is over soon. On one that has nothing to spare, every moment of it is
-//! one that a client waits, and there is no hurry: then the thread rests, with no lock held, for three times as long as
-//! it worked. In between it is what goes without others having to wait, found by steps from the least on: a little more
-//! after each look with a processor idle, less at once when none was. Work is done in short turns: a thread that has just
-//! woken is not put aside by the kernel while it holds a lock, and what clients have sent ahead covers the time.
+//! On an idle machine the thread uses a full CPU. On a saturated one it would delay clients, so it
+//! sleeps three times as long as it works, holding no lock. In between, the share adapts: it starts
+//! at the minimum, grows slowly while a CPU is idle, and drops quickly otherwise. Work slices are
+//! short, so the thread is unlikely to be preempted while holding a lock, and pipelined requests
+//! cover the gap.
 //!
-//! Whether there is a processor to spare is asked of the kernel about the whole machine, since clients may well be on it.
-//! Nothing is spared for the sake of others while the server itself is idle, and it takes all of a processor at once: it may
-//! share a machine with programs that always take what they get.
+//! Idle time is measured for the whole machine, because clients may run on it too. While the server
+//! itself is idle the thread is not throttled, because other programs might keep the machine busy
+//! forever.
 //!
-//! Failure: where the kernel does not tell (no `/proc/stat`), the share stays as it is, from the start on the least. A
-//! rest is skipped when captures pile up, which writers ahead of the walk have made, for they have to be written before
-//! they fill the memory.
+//! Failure: without `/proc/stat` the share stays unchanged, initially at the minimum. The thread
+//! does not sleep while writers' captures pile up, because they would exhaust memory.
 //!
 //! Source: proc(5), `/proc/stat`.
 
@@ -22,36 +21,36 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::clock::Clock;
 
-/// Work between two rests, in nanoseconds.
+/// Length of a work slice, in nanoseconds.
 const WORK_NS: u64 = 250_000;
-/// Time between two looks at the machine, in nanoseconds: some of the kernel's ticks.
+/// Load sampling interval in nanoseconds: several kernel ticks.
 const LOOK_NS: u64 = 50_000_000;
 /// Nanoseconds of a tick of `/proc/stat`: USER_HZ is 100 on Linux.
 const TICK_NS: u64 = 10_000_000;
 /// Least share of a processor, in percent. Less prolongs a save under load, more takes processor time from clients.
 const LEAST: u64 = 25;
-/// What a look with an idle processor adds, in percent.
+/// Percentage points added per sample with an idle CPU.
 const MORE: u64 = 10;
-/// Processors idle since the last look from which on there is one to spare, in percent of one. A server and a client
-/// that wait for each other in turns leave a good part of one idle, and have none to spare.
+/// Idle time that counts as a spare CPU, in percent of one CPU. The threshold is high because a
+/// server and client that wait for each other leave much idle time.
 const SPARE: u64 = 60;
-/// Processors that the server's other threads took since the last look from which on it has work, in percent of one.
+/// CPU use of the server's other threads that counts as busy, in percent of one CPU.
 const BUSY: u64 = 20;
 
-/// See the module's head.
+/// Adaptive CPU throttle of the snapshot thread.
 #[derive(Debug)]
 pub(super) struct Share<'c> {
     clock: &'c Clock,
-    /// In percent of a processor.
+    /// The current share, in percent of one CPU.
     percent: u64,
-    /// When the last rest ended.
+    /// Start of the current work slice, in nanoseconds.
     worked_from_ns: u64,
-    /// Processor time that this thread had taken by then.
+    /// The thread's CPU time at the start of the slice.
     taken_ns: u64,
     last: Option<Look>,
 }
 
-/// What the kernel says, in nanoseconds of processors.
+/// A sample of the kernel's CPU time counters, in nanoseconds.
 #[derive(Debug, Clone, Copy)]
 struct Look {
     at_ns: u64,
@@ -71,7 +70,7 @@ impl<'c> Share<'c> {
         }
     }
 
-    /// Rests if it is time to; no lock is held. `is_pressed`: there is more to do than can wait.
+    /// Sleeps if the work slice is used up, unless `is_pressed`. No lock may be held.
     pub(super) fn rest(&mut self, is_pressed: bool) {
         let now_ns = self.clock.ticks_ns();
         if now_ns.saturating_sub(self.worked_from_ns) < WORK_NS {
@@ -84,7 +83,8 @@ impl<'c> Share<'c> {
             }
         }
         if self.percent < 100 && !is_pressed {
-            // Of what it took, not of what passed: while it waited for the disk or a processor, others had theirs.
+            // Use CPU time, not wall time: waiting for the disk or a CPU costs other threads
+            // nothing.
             let took_ns = thread_ns().saturating_sub(self.taken_ns);
             let rest_ns = took_ns * (100 - self.percent) / self.percent;
             std::thread::sleep(Duration::from_nanos(rest_ns));
@@ -94,7 +94,7 @@ impl<'c> Share<'c> {
     }
 }
 
-/// The share after another look.
+/// Computes the next share from two samples.
 fn next(percent: u64, last: &Look, now: &Look) -> u64 {
     let took_ns = now.at_ns.saturating_sub(last.at_ns).max(1);
     let of = |last: u64, now: u64| now.saturating_sub(last) * 100 / took_ns;

@@ -1,22 +1,21 @@
-//! Snapshots for replicas: who waits for one, when it is taken, and how it is sent.
+//! Full synchronization: queues replicas, schedules their snapshot and sends it.
 //!
-//! Two ways. *Without a file* (`repl-diskless-sync`): the snapshot goes from the walker straight to the replicas,
-//! for all of them at once, through [`SnapshotStream`]; for replicas that can take one whose size is not known. *By a
-//! file* without a name, one for all that wait, which their loops send at their own pace; for the others.
+//! There are two modes. *Diskless* (`repl-diskless-sync`): the snapshot is streamed to all replicas
+//! at once through [`SnapshotStream`]; they must accept an RDB of unknown size. *Disk-based*: all
+//! waiting replicas share one unlinked file, which their event loops send independently.
 //!
-//! A replica waits here until a snapshot is begun for it. One without a file is put off for
-//! `repl-diskless-sync-delay`, so that replicas that come together share it, unless there are
-//! `repl-diskless-sync-max-replicas` already; who comes later waits for its end. One snapshot is taken at a time, of
-//! whatever kind, so the thread here also waits for a BGSAVE or a rewrite to end; both say so to who asks for
-//! them meanwhile.
+//! A diskless sync is delayed by `repl-diskless-sync-delay` so that replicas can share it, unless
+//! `repl-diskless-sync-max-replicas` are already waiting. Later replicas wait for the next one.
+//! Only one snapshot runs at a time, so a sync waits for a BGSAVE or AOF rewrite, and those
+//! commands report a running sync.
 //!
-//! The log is switched on at the first cut, under all locks, and stays on: a replica that comes back may go on
-//! with it. From the cut on the log is pinned for each replica, and what it is sent later follows the snapshot. The
-//! thread lives for as long as anybody waits. Lock: the queue, a leaf.
+//! The replication log is enabled at the first cut, under all locks, and stays on for partial
+//! resyncs. Each replica pins the log from the cut on. The sync thread runs only while replicas
+//! wait. The queue's mutex is a leaf lock.
 //!
-//! Failure: a snapshot that fails, or that is given up because nobody takes it any more or because the replicas are
-//! too slow for the writes, ends with its replicas' connections closed; they come back. After the last of these
-//! the next one goes by a file, whatever the directive says, for a disk keeps up where a replica does not.
+//! Failure: a snapshot is aborted if no replica remains or the replicas cannot keep up with writes.
+//! After any abort or error, its replicas are disconnected and reconnect. If they were too slow,
+//! the next sync is disk-based regardless of the directive.
 //!
 //! Source: behaviour of redis-server 7.0.15, and the published redis.conf.
 
@@ -38,14 +37,14 @@ use crate::clock::Clock;
 use crate::host::reason;
 use crate::{instance, log};
 
-/// Time between two looks whether another snapshot has ended.
+/// Polling interval while another snapshot runs.
 const STEP: Duration = Duration::from_millis(5);
-/// Longest wait for the end of a delay before other things are looked at.
+/// Maximum sleep during the sync delay, in milliseconds.
 const LOOK_MS: i64 = 100;
 /// Bytes of the snapshot that are handed over at once.
 const CHUNK: usize = 64 << 10;
 
-/// Who waits for a snapshot. See the module's head.
+/// The queue of replicas waiting for a full sync.
 #[derive(Debug, Default)]
 pub(crate) struct Syncs {
     queue: Mutex<Queue>,
@@ -55,38 +54,38 @@ pub(crate) struct Syncs {
 #[derive(Debug, Default)]
 struct Queue {
     waiting: Vec<Waiting>,
-    /// There is a thread that looks after them.
+    /// The sync thread is running.
     attended: bool,
-    /// The replicas were too slow for the last one without a file.
+    /// The replicas were too slow for the last diskless sync.
     were_slow: bool,
 }
 
 #[derive(Debug, Clone)]
 struct Waiting {
     request: SyncRequest,
-    /// Since when, in Unix milliseconds.
+    /// Start of the wait, in Unix milliseconds.
     since_ms: i64,
 }
 
-/// What is to be done next.
+/// The sync thread's next action.
 #[derive(Debug)]
 enum Due {
-    /// Nobody waits.
+    /// No replica is waiting.
     Nothing,
-    /// To wait for so many milliseconds.
+    /// Wait this many milliseconds.
     Later(i64),
-    /// A snapshot by a file, for these clients.
+    /// Start a disk-based sync for these clients.
     File(Vec<u64>),
-    /// A snapshot without one.
+    /// Start a diskless sync for these clients.
     Stream(Vec<u64>),
 }
 
-/// The rules of `repl-diskless-sync` and its kin.
+/// The `repl-diskless-sync*` settings.
 #[derive(Debug, Clone, Copy)]
 struct Rules {
     is_diskless: bool,
     delay_ms: i64,
-    /// 0: no such number.
+    /// Replica count that ends the delay early; 0 to disable.
     max_replicas: usize,
 }
 
@@ -100,7 +99,7 @@ impl Rules {
         }
     }
 
-    /// The next step for the replicas that wait. Only those that want the same share a snapshot.
+    /// Decides the next action. Only replicas with identical requirements share a snapshot.
     fn due(&self, waiting: &[Waiting], now_ms: i64) -> Due {
         let mut next = Due::Nothing;
         for (at, first) in waiting.iter().enumerate() {
@@ -119,7 +118,8 @@ impl Rules {
         next
     }
 
-    /// The next step for replicas that want the same. `enough`: with all others, so many wait that none waits longer.
+    /// Decides for replicas with identical requirements. `enough` means that the total replica
+    /// count ends the delay.
     fn due_alike(&self, waiting: &[&Waiting], enough: bool, now_ms: i64) -> Due {
         let streams = |one: &&&Waiting| {
             let has_keys = one.request.wants.content == SnapshotContent::All;
@@ -146,7 +146,7 @@ impl Syncs {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A replica wants a snapshot.
+    /// Queues a replica for a full sync.
     pub(crate) fn add(
         self: &Arc<Self>,
         engine: &'static Engine,
@@ -177,7 +177,7 @@ impl Syncs {
         started
     }
 
-    /// Serves whoever waits, until nobody does.
+    /// Serves waiting replicas until the queue is empty.
     fn attend(&self, engine: &'static Engine, clock: &'static Clock) {
         loop {
             self.forget_the_gone(engine);
@@ -207,7 +207,7 @@ impl Syncs {
         }
     }
 
-    /// Those who wait and are gone; all of them when the process ends.
+    /// Removes disconnected replicas from the queue, or all of them at shutdown.
     fn forget_the_gone(&self, engine: &Engine) {
         let over = engine.stopping.load(Ordering::Relaxed);
         let waiting: Vec<u64> = self.lock().waiting.iter().map(|w| w.request.client).collect();
@@ -250,7 +250,7 @@ impl Syncs {
     }
 }
 
-/// Where the stream of those replicas begins, which is noted at the cut.
+/// The replication position at the snapshot cut, where the replicas' stream starts.
 #[derive(Debug, Default, Clone)]
 struct Start {
     offset: u64,
@@ -258,13 +258,13 @@ struct Start {
 }
 
 impl Start {
-    /// Under all locks.
+    /// Records the position and pins the log. All locks must be held.
     fn note(&mut self, engine: &Engine, requests: &[SyncRequest]) {
         if !engine.log.is_kept() {
             engine.log.turn_on();
         }
-        // The stream begins with the database's number; a primary's of our own goes on from the one that the
-        // snapshot names.
+        // The stream starts with a SELECT. A forwarded stream instead continues in the database
+        // named in the RDB.
         (self.offset, _) = engine.log.begin_reader();
         self.history = engine.replicas.history().id;
         for request in requests {
@@ -284,7 +284,7 @@ impl Start {
     }
 }
 
-/// Tells the loops that there is nothing for these replicas.
+/// Notifies the replicas' event loops that the snapshot failed.
 fn refuse(engine: &Engine, requests: &[SyncRequest]) {
     for request in requests {
         let (client, snapshot) = (request.client, None);
@@ -292,7 +292,7 @@ fn refuse(engine: &Engine, requests: &[SyncRequest]) {
     }
 }
 
-/// The format for replicas that want the same.
+/// The RDB format for replicas with identical requirements.
 fn reader(requests: &[SyncRequest]) -> Reader {
     Reader::Replica { valkey: requests.iter().all(|request| request.wants.reads_valkey) }
 }
@@ -314,10 +314,10 @@ fn send_file(engine: &'static Engine, now: Now, requests: &[SyncRequest]) -> io:
         save::without_keys(engine, &path, now, reader(requests), with_functions)
     };
     let opened = written.and_then(|()| {
-        // One for each, since each reads at its own place.
+        // Open the file once per replica, so that each has its own position.
         requests.iter().map(|_| File::open(&path)).collect::<io::Result<Vec<File>>>()
     });
-    // Open files need no name. What cannot be removed is written over by the next.
+    // The open files survive the unlink. If it fails, the next sync overwrites the file.
     let removed = std::fs::remove_file(&path);
     let sent = opened.and_then(|files| {
         removed?;
@@ -342,7 +342,7 @@ fn send_file(engine: &'static Engine, now: Now, requests: &[SyncRequest]) -> io:
     }
 }
 
-/// What is written goes to all replicas, in chunks.
+/// A writer that broadcasts chunks to all replicas.
 struct ToReplicas {
     engine: &'static Engine,
     stream: Arc<SnapshotStream>,
@@ -362,7 +362,7 @@ impl ToReplicas {
         engine.replicas.wake_loops(engine, None);
         pushed.map_err(|_| {
             let why = match (self.stream.readers(), self.records.is_given_up()) {
-                (0, _) => "no replica is left that wants it",
+                (0, _) => "all replicas have disconnected",
                 (_, true) => self.too_slow(),
                 (_, false) => "cancelled",
             };
@@ -392,18 +392,19 @@ impl Target for ToReplicas {
     }
 
     fn too_slow(&self) -> &'static str {
-        "the replicas are too slow for the writes"
+        "the replicas are too slow to keep up with client writes"
     }
 }
 
-/// Forty digits that do not occur in the snapshot.
+/// Generates the random 40-digit EOF marker of a diskless transfer.
 fn new_mark() -> io::Result<String> {
     let mut bytes = [0; 20];
-    getrandom::fill(&mut bytes).map_err(|_| io::Error::other("there are no random numbers"))?;
+    getrandom::fill(&mut bytes)
+        .map_err(|_| io::Error::other("cannot get random bytes from the OS"))?;
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// `were_slow` tells whether it was given up because the replicas did not keep up with the writes.
+/// Runs a diskless sync. Sets `were_slow` if it was aborted because the replicas could not keep up.
 fn send_stream(
     engine: &'static Engine,
     now: Now,
@@ -429,7 +430,7 @@ fn send_stream(
         target.write_all(mark.as_bytes())?;
         target.flush()
     });
-    // Nothing else makes it fail while there is somebody who wants it.
+    // Slow replicas are the only other cause of failure while the snapshot is still wanted.
     let is_wanted = !engine.saves.is_cancelled() && !engine.stopping.load(Ordering::Relaxed);
     *were_slow = sent.is_err() && is_wanted && stream.readers() > 0;
     stream.end(sent.is_ok());
@@ -483,7 +484,7 @@ mod tests {
         assert_eq!(due((true, 5000, 0), &all, 6000), "Stream([1, 3])");
         assert_eq!(due((true, 5000, 0), &all[1..2], 7000), "Stream([2])");
         assert_eq!(due((false, 0, 0), &all, 1000), "File([1, 3])");
-        // One that wants no keys waits for nothing.
+        // A replica that requests no keys is not delayed.
         all[1].request.wants.content = SnapshotContent::Functions;
         assert_eq!(due((true, 5000, 0), &all, 2000), "File([2])");
     }

@@ -1,4 +1,4 @@
-//! Users of a sentinel: who they are at the start, AUTH, and the ACL command.
+//! Sentinel users: initial loading, AUTH and the ACL command.
 
 use ochre_acl::commands::{CATEGORIES, Commands, category};
 use ochre_acl::password::digits;
@@ -16,7 +16,7 @@ pub(super) const WRONG_PASSWORD: &str =
 /// Most bits of ACL GENPASS.
 const BITS_MAX: usize = 4096;
 
-/// The users of the configuration, or of the file of users.
+/// Loads users from the configuration or the ACL file.
 pub(super) fn load(
     settings: &Settings,
     lines: &[Vec<Vec<u8>>],
@@ -41,15 +41,15 @@ pub(super) fn load(
     }
 }
 
-/// The `user` lines of the configuration file; none when there is a file of users.
+/// The `user` lines of the configuration file; none when there is an ACL file.
 pub(super) fn lines(users: &Users, settings: &Settings) -> Vec<Vec<u8>> {
     if settings.aclfile.is_some() { Vec::new() } else { users.lines(settings.compat) }
 }
 
 impl Driver {
-    /// Makes a client one of a user, if the password is right.
+    /// Authenticates a client. Returns false if the credentials are wrong.
     pub(super) fn log_in(&mut self, id: u64, name: &[u8], password: &[u8]) -> bool {
-        // Taken for users that are not there, too, so that time does not tell who is.
+        // Hash even for unknown users, so that timing does not reveal which exist.
         let digest = Digest::of(password);
         let user = self.users.find(name).filter(|user| user.accepts(&digest)).cloned();
         let (Some(user), Some(client)) = (user, self.clients.get_mut(&id)) else { return false };
@@ -58,7 +58,8 @@ impl Driver {
         true
     }
 
-    /// Brings clients up to date with the users: those whose user is gone, or has another password, are closed.
+    /// Refreshes each client's user after an ACL change, and disconnects clients whose user was
+    /// deleted.
     fn users_have_changed(&mut self) {
         self.users_changed = true;
         let users = &self.users;

@@ -1,4 +1,4 @@
-//! A client of a sentinel: bytes in, commands out, pending output, and what it listens to.
+//! A sentinel's client connection: request parsing, pending output and subscriptions.
 //!
 //! Limits: `QUERY_MAX` bytes of requests that are not complete, and `OUTPUT_MAX` bytes of replies and messages that are
 //! not read; beyond either the client is closed.
@@ -11,14 +11,14 @@ use ochre_acl::User;
 use ochre_net::socket::Socket;
 use ochre_resp::{Args, Limits, Parsed, Parser, Protocol, Reply};
 
-/// Most unread bytes: the commands of a sentinel are short.
+/// Query buffer limit. Sentinel commands are short.
 const QUERY_MAX: usize = 1 << 20;
-/// Most bytes that wait to be read by the client. Peers: 32 MB for those who listen.
+/// Output buffer limit, matching Redis' limit for subscribers.
 const OUTPUT_MAX: usize = 32 << 20;
 /// Bytes read at once.
 const BLOCK: usize = 16 << 10;
 
-/// See the module's head.
+/// A client connected to the sentinel.
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) id: u64,
@@ -33,12 +33,12 @@ pub(super) struct Client {
     pub(super) lib: (Vec<u8>, Vec<u8>),
     /// The last command, by its full name.
     pub(super) command: String,
-    /// When it came, and when it last said something, in milliseconds of the process.
+    /// Connection time, in milliseconds since process start.
     pub(super) since_ms: i64,
     pub(super) active_ms: i64,
     pub(super) channels: BTreeSet<Vec<u8>>,
     pub(super) patterns: BTreeSet<Vec<u8>>,
-    /// It is to be closed when its output is written.
+    /// Close after flushing the output.
     pub(super) closing: bool,
     /// Replies are not sent (CLIENT REPLY).
     pub(super) silent: Silence,
@@ -47,22 +47,22 @@ pub(super) struct Client {
     pub(super) output: Vec<u8>,
 }
 
-/// Which replies a client does not want.
+/// The CLIENT REPLY mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Silence {
-    /// It wants all.
+    /// Send all replies.
     No,
-    /// Not the next one.
+    /// Skip the next reply.
     Next,
-    /// None.
+    /// Suppress all replies.
     Yes,
 }
 
-/// What is in a client's input.
+/// The result of parsing a client's input.
 pub(super) enum Request {
     /// A command.
     Command(Vec<Vec<u8>>),
-    /// Nothing that is complete.
+    /// No complete command yet.
     Nothing,
 }
 
@@ -93,12 +93,12 @@ impl Client {
         }
     }
 
-    /// Whether it listens to something.
+    /// Whether the client has subscriptions.
     pub(super) fn is_listening(&self) -> bool {
         !self.channels.is_empty() || !self.patterns.is_empty()
     }
 
-    /// Reads what has come; false when the peer has closed.
+    /// Reads available input. Returns false at EOF.
     pub(super) fn read(&mut self) -> io::Result<bool> {
         if self.handshaking {
             if !self.socket.handshake()? {
@@ -114,12 +114,12 @@ impl Client {
                 Some(bytes) => self.input.extend_from_slice(&block[..bytes]),
             }
             if self.input.len() > QUERY_MAX {
-                return Err(io::Error::other("the query is too long"));
+                return Err(io::Error::other("query buffer limit exceeded"));
             }
         }
     }
 
-    /// Takes the next command. After a broken one the client is answered and closed.
+    /// Parses the next command. A protocol error is reported to the client and closes it.
     pub(super) fn next_request(&mut self) -> Request {
         let limits = Limits { authenticated: self.authenticated, ..Limits::default() };
         let mut args = Args::new();
@@ -144,18 +144,18 @@ impl Client {
         }
     }
 
-    /// Where replies go.
+    /// The client's reply writer.
     pub(super) fn reply(&mut self) -> Reply<'_> {
         Reply::new(&mut self.output, self.protocol)
     }
 
-    /// Writes what waits; false when the client is done with.
+    /// Writes pending output. Returns false if the client should be closed.
     pub(super) fn flush(&mut self) -> io::Result<bool> {
         if self.handshaking {
             return Ok(true);
         }
         if self.output.len() > OUTPUT_MAX {
-            return Err(io::Error::other("too much output"));
+            return Err(io::Error::other("output buffer limit exceeded"));
         }
         while !self.output.is_empty() {
             match self.socket.write(&self.output)? {
@@ -168,7 +168,7 @@ impl Client {
         Ok(!(self.closing && sent))
     }
 
-    /// Its line in CLIENT LIST.
+    /// The client's line in CLIENT LIST.
     pub(super) fn line(&self, now_ms: i64) -> String {
         let flags = if self.is_listening() { "P" } else { "N" };
         format!(

@@ -1,7 +1,7 @@
-//! What clients of a sentinel may say.
+//! Command dispatch in sentinel mode.
 //!
-//! Order of the checks: the command is there, it has as many arguments as it may, the client has logged in, its user may
-//! run it. A reply is written aside and appended when what the command caused has been done.
+//! Checks run in this order: command exists, arity, authentication, ACL. The reply is buffered
+//! until the command's side effects are complete.
 
 use std::collections::BTreeSet;
 
@@ -52,7 +52,8 @@ impl Driver {
         }
         let votes = args.get(1).is_some_and(|name| is_vote(name));
         if !self.perform() && (votes || args.get(1).is_some_and(|name| is_kept(name))) {
-            // Whoever votes and forgets it could vote twice; and what an operator sets is to outlast a restart.
+            // An unsaved vote could be cast twice, and an operator's changes must survive a
+            // restart.
             out.clear();
             Reply::new(&mut out, protocol)
                 .error("ERR Failed to save config file. Check server logs.");
@@ -65,7 +66,7 @@ impl Driver {
         }
     }
 
-    /// Whether a command may run; else what to answer.
+    /// Checks whether a command may run. The error is the reply to send.
     fn admit(&mut self, id: u64, args: &[&[u8]]) -> Result<(), Vec<u8>> {
         let name = args.first().copied().unwrap_or_default();
         let Some(top) = self.registry.find(name) else { return Err(unknown(args)) };
@@ -429,7 +430,7 @@ impl Driver {
     }
 }
 
-/// Whether a subcommand changes what the file says, on an operator's behalf.
+/// Whether an operator's subcommand changes the configuration file.
 fn is_kept(name: &[u8]) -> bool {
     ["set", "monitor", "remove", "reset", "flushconfig"].iter().any(|kept| is(name, kept))
 }
@@ -454,7 +455,7 @@ fn unknown(args: &[&[u8]]) -> Vec<u8> {
     text
 }
 
-/// What concerns one client only.
+/// Runs a command that affects only the calling client.
 fn of_client(client: &mut Client, name: &[u8], args: &[&[u8]], reply: &mut Reply<'_>) {
     match (name, args) {
         (b"ping", []) if client.is_listening() && client.protocol == Protocol::Resp2 => {

@@ -1,7 +1,7 @@
-//! The loop of a sentinel: sockets, time, and doing what the state machine wants done.
+//! The sentinel's event loop: drives sockets and timers, and executes the state machine's outputs.
 //!
-//! Order matters: outputs are done one after the other, and the reply to a command is sent after them, so that nothing
-//! is told that is not written.
+//! Outputs are executed in order, and a command's reply is sent after them. State is therefore
+//! persisted before it is announced.
 //!
 //! Limits: `maxclients` clients. Timers: the state machine says when it wants to be called next, at most 100 ms later.
 
@@ -34,10 +34,10 @@ use crate::host::reason;
 use crate::listening::{Early, FIRST_TOKEN, Listening};
 use crate::{log, open_files, tls};
 
-/// Files that links may take beside those of clients.
+/// File descriptors reserved for outbound links.
 const LINKS: u32 = 1000;
 
-/// See the module's head.
+/// Runs the sentinel state machine over real sockets, files and processes.
 pub(super) struct Driver {
     pub(super) clock: Clock,
     pub(super) settings: Settings,
@@ -58,7 +58,7 @@ pub(super) struct Driver {
     strangers: BTreeSet<LinkId>,
     scripts: Scripts,
     stop: Arc<AtomicBool>,
-    /// The last writing of the file failed.
+    /// The last write of the configuration file failed.
     pub(super) unsaved: bool,
     pub(super) run_id: String,
     pub(super) connections: u64,
@@ -88,11 +88,13 @@ impl Driver {
         let settings = Settings::of(&config);
         let path = config.file().map(std::path::Path::to_owned).ok_or("no configuration file")?;
         if let Err(most) = open_files::allow(settings.maxclients + LINKS, 1) {
-            log::warning(&format!("The system allows about {most} connections only."));
+            log::warning(&format!(
+                "The open file limit allows only about {most} connections. Increase 'ulimit -n'."
+            ));
         }
         let poll = Poll::new().map_err(|error| reason(&error))?;
         let registry = poll.registry().try_clone().map_err(|error| reason(&error))?;
-        // The thread that looks at the files of TLS has it, too; there is one for the life of the process.
+        // Shared with the TLS reload thread for the life of the process.
         let listening: &'static Listening = Box::leak(Box::new(Listening::new(registry)));
         let accepts = tls::Tls::prepare(&settings)
             .map_err(|_| "Failed to configure TLS. Check logs for more info.".to_owned())?;
@@ -149,7 +151,7 @@ impl Driver {
         (self.now().mono_us / 1000) as i64
     }
 
-    /// Runs until the process is told to end.
+    /// Runs until shutdown.
     pub(super) fn run(mut self) -> Result<(), String> {
         let mut events = Events::with_capacity(256);
         let mut next_tick = 0;
@@ -172,7 +174,7 @@ impl Driver {
                 }
                 self.perform();
                 next_tick = self.now_ms() + delay;
-                // An edge of a listener may have told of more than were taken.
+                // An edge-triggered listener may still have pending connections.
                 self.accept_all();
                 self.close_idle();
                 self.close_overdue();
@@ -224,7 +226,7 @@ impl Driver {
         let context = context(&self.registry, &self.settings);
         let user = self.users.default_user(context);
         if self.clients.len() >= self.settings.maxclients as usize {
-            // Whoever cannot be told is closed all the same.
+            // The client is closed even if this write fails.
             drop(socket.write(b"-ERR max number of clients reached\r\n"));
             return;
         }
@@ -241,7 +243,7 @@ impl Driver {
             .prepare(self.settings.tcp_keepalive_s)
             .and_then(|()| socket.register(self.poll.registry(), client_token(id)));
         if let Err(error) = ready {
-            log::verbose(&format!("A new client's socket: {}", reason(&error)));
+            log::verbose(&format!("Failed to set up a client socket: {}", reason(&error)));
             return;
         }
         let now_ms = self.now_ms();
@@ -259,7 +261,7 @@ impl Driver {
                 }
             }
             Err(error) => {
-                log::verbose(&format!("A client is closed: {}", reason(&error)));
+                log::verbose(&format!("Closing client connection: {}", reason(&error)));
                 self.clients.remove(&id);
             }
         }
@@ -285,7 +287,7 @@ impl Driver {
         self.clients.retain(|_, client| match client.flush() {
             Ok(stays) => stays,
             Err(error) => {
-                log::verbose(&format!("A client is closed: {}", reason(&error)));
+                log::verbose(&format!("Closing client connection: {}", reason(&error)));
                 false
             }
         });
@@ -316,7 +318,7 @@ impl Driver {
         match opened {
             Ok(link) => drop(self.links.insert(id, link)),
             Err(error) => {
-                log::debug(&format!("Connecting to {ip}:{port}: {}", reason(&error)));
+                log::debug(&format!("Failed to connect to {ip}:{port}: {}", reason(&error)));
                 self.machine.disconnected(self.now(), id);
             }
         }
@@ -343,8 +345,8 @@ impl Driver {
 
     fn lose(&mut self, id: LinkId, error: &io::Error) {
         if let Some(link) = self.links.remove(&id) {
-            let line = format!("A link to {} is closed: {}", link.addr(), reason(error));
-            // It is tried again each second, and would fill the log.
+            let line = format!("Closing link to {}: {}", link.addr(), reason(error));
+            // Log only once: the link is retried every second.
             if link.is_handshaking() && self.strangers.insert(id) {
                 log::warning(&format!("{line} (TLS handshake)"));
             } else {
@@ -364,9 +366,9 @@ impl Driver {
         }
     }
 
-    // What the state machine wants done.
+    // State machine outputs.
 
-    /// Does it all, in order; false when the state could not be written.
+    /// Executes all outputs in order. Returns false if the state could not be saved.
     pub(super) fn perform(&mut self) -> bool {
         let mut saved = true;
         loop {
@@ -398,7 +400,7 @@ impl Driver {
                     },
                     Output::Kill { job } => self.scripts.kill(job),
                     Output::Crash => {
-                        log::warning("Simulating a failure: the process ends here.");
+                        log::warning("Exiting to simulate a failure (SENTINEL SIMULATE-FAILURE).");
                         std::process::exit(99);
                     }
                 }
@@ -411,7 +413,7 @@ impl Driver {
         let lines = self.users_changed.then(|| acl::lines(&self.users, &self.settings));
         let level = self.machine.globals().log_level;
         if level != self.settings.log_level as usize {
-            // By CONFIG SET: the file is to say so from now on.
+            // CONFIG SET changed the level, so persist it.
             self.settings.log_level = LEVELS.get(level).copied().unwrap_or(LogLevel::Notice);
             log::set_level(self.settings.log_level);
             self.level_changed = true;
@@ -469,7 +471,7 @@ impl Driver {
     }
 }
 
-/// What rules of users are read against.
+/// The context for parsing ACL rules.
 pub(super) fn context<'a>(registry: &'a Registry, settings: &Settings) -> Context<'a> {
     Context { commands: registry, all_channels: settings.acl_all_channels, terse: false }
 }

@@ -1,7 +1,9 @@
-//! The configuration file, which holds a sentinel's state: written anew and synced before anyone is told of a change.
+//! The sentinel's configuration file, which holds its state. It is rewritten and fsynced before a
+//! change is announced.
 //!
-//! Written beside, synced, renamed, and the folder synced: after a crash there is the old file or the new one.
-//! Failure: the old file stays, the error is logged, and the next change tries again.
+//! A temporary file is fsynced and renamed, and the directory is fsynced, so a crash leaves the old
+//! or the new file. Failure: the old file stays, the error is logged, and the next change tries
+//! again.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -11,7 +13,7 @@ use ochre_config::parse::words_of;
 use ochre_config::value::word;
 use ochre_sentinel::{Sentinel, rewrite};
 
-/// Writes the state into the file. `users`: the `user` lines, when they have changed; `level`: the same for `loglevel`.
+/// Saves the state. `users` and `level` replace the `user` and `loglevel` lines if given.
 pub(super) fn save(
     path: &Path,
     machine: &Sentinel,
@@ -33,7 +35,7 @@ fn quote(text: &str) -> String {
     String::from_utf8_lossy(&word(text.as_bytes())).into_owned()
 }
 
-/// The text with these lines of a directive instead of those that it has.
+/// Returns `text` with all lines of directive `name` replaced by `new`.
 fn with_lines(text: &[u8], name: &[u8], new: &[Vec<u8>]) -> Vec<u8> {
     let is_of_it = |line: &[u8]| {
         let words = words_of(line.trim_ascii()).unwrap_or_default();
@@ -47,7 +49,7 @@ fn with_lines(text: &[u8], name: &[u8], new: &[Vec<u8>]) -> Vec<u8> {
     text
 }
 
-/// Puts a file in place of another, durably.
+/// Replaces a file atomically and durably.
 pub(super) fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let temporary = path.with_file_name(format!("{name}-{}.tmp", std::process::id()));
@@ -64,7 +66,7 @@ pub(super) fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
     };
     let result = write();
     if result.is_err() {
-        // What is left of the attempt; the error that is reported is the first one.
+        // Best-effort cleanup; the original error is reported.
         drop(fs::remove_file(&temporary));
     }
     result

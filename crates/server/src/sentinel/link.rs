@@ -1,7 +1,7 @@
 //! A connection to a server or to another sentinel: bytes out, replies in.
 //!
-//! With TLS a handshake follows on connecting; only when it is done the connection counts as open. It may take
-//! [`HANDSHAKE_MS`], which its owner sees to.
+//! A TLS link counts as open only after its handshake. The driver enforces the timeout,
+//! [`HANDSHAKE_MS`].
 //!
 //! Limits: replies beyond `REPLY_MAX` bytes, or requests of which more than `UNSENT_MAX` bytes wait, end the connection;
 //! the state machine makes another one.
@@ -16,7 +16,7 @@ use ochre_resp::parse::{ReplyLimits, ReplyParser, Value};
 
 /// Most bytes of one string of a reply: an INFO of very many replicas has some hundred kilobytes.
 const REPLY_MAX: u64 = 8 << 20;
-/// Most elements of one reply: those of a transaction are six.
+/// Maximum elements per reply. The sentinel's transactions return six.
 const ELEMENTS_MAX: u64 = 1024;
 /// Most bytes that wait to be sent.
 const UNSENT_MAX: usize = 1 << 20;
@@ -26,7 +26,7 @@ const BLOCK: usize = 16 << 10;
 /// Longest handshake, in milliseconds.
 pub(super) const HANDSHAKE_MS: i64 = 10_000;
 
-/// How far it is.
+/// The connection phase of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Connecting,
@@ -34,23 +34,23 @@ enum Phase {
     Open,
 }
 
-/// What came of a look at the socket.
+/// An event produced by polling a link.
 #[derive(Debug, PartialEq)]
 pub(super) enum News {
-    /// It is open now; the address of this end.
+    /// The link is open; holds the local address.
     Opened(String),
     /// A reply, or a message.
     Reply(Value),
 }
 
-/// See the module's head.
+/// A non-blocking connection to a monitored server or another sentinel.
 #[derive(Debug)]
 pub(super) struct Link {
     socket: Socket,
     phase: Phase,
-    /// What it goes to.
+    /// The remote address.
     addr: SocketAddr,
-    /// When it was begun, in milliseconds of the process.
+    /// Creation time, in milliseconds since process start.
     began_ms: i64,
     parser: ReplyParser,
     input: Vec<u8>,
@@ -58,7 +58,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Begins to connect, with TLS if there is something to make it with.
+    /// Starts connecting, with TLS if a connector is given.
     pub(super) fn open(
         (ip, port): (&str, u16),
         connector: Option<&Connector>,
@@ -85,11 +85,11 @@ impl Link {
         })
     }
 
-    /// Adds a request to what is sent next.
+    /// Queues a request for sending.
     pub(super) fn send(&mut self, request: &[u8]) -> io::Result<()> {
         self.output.extend_from_slice(request);
         if self.output.len() > UNSENT_MAX {
-            return Err(io::Error::other("too much waits to be sent"));
+            return Err(io::Error::other("send buffer limit exceeded"));
         }
         self.flush()
     }
@@ -116,25 +116,25 @@ impl Link {
         }
     }
 
-    /// What it goes to.
+    /// The remote address.
     pub(super) fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// Whether TLS is what it waits for.
+    /// Whether the TLS handshake is in progress.
     pub(super) fn is_handshaking(&self) -> bool {
         self.phase == Phase::Handshaking
     }
 
-    /// Whether the handshake has not come to its end in time.
+    /// Whether the handshake has timed out.
     pub(super) fn is_overdue(&self, now_ms: i64) -> bool {
         self.is_handshaking() && now_ms - self.began_ms > HANDSHAKE_MS
     }
 
-    /// Goes on with the handshake; true when it is done.
+    /// Advances the handshake. Returns true when it is complete.
     fn shake(&mut self) -> io::Result<bool> {
         while !self.socket.handshake()? {
-            // What is left in the socket no further edge tells of.
+            // Bytes left in the socket trigger no further event.
             if !self.socket.may_hold_more(0, 1) {
                 return Ok(false);
             }
@@ -142,7 +142,7 @@ impl Link {
         Ok(true)
     }
 
-    /// Something may be read or written. Failure: the connection has ended.
+    /// Handles a readiness event. An error means that the connection is closed.
     pub(super) fn on_event(&mut self, news: &mut Vec<News>) -> io::Result<()> {
         if self.phase == Phase::Connecting {
             let Some(stream) = self.tcp() else { return Err(io::ErrorKind::Unsupported.into()) };

@@ -3,12 +3,13 @@
 //! One thread does everything: it accepts clients, runs their commands, keeps links to servers and other sentinels, and
 //! lets the state machine act about fifteen times a second. Nothing of the data plane runs in this mode.
 //!
-//! - [`start`]: arguments and configuration; - [`driver`]: the loop; - [`link`](mod@link): connections to others;
-//! - [`client`]: connections of clients; - [`commands`], [`acl`], [`table`]: what clients may say;
+//! - [`start`]: arguments and configuration; - [`driver`]: the event loop; - [`link`](mod@link):
+//!   outbound links;
+//! - [`client`]: connections of clients; - [`commands`], [`acl`], [`table`]: commands;
 //! - [`scripts`]: child processes; - [`file`](mod@file): the configuration file, which holds the state.
 //!
-//! Failure: what is wrong with the configuration is printed, with exit code 1. A state that cannot be written to the file
-//! is logged; a vote that cannot be written is not given.
+//! Failure: a configuration error is printed and exits with code 1. A failure to save the state is
+//! logged, and a vote that cannot be saved is not cast.
 
 mod acl;
 mod client;

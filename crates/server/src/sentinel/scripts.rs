@@ -1,4 +1,4 @@
-//! The scripts that run: child processes in groups of their own, looked at a few times a second.
+//! Sentinel scripts: child processes in their own process groups, polled a few times a second.
 
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, Stdio};
@@ -6,14 +6,14 @@ use std::process::{Child, Command, Stdio};
 use ochre_sentinel::scripts::Ending;
 use rustix::process::{Pid, Signal, kill_process_group};
 
-/// See the module's head.
+/// The running notification and reconfiguration scripts.
 #[derive(Debug, Default)]
 pub(super) struct Scripts {
     running: Vec<(u64, Child)>,
 }
 
 impl Scripts {
-    /// Starts a script; gives its process, or how it ended.
+    /// Starts a script. Returns its PID, or the outcome if it could not start.
     pub(super) fn start(&mut self, job: u64, argv: &[String]) -> Result<u32, Ending> {
         let Some((path, args)) = argv.split_first() else { return Err(Ending::NotStarted) };
         let child = Command::new(path)
@@ -21,7 +21,7 @@ impl Scripts {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
-            // Whoever kills it kills what it has started, too.
+            // Killing the process group also kills the script's children.
             .process_group(0)
             .spawn();
         match child {
@@ -47,7 +47,7 @@ impl Scripts {
         }
     }
 
-    /// The scripts that have ended since the last look.
+    /// Reaps the scripts that have exited.
     pub(super) fn ended(&mut self) -> Vec<(u64, Ending)> {
         let mut ended = Vec::new();
         self.running.retain_mut(|(job, child)| match child.try_wait() {

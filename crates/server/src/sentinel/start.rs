@@ -1,4 +1,4 @@
-//! From the arguments to a sentinel that runs.
+//! Sentinel startup: arguments and configuration.
 
 use std::ffi::OsString;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -27,17 +27,17 @@ use crate::supervise::Manager;
 /// The port of a sentinel.
 const PORT: i64 = 26379;
 
-/// Whether the process is to be a sentinel: by an option, or by the name that it was started by.
+/// Whether an option or the program name selects sentinel mode.
 pub(crate) fn is_asked_for(args: &[OsString]) -> bool {
     let name = args.first().map(|name| Path::new(name).file_name().unwrap_or_default());
     let by_name = name.and_then(|name| name.to_str()).is_some_and(|name| name.contains("sentinel"));
     by_name || args.iter().skip(1).any(|arg| arg == "--sentinel")
 }
 
-/// Runs a sentinel to its end. `args` are those without the program's name.
+/// Runs a sentinel until shutdown. `args` excludes the program name.
 pub(crate) fn run(args: &[OsString]) -> ExitCode {
     let args: Vec<OsString> = args.iter().filter(|arg| *arg != "--sentinel").cloned().collect();
-    // Loading the configuration enters the folder that it names.
+    // Loading the configuration changes the working directory.
     let folder = std::env::current_dir().unwrap_or_default();
     match load(&args) {
         Ok((config, loaded)) => {
@@ -99,7 +99,7 @@ struct Machine;
 
 impl Host for Machine {
     fn resolve(&mut self, host: &str) -> Option<IpAddr> {
-        // Names of both families: the first that the system gives.
+        // Use the resolver's first address, whether IPv4 or IPv6.
         (host, 0).to_socket_addrs().ok()?.next().map(|addr| addr.ip())
     }
 
@@ -111,11 +111,12 @@ impl Host for Machine {
 
 pub(super) fn random_hex(bytes: usize) -> Result<String, String> {
     let mut random = vec![0; bytes];
-    getrandom::fill(&mut random).map_err(|error| format!("no random numbers: {error}"))?;
+    getrandom::fill(&mut random)
+        .map_err(|error| format!("cannot get random bytes from the OS: {error}"))?;
     Ok(random.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// The port that others are told of: that of TLS when links have it.
+/// The announced port: the TLS port if links use TLS.
 fn announced_port(settings: &Settings) -> u16 {
     let by_tls = settings.tls.replication && settings.tls.port != 0;
     if by_tls || settings.port == 0 { settings.tls.port } else { settings.port }
@@ -128,8 +129,7 @@ fn serve(config: Config, loaded: &Loaded) -> Result<(), String> {
     let mut early = Early::default();
     if background {
         early = Early::open(&settings);
-        background::daemonize()
-            .map_err(|error| format!("Cannot go into the background: {error}"))?;
+        background::daemonize().map_err(|error| format!("Failed to daemonize: {error}"))?;
     }
     log::written_by(log::Writer::Sentinel);
     log::notice("oO0OoO0OoO0Oo Ochre is starting oO0OoO0OoO0Oo");
@@ -141,7 +141,8 @@ fn serve(config: Config, loaded: &Loaded) -> Result<(), String> {
     log::notice("Configuration loaded");
     manager.begin();
     let mut seed = [0; 8];
-    getrandom::fill(&mut seed).map_err(|error| format!("no random numbers: {error}"))?;
+    getrandom::fill(&mut seed)
+        .map_err(|error| format!("cannot get random bytes from the OS: {error}"))?;
     let seed = u64::from_le_bytes(seed);
     hash::seed(seed);
     let lines: Vec<_> = loaded.sentinel.iter().map(|(_, words)| words.clone()).collect();
@@ -168,7 +169,7 @@ fn serve(config: Config, loaded: &Loaded) -> Result<(), String> {
         show_logo("sentinel", i64::from(port));
     }
     let driver = Driver::new(clock, config, machine, early)?;
-    // Only now: the file may be that of a sentinel which runs, and has the port.
+    // Write the PID file only after binding, because it may belong to a running sentinel.
     let pid_file = settings.pidfile.or(background.then(|| background::DEFAULT_PID_FILE.into()));
     let pid_file = pid_file.and_then(|path| PidFile::write(&path));
     manager.ready();

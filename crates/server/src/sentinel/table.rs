@@ -1,4 +1,4 @@
-//! The commands of a sentinel: rows of the same kind as the server's, in a table of their own.
+//! The sentinel's command table. It uses the same command specs as the server's.
 //!
 //! Names, arity, flags and categories follow redis-sentinel 7.0.15, with the newer names of valkey-sentinel 9.1 beside.
 
@@ -22,7 +22,7 @@ const fn session(name: &'static str, arity: i32) -> CommandSpec {
     row(name, arity, ALWAYS, Group::Connection).also(Categories::CONNECTION)
 }
 
-/// All rows.
+/// Specs of all sentinel commands.
 pub(super) const COMMANDS: &[CommandSpec] = &[
     row("acl", -2, Flags::empty(), Group::Server).subcommands(&[
         row("cat", -2, ALWAYS, Group::Server),

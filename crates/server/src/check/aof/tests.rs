@@ -1,4 +1,4 @@
-//! Checking and cutting append-only files: one piece, several parts, with a snapshot at the start.
+//! Tests of checking and truncating AOFs: single-file, multi-part and with an RDB preamble.
 
 use std::ffi::OsString;
 use std::fs;
@@ -14,7 +14,7 @@ const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
 
-/// Removes its folder at the end.
+/// A temporary directory, removed on drop.
 struct Folder(PathBuf);
 
 impl Folder {
@@ -125,7 +125,7 @@ fn files_are_cut_to_a_time() {
     let whole = parts.concat().len() + PING.len();
     assert_eq!(cut("300").1, whole);
     assert_eq!(cut("299").1, whole - PING.len() - 9);
-    // Within a transaction: before it.
+    // A timestamp inside a transaction truncates before the transaction.
     let (good, bytes, text) = cut("150");
     assert!(good && bytes == 23, "{bytes} {text}");
     assert!(text.contains("to timestamp 150"), "{text}");

@@ -41,7 +41,7 @@ fn good_snapshots_of_both_families() {
         ] {
             assert!(text.lines().any(|found| found == line), "{line}\n{text}");
         }
-        assert!(report(&snapshot(dialect, false)).1.contains("it was disabled"));
+        assert!(report(&snapshot(dialect, false)).1.contains("checksum disabled"));
     }
 }
 

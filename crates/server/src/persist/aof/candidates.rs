@@ -1,10 +1,9 @@
-//! Looking through the append-only file without running it: where it could be recovered to, and what in it
-//! removes much.
+//! Scans the AOF without executing it, to find recovery points and destructive commands.
 //!
-//! What is listed: each FLUSHALL and FLUSHDB, and each DEL or UNLINK of many keys or of large values, alone or
-//! summed over a transaction, with offset and time. Effects are what the file holds, so keys that expired or were
-//! evicted stand in it as DEL or UNLINK too. How large a value is, is an estimate: the bytes of its record in the
-//! base and of the commands on it since. Memory: about 40 bytes a key; O(bytes of the files).
+//! The scan lists each FLUSHALL and FLUSHDB, and each DEL or UNLINK of many keys or large values
+//! (summed per transaction), with offset and time. Expired and evicted keys also appear as DEL or
+//! UNLINK. A value's size is estimated from its record in the base file plus later commands on it.
+//! Cost: about 40 bytes per key; O(file size).
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -21,26 +20,26 @@ use super::load::begins_with_snapshot;
 use super::recover::{Place, Until, date};
 use crate::host::reason;
 
-/// Keys from which on a deletion is listed.
+/// Minimum key count for a deletion to be listed.
 const MANY_KEYS: usize = 100;
-/// Estimated bytes from which on a deletion is listed.
+/// Minimum estimated bytes for a deletion to be listed.
 const LARGE_BYTES: u64 = 1 << 20;
 /// Bytes of a command that are shown.
 const SHOWN_BYTES: usize = 80;
 
-/// Something that removes much.
+/// A command or transaction that deletes a lot of data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Candidate {
-    /// Recovering to here leaves it out.
+    /// The recovery point just before the deletion.
     pub(crate) place: Place,
-    /// When it was written, in Unix seconds, if the files have times.
+    /// Unix second of the deletion, if the AOF has timestamps.
     pub(crate) time_s: Option<i64>,
-    /// What it does.
+    /// Description of the deletion.
     pub(crate) what: String,
 }
 
 impl Candidate {
-    /// As a line of the list.
+    /// Formats the candidate for `--recover-list`.
     pub(crate) fn line(&self) -> String {
         let time = self.time_s.map_or_else(
             || "time unknown".to_owned(),
@@ -50,24 +49,24 @@ impl Candidate {
     }
 }
 
-/// What a look through the files found.
+/// The result of scanning the AOF.
 #[derive(Debug, Default)]
 pub(crate) struct Scan {
-    /// What removes much, in order.
+    /// Large deletions, in file order.
     pub(crate) candidates: Vec<Candidate>,
-    /// Where to stop for what was looked for.
+    /// Position of the requested recovery point, if found.
     pub(crate) place: Option<Place>,
-    /// When the base was written, in Unix seconds, if it says so.
+    /// Creation time of the base file in Unix seconds, if recorded.
     pub(crate) base_written_s: Option<i64>,
     /// The last time in the files, in Unix seconds.
     pub(crate) last_time_s: Option<i64>,
-    /// All commands, and those before the place.
+    /// Total number of commands.
     pub(crate) commands: u64,
-    /// See `commands`.
+    /// Number of commands before the recovery point.
     pub(crate) commands_before: u64,
 }
 
-/// Looks through all files; `until` is what to look for.
+/// Scans all AOF files, looking for the recovery point `until`.
 pub(crate) fn scan(
     folder: &Path,
     manifest: &Manifest,
@@ -103,7 +102,7 @@ impl Model {
         self.bytes.remove(&(db, hash(key)))
     }
 
-    /// Forgets a database, or all; how many keys there were.
+    /// Clears one or all databases and returns the number of keys removed.
     fn flush(&mut self, db: Option<u64>) -> usize {
         let before = self.bytes.len();
         self.bytes.retain(|(index, _), _| db.is_some_and(|db| *index != db));
@@ -116,11 +115,11 @@ struct Scanner<'a> {
     scan: Scan,
     model: Model,
     db: u64,
-    /// Commands up to where recovery would stop if it left out what comes next.
+    /// Number of commands up to the latest possible stop position.
     commands_to_good: u64,
 }
 
-/// What a command or a transaction deletes.
+/// Totals deleted by one command or transaction.
 #[derive(Debug, Default)]
 struct Deleted {
     keys: usize,
@@ -146,7 +145,9 @@ impl Scanner<'_> {
         let wanted = match self.until {
             Some(Until::Offset { file, offset }) if file == name && *offset < bytes => {
                 if *offset < at {
-                    return Err(format!("offset {offset} lies in the snapshot, which is whole"));
+                    return Err(format!(
+                        "offset {offset} is inside the RDB snapshot, which cannot be split"
+                    ));
                 }
                 Some(*offset)
             }
@@ -155,7 +156,7 @@ impl Scanner<'_> {
         self.commands(Walk::new(file, ahead, at), &place, wanted)
     }
 
-    /// Learns the keys of a snapshot; gives what was read behind it.
+    /// Records the keys of an RDB preamble. Returns the bytes read past it, and the file.
     fn snapshot(&mut self, file: File, bytes: u64) -> Result<(Vec<u8>, File), String> {
         let options = ReadOptions { size: Some(bytes), ..ReadOptions::default() };
         let mut reader = RdbReader::new(file, options).map_err(|error| error.to_string())?;
@@ -187,7 +188,7 @@ impl Scanner<'_> {
     ) -> Result<(), String> {
         let mut deleted = Deleted::default();
         loop {
-            // Where recovery would stop if it left out what comes next.
+            // The position at which recovery would stop to exclude the next command.
             let good = walk.good();
             if walk.multi().is_none() {
                 self.commands_to_good = self.scan.commands;
@@ -216,10 +217,10 @@ impl Scanner<'_> {
                     }
                 }
                 Step::Note(None) => {}
-                // A torn tail is dealt with when the file is loaded; it holds nothing whole.
+                // A torn tail holds no complete command; the loader handles it.
                 Step::End | Step::Cut => return Ok(()),
                 Step::Broken(why) => {
-                    return Err(format!("broken at offset {}: {why}", walk.offset()));
+                    return Err(format!("corrupt at offset {}: {why}", walk.offset()));
                 }
             }
         }
@@ -295,7 +296,7 @@ impl Scanner<'_> {
     }
 }
 
-/// Whether a command begins with these words, the name in any case.
+/// Whether a command starts with these arguments. The name is compared case-insensitively.
 fn begins_with<'a>(args: impl ExactSizeIterator<Item = &'a [u8]>, words: &[Vec<u8>]) -> bool {
     args.len() >= words.len()
         && args.zip(words).enumerate().all(|(at, (arg, word))| match at {

@@ -1,20 +1,20 @@
-//! Threads that run commands beside each other, those of one shard always on the same one, in order.
+//! Worker threads ("lanes") for parallel AOF replay. Commands of one shard always run in order on
+//! the same lane.
 //!
 //! ```text
-//! router --> lane 0: batch under way --> at most DEPTH handed over --> thread 0: shards 0, n, 2n, ..
+//! router --> lane 0: current batch ----> at most DEPTH in a queue --> thread 0: shards 0, n, 2n, ..
 //!        --> lane 1: ..                                                thread 1: shards 1, n+1, ..
 //! ```
 //!
-//! A lane's batch is commands as they stand in the file, copied one behind the other; it begins with a SELECT,
-//! so that it means the same wherever it runs. Batches come back empty, to be filled again. A thread is
-//! started when its lane's first batch is full: a small file costs no thread, and what has been gathered since
-//! the last time is run by the caller when it is little and no thread has work (files in which every other
-//! command has to run alone would else cost two wake-ups for each).
+//! A batch holds raw commands copied from the file and starts with a SELECT, so it is
+//! self-contained. Batch buffers are recycled. A lane's thread starts when its first batch is full,
+//! so small files need no threads. The caller runs small batches itself while all threads are idle;
+//! otherwise each exclusive command would cost two wake-ups.
 //!
-//! Memory: [`IN_FLIGHT_BYTES`], or one batch that is larger, and a batch under way for each lane. There are no
-//! locks: what is handed over goes through channels. The first failure ends everything: dropping the lanes
-//! closes the channels, and the threads end with the batch that they are in. A thread that panics closes its
-//! channel, which is a failure like others here.
+//! Memory: [`IN_FLIGHT_BYTES`] (or one larger batch), plus one open batch per lane. Batches travel
+//! through channels, without locks. The first failure stops the replay: dropping the lanes closes
+//! the channels, and each thread exits after its current batch. A panicking thread closes its
+//! channel, which counts as a failure.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::Scope;
@@ -27,11 +27,11 @@ use ochre_keyspace::shard::DbIndex;
 
 use super::replay::explain;
 
-/// Bytes of a batch: some hundred commands, so that handing over costs little beside running them.
+/// Batch size in bytes: a few hundred commands, which amortizes the hand-over.
 pub(super) const BATCH_BYTES: usize = 32 << 10;
-/// Batches of a lane that may be with its thread: it is to have the next one when it is done with one.
+/// Maximum batches in flight per lane, to keep its thread busy.
 const DEPTH: usize = 8;
-/// Bytes that may be with all threads: more than their usual batches have together.
+/// Maximum bytes in flight across all lanes. Only oversized batches reach it.
 const IN_FLIGHT_BYTES: usize = 16 << 20;
 
 type Ran = Result<Vec<u8>, String>;
@@ -46,24 +46,24 @@ struct Worker {
 #[derive(Debug, Default)]
 struct Lane {
     worker: Option<Worker>,
-    /// Batches with the thread.
+    /// Batches queued for or running on the thread.
     in_flight: usize,
-    /// The batch under way, and the database that is selected at its end.
+    /// The batch being filled.
     batch: Vec<u8>,
     db: DbIndex,
 }
 
-/// See the module's head.
+/// The worker lanes of a parallel AOF replay.
 #[derive(Debug)]
 pub(super) struct Lanes<'scope, 'env> {
     engine: &'static Engine,
     scope: &'scope Scope<'scope, 'env>,
     lanes: Vec<Lane>,
-    /// The database of the commands to come.
+    /// The database for subsequent commands.
     db: DbIndex,
-    /// Bytes that are with threads.
+    /// Bytes in flight across all lanes.
     in_flight_bytes: usize,
-    /// Batches that came back.
+    /// Recycled batch buffers.
     spare: Vec<Vec<u8>>,
     /// Runs batches on the calling thread.
     here: Replay,
@@ -93,12 +93,12 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
         usize::from(self.engine.shards.of(hash)) % self.lanes.len()
     }
 
-    /// The commands to come are for this database.
+    /// Selects the database for subsequent commands.
     pub(super) fn select(&mut self, db: DbIndex) {
         self.db = db;
     }
 
-    /// Leaves a command, or a whole transaction.
+    /// Enqueues a command or a whole transaction on lane `at`.
     pub(super) fn give(&mut self, at: usize, command: &[u8]) -> Result<(), String> {
         let lane = &mut self.lanes[at];
         if lane.batch.is_empty() || lane.db != self.db {
@@ -111,7 +111,7 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
         if lane.batch.len() >= BATCH_BYTES { self.hand_over(at) } else { Ok(()) }
     }
 
-    /// Everything that was left has run when this returns.
+    /// Blocks until all enqueued commands have run.
     pub(super) fn settle(&mut self) -> Result<(), String> {
         let gathered: usize = self.lanes.iter().map(|lane| lane.batch.len()).sum();
         let little = self.in_flight_bytes == 0 && gathered <= BATCH_BYTES;
@@ -124,7 +124,7 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
         self.drain()
     }
 
-    /// Runs the batch of a lane that has none with its thread.
+    /// Runs a lane's batch on the calling thread. The lane must have no batch in flight.
     fn run_here(&mut self, at: usize) -> Result<(), String> {
         let mut batch = std::mem::take(&mut self.lanes[at].batch);
         self.here.run(&mut batch).map_err(|refusal| explain(&refusal, None))?;
@@ -132,12 +132,12 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
         Ok(())
     }
 
-    /// Gives the batch to the lane's thread, when there is room.
+    /// Sends the batch to the lane's thread, waiting for queue capacity.
     fn hand_over(&mut self, at: usize) -> Result<(), String> {
         if self.lanes[at].worker.is_none() {
             match self.start(at) {
                 Some(worker) => self.lanes[at].worker = Some(worker),
-                // Without a thread it takes longer.
+                // No thread is available: run the batch here.
                 None => return self.run_here(at),
             }
         }
@@ -171,7 +171,7 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
         Ok(())
     }
 
-    /// Waits for all that was handed over.
+    /// Waits for all batches in flight.
     fn drain(&mut self) -> Result<(), String> {
         for at in 0..self.lanes.len() {
             while self.lanes[at].in_flight > 0 {
@@ -181,7 +181,7 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
         Ok(())
     }
 
-    /// Keeps the memory of a batch for another, unless it is much.
+    /// Recycles a batch buffer unless it is oversized.
     fn keep(&mut self, mut batch: Vec<u8>) {
         if batch.capacity() <= 4 * BATCH_BYTES {
             batch.clear();
@@ -199,14 +199,14 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
     }
 }
 
-/// A lane's thread.
+/// The main function of a lane's thread.
 fn work(engine: &'static Engine, at: usize, batches: &Receiver<Vec<u8>>, done: &Sender<Ran>) {
     let mut runner = Replay::counted_by(engine, at, Bin::inline(), Now::default());
     while let Ok(mut batch) = batches.recv() {
         let result = runner.run(&mut batch).map(|()| batch);
         let result = result.map_err(|refusal| explain(&refusal, None));
         let failed = result.is_err();
-        // When nobody takes it the replay has failed elsewhere, and this ends too.
+        // A closed channel means that the replay has failed elsewhere.
         if done.send(result).is_err() || failed {
             return;
         }
@@ -214,5 +214,5 @@ fn work(engine: &'static Engine, at: usize, batches: &Receiver<Vec<u8>>, done: &
 }
 
 fn ended() -> String {
-    "a thread that runs the commands of the append only file has ended".to_owned()
+    "an AOF replay thread exited unexpectedly".to_owned()
 }

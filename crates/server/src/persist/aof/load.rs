@@ -1,10 +1,10 @@
-//! Reading the append-only file: the base, then the increments in order, through the same door as clients'
-//! commands, on several threads ([`super::replay`]).
+//! Loads the AOF: the base file, then the incremental files in order. Commands take the normal
+//! execution path, on several threads ([`super::replay`]).
 //!
-//! While it is read no key expires, and those of the base that are past their time are kept: a later command in
-//! the file may count on them. A tail that is cut off is cut back to its last whole record, and to before the
-//! transaction that it falls into (aof-load-truncated); damage elsewhere stops the start. The files' own mutex
-//! is not held while they are read.
+//! No key expires during the load, and expired keys in the base file are kept, because later
+//! commands may depend on them. A torn tail is truncated to the last complete record outside a
+//! transaction (`aof-load-truncated`). Corruption elsewhere fails startup. The AOF mutex is not
+//! held while reading.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom};
@@ -25,7 +25,7 @@ use crate::persist::load::{How, Twice, at_start, load_from, seconds_since, size_
 use crate::persist::save::write;
 
 impl Aof {
-    /// At the start, when `appendonly` is on: finds what there is, and how many bytes it has.
+    /// Locates the AOF at startup and returns its total size in bytes.
     pub(crate) fn find(&self, engine: &'static Engine) -> anyhow::Result<u64> {
         let settings = &engine.live().0.settings;
         let mut state = self.state();
@@ -41,8 +41,7 @@ impl Aof {
         Ok(sizes(&state.folder, &state.manifest).iter().sum())
     }
 
-    /// Reads what was found, up to where it is to be recovered to if that is asked for, and makes ready for
-    /// writing.
+    /// Loads the AOF, up to the recovery point if one is given, and opens it for writing.
     pub(crate) fn start(
         &self,
         engine: &'static Engine,
@@ -57,7 +56,7 @@ impl Aof {
         let fail = |why: String| anyhow::anyhow!("{why}");
         let place = until.map(|until| until.find(&folder, &manifest)).transpose().map_err(fail)?;
         if let Some(place) = &place {
-            log::notice(&format!("Recovering: what is loaded ends before {}", place.shown()));
+            log::notice(&format!("Recovering: replaying the AOF up to {}", place.shown()));
         }
         let is_newer = !self.state().known || (manifest.is_outdated && place.is_none());
         if is_newer && size_at_start(engine) > 0 {
@@ -77,9 +76,9 @@ impl Aof {
         Ok(())
     }
 
-    /// `appendonly yes` on a server that had only a snapshot, or whose snapshot was saved after the append-only file
-    /// was switched off: loads the snapshot, and makes it the base of the append-only file. The peers start empty or
-    /// with the old data here, and overwrite the snapshot with their next save.
+    /// Loads the RDB file and makes it the base of a new AOF. Applies when `appendonly` is on but
+    /// the AOF is missing or older than the RDB. Redis and Valkey instead start empty or with stale
+    /// data, and overwrite the RDB at the next save.
     fn begin_with_snapshot(
         &self,
         engine: &'static Engine,
@@ -91,16 +90,16 @@ impl Aof {
             true => "The append-only file was off when the last snapshot was saved",
         };
         let file = settings.shown(&settings.dbfilename);
-        log::warning(&format!("{why}. It begins with the data of {file}"));
+        log::warning(&format!("{why}. Creating the AOF from the data in {file}"));
         at_start(engine, now(), now)?;
-        anyhow::ensure!(engine.saves.begin_rewrite(now().unix_ms / 1000), "a save is under way");
+        anyhow::ensure!(engine.saves.begin_rewrite(now().unix_ms / 1000), "a save is in progress");
         let (base, path) = {
             let state = self.state();
             let base = state.manifest.next_base(&state.stem);
             let path = state.folder.join(&base.name);
             (base, path)
         };
-        // Until the manifest names the file, the next start begins here again.
+        // Until the manifest lists the file, a restart repeats this step.
         let written = write(engine, settings, &path, now(), true, || ());
         engine.saves.rewrite_ended(now().unix_ms / 1000, written.is_ok());
         written.map_err(|error| {
@@ -113,7 +112,7 @@ impl Aof {
         Ok(())
     }
 
-    /// From here on the log is written.
+    /// Starts appending the log to the AOF.
     fn begin(&self, engine: &'static Engine) {
         let _all = engine.shards.lock_all();
         let mut state = self.state();
@@ -171,7 +170,7 @@ impl Aof {
     }
 }
 
-/// Opens the increment that is written to. Without a manifest there is nothing yet: an empty base is made.
+/// Opens the current incremental file. Creates an empty base file if there is no manifest yet.
 fn open(state: &mut State, engine: &'static Engine, now: Now) -> std::io::Result<()> {
     if !state.known {
         let base = state.manifest.next_base(&state.stem);
@@ -202,7 +201,7 @@ fn open(state: &mut State, engine: &'static Engine, now: Now) -> std::io::Result
     Ok(())
 }
 
-/// Reads the manifest, or takes over an append-only file of one piece; false when there is neither.
+/// Reads the manifest or migrates a legacy single-file AOF. Returns false if neither exists.
 fn find_manifest(state: &mut State) -> Result<bool, String> {
     let path = state.manifest_path();
     if path.exists() {
@@ -222,13 +221,14 @@ fn find_manifest(state: &mut State) -> Result<bool, String> {
         state.write_manifest()?;
         std::fs::rename(&old, state.folder.join(&state.stem))
     };
-    take_over().map_err(|error| format!("Can't take over the old AOF file: {}", reason(&error)))?;
-    log::notice("Successfully migrated an old-style AOF into the folder of append-only files");
+    take_over()
+        .map_err(|error| format!("Can't migrate the old-style AOF file: {}", reason(&error)))?;
+    log::notice("Successfully migrated an old-style AOF into the AOF directory");
     Ok(true)
 }
 
-/// When the manifest names the old file, but it still lies beside the folder, the process ended between writing the
-/// one and moving the other.
+/// Completes a legacy AOF migration that was interrupted between writing the manifest and moving
+/// the file.
 fn finish_take_over(state: &State) -> Result<(), String> {
     let (old, moved) = (state.old_file(), state.folder.join(&state.stem));
     let named = state.manifest.base.as_ref().is_some_and(|base| base.name == state.stem);
@@ -236,36 +236,37 @@ fn finish_take_over(state: &State) -> Result<(), String> {
         return Ok(());
     }
     std::fs::rename(old, moved)
-        .map_err(|error| format!("Can't take over the old AOF file: {}", reason(&error)))?;
+        .map_err(|error| format!("Can't migrate the old-style AOF file: {}", reason(&error)))?;
     log::notice("Finished the migration of an old-style AOF that was interrupted");
     Ok(())
 }
 
-/// A manifest on disk.
+/// Reads and parses a manifest file.
 pub(super) fn read_manifest(path: &Path) -> Result<Manifest, String> {
     let text = std::fs::read_to_string(path).map_err(|error| reason(&error))?;
     Manifest::parse(&text)
         .map_err(|invalid| format!("Found an invalid AOF manifest file: {invalid}"))
 }
 
-/// The bytes of the files in their order; one that is not there has one, so that it is missed when it is read.
+/// File sizes in manifest order. A missing file counts as one byte, so that loading runs and
+/// reports it.
 fn sizes(folder: &Path, manifest: &Manifest) -> Vec<u64> {
     let bytes =
         |entry: &Entry| std::fs::metadata(folder.join(&entry.name)).map_or(1, |meta| meta.len());
     manifest.base.iter().chain(&manifest.increments).map(bytes).collect()
 }
 
-/// One file under way.
+/// The AOF file being loaded.
 struct Source<'a> {
     path: PathBuf,
     name: &'a str,
     bytes: u64,
-    /// Bytes of the files before it.
+    /// Total size of the preceding files.
     before: u64,
-    /// What is cut off of it may be cut back: nothing follows. A rewrite begins with an empty increment behind the one
-    /// that is written.
+    /// No data follows this file, so a torn tail may be truncated. A rewrite may have left an empty
+    /// incremental file after it.
     is_last: bool,
-    /// Where to stop.
+    /// Offset at which recovery stops.
     stop: Option<u64>,
 }
 
@@ -316,7 +317,7 @@ pub(crate) fn begins_with_snapshot(magic: &[u8]) -> bool {
     magic.starts_with(b"REDIS") || magic.starts_with(b"VALKEY")
 }
 
-/// Reads one file: a snapshot, commands, or a snapshot with commands behind it.
+/// Loads one file: an RDB, commands, or an RDB preamble followed by commands.
 fn read(
     engine: &'static Engine,
     source: &Source<'_>,

@@ -1,24 +1,25 @@
 //! The append-only file: every effect on disk, in the order of the log.
 //!
-//! - [`load`]: back into the keyspace at the start;
+//! - [`load`]: loading at startup;
 //! - [`replay`]: its commands, run on several threads ([`lanes`]);
-//! - [`recover`]: back only up to a moment, and going on from there;
-//! - [`candidates`]: which moments those may be;
-//! - [`rewrite`]: a new base, by the one snapshot mechanism, with the increments that follow its cut.
+//! - [`recover`]: point-in-time recovery;
+//! - [`candidates`]: finding recovery points;
+//! - [`rewrite`]: writing a new base file from a snapshot.
 //!
-//! **Writing.** The log is what commands append to; the file is a reader of it. At the end of its turn, before
-//! replies go out, each loop takes what the log has got since the last time and writes it to the current
-//! increment, under one mutex. So a reply is never sent before its effects are at least with the kernel. The log
-//! keeps what is not written yet (`Log::pin`).
+//! **Writing.** Commands append to the replication log, and the AOF is one of its readers. At the
+//! end of each iteration, before sending replies, an event loop writes new log data to the current
+//! incremental file under one mutex. A reply is therefore never sent before its effects have
+//! reached the kernel. The log retains unwritten data (`Log::pin`).
 //!
-//! **Syncing.** `always`: the loop syncs before its replies go out; whoever comes second finds its bytes
-//! synced by the first. `everysec`: a thread of its own syncs once a second. `no`: the kernel decides.
+//! **Syncing.** `always`: the loop syncs before its replies go out; one fsync can cover several
+//! loops. `everysec`: a thread of its own syncs once a second. `no`: the kernel decides.
 //!
-//! **Failures.** A write that fails is cut back to the last whole record, commands that write are refused
-//! with MISCONF, and each turn tries again: when there is room, it goes on by itself. Under `always` a
-//! reply could then be sent that is not on disk, so the process ends, as the peers' does.
+//! **Failures.** After a failed write, the file is truncated to the last complete record and write
+//! commands are rejected with MISCONF. Every iteration retries, so the server recovers once space
+//! is available. Under `always` the process exits instead, as Redis does, to avoid acknowledging
+//! data that is not on disk.
 //!
-//! Order of locks: shards, this one, the log.
+//! Lock order: shards, AOF mutex, log.
 
 pub(crate) mod candidates;
 mod lanes;
@@ -43,14 +44,14 @@ use ochre_engine::engine::Engine;
 use crate::host::reason;
 use crate::{fault, instance, log};
 
-/// Its number among the log's readers; clients' are their ids, from 1.
+/// The AOF's reader ID in the log. Replicas use their client IDs, which start at 1.
 const PIN: u64 = 0;
 /// Time between two syncs under `everysec`.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 /// Time between two lines in the log about the same failure, in seconds.
 const COMPLAIN_EVERY_S: i64 = 30;
 
-/// See the module's head.
+/// The multi-part append-only file and its writer state.
 #[derive(Debug, Default)]
 pub(crate) struct Aof {
     on: AtomicBool,
@@ -60,29 +61,29 @@ pub(crate) struct Aof {
 #[derive(Debug, Default)]
 struct State {
     folder: PathBuf,
-    /// First part of the files' names.
+    /// Common prefix of the file names.
     stem: String,
     manifest: Manifest,
-    /// There was one at the start.
+    /// An AOF existed at startup.
     known: bool,
-    /// The first files are being written: what lies there would not give what is in memory.
+    /// The initial AOF is being written; the files on disk do not yet match memory.
     writes_first: bool,
-    /// The current increment.
+    /// The current incremental file.
     file: Option<Arc<File>>,
-    /// What it has to begin with, as long as nothing is written to it.
+    /// Bytes to write first to the current incremental file while it is empty.
     head: Vec<u8>,
-    /// Whole records in it, in bytes.
+    /// Bytes of complete records in the current incremental file.
     file_bytes: u64,
     /// Bytes of all files but the current increment.
     other_bytes: u64,
     /// Bytes of all files after the last rewrite.
     base_bytes: u64,
-    /// Offset of the log up to which it is written, and up to which it is synced.
+    /// Log offset up to which data is written to the file.
     written: u64,
     synced: u64,
     /// Increments that are complete but may not be synced.
     to_sync: Vec<Arc<File>>,
-    /// The time of the last note, in Unix seconds.
+    /// Unix second of the last timestamp annotation.
     noted_s: i64,
     complained_s: i64,
     scratch: Vec<u8>,
@@ -93,7 +94,7 @@ impl State {
         self.folder.join(format!("{}.manifest", self.stem))
     }
 
-    /// An append-only file of one piece, as servers before Redis 7 wrote it: it lies beside the folder.
+    /// Path of a legacy (before Redis 7) single-file AOF, next to the AOF directory.
     fn old_file(&self) -> PathBuf {
         self.folder.with_file_name(&self.stem)
     }
@@ -112,7 +113,7 @@ impl State {
         self.sync_folder()
     }
 
-    /// Makes the names of files durable.
+    /// Fsyncs the AOF directory.
     fn sync_folder(&self) -> io::Result<()> {
         fault::point();
         File::open(&self.folder)?.sync_all()?;
@@ -134,14 +135,14 @@ impl Aof {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether effects are written.
+    /// Whether the AOF is being appended to.
     #[inline]
     pub(crate) fn is_on(&self) -> bool {
         self.on.load(Ordering::Relaxed)
     }
 
-    /// At the end of a loop's turn, before replies go out: writes what the log has got, and syncs it under
-    /// `always`.
+    /// Writes new log data, and fsyncs under `always`. Called after each iteration, before replies
+    /// are sent.
     pub(crate) fn end_turn(&self, engine: &Engine, settings: &Settings, now_s: i64) {
         if !self.is_on() {
             return;
@@ -185,7 +186,7 @@ impl Aof {
         engine.saves.aof_fails(&reason);
     }
 
-    /// Writes and syncs everything: before the end of the process, and before the file is read.
+    /// Writes and fsyncs everything. Called at shutdown and before reloading the AOF.
     pub(crate) fn finish(&self, engine: &Engine, now_s: i64) {
         if !self.is_on() {
             return;
@@ -199,27 +200,28 @@ impl Aof {
         }
     }
 
-    /// Closes the files and frees what is kept for them: the server has ended.
+    /// Closes the files and frees the buffers after shutdown.
     pub(crate) fn close(&self) {
         self.on.store(false, Ordering::Release);
         *self.state() = State::default();
     }
 
-    /// Whether it was just switched on, and its first files are not there yet.
+    /// Whether the AOF was just enabled and its initial files are incomplete.
     pub(crate) fn writes_first(&self, engine: &Engine) -> bool {
-        // Up to the cut nothing but the order to write them is known: it may not have reached its thread yet.
+        // Before the snapshot cut only the request is visible: the rewrite thread may not have
+        // started.
         let saves = engine.saves.state();
         let is_ordered = saves.is_rewrite || saves.rewrite_scheduled;
         !self.is_on() && is_ordered && engine.live().0.settings.append_only
             || self.state().writes_first
     }
 
-    /// The log's offset up to which everything is on disk; none when nothing is written.
+    /// The log offset up to which data is fsynced; `None` if the AOF is off.
     pub(crate) fn synced(&self) -> Option<u64> {
         self.is_on().then(|| self.state().synced)
     }
 
-    /// Bytes of all files, and after the last rewrite.
+    /// The AOF's current size and its size after the last rewrite.
     pub(crate) fn sizes(&self) -> (u64, u64) {
         let state = self.state();
         (state.size(), state.base_bytes)
@@ -240,7 +242,7 @@ impl Aof {
     /// Syncs once a second, for as long as the server lives.
     pub(crate) fn sync_forever(&self, engine: &'static Engine) {
         while !engine.stopping.load(Ordering::Relaxed) {
-            // The end of an embedded server wakes it before its time.
+            // An embedded server's shutdown unparks the thread early.
             std::thread::park_timeout(SYNC_EVERY);
             let settings = &engine.live().0.settings;
             if self.is_on() && settings.append_sync == AppendSync::EverySecond {
@@ -291,7 +293,8 @@ fn write_pending(
     }
     let note = scratch.len();
     let read = engine.log.read(state.written, usize::MAX, &mut scratch);
-    let end = read.map_err(|_| io::Error::other("the log has lost what was not written yet"))?;
+    let end =
+        read.map_err(|_| io::Error::other("unwritten data is missing from the replication log"))?;
     let wait_us = engine.aof_flush_sleep_us.load(Ordering::Relaxed);
     if wait_us > 0 && scratch.len() > note {
         // DEBUG AOF-FLUSH-SLEEP, for tests.
@@ -308,7 +311,7 @@ fn write_pending(
         state.noted_s = now_s;
         engine.log.pin(PIN, end);
     } else if result.is_err() {
-        // Part of it may be there: it goes, so that what follows begins at a record.
+        // Remove any partial write, so that the retry starts at a record boundary.
         file.set_len(state.file_bytes)?;
     }
     scratch.shrink_to(64 << 10);

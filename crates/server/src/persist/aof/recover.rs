@@ -1,16 +1,16 @@
-//! Recovery to a moment before the end: the append-only file is replayed up to a time, an offset, or just before
-//! a command, and what that gives becomes the data set.
+//! Point-in-time recovery: replays the AOF up to a time, an offset or a command, and makes the
+//! result the data set.
 //!
-//! **Nothing is lost by it.** The files are first linked, with their manifest, into a folder of their own beside
-//! them, where they are an append-only file as whole as before: load that folder to undo the recovery. Then the
-//! state is written as a new base, synced, and named by a new manifest that replaces the old one in one rename;
-//! only then the old names go. A crash at any point leaves either the old manifest with all of its files or the
-//! new one with all of its; what can be left over is a file that no manifest names.
+//! **Recovery loses no data.** The old files and their manifest are first hard-linked into a
+//! separate directory; load that directory to undo the recovery. The recovered state is then
+//! written and fsynced as a new base file, and a new manifest atomically replaces the old one. Only
+//! then are the old files unlinked. A crash leaves either manifest with all of its files, and at
+//! worst an unlisted file.
 //!
-//! **Where it stops** is found by a first pass that runs nothing ([`super::candidates`]). A stop within a
-//! transaction is moved to before it. It is refused to stop where nothing would be left out, and before the time
-//! at which the base was written: since a recovery writes a base, a server that is started again with the same
-//! time or offset says so instead of cutting off what has been written since.
+//! **The stop position** comes from a first pass that executes nothing ([`super::candidates`]). A
+//! position inside a transaction moves to its start. Recovery is refused if it would exclude
+//! nothing, or if the time precedes the base file. Because recovery writes a new base, restarting
+//! with the same time or offset fails instead of discarding newer writes.
 //!
 //! Source: R4.6; the form of times in the files is that of Redis 7 (`aof-timestamp-enabled`).
 
@@ -31,35 +31,35 @@ use crate::host::reason;
 use crate::log;
 use crate::persist::save;
 
-/// Up to where to recover: `--recover-until`.
+/// The recovery target given by `--recover-until`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Until {
-    /// `time:` what was written up to this Unix second stays.
+    /// `time:` keeps writes up to this Unix second.
     Time(i64),
-    /// `offset:` the records of this file that end up to this offset stay.
+    /// `offset:` keeps the records that end at or before an offset in a file.
     Offset {
         /// The file's name.
         file: String,
-        /// The offset in it.
+        /// Byte offset in the file.
         offset: u64,
     },
-    /// `before:` all before the last command that begins with these words.
+    /// `before:` keeps everything before the last command that starts with these arguments.
     Before(Vec<Vec<u8>>),
 }
 
-/// A place in the files, at the start of a record.
+/// A record boundary in the AOF.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Place {
-    /// The file's number in their order.
+    /// Index of the file in manifest order.
     pub(crate) file: usize,
-    /// Its name.
+    /// The file's name.
     pub(crate) name: String,
-    /// The offset in it.
+    /// Byte offset in the file.
     pub(crate) offset: u64,
 }
 
 impl Place {
-    /// As it is written behind `offset:`.
+    /// Formats the position as `offset:` expects it.
     pub(crate) fn shown(&self) -> String {
         format!("{}:{}", self.name, self.offset)
     }
@@ -71,12 +71,12 @@ pub(crate) fn date(unix_s: i64) -> String {
 }
 
 impl Until {
-    /// Reads what stands behind `--recover-until`.
+    /// Parses the argument of `--recover-until`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let wrong = || {
             format!(
-                "--recover-until '{text}' is none of time:<unix seconds or 2026-11-22T16:00:00Z>, \
-                 offset:<file>:<bytes>, before:<COMMAND [argument ...]>"
+                "Invalid --recover-until '{text}': expected time:<unix seconds or \
+                 2026-11-22T16:00:00Z>, offset:<file>:<bytes> or before:<COMMAND [argument ...]>"
             )
         };
         let (kind, rest) = text.split_once(':').ok_or_else(wrong)?;
@@ -100,27 +100,27 @@ impl Until {
         }
     }
 
-    /// Where in the files that is.
+    /// Scans the AOF for the target's position.
     pub(super) fn find(&self, folder: &Path, manifest: &Manifest) -> Result<Place, String> {
         let scan = candidates::scan(folder, manifest, Some(self))?;
         self.choose(&scan)
     }
 
-    /// Where a scan for it found it.
+    /// Validates and returns the position that a scan found.
     pub(crate) fn choose(&self, scan: &Scan) -> Result<Place, String> {
         let cannot = |why: String| Err(format!("Cannot recover: {why}"));
         if let Self::Time(unix_s) = self {
             if let Some(written_s) = scan.base_written_s.filter(|written| written > unix_s) {
                 return cannot(format!(
-                    "the base was written at {} ({written_s}), after that time; what was before is only \
-                     in older copies of the files",
+                    "the base was written at {} ({written_s}), after that time; recover from an \
+                     older copy of the AOF",
                     date(written_s)
                 ));
             }
             if scan.last_time_s.is_none() {
                 return cannot(
-                    "there are no times in the files (aof-timestamp-enabled was off); use an offset \
-                     or a command, see --recover-list"
+                    "the AOF has no timestamps (aof-timestamp-enabled was off); use an offset or \
+                     a command, see --recover-list"
                         .to_owned(),
                 );
             }
@@ -130,7 +130,7 @@ impl Until {
             None => cannot(match self {
                 Self::Time(_) => "nothing was written after that time".to_owned(),
                 Self::Offset { file, .. } => {
-                    format!("'{file}' is none of the files, or ends before that offset")
+                    format!("'{file}' is not in the AOF manifest, or ends before that offset")
                 }
                 Self::Before(_) => "there is no such command in the files".to_owned(),
             }),
@@ -138,7 +138,7 @@ impl Until {
     }
 }
 
-/// What the append-only file of the working folder offers to recover to; changes nothing.
+/// Lists the recovery points of the AOF in the working directory. Read-only.
 pub(crate) fn list(settings: &Settings, until: Option<&Until>) -> Result<String, String> {
     let path = settings.append_folder.join(format!("{}.manifest", settings.append_name));
     let manifest =
@@ -153,14 +153,14 @@ pub(crate) fn list(settings: &Settings, until: Option<&Until>) -> Result<String,
         text.push('\n');
     }
     text.push_str(&format!(
-        "{} commands, {} that remove much\n",
+        "{} commands, {} large deletions\n",
         scan.commands,
         scan.candidates.len()
     ));
     if let Some(until) = until {
         let place = until.choose(&scan)?;
         text.push_str(&format!(
-            "recovering would end before offset:{}: {} commands stay, {} are left out\n",
+            "recovery would stop before offset:{}: {} commands kept, {} discarded\n",
             place.shown(),
             scan.commands_before,
             scan.commands - scan.commands_before
@@ -170,7 +170,7 @@ pub(crate) fn list(settings: &Settings, until: Option<&Until>) -> Result<String,
 }
 
 impl Aof {
-    /// What was recovered, and is in memory now, becomes the append-only file.
+    /// Replaces the AOF with the recovered in-memory state.
     pub(super) fn keep_recovered(
         &self,
         engine: &'static Engine,
@@ -178,17 +178,17 @@ impl Aof {
     ) -> Result<(), String> {
         let now_s = now().unix_ms / 1000;
         if !engine.saves.begin_rewrite(now_s) {
-            return Err("Cannot recover: a snapshot is under way".to_owned());
+            return Err("Cannot recover: a snapshot is in progress".to_owned());
         }
         let result = self.write_recovered(engine, now());
         engine.saves.rewrite_ended(now().unix_ms / 1000, result.is_ok());
         let aside = result.map_err(|error| {
             format!(
-                "Cannot keep what was recovered; the old files are untouched: {}",
+                "Cannot save the recovered data; the old files are untouched: {}",
                 reason(&error)
             )
         })?;
-        log::warning(&format!("Recovered. The files as they were before are kept in {aside}"));
+        log::warning(&format!("Recovered. The original AOF files are kept in {aside}"));
         Ok(())
     }
 
@@ -205,7 +205,7 @@ impl Aof {
         let written = save::write(engine, settings, &temporary, now, true, || ());
         written.and_then(|_| std::fs::rename(&temporary, folder.join(&base.name))).inspect_err(
             |_| {
-                // What is left of the attempt; the error that is reported is the first one.
+                // Best-effort cleanup; the original error is reported.
                 drop(std::fs::remove_file(&temporary));
             },
         )?;
@@ -227,7 +227,7 @@ fn put_aside(folder: &Path, aside: &Path, stem: &str, manifest: &Manifest) -> io
     std::fs::create_dir(aside)?;
     for entry in manifest.base.iter().chain(&manifest.increments) {
         let (from, to) = (folder.join(&entry.name), aside.join(&entry.name));
-        // A file system without links gets a copy.
+        // Copy if the file system has no hard links.
         if std::fs::hard_link(&from, &to).is_err() {
             std::fs::copy(&from, &to)?;
             File::open(&to)?.sync_all()?;
@@ -241,10 +241,10 @@ fn put_aside(folder: &Path, aside: &Path, stem: &str, manifest: &Manifest) -> io
     File::open(folder)?.sync_all()
 }
 
-/// Removes the names of files that are kept elsewhere.
+/// Unlinks the old files, which are preserved in another directory.
 fn remove_names(state: &State, old: &Manifest) {
     for entry in old.base.iter().chain(&old.increments).chain(&old.history) {
-        // One that cannot be removed is named by no manifest, and harms nothing.
+        // A leftover file is in no manifest, so it is harmless.
         drop(std::fs::remove_file(state.folder.join(&entry.name)));
     }
 }

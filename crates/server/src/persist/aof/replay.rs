@@ -1,20 +1,19 @@
-//! Running the commands of an append-only file: on this thread, or routed from it to several.
+//! Replays AOF commands, on the calling thread or in parallel.
 //!
-//! **Which commands may run beside others.** A handler reaches data only under the locks of its command's keys.
-//! So commands whose keys lie in shards of different lanes ([`super::lanes`]) do not see each other, and may run
-//! in any order between themselves; those of one lane keep theirs. A transaction is routed as one command with
-//! the keys of all its commands. What has no keys, takes all locks, has keys in several lanes, runs outside the
-//! locks (scripts, functions), may wait, or is not known is run *alone*: after all before it, and before all
-//! behind it. SELECT touches no data: it is run here, and each batch of a lane begins with the database that is
-//! selected at its first command.
+//! **Parallelism.** A handler accesses data only under its keys' locks. Commands in different lanes
+//! ([`super::lanes`]) are therefore independent, and only the order within a lane matters. A
+//! transaction is routed as one command with all of its keys. A command runs *exclusively*, after
+//! all earlier and before all later ones, if it has no keys, takes all locks, spans lanes, runs
+//! outside the locks (scripts, functions), may block, or is unknown. SELECT runs on the calling
+//! thread, and each batch starts by selecting its database.
 //!
-//! **What stays as on one thread.** The walker alone decides where records and transactions end, in order; what
-//! is reported as broken or cut off is reported after all before it has run. A transaction that is cut off is
-//! run as far as it goes, which queues its commands and changes nothing, but finds what is refused in it. A command
-//! that is refused ends the start with its offset: it runs alone, since only there is the offset at hand.
+//! **Equivalence with sequential replay.** One parser finds record and transaction boundaries in
+//! order. Corruption or truncation is reported after all earlier commands have run. The commands of
+//! a truncated transaction are queued, which validates them but changes nothing. A rejected command
+//! fails startup; it runs exclusively, because only that path knows its offset.
 //!
-//! With one core, or while clients are blocked (serving them may write to other keys), everything runs here.
-//! With `key-load-delay` every command is finished before the next.
+//! With one core, or while clients are blocked (serving them may write to other keys), everything
+//! runs on the calling thread. With `key-load-delay` every command is finished before the next.
 
 use std::io::Read;
 use std::sync::atomic::Ordering;
@@ -33,36 +32,36 @@ use super::lanes::{BATCH_BYTES, Lanes};
 use crate::host::reason;
 use crate::persist::load::Pace;
 
-/// Most threads that run commands: beyond them the reading thread is what everything waits for.
+/// Maximum replay threads. With more, the reader is the bottleneck.
 const WORKERS_MAX: usize = 16;
 /// Commands between two looks at the clock.
 const LOOK_EVERY: u64 = 256;
-/// Arguments that are looked at without an allocation.
+/// Argument count that needs no allocation.
 const FEW: usize = 8;
 
-/// The commands of a file, or what is left of it.
+/// The remaining commands of a file.
 #[derive(Debug)]
 pub(super) struct Commands<R> {
     pub(super) read: R,
-    /// What was read of it already, from offset `at` on.
+    /// Bytes already read, starting at offset `at`.
     pub(super) ahead: Vec<u8>,
     pub(super) at: u64,
-    /// Bytes of the files before it: for the progress.
+    /// Total size of the preceding files, for progress reports.
     pub(super) before: u64,
-    /// Where to stop.
+    /// Offset at which to stop.
     pub(super) stop: u64,
 }
 
-/// How a file ends.
+/// The state of a file's tail.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum End {
-    /// With a whole record, or where it was to stop.
+    /// The replay ended at a record boundary or the stop offset.
     Whole,
-    /// Within one; it could end at this offset.
+    /// The tail is torn; the file is valid up to this offset.
     Cut(u64),
 }
 
-/// So many threads may run commands now.
+/// Number of threads that may replay commands now.
 pub(super) fn workers(engine: &Engine) -> usize {
     if engine.blocked.load(Ordering::Relaxed) > 0 {
         return 1;
@@ -70,7 +69,7 @@ pub(super) fn workers(engine: &Engine) -> usize {
     std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX)
 }
 
-/// Runs the commands of a file on as many threads, besides this one if there is more than one.
+/// Replays a file's commands, on worker threads if more than one is allowed.
 pub(super) fn replay<R: Read>(
     engine: &'static Engine,
     commands: Commands<R>,
@@ -84,12 +83,12 @@ pub(super) fn replay<R: Read>(
     std::thread::scope(|scope| {
         let mut router = Router::new(engine, Lanes::new(engine, scope, workers));
         let result = route_all(engine, walk, before, &mut router);
-        // What was handed over has run when this returns; a failure there came before the one here.
+        // Wait for the workers. Their errors precede this thread's in file order.
         router.finish().and(result)
     })
 }
 
-/// Without other threads: whole runs of commands at once.
+/// Replays in batches on the calling thread only.
 fn run_here<R: Read>(
     engine: &'static Engine,
     mut walk: Walk<R>,
@@ -150,7 +149,7 @@ fn route_all<R: Read>(
     }
 }
 
-/// What a step that is no command ends the replay with; none: it goes on.
+/// Maps a non-command step to the replay's result, or `None` to continue.
 fn end<R: Read>(step: Step, walk: &Walk<R>) -> Option<Result<End, String>> {
     match step {
         Step::Commands | Step::Note(_) => None,
@@ -164,18 +163,18 @@ fn end<R: Read>(step: Step, walk: &Walk<R>) -> Option<Result<End, String>> {
     }
 }
 
-/// Where a command, or a transaction, is to run.
+/// The routing decision for a command or transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Target {
-    /// In this lane.
+    /// Run in this lane.
     Lane(usize),
-    /// When nothing else runs.
+    /// Run exclusively.
     Alone,
-    /// It is a SELECT.
+    /// The command is a SELECT.
     Select,
 }
 
-/// Commands behind each other, with the offset in the file of each.
+/// Consecutive commands with their file offsets.
 #[derive(Debug, Default)]
 struct Batch {
     bytes: Vec<u8>,
@@ -204,18 +203,18 @@ impl Batch {
 #[derive(Debug, Default)]
 struct Transaction {
     commands: Batch,
-    /// Where all of it may run; none: anywhere so far.
+    /// The route for the whole transaction; `None` while unconstrained.
     target: Option<Target>,
 }
 
-/// Takes commands in their order, and sees to it that each has the effect that it has in that order.
+/// Routes commands so that the result equals sequential execution.
 #[derive(Debug)]
 struct Router<'scope, 'env> {
     engine: &'static Engine,
     lanes: Lanes<'scope, 'env>,
-    /// Runs what runs alone; its session is the file's.
+    /// Runs exclusive commands, in the file's main session.
     runner: Replay,
-    /// What is to run alone, together: behind everything in the lanes.
+    /// Exclusive commands waiting for the lanes to drain.
     alone: Batch,
     transaction: Option<Transaction>,
 }
@@ -226,7 +225,7 @@ impl<'scope, 'env> Router<'scope, 'env> {
         Self { engine, lanes, runner, alone: Batch::default(), transaction: None }
     }
 
-    /// The next command; `open`: a transaction is under way behind it.
+    /// Routes the next command. `open` is true if a transaction is still open after it.
     fn accept(
         &mut self,
         (bytes, offset): (&[u8], u64),
@@ -258,7 +257,7 @@ impl<'scope, 'env> Router<'scope, 'env> {
                 _ => Some(Target::Alone),
             };
             if transaction.commands.bytes.len() > BATCH_BYTES {
-                // The session that runs alone keeps its queue from one part to the next.
+                // The exclusive session keeps its MULTI queue across batches.
                 transaction.target = Some(Target::Alone);
                 self.alone.append(&transaction.commands);
                 transaction.commands.clear();
@@ -274,7 +273,7 @@ impl<'scope, 'env> Router<'scope, 'env> {
         self.run_much()
     }
 
-    /// Leaves a command, or a whole transaction, to a lane, behind what has to run alone.
+    /// Enqueues a command or transaction on a lane, after running pending exclusive commands.
     fn give(&mut self, lane: usize, bytes: &[u8]) -> Result<(), String> {
         self.run_alone()?;
         self.lanes.give(lane, bytes)
@@ -287,7 +286,7 @@ impl<'scope, 'env> Router<'scope, 'env> {
         Ok(())
     }
 
-    /// Runs what has to run alone, once it is much.
+    /// Runs the pending exclusive commands if their batch is large.
     fn run_much(&mut self) -> Result<(), String> {
         if self.alone.bytes.len() > BATCH_BYTES { self.run_alone() } else { Ok(()) }
     }
@@ -318,7 +317,7 @@ impl<'scope, 'env> Router<'scope, 'env> {
         if sound { target.unwrap_or(Target::Alone) } else { Target::Alone }
     }
 
-    /// Runs what waits to run alone, behind everything in the lanes.
+    /// Drains the lanes, then runs the pending exclusive commands.
     fn run_alone(&mut self) -> Result<(), String> {
         if self.alone.bytes.is_empty() {
             return Ok(());
@@ -332,13 +331,13 @@ impl<'scope, 'env> Router<'scope, 'env> {
         Ok(())
     }
 
-    /// Everything that was taken so far has run, but for a transaction that has not ended.
+    /// Runs all accepted commands, except an open transaction.
     fn settle(&mut self) -> Result<(), String> {
         self.run_alone()?;
         self.lanes.settle()
     }
 
-    /// The end: what a transaction that was cut off holds is queued, and never runs.
+    /// Finishes the replay. A truncated transaction is queued but never executed.
     fn finish(mut self) -> Result<(), String> {
         if let Some(transaction) = self.transaction.take() {
             self.alone.append(&transaction.commands);
@@ -347,7 +346,7 @@ impl<'scope, 'env> Router<'scope, 'env> {
     }
 }
 
-/// What the operator is told of a command that ends the start.
+/// The operator's error message for a command that fails startup.
 pub(super) fn explain(refusal: &Refusal, offset: Option<u64>) -> String {
     let place = offset.map(|offset| format!(" at offset {offset}")).unwrap_or_default();
     let hint = match refusal.reason.contains("DB index is out of range") {

@@ -1,9 +1,10 @@
-//! Rewriting the append-only file: a snapshot becomes the new base, and the increments before its cut go.
+//! AOF rewrite: a snapshot becomes the new base file, and incremental files before its cut are
+//! removed.
 //!
-//! The next increment is opened, and listed in the manifest, before the cut; at the cut, under all locks, the
-//! log's rest goes to the old increment and the writer turns to the new one. When the base is whole the manifest
-//! changes once more, in one rename; only then old files are removed. A crash at any point leaves a manifest
-//! whose files, in order, give every effect.
+//! The next incremental file is opened and added to the manifest before the snapshot cut. At the
+//! cut, under all locks, the log is flushed to the old file and the writer switches to the new one.
+//! Once the base is complete, the manifest is replaced atomically, and only then are old files
+//! removed. After a crash at any point, the manifest's files still contain every effect.
 
 use std::io;
 use std::path::PathBuf;
@@ -19,13 +20,13 @@ use crate::host::reason;
 use crate::persist::save;
 use crate::{fault, log};
 
-/// The new base until it is complete.
+/// Temporary path of the base file being written.
 fn temporary(settings: &Settings) -> PathBuf {
     settings.dir.join(format!("temp-rewriteaof-bg-{}.aof", std::process::id()))
 }
 
 impl State {
-    /// The folder, and the manifest that lies in it, of an append-only file that is off.
+    /// Sets up the directory and reads the manifest of a disabled AOF.
     fn take_manifest(&mut self, settings: &Settings) -> io::Result<()> {
         self.folder.clone_from(&settings.append_folder);
         self.stem.clone_from(&settings.append_name);
@@ -41,7 +42,7 @@ impl State {
             return Ok(());
         }
         for gone in std::mem::take(&mut self.manifest.history) {
-            // A file that cannot be removed is listed no more, and harms nothing.
+            // A leftover file is no longer listed, so it is harmless.
             drop(std::fs::remove_file(self.folder.join(gone.name)));
             fault::point();
         }
@@ -49,9 +50,8 @@ impl State {
     }
 }
 
-/// Notes in the manifest that a snapshot was saved after the append-only file was switched off, so that the next start with
-/// `appendonly yes` begins with the snapshot. The right to save must be held. Without a manifest there is nothing to
-/// note.
+/// Marks the manifest, if any, as older than the RDB file, so that the next start with
+/// `appendonly yes` loads the RDB. The caller must have claimed the save.
 pub(crate) fn outdate(settings: &Settings) -> io::Result<()> {
     let mut state = State::default();
     state.folder.clone_from(&settings.append_folder);
@@ -62,23 +62,23 @@ pub(crate) fn outdate(settings: &Settings) -> io::Result<()> {
             state.manifest = Manifest { is_outdated: true, ..manifest };
             state.write_manifest()
         }
-        // A damaged manifest stops the start that needs it.
+        // A corrupt manifest is reported by the startup that needs it.
         _ => Ok(()),
     }
 }
 
-/// What becomes of the append-only file with a rewrite.
+/// The state of the AOF after a rewrite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum After {
-    /// It is written, from the cut on if it is off until then.
+    /// The AOF is on. If it was off, appending starts at the snapshot cut.
     Written,
-    /// It stays off if it is: there is a new base, and nothing behind it.
+    /// A disabled AOF stays off and only gets a new base file.
     Off,
 }
 
 impl Aof {
-    /// Rewrites the files, or writes the first ones when the append-only file has just been switched on. The
-    /// right to take a snapshot was claimed (`Saves::begin`).
+    /// Rewrites the AOF, or creates it if it was just enabled. The caller must have called
+    /// `Saves::begin`.
     pub(crate) fn rewrite(
         &'static self,
         engine: &'static Engine,
@@ -100,7 +100,7 @@ impl Aof {
         }
     }
 
-    /// BGREWRITEAOF while the append-only file is off: a base that replaces what there is.
+    /// Replaces a disabled AOF with a new base file, for BGREWRITEAOF.
     fn write_base(&'static self, engine: &'static Engine, now: Now) -> io::Result<()> {
         let live = engine.live().0;
         let settings = &live.settings;
@@ -121,7 +121,7 @@ impl Aof {
             state.forget_history(settings)
         });
         if result.is_err() {
-            // What is left of the attempt; the error that is reported is the first one.
+            // Best-effort cleanup; the original error is reported.
             drop(std::fs::remove_file(&temporary));
         }
         result
@@ -141,14 +141,14 @@ impl Aof {
             let stem = state.stem.clone();
             let name = state.manifest.add_increment(&stem);
             let next = open_increment(&state.folder.join(&name)).inspect_err(|_| {
-                // Listed without being there, it would keep the server from starting.
+                // A listed but missing file would prevent startup.
                 state.manifest.increments.pop();
             })?;
             fault::point();
             if !is_first {
                 state.write_manifest()?;
             }
-            // From here on nothing returns before it is taken back.
+            // Every return path below must reset this flag.
             state.writes_first = is_first;
             (base.clone(), state.folder.join(&base.name), next, name)
         };
@@ -164,7 +164,7 @@ impl Aof {
                 self.on.store(true, Ordering::Release);
                 engine.saves.change(|state| state.aof_left = false);
             } else if let Err(error) = write_pending(&mut state, engine, settings, now_s) {
-                // The old increment goes on, and the new one stays empty behind it.
+                // Keep appending to the old incremental file; the new one stays empty.
                 switched = Err(error);
                 return;
             }
@@ -175,7 +175,8 @@ impl Aof {
             state.to_sync.extend(old);
             state.other_bytes += std::mem::take(&mut state.file_bytes);
             if engine.log.follows() {
-                // A primary's bytes name their database when it changes, and not for us.
+                // The primary sends SELECT only when the database changes, so the new file needs
+                // its own.
                 let db = db.to_string();
                 state.head = format!("*2\r\n$6\r\nSELECT\r\n${}\r\n{db}\r\n", db.len()).into();
             }
@@ -184,7 +185,7 @@ impl Aof {
             fault::point();
             std::fs::rename(&temporary, &path)?;
             let mut state = self.state();
-            // The base has its name for good before anything refers to it.
+            // Make the base file's name durable before the manifest refers to it.
             state.sync_folder()?;
             let from = state.manifest.last_increment();
             state.manifest.replace_base(base, from);
@@ -195,7 +196,7 @@ impl Aof {
         });
         self.state().writes_first = false;
         if result.is_err() {
-            // What is left of the attempt; the error that is reported is the first one.
+            // Best-effort cleanup; the original error is reported.
             drop(std::fs::remove_file(&temporary));
             if is_first {
                 self.switch_off(engine);
@@ -206,8 +207,8 @@ impl Aof {
         result
     }
 
-    /// CONFIG SET aof-disable-auto-gc no: files that were kept go. Failure: they stay listed, and go with the next
-    /// rewrite.
+    /// Removes history files on `CONFIG SET aof-disable-auto-gc no`. On failure, the next rewrite
+    /// removes them.
     pub(crate) fn end_history(&self, settings: &Settings) {
         let mut state = self.state();
         if state.manifest.history.is_empty() || settings.aof_keeps_history || !self.is_on() {
@@ -221,7 +222,7 @@ impl Aof {
         }
     }
 
-    /// CONFIG SET appendonly no.
+    /// Stops the AOF on `CONFIG SET appendonly no`.
     pub(crate) fn switch_off(&self, engine: &'static Engine) {
         let _all = engine.shards.lock_all();
         if self.on.swap(false, Ordering::AcqRel) {

@@ -1,8 +1,8 @@
-//! Data that is loaded beside what is served, to take its place when all of it is there.
+//! A temporary keyspace that is loaded in the background and then swapped in.
 //!
-//! It is cut into shards as the keyspace is, each behind a lock of its own, which only the loading threads take;
-//! so each of its databases can be moved into the shard of the same number. Functions are kept as their sources.
-//! Memory: both sets of data are there at once.
+//! It has the same shards as the live keyspace, so each database can move to the shard with the
+//! same number. Only loader threads take its locks. Function libraries are stored as source. Both
+//! data sets are in memory at once.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -10,7 +10,7 @@ use ochre_keyspace::db::Db;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::Shard;
 
-/// See the module's head.
+/// A temporary keyspace for `repl-diskless-load swapdb`.
 #[derive(Debug)]
 pub(crate) struct Aside {
     shards: Vec<Mutex<Shard>>,
@@ -18,13 +18,13 @@ pub(crate) struct Aside {
 }
 
 impl Aside {
-    /// Nothing yet, for a keyspace of so many shards.
+    /// Creates `shards` empty shards.
     pub(crate) fn new(shards: usize) -> Self {
         let shards = (0..shards).map(|_| Mutex::default()).collect();
         Self { shards, functions: Mutex::default() }
     }
 
-    /// A shard. There is one of each number of the keyspace.
+    /// Locks a shard. Every shard ID of the live keyspace is valid.
     pub(super) fn shard(&self, id: ShardId) -> MutexGuard<'_, Shard> {
         self.shards[usize::from(id)].lock().unwrap_or_else(PoisonError::into_inner)
     }

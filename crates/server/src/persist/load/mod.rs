@@ -1,17 +1,17 @@
-//! Loading a snapshot: at the start, by DEBUG RELOAD, as the base of the append-only file, from a primary.
+//! RDB loading: at startup, for DEBUG RELOAD, as an AOF base, or from a primary.
 //!
-//! **In parallel.** The calling thread walks the bytes, finds where each key's record ends by the lengths alone,
-//! checks the sum, and runs what is no key (databases, functions, facts). Records go in batches to as many
-//! workers as there are cores ([`parallel`]), which decode them and put the values in, a shard's keys of a batch
-//! under one hold of its lock. Which worker gets what is no matter, since a key stands in a file once; where
-//! keys may replace others there is one worker, so that the later one wins.
+//! **Parallelism.** The calling thread finds record boundaries from lengths alone, verifies the
+//! checksum and handles non-key items (databases, functions, aux fields). It sends batches of
+//! records to one worker per core ([`parallel`]). Workers decode and insert them, locking each
+//! shard once per batch. Order is irrelevant because keys are unique. If duplicates are allowed, a
+//! single worker runs, so that the last one wins.
 //!
-//! Any reader will do, nothing seeks; what was read behind the snapshot is given back.
+//! The reader need not be seekable. Bytes read past the RDB are returned.
 //!
-//! **Failure.** A file that is broken, of a version that is not known, or that has a key twice is refused with
-//! the offset and what was being read; what was loaded of it until then stays in the keyspace, whose owner ends
-//! or empties it. Files are only read. Data must not be lost by serving an empty keyspace and then saving that
-//! over the file.
+//! **Failure.** Corruption, an unknown version or a duplicate key fails the load, reporting the
+//! offset and operation. Keys loaded so far stay in the keyspace; the caller must exit or flush it.
+//! Files are never modified. The server must not serve an empty keyspace and later save it over the
+//! file.
 
 mod aside;
 mod pace;
@@ -41,52 +41,51 @@ use self::parallel::{Feeder, Load, with_workers};
 use crate::host::reason;
 use crate::log;
 
-/// Bytes of records, and how many of them, after which a batch is handed over.
+/// Batch size in bytes that triggers a hand-over to a worker.
 const BATCH_BYTES: usize = 128 << 10;
 const BATCH_KEYS: usize = 1000;
-/// Keys of which the buckets are fetched together, before they are put in: each would be waited for.
+/// Number of keys whose buckets are prefetched together before insertion.
 const AHEAD: usize = 32;
-/// Most workers: beyond them the reading thread is what everything waits for.
+/// Maximum workers. With more, the reader is the bottleneck.
 const WORKERS_MAX: usize = 16;
 
-/// What a snapshot held.
+/// Key counts of a loaded RDB.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Counts {
-    /// Keys that were taken.
+    /// Keys loaded.
     pub(crate) keys: u64,
-    /// Keys that were past their time and left out.
+    /// Expired keys skipped.
     pub(crate) expired: u64,
-    /// Keys without elements, which were left out, too.
+    /// Empty collections skipped.
     pub(crate) empty: u64,
 }
 
-/// What becomes of a key that is there already.
+/// Policy for duplicate keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Twice {
-    /// The file is broken.
+    /// Treat the file as corrupt.
     Refused,
-    /// The later one wins.
+    /// The later value wins.
     Replaced,
 }
 
-/// How a snapshot is taken in.
+/// Options for loading an RDB.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct How {
-    /// The time against which expiries are held.
+    /// The current time, for expiry checks.
     pub(crate) now: Now,
-    /// Bytes that come at most, when that is known: lengths beyond them are refused at once.
+    /// Input size, if known. Larger length fields are rejected immediately.
     pub(crate) size: Option<u64>,
-    /// Bytes of what is being loaded that lie before it: for the progress.
+    /// Bytes loaded before this RDB, for progress reports.
     pub(crate) before: u64,
-    /// Keys past their time are taken too: what follows may still deal with them, as the commands of an
-    /// append-only file, or a primary.
+    /// Also load expired keys, because later AOF or replicated commands may refer to them.
     pub(crate) keep_expired: bool,
-    /// A key that is there already.
+    /// Policy for duplicate keys.
     pub(crate) twice: Twice,
 }
 
 impl How {
-    /// A snapshot into an empty keyspace, by itself.
+    /// Options for loading a standalone RDB into an empty keyspace.
     pub(crate) fn alone(now: Now, size: Option<u64>) -> Self {
         Self { now, size, before: 0, keep_expired: false, twice: Twice::Refused }
     }
@@ -95,7 +94,7 @@ impl How {
 /// The configured file's size, if there is one to load.
 pub(crate) fn size_at_start(engine: &Engine) -> u64 {
     let path = &engine.live().0.settings.dbfilename;
-    // One that cannot be looked at is opened all the same, which says why it cannot be read.
+    // If stat fails, attempt the load anyway so that it reports the error.
     if path.exists() { std::fs::metadata(path).map_or(1, |meta| meta.len().max(1)) } else { 0 }
 }
 
@@ -119,13 +118,13 @@ pub(crate) fn at_start(
     Ok(())
 }
 
-/// The time from one moment to another, in seconds with three digits.
+/// Formats an elapsed time as seconds with three decimals.
 pub(crate) fn seconds_since(began: Now, ended: Now) -> String {
     let ms = (ended.mono_us.saturating_sub(began.mono_us)) / 1000;
     format!("{}.{:03}", ms / 1000, ms % 1000)
 }
 
-/// Adds what a file holds to the keyspace.
+/// Loads an RDB file into the keyspace.
 pub(crate) fn load(
     engine: &'static Engine,
     path: &Path,
@@ -134,7 +133,7 @@ pub(crate) fn load(
 ) -> Result<Counts, String> {
     let file = File::open(path).map_err(|error| reason(&error))?;
     let size = file.metadata().map_err(|error| reason(&error))?.len();
-    // A replica leaves it to its primary to remove what is past its time.
+    // A replica leaves expiry to its primary.
     let keep_expired = engine.following.is_on();
     let how = How { twice, keep_expired, ..How::alone(now, Some(size)) };
     let (counts, _) = load_from(engine, file, &how)?;
@@ -149,8 +148,7 @@ pub(crate) fn load(
     Ok(counts)
 }
 
-/// Adds a snapshot to the keyspace, from anything that can be read. Gives back the reader, and what was read
-/// of it behind the snapshot.
+/// Loads an RDB from any reader. Returns the reader and the bytes read past the RDB.
 pub(crate) fn load_from<R: Read>(
     engine: &'static Engine,
     read: R,
@@ -159,7 +157,7 @@ pub(crate) fn load_from<R: Read>(
     load_into(engine, read, how, None)
 }
 
-/// The same, into the keyspace or beside it.
+/// Loads an RDB into the live keyspace or a temporary one.
 pub(crate) fn load_into<R: Read>(
     engine: &'static Engine,
     read: R,
@@ -206,7 +204,7 @@ pub(crate) fn load_into<R: Read>(
     Ok((counts, reader.into_rest()))
 }
 
-/// Reads to the end, and hands the keys over.
+/// Reads the whole RDB and passes its key records to the workers.
 fn feed<R: Read, F>(
     engine: &'static Engine,
     reader: &mut RdbReader<R>,
@@ -242,7 +240,12 @@ where
                 let db = DbIndex::try_from(index)
                     .ok()
                     .filter(|index| *index < databases)
-                    .ok_or_else(|| format!("the file has a database {index}, see `databases`"))?;
+                    .ok_or_else(|| {
+                        format!(
+                            "the file uses database {index}, which is out of range: increase \
+                         `databases`"
+                        )
+                    })?;
                 if batch.keys > 0 {
                     feeder.give(batch)?;
                 }
@@ -257,15 +260,15 @@ where
     }
 }
 
-/// What a file says of itself.
+/// Handles an RDB metadata item, such as an aux field.
 fn fact(engine: &Engine, now: Now, family: Family, item: Item) {
     let (name, value) = match item {
         Item::Aux { name, value } => (name, value),
         Item::ModuleAux(name) => {
-            log::warning(&format!("The file has data of a module, {name}, which is left out"));
+            log::warning(&format!("Skipping RDB data of module {name}: modules are not supported"));
             return;
         }
-        // Hints, and keys, which never come here.
+        // Size hints are ignored, and keys never reach this function.
         _ => return,
     };
     let text = String::from_utf8_lossy(&value);
@@ -289,15 +292,15 @@ fn fact(engine: &Engine, now: Now, family: Family, item: Item) {
     }
 }
 
-/// Records of one database on their way to a worker.
+/// A batch of raw records from one database.
 #[derive(Debug)]
 struct Batch {
     db: DbIndex,
     bytes: Vec<u8>,
     keys: usize,
-    /// Where in `bytes` a run of records begins, and where it stood in the file.
+    /// Start of each contiguous run of records: index in `bytes` and file offset.
     runs: Vec<(usize, u64)>,
-    /// Where the last record ended in the file.
+    /// File offset of the last record's end.
     end: u64,
 }
 
@@ -312,7 +315,7 @@ impl Batch {
         Self { db, bytes: Vec::new(), keys: 0, runs: Vec::new(), end: 0 }
     }
 
-    /// A record, from `at` to `end` in the file, was appended.
+    /// Records the file range `at..end` of an appended record.
     fn note(&mut self, at: u64, end: u64) {
         if self.keys == 0 || self.end != at {
             self.runs.push((self.bytes.len().saturating_sub((end - at) as usize), at));
@@ -321,17 +324,17 @@ impl Batch {
         self.end = end;
     }
 
-    /// Where in the file a place in `bytes` was.
+    /// Maps a position in `bytes` to a file offset.
     fn offset(&self, at: u64) -> u64 {
         let run = self.runs.iter().rev().find(|(start, _)| *start as u64 <= at);
         run.map_or(at, |(start, offset)| offset + (at - *start as u64))
     }
 }
 
-/// What workers do with a batch.
+/// Decodes batches and inserts their keys, on worker threads.
 struct Decoder<'a> {
     engine: &'static Engine,
-    /// Where keys go; none: into the keyspace.
+    /// The temporary keyspace to fill, or `None` for the live one.
     aside: Option<&'a Aside>,
     how: &'a How,
     family: Family,
@@ -339,14 +342,14 @@ struct Decoder<'a> {
     clock: AccessClock,
     keys: AtomicU64,
     expired: AtomicU64,
-    /// Keys without elements.
+    /// Number of empty collections skipped.
     empty: AtomicU64,
 }
 
-/// A key on its way into its shard.
+/// A decoded key awaiting insertion.
 struct Ready {
     hash: u64,
-    /// Until it is there.
+    /// The value; taken at insertion.
     loaded: Option<Loaded>,
 }
 
@@ -376,7 +379,7 @@ impl Decoder<'_> {
         self.insert(batch.db, ready)
     }
 
-    /// Runs `visit` on one of the shards that keys go to.
+    /// Runs `visit` on a locked destination shard.
     fn with_shard<R>(&self, id: ShardId, visit: impl FnOnce(&mut Shard) -> R) -> R {
         match self.aside {
             Some(aside) => visit(&mut aside.shard(id)),
@@ -384,10 +387,9 @@ impl Decoder<'_> {
         }
     }
 
-    /// Puts keys in, those of a shard under one hold of its lock.
+    /// Inserts keys, locking each shard once.
     fn insert(&self, db: DbIndex, mut ready: Vec<Ready>) -> Result<(), String> {
-        // Their places are sorted, not they, which are many times as large. Of two of the same name the later one
-        // stays the later one.
+        // Sort indices instead of the much larger items. Duplicate keys keep their order.
         let places = ready.iter().enumerate();
         let mut places: Vec<(ShardId, u32)> =
             places.map(|(at, ready)| (self.engine.shards.of(ready.hash), at as u32)).collect();

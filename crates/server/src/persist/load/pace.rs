@@ -1,5 +1,4 @@
-//! What a thread that loads does between two keys: look whether the process is to end, say in the log how far
-//! it is, and wait as `key-load-delay` asks.
+//! Per-key duties of a loader thread: check for shutdown, log progress and apply `key-load-delay`.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,10 +9,10 @@ use crate::log;
 
 /// Time between two lines about the progress, in nanoseconds.
 const SAY_EVERY_NS: u64 = 5_000_000_000;
-/// Longest wait between two looks whether it is to go on waiting.
+/// Maximum sleep before rechecking whether to keep waiting.
 const STEP: Duration = Duration::from_millis(2);
 
-/// See the module's head.
+/// A loader thread's progress and throttling state.
 #[derive(Debug)]
 pub(crate) struct Pace {
     engine: &'static Engine,
@@ -26,7 +25,7 @@ pub(crate) struct Pace {
 }
 
 impl Pace {
-    /// Of a thread that begins.
+    /// Creates the state for a new loader thread.
     pub(crate) fn new(engine: &'static Engine) -> Self {
         let (live, version) = engine.live();
         let delay = live.settings.key_load_delay;
@@ -42,7 +41,7 @@ impl Pace {
         self.delay != 0
     }
 
-    /// After each key or command; an error when the process is to end.
+    /// Applies `key-load-delay` after a key or command. Fails on shutdown.
     #[inline]
     pub(crate) fn after_key(&mut self) -> Result<(), String> {
         if self.waits() { self.wait() } else { Ok(()) }
@@ -69,7 +68,7 @@ impl Pace {
         }
     }
 
-    /// Every now and then: says how far it is; an error when the process is to end. `keys`: so many are there.
+    /// Logs progress when due, using `keys` for the count so far. Fails on shutdown.
     pub(crate) fn look(&mut self, keys: impl Fn() -> u64) -> Result<(), String> {
         let now_ns = self.engine.host.ticks_ns();
         if now_ns - self.said_ns >= SAY_EVERY_NS
@@ -89,7 +88,7 @@ impl Pace {
 
     fn go_on(&self) -> Result<(), String> {
         if self.engine.stopping.load(Ordering::Relaxed) {
-            return Err("the process is to end".to_owned());
+            return Err("interrupted by shutdown".to_owned());
         }
         Ok(())
     }

@@ -1,12 +1,12 @@
-//! One thread that reads, several that work on what it has read.
+//! A bounded work queue with one producer and several workers.
 //!
 //! The calling thread feeds; workers are started one by one as there is work for them, so that a small file
 //! costs no thread: its only batch is worked on by the caller. The queue between them holds at most
 //! [`QUEUE_BYTES`], or one batch that is larger alone, so that memory is bounded by the queue, a batch for each
 //! worker, and the largest value.
 //!
-//! The first failure, of whichever side, ends everything: what waits in the queue is dropped, and the feeder is
-//! told at its next batch. Locks: the queue's mutex, held for a push or a pop; nothing is locked under it.
+//! The first failure on either side stops everything: queued batches are dropped, and the producer
+//! gets the error at its next batch. The queue's mutex is a leaf lock, held only to push or pop.
 
 use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -15,9 +15,9 @@ use std::thread::Scope;
 /// Bytes that may wait for the workers: some dozens of batches.
 const QUEUE_BYTES: usize = 8 << 20;
 
-/// What is handed to a worker.
+/// A unit of work for a worker.
 pub(super) trait Load: Send {
-    /// Bytes that it takes while it waits.
+    /// Memory used while queued, in bytes.
     fn bytes(&self) -> usize;
 }
 
@@ -25,7 +25,7 @@ pub(super) trait Load: Send {
 struct State<B> {
     waiting: VecDeque<B>,
     bytes: usize,
-    /// Nothing comes any more.
+    /// The queue is closed.
     over: bool,
     failure: Option<String>,
 }
@@ -46,7 +46,7 @@ impl<B: Load> Queue<B> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for room, and leaves a batch; the failure, if there was one.
+    /// Enqueues a batch, blocking while the queue is full. Returns any recorded failure.
     fn push(&self, batch: B) -> Result<(), String> {
         let bytes = batch.bytes();
         let mut state = self.lock();
@@ -63,7 +63,7 @@ impl<B: Load> Queue<B> {
         Ok(())
     }
 
-    /// Waits for a batch; none when there will be none.
+    /// Waits for a batch. Returns `None` when no more will come.
     fn pop(&self) -> Option<B> {
         let mut state = self.lock();
         loop {
@@ -83,13 +83,13 @@ impl<B: Load> Queue<B> {
         }
     }
 
-    /// Nothing comes any more.
+    /// Closes the queue.
     fn close(&self) {
         self.lock().over = true;
         self.changed.notify_all();
     }
 
-    /// The first failure counts.
+    /// Records a failure. Only the first is kept.
     fn fail(&self, why: String) {
         let mut state = self.lock();
         state.failure.get_or_insert(why);
@@ -108,12 +108,12 @@ impl<B: Load> Queue<B> {
     }
 }
 
-/// Where the reading thread leaves its batches.
+/// The producer's handle to the queue.
 pub(super) struct Feeder<'scope, 'env, B, F> {
     scope: &'scope Scope<'scope, 'env>,
     queue: &'scope Queue<B>,
     take: &'scope F,
-    /// Workers to start, and those started.
+    /// Maximum number of workers.
     most: usize,
     started: usize,
 }
@@ -123,21 +123,21 @@ where
     B: Load,
     F: Fn(B) -> Result<(), String> + Sync,
 {
-    /// Leaves a batch that more will follow.
+    /// Submits a batch that is not the last.
     pub(super) fn give(&mut self, batch: B) -> Result<(), String> {
         if self.started < self.most {
             let (queue, take) = (self.queue, self.take);
             let thread = std::thread::Builder::new().name(format!("load-{}", self.started));
             match thread.spawn_scoped(self.scope, move || queue.work(take)) {
                 Ok(_) => self.started += 1,
-                // With fewer it takes longer.
+                // Continue with the workers already running.
                 Err(_) => self.most = self.started,
             }
         }
         if self.started == 0 { (self.take)(batch) } else { self.queue.push(batch) }
     }
 
-    /// Leaves the last batch.
+    /// Submits the last batch.
     pub(super) fn finish(self, batch: B) -> Result<(), String> {
         if self.started == 0 { (self.take)(batch) } else { self.queue.push(batch) }
     }

@@ -1,6 +1,5 @@
-//! Snapshots and append-only files of every type, whole, with single bits changed, and cut off at any place: what
-//! is loaded or refused, without harm; and that the tool and the server agree. The server's parts run without
-//! threads of their own here.
+//! Loads RDB and AOF files with every type: intact, with bit flips and truncated. Each must load or
+//! be rejected cleanly, and the checker must agree with the server. No server threads run.
 
 use std::path::Path;
 
@@ -21,7 +20,7 @@ use crate::persist::save;
 use crate::running::{Parts, assemble};
 use crate::testing::scratch_folder;
 
-/// Changes and cuts that are tried.
+/// Number of mutations and truncations to try.
 const CHANGES: u64 = 400;
 const CUTS: u64 = 150;
 
@@ -92,7 +91,7 @@ impl Client {
     }
 }
 
-/// Runs a line of words, and gives the reply.
+/// Runs a space-separated command and returns the reply.
 pub(crate) fn run(engine: &'static Engine, line: &str) -> String {
     let mut client = Client::new(engine);
     let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
@@ -149,7 +148,7 @@ fn a_snapshot_comes_back_from_any_reader() {
     assert_eq!([&ahead[..], behind].concat(), b"behind");
     assert_eq!(counts.expired, 0);
     assert_eq!(run(engine, "DEBUG DIGEST"), digest);
-    // The keys are there now: the file has them twice, unless they may be replaced.
+    // The keys now exist, so loading again reports duplicates unless replacing is allowed.
     let error = load(engine, &bytes[..bytes.len() - 6]).unwrap_err();
     assert!(error.contains("RDB has duplicated key"), "{error}");
     let how = How { twice: Twice::Replaced, ..how };
@@ -198,7 +197,7 @@ fn many_keys_are_loaded_by_many_threads() {
         assert_eq!(client.command(&[b"GET", key.as_bytes()]), b"$5\r\n19999\r\n");
     }
     run(engine, "FLUSHALL");
-    // A value that cannot be decoded, in the middle: its place is named.
+    // The error names the offset of an undecodable value.
     let mut broken = bytes;
     twice /= 2;
     let at = broken[twice as usize..].windows(4).position(|window| window == b"key:").unwrap();
@@ -217,12 +216,12 @@ fn changed_and_cut_snapshots_are_loaded_or_refused() {
     run(engine, "FLUSHALL");
     assert!(tool_says(&bytes));
     let mut rng = Rng::new(11);
-    // The tail of the file, where there are values of all types, and the whole of it in turns.
+    // Alternate between the whole file and its tail, which has values of all types.
     for round in 0..CHANGES {
         let mut changed = bytes.clone();
         let at = rng.below(changed.len() as u64) as usize;
         changed[at] ^= 1 << rng.below(8);
-        // Without the sum, what is wrong has to be found in the values.
+        // Without the checksum, value validation must find the corruption.
         let checked = round % 2 == 0;
         if !checked {
             let end = changed.len();
@@ -231,12 +230,11 @@ fn changed_and_cut_snapshots_are_loaded_or_refused() {
         let loaded = load(engine, &changed);
         run(engine, "FLUSHALL");
         run(engine, "FUNCTION FLUSH");
-        // A key that has become another one may be there twice, and a database may be out of range: only the
-        // server knows.
+        // Only the server detects duplicate keys and out-of-range databases.
         let agrees = match &loaded {
             Ok(_) => tool_says(&changed),
             Err(why) => {
-                let own = why.contains("duplicated") || why.contains("has a database");
+                let own = why.contains("duplicated") || why.contains("uses database");
                 own || !tool_says(&changed)
             }
         };
@@ -301,7 +299,8 @@ fn changed_and_cut_append_only_files_are_loaded_or_refused() {
     drop(std::fs::remove_dir_all(folder));
 }
 
-/// Readers show a database for each of its sections; and old servers read what they can hold.
+/// Each database has one section, because tools list one per section. The oldest possible version
+/// keeps the file readable by old servers.
 #[test]
 fn a_database_has_one_section_and_the_file_the_oldest_version() {
     let engine = server();

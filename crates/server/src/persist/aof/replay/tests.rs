@@ -1,5 +1,5 @@
-//! Random files of all kinds of commands, whole and cut off, replayed by one thread and by several: the same
-//! keyspace, the same end, the same failure.
+//! Replays random AOFs, complete and truncated, sequentially and in parallel. Keyspace, end state
+//! and errors must match.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -10,8 +10,8 @@ use ochre_resp::push_command;
 use super::*;
 use crate::persist::load::tests::{Client, run as run_line, server};
 
-/// `K` is a key, `V` a value or member, `N` a number, `T` a time to come, `D` a database. What chance decides
-/// (SPOP) is left out: files hold what came of it.
+/// `K` is a key, `V` a value or member, `N` a number, `T` a future time, `D` a database. Random
+/// commands (SPOP) are omitted, because an AOF holds their effects.
 const COMMANDS: &[&str] = &[
     "SET K V",
     "SET K N PXAT T",
@@ -93,15 +93,15 @@ fn fill(rng: &mut Rng, template: &str, keys: u64) -> Vec<String> {
     template.split(' ').map(word).collect()
 }
 
-/// A file of so many commands; one of `rare` is any command, the others are those of one key at the start of
-/// the list, so that threads get work between what has to run alone.
+/// Generates an AOF of `count` commands. One in `rare` is arbitrary; the rest are single-key
+/// commands, so that the lanes have work between exclusive ones.
 fn file(rng: &mut Rng, count: usize, keys: u64, rare: u64) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut left = 0;
     for _ in 0..count {
         let all = if rng.below(rare) == 0 { COMMANDS.len() } else { 8 };
         let template = COMMANDS[rng.below(all as u64) as usize];
-        // Within a transaction one key in a row is likely, as scripts and modules of clients have it.
+        // Real transactions often use the same key repeatedly.
         let keys = if left > 0 && rng.below(2) == 0 { 1 } else { keys };
         if left == 0 && rng.below(4 * rare) == 0 {
             push_command(&mut bytes, &["MULTI".to_owned()]);
@@ -144,14 +144,14 @@ fn several_threads_leave_what_one_leaves() {
             ([3, 40, 2000][(seed % 3) as usize], [1, 8, 300, 2000][(seed % 4) as usize]);
         let bytes = file(&mut rng, 6000, keys, rare);
         let one = replayed(engine, &bytes, 1);
-        // What is past its last EXEC is queued and dropped.
+        // Commands after the last EXEC are queued and dropped.
         assert!(one.0.is_ok(), "seed {seed}: {one:?}");
         for workers in [2, 5] {
             assert_eq!(replayed(engine, &bytes, workers), one, "seed {seed}, {workers} threads");
         }
         digests.insert(one.1);
     }
-    // The files leave something, and threads have worked on them.
+    // Check that the files produced data and exercised the threads.
     assert!(digests.len() > 16, "{} ends", digests.len());
     assert!(engine.mailboxes.len() < 2 || engine.stats(1).total_commands > 1000);
 }
@@ -165,7 +165,7 @@ fn a_cut_ends_where_it_ends_on_one_thread() {
         let end = rng.below(bytes.len() as u64) as usize;
         let one = replayed(engine, &bytes[..end], 1);
         assert_eq!(replayed(engine, &bytes[..end], 3), one, "cut at {end}");
-        // One byte is another one: mostly damage, sometimes another value.
+        // Change one byte: usually corruption, sometimes just a different value.
         let mut changed = bytes[..end].to_vec();
         if let Some(byte) = changed.get_mut(end / 2) {
             *byte ^= 1 << rng.below(7);
@@ -200,7 +200,7 @@ fn failures_come_after_all_before_them() {
     assert_eq!(digest_of_broken, digest);
 }
 
-/// A file is replayed in nobody's name: what clients may not do, and what limits them, does not matter (issue 16).
+/// Client permissions and limits do not apply to AOF replay.
 #[test]
 fn limits_of_clients_do_not_meet_the_file() {
     let engine = server();
