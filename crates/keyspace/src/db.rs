@@ -1,13 +1,13 @@
-//! One database of one shard: the only door to its keys.
+//! One database of one shard. All access to keys goes through this module.
 //!
 //! A table of references, an arena of entries, and a slab of large values. All mutation passes
 //! [`Db::put`], [`Db::edit`], [`Db::set_expiry`], [`Db::set_access`] and [`Db::remove`], which keep
 //! the deadline counts and the accounting right, and which capture an entry for a snapshot before it changes
 //! (`db/walk`).
 //!
-//! Small values lie in their entry. An edit of a small collection lends it out as a [`Value`]
-//! built on a scratch buffer and writes it back: two copies of at most [`INLINE_MAX`] bytes, which
-//! is less than following a pointer that is not in the cache.
+//! Small values are stored inline in their entry. Editing a small collection copies it into a
+//! [`Value`] on a scratch buffer and back. Two copies of at most [`INLINE_MAX`] bytes cost less
+//! than a cache miss.
 //!
 //! Invariants: an entry of kind `Object` names a live object and no two entries name the same;
 //! collections are never empty; `expires` of an entry agrees with its segment's deadline count.
@@ -32,15 +32,15 @@ use crate::snapshot::{Opens, Ticket, Walk};
 
 use slots::SlotCounts;
 
-/// Longest string that lies in its entry, in bytes.
+/// Maximum size of an inline string, in bytes.
 pub const INLINE_STRING_MAX: usize = 1536;
-/// Longest packed collection that lies in its entry, in bytes.
+/// Maximum size of an inline packed collection, in bytes.
 pub const INLINE_MAX: usize = 512;
-/// Bytes of an entry from which on it is long: three lines.
+/// Entry size that counts as long for prefetching: three cache lines.
 const LONG: usize = 192;
-/// Bytes of a line of the cache.
+/// Cache line size in bytes.
 const LINE: usize = 64;
-/// Notes about hashes without fields that expire, after which [`Db::has_field_expiry`] looks no further.
+/// Maximum stale index items that [`Db::has_field_expiry`] examines.
 const STALE_MAX: usize = 1000;
 
 /// A key with its hash, so that it is hashed once for lock, prefetch and look-up.
@@ -48,7 +48,7 @@ const STALE_MAX: usize = 1000;
 pub struct Key<'a> {
     /// The key's bytes.
     pub name: &'a [u8],
-    /// Their hash.
+    /// The hash of `name`.
     pub hash: u64,
 }
 
@@ -60,7 +60,7 @@ impl<'a> Key<'a> {
     }
 }
 
-/// A string value, as it is read.
+/// A borrowed string value.
 #[derive(Clone, Copy, Debug)]
 pub enum Text<'a> {
     /// Bytes in the entry.
@@ -80,24 +80,24 @@ pub enum NewValue<'a> {
     Raw(&'a [u8]),
     /// An integer.
     Int(i64),
-    /// Anything, in its general form; stored in the entry when it is small.
+    /// Any value in its general form; stored inline if small.
     Whole(Value),
-    /// A value that was under another key, as it lay there.
+    /// A value moved from another key, in its stored form.
     Detached(Detached),
 }
 
-/// A value without its key, as it lay in its entry.
+/// A value removed from its key, in its stored form.
 #[derive(Debug)]
 pub enum Detached {
     /// A small value: its kind and its bytes.
     Inline(Kind, Vec<u8>),
     /// A large value.
     Object(Value),
-    /// A large value that a snapshot is still taking in parts.
+    /// A large value that a snapshot is still capturing in parts.
     Open(Value, Arc<Ticket>),
 }
 
-/// What lies under a key, as it is read.
+/// A borrowed value in its stored form.
 #[derive(Clone, Copy, Debug)]
 pub enum Stored<'a> {
     /// A small value in its entry.
@@ -156,21 +156,21 @@ impl Objects {
     }
 }
 
-/// One database of one shard. See the module's head.
+/// One database of one shard: a hash table, an arena of entries and a slab of large values.
 pub struct Db {
     table: Table,
     slots: SlotCounts,
     arena: Arena,
     objects: Objects,
-    /// Lent to edits of small collections.
+    /// Scratch buffer for editing inline collections.
     scratch: Vec<u8>,
-    /// Hashes of which fields expire.
+    /// Index of hashes with expiring fields.
     field_expiries: FieldExpiries,
     /// The mark of entries that the last snapshot has captured, or that came after its cut.
     mark: bool,
     /// The snapshot under way.
     walk: Option<Walk>,
-    /// Keys that a snapshot takes in parts, which may outlast its walk through this database.
+    /// Keys being captured in parts. They may outlast the snapshot's scan of this database.
     opens: Option<Box<Opens>>,
 }
 
@@ -197,7 +197,7 @@ impl std::fmt::Debug for Db {
 }
 
 impl Db {
-    /// Keys, expired ones that are still there included.
+    /// Number of keys, including expired ones not yet deleted.
     #[inline]
     pub fn len(&self) -> usize {
         self.table.len()
@@ -209,7 +209,7 @@ impl Db {
         self.table.is_empty()
     }
 
-    /// Keys with an expiry.
+    /// Number of keys with a TTL.
     #[inline]
     pub fn expires(&self) -> usize {
         self.table.deadlines()
@@ -221,34 +221,34 @@ impl Db {
         &self.table
     }
 
-    /// Notes what a look-up of `hash` will touch first, to be fetched.
+    /// Adds the bucket of `hash` to the cache lines to prefetch.
     #[inline]
     pub fn note_bucket(&self, hash: u64, lines: &mut Lines) {
         self.table.note_bucket(hash, lines);
     }
 
-    /// Notes the entries that a look-up of `hash` will compare; call it once the bucket is there.
+    /// Adds the candidate entries of `hash` to the lines to prefetch. Call it after prefetching the
+    /// bucket.
     #[inline]
     pub fn note_entries(&self, hash: u64, lines: &mut Lines) {
         self.table.candidates(hash, |value| {
             let bytes = self.arena.bytes(Ref::from_raw(value));
             lines.add(&bytes[0]);
-            // The usual entry is a little shorter than a line, and so lies across two more often
-            // than not.
+            // A typical entry is just under a cache line long, so it usually spans two.
             if let Some(end) = bytes.get(55) {
                 lines.add(end);
             }
         });
     }
 
-    /// Whether its entries are long on average: worth another look, for the lines beyond the first two.
+    /// Whether the average entry is long enough to justify prefetching beyond two cache lines.
     #[inline]
     pub fn has_long_entries(&self) -> bool {
         self.arena.live_bytes() > LONG * self.table.len()
     }
 
-    /// Fetches what [`Db::note_entries`] left out of a long entry; call it once that is there. At once, since the
-    /// page is known by then, and there may be many lines.
+    /// Prefetches the rest of a long entry after [`Db::note_entries`]. Issues the hints
+    /// immediately, because the page is already in the TLB and there may be many lines.
     #[inline]
     pub fn prefetch_rest(&self, hash: u64) {
         self.table.candidates(hash, |value| {
@@ -258,7 +258,8 @@ impl Db {
         });
     }
 
-    /// Notes what a look-up of one element of a large collection will touch; false for a small one.
+    /// Adds the cache lines for looking up one element of a large collection. Returns false for a
+    /// small one.
     pub fn note_element(
         &self,
         key: Key<'_>,
@@ -272,7 +273,7 @@ impl Db {
         true
     }
 
-    /// The place of a key, expired or not.
+    /// Finds a key's position, even if the key has expired.
     #[inline]
     pub fn find(&self, key: Key<'_>) -> Option<Slot> {
         let arena = &self.arena;
@@ -291,7 +292,7 @@ impl Db {
         Entry::parse(self.arena.bytes(Ref::from_raw(value)))
     }
 
-    /// What an entry of this database holds.
+    /// The value of one of this database's entries.
     #[inline]
     pub fn stored<'a>(&'a self, entry: &Entry<'a>) -> Stored<'a> {
         if entry.kind == Kind::Object {
@@ -317,8 +318,8 @@ impl Db {
         }
     }
 
-    /// Stores a value whole under `key`, over whatever was there; gives back the old large value,
-    /// for its owner to free. `slot` is what [`Db::find`] said of the key. O(value).
+    /// Stores a value under `key`, replacing any existing one. Returns the old large value for the
+    /// caller to free. `slot` is the result of [`Db::find`]. O(value).
     #[inline]
     pub fn put(
         &mut self,
@@ -490,8 +491,8 @@ impl Db {
         set_access(self.arena.bytes_mut(block), access);
     }
 
-    /// Lends the value at `slot` out for changes, in its general form. Afterwards the key is gone
-    /// when the value is an empty collection; the second result says so. Not for strings.
+    /// Edits the non-string value at `slot` in its general form. Deletes the key if the collection
+    /// becomes empty, and reports that in the second result.
     pub fn edit<R>(&mut self, slot: Slot, change: impl FnOnce(&mut Value) -> R) -> (R, Edited) {
         self.capture(slot);
         let block = Ref::from_raw(self.table.value(slot));
@@ -522,7 +523,7 @@ impl Db {
 
     fn store_back(&mut self, slot: Slot, mut value: Value) {
         let Some((kind, bytes)) = inline_form(&value) else {
-            // It takes the scratch buffer with it, which may be much larger.
+            // The value keeps the scratch buffer, which may be oversized.
             value.shrink_to_fit();
             let index = self.objects.add(value).to_le_bytes();
             self.rewrite_value(slot, Kind::Object, &index);
@@ -559,7 +560,7 @@ impl Db {
         self.table.replace(slot, fresh.raw());
     }
 
-    /// Lends a large string out for changes in place; none for other values.
+    /// Mutably borrows a large string; `None` for other values.
     pub fn blob_mut(&mut self, slot: Slot) -> Option<&mut Vec<u8>> {
         self.capture(slot);
         let entry = self.entry(slot);
@@ -606,7 +607,7 @@ impl Db {
         object.and_then(|index| self.take_object(index))
     }
 
-    /// Removes the key at `slot` and gives its value as it lay there, its expiry and its access
+    /// Removes the key at `slot` and gives its value in stored form, its expiry and its access
     /// clock: for RENAME and MOVE. O(1) for large values.
     pub fn detach(&mut self, slot: Slot) -> (Detached, Option<Millis>, u32) {
         self.capture(slot);
@@ -640,8 +641,8 @@ impl Db {
         })
     }
 
-    /// Looks at one segment for keys due at `now`: appends up to `max` of their names to `due`, and
-    /// corrects the segment's bound. Returns whether it looked at all of them.
+    /// Appends up to `max` expired key names from one segment to `due`, and updates the segment's
+    /// earliest deadline. Returns whether the whole segment was scanned.
     pub fn due_in_segment(
         &mut self,
         segment: usize,
@@ -666,19 +667,20 @@ impl Db {
                 return false;
             }
         }
-        // The due ones are about to go; the bound may already leave them out.
+        // The due keys are about to be deleted, so the bound can exclude them.
         self.table.set_earliest(segment, earliest);
         true
     }
 
-    /// Whether fields of a hash expire. Mostly the first hash that is noted decides. After
-    /// `STALE_MAX` notes about hashes without such fields the answer is yes, so that this takes little time.
+    /// Whether any hash has expiring fields. To bound the cost, answers true after `STALE_MAX`
+    /// stale index items.
     pub fn has_field_expiry(&self) -> bool {
         let mut names = self.field_expiries.names().enumerate();
         names.any(|(at, name)| at >= STALE_MAX || self.has_expiring_fields(name))
     }
 
-    /// Hashes of which fields expire. Beyond `STALE_MAX`, those count that have lost their fields or are gone, too.
+    /// Number of hashes with expiring fields. Beyond `STALE_MAX`, stale index items are counted
+    /// too.
     pub fn hashes_with_field_expiry(&self) -> usize {
         let names = self.field_expiries.names().enumerate();
         names.filter(|(at, name)| *at >= STALE_MAX || self.has_expiring_fields(name)).count()
@@ -689,12 +691,13 @@ impl Db {
         self.stored(&self.entry(slot)).hash().is_some_and(|hash| hash.expiring() > 0)
     }
 
-    /// Takes the name of a hash that may have a field past its time.
+    /// Pops the name of a hash that may have an expired field.
     pub fn take_due_hash(&mut self, now: Millis) -> Option<Arc<[u8]>> {
         self.field_expiries.take_due(now.max(0) as u64)
     }
 
-    /// Moves entries of one segment out of sparse arena chunks, unless a snapshot is to find them where they are.
+    /// Moves entries of one segment out of sparse arena chunks, unless a snapshot is scanning the
+    /// arena.
     pub fn compact_segment(&mut self, segment: usize) {
         if self.walk.is_some() {
             return;
@@ -714,7 +717,8 @@ impl Db {
         });
     }
 
-    /// See [`Arena::begin_compaction`]. An empty database gives everything back at once.
+    /// Starts a compaction ([`Arena::begin_compaction`]). An empty database frees all its memory
+    /// immediately.
     pub fn begin_compaction(&mut self) -> bool {
         if !self.is_empty() {
             return self.walk.is_none() && self.arena.begin_compaction();
@@ -726,7 +730,7 @@ impl Db {
         false
     }
 
-    /// See [`Arena::end_compaction`].
+    /// Finishes a compaction ([`Arena::end_compaction`]).
     pub fn end_compaction(&mut self) {
         self.arena.end_compaction();
     }
@@ -741,7 +745,7 @@ impl Db {
         self.entry_bytes(&self.entry(slot))
     }
 
-    /// The same for an entry.
+    /// Memory used by an entry, including its value and its table slot.
     pub fn entry_bytes(&self, entry: &Entry<'_>) -> usize {
         let value = match self.stored(entry) {
             Stored::Object(value) => size_of::<Value>() + value.heap_bytes(),
@@ -767,7 +771,7 @@ pub(crate) fn deadline(at: Millis) -> u64 {
     at.max(0) as u64
 }
 
-/// The bytes and kind under which a small value lies in its entry; none when it is large.
+/// The inline kind and bytes of a small value; `None` if it is large.
 fn inline_form(value: &Value) -> Option<(Kind, &[u8])> {
     let (kind, bytes) = match value {
         Value::Str(blob) => {
@@ -778,7 +782,7 @@ fn inline_form(value: &Value) -> Option<(Kind, &[u8])> {
     (bytes.len() <= INLINE_MAX).then_some((kind, bytes))
 }
 
-/// What an edit left.
+/// The outcome of an edit.
 #[derive(Debug)]
 pub enum Edited {
     /// The key is still there.

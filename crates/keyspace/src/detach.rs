@@ -1,19 +1,22 @@
-//! Keys that leave their shards for a command that takes long, so that other clients can have the shards' locks.
+//! Detached keys: a slow command moves its keys out of their shards, so that it can release the
+//! shard locks.
 //!
-//! The command's thread moves its keys into a private shard, lets the locks go, runs the command there, and moves them back
-//! under the same locks ([`Locked::detach`], [`Detached::attach`]). A large value moves as RENAME moves it: in O(1). Each
-//! shard knows which keys it misses. Commands on such a key wait; commands that list keys show it.
+//! The command's thread moves its keys into a private shard, releases the locks, runs the command
+//! there, and moves them back under the same locks ([`Locked::detach`], [`Detached::attach`]). A
+//! large value moves as RENAME moves it: in O(1). Each shard records its detached keys. Commands on
+//! such a key wait; commands that list keys show it.
 //!
 //! **Invariants**
 //! - A value is in its shard or in one private shard, and moves only under its shard's lock.
-//! - Nobody else creates a key while it is detached: who has the lock of a shard asks [`Shard::misses`] first.
-//! - All keys are in their places for who holds all locks, or a [`Whole`], and while a snapshot begins. A database of which
-//!   a snapshot is under way lets no key go.
-//! - Clients that watch a key, cache it or wait for it stay with its shard. The private shard notes which keys change, and
-//!   they are told when the keys are back.
+//! - No other command creates a key while it is detached: a lock holder checks [`Shard::misses`]
+//!   first.
+//! - No key is detached while a thread holds all locks or a [`Whole`], or during a snapshot cut.
+//!   Keys are not detached from a database that is being snapshotted.
+//! - Watching, tracking and blocked clients stay registered in the original shard. The private
+//!   shard records changed keys, and clients are notified on reattachment.
 //!
-//! **Fairness.** Who wants all keys in their places has the next command keep its locks, so that slow commands that follow
-//! one another cannot hold him up for ever.
+//! **Fairness.** While a thread waits for all keys to be reattached, the next command does not
+//! detach. Consecutive slow commands therefore cannot starve it.
 //!
 //! Lock: the list of private shards is a leaf.
 
@@ -29,51 +32,51 @@ use crate::lock::{Locked, ShardId, Shards};
 use crate::shard::{DbIndex, Shard};
 use crate::sync::{AtomicBool, AtomicUsize, Mutex, Ordering, fence, lock};
 
-/// Time between two looks whether all keys are back.
+/// Polling interval while waiting for keys to be reattached.
 const LOOK: Duration = Duration::from_micros(200);
 
-/// Why a command cannot have its keys now.
+/// The reason a command cannot access its keys now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Obstacle {
-    /// The lock of this shard stays taken.
+    /// This shard's lock is busy.
     Lock(ShardId),
     /// The key with this hash is detached.
     Key(u64),
-    /// Keys are detached, and the command needs all in their places.
+    /// The command needs the whole keyspace, but some keys are detached.
     AnyKey,
     /// Another script has the script lock.
     Script,
 }
 
-/// A key that its shard misses.
+/// A shard's record of a detached key.
 #[derive(Debug)]
 pub(crate) struct Missing {
     hash: u64,
     name: Box<[u8]>,
-    /// Where it was, with its type and its expiry. None: the command may make it.
+    /// Database, type and expiry of each occurrence. Empty if the key does not exist yet.
     places: Vec<(DbIndex, Type, Option<Millis>)>,
 }
 
-/// Which keys of a private shard have changed, with their databases.
+/// The changed keys of a private shard, with their databases.
 pub(crate) type Changes = RefCell<Changed>;
 
 /// Names of keys that have changed, with their databases.
 pub type Changed = Vec<(DbIndex, Box<[u8]>)>;
 
-/// What all shards share about detached keys.
+/// Global bookkeeping of detached keys.
 #[derive(Debug, Default)]
 pub(crate) struct Desk {
-    /// Commands that have detached keys.
+    /// Number of commands that have detached keys.
     detached: AtomicUsize,
-    /// Those that need all keys in their places.
+    /// Number of guards that forbid detaching.
     whole: AtomicUsize,
-    /// Somebody waits for all keys to be back.
+    /// A thread is waiting for all keys to be reattached.
     is_awaited: AtomicBool,
-    /// Private shards that nobody uses.
+    /// Pool of unused private shards.
     private: Mutex<Vec<&'static Shards>>,
 }
 
-/// While it is held, no key is detached.
+/// A guard that prevents keys from being detached.
 #[derive(Debug)]
 pub struct Whole<'k>(&'k Desk);
 
@@ -100,7 +103,7 @@ impl Shards {
         self.desk.detached.load(Ordering::Relaxed) > 0
     }
 
-    /// Keeps all keys in their places, if they are there.
+    /// Prevents detaching. Fails if any key is currently detached.
     pub fn try_whole(&self) -> Result<Whole<'_>, Obstacle> {
         self.desk.whole.fetch_add(1, Ordering::SeqCst);
         let whole = Whole(&self.desk);
@@ -112,7 +115,8 @@ impl Shards {
         Ok(whole)
     }
 
-    /// The same, after waiting for them. The caller holds no lock, and has detached no keys.
+    /// Waits until no key is detached, then prevents detaching. The caller holds no lock, and has
+    /// detached no keys.
     pub fn whole(&self) -> Whole<'_> {
         loop {
             if let Ok(whole) = self.try_whole() {
@@ -122,7 +126,7 @@ impl Shards {
         }
     }
 
-    /// Whether it is worth trying again what met this obstacle.
+    /// Whether the obstacle has cleared, so that a retry may succeed.
     pub fn is_clear(&self, obstacle: Obstacle) -> bool {
         match obstacle {
             Obstacle::Lock(id) => self.try_lock_one(id, |_| ()).is_some(),
@@ -149,7 +153,7 @@ impl Shards {
     }
 }
 
-/// Waits a little for others to go on.
+/// Pauses briefly to let other threads progress.
 fn rest() {
     #[cfg(feature = "shuttle")]
     shuttle::thread::yield_now();
@@ -166,8 +170,9 @@ impl<'k> Locked<'k> {
         Some(Obstacle::Key(key.hash))
     }
 
-    /// Moves keys out of their shards, whichever databases they are in, and lets all locks go. The locks come back when
-    /// that cannot be now. `whole`: the caller has a [`Whole`] of its own. No key is detached already.
+    /// Detaches the keys in all databases and releases all locks. Returns the locks as the error if
+    /// that is not possible now. `whole` means that the caller holds a [`Whole`]. None of the keys
+    /// may be detached already.
     pub fn detach(mut self, keys: &[Key<'_>], whole: bool) -> Result<Detached<'k>, Self> {
         let (shards, desk) = (self.shards(), &self.shards().desk);
         let is_captured = |shard: &Shard| shard.dbs().any(|(_, db)| db.is_captured());
@@ -212,7 +217,7 @@ impl<'k> Locked<'k> {
     }
 }
 
-/// The type of what is stored.
+/// The type of a stored value.
 fn type_of(stored: &Stored<'_>) -> Type {
     match stored {
         Stored::Object(value) => value.type_of(),
@@ -232,8 +237,9 @@ impl<'k> Detached<'k> {
         self.private.lock_private()
     }
 
-    /// Takes the locks of the keys' shards again, and moves the keys back. With the keys that have changed, of which those
-    /// who watch, cache or wait for them are to be told before the locks are let go. `private` is what the command ran on.
+    /// Relocks the keys' shards and moves the keys back from `private`. Also returns the changed
+    /// keys: the caller must notify their watching, tracking and blocked clients before releasing
+    /// the locks.
     pub fn attach(self, private: Locked<'static>) -> (Locked<'k>, Changed) {
         drop(private);
         let Self { shards, ids, names, private } = self;
@@ -248,7 +254,7 @@ impl<'k> Detached<'k> {
                 shard.forget_missing(key.hash, name);
             }
             let changes = source.end_changes();
-            // What is left is room.
+            // Free the remaining capacity.
             *source = Shard::default();
             changes
         });
@@ -291,7 +297,8 @@ impl Shard {
 }
 
 impl Db {
-    /// Moves a key with its value to another database, where it is not. O(1) for large values.
+    /// Moves a key with its value to another database, which must not contain it. O(1) for large
+    /// values.
     fn move_to(&mut self, to: &mut Self, key: Key<'_>) {
         if let Some(slot) = self.find(key) {
             let (value, expiry, access) = self.detach(slot);
@@ -395,7 +402,7 @@ mod tests {
             drop(detached.attach(private));
             assert_eq!(all.join().unwrap(), None);
         });
-        // The next command keeps its locks for one who still waits.
+        // The next command does not detach while a thread is waiting.
         shards.desk.is_awaited.store(true, Ordering::Relaxed);
         let locked = lock_of(&shards, &["a"]).detach(&keys, false).unwrap_err();
         let detached = locked.detach(&keys, false).unwrap();

@@ -9,8 +9,8 @@
 //!        value length (LEB128; absent for objects, whose value is a 4-byte index), value
 //! ```
 //!
-//! A key of 16 bytes with a value of 32 takes 54 bytes: a block of 56. The functions here only cut
-//! and write bytes; blocks and tables belong to [`crate::db`].
+//! A key of 16 bytes with a value of 32 takes 54 bytes: a block of 56. The functions here only
+//! parse and write bytes; blocks and tables belong to [`crate::db`].
 
 use ochre_base::clock::Millis;
 
@@ -23,7 +23,7 @@ const MARK: u8 = 1 << 6;
 /// Offset of the key's length.
 const KEY_LEN_AT: usize = 4;
 
-/// What a value is and how it lies in memory.
+/// A value's type and in-memory representation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Kind {
@@ -37,7 +37,7 @@ pub enum Kind {
     List = 3,
     /// A small hash: packed fields and values.
     Hash = 4,
-    /// A small hash of which fields expire.
+    /// A small hash with field TTLs.
     HashEx = 5,
     /// A small set of integers.
     Ints = 6,
@@ -49,7 +49,7 @@ pub enum Kind {
     Object = 9,
     /// A small hash that reports the encoding of a large one: see `ochre_types::form`.
     HashNamedLarge = 10,
-    /// The same, of which fields expire.
+    /// A small hash with field TTLs that reports the encoding of a large one.
     HashExNamedLarge = 11,
     /// A small set of strings that reports the encoding of a large one.
     SetNamedLarge = 12,
@@ -58,7 +58,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The kind whose number the low four bits are.
+    /// Decodes the kind from the low four bits.
     pub fn from_bits(bits: u8) -> Self {
         match bits & KIND_MASK {
             0 => Self::Bytes,
@@ -79,10 +79,10 @@ impl Kind {
     }
 }
 
-/// An entry's parts, cut from its block.
+/// A parsed entry, borrowed from its arena block.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
-    /// What the value is.
+    /// The value's type and representation.
     pub kind: Kind,
     /// Access clock: the low 24 bits.
     pub access: u32,
@@ -138,7 +138,7 @@ fn write_len(bytes: &mut [u8], at: &mut usize, mut len: usize) {
     *at += 1;
 }
 
-/// How an expiry is stored: its form and its bytes.
+/// The storage form of an expiry and its size in bytes.
 #[inline]
 fn expiry_form(expiry: Option<Millis>) -> (u8, usize) {
     match expiry {
@@ -149,7 +149,7 @@ fn expiry_form(expiry: Option<Millis>) -> (u8, usize) {
 }
 
 impl<'a> Entry<'a> {
-    /// Cuts an entry that begins at the start of `bytes`.
+    /// Parses the entry at the start of `bytes`.
     #[inline]
     pub fn parse(bytes: &'a [u8]) -> Self {
         let kind = Kind::from_bits(bytes[0]);
@@ -215,7 +215,7 @@ impl<'a> Entry<'a> {
         bytes[0] >> EXPIRY_SHIFT & EXPIRY_MASK != 0
     }
 
-    /// The index that an object's value is.
+    /// The slab index of a large value.
     #[inline]
     pub fn object(&self) -> u32 {
         let mut index = [0; 4];
@@ -341,7 +341,7 @@ pub(crate) fn int_bytes(n: i64, buffer: &mut [u8; 8]) -> &[u8] {
     &buffer[..len]
 }
 
-/// The integer that the bytes of an entry of kind [`Kind::Int`] are.
+/// Decodes the value of a [`Kind::Int`] entry.
 #[inline]
 pub fn int_value(bytes: &[u8]) -> i64 {
     match *bytes {

@@ -1,11 +1,11 @@
-//! Eviction: which key goes when memory is short (R3.3), and the access clocks that decide.
+//! Eviction (R3.3): choosing keys to evict, and the LRU/LFU access clocks.
 //!
 //! Each entry has 24 bits. Under an LRU policy (and when there is none) they hold the clock of the
 //! last access in seconds; under an LFU policy the upper 16 hold minutes and the lower 8 a
 //! logarithmic counter of accesses that decays with time. Both are approximations in Redis' manner:
-//! a few random keys are sampled and the best candidates of several rounds are kept in a small pool,
-//! whose best one goes. Sampling takes one shard's lock at a time, and nothing is held when a
-//! command begins. Source: Redis' documentation, "Key eviction".
+//! a few random keys are sampled and the best candidates of several rounds are kept in a small
+//! pool, whose best one is evicted. Sampling takes one shard's lock at a time, and nothing is held
+//! when a command begins. Source: Redis' documentation, "Key eviction".
 
 use ochre_base::clock::Millis;
 use ochre_base::rng::Rng;
@@ -21,25 +21,25 @@ use crate::shard::DbIndex;
 
 /// Candidates kept between rounds.
 const POOL: usize = 16;
-/// The counter of a key that is new, so that it is not the first to go.
+/// Initial LFU counter, so that a new key is not evicted first.
 const LFU_INIT: u32 = 5;
 const CLOCK_MASK: u32 = (1 << 24) - 1;
 
-/// What is evicted when maxmemory is reached.
+/// The eviction policy (`maxmemory-policy`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Policy {
     /// Nothing: writes are refused.
     #[default]
     NoEviction,
-    /// The key not accessed for longest.
+    /// The least recently used key.
     AllKeysLru,
-    /// The key accessed least often.
+    /// The least frequently used key.
     AllKeysLfu,
     /// Any key.
     AllKeysRandom,
-    /// As `AllKeysLru`, of the keys that expire.
+    /// The least recently used key with a TTL.
     VolatileLru,
-    /// As `AllKeysLfu`, of the keys that expire.
+    /// The least frequently used key with a TTL.
     VolatileLfu,
     /// Any key that expires.
     VolatileRandom,
@@ -54,12 +54,12 @@ impl Policy {
         matches!(self, Self::AllKeysLfu | Self::VolatileLfu)
     }
 
-    /// Whether access clocks decide what goes.
+    /// Whether the policy uses access clocks.
     pub fn uses_access(self) -> bool {
         self.is_lfu() || matches!(self, Self::AllKeysLru | Self::VolatileLru)
     }
 
-    /// Whether only keys that expire may go.
+    /// Whether only keys with a TTL may be evicted.
     #[inline]
     pub fn is_volatile(self) -> bool {
         matches!(
@@ -73,7 +73,7 @@ impl Policy {
     }
 }
 
-/// How accesses are noted: made once for a loop turn from the configuration and the time.
+/// Parameters for updating LRU/LFU clocks, built once per event loop iteration.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AccessClock {
     /// Count frequency instead of time.
@@ -82,12 +82,12 @@ pub struct AccessClock {
     pub seconds: u32,
     /// lfu-log-factor: how much more rarely a high counter grows.
     pub log_factor: u32,
-    /// lfu-decay-time: minutes after which a counter loses one; 0: at every look.
+    /// lfu-decay-time: minutes after which a counter loses one; 0: on every check.
     pub decay_minutes: u32,
 }
 
 impl AccessClock {
-    /// The clock of a key that is made now.
+    /// The access clock of a newly created key.
     #[inline]
     pub fn fresh(&self) -> u32 {
         if self.lfu { self.minutes() << 8 | LFU_INIT } else { self.seconds & CLOCK_MASK }
@@ -125,12 +125,12 @@ impl AccessClock {
         (access & 0xFF).saturating_sub(lost)
     }
 
-    /// The clock of a key idle for so many seconds: for OBJECT tests and RESTORE.
+    /// The clock of a key idle for `seconds`: for OBJECT tests and RESTORE.
     pub fn idle_since(&self, seconds: u32) -> u32 {
         self.seconds.wrapping_sub(seconds) & CLOCK_MASK
     }
 
-    /// The clock of a key that a file says was idle for so long, or used so often.
+    /// The access clock for an idle time or frequency read from a file.
     pub fn restored(&self, idle_s: Option<u64>, frequency: Option<u8>) -> u32 {
         match (self.lfu, idle_s, frequency) {
             (true, _, Some(frequency)) => self.with_frequency(frequency),
@@ -147,7 +147,7 @@ impl AccessClock {
 
 #[derive(Debug)]
 struct Candidate {
-    /// Higher goes first.
+    /// Eviction priority: the highest is evicted first.
     score: u64,
     db: DbIndex,
     name: Box<[u8]>,
@@ -163,14 +163,14 @@ pub struct Evictor {
     pub gone: Gone,
 }
 
-/// What a round of eviction is to do.
+/// Parameters of an eviction round.
 #[derive(Clone, Copy, Debug)]
 pub struct Order {
-    /// Which keys.
+    /// The eviction policy.
     pub policy: Policy,
     /// maxmemory-samples: keys looked at for each eviction.
     pub samples: usize,
-    /// How accesses are noted.
+    /// The current access clock.
     pub clock: AccessClock,
 }
 
@@ -191,8 +191,8 @@ impl Evictor {
         bin: &Bin,
         listener: &dyn Listener,
     ) -> bool {
-        // Most rounds end at once; a pool full of keys that have gone meanwhile takes a few more,
-        // and nearly empty shards make sampling miss.
+        // Usually one attempt suffices. Retries cover a pool of already deleted keys and sampling
+        // misses in sparse shards.
         for attempt in 0..3 {
             self.fill(shards, order, attempt);
             while let Some(candidate) = self.pool.pop() {
@@ -205,7 +205,7 @@ impl Evictor {
                 if order.policy.is_volatile() && entry.expiry.is_none() {
                     continue;
                 }
-                // Accessed since it was sampled: it no longer is what it was chosen for.
+                // Skip a candidate that was accessed after it was sampled.
                 if score(order, &entry).saturating_add(1) < candidate.score {
                     continue;
                 }
@@ -384,7 +384,7 @@ mod tests {
         }
     }
 
-    /// The first half to go is mostly the older half.
+    /// The first half evicted is mostly the older half.
     #[test]
     fn lru_and_ttl_prefer_the_old_and_the_soon() {
         for policy in [Policy::AllKeysLru, Policy::VolatileTtl] {

@@ -1,9 +1,9 @@
-//! Active expiry: memory of keys past their time comes back without their being read (R3.2).
+//! Active expiry: deletes expired keys that are never accessed (R3.2).
 //!
-//! There is no index of deadlines. Every table segment knows how many of its keys expire and a lower
-//! bound of when, so a cycle passes over segments that have nothing due at the cost of a look, and
-//! reads the entries of the others. Each event loop cares for the shards whose number it has by its
-//! own, in slices bounded by time, and holds a lock for at most `BATCH` deletions.
+//! There is no deadline index. Each table segment stores its number of TTLs and a lower bound on
+//! their deadlines, so a cycle cheaply skips segments with nothing due. Each event loop handles the
+//! shards congruent to its own number, in time-bounded slices, and holds a lock for at most `BATCH`
+//! deletions.
 
 use ochre_base::clock::Millis;
 
@@ -14,10 +14,10 @@ use crate::log::{Effects, Log};
 use crate::notify::{Class, Listener};
 use crate::shard::{DbIndex, Shard};
 
-/// Keys deleted under one hold of a lock: some 10 us.
+/// Keys deleted per lock acquisition.
 const BATCH: usize = 16;
 
-/// Where the cycle of one loop stands.
+/// The position of one event loop's active expiry cycle.
 #[derive(Debug, Default)]
 pub struct ExpireCycle {
     shard: ShardId,
@@ -25,20 +25,20 @@ pub struct ExpireCycle {
     segment: usize,
     due: Vec<Vec<u8>>,
     effects: Effects,
-    /// Keys that were deleted and that clients wait for: a consumer group's readers are to be told. Whoever
-    /// runs the cycle takes them out.
+    /// Deleted keys that have blocked clients, such as consumer group readers. The caller drains
+    /// this list and notifies them.
     pub gone: Gone,
 }
 
 /// Keys that are gone, with their databases.
 pub type Gone = Vec<(DbIndex, Vec<u8>)>;
 
-/// What a run of the cycle did.
+/// The result of one run of the expiry cycle.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Expired {
     /// Keys deleted.
     pub keys: u64,
-    /// It stopped for lack of time, with more to do.
+    /// The run hit its time limit with work remaining.
     pub out_of_time: bool,
 }
 
@@ -64,7 +64,7 @@ impl ExpireCycle {
                 self.shard = owner as ShardId;
             }
             loop {
-                // A lock that somebody holds is not waited for: the shard's turn comes again.
+                // Skip a busy shard; the next cycle visits it again.
                 let more = shards.try_lock_one(self.shard, |shard| {
                     self.step(shard, log, bin, now, &mut done.keys, listener)
                 });
@@ -126,7 +126,7 @@ impl ExpireCycle {
     }
 }
 
-/// Deletes a key that expired or is evicted: tells who watches, caches or listens, and notes the
+/// Deletes an expired or evicted key, notifies watchers, trackers and subscribers, and records the
 /// effect.
 #[expect(clippy::too_many_arguments, reason = "everything a deletion touches, once")]
 pub fn delete(
@@ -213,7 +213,7 @@ mod tests {
         assert!(log.end() > 0);
     }
 
-    /// Segments merge while the keys of a batch go, when the bound on what is left of their deadlines is set already.
+    /// Segments may merge while a batch is deleted, after their deadline bound was already updated.
     #[test]
     fn no_key_is_forgotten_while_its_table_shrinks() {
         for stay in (500..8_000).step_by(500) {

@@ -1,10 +1,8 @@
-//! Which hashes have fields that expire, and when the first of them does: the index of active expiry of
-//! hash fields.
+//! The index for active expiry of hash fields: hashes ordered by their earliest field deadline.
 //!
-//! A hash stands here at most once, under a time at or before its first expiry. Edits of a hash move it
-//! forward in time only when an earlier expiry comes; the cycle takes what is due, and the edit that
-//! removes the expired fields puts the hash back when others remain. A key that is gone meanwhile is
-//! dropped when its turn comes.
+//! Each hash appears at most once, at or before its earliest deadline. Edits only move it earlier.
+//! The cycle pops due hashes, and deleting their expired fields reinserts them if TTLs remain.
+//! Items of deleted keys are dropped when they come due.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::BuildHasherDefault;
@@ -12,7 +10,7 @@ use std::sync::Arc;
 
 use crate::key_hasher::KeyHasher;
 
-/// See the module's head. Both members hold the same pairs.
+/// Hashes with expiring fields, indexed both by deadline and by name.
 #[derive(Debug, Default)]
 pub(crate) struct FieldExpiries {
     by_time: BTreeSet<(u64, Arc<[u8]>)>,
@@ -32,12 +30,12 @@ impl FieldExpiries {
         self.by_time.insert((at_ms, name));
     }
 
-    /// Names of the hashes that are noted. Some may be gone, or have no such field any more.
+    /// Names of all indexed hashes. Some may be deleted or have no field TTL left.
     pub(crate) fn names(&self) -> impl Iterator<Item = &[u8]> {
         self.by_name.keys().map(|name| &**name)
     }
 
-    /// Takes the name of a hash that may have a field past its time. O(log n).
+    /// Pops the name of a hash that may have an expired field. O(log n).
     pub(crate) fn take_due(&mut self, now_ms: u64) -> Option<Arc<[u8]>> {
         if self.by_time.first()?.0 >= now_ms {
             return None;

@@ -1,5 +1,4 @@
-//! Small values between their two homes: the bytes in a key's entry, and the general form that an edit
-//! is lent.
+//! Converts small values between their inline bytes and the general form used for edits.
 
 use std::sync::Arc;
 
@@ -14,7 +13,7 @@ use ochre_types::zset::{Zset, ZsetRef};
 use crate::db::Stored;
 use crate::entry::{Kind, int_value};
 
-/// The bytes of a collection of one buffer, and the kind of an entry that holds them; none for all else.
+/// The entry kind and bytes of a single-buffer collection; `None` for other values.
 pub fn packed_form(value: &Value) -> Option<(Kind, &[u8])> {
     Some(match value {
         Value::List(list) => (Kind::List, list.as_packed()?),
@@ -55,7 +54,7 @@ pub fn from_inline(kind: Kind, bytes: Vec<u8>) -> Value {
     }
 }
 
-/// Views of a collection, wherever it lies; none when the value is of another type.
+/// Views of a collection, inline or large; none when the value is of another type.
 impl<'a> Stored<'a> {
     /// The value as a list.
     #[inline]

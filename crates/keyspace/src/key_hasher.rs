@@ -2,7 +2,7 @@
 
 use std::hash::Hasher;
 
-/// Feeds what is written to the one hasher of `base`.
+/// Adapts the hash function of `base` to the `Hasher` trait.
 #[derive(Debug, Default)]
 pub(crate) struct KeyHasher(u64);
 

@@ -1,4 +1,4 @@
-//! Freeing of large values away from the clients: a queue to the thread that drops them.
+//! Lazy freeing: large values are queued to a background thread that drops them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -10,7 +10,7 @@ use crate::db::Db;
 /// Values of at most this many allocations are freed on the spot: cheaper than waking a thread.
 const EFFORT_MIN: usize = 64;
 
-/// What is to be dropped.
+/// An object queued for lazy freeing.
 #[derive(Debug)]
 pub enum Garbage {
     /// A large value.
@@ -19,7 +19,7 @@ pub enum Garbage {
     Db(Box<Db>),
 }
 
-/// The sending side; one for each thread.
+/// A thread's handle to the lazy-free queue.
 #[derive(Debug, Clone)]
 pub struct Bin {
     queue: Option<Sender<Garbage>>,
@@ -60,7 +60,7 @@ impl Bin {
     fn send(&self, garbage: Garbage) {
         if let Some(queue) = &self.queue {
             PENDING.fetch_add(garbage.objects(), Ordering::Relaxed);
-            // A queue whose thread has gone drops the value here, which is as good.
+            // If the thread has exited, drop the value here.
             if let Err(back) = queue.send(garbage) {
                 PENDING.fetch_sub(back.0.objects(), Ordering::Relaxed);
             }
@@ -77,7 +77,7 @@ impl Garbage {
     }
 }
 
-/// Drops what comes, until all bins of the queue are gone: the body of the freeing thread.
+/// The lazy-free thread's main function: drops objects until all senders are gone.
 pub fn drain(queue: &Receiver<Garbage>) {
     while let Ok(garbage) = queue.recv() {
         let objects = garbage.objects();
@@ -97,7 +97,7 @@ pub fn freed() -> u64 {
     FREED.load(Ordering::Relaxed)
 }
 
-/// Forgets [`freed`] (CONFIG RESETSTAT).
+/// Resets [`freed`] (CONFIG RESETSTAT).
 pub fn reset_freed() {
     FREED.store(0, Ordering::Relaxed);
 }

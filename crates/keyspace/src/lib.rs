@@ -1,4 +1,4 @@
-//! The keyspace: shards and their locks, databases, expiry, eviction, and the one log.
+//! The keyspace: shards and their locks, databases, expiry, eviction, and the replication log.
 //!
 //! It knows no commands. A command reaches data only through [`lock::Locked`], which the engine
 //! makes for it; see ARCHITECTURE.md for the order of locks and the invariants.

@@ -1,19 +1,19 @@
-//! Shards, their locks, and the one way to take them.
+//! Shards and their locking protocol.
 //!
 //! A key belongs to a shard by its hash. A command takes the locks of all its keys' shards at once,
-//! in ascending order, runs to the end, and lets go: there is no other door to the data, since a
-//! [`Shard`] is reachable only through [`Locked`]. No effect happens before all locks are held and
-//! none is released before the last effect and the log's append, which makes every command, and
-//! every transaction, strictly serialisable.
+//! in ascending order, runs to completion, and releases them. A [`Shard`] is reachable only through
+//! [`Locked`]. No effect happens before all locks are held and none is released before the last
+//! effect and the log's append, which makes every command, and every transaction, strictly
+//! serialisable.
 //!
-//! The lock is a word of its own ([`ochre_base::word_lock`]): a bounded spin, then a parked thread.
+//! Each lock is one word ([`ochre_base::word_lock`]): a waiter spins briefly, then parks.
 //!
-//! **A thread waits for a shard's lock only while it holds none.** A set is taken in ascending order:
-//! it waits for the first lock, and only tries the others, for some microseconds each. A lock that
-//! stays taken makes it let everything go, wait for that one, and begin again from there. So no
-//! order is needed between sets, and there is room for one exception: a script that touches a key it
-//! did not declare can neither roll back nor let go, so it waits while it holds ([`Locked::widen`]).
-//! Only the thread that has the [`ScriptLock`] may; whoever holds what it wants waits for nothing.
+//! **A thread blocks on a shard lock only while it holds none.** A set is locked in ascending
+//! order: the thread blocks on the first lock and only spins briefly on the others. If one stays
+//! busy, it releases everything, waits for that lock and restarts. This permits one exception. A
+//! script that touches an undeclared key can neither roll back nor release its locks, so it blocks
+//! while holding them ([`Locked::widen`]). Only the holder of the [`ScriptLock`] may do so, and the
+//! threads it waits for never block.
 //!
 //! Global order: the script lock, shards, the log, the channels' registry, a mailbox. Taking a second
 //! set while one is held is a debug panic.
@@ -43,8 +43,8 @@ pub struct Shards {
     pub(crate) desk: Desk,
 }
 
-/// The right to wait for a lock while holding others: see the module's head. Taken before any shard. No other thread may
-/// detach keys meanwhile, since it would wait for locks that are held here.
+/// Permission to block on a shard lock while holding others. Acquired before any shard. No other
+/// thread may detach keys meanwhile, because reattaching would wait for locks held here.
 pub struct ScriptLock<'k>(
     #[expect(dead_code, reason = "held for its drop")] (Whole<'k>, MutexGuard<'k, ()>),
 );
@@ -60,7 +60,7 @@ type Guard<'k> = (ShardId, MutexGuard<'k, Shard>);
 
 /// Locks that are held, by ascending shard.
 enum Held<'k> {
-    /// As nearly all commands have it.
+    /// A single lock: the common case.
     One([Guard<'k>; 1]),
     Set(Vec<Guard<'k>>),
 }
@@ -88,27 +88,26 @@ impl<'k> Held<'k> {
     }
 }
 
-/// How often a lock beyond a set's first is tried before the set is let go: about 20 us here, many
-/// times what a command holds a lock for.
+/// Spin attempts on each lock after a set's first, before the set is released. Far longer than a
+/// typical command holds a lock.
 const TRIES: usize = if cfg!(feature = "shuttle") { 1 } else { 1000 };
-/// The same for a command that can be put back: 0.1 to 0.2 ms.
+/// Spin attempts on a lock before a command is deferred.
 const LOOKS: usize = if cfg!(feature = "shuttle") { 1 } else { 4000 };
 
 impl Shards {
-    /// Least and most shards of a process.
+    /// Minimum and maximum number of shards.
     pub const RANGE: (usize, usize) = (64, 4096);
 
-    /// Shards for `loops` event loops: 64 for one, else 64 each and at least 512, as a power of two. The fewer there are,
-    /// the more do loops that take many locks at a time get into each other's way: with 64, 128, 256 and 512 of them two
-    /// threads that set ten keys at a time do 1.0, 1.3, 1.5 and 1.6 times the work of one. But each takes 1 KB of its own
-    /// and adds 0.1 us to the cut of a snapshot.
+    /// Shards for `loops` event loops: 64 for one, else 64 each and at least 512, as a power of
+    /// two. More shards reduce contention between multi-key commands, but each costs about 1 KB and
+    /// lengthens the snapshot cut.
     pub fn for_loops(loops: usize) -> Self {
         let (least, most) = Self::RANGE;
         let least = if loops > 1 { 8 * least } else { least };
         Self::new((64 * loops).next_power_of_two().clamp(least, most))
     }
 
-    /// `count` shards, which is a power of two.
+    /// Creates `count` shards; `count` must be a power of two.
     pub fn new(count: usize) -> Self {
         assert!(count.is_power_of_two(), "the shard of a key is a mask of its hash");
         Self {
@@ -118,7 +117,7 @@ impl Shards {
         }
     }
 
-    /// How many there are.
+    /// Number of shards.
     #[inline]
     pub fn count(&self) -> usize {
         self.cells.len()
@@ -130,8 +129,7 @@ impl Shards {
         (hash as usize & (self.cells.len() - 1)) as ShardId
     }
 
-    /// Brings the locks of these shards here, all at once: taken one by one, each would be waited for that another
-    /// processor had last.
+    /// Prefetches the locks of these shards together, so that their cache misses overlap.
     #[inline]
     pub fn fetch_locks(&self, ids: impl Iterator<Item = ShardId>) {
         ids.for_each(|id| prefetch_for_write(&self.cells[usize::from(id)]));
@@ -145,7 +143,7 @@ impl Shards {
         Locked { shards: self, held, all: false, counted: true }
     }
 
-    /// The same, unless the lock stays taken.
+    /// Locks one shard, or fails if it stays busy after a short spin.
     #[inline]
     pub fn lock_one_soon(&self, id: ShardId) -> Result<Locked<'_>, Obstacle> {
         let guard = match try_lock(&self.cells[usize::from(id)].shard) {
@@ -156,12 +154,12 @@ impl Shards {
         Ok(Locked { shards: self, held: Held::One([(id, guard)]), all: false, counted: true })
     }
 
-    /// Looks for a while whether a lock is let go.
+    /// Spins for a while to acquire a lock.
     #[cold]
     fn look_for(&self, id: ShardId) -> Option<MutexGuard<'_, Shard>> {
         (0..LOOKS).find_map(|_| {
             std::hint::spin_loop();
-            // A look does not take the line away from the holder, as a try would.
+            // Unlike a try-lock, a load does not steal the cache line from the holder.
             let mutex = &self.cells[usize::from(id)].shard;
             if is_taken(mutex) { None } else { try_lock(mutex) }
         })
@@ -174,7 +172,7 @@ impl Shards {
         ids.find(stays).map(Obstacle::Lock)
     }
 
-    /// The private shard of detached keys, which no other thread knows.
+    /// Locks a private shard of detached keys, which no other thread can reach.
     pub(crate) fn lock_private(&self) -> Locked<'_> {
         let held = Held::One([(0, lock(&self.cells[0].shard))]);
         Locked { shards: self, held, all: false, counted: false }
@@ -187,7 +185,7 @@ impl Shards {
         Locked { shards: self, held: self.take(ids.iter().copied()), all: false, counted: true }
     }
 
-    /// Takes all locks, with all keys in their places.
+    /// Locks all shards, waiting until no key is detached.
     pub fn lock_all(&self) -> Locked<'_> {
         nesting::enter();
         let ids = 0..self.count() as ShardId;
@@ -239,13 +237,13 @@ impl Shards {
         })
     }
 
-    /// Waits for the right to widen a lock set. The caller holds no shard.
+    /// Acquires the script lock, which permits widening a lock set. The caller holds no shard.
     pub fn script_lock(&self) -> ScriptLock<'_> {
         let right = lock(&self.script);
         ScriptLock((self.whole(), right))
     }
 
-    /// The same, unless it takes long.
+    /// Acquires the script lock, or fails if it stays busy.
     pub fn script_lock_soon(&self) -> Result<ScriptLock<'_>, Obstacle> {
         let right = (0..TRIES).find_map(|_| {
             std::hint::spin_loop();
@@ -269,24 +267,26 @@ impl Shards {
         visit(&mut lock(&self.cells[usize::from(id)].shard))
     }
 
-    /// The same for the walker of a snapshot: waits for it are counted apart.
+    /// Runs `visit` under one shard's lock for the snapshot thread. Waits that it causes are
+    /// counted separately.
     pub fn visit_walking<R>(&self, id: ShardId, visit: impl FnOnce(&mut Shard) -> R) -> R {
         visit(&mut lock_walking(&self.cells[usize::from(id)].shard))
     }
 
-    /// Takes one lock if nobody holds it: for prefetching and maintenance, which can do without.
+    /// Runs `run` only if the shard's lock is free. For optional work such as prefetching and
+    /// maintenance.
     #[inline]
     pub fn try_lock_one<R>(&self, id: ShardId, run: impl FnOnce(&mut Shard) -> R) -> Option<R> {
         try_lock(&self.cells[usize::from(id)].shard).map(|mut shard| run(&mut shard))
     }
 }
 
-/// Shards whose locks are held; dropping it lets them go.
+/// A set of locked shards. Dropping it releases the locks.
 pub struct Locked<'k> {
     shards: &'k Shards,
     held: Held<'k>,
     all: bool,
-    /// It counts as this thread's one set of locks.
+    /// This set is registered as the thread's only lock set.
     counted: bool,
 }
 
@@ -304,7 +304,7 @@ impl<'k> Locked<'k> {
         self.shards
     }
 
-    /// Where in a set the lock of a shard stands.
+    /// The index of a shard's lock in the set.
     fn at(&self, id: ShardId) -> usize {
         if self.all {
             return usize::from(id);
@@ -369,8 +369,8 @@ impl<'k> Locked<'k> {
         self.held.guards_mut().iter_mut().map(|(_, shard)| &mut **shard)
     }
 
-    /// Adds the lock of the shard of `hash`, waiting for it while the others are held: see the
-    /// module's head.
+    /// Adds the shard of `hash` to the set, blocking while the other locks are held. The script
+    /// lock makes this deadlock-free.
     pub fn widen(&mut self, hash: u64, _right: &ScriptLock<'_>) {
         let id = self.shards.of(hash);
         if self.all {
@@ -402,12 +402,12 @@ impl<'k> Locked<'k> {
         self.all = true;
     }
 
-    /// All that is held, to be put back with more.
+    /// Takes the guards out, so that the set can be extended.
     fn take_held(&mut self) -> Vec<Guard<'k>> {
         std::mem::replace(&mut self.held, Held::Set(Vec::new())).into_set()
     }
 
-    /// A set that began with no lock becomes this thread's one set.
+    /// Registers an initially empty set as this thread's lock set.
     fn count(&mut self) {
         if !self.counted {
             nesting::enter();
@@ -429,8 +429,8 @@ impl Drop for Locked<'_> {
     }
 }
 
-/// A handler touched a key that its command does not declare: our bug, and the data can no longer be
-/// trusted to be consistent.
+/// Panics because a handler touched an undeclared key. This is a bug, and the data may be
+/// inconsistent.
 #[cold]
 fn undeclared(id: ShardId) -> ! {
     panic!("a command touched shard {id}, whose lock it did not take");

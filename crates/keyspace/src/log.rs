@@ -1,4 +1,4 @@
-//! The one log: every effect of every write, once, in order, as RESP commands.
+//! The replication log: every effect of every write, once, in order, as RESP commands.
 //!
 //! A record is appended while its command still holds its shard locks. Conflicting commands share a
 //! lock, so the log's order is a serial order of the effects, and replaying the log gives the same
@@ -9,11 +9,10 @@
 //! replicas, migration, tests) hold an offset and ask for the bytes after it. While there is no
 //! reader the log is off, and a write costs one relaxed load.
 //!
-//! **On a replica** the log holds the primary's bytes as they came, not effects of our own: offsets, readers of
-//! this log and further replicas count the same bytes as the primary does. Such a log *follows*: effects are
-//! not collected, what appends them is without effect, and only [`Log::append_raw`] adds to it. Nothing can be
-//! put in between for a reader that begins somewhere, so it is told which database is selected there
-//! ([`Log::begin_reader`]).
+//! **On a replica** the log holds the primary's stream verbatim, so offsets match the primary's for
+//! all readers and sub-replicas. Such a log *follows*: local effects are ignored, and only
+//! [`Log::append_raw`] adds to it. No SELECT can be inserted for a new reader, so
+//! [`Log::begin_reader`] returns the selected database.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,9 +25,9 @@ use crate::sync::{Mutex, lock};
 /// Most bytes of a chunk that holds more than one record: large enough to amortise its allocation, small enough to drop
 /// early.
 const CHUNK: usize = 64 * 1024;
-/// Least bytes of a chunk: where little is to be held, chunks are small, since they are dropped whole.
+/// Minimum chunk size. A small backlog uses small chunks, because only whole chunks are dropped.
 const CHUNK_MIN: usize = 4 * 1024;
-/// Least bytes that can be held for readers that come back: what the peers' backlog has at the least.
+/// Minimum backlog size, as in Redis and Valkey.
 const LIMIT_MIN: usize = 16 * 1024;
 
 /// Effects of one command, transaction or script, in order; built without a lock and appended once.
@@ -37,7 +36,7 @@ pub struct Effects {
     bytes: Vec<u8>,
     /// Ends of the effects in `bytes`, with the database of each.
     ends: Vec<(usize, DbIndex)>,
-    /// Some were done by a command, not only found past their time.
+    /// At least one effect is a write; expirations alone need no MULTI.
     done: bool,
 }
 
@@ -48,15 +47,14 @@ impl Effects {
         self.add(db, args);
     }
 
-    /// The same, when it is there as the log writes it.
+    /// Adds an effect that is already RESP-encoded.
     pub fn push_request(&mut self, db: DbIndex, request: &[u8]) {
         self.done = true;
         self.bytes.extend_from_slice(request);
         self.ends.push((self.bytes.len(), db));
     }
 
-    /// Adds the deletion of a key that was found past its time. Such deletions need no transaction to hold
-    /// them together.
+    /// Adds the deletion of an expired key. Such deletions need no MULTI.
     pub fn push_expired(&mut self, log: &Log, db: DbIndex, name: &[u8]) {
         self.add(db, [log.deletion(), name].iter());
     }
@@ -69,17 +67,17 @@ impl Effects {
         self.ends.push((self.bytes.len(), db));
     }
 
-    /// Effects so far.
+    /// Number of effects.
     pub fn len(&self) -> usize {
         self.ends.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no effects.
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
 
-    /// Forgets all, and keeps the room.
+    /// Removes all effects and keeps the capacity.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.ends.clear();
@@ -107,27 +105,26 @@ struct Window {
     start: u64,
     /// Offset after the last byte.
     end: u64,
-    /// Most bytes held.
+    /// Backlog size limit in bytes.
     limit: usize,
     /// The database that a reader at `end` has selected.
     selected: Option<DbIndex>,
-    /// Readers that have not come further, whose bytes are kept whatever the limit: by their own
-    /// numbers, with the offset of each.
+    /// Pinned offsets by reader ID. Bytes from these offsets on are kept regardless of the limit.
     pins: BTreeMap<u64, u64>,
-    /// What is appended comes from a primary.
+    /// The log mirrors a primary's stream.
     follows: bool,
 }
 
-/// The log. See the module's head.
+/// The replication log: a bounded backlog of write commands, read by the AOF and replicas.
 #[derive(Debug)]
 pub struct Log {
     on: AtomicBool,
-    /// See [`Log::deletion`].
+    /// Server-initiated deletions are logged as UNLINK: see [`Log::deletion`].
     unlinks: AtomicBool,
     window: Mutex<Window>,
 }
 
-/// Why a read from the log gives nothing.
+/// The reason a log read failed.
 #[derive(Debug, PartialEq, Eq, Clone, Copy)]
 pub enum ReadError {
     /// The bytes at this offset are no longer held.
@@ -154,12 +151,12 @@ impl Log {
         }
     }
 
-    /// The command that stands for a deletion which the server makes itself: of a key that expired or is evicted.
+    /// The command logged for an expired or evicted key: DEL or UNLINK.
     pub fn deletion(&self) -> &'static [u8] {
         if self.unlinks.load(Ordering::Relaxed) { b"UNLINK" } else { b"DEL" }
     }
 
-    /// Whether that command is UNLINK, as in Valkey, and not DEL.
+    /// Selects UNLINK, as in Valkey, or DEL for expired and evicted keys.
     pub fn set_unlinks(&self, unlinks: bool) {
         self.unlinks.store(unlinks, Ordering::Relaxed);
     }
@@ -170,7 +167,7 @@ impl Log {
         self.on.load(Ordering::Relaxed)
     }
 
-    /// Whether the log grows with the data: effects are collected, or the bytes of a primary.
+    /// Whether the log is active, with either local effects or a primary's stream.
     pub fn is_kept(&self) -> bool {
         self.is_on() || lock(&self.window).follows
     }
@@ -180,8 +177,8 @@ impl Log {
         lock(&self.window).follows
     }
 
-    /// Turns the log on, unless it follows. The caller holds all shard locks, so that no effect is half
-    /// inside.
+    /// Turns the log on, unless it follows. The caller holds all shard locks, so that no command is
+    /// partly logged.
     pub fn turn_on(&self) {
         let mut window = lock(&self.window);
         if !window.follows {
@@ -196,15 +193,15 @@ impl Log {
         self.on.store(false, Ordering::Relaxed);
     }
 
-    /// Frees what is held, of a log that nobody reads any more.
+    /// Frees the backlog of a log that has no readers left.
     pub fn free(&self) {
         self.turn_off();
         let mut window = lock(&self.window);
         (window.start, window.chunks) = (window.end, VecDeque::new());
     }
 
-    /// From here on the bytes of a primary are appended. The caller holds all shard locks. Gives the
-    /// offset after the last effect of our own.
+    /// Switches to mirroring a primary's stream and returns the end offset. The caller holds all
+    /// shard locks.
     pub fn follow(&self) -> u64 {
         let mut window = lock(&self.window);
         window.follows = true;
@@ -212,8 +209,8 @@ impl Log {
         window.end
     }
 
-    /// From here on effects of our own are appended again. The caller holds all shard locks. Gives the
-    /// offset after the primary's last byte.
+    /// Switches back to logging local effects and returns the end offset. The caller holds all
+    /// shard locks.
     pub fn lead(&self) -> u64 {
         let mut window = lock(&self.window);
         window.follows = false;
@@ -222,8 +219,8 @@ impl Log {
         window.end
     }
 
-    /// Forgets all bytes and goes on at `offset`, where `selected` is the database that a reader has
-    /// selected. The caller holds all shard locks, and sees to the readers.
+    /// Discards the backlog and restarts at `offset` with database `selected`. The caller holds all
+    /// shard locks and must reset existing readers.
     pub fn restart_at(&self, offset: u64, selected: Option<DbIndex>) {
         let mut window = lock(&self.window);
         window.chunks.clear();
@@ -231,8 +228,8 @@ impl Log {
         window.selected = selected;
     }
 
-    /// Appends a primary's bytes, after which a reader has `selected`. The caller holds the locks of the
-    /// shards that they changed, or they changed none. Without effect when the log does not follow.
+    /// Appends bytes from the primary, after which database `selected` is current. The caller holds
+    /// the locks of any shards they changed. Ignored unless the log follows.
     pub fn append_raw(&self, bytes: &[u8], selected: DbIndex) {
         let mut window = lock(&self.window);
         if window.follows {
@@ -242,8 +239,8 @@ impl Log {
         }
     }
 
-    /// Appends a command that changes no data and runs in any database: PING, REPLCONF. The offset after
-    /// it.
+    /// Appends a command that changes no data and runs in any database: PING, REPLCONF. Returns the
+    /// new end offset.
     pub fn append_control(&self, args: &[&[u8]]) -> u64 {
         let mut window = lock(&self.window);
         if self.is_on() {
@@ -255,14 +252,15 @@ impl Log {
         window.end
     }
 
-    /// Keeps the bytes from `offset` on whatever the limit, for a reader. What was kept for it before that goes.
+    /// Retains bytes from `offset` on for a reader, regardless of the limit. Replaces the reader's
+    /// previous pin.
     pub fn pin(&self, reader: u64, offset: u64) {
         let mut window = lock(&self.window);
         window.pins.insert(reader, offset);
         window.trim();
     }
 
-    /// The same, when the log holds these bytes; false when it does not, or has not come so far.
+    /// Pins `offset` for a reader if it is within the backlog; otherwise returns false.
     pub fn pin_if_held(&self, reader: u64, offset: u64) -> bool {
         let mut window = lock(&self.window);
         let held = (window.start..=window.end).contains(&offset);
@@ -272,7 +270,7 @@ impl Log {
         held
     }
 
-    /// A reader is gone, and what was kept for it with it.
+    /// Releases a reader's pin.
     pub fn unpin(&self, reader: u64) {
         let mut window = lock(&self.window);
         window.pins.remove(&reader);
@@ -285,9 +283,9 @@ impl Log {
         (window.end, window.selected.unwrap_or(0))
     }
 
-    /// A reader begins at the end, whose offset this gives: the next record names its database, and until
-    /// then it is 0. On a log that follows the second part is the database that the reader has to select by
-    /// itself. The caller holds all shard locks.
+    /// Returns the end offset and initial database for a new reader. On a primary the database is 0
+    /// and the next record starts with SELECT. On a following log, the reader must select the
+    /// returned database itself. The caller holds all shard locks.
     pub fn begin_reader(&self) -> (u64, DbIndex) {
         let mut window = lock(&self.window);
         if window.follows {
@@ -327,12 +325,12 @@ impl Log {
         window.end
     }
 
-    /// Changes how many bytes are held (at least 16 KB); what is too much goes with the next record.
+    /// Sets the backlog size (at least 16 KB). The next append trims any excess.
     pub fn set_limit(&self, limit: usize) {
         lock(&self.window).limit = limit.max(LIMIT_MIN);
     }
 
-    /// Most bytes held for readers that come back.
+    /// The backlog size limit in bytes.
     pub fn limit(&self) -> usize {
         lock(&self.window).limit
     }
@@ -357,7 +355,7 @@ impl Log {
         if offset > window.end {
             return Err(ReadError::Future);
         }
-        // Readers are near the end, mostly: the first chunk of theirs is looked for from there.
+        // Readers are usually near the end, so search backwards.
         let (mut first, mut begins) = (window.chunks.len(), window.end);
         while begins > offset && first > 0 {
             first -= 1;
@@ -488,8 +486,8 @@ mod tests {
         assert_eq!(out.len() as u64, end - log.start());
     }
 
-    /// What was kept for a reader alone goes when the reader has it, not only with the next record: a replica that was
-    /// away for longer than the limit says is to get a snapshot.
+    /// Pinned bytes are freed as soon as they are read, not at the next append. A replica beyond
+    /// the backlog limit must get a full resync.
     #[test]
     fn what_a_reader_has_got_is_not_kept() {
         let log = Log::new(1 << 20);

@@ -1,8 +1,8 @@
-//! Who hears of changes: listeners to keyspace events, and clients that cache what they read.
+//! Change notification: keyspace events and client-side caching.
 //!
-//! Whoever changes a key says so under the key's shard lock, by way of a [`Listener`] that the engine
-//! implements. It costs one load and one test when nobody listens ([`Interest`]), and one test of an
-//! empty map when no client caches a key of the shard.
+//! A writer reports each change under the key's shard lock, through a [`Listener`] that the engine
+//! implements. Without subscribers this costs one load and one test ([`Interest`]), and without
+//! tracking clients one empty-map check.
 //!
 //! A reader's registration and a writer's invalidation of one key take place under the same lock, so
 //! that no reader keeps a stale value: either the read came after the write, or the write finds the
@@ -15,46 +15,46 @@ use crate::shard::DbIndex;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Class {
-    /// `g`: commands of no type.
+    /// `g`: type-independent commands.
     Generic = 1 << 2,
-    /// `$`
+    /// `$`: string commands.
     String = 1 << 3,
-    /// `l`
+    /// `l`: list commands.
     List = 1 << 4,
-    /// `s`
+    /// `s`: set commands.
     Set = 1 << 5,
-    /// `h`
+    /// `h`: hash commands.
     Hash = 1 << 6,
-    /// `z`
+    /// `z`: sorted set commands.
     Zset = 1 << 7,
-    /// `x`
+    /// `x`: a key expired.
     Expired = 1 << 8,
-    /// `e`
+    /// `e`: a key was evicted.
     Evicted = 1 << 9,
-    /// `t`
+    /// `t`: stream commands.
     Stream = 1 << 10,
-    /// `m`: a key was looked for and was not there.
+    /// `m`: a lookup missed.
     KeyMiss = 1 << 11,
-    /// `d`: the types that are modules elsewhere.
+    /// `d`: types that Redis implements as modules.
     Module = 1 << 13,
-    /// `n`: a key was made.
+    /// `n`: a key was created.
     New = 1 << 14,
 }
 
-/// What anybody wants to hear of: bits of [`Class`], and one for clients that cache by prefix.
+/// The enabled notifications: [`Class`] bits, plus one for broadcast tracking.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Interest(pub u32);
 
 impl Interest {
-    /// The bits of `S`, `T`, `I` and `V` of notify-keyspace-events: events with the parts of a value that
-    /// they are about.
+    /// The `S`, `T`, `I` and `V` bits of `notify-keyspace-events`: events that list the affected
+    /// subkeys.
     pub const PARTS: u32 = 0b1111 << 16;
     /// The bits of all classes.
     const CLASSES: u32 = 0b0110_1111_1111_1100;
-    /// The bit for clients that cache by prefix: they want every change.
+    /// The bit for broadcast (prefix) tracking, which needs every change.
     pub const PREFIXES: u32 = 1 << 31;
 
-    /// Whether nobody wants anything.
+    /// Whether all notifications are disabled.
     #[inline]
     pub fn is_none(self) -> bool {
         self.0 == 0
@@ -66,8 +66,8 @@ impl Interest {
         self.0 & class as u32 != 0
     }
 
-    /// Whether events of a class are wanted with the parts that they are about. Naming no class at all asks
-    /// for every one: so the documentation's example has it.
+    /// Whether subkey events are enabled for a class. As in the documented example, naming no class
+    /// enables all.
     #[inline]
     pub fn has_parts(self, class: Class) -> bool {
         self.0 & Self::PARTS != 0 && (self.has(class) || self.0 & Self::CLASSES == 0)
@@ -83,28 +83,27 @@ impl Interest {
 /// A client that has read a key and caches what it read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reader {
-    /// The loop that owns it.
+    /// The client's event loop.
     pub event_loop: u16,
-    /// Its id.
+    /// The client ID.
     pub client: u64,
-    /// It does not want to hear of its own changes.
+    /// NOLOOP: skip invalidations caused by the client's own writes.
     pub noloop: bool,
 }
 
-/// Hears of changes. Called under a shard's lock: an implementation may take the registry of channels
-/// and mailboxes, which come after shards in the order of locks, and nothing else.
+/// Receives keyspace changes. Called under a shard's lock: an implementation may take the registry
+/// of channels and mailboxes, which come after shards in the order of locks, and nothing else.
 pub trait Listener: Sync {
-    /// What is wanted, as of now.
+    /// The currently enabled notifications.
     fn interest(&self) -> Interest;
 
-    /// An event of a class that is wanted.
+    /// Reports an event of an enabled class.
     fn event(&self, class: Class, event: &'static str, db: DbIndex, key: &[u8]);
 
-    /// The same event for those who want to hear of the parts it is about (the fields of a hash), of
-    /// which there is at least one.
+    /// Reports an event with its affected subkeys, such as hash fields. `parts` is not empty.
     fn parts(&self, event: &'static str, db: DbIndex, key: &[u8], parts: &[&[u8]]);
 
-    /// A key changed that these clients cache; they are no longer registered. `writer` is the client
+    /// Invalidates a key for these clients, which are already unregistered. `writer` is the client
     /// that changed it, 0 for the server.
     fn stale(&self, key: &[u8], readers: &[Reader], writer: u64);
 
@@ -114,16 +113,16 @@ pub trait Listener: Sync {
     /// All databases were flushed, by a client or the log.
     fn flushed_all(&self) {}
 
-    /// Something that the operator should know of what a client sent: a line of the log.
+    /// Logs a message for the operator about a client's input.
     fn report(&self, _text: &str) {}
 
-    /// Payloads are taken without a look at their checksums: DEBUG SET-SKIP-CHECKSUM-VALIDATION.
+    /// Whether payload checksums are ignored (DEBUG SET-SKIP-CHECKSUM-VALIDATION).
     fn skips_checksums(&self) -> bool {
         false
     }
 }
 
-/// Nobody listens: for tests.
+/// A listener that ignores everything, for tests.
 #[derive(Debug)]
 pub struct Silent;
 

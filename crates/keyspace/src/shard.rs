@@ -22,7 +22,7 @@ use crate::snapshot::{Next, Place, Shared, Ticket};
 /// Number of a database, from 0.
 pub type DbIndex = u16;
 
-/// The flag of one client's watches: raised by whoever changes a watched key.
+/// A client's WATCH flag, set when a watched key changes.
 pub type WatchFlag = Arc<AtomicBool>;
 
 /// A client that waits in one or more keys' queues.
@@ -32,36 +32,36 @@ pub struct Waiter {
     pub event_loop: u16,
     /// The client's id.
     pub client: u64,
-    /// Taken by whoever ends the wait: the writer that serves it, its time-out, its disconnection,
-    /// CLIENT UNBLOCK. Exactly one wins.
+    /// Set by the event that ends the wait: the writer that serves it, its time-out, its
+    /// disconnection, CLIENT UNBLOCK. Exactly one wins.
     claimed: AtomicBool,
-    /// The blocked command, for the writer to run in the waiter's name.
+    /// The blocked command, for the writer to run on the waiter's behalf.
     pub command: BlockedCommand,
 }
 
-/// What a blocked client asked for.
+/// The command that a blocked client waits to run.
 #[derive(Debug)]
 pub struct BlockedCommand {
     /// The keys that may end the wait, in the order of the command.
     pub keys: Vec<Vec<u8>>,
-    /// What to run when a key is ready: the blocked command cut down to one key.
+    /// The command to run when a key is ready, reduced to one key.
     pub args: Vec<Vec<u8>>,
-    /// Where in `args` the ready key goes.
+    /// Index in `args` for the ready key.
     pub key_at: usize,
-    /// The type of value that can serve it.
+    /// The value type that can unblock the client.
     pub wants: Type,
-    /// The database it was sent to.
+    /// The command's database.
     pub db: DbIndex,
     /// Protocol version of the reply: 2 or 3.
     pub protocol: u8,
     /// Hashes of the keys, besides those waited on, that serving it will lock (a destination).
     pub also: Vec<u64>,
-    /// The state of the users under which the client was allowed to wait.
+    /// The ACL version under which the command was permitted.
     pub allowed_by: u64,
 }
 
 impl Waiter {
-    /// A waiter that nobody has claimed.
+    /// Creates an unclaimed waiter.
     pub fn new(event_loop: u16, client: u64, command: BlockedCommand) -> Self {
         Self { event_loop, client, claimed: AtomicBool::new(false), command }
     }
@@ -71,7 +71,7 @@ impl Waiter {
         !self.claimed.swap(true, Ordering::AcqRel)
     }
 
-    /// Whether somebody has ended the wait.
+    /// Whether the wait has been ended.
     pub fn is_claimed(&self) -> bool {
         self.claimed.load(Ordering::Acquire)
     }
@@ -79,12 +79,12 @@ impl Waiter {
 
 type KeyMap<V> = HashMap<(DbIndex, Box<[u8]>), V, BuildHasherDefault<KeyHasher>>;
 
-/// What a shard's lock guards.
+/// The data guarded by one shard lock.
 #[derive(Debug, Default)]
 pub struct Shard {
     /// Database 0, the only one that most servers use.
     first: Db,
-    /// Databases from 1 up to the highest one used. There are many shards: one that was never used takes a pointer.
+    /// Databases from 1 up to the highest one used. An unused one costs only a pointer per shard.
     others: Vec<Option<Box<Db>>>,
     /// Flushed databases that a snapshot has still to capture.
     orphans: Vec<Db>,
@@ -94,15 +94,15 @@ pub struct Shard {
     watches: KeyMap<Vec<WatchFlag>>,
     /// Clients that cache a key of any database.
     readers: HashMap<Box<[u8]>, Vec<Reader>, BuildHasherDefault<KeyHasher>>,
-    /// Keys that commands have taken out for a while.
+    /// Keys currently detached by slow commands.
     pub(crate) missing: Vec<Missing>,
-    /// Of a private shard: which of its keys have changed.
+    /// Changed keys; recorded only in a private shard.
     pub(crate) changes: Option<Changes>,
     /// Cluster slots that are being sent to another node, and which of their keys have changed since.
     exports: Option<Box<Exports>>,
 }
 
-/// See [`Shard::begin_export`].
+/// Change tracking for migrating slots: see [`Shard::begin_export`].
 #[derive(Debug, Default)]
 struct Exports {
     slots: Vec<u16>,
@@ -122,7 +122,7 @@ impl Shard {
         }
     }
 
-    /// A database, for writing: one that was never used is made.
+    /// A database, for writing. Creates it on first use.
     #[inline]
     pub fn db_mut(&mut self, index: DbIndex) -> &mut Db {
         match usize::from(index).checked_sub(1) {
@@ -148,15 +148,15 @@ impl Shard {
         std::iter::once((0, &self.first)).chain(others)
     }
 
-    /// The same, for writing.
+    /// Mutable databases that may hold keys, with their numbers.
     pub fn dbs_mut(&mut self) -> impl Iterator<Item = (DbIndex, &mut Db)> {
         let others = (1..).zip(&mut self.others);
         let others = others.filter_map(|(at, db)| Some((at, db.as_deref_mut()?)));
         std::iter::once((0, &mut self.first)).chain(others)
     }
 
-    /// Takes a database out whole, for FLUSHDB; how many keys it had. What a snapshot has still to
-    /// capture stays behind for it. O(1).
+    /// Removes a database for FLUSHDB and returns it with its key count. Data that a snapshot still
+    /// needs stays in the shard. O(1).
     pub fn take_db(&mut self, index: DbIndex) -> (Db, usize) {
         let mut taken = match usize::from(index).checked_sub(1) {
             None => std::mem::take(&mut self.first),
@@ -176,7 +176,7 @@ impl Shard {
         *self.db_mut(index) = db;
     }
 
-    /// All of its databases by their numbers, of a shard that no client ever saw.
+    /// Converts a shard that never served clients into its databases, in order.
     pub fn into_dbs(self) -> Vec<Db> {
         let others = self.others.into_iter().map(|db| *db.unwrap_or_default());
         std::iter::once(self.first).chain(others).collect()
@@ -209,7 +209,7 @@ impl Shard {
         self.dbs_mut().find_map(|(index, db)| db.next_open(index))
     }
 
-    /// That key of a ticket, if it is here.
+    /// Finds the open key with this ticket in the shard.
     pub(crate) fn find_open(&mut self, ticket: &Arc<Ticket>) -> Option<Next> {
         let is_it = |(known, _): &(Arc<Ticket>, Value)| Arc::ptr_eq(known, ticket);
         if let Some(at) = self.open_orphans.iter().position(is_it) {
@@ -219,12 +219,12 @@ impl Shard {
         self.dbs_mut().find_map(|(index, db)| db.find_open(index, ticket))
     }
 
-    /// The next part of it, if it is still at that place.
+    /// Captures the next part of an open value, if it is still at `place`.
     pub(crate) fn step(&mut self, place: Place, ticket: &Arc<Ticket>) -> Option<Step> {
         self.db_mut(place.db).step(place, ticket)
     }
 
-    /// Gives it up, if it is still at that place.
+    /// Aborts the capture of an open value, if it is still at `place`.
     pub(crate) fn end_open(&mut self, place: Place, ticket: &Arc<Ticket>) -> Option<Vec<Remains>> {
         self.db_mut(place.db).end_open(place, ticket)
     }
@@ -243,8 +243,8 @@ impl Shard {
         nobody && self.changes.is_none() && self.exports.is_none()
     }
 
-    /// Notes that a client caches a key. True when no client did so far, and the number of clients is
-    /// one more when the second is true.
+    /// Registers a tracking client for a key. Returns whether the key is newly tracked and whether
+    /// the client was added.
     pub fn track(&mut self, key: &[u8], reader: Reader) -> (bool, bool) {
         let Some(readers) = self.readers.get_mut(key) else {
             self.readers.insert(key.into(), vec![reader]);
@@ -280,7 +280,7 @@ impl Shard {
         self.readers = HashMap::default();
     }
 
-    /// Keys that clients cache, and the sum of the clients of each.
+    /// Number of tracked keys, and total number of registrations.
     pub fn tracked(&self) -> (usize, usize) {
         (self.readers.len(), self.readers.values().map(Vec::len).sum())
     }
@@ -317,7 +317,7 @@ impl Shard {
         queue.into_iter().flatten().filter(wants).cloned().collect()
     }
 
-    /// Whether a client may wait for a key: of a private shard nobody knows until its keys are back.
+    /// Whether a client may be blocked on a key. A private shard cannot know, so it assumes so.
     pub fn is_awaited(&self, db: DbIndex, key: &[u8]) -> bool {
         let waits = || self.waiters.contains_key(&(db, Box::from(key)));
         self.changes.is_some() || (!self.waiters.is_empty() && waits())
@@ -334,20 +334,20 @@ impl Shard {
         }
     }
 
-    /// All keys that clients wait for, with the waiters' further hashes: what a writer that makes
-    /// keys of this shard ready may have to lock besides its own.
+    /// All awaited keys with their waiters. A writer that serves a waiter may need to lock the
+    /// waiter's other keys too.
     pub fn waiters(&self) -> impl Iterator<Item = (DbIndex, &[u8], &Arc<Waiter>)> {
         self.waiters
             .iter()
             .flat_map(|((db, key), queue)| queue.iter().map(move |w| (*db, &key[..], w)))
     }
 
-    /// Keys that clients wait for.
+    /// Number of keys with blocked clients.
     pub fn awaited_keys(&self) -> usize {
         self.waiters.len()
     }
 
-    /// Those of which the deletion ends a wait too: that of a group's reader.
+    /// Number of keys whose deletion unblocks a client (XREADGROUP).
     pub fn keys_missed(&self) -> usize {
         let reads = |waiter: &Arc<Waiter>| {
             waiter.command.args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"xreadgroup"))
@@ -355,7 +355,7 @@ impl Shard {
         self.waiters.values().filter(|queue| queue.iter().any(reads)).count()
     }
 
-    /// Raises `flag` when the key changes. False when it does so already.
+    /// Registers `flag` to be set when the key changes. Returns false if it is already registered.
     pub fn watch(&mut self, db: DbIndex, key: &[u8], flag: &WatchFlag) -> bool {
         let flags = self.watches.entry((db, key.into())).or_default();
         let is_new = !flags.iter().any(|other| Arc::ptr_eq(other, flag));
@@ -406,7 +406,7 @@ impl Shard {
                 continue;
             }
             let key = Key::new(key);
-            // A key past its time is not there, whether or not it has been deleted.
+            // An expired key counts as absent, even if not yet deleted.
             let is_live = |db: &Db| {
                 let entry = db.find(key).map(|slot| db.entry(slot));
                 entry.is_some_and(|entry| entry.expiry.is_none_or(|at| at >= now))
@@ -417,12 +417,12 @@ impl Shard {
         }
     }
 
-    /// Notes from now on which keys of a slot change, since the slot is being sent to another node.
+    /// Starts recording the changed keys of a slot that is being migrated.
     pub fn begin_export(&mut self, slot: u16) {
         self.exports.get_or_insert_default().slots.push(slot);
     }
 
-    /// Ends that for all slots for which `is_over`.
+    /// Stops recording changes for the slots that match `is_over`.
     pub fn end_export(&mut self, is_over: impl Fn(u16) -> bool) {
         let Some(exports) = &mut self.exports else { return };
         exports.slots.retain(|slot| !is_over(*slot));
@@ -452,7 +452,7 @@ impl Shard {
         }
     }
 
-    /// Keys that clients watch.
+    /// Number of watched keys.
     pub fn watched_keys(&self) -> usize {
         self.watches.len()
     }

@@ -1,35 +1,35 @@
 //! The snapshot: the keyspace as it was at one moment, without a fork and without a pause.
 //!
-//! **The cut** takes all locks for a moment and turns every database's *mark* over. Each entry carries a
-//! mark of one bit; one that differs from its database's belongs to the cut and has not been captured.
-//! From then on:
+//! **The cut** takes all locks for a moment and flips every database's *mark*. Each entry carries a
+//! mark of one bit; one that differs from its database's belongs to the cut and has not been
+//! captured. From then on:
 //!
-//! - a change to an entry of the cut (write, edit, removal: the doors of [`crate::db::Db`]) captures it first and
-//!   sets its mark;
-//! - a new entry is born with the mark, so that it is not of the cut;
-//! - the walker goes through each arena page by page, a few of them under each hold of the shard's lock, and
-//!   captures what nobody has changed before; an entry that is not captured stays where it is, so that compactions
-//!   wait;
-//! - a database that is flushed meanwhile is kept as an orphan until the walker has been through it.
+//! - a change to an entry of the cut (write, edit, removal: the mutators of [`crate::db::Db`])
+//!   captures it first and sets its mark;
+//! - a new entry gets the current mark, so it is not part of the snapshot;
+//! - the snapshot thread scans each arena, a few pages per lock acquisition, and captures the
+//!   unchanged entries; compaction is suspended, so uncaptured entries do not move;
+//! - a flushed database is kept as an orphan until it has been scanned.
 //!
-//! A small value is captured whole, by a copy of its bytes. A collection of more than a page is only
-//! *opened* ([`ochre_types::capture`]), which costs O(1), and the walker takes it part by part: it keeps what
-//! changes ahead of the walk itself. `open` has the keys that are open and what becomes of them when they are
-//! deleted, renamed, flushed.
+//! A small value is captured by copying its bytes. A collection larger than a page is only *opened*
+//! ([`ochre_types::capture`]) in O(1), and the snapshot thread captures it in parts. The collection
+//! itself preserves elements that change ahead of the scan. The `open` module tracks open keys
+//! through deletes, renames and flushes.
 //!
-//! So each entry of the cut is captured exactly once (I9): as it was, by whoever comes first. Nothing is
-//! remembered besides the bit, and what is open. Reads never capture. When all walks are over all marks agree
-//! again, which the next cut needs; a snapshot that is cancelled is therefore walked to its end, with a
-//! capture that wants nothing.
+//! Each entry of the cut is thus captured exactly once (I9), by a writer or the scan, whichever is
+//! first. The only state is the mark bit and the open keys. Reads never capture. The next cut needs
+//! all marks to agree again, so a cancelled snapshot is still scanned to its end, discarding the
+//! captures.
 //!
-//! Considered and not taken: versions of the tables' buckets (memory beside every entry), and pages shared
-//! between a collection and its snapshot (an element that changes would copy its page, and in an arena of
-//! small blocks those around it: elements are cheaper, and need no counted references on the hot path).
+//! Rejected alternatives: versions of the tables' buckets (memory beside every entry), and pages
+//! shared between a collection and its snapshot (an element that changes would copy its page, and
+//! in an arena of small blocks those around it: elements are cheaper, and need no counted
+//! references on the hot path).
 //!
-//! Costs: the cut O(shards x databases); a change O(1) or one small value the first time it hits an entry of
-//! the cut, and one element of an open collection. Memory: what captures hold until a sink has taken it, and
-//! what open collections keep. A hold of a lock by the walker takes some 5 to 15 us ([`Holds`] measures it): it copies
-//! memory, and leaves everything else for later.
+//! Costs: the cut O(shards x databases); a change O(1) or one small value the first time it hits an
+//! entry of the cut, and one element of an open collection. Memory: what captures hold until a sink
+//! has taken it, and what open collections keep. The snapshot thread holds a lock only to copy
+//! memory; [`Holds`] measures for how long.
 
 mod open;
 
@@ -48,46 +48,46 @@ use crate::entry::Entry;
 use crate::lock::{Locked, ShardId, Shards};
 use crate::shard::{DbIndex, Shard};
 
-/// Who captures an entry.
+/// The trigger of a capture.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum By {
-    /// A change to it.
+    /// A write to the entry.
     Change,
-    /// The walker.
+    /// The snapshot thread's scan.
     Walk,
 }
 
-/// Takes entries of a cut.
+/// A sink for a snapshot's entries.
 pub trait Capture: Send + Sync {
-    /// A small entry, or a string or sketch of any size, with the database that it was in at the cut.
-    /// Called under its shard's lock: it may take no lock but one that nothing else is taken under.
+    /// Captures a small entry, or a string or sketch of any size. `db` is its database at the cut.
+    /// Runs under the shard lock, so it may take only leaf locks.
     fn take(&self, db: DbIndex, entry: &Entry<'_>, stored: Stored<'_>, by: By);
 
-    /// Small entries of a page, those that are `live` in it, to be copied as they lie there. Called like
-    /// [`Capture::take`], by the walker only.
+    /// Captures the `live` entries of an arena page. Locking is as for [`Capture::take`]. Snapshot
+    /// thread only.
     fn take_page(&self, db: DbIndex, page: &Page<'_>);
 
     /// Whether anything is still to be captured; false when the snapshot was given up.
     fn is_wanted(&self) -> bool;
 
-    /// Begins a key that comes in parts; they, and the end, follow before another such key. Called with no
-    /// lock held, by the walker only.
+    /// Starts a key that is captured in parts. Such keys never interleave. Called by the snapshot
+    /// thread with no lock held.
     fn begin(&self, key: &Ticket);
 
-    /// The next part of that key.
+    /// Captures the next part of the current key.
     fn part(&self, part: Part);
 
-    /// All of that key was given.
+    /// Finishes the current key.
     fn end(&self);
 
-    /// Gives the snapshot up: something of it is lost.
+    /// Aborts the snapshot because part of it was lost.
     fn give_up(&self);
 }
 
-/// What all parts of a snapshot under way share.
+/// State of a running snapshot, shared by all databases.
 pub(crate) struct Shared {
     pub(crate) capture: Arc<dyn Capture>,
-    /// Keys that are open.
+    /// Number of open keys.
     open: AtomicUsize,
 }
 
@@ -95,7 +95,7 @@ pub(crate) struct Shared {
 pub(crate) struct Walk {
     pub(crate) db: DbIndex,
     pub(crate) shared: Arc<Shared>,
-    /// Where the next page of the arena begins.
+    /// Start of the next arena page to scan.
     pub(crate) next: Ref,
 }
 
@@ -105,8 +105,8 @@ impl Walk {
     }
 }
 
-/// Begins a snapshot under all locks. `at_cut` runs while they are held: it looks at the data, notes the log's
-/// offset, and gives what captures the entries. No snapshot is under way.
+/// Takes the snapshot cut under all locks. `at_cut` runs while they are held, to read the data and
+/// log offset, and returns the capture sink. No other snapshot may be running.
 pub fn cut<R>(
     shards: &Shards,
     at_cut: impl FnOnce(&Locked<'_>) -> (Arc<dyn Capture>, R),
@@ -114,7 +114,7 @@ pub fn cut<R>(
     let mut locked = shards.lock_all();
     let (capture, result) = at_cut(&locked);
     let shared = Arc::new(Shared { capture, open: AtomicUsize::new(0) });
-    // One after the other would be waited for otherwise.
+    // Prefetch, so that the cache misses overlap.
     locked.each().flat_map(Shard::dbs).for_each(|(_, db)| db.fetch_for_walk());
     let mut dbs = BTreeSet::new();
     for shard in locked.each_mut() {
@@ -125,23 +125,23 @@ pub fn cut<R>(
     (Walker { shared, dbs: dbs.into_iter().collect() }, result)
 }
 
-/// No hold of the walker should take more nanoseconds (I10).
+/// Target limit for the snapshot thread's lock hold time, in nanoseconds (I10).
 pub const LONG_NS: u64 = 50_000;
 
-/// How long the walker held locks.
+/// Lock hold statistics of the snapshot thread.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Holds {
-    /// Times that it held one.
+    /// Number of lock acquisitions.
     pub count: u64,
     /// Nanoseconds of the longest hold.
     pub longest_ns: u64,
-    /// Nanoseconds of all together.
+    /// Total hold time in nanoseconds.
     pub total_ns: u64,
-    /// Holds of more than [`LONG_NS`]: of a thread that lost its processor meanwhile, if of any.
+    /// Holds longer than [`LONG_NS`], usually caused by preemption.
     pub long: u64,
 }
 
-/// A snapshot that has begun, to be walked to its end.
+/// A started snapshot, which must be scanned to completion.
 #[derive(Clone)]
 pub struct Walker {
     shared: Arc<Shared>,
@@ -155,11 +155,11 @@ impl std::fmt::Debug for Walker {
     }
 }
 
-/// What a walk runs on.
+/// Context of a snapshot scan.
 struct Turn<'a> {
     shards: &'a Shards,
     clock_ns: &'a dyn Fn() -> u64,
-    /// Runs between two holds, with none.
+    /// Callback that runs between lock acquisitions, with no lock held.
     between: &'a mut dyn FnMut(),
     holds: Holds,
 }
@@ -197,7 +197,7 @@ impl Walker {
                 self.walk_db(db, id, &mut turn);
             }
         }
-        // Keys that were renamed or moved to a shard behind the walk.
+        // Finish keys that moved to an already scanned shard.
         while self.shared.open.load(Ordering::Relaxed) > 0 {
             for id in 0..shards.count() as ShardId {
                 self.close_keys(id, &mut turn);
@@ -211,7 +211,7 @@ impl Walker {
     fn walk_db(&self, db: DbIndex, id: ShardId, turn: &mut Turn<'_>) {
         loop {
             let (next, orphan) = turn.visit(id, |shard| (shard.walk(db), shard.take_orphan()));
-            // The memory comes while what was captured now is written: the next hold is short.
+            // Prefetch while the current captures are written, to shorten the next lock hold.
             if let Some(next) = next {
                 next.fetch();
             }
@@ -226,7 +226,7 @@ impl Walker {
         }
     }
 
-    /// Nobody else can reach an orphan, so it is walked without a lock.
+    /// Scans a flushed database. No lock is needed, because no other thread can reach it.
     fn walk_orphan(&self, mut orphan: Db, turn: &mut Turn<'_>) {
         loop {
             let next = orphan.walk();
@@ -240,7 +240,7 @@ impl Walker {
         }
     }
 
-    /// Takes what is left of all keys that are open in one shard.
+    /// Finishes capturing all open keys of one shard.
     fn close_keys(&self, id: ShardId, turn: &mut Turn<'_>) {
         if self.shared.open.load(Ordering::Relaxed) == 0 {
             return;
@@ -253,7 +253,7 @@ impl Walker {
         }
     }
 
-    /// Takes a value that is nobody else's any more.
+    /// Finishes capturing a deleted value, which the snapshot thread now owns.
     fn close_value(&self, ticket: Arc<Ticket>, mut value: Value, turn: &mut Turn<'_>) {
         let capture = &self.shared.capture;
         if capture.is_wanted() {
@@ -275,7 +275,7 @@ impl Walker {
         }
     }
 
-    /// Takes a value that lies under a key and may change, move or go between two holds.
+    /// Finishes capturing a live value, which may change, move or be deleted between steps.
     fn close_live(
         &self,
         ticket: Arc<Ticket>,
@@ -315,14 +315,14 @@ impl Walker {
                     }
                     return;
                 }
-                // It moves between two shards just now, unless nobody has it any more.
+                // The value is moving between shards, since another reference to the ticket exists.
                 None if Arc::strong_count(&ticket) > 1 => {}
                 None => return capture.give_up(),
             }
         }
     }
 
-    /// Where a key's value is by now.
+    /// Finds the current location of an open value.
     fn find(&self, ticket: &Arc<Ticket>, turn: &mut Turn<'_>) -> Option<(ShardId, Next)> {
         (0..turn.shards.count() as ShardId).find_map(|id| {
             let found = turn.visit(id, |shard| shard.find_open(ticket))?;

@@ -11,15 +11,14 @@ pub(crate) use ochre_base::word_lock::{Mutex, MutexGuard};
 #[cfg(feature = "shuttle")]
 pub(crate) use shuttle::sync::{Mutex, MutexGuard};
 
-/// Locks. A lock of which the holder panicked is taken as it is: that ends the process, and in tests the
-/// test has failed already.
+/// Locks, ignoring poisoning: a panic already ends the process or fails the test.
 #[cfg(not(feature = "shuttle"))]
 #[inline]
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock()
 }
 
-/// Locks if nobody holds the lock.
+/// Locks if the mutex is free.
 #[cfg(not(feature = "shuttle"))]
 #[inline]
 pub(crate) fn try_lock<T>(mutex: &Mutex<T>) -> Option<MutexGuard<'_, T>> {
@@ -34,13 +33,13 @@ pub(crate) use ochre_base::word_lock::lock_walking;
 #[cfg(feature = "shuttle")]
 pub(crate) use self::lock as lock_walking;
 
-/// The same, by shuttle's.
+/// Locks a shuttle mutex.
 #[cfg(feature = "shuttle")]
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-/// The same, by shuttle's.
+/// Locks a shuttle mutex if it is free.
 #[cfg(feature = "shuttle")]
 pub(crate) fn try_lock<T>(mutex: &Mutex<T>) -> Option<MutexGuard<'_, T>> {
     match mutex.try_lock() {
@@ -50,14 +49,14 @@ pub(crate) fn try_lock<T>(mutex: &Mutex<T>) -> Option<MutexGuard<'_, T>> {
     }
 }
 
-/// Whether somebody holds the lock.
+/// Whether the mutex is locked.
 #[cfg(not(feature = "shuttle"))]
 #[inline]
 pub(crate) fn is_taken<T>(mutex: &Mutex<T>) -> bool {
     mutex.is_locked()
 }
 
-/// The same, by shuttle's.
+/// Whether the shuttle mutex is locked.
 #[cfg(feature = "shuttle")]
 pub(crate) fn is_taken<T>(mutex: &Mutex<T>) -> bool {
     try_lock(mutex).is_none()

@@ -1,4 +1,4 @@
-//! The keys of a cluster slot: how many there are, and which. See [`ochre_base::slot`] for where they lie.
+//! Counting and listing the keys of a cluster slot. [`ochre_base::slot`] describes their placement.
 
 use std::ops::RangeInclusive;
 
@@ -12,7 +12,7 @@ use crate::entry::Entry;
 #[derive(Default)]
 pub(super) struct SlotCounts {
     keys: Box<[u32]>,
-    /// A hash of the shard.
+    /// Any key hash that maps to this shard.
     hash: u64,
 }
 
@@ -55,7 +55,8 @@ impl Db {
         entries.filter(move |entry| slot::slot_of(entry.key) == slot)
     }
 
-    /// Those of which the upper 32 bits of the hash lie in a part of the slot's stretch.
+    /// The entries of a cluster slot whose upper 32 hash bits are in the given part of the slot's
+    /// range.
     pub fn slot_entries_between(
         &self,
         slot: u16,

@@ -1,5 +1,5 @@
-//! A database's side of a snapshot: capturing entries before they change, the walk over the rest, and what
-//! becomes of values that are captured in parts. See [`crate::snapshot`].
+//! A database's part in a snapshot: capturing entries before they change, scanning the rest, and
+//! tracking values captured in parts. See [`crate::snapshot`].
 
 use std::sync::Arc;
 
@@ -13,14 +13,15 @@ use crate::entry::{Entry, Kind, mark_of, set_mark};
 use crate::shard::DbIndex;
 use crate::snapshot::{By, Next, Place, Shared, Ticket, Walk};
 
-/// Bytes of the pages that the walk copies under one hold, and most pages that it looks at for them.
+/// Page bytes that the scan copies per lock acquisition.
 const WALK_BYTES: usize = 16 << 10;
 const WALK_PAGES: usize = 64;
-/// Large values that it captures under one hold: each is a page, or the beginning of a capture in parts.
+/// Large values captured per lock acquisition. Each costs one page copy or starts a capture in
+/// parts.
 const WALK_OBJECTS: usize = 8;
 
-/// Marks the small entries of a page that are not captured yet, and leaves only them in it. The blocks of large values
-/// go to `objects`; false if there were too many, and some stay.
+/// Marks a page's uncaptured inline entries and filters the page down to them. Collects entries of
+/// large values in `objects`; returns false if not all of them fit.
 fn mark_page(page: &mut Page<'_>, mark: bool, objects: &mut Vec<Ref>) -> bool {
     let mut is_all = true;
     for number in page.live.iter() {
@@ -42,15 +43,15 @@ fn mark_page(page: &mut Page<'_>, mark: bool, objects: &mut Vec<Ref>) -> bool {
 }
 
 impl Db {
-    /// Fetches into the cache what [`Db::begin_walk`] touches.
+    /// Prefetches the fields that [`Db::begin_walk`] touches.
     pub(crate) fn fetch_for_walk(&self) {
         self.table.fetch_len();
         prefetch(&self.walk);
         prefetch(&self.mark);
     }
 
-    /// The cut of a snapshot: every entry there is now will be given to `capture`, as it is now. An empty
-    /// database has nothing to give.
+    /// Takes the snapshot cut: every current entry will be captured in its current state. Does
+    /// nothing for an empty database.
     pub(crate) fn begin_walk(&mut self, index: DbIndex, shared: &Arc<Shared>) {
         if !self.is_empty() {
             self.mark = !self.mark;
@@ -63,7 +64,7 @@ impl Db {
         self.walk.is_some()
     }
 
-    /// Whether a snapshot has still to take some of it.
+    /// Whether a snapshot still needs data from this database.
     pub(crate) fn is_captured(&self) -> bool {
         self.walk.is_some() || self.opens.is_some()
     }
@@ -106,8 +107,8 @@ impl Db {
         set_mark(self.arena.bytes_mut(block), self.mark);
     }
 
-    /// Captures some more entries: a few pages of them, or a few large ones. Gives where the next ones lie, or none when
-    /// there are no more.
+    /// Captures a few more pages or large values. Returns the next memory range, or `None` when the
+    /// scan is done.
     pub fn walk(&mut self) -> Option<Stretch> {
         let walk = self.walk.as_mut()?;
         let (mut bytes, mut objects) = (0, Vec::new());
@@ -149,7 +150,7 @@ impl Db {
         found
     }
 
-    /// The value that lies at a place with this ticket.
+    /// The open value at `place`, if it still has this ticket.
     fn open_value(&mut self, place: Place, ticket: &Arc<Ticket>) -> Option<&mut Value> {
         let is_open = self.opens.as_ref().is_some_and(|opens| opens.has(place.object, ticket));
         let value = self.objects.slots.get_mut(place.object as usize).filter(|_| is_open)?;
@@ -166,7 +167,7 @@ impl Db {
         Some(step)
     }
 
-    /// Gives an open value up, if it is still there.
+    /// Aborts the capture of an open value, if it is still at `place`.
     pub(crate) fn end_open(&mut self, place: Place, ticket: &Arc<Ticket>) -> Option<Vec<Remains>> {
         let remains = self.open_value(place, ticket)?.end_capture();
         self.opens.as_mut()?.remove(place.object);
@@ -174,7 +175,7 @@ impl Db {
         Some(remains)
     }
 
-    /// Takes all open values out of a database that nobody reads any more.
+    /// Removes all open values from a flushed database.
     pub(crate) fn take_open_values(&mut self) -> Vec<(Arc<Ticket>, Value)> {
         let Some(mut opens) = self.opens.take() else { return Vec::new() };
         for object in opens.objects() {
@@ -191,7 +192,7 @@ impl Db {
         }
     }
 
-    /// Takes a large value out, to be freed; one that is open waits for the walker instead.
+    /// Removes a large value for freeing. An open value is kept for the snapshot thread instead.
     #[inline]
     pub(super) fn take_object(&mut self, index: u32) -> Option<Value> {
         let value = self.objects.take(index);

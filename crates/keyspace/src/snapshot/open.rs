@@ -1,21 +1,21 @@
 //! Keys whose values are captured in parts.
 //!
-//! When a change or the walker first meets a large collection of the cut, the value notes where it stands
-//! and its key is *open* until the walker has taken all of it. A [`Ticket`] says what the key was at the cut;
-//! it goes with the value:
+//! When a write or the scan first reaches a large collection of the cut, the value starts a
+//! capture. Its key stays *open* until the snapshot thread has captured all of it. A [`Ticket`]
+//! records the key's state at the cut and travels with the value:
 //!
 //! ```text
-//! live    object index -> ticket     the value lies under a key, maybe another than at the cut (RENAME)
+//! live    object index -> ticket     the value is under a key, maybe not the original (RENAME)
 //! taken   (ticket, value)            it was deleted, overwritten, emptied, expired, evicted: instead of
-//!                                    being freed it waits here for the walker, which frees it
+//!                                    being freed it waits here for the snapshot thread
 //! ```
 //!
 //! On its way from one key to another (`Detached`) the value has its ticket with it. A flush moves what is
 //! open out of the database into its shard.
 //!
-//! Invariants: a value has a capture under way exactly while a ticket goes with it; each ticket is closed
-//! by the walker. One that is dropped otherwise has lost its value: the snapshot is given up, for it
-//! would not be whole.
+//! Invariants: a value has a running capture exactly while it has a ticket, and the snapshot thread
+//! closes every ticket. Dropping an unclosed ticket means that its value is lost, which aborts the
+//! snapshot.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,17 +28,17 @@ use ochre_types::value::Value;
 use super::Shared;
 use crate::shard::DbIndex;
 
-/// A key that is captured in parts: what it was at the cut.
+/// The state at the snapshot cut of a key that is captured in parts.
 pub struct Ticket {
-    /// The database that it was in.
+    /// The key's database at the cut.
     pub db: DbIndex,
-    /// Its name.
+    /// The key's name at the cut.
     pub key: Box<[u8]>,
-    /// Its expiry in Unix milliseconds.
+    /// The key's expiry in Unix milliseconds.
     pub expiry: Option<Millis>,
-    /// Its access clock.
+    /// The key's access clock.
     pub access: u32,
-    /// What stands before the elements.
+    /// The value's header, which precedes its elements.
     pub head: Head,
     shared: Arc<Shared>,
     is_closed: AtomicBool,
@@ -69,7 +69,7 @@ impl Ticket {
         })
     }
 
-    /// All of the value was taken.
+    /// Marks the value as fully captured.
     pub(super) fn close(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
     }
@@ -84,7 +84,7 @@ impl Drop for Ticket {
     }
 }
 
-/// Where the value of an open key lies: its database, and its index there.
+/// Location of an open value: database and object index.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Place {
     pub(crate) db: DbIndex,
@@ -94,13 +94,13 @@ pub(crate) struct Place {
 /// An open key for the walker to close.
 #[derive(Debug)]
 pub(crate) enum Next {
-    /// Nobody else has the value any more.
+    /// The value was deleted and now belongs to the snapshot.
     Taken(Arc<Ticket>, Value),
-    /// It lies under a key.
+    /// The value is still in the keyspace.
     Live(Arc<Ticket>, Place),
 }
 
-/// The open keys of a database. See the file's head.
+/// The keys of a database that are being captured in parts.
 #[derive(Debug, Default)]
 pub(crate) struct Opens {
     live: BTreeMap<u32, Arc<Ticket>>,
@@ -116,7 +116,7 @@ impl Opens {
         self.live.insert(object, ticket);
     }
 
-    /// The object goes elsewhere, with its ticket if it has one.
+    /// Removes and returns the ticket of an object that is leaving, if it has one.
     pub(crate) fn remove(&mut self, object: u32) -> Option<Arc<Ticket>> {
         self.live.remove(&object)
     }

@@ -20,11 +20,11 @@ use super::*;
 use crate::db::{Key, NewValue, Text};
 
 type Id = (DbIndex, Vec<u8>);
-/// The value as lines, in an order that its form does not matter for, and its expiry.
+/// A value as lines in canonical order, and its expiry.
 type Content = (Vec<String>, Option<i64>);
 type State = BTreeMap<Id, Content>;
 
-/// What was captured.
+/// A capture sink that records everything.
 #[derive(Default)]
 struct Taken {
     all: Mutex<Vec<(Id, Content)>>,
@@ -120,7 +120,7 @@ impl Capture for Taken {
     }
 }
 
-/// The state in the words of the parts: contents of elements are bytes there.
+/// Renders a value the way its captured parts are rendered, with elements as bytes.
 fn in_parts(value: &Value) -> Option<Vec<String>> {
     let mut lines: Vec<String> = match value {
         Value::Hash(hash @ Hash::Table(_)) => hash
@@ -447,7 +447,7 @@ fn holds_what_a_compaction_would_move() {
     for (n, name) in names.iter().enumerate() {
         put(name, if n % 8 == 0 { 2000 } else { 60 });
     }
-    // The first pages have room last, and so are the first to be filled again: behind the walk.
+    // Free space in the first pages last, so that they are refilled first, behind the scan.
     names.iter().enumerate().rev().filter(|(n, _)| n % 4 != 0).for_each(|(_, name)| remove(name));
     let segments = shards.visit(0, |shard| {
         assert!(shard.db_mut(0).begin_compaction());
@@ -473,7 +473,7 @@ fn holds_what_a_compaction_would_move() {
     assert_holds(&taken, &expected, 0);
 }
 
-/// A value that is dropped with its ticket would make the file a lie: the snapshot is given up.
+/// Dropping a value with its ticket would make the file incomplete, so the snapshot is aborted.
 #[test]
 fn a_lost_value_ends_the_snapshot() {
     let shards = Shards::new(64);
