@@ -1,24 +1,24 @@
 //! Parsing of arguments: numbers with their error texts, and a cursor over options.
 //!
-//! After these functions no handler sees raw text for a thing that has a type.
+//! Handlers use these functions to get typed values instead of raw bytes.
 
 use ochre_base::num::{parse_f64, parse_i64};
 
 use crate::outcome::{self, ReplyError, Result};
 
-/// An integer argument.
+/// Parses an integer argument.
 #[inline]
 pub fn int(arg: &[u8]) -> Result<i64> {
     parse_i64(arg).ok_or(outcome::NOT_INTEGER)
 }
 
-/// An integer argument with another error text.
+/// Parses an integer argument, with a custom error.
 #[inline]
 pub fn int_or(arg: &[u8], error: ReplyError) -> Result<i64> {
     parse_i64(arg).ok_or(error)
 }
 
-/// An integer that is not negative.
+/// Parses a non-negative integer.
 #[inline]
 pub fn positive_int(arg: &[u8]) -> Result<i64> {
     match parse_i64(arg) {
@@ -28,7 +28,7 @@ pub fn positive_int(arg: &[u8]) -> Result<i64> {
     }
 }
 
-/// An integer from `min` to `max`, both included.
+/// Parses an integer in `min..=max`.
 pub fn int_within(arg: &[u8], min: i64, max: i64) -> Result<i64> {
     let n = int(arg)?;
     if n < min || n > max {
@@ -39,19 +39,19 @@ pub fn int_within(arg: &[u8], min: i64, max: i64) -> Result<i64> {
     Ok(n)
 }
 
-/// A number argument.
+/// Parses a floating-point argument.
 #[inline]
 pub fn float(arg: &[u8]) -> Result<f64> {
     parse_f64(arg).ok_or(outcome::NOT_FLOAT)
 }
 
-/// Whether an argument is this word, in any case; `word` is lower case.
+/// Whether an argument equals the lowercase keyword `word`, ignoring case.
 #[inline]
 pub fn is(arg: &[u8], word: &str) -> bool {
     arg.eq_ignore_ascii_case(word.as_bytes())
 }
 
-/// A blocking command's time-out in seconds, as milliseconds from `now_ms`; 0 is none.
+/// Converts a timeout in seconds to a deadline in milliseconds. A timeout of 0 gives `None`.
 pub fn deadline(arg: &[u8], now_ms: i64) -> Result<Option<i64>> {
     let seconds = parse_f64(arg).ok_or(outcome::TIMEOUT_NOT_FLOAT)?;
     let ms = seconds * 1000.0;
@@ -67,7 +67,7 @@ pub fn deadline(arg: &[u8], now_ms: i64) -> Result<Option<i64>> {
     now_ms.checked_add(ms.ceil() as i64).map(Some).ok_or(outcome::TIMEOUT_RANGE)
 }
 
-/// Walks over the arguments behind the fixed ones.
+/// A cursor over a command's optional arguments.
 #[derive(Clone, Debug)]
 pub struct Cursor<'a> {
     args: &'a [&'a [u8]],
@@ -75,7 +75,7 @@ pub struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    /// A cursor that stands at argument `at`.
+    /// Creates a cursor at argument `at`.
     pub fn new(args: &'a [&'a [u8]], at: usize) -> Self {
         Self { args, at }
     }
@@ -122,7 +122,7 @@ impl<'a> Cursor<'a> {
         Ok(slice)
     }
 
-    /// All that are left.
+    /// All remaining arguments.
     pub fn rest(&self) -> &'a [&'a [u8]] {
         self.args.get(self.at..).unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! What a handler is given: its arguments, the locked data, and the reply to write.
+//! A handler's context: its arguments, the locked data and the reply writer.
 
 use ochre_base::clock::Now;
 use ochre_keyspace::db::Key;
@@ -9,30 +9,30 @@ use ochre_types::value::Type;
 use crate::data::Data;
 use crate::spec::CommandSpec;
 
-/// How a handler that cannot answer now wants to wait.
+/// A handler's request to block its client.
 #[derive(Debug)]
 pub struct Block {
     /// The keys that may end the wait, in the order of the command.
     pub keys: Vec<Vec<u8>>,
-    /// Keys that serving the command will write besides those: destinations.
+    /// Destination keys that serving the command also writes.
     pub also: Vec<Vec<u8>>,
-    /// What to run when one key is ready: the command cut down to that key, its name first. It must
-    /// answer at once when the key holds a value of the type `wants`.
+    /// The command to run when a key is ready, reduced to that key, name first. It must not block
+    /// if the key holds a value of type `wants`.
     pub serve: Vec<Vec<u8>>,
-    /// Where in `serve` the ready key goes.
+    /// Index in `serve` for the ready key.
     pub key_at: usize,
     /// The type of value that can serve the command.
     pub wants: Type,
-    /// When to give up, in Unix milliseconds; none: never.
+    /// Deadline in Unix milliseconds; `None` blocks forever.
     pub deadline: Option<i64>,
-    /// What to answer then.
+    /// The reply on timeout.
     pub on_timeout: OnTimeout,
 }
 
-/// The answer of a wait that ran out of time.
+/// The reply of a blocking command that timed out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnTimeout {
-    /// The null array: what every blocking command of lists and sorted sets answers.
+    /// The null array, used by all blocking list and sorted set commands.
     NullArray,
     /// The null bulk.
     Null,
@@ -42,17 +42,17 @@ pub enum OnTimeout {
 /// a reply can be written while a value is borrowed.
 #[derive(Debug)]
 pub struct Ctx<'a> {
-    /// The arguments, name first. A subcommand's own word is at 1.
+    /// The arguments, name first. A subcommand's name is at index 1.
     pub args: &'a [&'a [u8]],
-    /// The row that is running.
+    /// The spec of the running command.
     pub spec: &'a CommandSpec,
-    /// The keys that the command declared, and what is done to them.
+    /// Access to the command's locked keys.
     pub data: Data<'a>,
     /// The reply.
     pub reply: Reply<'a>,
-    /// Whether the command may wait: not in a transaction or script.
+    /// Whether the command may block. False in a transaction or script.
     pub may_block: bool,
-    /// Set by a handler that wants to wait; it has written no reply then.
+    /// Set by a handler that blocks instead of replying.
     pub block: Option<Box<Block>>,
 }
 
@@ -69,13 +69,13 @@ impl<'a> Ctx<'a> {
         self.data.key(self.args[at])
     }
 
-    /// The moment the command runs at.
+    /// The command's timestamp.
     #[inline]
     pub fn now(&self) -> Now {
         self.data.env.now
     }
 
-    /// The moment by which keys and fields are past their time, in Unix milliseconds: see
+    /// The time used for expiry checks, in Unix milliseconds: see
     /// [`Env::expiry_now`](crate::data::Env::expiry_now).
     #[inline]
     pub fn expiry_now(&self) -> i64 {

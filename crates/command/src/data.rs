@@ -1,10 +1,10 @@
-//! The locked data as a handler sees it: look-ups that expire, typed reads and edits, and the record
-//! of what changed.
+//! A handler's view of the locked data: lookups with lazy expiry, typed reads and edits, and change
+//! tracking.
 //!
-//! Everything that follows from a change is noted here and only here: watchers are told, the change is
-//! counted, waiting clients' keys are listed for the engine, effects are collected for the log.
-//! A handler calls [`Data::changed`] once for each key it changed; its arguments are logged as they
-//! are unless it gives other effects ([`Data::effect`]).
+//! All consequences of a write are handled here: notifying watchers, counting the change, listing
+//! keys with blocked clients, and collecting effects for the log. A handler calls [`Data::changed`]
+//! once for each key it changed; its arguments are logged as they are unless it gives other effects
+//! ([`Data::effect`]).
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -29,24 +29,25 @@ use ochre_types::value::{Type, Value};
 
 use crate::outcome::{Result, WRONG_TYPE};
 
-/// What does not change while a loop handles one batch of commands.
+/// Context that is constant during one batch of commands.
 pub struct Env<'a> {
     /// All shards, for commands that walk them one by one without a lock set (SCAN).
     pub shards: &'a Shards,
-    /// The log.
+    /// The replication log.
     pub log: &'a Log,
-    /// Where large values go to be freed.
+    /// The lazy-free queue for large values.
     pub bin: &'a Bin,
     /// Conversion thresholds.
     pub limits: &'a Limits,
-    /// How accesses are noted.
+    /// The LRU/LFU access clock.
     pub clock: AccessClock,
-    /// The moment.
+    /// The current time.
     pub now: Now,
-    /// The moment by which keys and fields are past their time, in Unix milliseconds: `now`, or 0 for the
-    /// commands of a primary, which finds them itself.
+    /// The time used for expiry checks, in Unix milliseconds: `now`, or 0 for replicated commands,
+    /// because the primary handles expiry.
     pub expiry_now: Millis,
-    /// What is past its time is hidden from readers but stays: on a replica, until its primary removes it.
+    /// Hide expired keys instead of deleting them. Set on a replica, which waits for the primary's
+    /// delete.
     pub keeps_expired: bool,
     /// Number of databases.
     pub databases: DbIndex,
@@ -60,28 +61,28 @@ pub struct Env<'a> {
     pub lazy_user_flush: bool,
     /// The server whose texts and names to use where they differ.
     pub compat: Compat,
-    /// Bytes of a reply from which on its client is cut off, so that nobody need write more; `usize::MAX` where no
-    /// such limit is.
+    /// Reply size at which the client is disconnected, so handlers can stop writing; `usize::MAX`
+    /// if unlimited.
     pub reply_max: usize,
     /// Strings in the payloads of DUMP and MIGRATE are compressed: rdbcompression.
     pub compress: bool,
     /// The server that the payloads of DUMP and MIGRATE are for: save-format. None: any.
     pub save_format: Option<Compat>,
-    /// Cluster slots whose keys are not shown to clients that look at the whole keyspace: they are on their way from or to
-    /// another node. None on a single server.
+    /// Migrating cluster slots, whose keys are hidden from whole-keyspace commands. `None` outside
+    /// cluster mode.
     pub hidden: Option<&'a SlotSet>,
-    /// Which changes anybody wants to hear of.
+    /// The enabled change notifications.
     pub interest: Interest,
-    /// Who is told of them.
+    /// The receiver of change notifications.
     pub listener: &'a dyn Listener,
 }
 
-/// What commands add up, for the loop to collect.
+/// Counters that commands update and the event loop collects.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Counts {
-    /// Look-ups of keys that were there.
+    /// Keyspace hits.
     pub hits: u64,
-    /// Look-ups of keys that were not.
+    /// Keyspace misses.
     pub misses: u64,
     /// Keys that a look-up found expired.
     pub expired: u64,
@@ -108,16 +109,16 @@ pub struct Work {
     pub changed_keys: Vec<Vec<u8>>,
     /// The database, or all of them, was flushed.
     pub flushed: bool,
-    /// All databases were: the snapshot's file is to say so before the reply.
+    /// All databases were flushed; the RDB file must be updated before the reply.
     pub flushed_all: bool,
-    /// The client in whose name commands run, 0 for the server.
+    /// ID of the client that runs the commands; 0 for the server.
     pub writer: u64,
     /// The running command may write.
     pub writes: bool,
     /// The primary's bytes of the command or transaction that runs, on a replica: logged in place of
     /// effects.
     pub raw: Vec<u8>,
-    /// The log's offset after the last record; 0 when nobody has taken note of it yet.
+    /// The log offset after the last record; 0 if not yet recorded.
     pub logged_to: u64,
     /// Large strings to be written at a position of the reply without a copy.
     pub blobs: Vec<(usize, Arc<Vec<u8>>)>,
@@ -126,7 +127,8 @@ pub struct Work {
 }
 
 impl Work {
-    /// Notes a key that clients may wait for, once: a script may change it millions of times.
+    /// Marks a key as ready for blocked clients. Deduplicates, because a script may change it
+    /// millions of times.
     fn note_ready(&mut self, db: DbIndex, name: &[u8]) {
         if !self.ready.iter().rev().any(|(at, other)| *at == db && *other == name) {
             self.ready.push((db, name.to_vec()));
@@ -154,7 +156,7 @@ impl Work {
     }
 }
 
-/// The locked data. See the module's head.
+/// A handler's access to its locked keys. Applies lazy expiry and records changes.
 #[derive(Debug)]
 pub struct Data<'a> {
     /// The shards whose locks are held. Shards live as long as the process, so that one set of locks
@@ -162,15 +164,15 @@ pub struct Data<'a> {
     pub locked: &'a mut Locked<'static>,
     /// The database the command runs in.
     pub db: DbIndex,
-    /// What does not change meanwhile.
+    /// Context that is constant during the batch.
     pub env: &'a Env<'a>,
-    /// What the loop's commands share.
+    /// Mutable state shared by the event loop's commands.
     pub work: &'a mut Work,
     /// The command's keys as they were hashed for its locks, in the order of the arguments.
     pub keys: &'a [Key<'a>],
-    /// The next of `keys` that the handler will ask for, as far as it keeps to their order.
+    /// Index in `keys` of the key that the handler is expected to request next.
     pub next: Cell<usize>,
-    /// The command as it came, when the log would write it in just these bytes; else empty.
+    /// The raw request if it can be logged verbatim; otherwise empty.
     pub request: &'a [u8],
 }
 
@@ -181,7 +183,7 @@ impl std::fmt::Debug for Env<'_> {
 }
 
 impl<'a> Data<'a> {
-    /// The same data for another command: of a transaction, or in a waiting client's name.
+    /// Reborrows the data for another command, in a transaction or on behalf of a blocked client.
     pub fn lend(&mut self, db: DbIndex) -> Data<'_> {
         Data {
             locked: self.locked,
@@ -203,15 +205,15 @@ impl<'a> Data<'a> {
         self.env.shards.visit(id, visit)
     }
 
-    /// Deletes those of these keys of a shard that are past their time: for commands that walk the shards and
-    /// come upon them. One that clients wait for is left to the cycle, which can tell them.
+    /// Deletes the expired keys among `names`, for commands that scan shards. Keys with blocked
+    /// clients are left to active expiry, which can notify them.
     pub fn drop_expired(&mut self, id: ShardId, names: &[Vec<u8>]) {
         if self.env.keeps_expired {
             return;
         }
         if self.locked.holds_all() {
             for name in names {
-                // Looking deletes, and nothing is found.
+                // The lookup deletes the expired key.
                 let _ = self.find(Key::new(name));
             }
             return;
@@ -256,7 +258,7 @@ impl<'a> Data<'a> {
 
     /// A key that was asked for before, or that the command does not declare.
     fn key_again(&self, name: &'a [u8]) -> Key<'a> {
-        // Looking through many would cost more than hashing again.
+        // Searching many keys would cost more than rehashing.
         let few = if self.keys.len() <= 8 { self.keys } else { &[] };
         let known = few.iter().find(|key| std::ptr::eq(key.name, name));
         known.copied().unwrap_or_else(|| Key::new(name))
@@ -268,15 +270,15 @@ impl<'a> Data<'a> {
         self.locked.db(self.db, key)
     }
 
-    /// The database of `key` in its shard, for writing. What is done through it must be told to
+    /// The database of `key` in its shard, for writing. Changes must be reported to
     /// [`Data::changed`].
     #[inline]
     pub fn db_mut(&mut self, key: Key<'_>) -> &mut Db {
         self.locked.db_mut(self.db, key)
     }
 
-    /// The place of a key that is there and not expired; one that is expired is deleted. Counts
-    /// nothing and touches nothing: for writes.
+    /// Finds a live key for writing, and deletes it if expired. Updates neither hit counters nor
+    /// the access clock.
     #[inline]
     pub fn find(&mut self, key: Key<'_>) -> Option<Slot> {
         let db = self.locked.db(self.db, key);
@@ -305,8 +307,8 @@ impl<'a> Data<'a> {
         None
     }
 
-    /// Tells of a key that was found past its time. That is nobody's doing: clients that cache hear of it
-    /// even if they want to hear nothing of their own changes (NOLOOP).
+    /// Sends the notifications for an expired key. Expiry has no author, so NOLOOP clients are
+    /// invalidated too.
     #[cold]
     fn tell_expired(&mut self, key: Key<'_>) {
         self.announce(key, Class::Expired, "expired");
@@ -327,7 +329,7 @@ impl<'a> Data<'a> {
         }
     }
 
-    /// The same for reads: counts a hit or miss, and notes the access.
+    /// Finds a live key for reading. Counts a hit or miss and updates the access clock.
     #[inline]
     pub fn look(&mut self, key: Key<'_>) -> Option<Slot> {
         let Some(slot) = self.find(key) else {
@@ -341,13 +343,14 @@ impl<'a> Data<'a> {
         Some(slot)
     }
 
-    /// Counts and tells of a look-up that found nothing.
+    /// Counts a miss and emits the key-miss event.
     fn missed(&mut self, key: Key<'_>) {
         self.work.counts.misses += 1;
         self.announce(key, Class::KeyMiss, "keymiss");
     }
 
-    /// The same without noting the access: for TTL, TYPE, EXISTS, OBJECT.
+    /// Finds a live key and counts a hit or miss, without updating the access clock. For TTL, TYPE,
+    /// EXISTS and OBJECT.
     #[inline]
     pub fn probe(&mut self, key: Key<'_>) -> Option<Slot> {
         let slot = self.find(key);
@@ -359,7 +362,7 @@ impl<'a> Data<'a> {
         slot
     }
 
-    /// Notes an access to the key at `slot`.
+    /// Updates the access clock of the key at `slot`.
     #[inline]
     pub fn touch(&mut self, key: Key<'_>, slot: Slot) {
         let db = self.locked.db_mut(self.db, key);
@@ -386,14 +389,14 @@ impl<'a> Data<'a> {
         db.text(&db.entry(slot)).map(Some).ok_or(WRONG_TYPE)
     }
 
-    /// A string, for a write that looks first: counts nothing.
+    /// The string at `slot`, for read-modify-write commands. Counts no hit.
     #[inline]
     pub fn text_at(&self, key: Key<'_>, slot: Slot) -> Result<Text<'_>> {
         let db = self.locked.db(self.db, key);
         db.text(&db.entry(slot)).ok_or(WRONG_TYPE)
     }
 
-    /// What lies under a key, for reading: counts and touches.
+    /// Reads a key's value. Counts a hit or miss and updates the access clock.
     #[inline]
     pub fn stored(&mut self, key: Key<'_>) -> Option<Stored<'_>> {
         let slot = self.look(key)?;
@@ -401,14 +404,14 @@ impl<'a> Data<'a> {
         Some(db.stored(&db.entry(slot)))
     }
 
-    /// What lies under a key, without counting or touching.
+    /// Reads a key's value without updating counters or the access clock.
     pub fn peek(&mut self, key: Key<'_>) -> Option<Stored<'_>> {
         let slot = self.find(key)?;
         let db = self.locked.db(self.db, key);
         Some(db.stored(&db.entry(slot)))
     }
 
-    /// What lies under a key, through a shared borrow, so that several keys can be read at once. Call
+    /// Reads a key's value through a shared borrow, so that several keys can be read at once. Call
     /// [`Data::look`] on all of them first: it deletes, counts and touches, which this does not. An
     /// expired key counts as absent.
     pub fn view(&self, key: Key<'_>) -> Option<Stored<'_>> {
@@ -418,10 +421,9 @@ impl<'a> Data<'a> {
         live.then(|| db.stored(&entry))
     }
 
-    /// Lends the collection under `key` out for changes. `empty` makes the value when the key is
-    /// absent and `absent` says to create it; `change` gets any type and has to look. None when the
-    /// key is absent and is not to be created. A collection left empty takes its key with it, which
-    /// the second result says. The caller tells [`Data::changed`].
+    /// Edits the collection at `key`. If the key is missing and `absent` allows it, `empty` creates
+    /// the value; otherwise returns `None`. `change` must check the value's type. An emptied
+    /// collection is deleted, as the second result reports. The caller must call [`Data::changed`].
     pub fn edit<R>(
         &mut self,
         key: Key<'_>,
@@ -460,7 +462,8 @@ impl<'a> Data<'a> {
         }
     }
 
-    /// Stores a value whole under `key`, whatever was there. `slot` is what [`Data::find`] said.
+    /// Stores a value under `key`, replacing any existing one. `slot` is the result of
+    /// [`Data::find`].
     #[inline]
     pub fn put(
         &mut self,
@@ -471,7 +474,7 @@ impl<'a> Data<'a> {
     ) {
         let db = self.locked.db_mut(self.db, key);
         let access = match slot {
-            // A value that is written over keeps how often its key was used.
+            // Overwriting a value keeps the key's LFU counter.
             Some(slot) if self.env.clock.lfu => {
                 self.env.clock.touched(db.access(slot), &mut self.work.rng)
             }
@@ -486,7 +489,7 @@ impl<'a> Data<'a> {
         }
     }
 
-    /// Deletes a key that is there and not expired. O(1), large values being freed elsewhere.
+    /// Deletes a live key. O(1), because large values are freed lazily.
     pub fn delete(&mut self, key: Key<'_>) -> bool {
         let Some(slot) = self.find(key) else {
             return false;
@@ -502,16 +505,16 @@ impl<'a> Data<'a> {
         self.db_of(key).entry(slot).expiry
     }
 
-    /// Notes that a key changed, by the event's class and name: one change for INFO, watchers and
-    /// waiters are told, and the command's arguments will be logged unless it gives other effects.
+    /// Reports a change to a key: increments the dirty counter and notifies observers. The command
+    /// is logged verbatim unless it supplies its own effects.
     #[inline]
     pub fn changed(&mut self, key: Key<'_>, class: Class, event: &'static str) {
         self.work.counts.dirty += 1;
         self.tell(key, class, event);
     }
 
-    /// Notes a change that reading the key does not show, such as one of a stream's consumer groups. Everything is
-    /// as after [`Data::changed`], but transactions that watch the key go on, and clients that cache it keep it.
+    /// Reports a change invisible to reads, such as to a consumer group. Like [`Data::changed`],
+    /// but does not trigger WATCH or invalidate client caches.
     pub fn changed_aside(&mut self, key: Key<'_>, class: Class, event: &'static str) {
         self.work.counts.dirty += 1;
         self.announce(key, class, event);
@@ -521,7 +524,7 @@ impl<'a> Data<'a> {
         }
     }
 
-    /// Tells watchers, waiters, clients that cache, and listeners of a change.
+    /// Notifies watching, blocked and tracking clients and event subscribers of a change.
     #[inline]
     pub fn tell(&mut self, key: Key<'_>, class: Class, event: &'static str) {
         if !self.env.interest.is_none() {
@@ -540,7 +543,7 @@ impl<'a> Data<'a> {
         }
     }
 
-    /// Tells listeners of an event that is no change.
+    /// Emits a keyspace event without recording a change.
     #[inline]
     pub fn announce(&self, key: Key<'_>, class: Class, event: &'static str) {
         if self.env.interest.has(class) {
@@ -548,7 +551,7 @@ impl<'a> Data<'a> {
         }
     }
 
-    /// Tells listeners which parts of its value (fields of a hash) an event on a key was about.
+    /// Emits an event with its affected subkeys, such as hash fields.
     #[inline]
     pub fn tell_parts<'p>(
         &self,
@@ -565,7 +568,7 @@ impl<'a> Data<'a> {
         }
     }
 
-    /// Tells who watches, caches or waits for a key that it has changed.
+    /// Notifies the clients that watch, track or are blocked on a changed key.
     #[cold]
     pub fn tell_observers(&mut self, key: Key<'_>) {
         let shard = self.locked.shard_mut(key.hash);
@@ -592,8 +595,8 @@ impl<'a> Data<'a> {
         self.work.own_effects = true;
     }
 
-    /// Before a command: forgets what the last one said of its effects. Returns the count of changes
-    /// so far, for [`Data::finish`].
+    /// Resets the effect state before a command. Returns the count of changes so far, for
+    /// [`Data::finish`].
     #[inline]
     pub fn begin(&mut self) -> u64 {
         self.work.own_effects = false;
@@ -613,7 +616,7 @@ impl<'a> Data<'a> {
     }
 }
 
-/// What an edit left under the key.
+/// The state of a key after an edit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Left {
     /// A value that was there before.
@@ -624,7 +627,7 @@ pub enum Left {
     Nothing,
 }
 
-/// The type of what is stored.
+/// The type of a stored value.
 pub fn type_of(stored: &Stored<'_>) -> Type {
     match stored {
         Stored::Object(value) => value.type_of(),

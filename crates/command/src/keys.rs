@@ -26,8 +26,8 @@ pub fn each_key(
     sound
 }
 
-/// MIGRATE's keys: the third argument, or when that is empty what stands behind KEYS. A password that is
-/// that word is none.
+/// Visits MIGRATE's keys: the third argument or, if that is empty, those after KEYS. A password
+/// spelled "KEYS" is not the keyword.
 #[cold]
 fn each_to_migrate(
     spec: &CommandSpec,
@@ -49,7 +49,7 @@ fn each_to_migrate(
     true
 }
 
-/// What a command whose arguments decide it does with its key.
+/// The key flags of a command whose access depends on its arguments.
 #[cold]
 fn flags_by_arguments(spec: &CommandSpec, args: &[&[u8]], declared: KeyFlags) -> KeyFlags {
     let has = |words: &[&str], from: usize| {

@@ -1,8 +1,8 @@
-//! What a command is: its facts ([`spec`]), its arguments ([`args`]), what it sees and may do
-//! ([`ctx`], [`data`]), and what it may answer ([`outcome`]).
+//! The command model: metadata ([`spec`]), argument parsing ([`args`]), execution context ([`ctx`],
+//! [`data`]) and errors ([`outcome`]).
 //!
-//! A command's facts exist once, in its [`spec::CommandSpec`] row beside its handler; look-up, key
-//! extraction, ACL, COMMAND and the docs all read the row.
+//! Each command is described once, in a [`spec::CommandSpec`] next to its handler. Lookup, key
+//! extraction, ACL, COMMAND and the docs all read that spec.
 
 #![forbid(unsafe_code)]
 

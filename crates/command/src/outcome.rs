@@ -1,13 +1,13 @@
-//! What a handler may answer: a reply written to its context, or an error with the upstream text.
+//! A handler's result: a reply written to its context, or an error with Redis' text.
 //!
-//! All error texts that more than one command uses stand here, so that a client that matches on
-//! them finds one spelling. Source: the texts of Redis 7.2.
+//! All error texts that more than one command uses are defined here, so that a client that matches
+//! on them finds one spelling. Source: the texts of Redis 7.2.
 
 use std::borrow::Cow;
 
 pub use ochre_resp::Reply;
 
-/// A handler's result: its reply is written, or the error is to be.
+/// A handler's result. `Ok` means that the reply is written; the caller writes an error.
 pub type Result<T = ()> = std::result::Result<T, ReplyError>;
 
 /// An error reply: the code word and the text, without the leading `-`.
@@ -25,12 +25,12 @@ impl ReplyError {
         Self(Cow::Borrowed(text))
     }
 
-    /// Whether it sends the client of a cluster to another node, or tells it to try again.
+    /// Whether the error is a cluster redirect or a request to retry.
     pub fn is_redirection(&self) -> bool {
         matches!(self.code(), "MOVED" | "ASK" | "TRYAGAIN" | "CROSSSLOT" | "CLUSTERDOWN")
     }
 
-    /// The first word: what INFO errorstats counts.
+    /// The error code (first word), as counted by INFO errorstats.
     pub fn code(&self) -> &str {
         self.0.split(' ').next().unwrap_or_default()
     }

@@ -1,7 +1,7 @@
-//! A command's row: everything that is known of it without running it.
+//! Command specs: the static metadata of a command.
 //!
-//! Rows are `const` Rust beside their handlers, built by chained methods so that each shows only what
-//! differs from the default:
+//! Specs are constants next to their handlers, built by chained methods so that each shows only
+//! what differs from the default:
 //!
 //! ```text
 //! CommandSpec::new("get", 2, Flags::READONLY.union(Flags::FAST), Group::String, get)
@@ -17,7 +17,7 @@ use crate::ctx::Ctx;
 use crate::outcome::Result;
 
 bitflags! {
-    /// What a command does and where it is allowed.
+    /// A command's properties and the contexts in which it may run.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Flags: u32 {
         /// May change data.
@@ -30,7 +30,7 @@ bitflags! {
         const ADMIN = 1 << 3;
         /// Belongs to publish/subscribe.
         const PUBSUB = 1 << 4;
-        /// Not from scripts.
+        /// Not allowed in scripts.
         const NOSCRIPT = 1 << 5;
         /// May block the client.
         const BLOCKING = 1 << 6;
@@ -50,13 +50,13 @@ bitflags! {
         const NO_AUTH = 1 << 13;
         /// Reads, but may write.
         const MAY_REPLICATE = 1 << 14;
-        /// Not inside MULTI.
+        /// Not allowed inside MULTI.
         const NO_MULTI = 1 << 15;
-        /// Its keys are not at fixed places.
+        /// Key positions depend on the arguments.
         const MOVABLEKEYS = 1 << 16;
         /// Allowed while a script runs too long.
         const ALLOW_BUSY = 1 << 17;
-        /// Not while loading asynchronously.
+        /// Not allowed during asynchronous loading.
         const NO_ASYNC_LOADING = 1 << 18;
         /// May run without any key.
         const NO_MANDATORY_KEYS = 1 << 19;
@@ -131,7 +131,7 @@ bitflags! {
 }
 
 bitflags! {
-    /// What a command does with the keys of one specification.
+    /// The kind of access to the keys of one key spec.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct KeyFlags: u16 {
         /// Reads the value.
@@ -142,9 +142,9 @@ bitflags! {
         const OW = 1 << 2;
         /// Removes.
         const RM = 1 << 3;
-        /// Gives data of the value to the client.
+        /// Returns data from the value to the client.
         const ACCESS = 1 << 4;
-        /// Changes data of the value by what it holds.
+        /// Updates the value based on its current content.
         const UPDATE = 1 << 5;
         /// Adds data.
         const INSERT = 1 << 6;
@@ -223,16 +223,16 @@ impl Group {
     }
 }
 
-/// Where the search for keys begins.
+/// The start of a key spec's search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Begin {
     /// At this argument; the command's name is 0.
     Index(i32),
-    /// After this word, looked for from an argument on (negative: backwards from the end).
+    /// After this keyword, searched from the given index (negative: backwards from the end).
     Keyword(&'static str, i32),
 }
 
-/// How keys are found from where the search begins.
+/// The rule for finding keys from the search start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Find {
     /// From the first to `last` (relative; -1 is the last argument) by `step`; `limit` > 1 stops after
@@ -245,11 +245,11 @@ pub enum Find {
         /// 0 or 1: no limit; 2: the first half; and so on.
         limit: i32,
     },
-    /// A number of keys stands at `count`, the first key at `first`, both relative.
+    /// The key count is at `count` and the first key at `first`, both relative to the search start.
     Count {
-        /// Where the number stands.
+        /// Relative index of the key count.
         count: i32,
-        /// Where the first key stands.
+        /// Relative index of the first key.
         first: i32,
         /// Arguments from key to key.
         step: i32,
@@ -259,11 +259,11 @@ pub enum Find {
 /// One key specification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeySpec {
-    /// Where the search begins.
+    /// The start of the search.
     pub begin: Begin,
-    /// How keys follow.
+    /// The rule for finding keys from the start.
     pub find: Find,
-    /// What is done with them.
+    /// The kind of access to the keys.
     pub flags: KeyFlags,
 }
 
@@ -278,7 +278,7 @@ impl KeySpec {
         Self { begin: Begin::Index(index), find: Find::Range { last, step, limit: 0 }, flags }
     }
 
-    /// A number of keys at argument `index`, and the keys behind it.
+    /// A key count at argument `index`, followed by the keys.
     pub const fn counted(index: i32, flags: KeyFlags) -> Self {
         let find = Find::Count { count: 0, first: 1, step: 1 };
         Self { begin: Begin::Index(index), find, flags }
@@ -288,35 +288,35 @@ impl KeySpec {
 /// A handler: reads its arguments, acts on the data, writes its reply.
 pub type Handler = fn(&mut Ctx<'_>) -> Result;
 
-/// A command's row.
+/// A command's metadata and handler.
 #[derive(Clone, Copy)]
 pub struct CommandSpec {
-    /// Lower case; of a subcommand its own word only.
+    /// The lowercase name. For a subcommand, excludes the container's name.
     pub name: &'static str,
-    /// Arguments with the name; negative: at least so many.
+    /// Argument count including the name. A negative value is a minimum.
     pub arity: i32,
-    /// What it does.
+    /// The command flags.
     pub flags: Flags,
-    /// Its group.
+    /// The group in COMMAND DOCS.
     pub group: Group,
     /// ACL categories besides those that follow from flags and group.
     pub extra: Categories,
-    /// Where its keys are.
+    /// The key specs.
     pub keys: &'static [KeySpec],
     /// The argument that names the element of a collection that the command looks up first; 0: none.
     /// Only for prefetching.
     pub element: u8,
-    /// What runs it; a session command's runs in the engine instead.
+    /// The handler. Session commands run in the engine instead.
     pub handler: Handler,
-    /// Version of Redis (or Valkey) that brought it.
+    /// The Redis or Valkey version that introduced the command.
     pub since: &'static str,
-    /// One sentence.
+    /// A one-sentence description.
     pub summary: &'static str,
     /// Time complexity.
     pub complexity: &'static str,
     /// Arguments in the usual notation: `key [NX | XX] value [value ...]`.
     pub syntax: &'static str,
-    /// Version since which it is discouraged, and what to use.
+    /// The version that deprecated the command, and its replacement.
     pub deprecated: Option<(&'static str, &'static str)>,
     /// Hints to proxies and clients.
     pub tips: &'static [&'static str],
@@ -331,7 +331,7 @@ impl std::fmt::Debug for CommandSpec {
 }
 
 impl CommandSpec {
-    /// A row with what every command has.
+    /// Creates a spec with the required fields.
     pub const fn new(
         name: &'static str,
         arity: i32,
@@ -358,19 +358,19 @@ impl CommandSpec {
         }
     }
 
-    /// Where its keys are.
+    /// Sets the key specs.
     pub const fn keys(mut self, keys: &'static [KeySpec]) -> Self {
         self.keys = keys;
         self
     }
 
-    /// Which argument names the element that is looked up first.
+    /// Sets the argument whose element is prefetched.
     pub const fn element(mut self, at: u8) -> Self {
         self.element = at;
         self
     }
 
-    /// What COMMAND DOCS says.
+    /// Sets the documentation for COMMAND DOCS.
     pub const fn docs(
         mut self,
         since: &'static str,
@@ -391,7 +391,7 @@ impl CommandSpec {
         self
     }
 
-    /// Discouraged since a version, in favour of something.
+    /// Marks the command as deprecated and names its replacement.
     pub const fn deprecated(mut self, since: &'static str, instead: &'static str) -> Self {
         self.deprecated = Some((since, instead));
         self
@@ -409,7 +409,7 @@ impl CommandSpec {
         self
     }
 
-    /// Whether `count` arguments, the name included, are right.
+    /// Whether `count` arguments, including the name, satisfy the arity.
     #[inline]
     pub fn accepts(&self, count: usize) -> bool {
         if self.arity >= 0 { count == self.arity as usize } else { count >= -self.arity as usize }
@@ -457,7 +457,7 @@ impl CommandSpec {
         }
     }
 
-    /// The category of a type that is a module elsewhere: what stands before the point of its name.
+    /// The ACL category of a module-type command, from its name's prefix before the dot.
     fn module_category(&self) -> Categories {
         match self.name.split_once('.') {
             Some(("bf", _)) => Categories::BLOOM,
