@@ -6,8 +6,8 @@ pub type Millis = i64;
 /// Microseconds: of an unspecified monotonic clock, or a duration.
 pub type Micros = u64;
 
-/// What a command knows of time. Sampled once for a command, script or transaction, so that all
-/// of it sees one moment (a key cannot expire half way through).
+/// A command's view of the time. Sampled once for a command, script or transaction, so that all of
+/// it sees one moment (a key cannot expire half way through).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
     /// Wall clock in milliseconds since the Unix epoch.

@@ -1,9 +1,8 @@
 //! `compat`: the server whose version is reported, and whose behaviour is followed where they differ.
 //!
-//! What can be called does not depend on it: commands that came later than the server it names are there
-//! all the same.
+//! The command set does not depend on it: newer commands are always available.
 
-/// A server to be taken for.
+/// The server to emulate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Compat {
     /// Redis 7.0: small lists are named quicklist, small sets hashtable.
@@ -17,7 +16,7 @@ pub enum Compat {
 }
 
 impl Compat {
-    /// From the number of the directive's choice.
+    /// Converts the directive's enum index.
     pub fn of(number: i64) -> Self {
         match number {
             0 => Self::Redis70,
@@ -36,7 +35,7 @@ impl Compat {
         }
     }
 
-    /// The name under which a file says who wrote it.
+    /// The RDB aux field that holds the writer's version.
     pub fn version_fact(self) -> &'static str {
         match self {
             Self::Valkey9 => "valkey-ver",

@@ -1,10 +1,11 @@
-//! A place where a thread lays down what it owns while it is busy, for another thread to take over.
+//! A hand-off slot: a thread parks a value here while it is busy, so that another thread can take
+//! it over.
 //!
-//! The owner lays the thing down, works on something else, and takes it back. Meanwhile another thread may take it. The
-//! owner then learns that it has lost the thing, and the other is the owner. Each owner holds a number; the desk knows the
-//! present one's.
+//! The owner parks the value, does other work, and reclaims it. If another thread took it
+//! meanwhile, that thread is the new owner and the reclaim fails. Each owner has an ID, and the
+//! slot records the current one.
 //!
-//! Invariant: the thing is with its owner or on the desk, and whoever holds it in its hands is the only one.
+//! Invariant: the value is either in the slot or held by exactly one thread, its owner.
 
 #[cfg(feature = "shuttle")]
 use shuttle::sync::{Mutex, MutexGuard};
@@ -13,7 +14,8 @@ use std::sync::{Mutex, MutexGuard};
 
 use std::sync::PoisonError;
 
-/// See the module's head. `T`'s default is what a thread holds that has nothing.
+/// A slot in which an owner parks a value for a possible takeover. `T::default()` is the empty
+/// placeholder.
 #[derive(Debug, Default)]
 pub struct Desk<T>(Mutex<State<T>>);
 
@@ -22,12 +24,12 @@ struct State<T> {
     /// `T`'s default unless `is_laid`.
     thing: T,
     is_laid: bool,
-    /// Times that it was laid down.
+    /// Number of times the value was parked.
     runs: u64,
     owner: u64,
 }
 
-/// Number of an owner of the thing.
+/// The ID of a parked value's owner.
 pub type Owner = u64;
 
 impl<T> Desk<T> {
@@ -35,7 +37,7 @@ impl<T> Desk<T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lays the thing down. `thing` is what a thread holds that has nothing, afterwards.
+    /// Parks the value, leaving the placeholder in `thing`.
     #[inline]
     pub fn lay_down(&self, thing: &mut T) {
         let mut state = self.lock();
@@ -44,7 +46,7 @@ impl<T> Desk<T> {
         state.runs += 1;
     }
 
-    /// Takes the thing back; false when it has another owner by now, and `thing` stays as it was.
+    /// Reclaims the value. Returns false, leaving `thing` unchanged, if it was taken over.
     #[inline]
     pub fn take_back(&self, thing: &mut T, owner: Owner) -> bool {
         let mut state = self.lock();
@@ -56,13 +58,13 @@ impl<T> Desk<T> {
         true
     }
 
-    /// How often the thing was laid down so far, and whether it lies here.
+    /// The park count, and whether the value is currently parked.
     pub fn look(&self) -> (u64, bool) {
         let state = self.lock();
         (state.runs, state.is_laid)
     }
 
-    /// Takes the thing over, if it still lies here since it was laid down for the `run`th time. The new owner's number.
+    /// Takes over the value if it is still parked for run number `run`. Returns the new owner ID.
     pub fn take_over(&self, thing: &mut T, run: u64) -> Option<Owner> {
         let mut state = self.lock();
         if !state.is_laid || state.runs != run {

@@ -7,39 +7,40 @@
 //! | `[abc]`, `[a-z]`, `[^...]` | one byte of the class, or outside it; `\` takes the next byte as it is |
 //! | `\x` | the byte `x`; a backslash at the end is itself |
 //!
-//! Peculiarities of the peers that are kept: a class that is not closed ends with the pattern;
-//! `[]` matches nothing and `[^]` anything; a range may be given backwards and may swallow the
-//! bracket (`[a-]` is an unclosed class from `]` to `a`); a byte escaped inside a class ignores
-//! the case option; the empty text is matched by the empty pattern only, not by `*`.
+//! Redis quirks that are preserved: a class that is not closed ends with the pattern; `[]` matches
+//! nothing and `[^]` anything; a range may be given backwards and may swallow the bracket (`[a-]`
+//! is an unclosed class from `]` to `a`); a byte escaped inside a class ignores the case option;
+//! the empty text is matched by the empty pattern only, not by `*`.
 //!
-//! The idea: of all stars only the last one passed need be retried, since an earlier one that
-//! takes more bytes can only leave less for the rest. Two positions are remembered, there is no
-//! recursion. Literals behind a star are searched for: the first with `memchr`, a long row of them as a whole, in
-//! linear time. Cost: O(text * pattern) at worst, and only where a long part of the pattern has `?` or classes.
+//! The idea: of all stars only the last one passed need be retried, since an earlier one that takes
+//! more bytes can only leave less for the rest. Two positions are remembered, there is no
+//! recursion. Literals after a star are searched for: the first with `memchr`, a long run of them
+//! as a whole, in linear time. Cost: O(text * pattern) at worst, and only where a long part of the
+//! pattern has `?` or classes.
 //!
 //! Source: behaviour of redis-server 7.0.15 (7.2 is the same).
 
-/// Whether upper and lower case (ASCII) differ.
+/// ASCII case sensitivity of a match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Case {
-    /// They differ.
+    /// Case-sensitive.
     Sensitive,
-    /// They do not.
+    /// Case-insensitive.
     Ignored,
 }
 
-/// Literals behind a star are searched for as a whole if there are more than this. Building a searcher costs more than
-/// it saves for fewer.
+/// Literal runs after a star that are longer than this use a substring search. Building a searcher
+/// costs more than it saves for fewer.
 const LONG: usize = 64;
 
 /// The last star that was passed.
 #[derive(Clone, Copy)]
 struct Star {
-    /// Index behind it in the pattern.
+    /// Pattern index after the star.
     behind: usize,
     /// Text position from which the rest was last tried.
     tried: usize,
-    /// Literals that follow it, or 0 if they are few.
+    /// Length of the literal run after the star, or 0 if it is short.
     literals: usize,
 }
 
@@ -66,7 +67,7 @@ pub fn matches(pattern: &[u8], text: &[u8], case: Case) -> bool {
             continue;
         }
         match text.get(t) {
-            // The star test above has passed over the stars behind.
+            // Trailing stars were already skipped above.
             None => return p == pattern.len(),
             Some(&byte) => {
                 if let Some(next) = step(pattern, p, byte, case) {
@@ -127,8 +128,8 @@ fn next_candidate(first: u8, text: &[u8], from: usize, case: Case) -> Option<usi
     memchr::memchr(first, rest).map(|found| from + found)
 }
 
-/// Matches one byte against the pattern element at `p`, which is not a star: the index behind the
-/// element.
+/// Matches one byte against the pattern element at `p`, which is not a star. Returns the index
+/// after the element.
 fn step(pattern: &[u8], p: usize, byte: u8, case: Case) -> Option<usize> {
     match *pattern.get(p)? {
         b'?' => Some(p + 1),
@@ -152,7 +153,7 @@ fn fold(byte: u8, case: Case) -> u8 {
     }
 }
 
-/// Reads the class whose content begins at `p`: whether `byte` is in it, and the index behind.
+/// Parses the class at `p`. Returns whether it contains `byte`, and the index after it.
 fn class(pattern: &[u8], mut p: usize, byte: u8, case: Case) -> (bool, usize) {
     let negated = pattern.get(p) == Some(&b'^');
     p += usize::from(negated);
@@ -282,7 +283,7 @@ mod tests {
     }
 
     proptest! {
-        /// Between two stars, as long a row of literals as is searched for as a whole.
+        /// A literal run between two stars that is long enough for the substring search.
         #[test]
         fn long_literals_are_found_where_they_are(
             text in "[ab]{60,90}(ab){0,40}",

@@ -1,4 +1,4 @@
-//! The one hasher: rapidhash with a secret of this process, so that a client that chooses keys
+//! The hash function: rapidhash with a secret of this process, so that a client that chooses keys
 //! cannot choose their buckets.
 //!
 //! rapidhash is "minimally" resistant to chosen-key attacks: enough against a client that cannot

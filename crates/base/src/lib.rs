@@ -1,4 +1,4 @@
-//! Leaf helpers: the pieces that every other crate stands on, without I/O and without a clock.
+//! Low-level helpers for all other crates, without I/O or clocks.
 
 pub mod clock;
 pub mod compat;

@@ -1,7 +1,7 @@
-//! How long threads slept for a shard's lock, as a histogram of the whole process.
+//! A process-wide histogram of the time that threads sleep on shard locks.
 //!
-//! Waits that end while the waiter still looks (some microseconds) are not counted: nobody notices them, and reading
-//! a clock would make them longer. A wait is told apart when the lock was held by the walker of a snapshot.
+//! Waits that end while spinning are not counted: they are negligible, and reading a clock would
+//! lengthen them. Waits caused by the snapshot thread are counted separately.
 
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Buckets: bucket n counts waits of less than 2^n microseconds that no earlier one counts; the last takes all others.
 const BUCKETS: usize = 24;
 
-/// Waits of one kind.
+/// A histogram of lock waits.
 #[derive(Debug)]
 pub struct Waits([AtomicU64; BUCKETS]);
 
@@ -23,13 +23,13 @@ impl Waits {
         Self([const { AtomicU64::new(0) }; BUCKETS])
     }
 
-    /// Counts a wait of so many microseconds.
+    /// Records a wait of `us` microseconds.
     pub fn count(&self, us: u64) {
         let bucket = (u64::BITS - us.leading_zeros()) as usize;
         self.0[bucket.min(BUCKETS - 1)].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Forgets all waits.
+    /// Resets the histogram.
     pub fn reset(&self) {
         self.0.iter().for_each(|count| count.store(0, Ordering::Relaxed));
     }

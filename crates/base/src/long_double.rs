@@ -10,8 +10,8 @@
 //!
 //! Every operation is exact and then rounded once to 64 bits, to nearest with ties to even, as the
 //! x87 does. Numbers as people write them (up to 19 digits and 27 decimals) go through 128-bit
-//! integers without allocation; others through big integers, whose size is bounded by
-//! [`TEXT_MAX`] and the exponent range: at worst some 400 words and about 100 us.
+//! integers without allocation; others through big integers, whose size is bounded by [`TEXT_MAX`]
+//! and the exponent range: at worst some 400 words.
 //!
 //! Invariants: a finite value is normalised, its top bit set, unless it is zero or subnormal.
 //! Failure: a text that is no number, that overflows, or that rounds to zero without being zero,
@@ -105,8 +105,8 @@ impl LongDouble {
         let exact_part = if self.negative == other.negative {
             large + little
         } else {
-            // What was cut off below makes the true difference smaller: borrow one unit, so that
-            // the rest is again a positive something below the last bit.
+            // The truncated bits make the true difference smaller. Borrow one unit, so that the
+            // remainder is positive again.
             large - little - u128::from(inexact)
         };
         if exact_part == 0 && !inexact {
@@ -254,7 +254,7 @@ impl Magnitude {
         Magnitude::Finite { mantissa: rounded as u64, exponent: exponent as i32 }
     }
 
-    /// Refuses what a number other than zero and infinity must not have become.
+    /// Rejects a finite nonzero number that overflowed or underflowed to zero.
     fn in_range(self) -> Option<Magnitude> {
         (self != ZERO && self != Magnitude::Infinite).then_some(self)
     }

@@ -8,34 +8,32 @@
 //! 111ooooo nnnnnnnn oooooooo   copy n + 9 bytes from o + 1 bytes back
 //! ```
 //!
-//! A copy may overlap what it makes. Compression looks for three equal bytes through a table of
-//! positions by the hash of three bytes; the table's size follows the input's, so that a string of 200
-//! bytes does not pay for clearing 64 KB. Short strings have a way of their own. Where nothing repeats, steps
-//! grow, which keeps random data cheap.
+//! A copy may overlap its own output. Compression looks for three equal bytes through a table of
+//! positions by the hash of three bytes; the table's size follows the input's, so that a string of
+//! 200 bytes does not pay for clearing 64 KB. Short strings have a separate fast path. Where
+//! nothing repeats, steps grow, which keeps random data cheap.
 //!
-//! Costs: O(n) both ways; about 600 MB/s each way for text (2-vCPU AMD EPYC), and 70 ns for 32 bytes, worth it or
-//! not (2-vCPU Intel Xeon, 2.0 GHz). Failure: [`compress`]
-//! says that the result is not small enough; [`expand`] answers `None` for anything that is not a
-//! compressed form of exactly as many bytes as was said, and never allocates more than 88 times its
-//! input.
+//! Cost: O(n) both ways. Failure: [`compress`] says that the result is not small enough; [`expand`]
+//! answers `None` for anything that is not a compressed form of exactly as many bytes as was said,
+//! and never allocates more than 88 times its input.
 //!
 //! Source: the format as described in liblzf's documentation.
 
 use std::ops::Range;
 
-/// Longest string that is short: its positions take seven bits.
+/// Maximum length for the short-string path, whose positions take seven bits.
 const SHORT_MAX: usize = 128;
-/// Most bytes as they are in one run.
+/// Maximum literal bytes per run.
 const LITERALS_MAX: usize = 32;
 /// Fewest bytes that are worth a copy.
 const COPY_MIN: usize = 3;
 /// Most bytes of one copy.
 const COPY_MAX: usize = 264;
-/// How far back a copy reaches.
+/// Maximum back-reference distance.
 const DISTANCE_MAX: usize = 1 << 13;
 /// Bytes that one compressed byte can stand for: a copy of 264 takes three.
 const EXPANSION_MAX: usize = COPY_MAX / 3;
-/// After so many bytes without a copy, steps grow by one.
+/// The search step grows by one for every 2^`PATIENCE_BITS` bytes without a match.
 const PATIENCE_BITS: u32 = 7;
 
 /// Appends the compressed form of `input` to `out`, if that takes at most `limit` bytes; else false, and
@@ -66,14 +64,14 @@ fn three(bytes: &[u8], at: usize) -> Option<u32> {
     Some(u32::from_le_bytes([a, b, c, 0]))
 }
 
-/// A short string, and room behind it.
+/// A short string followed by padding.
 type Roomy = [u8; SHORT_MAX + LITERALS_MAX];
 
 /// Compresses a string of up to [`SHORT_MAX`] bytes: there are many of them in a snapshot.
 ///
-/// It lies in an array that is longer than it has to be, so that bytes are read and written some at a time whatever their
-/// number, and positions take a byte each: the table is a line of the cache. A repeat has four bytes at least, for one of
-/// three gains nothing when it stands between literals.
+/// The input is copied to a padded array, so that reads and writes can use fixed sizes. Positions
+/// take one byte, so the table is one cache line. Matches need at least four bytes, because three
+/// gain nothing between literals.
 fn compress_short(input: &[u8], out: &mut Vec<u8>, limit: usize) -> bool {
     let mut text: Roomy = [0; _];
     text[..input.len()].copy_from_slice(input);
@@ -82,7 +80,7 @@ fn compress_short(input: &[u8], out: &mut Vec<u8>, limit: usize) -> bool {
         u32::from_le_bytes([text[at], text[at + 1], text[at + 2], text[at + 3]])
     };
     let slot = |four: u32| (four.wrapping_mul(0x9E37_79B1) >> 26) as usize;
-    // Where four bytes were seen last. At first, everything was at the start: that is as good a guess as any.
+    // Last position of each four-byte hash. Zero is a harmless initial guess.
     let mut seen = [0_u8; 64];
     let end = out.len() + limit;
     let (mut at, mut copied) = (1, 0);
@@ -106,7 +104,7 @@ fn compress_short(input: &[u8], out: &mut Vec<u8>, limit: usize) -> bool {
     push_short(&text, copied..input.len(), out, end) && out.len() <= end
 }
 
-/// Bytes from `a` on that are the same as those from `b` on; maybe some that are behind the text's end.
+/// Length of the common prefix at `a` and `b`. May extend into the padding.
 #[inline]
 fn equal(text: &Roomy, a: usize, b: usize) -> usize {
     let eight = |at: usize| text[at..].first_chunk().map_or(0, |eight| u64::from_le_bytes(*eight));
@@ -119,7 +117,7 @@ fn equal(text: &Roomy, a: usize, b: usize) -> usize {
     SHORT_MAX - b
 }
 
-/// Appends bytes of a short string as they are; false when `out` would be longer than `end`.
+/// Appends literals of a short string. Returns false if `out` would exceed `end`.
 #[inline]
 fn push_short(text: &Roomy, range: Range<usize>, out: &mut Vec<u8>, end: usize) -> bool {
     for start in range.clone().step_by(LITERALS_MAX) {
@@ -129,7 +127,7 @@ fn push_short(text: &Roomy, range: Range<usize>, out: &mut Vec<u8>, end: usize) 
         }
         out.push(len as u8 - 1);
         let to = out.len() + len;
-        // So many that the number is known when this is compiled.
+        // Copy a constant length, which compiles to fixed-size moves.
         out.extend_from_slice(&text[start..][..LITERALS_MAX]);
         out.truncate(to);
     }
@@ -192,7 +190,7 @@ fn push_copy(offset: usize, len: usize, out: &mut Vec<u8>) {
     }
 }
 
-/// The `len` bytes whose compressed form `input` is; none when it is no such form.
+/// Decompresses `input` to exactly `len` bytes; `None` if it is invalid.
 pub fn expand(input: &[u8], len: usize) -> Option<Vec<u8>> {
     if len > input.len().saturating_mul(EXPANSION_MAX) {
         return None;
@@ -232,7 +230,7 @@ fn copy_back(out: &mut Vec<u8>, distance: usize, count: usize, len: usize) -> Op
     }
     let mut left = count;
     while left > 0 {
-        // What is there already repeats from `from` on.
+        // An overlapping copy repeats the output from `from` on.
         let part = left.min(out.len() - from);
         out.extend_from_within(from..from + part);
         left -= part;
@@ -273,7 +271,7 @@ mod tests {
         assert_eq!(both_ways(b""), None);
     }
 
-    /// What redis-server 7.0.15 made of a hundred times `a`, in a DUMP payload.
+    /// Decompresses a hundred `a`s from a DUMP payload of redis-server 7.0.15.
     #[test]
     fn expands_what_a_peer_wrote() {
         let bytes = [0x01, 0x61, 0x61, 0xE0, 0x57, 0x00, 0x01, 0x61, 0x61];

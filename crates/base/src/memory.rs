@@ -78,7 +78,7 @@ pub const fn class(size: usize) -> usize {
     size.next_multiple_of(1 << step)
 }
 
-/// Bytes in use, over all threads. O(slots), about 0.1 us.
+/// Bytes in use, over all threads. O(slots).
 pub fn used() -> usize {
     let taken = NEXT.load(Ordering::Relaxed).min(SLOTS - 1);
     let mut sum = COUNTERS[SLOTS - 1].0.load(Ordering::Relaxed);
@@ -100,7 +100,7 @@ pub fn peak() -> usize {
     PEAK.load(Ordering::Relaxed).max(0) as usize
 }
 
-/// Forgets the peak (CONFIG RESETSTAT).
+/// Resets the peak (CONFIG RESETSTAT).
 pub fn reset_peak() {
     PEAK.store(used() as i64, Ordering::Relaxed);
 }

@@ -14,11 +14,11 @@
 //! Every function is linear in the text and allocates nothing. Source: behaviour of redis-server
 //! 7.0.15 and 8.0, Valkey 9.1 (the doubles layout is that of 7.2 and later).
 
-/// Room that the longest text of an `i64` or `u64` takes: `-9223372036854775808`.
+/// Length of the longest `i64` or `u64` text: `-9223372036854775808`.
 pub const I64_TEXT_MAX: usize = 20;
 
-/// Room for any text that [`format_f64`] makes. The longest is 25 bytes: sign, 17 digits, point,
-/// and `e-308`, or sign and 24 digits; 32 leaves the compiler a round number.
+/// Buffer size for any text that [`format_f64`] makes. The longest is 25 bytes: sign, 17 digits,
+/// point, and `e-308`, or sign and 24 digits; 32 leaves the compiler a round number.
 pub const F64_TEXT_MAX: usize = 32;
 
 /// Reads a canonical decimal `i64`: an optional `-`, then digits without leading zero. No plus, no
@@ -442,7 +442,7 @@ mod tests {
         assert_eq!(parse_u64(b"-1"), None);
     }
 
-    /// What redis-server 7.0.15 takes as a score.
+    /// The scores that redis-server 7.0.15 accepts.
     #[test]
     fn doubles_in() {
         for (text, value) in [

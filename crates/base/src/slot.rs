@@ -1,7 +1,7 @@
 //! The cluster's hash slot of a key, and hashes that begin with it.
 //!
-//! In cluster mode the hash of a key carries its slot, so that all keys of a slot lie in one shard and in one stretch of
-//! its table:
+//! In cluster mode the hash of a key carries its slot, so that all keys of a slot are in one shard
+//! and in one contiguous range of its table:
 //!
 //! | bits | single server | cluster |
 //! |---|---|---|
@@ -14,8 +14,8 @@
 //!
 //! Which of the two applies is decided once, by the first server of a process ([`choose`]), before it has keys.
 //!
-//! Source: cluster specification at redis.io: CRC16 (XMODEM) modulo 16384, of what stands between the first `{` and the
-//! next `}` if that is not empty.
+//! Source: cluster specification at redis.io: CRC16 (XMODEM) modulo 16384, of the text between the
+//! first `{` and the next `}` if that is not empty.
 
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -89,7 +89,7 @@ fn with_slot(hash: u64, slot: u16, shard_bits: u32) -> u64 {
         | (slot >> shard_bits).reverse_bits() & top
 }
 
-/// The place of a key's slot among those of its shard, by the key's hash; none on a single server.
+/// The index of a key's slot among its shard's slots; `None` outside cluster mode.
 #[inline]
 pub fn place_in_shard(hash: u64) -> Option<usize> {
     let bits = shard_bits()?;
@@ -97,7 +97,7 @@ pub fn place_in_shard(hash: u64) -> Option<usize> {
     Some((slot >> bits) as usize)
 }
 
-/// The slot at a place among those of a shard, which a hash of that shard names.
+/// The slot at index `place` in the shard that `hash` maps to.
 pub fn slot_at(place: usize, hash: u64) -> u16 {
     let bits = shard_bits().unwrap_or_default();
     (place << bits) as u16 | (hash & ((1 << bits) - 1)) as u16
@@ -106,9 +106,9 @@ pub fn slot_at(place: usize, hash: u64) -> u16 {
 /// The part of a shard's table that holds the keys of a slot, in cluster mode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stretch {
-    /// A hash of the same shard.
+    /// Any hash that maps to the slot's shard.
     pub hash: u64,
-    /// The upper 32 bits of their hashes.
+    /// Range of the upper 32 hash bits of the slot's keys.
     pub prefixes: RangeInclusive<u32>,
 }
 

@@ -1,8 +1,8 @@
-//! The lock of a shard: one word, taken by one locked instruction and let go by a plain store.
+//! The shard lock: one word, acquired with one atomic instruction and released with a plain store.
 //!
-//! A command takes and lets go its shards' locks, and so does each of its two prefetches, so that a locked
-//! instruction less in each pair is a part of every request. A lock that lets go by a plain store cannot learn in the
-//! same step whether somebody sleeps on it; this one looks first:
+//! A command and each of its two prefetch steps lock and unlock its shards, so saving one atomic
+//! instruction per pair speeds up every request. A plain store cannot also detect sleeping waiters,
+//! so unlock reads the word first:
 //!
 //! ```text
 //! word      HELD:1  AWAITED:1  WALKS:1        all zero: FREE
@@ -10,16 +10,18 @@
 //! unlock    not AWAITED: store FREE        AWAITED: store FREE, wake one
 //! ```
 //!
-//! A waiter that marks the word between the holder's look and its store is overlooked. It then sleeps until its time
-//! is up, half a millisecond, and tries again: mutual exclusion never hangs on the mark, only how soon a sleeper wakes. The window
-//! is two adjacent instructions wide, and the waiter has to enter the kernel before it closes to fall asleep in it.
+//! A waiter that sets AWAITED between the holder's load and store misses its wake-up. It then
+//! retries after a timeout of half a millisecond. The flag affects only wake-up latency, never
+//! mutual exclusion. The window is two adjacent instructions, and the waiter must enter the kernel
+//! within it to miss the wake-up.
 //!
-//! A thread that sleeps may get a processor back after milliseconds on a busy machine. So a waiter spins for longer than
-//! small commands and the snapshot thread hold a lock. It then sleeps mostly for a holder that was preempted. Sleeps are
-//! counted ([`crate::lock_waits`]), those for the snapshot thread apart.
+//! A thread that sleeps may get a processor back after milliseconds on a busy machine. So a waiter
+//! spins for longer than small commands and the snapshot thread hold a lock. It then sleeps mostly
+//! for a holder that was preempted. Sleeps are counted ([`crate::lock_waits`]), those for the
+//! snapshot thread separately.
 //!
-//! Invariants: the word is FREE if and only if nobody holds the lock; only the holder makes it FREE. There is no
-//! fairness and no poisoning.
+//! Invariants: the word is FREE if and only if no thread holds the lock; only the holder makes it
+//! FREE. There is no fairness and no poisoning.
 
 #[cfg(feature = "shuttle")]
 use shuttle::sync::atomic::{AtomicU32, Ordering};
@@ -32,21 +34,21 @@ use crate::lock_waits;
 
 const FREE: u32 = 0;
 const HELD: u32 = 1;
-/// Somebody sleeps or is about to.
+/// A waiter is asleep or about to sleep.
 const AWAITED: u32 = 2;
 /// Held by the walker of a snapshot.
 const WALKS: u32 = 4;
-/// Looks at a held lock before sleep: 0.1 to 0.2 ms.
+/// Spin iterations before a waiter sleeps.
 const SPINS: u32 = if cfg!(feature = "shuttle") { 1 } else { 4000 };
 /// Longest sleep between two tries, in nanoseconds.
 #[cfg(not(feature = "shuttle"))]
 const NAP: i64 = 500_000;
 
-/// See the module's head.
+/// A one-word raw mutex that spins, then sleeps on a futex.
 #[derive(Debug)]
 pub struct WordLock(AtomicU32);
 
-/// What it guards is reachable only while it is held.
+/// A mutex based on [`WordLock`].
 pub type Mutex<T> = lock_api::Mutex<WordLock, T>;
 /// See [`Mutex`].
 pub type MutexGuard<'a, T> = lock_api::MutexGuard<'a, WordLock, T>;
@@ -54,7 +56,8 @@ pub type MutexGuard<'a, T> = lock_api::MutexGuard<'a, WordLock, T>;
 /// Locks as [`lock_api::Mutex::lock`] does, for the walker of a snapshot.
 pub fn lock_walking<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     let guard = mutex.lock();
-    // SAFETY: a mark is added to the word of a lock that this thread holds, which neither takes it nor lets it go.
+    // SAFETY: this only sets a flag in a lock that this thread holds; it neither acquires nor
+    // releases it.
     unsafe { mutex.raw() }.0.fetch_or(WALKS, Ordering::Relaxed);
     guard
 }
@@ -97,7 +100,7 @@ impl WordLock {
     #[cold]
     fn wait(&self) {
         for _ in 0..SPINS {
-            // A look does not take the line away from the holder, as a try would.
+            // Unlike a try-lock, a load does not steal the cache line from the holder.
             if !self.is_locked() && self.try_lock() {
                 return;
             }
@@ -105,7 +108,8 @@ impl WordLock {
         }
         let (mut began_us, mut for_walker) = (None, false);
         loop {
-            // Marked AWAITED although this thread may be the last to wait: the price is one wake-up in vain.
+            // Marked AWAITED although this thread may be the last to wait: the price is one
+            // needless wake-up.
             let was = self.0.fetch_or(HELD | AWAITED, Ordering::Acquire);
             if was == FREE {
                 break;
@@ -144,17 +148,17 @@ fn now_us() -> Option<u64> {
 fn sleep_on(word: &AtomicU32, was: u32) {
     use rustix::thread::futex::{Flags, Timespec, wait};
     let nap = Timespec { tv_sec: 0, tv_nsec: NAP };
-    // Whether the word has changed, the time is up, or a signal came: the caller looks again.
+    // The caller retries on any outcome: changed word, timeout or signal.
     let _ = wait(word, Flags::PRIVATE, was, Some(&nap));
 }
 
 #[cfg(all(target_os = "linux", not(any(miri, feature = "shuttle"))))]
 fn wake_one(word: &AtomicU32) {
-    // A call that cannot wake leaves the sleeper to its nap.
+    // If the wake-up fails, the sleeper's timeout covers it.
     let _ = rustix::thread::futex::wake(word, rustix::thread::futex::Flags::PRIVATE, 1);
 }
 
-/// A sleep of which nobody can wake the sleeper: all that mutual exclusion may hang on.
+/// Models a sleep without any wake-up, because mutual exclusion must not depend on one.
 #[cfg(any(not(target_os = "linux"), miri, feature = "shuttle"))]
 fn sleep_on(_: &AtomicU32, _: u32) {
     #[cfg(feature = "shuttle")]
@@ -175,7 +179,7 @@ mod tests {
     #[test]
     fn one_at_a_time() {
         let rounds = if cfg!(miri) { 50 } else { 200_000 };
-        // Two words that only agree between holders.
+        // The two values differ only while the lock is held.
         let pair = Mutex::new((0u64, 0u64));
         thread::scope(|scope| {
             for _ in 0..4 {
@@ -201,7 +205,7 @@ mod tests {
                 scope.spawn(|| {
                     for _ in 0..rounds {
                         let mut count = count.lock();
-                        // Longer than anybody spins, so that the others are asleep by then.
+                        // Hold the lock longer than the spin, so that the other threads sleep.
                         thread::sleep(Duration::from_millis(hold));
                         *count += 1;
                     }
@@ -218,7 +222,7 @@ mod tests {
         thread::scope(|scope| {
             scope.spawn(|| drop(lock.lock()));
             // Until the other thread sleeps, however long it takes to start.
-            // SAFETY: the word is only looked at.
+            // SAFETY: the word is only read.
             let word = unsafe { lock.raw() };
             while word.0.load(super::Ordering::Relaxed) & super::AWAITED == 0 {
                 thread::yield_now();

@@ -1,5 +1,4 @@
-//! Interleavings explored by shuttle: of the shards' lock, of which every step may fall between any two of another
-//! thread's, and of a loop that changes its thread.
+//! Shuttle tests that explore the interleavings of the shard lock and of event loop hand-off.
 //!
 //! Run with `cargo test -p ochre-base --features shuttle --test shuttle`.
 #![cfg(feature = "shuttle")]
@@ -10,8 +9,8 @@ use ochre_base::desk::Desk;
 use ochre_base::word_lock::Mutex;
 use shuttle::sync::atomic::{AtomicBool, Ordering};
 
-/// Three threads, of which one only tries: no two are in at once, nothing that was written under the lock is lost,
-/// and everybody ends although nobody is woken.
+/// With three threads, one using only try-lock: holders are exclusive, no write is lost, and all
+/// finish without wake-ups.
 #[test]
 fn one_holder_at_a_time() {
     shuttle::check_random(
@@ -41,8 +40,8 @@ fn one_holder_at_a_time() {
     );
 }
 
-/// A loop of which each step may be taken over by a second thread: one thread has it at a time, no step is lost or done
-/// twice, and who has lost it hears of that.
+/// A second thread may take over at any step: there is one owner at a time, each step runs once,
+/// and the old owner learns of the takeover.
 #[test]
 fn one_owner_at_a_time() {
     const STEPS: u32 = 4;
