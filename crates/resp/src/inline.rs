@@ -37,12 +37,12 @@ pub fn split_in_place(line: &mut [u8], args: &mut Args) -> Result<(), Unbalanced
     }
 }
 
-/// What C calls space; vertical tab and form feed separate words but do not end one.
+/// C's `isspace`. Vertical tab and form feed are skipped between arguments but do not end one.
 fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t'..=b'\r')
 }
 
-/// Whether a closing quote may stand before this: the end or a blank.
+/// Whether `next` may follow a closing quote: the end or whitespace.
 fn may_follow_quote(next: Option<&u8>) -> bool {
     next.is_none_or(|&b| is_blank(b))
 }

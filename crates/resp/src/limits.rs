@@ -21,12 +21,12 @@ pub const BULK_BYTES_MAX_DEFAULT: u64 = 512 * 1024 * 1024;
 /// Peers: 32 KB (`PROTO_MBULK_BIG_ARG`).
 pub const BIG_ARG_BYTES: usize = 32 * 1024;
 
-/// Room for argument ranges that a count in a header may reserve before any argument arrived, so
-/// that a hostile count of two thousand million costs nothing. Peers: 1024.
+/// Maximum argument slots reserved from a multibulk header, so that a hostile count costs nothing.
+/// Redis also uses 1024.
 pub const ARGS_RESERVE_MAX: usize = 1024;
 
 /// End of the furthest argument in one request, in bytes from its start: ranges are held in 32
-/// bits. No peer states one; `client-query-buffer-limit` (1 GB) cuts long before.
+/// bits. Redis has no such limit; `client-query-buffer-limit` (1 GB) cuts long before.
 pub const REQUEST_BYTES_MAX: u64 = u32::MAX as u64;
 
 /// Deepest nesting of aggregates that the client-side parser follows. The deepest known reply,

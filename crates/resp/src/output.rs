@@ -9,10 +9,11 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::sync::Arc;
 
-/// Room that an idle connection keeps for its output, in bytes.
+/// Output buffer capacity that an idle connection keeps, in bytes.
 const KEEP: usize = 16 * 1024;
 
-/// See the module's head. `sent <= buffer.len()`; blob positions ascend and are `>= sent`.
+/// A connection's pending output, with large strings spliced in by reference.
+/// `sent <= buffer.len()`; blob positions ascend and are `>= sent`.
 #[derive(Debug, Default)]
 pub struct Output {
     buffer: Vec<u8>,
@@ -61,7 +62,7 @@ impl Output {
         self.sent == self.buffer.len() && self.blobs.is_empty()
     }
 
-    /// Heap bytes held: the buffer's room, and what shared strings keep alive.
+    /// Heap bytes held: the buffer's capacity plus the shared strings.
     pub fn held(&self) -> usize {
         self.buffer.capacity() + self.blob_bytes
     }
@@ -121,7 +122,7 @@ impl Output {
         }
     }
 
-    /// Gives the buffer's room back when nothing is pending.
+    /// Frees the buffer if nothing is pending.
     pub fn release(&mut self) {
         if self.is_empty() {
             self.buffer = Vec::new();
@@ -134,7 +135,7 @@ impl Output {
 mod tests {
     use super::*;
 
-    /// Whatever the sizes of the writes, the stream is the buffer with the blobs in their places.
+    /// Any sequence of write sizes yields the buffer with the blobs spliced in.
     #[test]
     fn any_write_sizes_give_the_same_stream() {
         for step in 1..40 {

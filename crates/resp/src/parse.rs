@@ -25,44 +25,44 @@ const LINE_MAX: usize = 1 << 20;
 /// One reply.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// `+`
+    /// A simple string (`+`).
     Status(Vec<u8>),
     /// `-`, without the sign: code word and text.
     Error(Vec<u8>),
-    /// `:`
+    /// An integer (`:`).
     Integer(i64),
-    /// `$`
+    /// A bulk string (`$`).
     Bulk(Vec<u8>),
-    /// `$-1`
+    /// The RESP2 null bulk string (`$-1`).
     NullBulk,
-    /// `*-1`
+    /// The RESP2 null array (`*-1`).
     NullArray,
-    /// `_`
+    /// The RESP3 null (`_`).
     Null,
-    /// `*`
+    /// An array (`*`).
     Array(Vec<Value>),
-    /// `%`
+    /// A map (`%`).
     Map(Vec<(Value, Value)>),
-    /// `~`
+    /// A set (`~`).
     Set(Vec<Value>),
-    /// `>`
+    /// A push message (`>`).
     Push(Vec<Value>),
-    /// `,`
+    /// A double (`,`).
     Double(f64),
-    /// `#`
+    /// A boolean (`#`).
     Boolean(bool),
-    /// `(`, the decimal text.
+    /// A big number (`(`), as decimal text.
     BigNumber(Vec<u8>),
-    /// `=`
+    /// A verbatim string (`=`).
     Verbatim {
-        /// `txt`, `mkd`.
+        /// The format, such as `txt` or `mkd`.
         format: [u8; 3],
-        /// What follows the format and its colon.
+        /// The text after the format and its colon.
         text: Vec<u8>,
     },
-    /// `!`
+    /// A bulk error (`!`).
     BulkError(Vec<u8>),
-    /// `|` and the reply that it goes with.
+    /// An attribute (`|`) and the reply that it annotates.
     Attributed {
         /// The attribute's pairs.
         attribute: Vec<(Value, Value)>,
@@ -111,7 +111,7 @@ impl Value {
     }
 }
 
-/// Why a stream is not a sequence of replies.
+/// A protocol error in a reply stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplyError {
     /// An unknown type byte.
@@ -119,7 +119,7 @@ pub enum ReplyError {
         /// The byte found.
         u8,
     ),
-    /// A number, length, double or boolean that is none.
+    /// A malformed number, length, double or boolean.
     BadNumber,
     /// A string that does not end in CRLF.
     MissingLineEnd,
@@ -148,7 +148,7 @@ impl fmt::Display for ReplyError {
 
 impl std::error::Error for ReplyError {}
 
-/// What a client is willing to receive.
+/// Limits on the replies that a client accepts.
 #[derive(Debug, Clone, Copy)]
 pub struct ReplyLimits {
     /// Longest string in bytes.
@@ -178,7 +178,7 @@ enum Kind {
     Attribute,
 }
 
-/// An aggregate under way.
+/// A partially parsed aggregate.
 #[derive(Debug)]
 struct Frame {
     kind: Kind,
@@ -206,8 +206,8 @@ impl ReplyParser {
         ReplyParser { limits, stack: Vec::new() }
     }
 
-    /// Takes elements off the front of `buf` until a reply is whole or the bytes end: the number
-    /// of bytes taken, to be dropped by the caller in either case, and the reply if whole.
+    /// Parses from `buf` until a reply is complete or the input ends. Returns the bytes consumed,
+    /// which the caller must drop, and the reply if complete.
     pub fn next(&mut self, buf: &[u8]) -> Result<(usize, Option<Value>), ReplyError> {
         let mut taken = 0;
         while let Some((element, len)) = element(&buf[taken..], &self.limits)? {
@@ -232,7 +232,7 @@ impl ReplyParser {
         Ok((taken, None))
     }
 
-    /// Gives a finished value to the aggregate that waits for it; the reply, if it ends thereby.
+    /// Adds a value to the enclosing aggregate. Returns the reply if that completes it.
     fn fold(&mut self, mut value: Value) -> Option<Value> {
         while let Some(frame) = self.stack.last_mut() {
             frame.items.push(value);

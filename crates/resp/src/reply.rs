@@ -42,23 +42,23 @@ impl Protocol {
 pub struct Reply<'a> {
     out: &'a mut Vec<u8>,
     protocol: Protocol,
-    /// Length of the buffer from which on strings are left out.
+    /// Buffer length beyond which strings are omitted.
     limit: usize,
 }
 
-/// Where the header of an aggregate of yet unknown length will stand. Marks are finished in the
-/// reverse of the order in which they were made.
+/// A placeholder for the header of an aggregate of unknown length. Placeholders must be finished in
+/// LIFO order.
 #[derive(Debug)]
 #[must_use = "an unfinished mark leaves a header of zero elements"]
 pub struct Deferred {
     at: usize,
 }
 
-/// What a deferred header starts: room for one digit, so that the usual short aggregates need no
-/// move. A longer count moves what was written behind it, once.
+/// The initial deferred header. One digit suffices for short aggregates; a longer count shifts the
+/// following bytes once.
 const DEFERRED_HEADER: &[u8; 4] = b"*0\r\n";
 
-/// Room for a type byte, a 64-bit number and CRLF.
+/// Maximum header size: type byte, 64-bit number and CRLF.
 const HEADER_MAX: usize = 1 + I64_TEXT_MAX + 2;
 
 impl<'a> Reply<'a> {
@@ -75,7 +75,7 @@ impl<'a> Reply<'a> {
         self
     }
 
-    /// The same reply for a callee.
+    /// Reborrows the writer for a callee.
     #[inline]
     pub fn lend(&mut self) -> Reply<'_> {
         Reply { out: self.out, protocol: self.protocol, limit: self.limit }
@@ -109,7 +109,7 @@ impl<'a> Reply<'a> {
         self.out.is_empty()
     }
 
-    /// Drops everything behind `len`, an earlier [`Reply::len`]: takes back a reply under way.
+    /// Discards a partial reply by truncating to `len`, an earlier [`Reply::len`].
     pub fn truncate(&mut self, len: usize) {
         self.out.truncate(len);
     }

@@ -37,7 +37,7 @@ use smallvec::SmallVec;
 use std::fmt;
 use std::ops::Range;
 
-/// Where an argument lies in the connection's buffer, from the start of the unread bytes.
+/// An argument's byte range, relative to the start of the connection's unread input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ArgRange {
     /// Index of the first byte.
@@ -63,12 +63,12 @@ impl ArgRange {
 /// The arguments of one command; eight fit without an allocation.
 pub type Args = SmallVec<[ArgRange; 8]>;
 
-/// What the connection may send now.
+/// The connection's current request limits.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
     /// Longest argument in bytes: `proto-max-bulk-len`.
     pub max_bulk_len: u64,
-    /// Whether the client has authenticated or need not to.
+    /// Whether the client is authenticated or needs no authentication.
     pub authenticated: bool,
 }
 
@@ -81,27 +81,27 @@ impl Default for Limits {
 /// The result of one step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Parsed {
-    /// A command is there: at least one argument, in `args`.
+    /// A complete command with at least one argument, stored in `args`.
     Complete {
-        /// Bytes that it took from the start of the buffer.
+        /// Bytes consumed from the start of the buffer.
         consumed: usize,
     },
-    /// An empty line or a count of zero or less: nothing to execute, go on behind it.
+    /// An empty line or a count of zero or less: nothing to execute.
     Skipped {
-        /// Bytes that it took from the start of the buffer.
+        /// Bytes consumed from the start of the buffer.
         consumed: usize,
     },
     /// More bytes are needed. Call again with the same bytes and more behind them.
     Incomplete {
-        /// Bytes, counted from the start of the buffer, that will be needed at least; exact up to
-        /// the end of the argument under way when that has begun. Always more than were given.
+        /// Minimum buffer length needed, always more than was given. Exact up to the end of the
+        /// current argument, once that has begun.
         wanted: usize,
     },
     /// The stream is broken: answer with the error, then close.
     Error(ProtocolError),
 }
 
-/// Why a stream is not a sequence of commands.
+/// A protocol error in a request stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProtocolError {
     /// A quote in an inline command is not closed.
@@ -116,7 +116,7 @@ pub enum ProtocolError {
     InvalidMultibulkLength,
     /// More than [`ARGS_MAX_UNAUTHENTICATED`] arguments before authentication.
     UnauthenticatedMultibulkLength,
-    /// Another byte stands where an argument's `$` must be.
+    /// An argument does not start with `$`.
     ExpectedDollar(
         /// The byte found.
         u8,
@@ -167,14 +167,14 @@ impl std::error::Error for ProtocolError {}
 /// The state of one connection's stream between calls.
 #[derive(Debug, Default)]
 pub struct Parser {
-    /// Index, in the request's bytes, up to which they are dealt with: the next argument's line
-    /// or content; for an inline command, up to where no line end was found.
+    /// Parse position in the request: the next argument's header or content. For an inline command,
+    /// where the search for the line end resumes.
     at: usize,
     /// Arguments still to come; 0 between commands.
     left: u32,
     /// Length of the argument under way, once its line was read.
     bulk: Option<u32>,
-    /// Ranges of the command under way, while the caller is away for more bytes.
+    /// Argument ranges of an incomplete command, saved between calls.
     partial: Args,
 }
 
@@ -193,7 +193,7 @@ impl Parser {
         Parser::default()
     }
 
-    /// Whether the stream stands between commands, as far as was parsed.
+    /// Whether the parser is between commands.
     pub fn is_idle(&self) -> bool {
         self.left == 0 && self.at == 0
     }
@@ -345,10 +345,11 @@ fn bulk_length(
     Ok(Some((len as usize, after)))
 }
 
-/// Takes the command at `at` off `buf`, when all of it is there and its lines are short, as those of nearly all
-/// commands are: appends where its arguments lie in `buf`, and gives the index after it. Its bytes are then just as this
-/// server would write them. `None`, with `args` as they were: [`Parser::next`] has to look. For authenticated connections, whose parser stands between commands.
-// HOT PATH: one look at each line.
+/// Fast path for a complete command at `at` whose headers are short, as most are. Appends its
+/// argument ranges and returns the index after it; its bytes are then in canonical form. Returns
+/// `None`, leaving `args` unchanged, if [`Parser::next`] is needed. Only for authenticated
+/// connections with an idle parser.
+// HOT PATH: each header is read once.
 #[inline]
 pub fn short_command(buf: &[u8], at: usize, args: &mut Vec<ArgRange>) -> Option<usize> {
     let (count, mut end) = short_line(buf, at, b'*')?;

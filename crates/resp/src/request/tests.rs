@@ -1,4 +1,4 @@
-//! Tests of the request parser: peers' texts, limits, and that cutting changes nothing.
+//! Request parser tests: Redis' error texts, limits, and independence from how input is split.
 
 use super::*;
 use proptest::prelude::*;
@@ -221,7 +221,7 @@ proptest! {
             let parsed = Parser::new().next(&mut stream, &Limits::default(), &mut args);
             prop_assert_eq!(parsed, Parsed::Complete { consumed });
             prop_assert_eq!(&args[..], &places[before.len()..]);
-            // What a log may take over as it is.
+            // The bytes must be canonical, so that the log can copy them verbatim.
             let words: Vec<_> = args.iter().map(|range| range.of(&stream).to_vec()).collect();
             prop_assert_eq!(encode(&words), &stream[..consumed]);
         } else {
