@@ -38,18 +38,18 @@ const GRANULE: usize = 8;
 const CHUNK: usize = 64 * 1024;
 const CHUNK_GRANULES: u32 = (CHUNK / GRANULE) as u32;
 const CHUNK_SHIFT: u32 = CHUNK_GRANULES.trailing_zeros();
-/// Bytes held from which on an arena takes whole chunks at once: the part of the last one that is not used yet is
-/// 3 % of it on average. There are hundreds of arenas (one for each shard), so below it whole chunks would show.
+/// Arena size from which whole chunks are allocated at once, wasting 3 % on average. Smaller arenas
+/// grow gradually, because there are hundreds of them (one per shard).
 const LARGE_ARENA: usize = 16 * CHUNK;
-/// Pages of chunk 0, and of the others.
+/// Page size in chunk 0.
 const SMALL_PAGE: usize = 512;
 const PAGE: usize = 4096;
 const SMALL_PAGES: u32 = (CHUNK / SMALL_PAGE) as u32;
 const PAGES: u32 = (CHUNK / PAGE) as u32;
 /// Largest class that may use the small pages: at least four blocks to a page.
 const SMALL_PAGE_CLASS_MAX: usize = 128;
-/// Bytes in use from which on an arena has pages of 4 KB, of which each of 16 classes wastes a half on
-/// average: the arena of a single value, and one of the hundreds that hold the keys.
+/// Live bytes from which an arena uses 4 KB pages. Each size class wastes half a page on average,
+/// too much for a small arena.
 const PAGES_FROM: usize = 256 * 1024;
 const SHARED_PAGES_FROM: usize = 32 * 1024;
 /// Blocks above this many bytes get an allocation of their own. Few of them would fill a page, and leave
@@ -57,7 +57,7 @@ const SHARED_PAGES_FROM: usize = 32 * 1024;
 const LARGE_MIN: usize = 512;
 /// Size classes up to [`LARGE_MIN`].
 const CLASSES: usize = class_of(LARGE_MIN) + 1;
-/// A compaction is worth its copies when it brings back this part of an arena.
+/// A compaction must free at least 1/`SPARSE` of the arena.
 const SPARSE: usize = 8;
 /// References from here on are indices of large blocks.
 const LARGE_TAG: u32 = 1 << 31;
@@ -106,22 +106,23 @@ const UNUSED_PAGE: PageMeta = PageMeta {
     prev: NO_PAGE,
 };
 
-/// What is known of each page, by its number: those of chunk 0 apart, since a small arena may use few of them, or none.
+/// Page metadata by page number. Chunk 0 is stored separately, because a small arena may use few of
+/// its pages.
 #[derive(Default)]
 struct Pages {
-    /// Up to the highest one used.
+    /// Metadata of chunk 0, up to the highest page used.
     small: Vec<PageMeta>,
     others: Vec<PageMeta>,
 }
 
 impl Pages {
-    /// The numbers of all that there are.
+    /// All page numbers.
     fn numbers(&self) -> impl Iterator<Item = u32> + use<> {
         let others = SMALL_PAGES..SMALL_PAGES + self.others.len() as u32;
         (0..self.small.len() as u32).chain(others)
     }
 
-    /// What is known of a page, if it was ever used.
+    /// A page's metadata, if the page was ever used.
     fn get(&self, page: u32) -> Option<&PageMeta> {
         match page.checked_sub(SMALL_PAGES) {
             Some(page) => self.others.get(page as usize),
@@ -156,13 +157,13 @@ impl std::ops::IndexMut<u32> for Pages {
     }
 }
 
-/// Blocks in 8-byte steps. See the module's head.
+/// A slab allocator of blocks in 8-byte steps, addressed by 32-bit references.
 pub struct Arena {
     chunks: Vec<Vec<u8>>,
     /// For each chunk, a bit for each page that belongs to no class.
     free_pages: Vec<u128>,
     pages: Pages,
-    /// For each class up to the highest one used the first page with room.
+    /// The first page with a free block, for each size class up to the highest used.
     partial: Vec<u32>,
     /// Chunks above 0 that may have a free page: a stack with possible stale entries.
     roomy: Vec<u32>,
@@ -170,7 +171,7 @@ pub struct Arena {
     large_free: Vec<u32>,
     live: usize,
     held: usize,
-    /// Many keys share it: its free room is not counted as memory in use.
+    /// The arena is shared by many keys, so its free space does not count as used memory.
     is_shared: bool,
 }
 
@@ -226,7 +227,7 @@ const fn page_bytes(page: u32) -> usize {
     if page < SMALL_PAGES { SMALL_PAGE } else { PAGE }
 }
 
-/// The index that the free block at `granule` holds: that of the next one of its page.
+/// The free-list link stored in the free block at `granule`.
 #[inline]
 fn next_free(chunks: &[Vec<u8>], granule: u32) -> u16 {
     let chunk = &chunks[(granule >> CHUNK_SHIFT) as usize];
@@ -247,8 +248,8 @@ impl std::fmt::Debug for Arena {
 }
 
 impl Arena {
-    /// An arena for the keys of a database. Its free room is not counted as memory in use, since any
-    /// key may take it: what a deleted key gives back is seen at once.
+    /// Creates an arena for a database's keys. Its free space does not count as used memory, so a
+    /// deletion shows immediately.
     pub const fn shared() -> Self {
         let mut arena = Self::new();
         arena.is_shared = true;
@@ -271,7 +272,7 @@ impl Arena {
         }
     }
 
-    /// The bytes that a block asked for with `size` really has: it may grow in place up to them.
+    /// The usable size of a block requested with `size`. Its content may grow in place up to that.
     #[inline]
     pub const fn usable(size: usize) -> usize {
         if size > LARGE_MIN { memory::class(size) } else { class_size(class_of(size)) }
@@ -313,7 +314,7 @@ impl Arena {
         Ref(granule)
     }
 
-    /// Gives back the block `r`, which was asked for with `size` (or another size of its class).
+    /// Frees block `r`. `size` must be in the size class that it was allocated with.
     #[inline]
     pub fn free(&mut self, r: Ref, size: usize) {
         if r.0 >= LARGE_TAG {
@@ -349,7 +350,8 @@ impl Arena {
         }
     }
 
-    /// The bytes from the block's start to at least its end. The caller cuts by its own header.
+    /// The bytes from the block's start to at least its end. The caller must know the block's
+    /// length.
     #[inline]
     pub fn bytes(&self, r: Ref) -> &[u8] {
         if r.0 >= LARGE_TAG {
@@ -359,7 +361,8 @@ impl Arena {
         &self.chunks[(r.0 >> CHUNK_SHIFT) as usize][at..]
     }
 
-    /// The same, for writing. Only the block's own bytes may be changed.
+    /// Mutable bytes from the block's start to at least its end. Only the block's own bytes may be
+    /// changed.
     #[inline]
     pub fn bytes_mut(&mut self, r: Ref) -> &mut [u8] {
         if r.0 >= LARGE_TAG {
@@ -511,14 +514,14 @@ impl Arena {
         }
     }
 
-    /// After the last block of all the book-keeping goes too.
+    /// Frees the bookkeeping once the last block is freed.
     fn forget_if_empty(&mut self) {
         if self.live == 0 {
             *self = if self.is_shared { Self::shared() } else { Self::new() };
         }
     }
 
-    /// Gives `class` a page, and makes it the first with room.
+    /// Assigns a new page to `class`, at the head of its partial list.
     #[cold]
     fn add_page(&mut self, class: usize) -> u32 {
         if self.partial.len() <= class {
@@ -612,8 +615,7 @@ impl Arena {
         }
     }
 
-    /// A page without live blocks goes back to its chunk, and the last one of a chunk gives the
-    /// chunk's memory back.
+    /// Returns an empty page to its chunk, and frees the chunk if that was its last page.
     fn release_page(&mut self, page: u32) {
         let chunk = chunk_of_page(page);
         let evacuating = self.pages[page].evacuating;

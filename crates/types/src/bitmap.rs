@@ -5,13 +5,12 @@
 //! byte    0                 1          the top bit of a byte comes first
 //! ```
 //!
-//! A string goes on for ever: bits behind its end read as zero. The kernels take whole slices so that
-//! the compiler turns them into the widest instructions of the baseline (SSE2 on x86-64). That lacks an
-//! instruction that counts bits: newer processors are asked for theirs (`popcount`). Where a whole vector's bits
-//! cannot be counted at once, counting adds sixteen lines bit by bit first, as a circuit of full adders would
-//! (Harley and Seal), and counts the bits of one line in sixteen; short rests are counted word by word. Combining goes in blocks that stay in
-//! the first cache while every source passes over them, so that each source is read once and the result is
-//! written once.
+//! Bits past the end of a string read as zero. The kernels take whole slices, so that the compiler
+//! vectorizes them for the baseline (SSE2 on x86-64). The baseline has no population count, so
+//! newer instructions are detected at run time (`popcount`). Without a vector popcount, sixteen
+//! vectors ("lines") are first reduced by carry-save adders (Harley and Seal), and only one in
+//! sixteen is counted; short tails are counted by word. BITOP works in blocks that fit the L1
+//! cache, so each source is read once and the result is written once.
 //!
 //! Costs: all O(bytes) but for [`bit`], [`set_bit`] and fields, which are O(1). Failure: positions
 //! behind the end are no error for reads; writers take slices that reach far enough, and positions
@@ -34,7 +33,7 @@ pub fn bit(bytes: &[u8], at: u64) -> bool {
     byte.is_some_and(|byte| byte & top(at) != 0)
 }
 
-/// Sets or clears bit `at`, which lies within `bytes`; says what it was.
+/// Sets or clears bit `at`, which lies within `bytes`; returns its old value.
 #[inline]
 pub fn set_bit(bytes: &mut [u8], at: u64, on: bool) -> bool {
     let byte = usize::try_from(at / 8).ok().and_then(|byte| bytes.get_mut(byte));
@@ -50,7 +49,7 @@ fn top(at: u64) -> u8 {
     0x80 >> (at % 8)
 }
 
-/// Bytes of a line: lines are added as one.
+/// Size of a "line", the vector unit of the adders.
 const LINE: usize = 32;
 /// Bytes of the lines that are added before any bit is counted.
 const ROUND: usize = 16 * LINE;
@@ -62,7 +61,7 @@ pub fn count_ones(bytes: &[u8]) -> u64 {
     popcount::count(bytes).unwrap_or_else(|| count_by_adders(bytes))
 }
 
-/// The same without any instruction that counts.
+/// Counts set bits without a popcount instruction.
 fn count_by_adders(bytes: &[u8]) -> u64 {
     type Line = [u64; LINE / 8];
     let zip = |a: Line, b: Line, of: fn(u64, u64) -> u64| -> Line {
@@ -80,8 +79,8 @@ fn count_by_adders(bytes: &[u8]) -> u64 {
     add_lines(bytes, [0; LINE / 8], read, add, tally, |sums| sums.iter().sum())
 }
 
-/// Counts by adding lines, whatever a processor has for a line. `add` gives the sums of three lines bit by bit, and
-/// their carries; `tally` adds the number of bits of a line to sums that lie side by side, and `sum` gives their total.
+/// Harley-Seal popcount over any vector type. `add` is a bitwise full adder, `tally` adds a
+/// vector's popcount to per-lane sums, and `sum` totals those.
 #[inline(always)]
 fn add_lines<Line: Copy>(
     bytes: &[u8],
@@ -92,7 +91,7 @@ fn add_lines<Line: Copy>(
     sum: impl Fn(Line) -> u64,
 ) -> u64 {
     let (rounds, rest) = bytes.as_chunks::<ROUND>();
-    // What is still to be counted: lines that stand for one, two, four and eight each.
+    // Pending bits of weight one, two, four and eight.
     let (mut ones, mut twos, mut fours, mut eights) = (zero, zero, zero, zero);
     let mut sixteens = zero;
     for round in rounds {
@@ -138,7 +137,7 @@ pub fn count_range(bytes: &[u8], range: Range<u64>) -> u64 {
         - u64::from(after.count_ones())
 }
 
-/// The first bit of `range` that is as `wanted`. Bits behind the end are not looked at.
+/// The first bit in `range` equal to `wanted`. Bits past the end are ignored.
 pub fn position(bytes: &[u8], range: Range<u64>, wanted: bool) -> Option<u64> {
     let end = range.end.min(bytes.len() as u64 * 8);
     if range.start >= end {
@@ -159,7 +158,7 @@ pub fn position(bytes: &[u8], range: Range<u64>, wanted: bool) -> Option<u64> {
     (at < end).then_some(at)
 }
 
-/// How many bytes at the front are `byte`.
+/// Number of leading bytes equal to `byte`.
 fn equal_prefix(bytes: &[u8], byte: u8) -> usize {
     let (blocks, _) = bytes.as_chunks::<64>();
     let equal = |block: &&[u8; 64]| block.iter().fold(0, |any, b| any | (b ^ byte)) == 0;
@@ -167,7 +166,7 @@ fn equal_prefix(bytes: &[u8], byte: u8) -> usize {
     whole + bytes[whole..].iter().take_while(|b| **b == byte).count()
 }
 
-/// What BITOP does to its sources, bit by bit. X is the first source, Y the others.
+/// A BITOP operation. X is the first source, Y the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Set in all.
@@ -188,8 +187,7 @@ pub enum Operation {
     One,
 }
 
-/// Bytes of the result that are worked on at a time: they stay in the first cache with a part of a
-/// source.
+/// Result bytes processed at a time, sized to fit the L1 cache with part of a source.
 const BLOCK: usize = 8 * 1024;
 
 /// Combines `sources` into a string as long as the longest; shorter ones count as padded with zeros.
@@ -207,7 +205,7 @@ pub fn combine(operation: Operation, sources: &[&[u8]]) -> Vec<u8> {
     out
 }
 
-/// What a source has between two positions.
+/// The bytes of `source` in `start..end`, clamped to its length.
 #[inline]
 fn part(source: &[u8], start: usize, end: usize) -> &[u8] {
     &source[start.min(source.len())..end.min(source.len())]
@@ -222,7 +220,7 @@ fn block<'a>(
 ) {
     let start = out.len();
     let Some(x) = parts.next() else { return };
-    // What is folded first: X, or for the two that take all Y together the first of these.
+    // Start with X, or with the first Y for the two operations that combine all Y first.
     let late = matches!(operation, Operation::Diff1 | Operation::AndOr);
     let first = if late { parts.next().unwrap_or_default() } else { x };
     out.extend_from_slice(first);
@@ -256,7 +254,7 @@ fn keep_common(block: &mut [u8], source: &[u8]) {
     block[source.len()..].fill(0);
 }
 
-/// Marks what a source has that was seen before.
+/// Marks the source's bits that were already seen.
 fn fold_again(again: &mut [u8], once: &[u8], source: &[u8]) {
     let (again, once) = (&mut again[..source.len()], &once[..source.len()]);
     for i in 0..source.len() {

@@ -1,18 +1,20 @@
-//! Capturing a large collection in parts: as it was when the capture began, while it goes on changing.
+//! Incremental capture of a large collection: yields its state at the start while it keeps
+//! changing.
 //!
-//! A collection of a few pages is captured whole. One of millions of elements would keep its lock for
-//! seconds, and sharing its pages would copy pages for single elements. So [`Value::begin_capture`] only
-//! notes what is to be counted, in O(1), and [`Value::capture_step`] then gives the content part by part,
-//! each in some microseconds. What keeps it exact meanwhile is the collection's own book-keeping:
+//! A small collection is captured whole. Doing that for millions of elements would hold the lock
+//! for seconds, and copy on write would copy a page per changed element. [`Value::begin_capture`]
+//! therefore records only the counts, in O(1), and [`Value::capture_step`] returns the content in
+//! short steps. The collection itself keeps the capture consistent:
 //!
-//! - A walk goes through the elements in an order in which an element never moves by itself: hashes and
-//!   sets by the position of the element's hash, sorted sets from the highest (score, member) down, lists by
-//!   pages, streams by ids. Whether an element lies before the cursor, and so was given already, follows
-//!   from the element alone: nothing is marked, splits and merges of tables do not matter.
-//! - A change to an element that lies beyond the cursor first *keeps* it ([`Kept`]): its old content, or
-//!   that it was not there. The walk passes over kept elements; those that were there are given at the
-//!   end. So each element of the beginning is given once, as it was.
-//! - Lists and streams keep whole pages and blocks, and give them in their places.
+//! - A walk goes through the elements in an order in which an element never moves by itself: hashes
+//!   and sets by the position of the element's hash, sorted sets from the highest (score, member)
+//!   down, lists by pages, streams by ids. Whether an element lies before the cursor, and so was
+//!   already emitted, follows from the element alone: nothing is marked, splits and merges of
+//!   tables do not matter.
+//! - A change to an element beyond the cursor first saves its pre-image ([`Kept`]): the old
+//!   content, or its absence. The scan skips these elements, and the saved content is emitted at
+//!   the end. Each original element is thus emitted once, unchanged.
+//! - Lists and streams save whole pages and blocks, and emit them in their original order.
 //!
 //! Costs: one branch a change when no capture is under way. Memory: what was changed ahead of the walk,
 //! element by element (page by page), and about 10 bytes for each; a collection that is emptied or
@@ -39,26 +41,26 @@ use crate::table::Table;
 use crate::value::Value;
 use crate::zset::Zset;
 
-/// Elements after which a step ends: each costs 0.1 us, or 0.3 where memory is slow.
+/// Elements after which a capture step ends.
 pub(crate) const STEP_ELEMENTS: usize = 64;
-/// Bytes copied after which a step ends: some 5 us.
+/// Copied bytes after which a capture step ends.
 pub(crate) const STEP_BYTES: usize = 16 << 10;
 
-/// What is known of a collection when its capture begins: what stands before its elements in a file.
+/// A collection's header at the start of a capture. It precedes the elements in the RDB.
 #[derive(Debug)]
 pub enum Head {
     /// A hash.
     Hash {
-        /// Fields.
+        /// Number of fields.
         len: usize,
-        /// A time before which none of them expires; none when none ever does.
+        /// Lower bound of the field deadlines; `None` if no field has a TTL.
         earliest: Option<u64>,
     },
-    /// A set of so many members.
+    /// A set, with its member count.
     Set(usize),
-    /// A sorted set of so many members.
+    /// A sorted set, with its member count.
     Zset(usize),
-    /// A list of so many pages.
+    /// A list, with its page count.
     List(usize),
     /// A stream.
     Stream(StreamHead),
@@ -67,11 +69,11 @@ pub enum Head {
 /// A stream without its entries and groups.
 #[derive(Debug, Clone)]
 pub struct StreamHead {
-    /// Blocks.
+    /// Number of blocks.
     pub blocks: usize,
-    /// Groups.
+    /// Number of consumer groups.
     pub groups: usize,
-    /// Entries.
+    /// Number of entries.
     pub len: u64,
     /// The id of the first entry.
     pub first_id: StreamId,
@@ -81,35 +83,35 @@ pub struct StreamHead {
     pub max_deleted_id: StreamId,
     /// Entries ever added.
     pub entries_added: u64,
-    /// What is remembered of producers' messages, shared with the stream until that changes.
+    /// The producers' deduplication state, shared with the stream (copy on write).
     pub idempotence: Option<Arc<Idempotence>>,
 }
 
 /// A group of a stream without its pending entries.
 #[derive(Debug)]
 pub struct GroupHead {
-    /// Its name.
+    /// The group's name.
     pub name: Box<[u8]>,
     /// The last entry that was delivered.
     pub last_id: StreamId,
-    /// Entries of the stream's life read up to there, as far as that is known.
+    /// The group's entries-read counter, if known.
     pub entries_read: Option<i64>,
-    /// Entries that are pending.
+    /// Number of pending entries.
     pub pending: usize,
     /// Consumers in the order of their names.
     pub consumers: Vec<ConsumerHead>,
 }
 
-/// A consumer without what it has not acknowledged.
+/// A consumer without its pending entries.
 #[derive(Debug)]
 pub struct ConsumerHead {
-    /// What pending entries call it.
+    /// The ID by which pending entries refer to the consumer.
     pub id: ConsumerId,
-    /// Its name.
+    /// The consumer's name.
     pub name: Box<[u8]>,
-    /// When it last tried to read, in Unix milliseconds.
+    /// Time of the last read attempt, in Unix milliseconds.
     pub seen_ms: i64,
-    /// When it last got something; -1: never.
+    /// Time of the last successful read; -1 if none.
     pub active_ms: i64,
 }
 
@@ -118,7 +120,7 @@ pub struct ConsumerHead {
 pub enum Part {
     /// Elements of a hash, set or sorted set.
     Elements(Copied),
-    /// The same: those that changed before the walk had come to them.
+    /// Pre-images of elements that changed before the scan reached them.
     Kept(Box<Kept>),
     /// The next pages of a list, packed.
     Pages(Vec<Vec<u8>>),
@@ -128,11 +130,11 @@ pub enum Part {
     Group(Box<GroupHead>),
     /// The next pending entries of that group, by id.
     Pending(Vec<(StreamId, Pending)>),
-    /// No content: what is to be freed with no lock held.
+    /// Bookkeeping to free after the lock is released.
     Remains(Remains),
 }
 
-/// What one step gave.
+/// The result of one capture step.
 #[derive(Debug, Default)]
 pub struct Step {
     /// The content, in order.
@@ -185,7 +187,7 @@ impl<T> Capture<T> {
 }
 
 impl<T: std::fmt::Debug + Send + Sync + 'static> Capture<T> {
-    /// Ends it; what it held is not dropped here.
+    /// Ends the capture and returns its state, for the caller to drop.
     pub(crate) fn end(&mut self) -> Option<Remains> {
         self.0.take().map(|capture| Remains(capture))
     }
@@ -196,7 +198,7 @@ impl<T: std::fmt::Debug + Send + Sync + 'static> Capture<T> {
 /// member and nothing.
 pub type Pair<'a> = (&'a [u8], &'a [u8]);
 
-/// A hash's content of a pair: the expiry (0: none) and the value.
+/// Decodes a hash pair's content into expiry (0 for none) and value.
 pub fn field_content(content: &[u8]) -> (u64, &[u8]) {
     match content.split_first_chunk::<8>() {
         Some((expiry, value)) => (u64::from_le_bytes(*expiry), value),
@@ -204,7 +206,7 @@ pub fn field_content(content: &[u8]) -> (u64, &[u8]) {
     }
 }
 
-/// A sorted set's content of a pair.
+/// Decodes a sorted set pair's content into its score.
 pub fn score_content(content: &[u8]) -> f64 {
     content.first_chunk::<8>().map_or(0.0, |score| f64::from_le_bytes(*score))
 }
@@ -218,7 +220,7 @@ pub struct Copied {
 }
 
 impl Copied {
-    /// Room for about a step.
+    /// Creates a buffer sized for about one step.
     pub(crate) fn new() -> Self {
         Self { bytes: Vec::with_capacity(STEP_BYTES / 4), pairs: 0 }
     }
@@ -270,7 +272,7 @@ fn pair_at(bytes: &[u8], at: usize) -> Option<(Pair<'_>, usize)> {
 const ABSENT: u8 = 0;
 const PRESENT: u8 = 1;
 
-/// Elements that changed ahead of a walk, by name, as they were: a table of references to blocks
+/// Pre-images of elements that changed ahead of the scan, by name: a table of references to blocks
 /// `[present:1]` and then as in [`Copied`].
 #[derive(Debug, Default)]
 pub struct Kept {
@@ -284,19 +286,19 @@ impl Kept {
         pair_at(bytes, 1).map_or(&[], |((name, _), _)| name)
     }
 
-    /// Whether an element is kept.
+    /// Whether an element's pre-image is saved.
     #[inline]
     pub(crate) fn contains(&self, hash: u64, name: &[u8]) -> bool {
         self.table.find(hash, |value| Self::name_of(&self.arena, value) == name).is_some()
     }
 
-    /// Whether none is.
+    /// Whether no pre-image is saved.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.table.is_empty()
     }
 
-    /// Keeps an element that is not kept yet: its content in two pieces, or that it was not there.
+    /// Saves an element's first pre-image: its content in two pieces, or `None` if it was absent.
     pub(crate) fn keep(&mut self, hash: u64, name: &[u8], content: Option<[&[u8]; 2]>) {
         let head = if content.is_some() { PRESENT } else { ABSENT };
         let pieces = content.unwrap_or_default();
@@ -315,7 +317,7 @@ impl Kept {
         self.table.insert(hash, at.raw(), |value| self::hash(Self::name_of(arena, value)));
     }
 
-    /// Those that were there.
+    /// The saved elements that existed at the start of the capture.
     pub fn pairs(&self) -> impl Iterator<Item = Pair<'_>> {
         let blocks = self.table.iter().map(|value| self.arena.bytes(Ref::from_raw(value)));
         blocks
@@ -327,19 +329,19 @@ impl Kept {
 /// The capture of a collection that is walked by the positions of its elements' hashes.
 #[derive(Debug, Default)]
 pub(crate) struct ByHash {
-    /// Elements at positions below it were given.
+    /// Scan position; elements below it were emitted.
     pub(crate) cursor: u64,
     pub(crate) kept: Kept,
 }
 
 impl ByHash {
-    /// Whether a change to an element has to keep it first.
+    /// Whether an element's pre-image must be saved before it changes.
     #[inline]
     pub(crate) fn is_to_keep(&self, position: u64, hash: u64, name: &[u8]) -> bool {
         position >= self.cursor && !self.kept.contains(hash, name)
     }
 
-    /// Whether the walk has to give an element that it meets in a step from `self.cursor` on.
+    /// Whether the step starting at `self.cursor` must emit this element.
     #[inline]
     pub(crate) fn is_to_give(&self, position: u64, hash: u64, name: &[u8]) -> bool {
         position >= self.cursor && (self.kept.is_empty() || !self.kept.contains(hash, name))
@@ -360,8 +362,8 @@ impl ByHash {
 }
 
 impl Value {
-    /// Begins to capture a value of several pages in parts, as it is now; none when it is to be captured
-    /// whole, which takes some microseconds at most for a collection. O(1); for a stream O(consumers).
+    /// Starts an incremental capture. Returns `None` if the value should be captured whole, which
+    /// is cheap for a small collection. O(1); for a stream O(consumers).
     pub fn begin_capture(&mut self) -> Option<Head> {
         match self {
             Self::Hash(Hash::Table(table)) => Some(table.begin_capture()),
@@ -374,7 +376,7 @@ impl Value {
         }
     }
 
-    /// The next part of a capture that has begun. Some microseconds.
+    /// Returns the next part of a running capture. Each step is short.
     pub fn capture_step(&mut self) -> Step {
         match self {
             Self::Hash(Hash::Table(table)) => table.capture_step(),
@@ -387,8 +389,7 @@ impl Value {
         }
     }
 
-    /// Gives a capture up. O(1), but for a stream O(groups); what it held is to be dropped with no lock
-    /// held.
+    /// Aborts a capture. O(1), or O(groups) for a stream. Drop the result after releasing the lock.
     pub fn end_capture(&mut self) -> Vec<Remains> {
         match self {
             Self::Hash(Hash::Table(table)) => table.end_capture().into_iter().collect(),

@@ -12,18 +12,18 @@
 /// The encoding that a packed collection reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Named {
-    /// Within the thresholds since it was made: "listpack".
+    /// Has never exceeded the thresholds: "listpack".
     #[default]
     Small,
-    /// Beyond them at some time: "hashtable", and "skiplist" for a sorted set.
+    /// Has exceeded the thresholds: "hashtable", or "skiplist" for a sorted set.
     Large,
 }
 
 /// Most elements of a packed collection that is beyond the thresholds. Its elements are long, so that
 /// a walk costs a cache miss for each.
 pub const LONG_ELEMENTS_MAX: usize = 32;
-/// Most bytes of it: what a write moves at worst. From there on the empty part of a table is small
-/// against its content.
+/// Maximum bytes of a packed collection beyond the thresholds. Bounds what a write moves; above it,
+/// a table's overhead is relatively small.
 pub const LONG_BYTES_MAX: usize = 16 << 10;
 
 /// Whether a collection of that size that is beyond the thresholds lies in one buffer.
@@ -40,7 +40,7 @@ mod tests {
     use crate::set::Set;
     use crate::zset::Zset;
 
-    /// Profiles, carts, tags: what they hold is what they take, whatever their encoding is called.
+    /// A few long elements take little more than their bytes, whatever encoding is reported.
     #[test]
     fn a_few_long_elements_take_little_more_than_their_bytes() {
         let limits = Limits::default();

@@ -29,9 +29,9 @@ pub const LATITUDE_MAX: f64 = 85.051_128_78;
 const STEPS: u32 = 26;
 /// Radius of the globe in metres.
 const RADIUS: f64 = 6_372_797.560_856;
-/// Letters of the text form.
+/// The geohash base32 alphabet.
 const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
-/// Letters of a text form.
+/// Length of a geohash string.
 pub const TEXT_LEN: usize = 11;
 
 /// A place on the globe, in degrees.
@@ -44,7 +44,7 @@ pub struct Position {
 }
 
 impl Position {
-    /// Whether it is on the map.
+    /// Whether the coordinates are within the Mercator limits.
     pub fn is_on_map(self) -> bool {
         let on = |value: f64, max: f64| (-max..=max).contains(&value);
         on(self.longitude, LONGITUDE_MAX) && on(self.latitude, LATITUDE_MAX)
@@ -103,7 +103,7 @@ impl Cell {
         Self { east: gather(bits >> 1), north: gather(bits), steps: STEPS }
     }
 
-    /// The cell so many to the east and north; the map is closed in both directions.
+    /// The cell at this offset east and north, wrapping around in both directions.
     fn moved(self, east: i32, north: i32) -> Self {
         let go = |from: u32, by: i32| match by {
             0 => from,
@@ -113,7 +113,7 @@ impl Cell {
     }
 }
 
-/// The bits of a number at every other place.
+/// Spreads bits to the even positions, for interleaving.
 fn spread(bits: u32) -> u64 {
     let x = u64::from(bits);
     let x = (x | x << 16) & 0x0000_FFFF_0000_FFFF;
@@ -123,7 +123,7 @@ fn spread(bits: u32) -> u64 {
     (x | x << 1) & 0x5555_5555_5555_5555
 }
 
-/// The way back.
+/// The inverse of `spread`.
 fn gather(bits: u64) -> u32 {
     let x = bits & 0x5555_5555_5555_5555;
     let x = (x | x >> 1) & 0x3333_3333_3333_3333;
@@ -133,7 +133,7 @@ fn gather(bits: u64) -> u32 {
     (x | x >> 16) as u32
 }
 
-/// The number of a place on the map.
+/// Encodes a position as a 52-bit geohash.
 pub fn encode(at: Position) -> u64 {
     MAP.cell(at, STEPS).bits()
 }
@@ -148,8 +148,7 @@ pub fn decode(score: f64) -> Position {
     }
 }
 
-/// The number that a score stands for. What is no geohash is converted as by the x86-64 processor,
-/// which is what upstream's answers for such scores show.
+/// Converts a score to geohash bits. Out-of-range scores convert as on x86-64, to match Redis.
 pub fn bits_of(score: f64) -> u64 {
     const TOP: u64 = 1 << 63;
     const TOP_VALUE: f64 = TOP as f64;
@@ -164,8 +163,7 @@ pub fn bits_of(score: f64) -> u64 {
     }
 }
 
-/// The text form of the place that a score stands for. Its last letter is always 0: the bits end
-/// before it.
+/// The geohash string of a score. The last character is always 0, because the bits run out.
 pub fn text(score: f64) -> [u8; TEXT_LEN] {
     let bits = WHOLE.cell(decode(score), STEPS).bits();
     std::array::from_fn(|i| match 52usize.checked_sub((i + 1) * 5) {

@@ -40,7 +40,7 @@ pub const EXPIRE_AT_MS_MAX: u64 = (1 << 48) - 1;
 const PAIR: usize = 2;
 const TRIPLE: usize = 3;
 
-/// What a write does to the field's expiry.
+/// The effect of a write on the field's TTL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Expiry {
     Clear,
@@ -52,7 +52,7 @@ enum Expiry {
 pub enum Hash {
     /// Pairs of field and value, and the encoding that is reported.
     Packed(Vec<u8>, Named),
-    /// Triples of field, value and expiry, and the same.
+    /// Triples of field, value and expiry, and the reported encoding.
     PackedEx(Vec<u8>, Named),
     /// The large form.
     Table(Box<HashTable>),
@@ -80,7 +80,7 @@ impl Hash {
         }
     }
 
-    /// Number of fields, those included that have expired but are not removed yet.
+    /// Number of fields, including expired ones not yet removed.
     #[inline]
     pub fn len(&self) -> usize {
         self.view().len()
@@ -100,13 +100,13 @@ impl Hash {
         }
     }
 
-    /// Gives the field `name` a value and no expiry, as HSET. `true` when the field is new.
+    /// Sets a field and clears its TTL, as HSET does. Returns true if the field is new.
     #[inline]
     pub fn set(&mut self, limits: &Limits, name: &[u8], value: &[u8], now_ms: u64) -> bool {
         self.write(limits, name, value, now_ms, Expiry::Clear)
     }
 
-    /// Gives the field `name` a value and leaves its expiry, as HINCRBY. `true` when it is new.
+    /// Sets a field and keeps its TTL, as HINCRBY does. Returns true if the field is new.
     #[inline]
     pub fn set_keeping_expiry(
         &mut self,
@@ -118,7 +118,7 @@ impl Hash {
         self.write(limits, name, value, now_ms, Expiry::Keep)
     }
 
-    /// Gives the field `name` a value if it is absent, as HSETNX. `true` when it was.
+    /// Sets a field only if it is absent, as HSETNX does. Returns whether it was set.
     pub fn set_if_absent(
         &mut self,
         limits: &Limits,
@@ -173,8 +173,7 @@ impl Hash {
         self.write(limits, name, value, now_ms, expiry)
     }
 
-    /// Before `fields` fields are set by one command: if they are beyond the thresholds, takes the
-    /// name that they lead to, and the form, without the steps between.
+    /// Prepares for inserting `fields` fields: converts up front if they exceed the thresholds.
     pub fn expect(&mut self, limits: &Limits, fields: usize) {
         if fields <= limits.hash_max_listpack_entries {
             return;
@@ -194,7 +193,7 @@ impl Hash {
         self.take(name).is_some_and(|expiry| !is_expired(expiry, now_ms))
     }
 
-    /// Removes the field `name`, expired or not. Its expiry when it was there, 0 for none.
+    /// Removes the field `name`, expired or not. Returns its expiry if it existed, 0 for none.
     pub fn take(&mut self, name: &[u8]) -> Option<u64> {
         match self {
             Self::Packed(buf, _) => {
@@ -286,7 +285,7 @@ impl Hash {
         }
     }
 
-    /// Turns to the large form, if it is not that already. [`Hash::set`] does it by itself.
+    /// Converts to the table form if necessary. [`Hash::set`] does so automatically.
     pub fn convert_to_table(&mut self) {
         if matches!(self, Self::Table(_)) {
             return;
@@ -301,7 +300,7 @@ impl Hash {
         *self = Self::Table(table);
     }
 
-    /// Moves the large form's data together after many removals; see [`HashTable::compact`].
+    /// Compacts the table form after many removals; see [`HashTable::compact`].
     pub fn compact(&mut self) {
         match self {
             Self::Packed(buf, _) | Self::PackedEx(buf, _) => buf.shrink_to_fit(),
@@ -309,7 +308,7 @@ impl Hash {
         }
     }
 
-    /// Turns triples of which none has an expiry back to pairs.
+    /// Converts triples back to pairs if no field has a TTL.
     fn settle(&mut self) {
         if let Self::PackedEx(buf, named) = self
             && self::view::packed_fields(buf, TRIPLE).all(|field| field.expire_at_ms.is_none())

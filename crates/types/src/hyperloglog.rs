@@ -1,9 +1,9 @@
 //! HyperLogLog: how many different elements were added, to within 0.81 %, in at most 12 KB.
 //!
-//! An element's hash chooses one of 16384 registers by its low 14 bits; the register keeps the longest
-//! run of zeros seen in the other 50 bits, plus one. From how often each value occurs, the number of
-//! elements follows ([`estimate`]). The bytes are a string that clients may copy with GET and SET, so
-//! they are the peers' own, bit by bit:
+//! An element's hash chooses one of 16384 registers by its low 14 bits; the register keeps the
+//! longest run of zeros seen in the other 50 bits, plus one. From how often each value occurs, the
+//! number of elements follows ([`estimate`]). The bytes are a string that clients may copy with GET
+//! and SET, so the format matches Redis exactly:
 //!
 //! ```text
 //! offset  size   what
@@ -43,19 +43,19 @@ const RUN_BITS: u32 = 64 - INDEX_BITS;
 const HEADER: usize = 16;
 /// Bytes of a dense sketch.
 const DENSE_LEN: usize = HEADER + REGISTERS * 6 / 8;
-/// Where the cached count stands.
+/// Byte range of the cached cardinality.
 const CACHE: std::ops::Range<usize> = 8..HEADER;
-/// What says that it is out of date.
+/// Flag that marks the cached cardinality as stale.
 const STALE: u64 = 1 << 63;
-/// Seed of the hash, as the peers have it.
+/// The hash seed that Redis uses.
 const SEED: u64 = 0xadc8_3b19;
 
 /// The two forms of the registers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// Six bits each.
+    /// Six bits per register.
     Dense,
-    /// Runs.
+    /// Run-length encoded registers.
     Sparse,
 }
 
@@ -72,7 +72,7 @@ pub fn form(bytes: &[u8]) -> Option<Form> {
     }
 }
 
-/// A sketch of nothing.
+/// An empty sketch.
 pub fn empty() -> Vec<u8> {
     let mut bytes = b"HYLL\x01".to_vec();
     bytes.resize(HEADER, 0);
@@ -86,21 +86,21 @@ pub fn cached(bytes: &[u8]) -> Option<u64> {
     (count & STALE == 0).then_some(count)
 }
 
-/// Notes a count.
+/// Stores the cached cardinality.
 pub fn set_cached(bytes: &mut [u8], count: u64) {
     if let Some(field) = bytes.get_mut(CACHE) {
         field.copy_from_slice(&count.to_le_bytes());
     }
 }
 
-/// Says that the cached count is out of date; what it was stays readable below the mark.
+/// Marks the cached cardinality as stale, leaving its other bits intact.
 pub fn forget_cached(bytes: &mut [u8]) {
     if let Some(byte) = bytes.get_mut(CACHE.end - 1) {
         *byte |= 0x80;
     }
 }
 
-/// The register that an element belongs to, and what it raises it to.
+/// An element's register index and register value.
 #[inline]
 pub fn place(element: &[u8]) -> (usize, u8) {
     let hash = murmur(element, SEED);
@@ -202,7 +202,7 @@ impl Registers {
         Ok(())
     }
 
-    /// The value of each.
+    /// The register values.
     pub fn values(&self) -> &[u8; REGISTERS] {
         &self.0
     }

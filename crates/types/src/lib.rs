@@ -2,7 +2,7 @@
 //!
 //! - [`arena`]: blocks of 8-byte steps addressed by 32-bit references;
 //! - [`table`]: the segmented hash table that holds such references;
-//! - [`bitmap`], [`hyperloglog`]: what else a string can be;
+//! - [`bitmap`], [`hyperloglog`]: types stored as strings;
 //! - [`form`]: which form a collection has, and which encoding it reports;
 //! - [`geohash`]: places on the globe as scores;
 //! - [`sketch`]: Bloom and cuckoo filters, count-min, top-k, t-digest;

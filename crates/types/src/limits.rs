@@ -61,20 +61,20 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// What a page of a list may hold.
+    /// The size limit of a list page.
     #[inline]
     pub fn list_page(&self) -> PageLimit {
         PageLimit::of(self.list_max_listpack_size)
     }
 
-    /// What a block of a stream may hold.
+    /// The size limit of a stream block.
     #[inline]
     pub fn stream_block(&self) -> BlockLimit {
         BlockLimit { bytes: self.stream_node_max_bytes, entries: self.stream_node_max_entries }
     }
 }
 
-/// What one page of a list may hold; both bounds apply.
+/// The size limit of a list page; both bounds apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PageLimit {
     /// Most bytes of elements.
@@ -100,7 +100,7 @@ impl PageLimit {
     }
 
     /// Half of both bounds: at or below it a quicklist of one page becomes a listpack again, and
-    /// two pages become one. The distance to the whole keeps pages from flapping.
+    /// two pages become one. This hysteresis keeps pages from flapping.
     #[inline]
     pub fn half(self) -> Self {
         Self { bytes: self.bytes / 2, count: self.count / 2 }

@@ -142,7 +142,7 @@ impl List {
         if self.quick { "quicklist" } else { "listpack" }
     }
 
-    /// Gives back the room of its last page.
+    /// Frees the spare capacity of the last page.
     pub(crate) fn shrink_to_fit(&mut self) {
         if let Some((last, _)) = self.pages.end(End::Back) {
             self.pages.seal(last);
@@ -189,7 +189,7 @@ impl List {
         self.push(limit, End::Back, text);
     }
 
-    /// Removes the element at one end and gives what `read` makes of it.
+    /// Pops the element at one end and returns the result of `read` on it.
     #[inline]
     pub fn pop<R>(
         &mut self,
@@ -345,7 +345,7 @@ impl List {
         self.pages.release();
     }
 
-    /// Where the element number `index` is.
+    /// The position of the element at `index`.
     fn locate(&self, index: usize) -> Option<Place> {
         if index >= self.len {
             return None;
@@ -379,7 +379,7 @@ impl List {
         None
     }
 
-    /// Where the first element equal to `wanted` is.
+    /// The position of the first element equal to `wanted`.
     fn find(&self, wanted: Entry<'_>) -> Option<Place> {
         for (i, page) in self.pages.iter().enumerate() {
             let mut elements = packed::iter(page.bytes());

@@ -26,8 +26,8 @@
 //! has its own.
 //!
 //! Offsets are byte positions of an element's header. Functions given an offset that is not an
-//! element's, or a broken buffer, answer `None` or do nothing useful, but do not panic. Walking costs
-//! about 2 ns for each element; writes move the bytes after the place.
+//! element's, or a broken buffer, answer `None` or do nothing useful, but do not panic. A write
+//! moves all bytes after its position.
 
 use ochre_base::{memory, num};
 
@@ -43,10 +43,10 @@ const INT64: u8 = 0xC7;
 const SMALL: u8 = 0xC8;
 const SMALL_MAX: i64 = (0xFF - SMALL) as i64;
 
-/// Room for the text of any i64.
+/// Buffer for the text of any i64.
 pub type IntText = [u8; 20];
 
-/// One element as it is read: a string, or a string that is an integer's text.
+/// A borrowed element: a string, or an integer that represents its canonical text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Entry<'a> {
     /// Bytes as they are.
@@ -56,7 +56,7 @@ pub enum Entry<'a> {
 }
 
 impl<'a> Entry<'a> {
-    /// How `text` is stored: an integer when it is one's canonical text.
+    /// The stored form of `text`: an integer if it is a canonical one.
     #[inline]
     pub fn of(text: &'a [u8]) -> Self {
         match text.first() {
@@ -68,8 +68,8 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// The same text as it would be stored: an integer when the bytes are one's canonical text. Needed
-    /// for entries that were not read from a packed sequence.
+    /// Normalizes to the stored form: canonical integer text becomes an integer. Needed for entries
+    /// that were not read from a packed sequence.
     #[inline]
     pub fn canonical(self) -> Self {
         match self {
@@ -546,7 +546,7 @@ pub fn remove(buf: &mut Vec<u8>, at: usize, n: usize) {
     remove_range(buf, at, to);
 }
 
-/// Room for `extra` more bytes: all of the allocator's size class that holds them, and no more.
+/// Reserves `extra` more bytes, rounded up to the allocator's size class.
 #[inline]
 pub(crate) fn grow(buf: &mut Vec<u8>, extra: usize) {
     if buf.capacity() - buf.len() < extra {
@@ -554,7 +554,7 @@ pub(crate) fn grow(buf: &mut Vec<u8>, extra: usize) {
     }
 }
 
-/// Gives back the room of larger size classes than the content needs.
+/// Shrinks the buffer to the smallest size class that fits.
 pub(crate) fn shrink_to_class(buf: &mut Vec<u8>) {
     let class = memory::class(buf.len());
     if buf.capacity() > class {

@@ -166,7 +166,7 @@ proptest! {
     }
 }
 
-/// A position far behind the end is found to be one at once. A client can ask for any.
+/// A position far past the end is rejected quickly, since a client can request any.
 #[test]
 fn a_walk_ends_with_the_sequence() {
     let mut buf = Vec::new();

@@ -17,7 +17,7 @@ impl<T> Page<T> {
         Self(Box::new(node))
     }
 
-    /// The node, for writing. The only door to mutation.
+    /// The node, for writing. All mutation goes through here.
     #[inline]
     pub fn edit(&mut self) -> &mut T {
         &mut self.0

@@ -82,7 +82,7 @@ impl Set {
         self.view().is_empty()
     }
 
-    /// Whether `member` is one.
+    /// Whether the set contains `member`.
     #[inline]
     pub fn contains(&self, member: &[u8]) -> bool {
         self.view().contains(member)
@@ -174,8 +174,7 @@ impl Set {
         }
     }
 
-    /// Before `members` members are added by one command: if they are beyond the thresholds, takes
-    /// the name that they lead to, and the form, without the steps between.
+    /// Prepares for adding `members` members: converts up front if they exceed the thresholds.
     pub fn expect(&mut self, limits: &Limits, members: usize) {
         let most = match self {
             Self::Ints(_) => limits.set_max_intset_entries,
@@ -216,8 +215,8 @@ impl Set {
         }
     }
 
-    /// Removes a member at random, and gives what `read` makes of it; `random` gives uniform 64-bit
-    /// numbers.
+    /// Removes a member at random, and returns the result of `read` on it; `random` gives uniform
+    /// 64-bit numbers.
     pub fn pop<R>(
         &mut self,
         mut random: impl FnMut() -> u64,
@@ -245,7 +244,7 @@ impl Set {
         }
     }
 
-    /// Turns to the large form, if it is not that already. [`Set::add`] does it by itself.
+    /// Converts to the table form if necessary. [`Set::add`] does so automatically.
     pub fn convert_to_table(&mut self) {
         if matches!(self, Self::Table(_)) {
             return;
@@ -257,7 +256,7 @@ impl Set {
         *self = Self::Table(table);
     }
 
-    /// Moves the large form's data together after many removals; see [`SetTable::compact`].
+    /// Compacts the table form after many removals; see [`SetTable::compact`].
     pub fn compact(&mut self) {
         match self {
             Self::Ints(buf) | Self::Packed(buf, _) => buf.shrink_to_fit(),

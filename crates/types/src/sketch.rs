@@ -1,14 +1,14 @@
 //! Sketches: values that answer questions about many items in little memory, with a bounded error.
 //!
-//! - [`bloom`]: has this item been added? (never a wrong no)
+//! - [`bloom`]: has this item been added? (no false negatives)
 //! - [`cuckoo`]: the same, with removal
 //! - [`cms`]: how often was it added? (never too low)
 //! - [`topk`]: which items were added most often?
 //! - [`tdigest`]: which share of the numbers is below this one, and the other way round?
 //!
-//! What they share: [`hash`], which is the same in every process so that a dump works elsewhere, and
-//! [`pages`], cells that cost memory once they are used and are shared with a copy until one is changed.
-//! Nothing here draws random numbers from outside: the same commands give the same bytes.
+//! All use [`hash`], which is the same in every process so that a dump works elsewhere, and
+//! [`pages`], cells that cost memory once they are used and are shared with a copy until one is
+//! changed. Nothing here draws random numbers from outside: the same commands give the same bytes.
 //!
 //! A sketch as bytes ([`Sketch::encode`]), low byte first:
 //!
@@ -38,8 +38,8 @@ pub use self::cuckoo::Cuckoo;
 pub use self::tdigest::TDigest;
 pub use self::topk::TopK;
 
-/// Most bytes that one sketch may come to hold: what a string may, so that no argument of a command
-/// makes the server reserve more.
+/// Maximum size of a sketch, the same as for a string. Bounds what a command can make the server
+/// reserve.
 pub const BYTES_MAX: usize = 512 << 20;
 
 /// Version of the encodings.
@@ -49,7 +49,7 @@ const VERSION: u8 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooLarge;
 
-/// Bytes that are no sketch.
+/// The bytes are not a valid sketch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Corrupt;
 
@@ -80,7 +80,7 @@ impl SketchKind {
         }
     }
 
-    /// Its number in the encoding.
+    /// The kind byte in the encoding.
     const fn number(self) -> u8 {
         match self {
             Self::Bloom => 1,
@@ -108,7 +108,7 @@ pub enum Sketch {
 }
 
 impl Sketch {
-    /// Which one it is.
+    /// The sketch's kind.
     pub fn kind(&self) -> SketchKind {
         match self {
             Self::Bloom(_) => SketchKind::Bloom,
@@ -131,7 +131,7 @@ impl Sketch {
             }
     }
 
-    /// About how many allocations dropping it gives back.
+    /// Approximate number of allocations freed on drop.
     pub fn free_effort(&self) -> usize {
         1 + self.heap_bytes() / pages::PAGE_BYTES
     }

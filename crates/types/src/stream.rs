@@ -45,12 +45,12 @@ pub use self::range::{Order, Range};
 pub use self::trim::{Bound, Deleted, References, Trim, Trimmed};
 use crate::capture::Capture;
 
-/// A stream. See the module's head.
+/// A stream: entries ordered by ID, and their consumer groups.
 #[derive(Debug, Clone, Default)]
 pub struct Stream {
     blocks: BTreeMap<StreamId, Block>,
     groups: BTreeMap<Box<[u8]>, Group>,
-    /// Shared with a capture that has begun, until it changes.
+    /// The producers' deduplication state, shared with a running capture (copy on write).
     idempotence: Option<Arc<Idempotence>>,
     capture: Capture<ById>,
     len: u64,
@@ -69,7 +69,7 @@ impl Stream {
         Self::default()
     }
 
-    /// Entries.
+    /// Number of entries.
     #[expect(clippy::len_without_is_empty, reason = "a stream without entries is not empty")]
     pub fn len(&self) -> u64 {
         self.len
@@ -145,7 +145,7 @@ impl Stream {
         self.blocks.values()
     }
 
-    /// Nodes of the index over the blocks that the peers have: for XINFO. O(blocks).
+    /// The node count of Redis' equivalent radix tree, for XINFO. O(blocks).
     pub fn index_nodes(&self) -> u64 {
         range::index_nodes(&self.blocks)
     }
@@ -191,7 +191,7 @@ impl Stream {
         true
     }
 
-    /// Removes a group with all it knows.
+    /// Removes a group with its consumers and pending entries.
     pub fn remove_group(&mut self, name: &[u8]) -> bool {
         let Some((name, group)) = self.groups.remove_entry(name) else { return false };
         if let Some(capture) = &mut self.capture.0 {
@@ -215,23 +215,24 @@ impl Stream {
         self.groups.iter().map(|(name, group)| (&**name, group))
     }
 
-    /// What is remembered of producers' messages; none when no producer ever named one.
+    /// The producers' deduplication state; `None` if it was never used.
     pub fn idempotence(&self) -> Option<&Idempotence> {
         self.idempotence.as_deref()
     }
 
-    /// The same, made when it is not there. Copied, O(messages), when a capture holds it.
+    /// The mutable deduplication state, created on demand. Copied in O(messages) if a capture
+    /// shares it.
     pub fn idempotence_mut(&mut self) -> &mut Idempotence {
         Arc::make_mut(self.idempotence.get_or_insert_default())
     }
 
-    /// Whether an entry was deleted, not trimmed, from `start` on, as far as that is known: then a
-    /// count that was right at `start` cannot be counted on from.
+    /// Whether an entry at or after `start` is known to be deleted (not trimmed). A read counter
+    /// from `start` then cannot simply be incremented.
     fn has_gap_from(&self, start: StreamId) -> bool {
         self.len > 0 && self.max_deleted_id != StreamId::MIN && start <= self.max_deleted_id
     }
 
-    /// How many entries of the stream's life came up to `id`; none when that cannot be told.
+    /// Number of entries ever added up to `id`; `None` if it cannot be determined.
     pub fn count_up_to(&self, id: StreamId) -> Option<i64> {
         let added = self.entries_added as i64;
         if added == 0 {
@@ -258,7 +259,7 @@ impl Stream {
         None
     }
 
-    /// How many entries a group has still to read; none when that cannot be told.
+    /// Number of entries that a group has yet to read; `None` if it cannot be determined.
     pub fn lag(&self, group: &Group) -> Option<i64> {
         let added = self.entries_added as i64;
         if added == 0 {
@@ -271,8 +272,7 @@ impl Stream {
         read.map(|read| added.saturating_sub(read))
     }
 
-    /// What the count of entries read of a group that stands at `last_id` becomes when it reads `id`,
-    /// the next entry.
+    /// The entries-read counter of a group at `last_id` after it reads the next entry, `id`.
     pub fn advance(
         &self,
         entries_read: Option<i64>,
@@ -308,7 +308,7 @@ impl Stream {
         size_of::<Self>() + blocks + groups + seen
     }
 
-    /// About how many allocations dropping it gives back.
+    /// Approximate number of allocations freed on drop.
     pub fn free_effort(&self) -> usize {
         let pending: usize = self.groups.values().map(|group| group.pending_count() / 8 + 1).sum();
         self.blocks.len() + pending + 1

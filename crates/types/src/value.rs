@@ -1,5 +1,4 @@
-//! A value in its general form: what a key holds when it does not lie in the key's entry, and what an
-//! edit is lent.
+//! A value in its general form, used for values that are not inline and for edits.
 
 use std::sync::Arc;
 
@@ -12,7 +11,7 @@ use crate::stream::Stream;
 use crate::table::{Lines, Stage};
 use crate::zset::Zset;
 
-/// The type of a value: what TYPE names.
+/// A value's type, as reported by TYPE.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Type {
     /// A string.
@@ -46,11 +45,10 @@ impl Type {
     }
 }
 
-/// A value. Collections are never empty while a key holds them; streams and sketches are none in this
-/// sense.
+/// A value. A stored collection is never empty; streams and sketches may be.
 #[derive(Debug)]
 pub enum Value {
-    /// A string's bytes; counted, so that a reply can send them without a copy.
+    /// A string's bytes; reference-counted, so that a reply can send them without a copy.
     Str(Arc<Vec<u8>>),
     /// A list.
     List(List),
@@ -62,7 +60,7 @@ pub enum Value {
     Hash(Hash),
     /// A stream.
     Stream(Box<Stream>),
-    /// A sketch: a Bloom filter and its kin.
+    /// A probabilistic type, such as a Bloom filter.
     Sketch(Box<Sketch>),
 }
 
@@ -73,7 +71,7 @@ impl Default for Value {
 }
 
 impl Value {
-    /// Its type.
+    /// The value's type.
     #[inline]
     pub fn type_of(&self) -> Type {
         match self {
@@ -100,7 +98,7 @@ impl Value {
         }
     }
 
-    /// Notes what a look-up of one element (a field, a member) will touch.
+    /// Collects the cache lines to prefetch for looking up one field or member.
     pub fn note(&self, element: &[u8], stage: Stage, lines: &mut Lines) {
         match self {
             Self::Hash(Hash::Table(table)) => table.note(element, stage, lines),
@@ -123,7 +121,7 @@ impl Value {
         }
     }
 
-    /// About how many allocations dropping it gives back: large forms hold one for each page.
+    /// Approximate number of allocations freed on drop: one per page for large forms.
     pub fn free_effort(&self) -> usize {
         match self {
             Self::Str(_) => 1,
@@ -151,7 +149,7 @@ impl Value {
         }
     }
 
-    /// Gives back the room that the buffer of a small collection has beyond its content.
+    /// Frees the spare capacity of a small collection's buffer.
     pub fn shrink_to_fit(&mut self) {
         match self {
             Self::Hash(Hash::Packed(bytes, _) | Hash::PackedEx(bytes, _))
@@ -162,7 +160,7 @@ impl Value {
         }
     }
 
-    /// The bytes of a small collection, and of a small string, to be kept as scratch room.
+    /// Returns a small value's buffer for reuse as scratch space.
     pub fn into_buffer(self) -> Vec<u8> {
         match self {
             Self::Hash(Hash::Packed(bytes, _) | Hash::PackedEx(bytes, _))

@@ -1,11 +1,11 @@
 //! Walking over an arena page by page, in the order of memory.
 //!
-//! The cheapest way to see everything once: pages come one after another, as the processor fetches them by itself, while
-//! a table's references point anywhere. A cursor is the reference at which a page begins, so that nothing is kept between
-//! two steps. A block that stays where it is is met, whatever is allocated and freed meanwhile; one that comes may be met
-//! or not, and one that a compaction moves may be missed, or met twice.
+//! Sequential access suits the hardware prefetcher, whereas a table's references point anywhere.
+//! The cursor is a page's start reference, so the scan keeps no other state. A block that stays in
+//! place is always visited. A new block may or may not be, and one moved by a compaction may be
+//! missed or visited twice.
 //!
-//! Free blocks are told by their page's list, which lies in the same memory. O(blocks of a page) a step.
+//! The page's free list identifies free blocks. O(blocks of a page) a step.
 
 use super::{
     Arena, CHUNK_GRANULES, CHUNK_SHIFT, GRANULE, LARGE_TAG, NO_BLOCK, PAGE, Ref, SMALL_PAGES,
@@ -17,18 +17,18 @@ use crate::table::Stretch;
 const BLOCKS_MAX: usize = PAGE / GRANULE;
 
 impl Ref {
-    /// Where a walk over an arena begins.
+    /// The initial cursor of an arena scan.
     pub const FIRST: Self = Self(0);
 }
 
-/// Some of the blocks of a page, by their number.
+/// A bit set of block numbers within a page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Blocks([u64; BLOCKS_MAX / 64]);
 
 impl Blocks {
     const NONE: Self = Self([0; _]);
 
-    /// The first `count`.
+    /// The set of the first `count` blocks.
     fn first(count: usize) -> Self {
         Self(std::array::from_fn(|word| match count.saturating_sub(word * 64) {
             0 => 0,
@@ -37,7 +37,7 @@ impl Blocks {
         }))
     }
 
-    /// Leaves one out.
+    /// Removes a block from the set.
     #[inline]
     pub fn remove(&mut self, number: usize) {
         self.0[number / 64] &= !(1 << (number % 64));
@@ -48,7 +48,7 @@ impl Blocks {
         *self == Self::NONE
     }
 
-    /// Their numbers, ascending.
+    /// The block numbers, ascending.
     #[inline]
     pub fn iter(&self) -> impl Iterator<Item = usize> + use<> {
         self.0.into_iter().enumerate().flat_map(|(at, mut word)| {
@@ -66,9 +66,9 @@ impl Blocks {
 pub struct Page<'a> {
     /// All blocks that were ever in use, one after another.
     pub bytes: &'a mut [u8],
-    /// Bytes from the beginning of one to that of the next.
+    /// Block size in bytes.
     pub step: usize,
-    /// Those in use.
+    /// The allocated blocks.
     pub live: Blocks,
     start: Ref,
 }
@@ -81,12 +81,11 @@ impl Page<'_> {
 }
 
 impl Arena {
-    /// One step of a walk: the page that begins at `start`, and where the next one does. None after the last one. See the
-    /// module's head.
+    /// One scan step: the page at `start` and the next cursor. Returns `None` after the last page.
     pub fn page(&mut self, start: Ref) -> Option<(Page<'_>, Ref)> {
         if let Some(index) = start.0.checked_sub(LARGE_TAG) {
             let bytes = &mut **self.large.get_mut(index as usize)?;
-            // What was freed has no bytes.
+            // A freed large block is empty.
             let live = Blocks::first(usize::from(!bytes.is_empty()));
             let step = bytes.len();
             return Some((Page { bytes, step, live, start }, Ref(start.0 + 1)));
@@ -133,7 +132,8 @@ mod tests {
     use ochre_base::rng::Rng;
     use std::collections::{BTreeMap, BTreeSet};
 
-    /// All blocks that a walk meets, which have to begin with their reference; `between` runs between two steps.
+    /// Collects all blocks that a scan visits; each must start with its own reference. `between`
+    /// runs between steps.
     fn walk(arena: &mut Arena, mut between: impl FnMut(&mut Arena)) -> Vec<Ref> {
         let (mut blocks, mut at) = (Vec::new(), Ref::FIRST);
         while let Some((page, next)) = arena.page(at) {
@@ -173,7 +173,7 @@ mod tests {
             }
             let still = walk(&mut arena, |_| ());
             assert!(still.iter().eq(blocks.keys()), "seed {seed}");
-            // Half of them go meanwhile, and others come.
+            // During the scan, half the blocks are freed and others are allocated.
             let (stay, go): (Vec<_>, Vec<_>) = blocks.iter().partition(|_| rng.below(2) == 0);
             let mut go = go.into_iter();
             let met = walk(&mut arena, |arena| {

@@ -17,10 +17,10 @@ pub struct Field {
     bits: u32,
 }
 
-/// What becomes of a value that does not fit.
+/// The overflow behaviour of BITFIELD.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Overflow {
-    /// Its low bits count.
+    /// Keep the low bits.
     Wrap,
     /// The nearest value that fits.
     Saturate,
@@ -47,7 +47,7 @@ impl Field {
         (bits <= if signed { 64 } else { 63 }).then_some(Self { signed, bits })
     }
 
-    /// Its width.
+    /// The field's width in bits.
     #[inline]
     pub fn bits(self) -> u64 {
         u64::from(self.bits)
@@ -72,14 +72,14 @@ impl Field {
         place[..len].copy_from_slice(&new.to_be_bytes()[..len]);
     }
 
-    /// What a field holds that is set to `value`; none when it fails. An unsigned field takes a
-    /// negative value as the large number with the same bits.
+    /// The value stored when setting the field to `value`; `None` if overflow fails it. An unsigned
+    /// field takes a negative value as the large number with the same bits.
     pub fn fit(self, value: i64, overflow: Overflow) -> Option<i64> {
         let value = if self.signed { i128::from(value) } else { i128::from(value as u64) };
         self.fit_wide(value, overflow)
     }
 
-    /// What a field holds that held `old` and is increased by `by`; none when it fails.
+    /// The value stored when adding `by` to `old`; `None` if overflow fails it.
     pub fn add(self, old: i64, by: i64, overflow: Overflow) -> Option<i64> {
         self.fit_wide(i128::from(old) + i128::from(by), overflow)
     }

@@ -1,11 +1,10 @@
 //! Counting bits with the instructions that a processor has beyond the baseline.
 //!
-//! A loop word by word is compiled for processors that count the bits of a vector at once (AVX-512 VPOPCNTDQ), and for
-//! those that count those of a word (POPCNT). Between them stand those with AVX2: they add lines, which takes 18 us for a
-//! megabyte where looking up each nibble takes 24 and POPCNT 31 (AMD EPYC). Which of them runs is asked each time; the
-//! answer is cached by the standard library.
+//! A simple word loop is compiled for AVX-512 VPOPCNTDQ and for POPCNT. AVX2 uses carry-save
+//! adders, which beat both nibble lookups and POPCNT. Features are checked on each call; the
+//! standard library caches the result.
 //!
-//! Failure: none. A processor without any of them gets nothing, and its caller the scalar twin.
+//! Without any of these features, the caller falls back to the scalar version.
 
 #[cfg(target_arch = "x86_64")]
 use std::arch::{
@@ -25,15 +24,15 @@ pub(super) fn count(bytes: &[u8]) -> Option<u64> {
     #[cfg(target_arch = "x86_64")]
     {
         if is_x86_feature_detected!("avx512vpopcntdq") && is_x86_feature_detected!("avx512vl") {
-            // SAFETY: the processor has the features, as was just asked.
+            // SAFETY: the CPU features were just detected.
             return Some(unsafe { with_avx512(bytes) });
         }
         if is_x86_feature_detected!("avx2") && is_x86_feature_detected!("popcnt") {
-            // SAFETY: the processor has the features, as was just asked.
+            // SAFETY: the CPU features were just detected.
             return Some(unsafe { with_avx2(bytes) });
         }
         if is_x86_feature_detected!("popcnt") {
-            // SAFETY: the processor has the feature, as was just asked.
+            // SAFETY: the CPU feature was just detected.
             return Some(unsafe { with_popcnt(bytes) });
         }
     }
@@ -119,7 +118,7 @@ mod tests {
             assert_eq!(super::super::count_by_adders(part), scalar);
             #[cfg(target_arch = "x86_64")]
             if is_x86_feature_detected!("avx2") && is_x86_feature_detected!("popcnt") {
-                // SAFETY: the processor has the features, as was just asked.
+                // SAFETY: the CPU features were just detected.
                 assert_eq!(unsafe { (with_avx2(part), with_popcnt(part)) }, (scalar, scalar));
             }
         }

@@ -1,4 +1,4 @@
-//! Every kernel against the same thing said bit by bit.
+//! Compares every kernel with a bit-by-bit reference.
 
 use super::field::{Field, Overflow};
 use super::*;

@@ -17,13 +17,13 @@ const TRIALS: u64 = 300;
 
 /// One type's values, as a trial needs them.
 trait Subject: Sized {
-    /// What a value is to hold.
+    /// The reference model of a value.
     type Model: Clone + PartialEq + std::fmt::Debug;
     /// One random change to the value and its model.
     fn change(value: &mut Value, model: &mut Self::Model, rng: &mut Rng);
-    /// What the value holds.
+    /// Converts a value to its model.
     fn content(value: &Value) -> Self::Model;
-    /// What was captured; panics when an element comes twice.
+    /// Rebuilds the model from captured parts. Panics on a duplicate element.
     fn captured(head: &Head, parts: &[Part]) -> Self::Model;
 }
 
@@ -514,7 +514,7 @@ fn streams() {
     }
 }
 
-/// What a capture holds is counted, and all of it comes back.
+/// A capture's memory is accounted for and fully freed.
 #[test]
 fn captures_leave_nothing_behind() {
     let mut hash = Hash::new();

@@ -117,7 +117,7 @@ impl Area {
         cells(cell, &bounds)
     }
 
-    /// How far the area may reach from its centre.
+    /// The area's maximum distance from its centre.
     fn reach(&self, bounds: &Bounds) -> f64 {
         match self.shape {
             Shape::Circle { radius } => radius,
@@ -168,7 +168,7 @@ impl Area {
     }
 }
 
-/// How often the map is to be halved so that a cell and its neighbours cover such a radius there.
+/// The geohash precision at which a cell and its neighbours cover `radius` at this latitude.
 fn estimate_steps(radius: f64, latitude: f64) -> u32 {
     if radius == 0.0 {
         return STEPS;
@@ -237,7 +237,7 @@ fn bounds_of(corners: &[Position]) -> Bounds {
     })
 }
 
-/// The place below the mean of the corners as points in space.
+/// The centroid: the mean of the corners in 3D, projected onto the sphere.
 fn centroid(corners: &[Position]) -> Position {
     let (mut x, mut y, mut z) = (0.0, 0.0, 0.0);
     for at in corners {

@@ -37,7 +37,7 @@ pub struct HashTable {
 /// A block as it is read.
 #[derive(Debug, Clone, Copy)]
 struct Block<'a> {
-    /// 0: none.
+    /// Expiry in Unix milliseconds; 0 for none.
     expiry: u64,
     name: &'a [u8],
     value: &'a [u8],
@@ -45,8 +45,8 @@ struct Block<'a> {
 }
 
 impl<'a> Block<'a> {
-    /// The block that begins with `bytes`. Only blocks that [`write`] made are ever read, so that
-    /// the ranges hold; anything else gives a block of nothing.
+    /// Parses the block at the start of `bytes`. Only blocks from [`write`] are ever read; invalid
+    /// bytes yield an empty block.
     #[inline]
     fn read(bytes: &'a [u8]) -> Self {
         Self::parse(bytes).unwrap_or(Self { expiry: 0, name: &[], value: &[], size: 1 })
@@ -146,7 +146,7 @@ pub(crate) fn read_varint(bytes: &[u8], mut at: usize) -> Option<(usize, usize)>
     }
 }
 
-/// What the table has to know of its values.
+/// Gives the table the hashes and deadlines of its values.
 struct Fields<'a>(&'a Arena);
 
 impl Fields<'_> {
@@ -192,7 +192,7 @@ impl HashTable {
         self.arena.held_bytes() + self.table.heap_bytes()
     }
 
-    /// Notes what a look-up of the field `name` will touch; see [`Stage`].
+    /// Collects the cache lines to prefetch for a lookup of `name`; see [`Stage`].
     pub fn note(&self, name: &[u8], stage: Stage, lines: &mut Lines) {
         stage.note(&self.table, &self.arena, hash(name), lines);
     }
@@ -242,8 +242,8 @@ impl HashTable {
         self.table.scan(cursor, Fields(&self.arena), |value| emit(self.field(value)))
     }
 
-    /// Gives the field `name` a value, and the expiry that `choose` makes of its old one (0: none,
-    /// in both directions). The old expiry when the field was there.
+    /// Sets a field. `choose` maps its old expiry to the new one (0 for none). Returns the old
+    /// expiry if the field existed.
     #[inline]
     pub(super) fn put(
         &mut self,
@@ -397,7 +397,7 @@ impl HashTable {
         self.arena.end_compaction();
     }
 
-    /// Before the field `name` changes, comes or goes: keeps it for the capture that is under way.
+    /// Saves a field's pre-image for a running capture, before it is changed, added or removed.
     #[inline]
     fn keep(&mut self, hash: u64, name: &[u8]) {
         if self.capture.is_on() {
@@ -405,7 +405,7 @@ impl HashTable {
         }
     }
 
-    /// The same for the field at `slot`.
+    /// Saves the pre-image of the field at `slot` for a running capture.
     #[inline]
     fn keep_at(&mut self, slot: Slot) {
         if self.capture.is_on() {

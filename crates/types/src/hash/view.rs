@@ -8,34 +8,34 @@ use super::{Hash, HashTable, PAIR, TRIPLE, expiry_at, is_expired};
 use crate::form::Named;
 use crate::packed::{self, Entry, below};
 
-/// Draws of an expired field before the live ones are listed.
+/// Random draws of expired fields before falling back to listing the live ones.
 const DRAWS_MAX: usize = 32;
 
-/// A field as it is read.
+/// A borrowed hash field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Field<'a> {
     /// The field's name.
     pub name: Entry<'a>,
-    /// Its value.
+    /// The field's value.
     pub value: Entry<'a>,
-    /// When it expires, if it does.
+    /// The field's expiry in Unix milliseconds, if any.
     pub expire_at_ms: Option<u64>,
 }
 
 impl Field<'_> {
-    /// Whether the field's time has passed.
+    /// Whether the field has expired.
     #[inline]
     pub fn is_expired(&self, now_ms: u64) -> bool {
         is_expired(self.expire_at_ms.unwrap_or(0), now_ms)
     }
 }
 
-/// A hash as it is read.
+/// A read-only view of a hash in any form.
 #[derive(Debug, Clone, Copy)]
 pub enum HashRef<'a> {
     /// Pairs of field and value, and the encoding that is reported.
     Packed(&'a [u8], Named),
-    /// Triples of field, value and expiry, and the same.
+    /// Triples of field, value and expiry, and the reported encoding.
     PackedEx(&'a [u8], Named),
     /// The large form.
     Table(&'a HashTable),
@@ -59,8 +59,7 @@ pub(super) fn packed_fields(buf: &[u8], stride: usize) -> impl Iterator<Item = F
 }
 
 impl<'a> HashRef<'a> {
-    /// Number of fields, those included that have expired but are not removed yet; HLEN. Walks the
-    /// packed forms.
+    /// Number of fields, including expired ones not yet removed; HLEN. Walks the packed forms.
     #[inline]
     pub fn len(self) -> usize {
         match self {
@@ -234,7 +233,7 @@ impl<'a> HashRef<'a> {
         }
     }
 
-    /// A hash of its own with the same fields and the same form.
+    /// An owned copy in the same form.
     pub fn duplicate(self) -> Hash {
         match self {
             Self::Packed(buf, named) => Hash::Packed(buf.to_vec(), named),

@@ -59,7 +59,7 @@ fn spread(packed: u64) -> u64 {
     x & 0x003F_003F_003F_003F | (x & 0x0FC0_0FC0_0FC0_0FC0) << 2
 }
 
-/// The way back: eight values below 64, a byte each, as 48 bits.
+/// The inverse of `spread`: eight values below 64, a byte each, as 48 bits.
 #[inline(always)]
 fn gather(spread: u64) -> u64 {
     let x = spread & 0x003F_003F_003F_003F | (spread & 0x3F00_3F00_3F00_3F00) >> 2;

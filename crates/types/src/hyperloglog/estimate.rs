@@ -14,10 +14,10 @@ use super::{REGISTERS, RUN_BITS};
 const ALPHA: f64 = 0.721_347_520_444_481_7;
 /// Values that a byte of a histogram can have: registers have six bits.
 const VALUES: usize = 64;
-/// Tables that take turns, so that equal neighbours do not wait for each other.
+/// Interleaved histogram tables, which avoid store-to-load stalls on equal neighbours.
 const TABLES: usize = 4;
 
-/// How many registers have each value.
+/// The number of registers with each value.
 #[derive(Clone, Debug)]
 pub struct Histogram([[u32; VALUES]; TABLES]);
 

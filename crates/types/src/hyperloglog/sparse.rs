@@ -28,7 +28,7 @@ const VALUE_MAX: u8 = 32;
 /// Runs that are looked at for joining, from the one before the cut on.
 const JOIN_REACH: usize = 5;
 
-/// What [`raise`] did.
+/// The outcome of [`raise`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Raised {
     /// The register is that high already.
@@ -39,14 +39,14 @@ pub(super) enum Raised {
     DoesNotFit,
 }
 
-/// A run as it stands in the bytes.
+/// A decoded run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Run {
     /// 0 for runs of zeros.
     value: u8,
-    /// Registers.
+    /// Number of registers in the run.
     len: usize,
-    /// Bytes.
+    /// Encoded size in bytes.
     size: usize,
 }
 
@@ -65,13 +65,13 @@ impl Run {
         })
     }
 
-    /// Whether it is of the form with a value.
+    /// Whether this is a VAL run.
     fn is_value(self) -> bool {
         self.value > 0
     }
 }
 
-/// Appends a run; one of no registers is none.
+/// Appends a run, unless it is empty.
 fn append(out: &mut SmallVec<[u8; 8]>, value: u8, len: usize) {
     if len == 0 {
         return;

@@ -29,7 +29,7 @@ impl Node {
         Self { buf: Vec::with_capacity(bytes), start: 0, count: 0 }
     }
 
-    /// A page of one element, and no room.
+    /// A page with one element and no spare capacity.
     pub(super) fn of_one(element: &Encoded<'_>) -> Self {
         let mut node = Self { buf: Vec::with_capacity(element.len()), start: 0, count: 1 };
         element.append_to(&mut node.buf);
@@ -214,7 +214,7 @@ impl Node {
         self.count += other.count;
     }
 
-    /// Gives back all room: the page is full and another one is begun.
+    /// Frees all spare capacity of a full page.
     pub(super) fn seal(&mut self) {
         let len = self.bytes().len();
         if self.buf.capacity() - len > len / 128 {
@@ -222,7 +222,7 @@ impl Node {
         }
     }
 
-    /// Gives back most room once three quarters of the buffer are unused.
+    /// Shrinks the buffer once three quarters of it are unused.
     fn release(&mut self) {
         let len = self.bytes().len();
         if self.buf.capacity() > 256 && len < self.buf.capacity() / 4 {

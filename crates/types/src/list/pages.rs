@@ -1,17 +1,17 @@
 //! The pages of a list in order, and their capture.
 //!
-//! A capture walks the pages from the first to the last, as they were numbered when it began. Pages come
-//! and go at both ends and in between, so the capture knows which of the pages of now are which of then:
+//! A capture scans the pages in their original order. Pages can be added and removed anywhere
+//! meanwhile, so it maps current page indices to original ones:
 //!
 //! ```text
-//! runs   [ at, was, len ]...   the pages `at..at + len` of now are `was..was + len` of then, unchanged;
+//! runs   [ at, was, len ]...   current `at..at + len` are original `was..was + len`, unchanged;
 //!                              ascending in both; one run when it begins
-//! early  was -> bytes          pages of then that were changed or removed before the walk had come to them
+//! early  was -> bytes          original pages changed or removed before the scan reached them
 //! ```
 //!
-//! Whatever changes a page takes it out of its run first, and keeps a copy of it (the page itself, when
-//! it is removed) unless the walk is past it. So each page of then is in a run, in `early`, or behind the
-//! walk: never in two, never in none.
+//! Before a page changes, it is removed from its run and saved (copied, or moved if deleted),
+//! unless the scan has passed it. Each original page is thus in exactly one place: a run, `early`,
+//! or already emitted.
 //!
 //! Costs while a capture is under way: a change O(log r) for r runs, and for a page that is met for the
 //! first time a copy of it and O(r); r is at most the number of pages changed inside the list.
@@ -24,14 +24,14 @@ use super::node::Node;
 use crate::capture::{Capture, Head, Part, Remains, STEP_BYTES, Step};
 use crate::page::Page;
 
-/// The pages. See the module's head.
+/// A list's pages in order, with their capture state.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pages {
     pages: VecDeque<Page<Node>>,
     capture: Capture<Numbered>,
 }
 
-/// Pages of now that are pages of then.
+/// A range of pages unchanged since the capture began.
 #[derive(Debug, Clone, Copy)]
 struct Run {
     at: usize,
@@ -43,13 +43,14 @@ struct Run {
 struct Numbered {
     runs: Vec<Run>,
     early: BTreeMap<usize, Vec<u8>>,
-    /// The next page of then to be given, and the number of all.
+    /// Original index of the next page to emit.
     next: usize,
     total: usize,
 }
 
 impl Numbered {
-    /// Takes the page of now number `at` out of its run; its number of then, unless the walk is past it.
+    /// Removes current page `at` from its run. Returns its original index, unless it was already
+    /// emitted.
     fn take_out(&mut self, at: usize) -> Option<usize> {
         let i = self.runs.partition_point(|run| run.at + run.len <= at);
         let run = *self.runs.get(i).filter(|run| run.at <= at)?;
@@ -61,7 +62,7 @@ impl Numbered {
         (was >= self.next).then_some(was)
     }
 
-    /// A page that is none of then now has the number `at`.
+    /// Adjusts the runs for a new page inserted at `at`.
     fn inserted(&mut self, at: usize) {
         let i = self.runs.partition_point(|run| run.at + run.len <= at);
         let mut moved = i;
@@ -75,7 +76,7 @@ impl Numbered {
         self.runs[moved..].iter_mut().for_each(|run| run.at += 1);
     }
 
-    /// The pages of now number `gone`, ascending, are there no more; none is in a run.
+    /// Adjusts the runs for removed pages. `gone` is ascending, and none of its pages is in a run.
     fn removed(&mut self, gone: &[usize]) {
         let mut below = 0;
         for run in &mut self.runs {
@@ -86,7 +87,7 @@ impl Numbered {
         }
     }
 
-    /// The number of now of the page of then number `was`.
+    /// The current index of original page `was`.
     fn place_of(&self, was: usize) -> Option<usize> {
         let i = self.runs.partition_point(|run| run.was + run.len <= was);
         let run = self.runs.get(i).filter(|run| run.was <= was)?;
@@ -112,7 +113,7 @@ impl Pages {
         self.pages.len()
     }
 
-    /// Room for pages.
+    /// Capacity of the page directory.
     pub(super) fn capacity(&self) -> usize {
         self.pages.capacity()
     }
@@ -136,7 +137,7 @@ impl Pages {
         self.pages.iter().map(|page| &**page)
     }
 
-    /// A page that is there, to be changed: the only way to one.
+    /// Mutably borrows an existing page. All page edits go through here.
     #[inline]
     pub(super) fn edit(&mut self, at: usize) -> &mut Node {
         if self.capture.is_on() {
@@ -145,7 +146,7 @@ impl Pages {
         self.pages[at].edit()
     }
 
-    /// Gives back the room of a page that stays as it is.
+    /// Frees a page's spare capacity without changing its content.
     pub(super) fn seal(&mut self, at: usize) {
         if let Some(page) = self.pages.get_mut(at) {
             page.edit().seal();
@@ -192,7 +193,7 @@ impl Pages {
         }
     }
 
-    /// Removes those of some pages that have no elements.
+    /// Removes the empty pages in `range`.
     pub(super) fn drop_empty(&mut self, range: Range<usize>) {
         let mut gone = Vec::new();
         let mut kept = range.start;

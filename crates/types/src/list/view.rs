@@ -2,12 +2,12 @@
 //!
 //! A reader does not care whether the elements are packed bytes inside a key's entry or pages:
 //! [`ListRef`] is both. A range finds its first element as [`List::index`] does and then walks the
-//! pages' bytes, about 3 ns for each element.
+//! pages' bytes.
 
 use super::{End, List};
 use crate::packed::{self, Entry};
 
-/// A list as it is read: packed bytes, as a key's entry holds them inline, or pages.
+/// A read-only view of a list, either inline packed bytes or pages.
 #[derive(Debug, Clone, Copy)]
 pub enum ListRef<'a> {
     /// A packed sequence.

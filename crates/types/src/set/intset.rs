@@ -58,7 +58,7 @@ pub(super) fn iter(buf: &[u8]) -> impl Iterator<Item = i64> + '_ {
     (0..len(buf)).filter_map(move |index| nth(buf, index))
 }
 
-/// The number of `n`, or the one that it would have.
+/// The index of `n`, or its insertion point.
 #[inline]
 pub(super) fn search(buf: &[u8], n: i64) -> Result<usize, usize> {
     let (mut low, mut high) = (0, len(buf));
@@ -93,7 +93,7 @@ pub(super) fn insert(buf: &mut Vec<u8>, n: i64) -> bool {
     true
 }
 
-/// The same set with wider integers, and room for one more.
+/// Copies the set with wider integers and capacity for one more.
 fn widened(buf: &[u8], width: usize) -> Vec<u8> {
     let mut wide = Vec::with_capacity(HEADER + (len(buf) + 1) * width);
     wide.push(width as u8);

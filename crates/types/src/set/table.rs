@@ -40,7 +40,7 @@ pub(super) enum Key {
     Text(u32),
 }
 
-/// Where a text belongs: it is looked up as the value of an integer, or as bytes.
+/// The member's value in the integer table, or `None` if it belongs in the text table.
 #[inline]
 fn small_integer(entry: Entry<'_>) -> Option<u32> {
     match entry {
@@ -85,7 +85,7 @@ impl SetTable {
         self.integers.heap_bytes() + self.texts.heap_bytes() + self.arena.held_bytes()
     }
 
-    /// Notes what a look-up of `member` will touch; see [`Stage`].
+    /// Collects the cache lines to prefetch for a lookup of `member`; see [`Stage`].
     pub fn note(&self, member: &[u8], stage: Stage, lines: &mut Lines) {
         match small_integer(Entry::of(member)) {
             Some(value) => self.integers.note_bucket(hash_integer(value), lines),
@@ -246,7 +246,7 @@ impl SetTable {
         self.arena.end_compaction();
     }
 
-    /// Before a member comes or goes: keeps for the capture that is under way whether it was there.
+    /// Records for a running capture whether a member existed, before it is added or removed.
     #[inline]
     fn keep(&mut self, member: Entry<'_>, was_there: bool) {
         if self.capture.is_on() {
@@ -307,7 +307,7 @@ impl SetTable {
     }
 }
 
-/// Where a scan has a canonical member whose text has the hash `text_hash`.
+/// The scan position of a canonical member whose text hashes to `text_hash`.
 fn position_of(member: Entry<'_>, text_hash: u64) -> u64 {
     match small_integer(member) {
         Some(value) => position(hash_integer(value)),

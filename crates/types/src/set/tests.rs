@@ -50,7 +50,7 @@ fn any_member() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-/// What OBJECT ENCODING says after an addition, from what it said before and the members now.
+/// The expected OBJECT ENCODING after an insert, given the previous encoding and the members.
 fn encoding_after<'a>(
     before: &'a str,
     added: &[u8],

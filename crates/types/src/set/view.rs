@@ -7,7 +7,7 @@ use crate::hash::distinct::{distinct, select};
 use crate::hash::either::Either;
 use crate::packed::{self, Entry, below};
 
-/// A set as it is read.
+/// A read-only view of a set in any form.
 #[derive(Debug, Clone, Copy)]
 pub enum SetRef<'a> {
     /// Sorted integers.
@@ -47,7 +47,7 @@ impl<'a> SetRef<'a> {
         }
     }
 
-    /// Whether `member` is one.
+    /// Whether the set contains `member`.
     #[inline]
     pub fn contains(self, member: &[u8]) -> bool {
         self.contains_canonical(Entry::of(member))
@@ -141,7 +141,7 @@ impl<'a> SetRef<'a> {
         }
     }
 
-    /// A set of its own with the same members and the same form.
+    /// An owned copy in the same form.
     pub fn duplicate(self) -> Set {
         match self {
             Self::Ints(buf) => Set::Ints(buf.to_vec()),

@@ -28,28 +28,28 @@ use super::hash::Hash128;
 use super::pages::Pages;
 use super::{BYTES_MAX, Corrupt, TooLarge};
 
-/// Most layers: a look-up asks each.
+/// Maximum layers. A lookup probes each one.
 const LAYERS_MAX: usize = 1024;
 /// Most hashes of a layer: the smallest positive double is 2^-1074.
 const HASHES_MAX: u32 = 1100;
 /// Bytes of a layer in the header.
 const LAYER_BYTES: usize = 40;
 
-/// What a filter is made for.
+/// Parameters of a Bloom filter.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Options {
     /// Rate of false positives, above 0 and below 1.
     pub error: f64,
     /// Items of the first layer, at least 1.
     pub capacity: u64,
-    /// How much larger the next layer is; 0: no next layer.
+    /// Growth factor of each new layer; 0 for a non-scaling filter.
     pub expansion: u32,
-    /// How much lower the rate of the next layer is, above 0 and below 1.
+    /// Error rate factor of each new layer, strictly between 0 and 1.
     pub tightening: f64,
 }
 
 impl Default for Options {
-    /// The defaults of both families of servers.
+    /// The defaults of Redis and Valkey.
     fn default() -> Self {
         Self { error: 0.01, capacity: 100, expansion: 2, tightening: 0.5 }
     }
@@ -58,7 +58,7 @@ impl Default for Options {
 /// Why an item could not be added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddError {
-    /// The filter holds what it was made for and does not scale.
+    /// The filter is at capacity and does not scale.
     Full,
     /// The next layer would be too large, or there are too many.
     TooLarge,
@@ -67,11 +67,11 @@ pub enum AddError {
 /// Numbers of a layer, for BF.DEBUG.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LayerFacts {
-    /// Items that it is made for.
+    /// The layer's capacity in items.
     pub capacity: u64,
-    /// Items added to it.
+    /// Items added to the layer.
     pub items: u64,
-    /// Bits that it has.
+    /// The layer's size in bits.
     pub bits: u64,
     /// Rate of false positives.
     pub error: f64,
@@ -82,9 +82,9 @@ pub struct LayerFacts {
 #[derive(Clone, Debug)]
 struct Layer {
     bits: Pages<u64>,
-    /// Items it is made for.
+    /// The layer's capacity in items.
     capacity: u64,
-    /// Items added to it.
+    /// Items added to the layer.
     items: u64,
     error: f64,
     /// Bits set for an item.
@@ -132,7 +132,7 @@ impl Layer {
     }
 }
 
-/// The filter. See the module's head.
+/// A scalable Bloom filter.
 #[derive(Clone, Debug)]
 pub struct Bloom {
     layers: Vec<Layer>,
@@ -166,7 +166,7 @@ impl Bloom {
     }
 
     fn newest(&self) -> &Layer {
-        // There is always one.
+        // There is always at least one layer.
         &self.layers[self.layers.len() - 1]
     }
 
@@ -206,7 +206,7 @@ impl Bloom {
         self.layers.len()
     }
 
-    /// Its layers, oldest first.
+    /// The filter's layers, oldest first.
     pub fn layers(&self) -> impl ExactSizeIterator<Item = LayerFacts> {
         self.layers.iter().map(|layer| LayerFacts {
             capacity: layer.capacity,
@@ -217,17 +217,17 @@ impl Bloom {
         })
     }
 
-    /// The rate of false positives it was made for.
+    /// The configured false positive rate.
     pub fn error(&self) -> f64 {
         self.error
     }
 
-    /// How much lower the rate of each next layer is.
+    /// Error rate factor of each new layer.
     pub fn tightening(&self) -> f64 {
         self.tightening
     }
 
-    /// How much larger each next layer is; 0: there is none.
+    /// Growth factor of each new layer; 0 for a non-scaling filter.
     pub fn expansion(&self) -> u32 {
         self.expansion
     }
@@ -251,7 +251,7 @@ impl Bloom {
         self.layers.iter().map(|layer| layer.bits.byte_len()).sum()
     }
 
-    /// Bytes that it takes when all its pages are used: what BF.INFO calls its size.
+    /// Size in bytes with all pages allocated, as reported by BF.INFO.
     pub fn size_bytes(&self) -> usize {
         size_of::<Self>() + self.layers.len() * size_of::<Layer>() + self.bit_bytes()
     }
@@ -464,7 +464,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// What was added is found, whatever the options; nothing is counted twice.
+        /// There are no false negatives under any options, and no item is counted twice.
         #[test]
         fn never_forgets(
             error in 0.0001f64..0.9999,

@@ -26,7 +26,7 @@ use super::{BYTES_MAX, Corrupt, TooLarge};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Overflow;
 
-/// The sketch. See the module's head.
+/// A count-min sketch with saturating 32-bit counters.
 #[derive(Clone, Debug)]
 pub struct Cms {
     counters: Pages<u32>,
@@ -57,8 +57,8 @@ impl Cms {
         (0..self.depth).map(move |row| (row * width + hash.place(row, width)) as usize)
     }
 
-    /// Adds `by` to an item's count and gives the new count; counters that would overflow stop at the
-    /// highest value, and that is said.
+    /// Adds `by` to an item's count and returns the new count. On overflow, counters saturate and
+    /// an error is returned.
     pub fn add(&mut self, item: &[u8], by: u64) -> Result<u32, Overflow> {
         let (mut lowest, mut overflow) = (u32::MAX, false);
         for at in self.places(item) {
@@ -72,17 +72,17 @@ impl Cms {
         if overflow { Err(Overflow) } else { Ok(lowest) }
     }
 
-    /// How often an item was added, or more.
+    /// An item's estimated count, which is never too low.
     pub fn count(&self, item: &[u8]) -> u32 {
         self.places(item).map(|at| self.counters.cell(at)).min().unwrap_or(0)
     }
 
-    /// Counters of a row.
+    /// Counters per row.
     pub fn width(&self) -> u64 {
         self.width
     }
 
-    /// Rows.
+    /// Number of rows.
     pub fn depth(&self) -> u64 {
         self.depth
     }

@@ -1,9 +1,9 @@
-//! Reading the fields of an encoded sketch, low byte first. Every read is checked; a length that nothing
-//! stands behind is [`Corrupt`] before anything is reserved for it.
+//! Reading the fields of an encoded sketch, low byte first. Every read is checked; a length beyond
+//! the input is [`Corrupt`] before anything is reserved for it.
 
 use super::Corrupt;
 
-/// What is left to read.
+/// A cursor over the unread bytes.
 #[derive(Debug)]
 pub(crate) struct Reader<'a> {
     bytes: &'a [u8],

@@ -1,15 +1,16 @@
 //! A cuckoo filter: membership with removal, after Fan, Andersen, Kaminsky and Mitzenmacher, "Cuckoo
 //! Filter: Practically Better Than Bloom" (2014).
 //!
-//! An item is a fingerprint of one byte, 1 to 255 (0 is a free slot), in one of two buckets. From a
-//! fingerprint and the bucket it lies in follows the other bucket, so that what is in the way can be moved
-//! there without the item. When no room is made within `max_iterations` moves, all of them are taken back
-//! and a further table is made, `expansion` times as large as the newest; earlier tables are tried first,
-//! as removals may have freed slots. Which slot of a bucket gives way is not drawn: it goes round, so that
+//! An item is a fingerprint of one byte, 1 to 255 (0 is a free slot), in one of two buckets. The
+//! alternate bucket follows from the fingerprint and its current bucket, so a fingerprint can be
+//! relocated without the item. When no room is made within `max_iterations` moves, all of them are
+//! undone and a further table is made, `expansion` times as large as the newest; earlier tables are
+//! tried first, as removals may have freed slots. The victim slot is chosen round-robin, so that
 //! the same commands give the same tables.
 //!
-//! One item may be added several times: it then takes several slots, and each removal frees one. With `b`
-//! slots a bucket, a table answers a wrong yes for about `2 b / 255` of the items when it is full.
+//! One item may be added several times: it then takes several slots, and each removal frees one.
+//! With `b` slots a bucket, a table gives a false positive for about `2 b / 255` of the items when
+//! it is full.
 //!
 //! The header of a dump, low byte first; the slots of all tables follow, first table first:
 //!
@@ -34,7 +35,7 @@ use super::{BYTES_MAX, Corrupt, TooLarge};
 /// Most tables: the documentation says that a filter can grow up to 32 times.
 const TABLES_MAX: usize = 33;
 
-/// What a filter is made for.
+/// Parameters of a cuckoo filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
     /// Items of the first table; rounded up to a power of two of buckets.
@@ -43,7 +44,7 @@ pub struct Options {
     pub bucket_size: u16,
     /// Moves before the table counts as full, at least 1.
     pub max_iterations: u16,
-    /// How much larger the next table is, rounded up to a power of two; 0: no next table.
+    /// Growth factor of each new table, rounded up to a power of two; 0 disables growth.
     pub expansion: u16,
 }
 
@@ -59,15 +60,15 @@ impl Default for Options {
 pub enum AddError {
     /// There is no room and the filter does not grow.
     Full,
-    /// It has grown as often as it may, or as far as memory lets it.
+    /// The filter has reached its table count or size limit.
     GrownOut,
 }
 
 #[derive(Clone, Debug)]
 struct Table {
-    /// Bucket after bucket.
+    /// The fingerprint slots, in bucket order.
     slots: Pages<u8>,
-    /// A power of two.
+    /// Number of buckets: a power of two.
     buckets: u64,
     /// Slots that are not free.
     items: u64,
@@ -93,7 +94,7 @@ impl Table {
     }
 }
 
-/// What the filter knows of an item.
+/// An item's fingerprint and bucket hash.
 #[derive(Clone, Copy, Debug)]
 struct Print {
     hash: u64,
@@ -107,7 +108,7 @@ impl Print {
     }
 }
 
-/// The filter. See the module's head.
+/// A scalable cuckoo filter.
 #[derive(Clone, Debug)]
 pub struct Cuckoo {
     tables: Vec<Table>,
@@ -174,8 +175,8 @@ impl Cuckoo {
         true
     }
 
-    /// Moves fingerprints to their other buckets until one finds a free slot there; takes all back and
-    /// answers false when that does not happen soon enough.
+    /// Relocates fingerprints until a slot is free. Undoes all moves and returns false at the
+    /// iteration limit.
     fn make_room(&mut self, table: usize, print: Print) -> bool {
         let size = usize::from(self.bucket_size);
         let (mut bucket, _) = self.tables[table].buckets_of(print);
@@ -204,7 +205,7 @@ impl Cuckoo {
         if self.tables.len() >= TABLES_MAX {
             return Err(AddError::GrownOut);
         }
-        // There is always one.
+        // There is always at least one table.
         let newest = self.tables[self.tables.len() - 1].buckets;
         let buckets = newest.checked_mul(u64::from(self.expansion)).ok_or(AddError::GrownOut)?;
         let left = BYTES_MAX.saturating_sub(self.slot_bytes());
@@ -231,7 +232,7 @@ impl Cuckoo {
         self.matches(item).next().is_some()
     }
 
-    /// How often an item seems to be there.
+    /// An item's estimated number of occurrences.
     pub fn count(&self, item: &[u8]) -> u64 {
         self.matches(item).count() as u64
     }
@@ -286,7 +287,7 @@ impl Cuckoo {
         })
     }
 
-    /// Items there are.
+    /// Number of items stored.
     pub fn items(&self) -> u64 {
         self.tables.iter().map(|table| table.items).sum()
     }
@@ -311,7 +312,7 @@ impl Cuckoo {
         self.bucket_size
     }
 
-    /// How much larger each next table is.
+    /// Growth factor of each new table.
     pub fn expansion(&self) -> u16 {
         self.expansion
     }
@@ -325,7 +326,7 @@ impl Cuckoo {
         self.tables.iter().map(|table| table.slots.byte_len()).sum()
     }
 
-    /// Bytes that it takes when all its pages are used: what CF.INFO calls its size.
+    /// Size in bytes with all pages allocated, as reported by CF.INFO.
     pub fn size_bytes(&self) -> usize {
         size_of::<Self>() + self.tables.len() * size_of::<Table>() + self.slot_bytes()
     }

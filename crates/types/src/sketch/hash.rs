@@ -7,7 +7,7 @@
 //! A client that knows the function can choose colliding items and spoil its own sketch: that is so with
 //! every filter that can be moved.
 //!
-//! Costs: about 16 bytes in 4 ns.
+//! Cost: O(length).
 
 /// The two multipliers of the block step.
 const C1: u64 = 0x87C3_7B91_1142_53D5;

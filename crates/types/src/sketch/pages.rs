@@ -1,4 +1,4 @@
-//! A long row of cells that starts as zeros and costs memory only where it was written.
+//! A zero-initialized array of cells that allocates memory only where it is written.
 //!
 //! The cells lie in pages of 4 KB behind counted references. A page that was never written is absent and
 //! reads as zeros, so that reserving a large filter costs 16 bytes for each page; the last page is as
@@ -15,14 +15,14 @@ use super::Corrupt;
 
 /// Bytes of a full page: a page of the machine, like those of the other large values.
 pub const PAGE_BYTES: usize = 4096;
-/// The two counters in front of a counted page.
+/// Size of the two reference counts in front of a page.
 const COUNTERS: usize = 16;
 
-/// What a cell may be.
+/// An element type of [`Pages`].
 pub trait Cell: Copy + Default + PartialEq {
-    /// Appends it, low byte first.
+    /// Appends the cell, little-endian.
     fn put(self, out: &mut Vec<u8>);
-    /// Reads it from `size_of::<Self>()` bytes.
+    /// Reads a cell from `size_of::<Self>()` bytes.
     fn read(bytes: &[u8]) -> Self;
 }
 
@@ -43,7 +43,7 @@ macro_rules! cell {
 }
 cell!(u8, u32, u64);
 
-/// The cells. See the module's head.
+/// An array of cells in lazily allocated, copy-on-write pages.
 #[derive(Clone, Debug)]
 pub struct Pages<T> {
     pages: Vec<Option<Arc<[T]>>>,

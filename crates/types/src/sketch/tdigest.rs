@@ -8,14 +8,14 @@
 //! min(1, (ln(n / compression) + 6) * q (1 - q)) * n / compression
 //! ```
 //!
-//! The second part is the scale function k2 of the paper, in the form of its derivative, four times as fine
-//! as there; the first keeps the middle fine where numbers are skewed. The logarithm is taken from the bits
-//! of the number, so that only operations whose results every machine agrees on are used. No centroid at an
-//! end is ever larger than one number of the stream. That leaves about `3 * compression` centroids; where it
-//! leaves more than two thirds of the capacity (a low compression and very many numbers), the limit is
-//! raised until it does not. Questions are answered from centroids and buffer together, sorted but not
-//! merged: a digest that never filled its buffer answers exactly, and reading changes nothing, so that
-//! replicas stay equal byte by byte.
+//! The second part is the scale function k2 of the paper, in the form of its derivative, four times
+//! as fine as there; the first keeps the middle fine where numbers are skewed. The logarithm is
+//! taken from the bits of the number, so that only operations whose results every machine agrees on
+//! are used. No centroid at an end is ever larger than one number of the stream. That leaves about
+//! `3 * compression` centroids; where it leaves more than two thirds of the capacity (a low
+//! compression and very many numbers), the limit is raised until it does not. Queries are answered
+//! from centroids and buffer together, sorted but not merged: a digest that never filled its buffer
+//! answers exactly, and reading changes nothing, so that replicas stay equal byte by byte.
 //!
 //! As bytes, low byte first:
 //!
@@ -28,8 +28,8 @@
 //! ..  f64 for each number in the buffer, finite
 //! ```
 //!
-//! Costs, with `c` the capacity of `6 * compression + 10`: O(log c) for a number on average, O(c log c) for
-//! a question.
+//! Costs, with `c` the capacity of `6 * compression + 10`: O(log c) for a number on average, O(c
+//! log c) for a query.
 
 use super::codec::Reader;
 use super::{BYTES_MAX, Corrupt, TooLarge};
@@ -41,19 +41,19 @@ const COMPRESSION_MAX: u64 = BYTES_MAX as u64 / 16 / 6 - 2;
 /// doubles.
 const WEIGHT_MAX: u64 = 1 << 61;
 
-/// Numbers that lie close, as one.
+/// A cluster of nearby samples.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Centroid {
     mean: f64,
     weight: u64,
 }
 
-/// The digest. See the module's head.
+/// A merging t-digest for estimating quantiles.
 #[derive(Clone, Debug)]
 pub struct TDigest {
-    /// By mean.
+    /// The centroids, sorted by mean.
     centroids: Vec<Centroid>,
-    /// In the order of arrival.
+    /// Unmerged samples, in arrival order.
     buffer: Vec<f64>,
     compression: u64,
     /// Sum of the centroids' weights.
@@ -63,7 +63,7 @@ pub struct TDigest {
     compressions: u64,
 }
 
-/// The sorted nodes of a digest, for several questions in a row.
+/// The sorted nodes of a digest, reusable across queries.
 #[derive(Debug)]
 pub struct Sorted {
     nodes: Vec<Centroid>,
@@ -103,7 +103,7 @@ impl TDigest {
         self.buffer.push(number);
     }
 
-    /// Forgets all numbers.
+    /// Removes all samples.
     pub fn reset(&mut self) {
         let compression = self.compression;
         let fresh = Self {
@@ -164,7 +164,7 @@ impl TDigest {
         let (most, mut factor) = (self.capacity() - self.capacity() / 3, 1.0);
         loop {
             nodes = joined_nodes(&nodes, self.weight, self.compression as f64, factor);
-            // With the factor at the number of numbers, three nodes are left.
+            // Terminates: once the factor reaches the sample count, three nodes remain.
             if nodes.len() <= most {
                 break;
             }
@@ -173,7 +173,7 @@ impl TDigest {
         self.centroids = nodes;
     }
 
-    /// The nodes, to be asked.
+    /// The sorted nodes, for queries.
     pub fn sorted(&self) -> Sorted {
         let nodes = self.nodes();
         let before = nodes.iter().scan(0, |sum, node| {
@@ -185,7 +185,7 @@ impl TDigest {
         Sorted { nodes, before, count: self.count(), min: self.min, max: self.max }
     }
 
-    /// Numbers seen.
+    /// Number of samples.
     pub fn count(&self) -> u64 {
         self.weight.saturating_add(self.buffer.len() as u64)
     }
@@ -200,12 +200,12 @@ impl TDigest {
         (self.count() > 0).then_some(self.max)
     }
 
-    /// How finely it looks.
+    /// The compression parameter; higher is more precise.
     pub fn compression(&self) -> u64 {
         self.compression
     }
 
-    /// Nodes that it keeps at most.
+    /// Maximum number of nodes.
     pub fn capacity(&self) -> usize {
         // At most BYTES_MAX / 16.
         (self.compression * 6 + 10) as usize
@@ -226,12 +226,12 @@ impl TDigest {
         self.weight
     }
 
-    /// How often the buffer was merged.
+    /// Number of buffer merges so far.
     pub fn compressions(&self) -> u64 {
         self.compressions
     }
 
-    /// Bytes that it takes when it is full: what TDIGEST.INFO calls its memory usage.
+    /// Size in bytes when full, as reported by TDIGEST.INFO.
     pub fn size_bytes(&self) -> usize {
         size_of::<Self>() + self.capacity() * size_of::<Centroid>()
     }
@@ -292,7 +292,7 @@ impl TDigest {
     }
 }
 
-/// Merges neighbours up to `factor` times the limit on a weight: see the module's head.
+/// Merges neighbouring centroids up to `factor` times the scale function's weight limit.
 fn joined_nodes(nodes: &[Centroid], total: u64, compression: f64, factor: f64) -> Vec<Centroid> {
     let unit = total as f64 / compression;
     let scale = limit_scale(unit);
@@ -317,8 +317,7 @@ fn joined_nodes(nodes: &[Centroid], total: u64, compression: f64, factor: f64) -
     joined_nodes
 }
 
-/// What of the limit on a weight does not depend on the quantile, for so many numbers for each unit of
-/// compression.
+/// The quantile-independent factor of the weight limit. `ratio` is samples / compression.
 fn limit_scale(ratio: f64) -> f64 {
     // The exponent and, linearly, what lies between two powers: within 0.06 of the logarithm.
     let bits = ratio.max(1.0).to_bits();
@@ -337,7 +336,7 @@ fn joined(a: Centroid, b: Centroid) -> Centroid {
 /// The point at `part` (0 to 1) of the way from `low` to `high`.
 fn between(low: f64, high: f64, part: f64) -> f64 {
     let way = high - low;
-    // The first form never goes back as the part grows, the second does not overflow.
+    // The first form is monotonic; the second cannot overflow.
     let point = if way.is_finite() { low + way * part } else { low * (1.0 - part) + high * part };
     point.max(low).min(high)
 }
@@ -349,13 +348,13 @@ fn part_of(low: f64, high: f64, number: f64) -> f64 {
 }
 
 impl Sorted {
-    /// Numbers seen.
+    /// Number of samples.
     pub fn count(&self) -> u64 {
         self.count
     }
 
-    /// Where a node begins to pass into its neighbours, as a weight from the start: one number is itself
-    /// from its first to its last bit, more lie around their mean.
+    /// The cumulative weight at which interpolation towards a node ends. A single sample is exact
+    /// over its whole unit of weight; a larger centroid only at its middle.
     fn left_edge(&self, at: usize) -> f64 {
         let (before, weight) = (self.before[at] as f64, self.nodes[at].weight as f64);
         if weight <= 1.0 { before } else { before + weight / 2.0 }
@@ -366,7 +365,7 @@ impl Sorted {
         if weight <= 1.0 { before + weight } else { before + weight / 2.0 }
     }
 
-    /// The number at a position, from 0 to the count. Needs numbers.
+    /// The value at a position from 0 to the count. The digest must not be empty.
     fn at(&self, position: f64) -> f64 {
         let last = self.nodes.len() - 1;
         if position < 1.0 {
@@ -442,8 +441,8 @@ impl Sorted {
         (self.count > 0).then(|| self.weight_below(number) / self.count as f64)
     }
 
-    /// How many numbers are below, half of those equal to it included: -1 below all, the count above all,
-    /// -2 without numbers.
+    /// The number of samples below `number`, plus half of the equal ones. Returns -1 below the
+    /// minimum, the count above the maximum, and -2 if empty.
     pub fn rank(&self, number: f64) -> i64 {
         match self.count {
             0 => -2,
@@ -453,7 +452,7 @@ impl Sorted {
         }
     }
 
-    /// The same from above.
+    /// Like [`Self::rank`], counted from the maximum.
     pub fn reverse_rank(&self, number: f64) -> i64 {
         match self.count {
             0 => -2,

@@ -1,4 +1,4 @@
-//! Every sketch through its encoding: back the same, and no bytes whatever make the reader fail.
+//! Encoding tests for all sketches: round trips, and no panic on arbitrary bytes.
 
 use super::*;
 use proptest::prelude::*;
@@ -51,7 +51,7 @@ fn come_back_from_their_bytes() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
-    /// What is accepted can be used.
+    /// Any sketch that decodes is safe to use.
     #[test]
     fn damaged_bytes_do_no_harm(
         which in 0usize..5,

@@ -1,16 +1,18 @@
 //! The most frequent items of a stream, by HeavyKeeper (Gong and others, "HeavyKeeper: An Accurate
 //! Algorithm for Finding Top-k Elephant Flows", 2018).
 //!
-//! `depth` rows of `width` buckets, each with a fingerprint and a count. An item raises the count of its
-//! bucket in each row; where the bucket is another's, the count decays instead, by one with the
-//! probability `decay ^ count`, and a count that reaches zero hands the bucket over. Frequent items hold
-//! their buckets, rare ones wear each other down. The highest of an item's counts is its estimate, which is
-//! (but for colliding fingerprints) never too high. The `k` items with the highest estimates are kept by
-//! name in a heap whose top is the lowest of them. Of equal ones the heap decides which is lowest, and an item that
-//! comes level with it takes its place: so the published references' examples have it, to the order of the replies.
+//! `depth` rows of `width` buckets, each with a fingerprint and a count. An item raises the count
+//! of its bucket in each row; where the bucket is another's, the count decays instead, by one with
+//! the probability `decay ^ count`, and a count that reaches zero hands the bucket over. Frequent
+//! items hold their buckets, rare ones wear each other down. The highest of an item's counts is its
+//! estimate, which is (but for colliding fingerprints) never too high. The `k` items with the
+//! highest estimates are kept by name in a heap whose top is the lowest of them. Heap order breaks
+//! ties, and an item that ties with the lowest replaces it. This matches the documented examples,
+//! including reply order.
 //!
-//! The chance that decay needs comes from a generator inside the value (SplitMix64), and powers of `decay`
-//! from repeated multiplication: the same commands give the same bytes here, on a replica and on replay.
+//! Randomness for decay comes from a generator inside the value (SplitMix64), and powers of `decay`
+//! from repeated multiplication: the same commands give the same bytes here, on a replica and on
+//! replay.
 //!
 //! As bytes, low byte first:
 //!
@@ -34,7 +36,7 @@ use super::hash::{Hash128, mix};
 use super::pages::Pages;
 use super::{BYTES_MAX, Corrupt, TooLarge};
 
-/// Where the generator of every sketch starts. Any number does.
+/// The arbitrary initial seed of every sketch's generator.
 const SEED: u64 = 0x0C42_E0DD_5EED_0001;
 /// Powers of `decay` that are kept: 0.9 ^ 256 is 2^-39.
 const POWERS: usize = 256;
@@ -48,7 +50,7 @@ struct Kept {
     item: Box<[u8]>,
 }
 
-/// The sketch. See the module's head.
+/// A HeavyKeeper top-k sketch.
 #[derive(Clone, Debug)]
 pub struct TopK {
     buckets: Pages<u64>,
@@ -132,7 +134,7 @@ impl TopK {
         (mix(hash.a ^ hash.b.rotate_left(32)) >> 32) as u32
     }
 
-    /// Adds `by` to an item's count, and gives the item that had to leave the list for it.
+    /// Adds `by` to an item's count. Returns the item that it displaced from the top k, if any.
     pub fn add(&mut self, item: &[u8], by: u32) -> Option<Box<[u8]>> {
         if by == 0 {
             return None;
@@ -143,11 +145,11 @@ impl TopK {
         for at in self.places(hash) {
             estimate = estimate.max(self.raise(at, print, by));
         }
-        // Every bucket may have been too strong.
+        // The item may have won no bucket.
         if estimate == 0 { None } else { self.keep(item, print, estimate) }
     }
 
-    /// Raises one bucket, or wears it down; gives the item's count in it.
+    /// Increments or decays one bucket. Returns the item's count in it.
     fn raise(&mut self, at: usize, print: u32, by: u32) -> u32 {
         let cell = self.buckets.cell(at);
         let (owner, mut count) = ((cell >> 32) as u32, cell as u32);
@@ -200,7 +202,7 @@ impl TopK {
         self.heap.iter().position(is_it)
     }
 
-    /// Moves an item whose count grew away from the top, and below those that are level with it.
+    /// Sifts an item down after its count grew, past items with equal counts.
     fn sink(&mut self, mut at: usize) {
         loop {
             let children = [2 * at + 1, 2 * at + 2];
@@ -223,7 +225,7 @@ impl TopK {
         self.find(item, Self::print(Hash128::of(item))).is_some()
     }
 
-    /// About how often an item was added: exact words are kept for the k only.
+    /// An item's estimated count.
     pub fn count(&self, item: &[u8]) -> u32 {
         let hash = Hash128::of(item);
         let print = Self::print(hash);
@@ -242,17 +244,17 @@ impl TopK {
         list
     }
 
-    /// Items that are kept.
+    /// The number of top items tracked.
     pub fn k(&self) -> u32 {
         self.k
     }
 
-    /// Buckets of a row.
+    /// Buckets per row.
     pub fn width(&self) -> u32 {
         self.width
     }
 
-    /// Rows.
+    /// Number of rows.
     pub fn depth(&self) -> u32 {
         self.depth
     }
@@ -367,7 +369,7 @@ mod tests {
         );
     }
 
-    /// What clients' own tests expect, reply by reply.
+    /// Ties resolve in the order that client libraries' tests expect.
     #[test]
     fn equal_ones_leave_in_the_published_order() {
         let mut topk = TopK::new(3, 50, 4, 0.9).unwrap();
@@ -381,8 +383,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(48))]
 
-        /// The same items give the same bytes, also through an encoding in the middle; and with room for
-        /// all of them the counts are exact.
+        /// Encoding is deterministic, also across a round trip. Counts are exact if all items fit.
         #[test]
         fn is_deterministic_and_exact_with_room(
             k in 1u32..6,

@@ -15,9 +15,10 @@
 //! puts them in front. Deleting marks an entry; its bytes stay until the block goes, as with the
 //! peers, so that blocks end at the same entries.
 //!
-//! Invariants: ids ascend; `live + dead` entries lie in `body` behind `start`; a block whose entries
-//! are all dead is dropped by its stream. Finding an entry is a walk over the block, about 10 ns each; it begins where
-//! the last one ended (`lately`), unless that is behind what is looked for: entries do not move, and most readers go on.
+//! Invariants: ids ascend; `live + dead` entries lie in `body` behind `start`; a block whose
+//! entries are all dead is dropped by its stream. A lookup scans the block, resuming from the
+//! previous lookup (`lately`) when possible: entries never move, and most readers advance
+//! sequentially.
 //!
 //! Source: the stream values of RDB files of Redis 7.0.
 
@@ -34,10 +35,10 @@ const SAME_FIELDS: i64 = 2;
 const FRAME_MAX: usize = 10;
 /// Integers of an entry at most.
 const INTEGERS: usize = 5;
-/// Room that a new block begins with, in bytes: about what the default limits fill.
+/// Initial capacity of a block in bytes, sized for the default limits.
 const FIRST_CAPACITY: usize = 512;
 
-/// What a block may hold: a new one is begun when an entry would pass either bound.
+/// The size limit of a block. A new block starts when an entry would exceed either bound.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BlockLimit {
     /// Bytes of the listpack; 0 for no bound but the format's.
@@ -47,7 +48,7 @@ pub struct BlockLimit {
 }
 
 impl BlockLimit {
-    /// The most bytes that the format is trusted with.
+    /// Hard limit on a block's size in bytes.
     pub const BYTES_MAX: usize = 1 << 30;
 
     fn holds(self, block: &Block, added_bytes: usize) -> bool {
@@ -58,12 +59,12 @@ impl BlockLimit {
     }
 }
 
-/// A block. See the module's head.
+/// Consecutive stream entries in Redis' listpack format.
 #[derive(Debug, Clone)]
 pub struct Block {
     master: StreamId,
     body: Vec<u8>,
-    /// Where the first entry begins in `body`.
+    /// Offset of the first entry in `body`.
     start: u32,
     /// Fields of the master.
     fields: u32,
@@ -71,12 +72,11 @@ pub struct Block {
     dead: u32,
     /// Elements in `body`.
     elements: u32,
-    /// Where an entry begins that was looked for lately: a hint.
+    /// Search hint: offset of a recently found entry.
     lately: Hint,
 }
 
-/// Where an entry begins in a block, 0 for none: no more than a hint, which readers of one block may overwrite for each
-/// other.
+/// An entry offset used as a search hint; 0 for none. Readers may overwrite each other's hint.
 #[derive(Debug, Default)]
 struct Hint(AtomicU32);
 
@@ -86,7 +86,7 @@ impl Clone for Hint {
     }
 }
 
-/// Where an entry lies, and what its first three elements say.
+/// An entry's position and decoded header.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Place {
     pub(super) id: StreamId,
@@ -99,10 +99,10 @@ pub(super) struct Place {
     same: bool,
 }
 
-/// An entry, as it is read.
+/// A borrowed stream entry.
 #[derive(Debug, Clone, Copy)]
 pub struct EntryRef<'a> {
-    /// Its id.
+    /// The entry's ID.
     pub id: StreamId,
     block: &'a Block,
     data: usize,
@@ -128,7 +128,7 @@ impl<'a> EntryRef<'a> {
 #[derive(Debug, Clone)]
 pub struct Pairs<'a> {
     body: &'a [u8],
-    /// Where the master's next field lies, when the entry has the master's.
+    /// Offset of the next master field, if the entry shares the master's fields.
     names: Option<usize>,
     at: usize,
     left: usize,
@@ -183,7 +183,7 @@ impl Block {
         }
     }
 
-    /// The id of its first entry, dead or not: what it is found by.
+    /// The block's index key: the ID of its first entry, even if deleted.
     pub fn master(&self) -> StreamId {
         self.master
     }
@@ -210,12 +210,12 @@ impl Block {
         self.body.capacity()
     }
 
-    /// Whether an entry of so many bytes still goes in.
+    /// Whether an entry with these fields and values still fits.
     pub(super) fn has_room(&self, limit: BlockLimit, pairs: &[&[u8]]) -> bool {
         limit.holds(self, pairs.iter().map(|text| text.len()).sum())
     }
 
-    /// Gives back the room that entries would have used.
+    /// Frees the block's spare capacity.
     pub(super) fn close(&mut self) {
         self.body.shrink_to_fit();
     }
@@ -265,7 +265,7 @@ impl Block {
         listpack::read(&self.body, 0).map(|(_, next)| next)
     }
 
-    /// Where the first entry begins.
+    /// Offset of the first entry.
     pub(super) fn first_at(&self) -> usize {
         self.start as usize
     }
@@ -285,7 +285,7 @@ impl Block {
         Some(place)
     }
 
-    /// Behind the last entry.
+    /// Offset after the last entry.
     pub(super) fn end_at(&self) -> usize {
         self.body.len()
     }
@@ -332,7 +332,7 @@ impl Block {
         EntryRef { id, block: self, data, fields, same }
     }
 
-    /// Where an entry with this id lies, deleted or not.
+    /// The position of the entry with this ID, even if deleted.
     pub(super) fn find(&self, id: StreamId) -> Option<Place> {
         self.seek(id).filter(|place| place.id == id)
     }
@@ -342,7 +342,7 @@ impl Block {
         self.place_before(self.end_at()).map_or(self.master, |place| place.id)
     }
 
-    /// Marks the entry at a place as deleted; false when it was.
+    /// Marks an entry as deleted. Returns false if it already was.
     pub(super) fn kill(&mut self, place: &Place) -> bool {
         if place.deleted {
             return false;

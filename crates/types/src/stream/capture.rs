@@ -1,9 +1,9 @@
 //! Capturing a stream: its blocks by their ids, then group after group with its pending entries by id.
 //!
-//! Blocks of then are those whose master is not above the last one of then; a block that is changed or
-//! removed ahead of the walk is copied, or moved, to `early` first. A group keeps what changes of its
-//! pending entries ahead of the walk in itself; one that is removed goes to `gone`, so that another of the
-//! same name is not taken for it. Counters, names and times are small and noted when the capture begins.
+//! A block belongs to the capture if its master ID is at most the last one at the start. A block
+//! changed or removed ahead of the scan is first copied or moved to `early`. Each group saves the
+//! pre-images of its own pending entries. A removed group moves to `gone`, so that a new group with
+//! the same name is not mistaken for it. Counters, names and times are copied at the start.
 //!
 //! Costs: beginning O(consumers of all groups); a change O(log n) and for a block that is met for the
 //! first time a copy of it.
@@ -17,19 +17,19 @@ use crate::capture::{Capture, ConsumerHead, GroupHead, Head, Part, Remains, Step
 use crate::capture::{STEP_BYTES, STEP_ELEMENTS};
 use crate::stream::Pending;
 
-/// A stream's capture. See the file's head.
+/// State of a stream's incremental capture.
 #[derive(Debug)]
 pub(super) struct ById {
-    /// Where the walk over the blocks goes on; none when it is over.
+    /// The block scan's cursor; `None` when done.
     next: Option<StreamId>,
-    /// Blocks of the stream that begin above it are none of then.
+    /// Blocks that start above this ID are newer than the capture.
     last: StreamId,
     early: BTreeMap<StreamId, Block>,
-    /// Groups still to be given, the next one last.
+    /// Groups still to emit, the next one last.
     groups: Vec<Box<[u8]>>,
-    /// The first of them has been given but for pending entries.
+    /// The next group's header was emitted; its pending entries remain.
     is_in_group: bool,
-    /// Groups of then that were removed.
+    /// Captured groups that were removed meanwhile.
     gone: BTreeMap<Box<[u8]>, Group>,
 }
 
@@ -39,7 +39,7 @@ impl ById {
         ahead && master <= self.last && !self.early.contains_key(&master)
     }
 
-    /// Before a block changes.
+    /// Saves a block's pre-image before it changes.
     #[cold]
     pub(super) fn keep(&mut self, block: &Block) {
         if self.is_to_keep(block.master()) {
@@ -55,8 +55,8 @@ impl ById {
         }
     }
 
-    /// A block begins that is none of then. All others have lower ids, but blocks that are gone may have
-    /// had higher ones: XSETID lowers the last id of a stream without entries.
+    /// Excludes a new block from the capture. Live blocks all have lower IDs, but removed ones may
+    /// not: XSETID can lower an empty stream's last ID.
     pub(super) fn begins(&mut self, master: StreamId) {
         self.last = self.last.min(before(master));
     }
@@ -68,7 +68,7 @@ impl ById {
         }
     }
 
-    /// The next blocks, of then or unchanged since.
+    /// The next blocks to emit, either saved pre-images or unchanged live blocks.
     fn blocks(&mut self, live: &BTreeMap<StreamId, Block>) -> Vec<Block> {
         let (mut given, mut bytes) = (Vec::new(), 0);
         while bytes < STEP_BYTES
@@ -79,7 +79,7 @@ impl ById {
             let unchanged = unchanged.filter(|(master, _)| **master <= self.last);
             let early = self.early.first_key_value().map(|(master, _)| *master);
             let block = match (unchanged, early) {
-                // A block that was changed stands in both.
+                // A changed block is in both maps.
                 (Some((master, _)), Some(early)) if early <= *master => self.early.pop_first(),
                 (Some((master, block)), _) => Some((*master, block.clone())),
                 (None, Some(_)) => self.early.pop_first(),
@@ -97,15 +97,15 @@ impl ById {
 /// The capture of a group's pending entries.
 #[derive(Debug, Default)]
 pub(super) struct PendingById {
-    /// Where the walk goes on; none when it is over.
+    /// The scan's cursor; `None` when done.
     next: Option<StreamId>,
-    /// What changed ahead of it: as it was, or that it was not there.
+    /// Pre-images of entries changed ahead of the scan; `None` if the entry was absent.
     early: BTreeMap<StreamId, Option<Pending>>,
     head: Option<Box<GroupHead>>,
 }
 
 impl PendingById {
-    /// Before a pending entry changes, comes or goes.
+    /// Saves a pending entry's pre-image before it is changed, added or removed.
     #[cold]
     pub(super) fn keep(&mut self, id: StreamId, old: Option<Pending>) {
         if self.next.is_some_and(|next| id >= next) {
@@ -125,7 +125,7 @@ fn before(id: StreamId) -> StreamId {
 }
 
 impl Group {
-    /// The group as a file has it before its pending entries. O(consumers).
+    /// The group's RDB header, without pending entries. O(consumers).
     pub fn head(&self, name: &[u8]) -> GroupHead {
         let consumers = self.consumers().map(|(id, consumer)| ConsumerHead {
             id,
@@ -202,7 +202,7 @@ impl Stream {
         Head::Stream(self.head())
     }
 
-    /// The stream as a file has it, without blocks and groups.
+    /// The stream's RDB header, without blocks and groups.
     pub fn head(&self) -> StreamHead {
         StreamHead {
             blocks: self.blocks.len(),
@@ -255,7 +255,7 @@ impl Stream {
         groups.chain(self.capture.end()).collect()
     }
 
-    /// Before a block changes: keeps it for the capture that is under way.
+    /// Saves a block's pre-image for a running capture.
     #[inline]
     pub(super) fn keep_block(&mut self, master: StreamId) {
         if let Some(capture) = &mut self.capture.0
@@ -265,7 +265,7 @@ impl Stream {
         }
     }
 
-    /// Takes a block out; while a capture is under way that may still need it.
+    /// Removes a block, handing it to a running capture if needed.
     #[inline]
     pub(super) fn drop_block(&mut self, master: StreamId) {
         if let Some(block) = self.blocks.remove(&master)

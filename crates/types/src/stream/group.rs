@@ -1,11 +1,11 @@
-//! A consumer group: how far it has read, who reads, and what was delivered but not acknowledged.
+//! A consumer group: its read position, consumers and pending entries list (PEL).
 //!
 //! ```text
 //! Group     last_id, entries_read
 //!           pending    id -> Pending { delivered_ms, deliveries, owner }     (the PEL)
 //!           consumers  slab of Consumer { name, times, ids it owns }
 //!           names      name -> slab index, in the order of names
-//!           by_time    (delivered_ms, id), from the first time that somebody claims by age on
+//!           by_time    (delivered_ms, id), built on the first claim by age
 //! ```
 //!
 //! Invariants: an id stands in a consumer's set exactly when the pending entry names it as owner, and
@@ -35,11 +35,11 @@ impl ConsumerId {
 /// An entry that was delivered and not acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pending {
-    /// When it was last delivered, in Unix milliseconds; 0 when it was given back.
+    /// Time of the last delivery in Unix milliseconds; 0 after XNACK.
     pub delivered_ms: i64,
-    /// How often it was delivered.
+    /// The delivery count.
     pub deliveries: i64,
-    /// Who has it; nobody when it was given back.
+    /// The owning consumer; `None` after XNACK.
     pub owner: Option<ConsumerId>,
 }
 
@@ -47,36 +47,36 @@ pub struct Pending {
 #[derive(Debug, Clone)]
 pub struct Consumer {
     name: Box<[u8]>,
-    /// When it last tried to read or claim, in Unix milliseconds.
+    /// Time of the last read or claim attempt, in Unix milliseconds.
     pub seen_ms: i64,
-    /// When it last got something, in Unix milliseconds; -1: never.
+    /// Time of the last successful read or claim, in Unix milliseconds; -1 if none.
     pub active_ms: i64,
     pending: BTreeSet<StreamId>,
 }
 
 impl Consumer {
-    /// Its name.
+    /// The consumer's name.
     pub fn name(&self) -> &[u8] {
         &self.name
     }
 
-    /// Entries it has not acknowledged.
+    /// Number of the consumer's pending entries.
     pub fn pending_count(&self) -> usize {
         self.pending.len()
     }
 
-    /// Their ids from `start` on, ascending.
+    /// The consumer's pending IDs from `start` on, ascending.
     pub fn pending_from(&self, start: StreamId) -> impl Iterator<Item = StreamId> + '_ {
         self.pending.range(start..).copied()
     }
 }
 
-/// A consumer group. See the module's head.
+/// A consumer group with its consumers and pending entries.
 #[derive(Debug, Clone, Default)]
 pub struct Group {
     /// The last entry that was delivered.
     pub last_id: StreamId,
-    /// How many entries of the stream's life were read up to `last_id`; none when that is unknown.
+    /// Logical number of entries read up to `last_id`; `None` if unknown.
     pub entries_read: Option<i64>,
     pending: BTreeMap<StreamId, Pending>,
     consumers: Vec<Option<Consumer>>,
@@ -101,7 +101,7 @@ impl Group {
         self.consumers.get(id.0 as usize)?.as_ref()
     }
 
-    /// The same, to note its times.
+    /// A mutable consumer by its number.
     pub fn consumer_mut(&mut self, id: ConsumerId) -> Option<&mut Consumer> {
         self.consumers.get_mut(id.0 as usize)?.as_mut()
     }
@@ -129,7 +129,7 @@ impl Group {
         (id, true)
     }
 
-    /// Removes a consumer with all that it has not acknowledged; gives how many entries that was.
+    /// Removes a consumer and its pending entries. Returns their count.
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let id = self.names.remove(name)?;
         let consumer = self.consumers.get_mut(id.0 as usize)?.take()?;
@@ -152,12 +152,12 @@ impl Group {
         known.collect::<Vec<_>>().into_iter()
     }
 
-    /// Entries that are pending.
+    /// Number of pending entries.
     pub fn pending_count(&self) -> usize {
         self.pending.len()
     }
 
-    /// What is known of a pending entry.
+    /// The delivery state of a pending entry.
     pub fn pending(&self, id: StreamId) -> Option<&Pending> {
         self.pending.get(&id)
     }
@@ -177,7 +177,7 @@ impl Group {
             .map(|(id, pending)| (*id, pending))
     }
 
-    /// Notes an entry as pending, or changes what is known of it, its owner included.
+    /// Inserts or updates a pending entry, including its owner.
     pub fn pend(&mut self, id: StreamId, now: Pending) {
         let old = self.pending.insert(id, now);
         if let Some(capture) = &mut self.capture.0 {

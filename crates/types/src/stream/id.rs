@@ -12,7 +12,7 @@ pub struct StreamId {
     pub seq: u64,
 }
 
-/// Room for the text of any id.
+/// Buffer for the text of any ID.
 pub type IdText = [u8; 41];
 
 impl StreamId {

@@ -1,9 +1,9 @@
-//! Which messages producers have already added, so that a repeated XADD adds nothing.
+//! Deduplication of producers' messages, so that a repeated XADD adds nothing.
 //!
 //! For each producer the most recent message ids (`iid`) are kept with the entry that each became:
-//! at most `max_count` of them, and none older than `duration_s`. The age is that of the entry's id,
-//! whose milliseconds are the time it was made at; so a replayed log forgets at the same moments.
-//! What is past its time goes when its producer adds the next message.
+//! at most `max_count` of them, and none older than `duration_s`. The age is that of the entry's
+//! id, whose milliseconds are the time it was made at; so a replayed log forgets at the same
+//! moments. Expired IDs are dropped when their producer adds the next message.
 //!
 //! Costs: a look-up or record O(log n) in the ids of its producer. Source: Redis 8.6, "Idempotent
 //! message processing"; XCFGSET.
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use super::id::StreamId;
 
-/// What the two limits are until XCFGSET changes them, with Redis.
+/// Redis' default retention of message IDs, until XCFGSET changes it.
 const DEFAULT_DURATION_S: u32 = 100;
 const DEFAULT_MAX_COUNT: u32 = 100;
 
@@ -26,7 +26,7 @@ pub struct Idempotence {
     pub max_count: u32,
     /// Message ids ever recorded.
     pub added: u64,
-    /// Messages that were not added because they had been.
+    /// Number of duplicate messages rejected.
     pub duplicates: u64,
     producers: BTreeMap<Box<[u8]>, Producer>,
 }
@@ -68,7 +68,7 @@ impl Idempotence {
         id.ms.saturating_add(kept_ms) >= now_ms.max(0) as u64
     }
 
-    /// Remembers what a producer's message became; drops what is too old or too much.
+    /// Records a message's entry ID, and drops IDs beyond the age or count limit.
     pub fn record(&mut self, producer: &[u8], message: &[u8], id: StreamId, now_ms: i64) {
         let (kept_ms, max_count) = (u64::from(self.duration_s) * 1000, self.max_count as usize);
         let known = self.producers.entry(producer.into()).or_default();
@@ -89,7 +89,7 @@ impl Idempotence {
         }
     }
 
-    /// Producers of whom anything is remembered.
+    /// Number of producers with recorded messages.
     pub fn producer_count(&self) -> usize {
         self.producers.len()
     }
@@ -116,7 +116,7 @@ impl Idempotence {
     }
 }
 
-/// A message id made from what the message says (IDMPAUTO): the same in every process, whatever the
+/// A message id made from the message's content (IDMPAUTO): the same in every process, whatever the
 /// order of the fields. 128 bits of FNV-1a for each field with its value, added up.
 pub fn message_id(pairs: &[&[u8]]) -> [u8; 16] {
     const PRIME: u128 = (1 << 88) + 0x13B;

@@ -88,7 +88,8 @@ fn push_str(out: &mut Vec<u8>, bytes: &[u8]) {
     push_backlen(out, out.len() - start);
 }
 
-/// Bytes of the backlen of an element of `len` bytes. The steps are the peers', one below the powers.
+/// Bytes of the backlen of an element of `len` bytes. As in Redis, the thresholds are one below the
+/// powers of two.
 fn backlen_bytes(len: usize) -> usize {
     match len {
         0..=127 => 1,
@@ -152,7 +153,7 @@ pub(super) fn read_int(buf: &[u8], at: usize) -> Option<(i64, usize)> {
     }
 }
 
-/// Where the element begins that ends before `at`; none at the start or in broken bytes.
+/// Offset of the element that ends at `at`; `None` at the start or on corrupt input.
 pub(super) fn before(buf: &[u8], at: usize) -> Option<usize> {
     let mut len = 0_usize;
     let mut end = at;

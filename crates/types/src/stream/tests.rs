@@ -70,7 +70,7 @@ fn nth(model: &Model, n: usize) -> StreamId {
     model.keys().nth(n).copied().unwrap_or(id(n as u64))
 }
 
-/// What an exact trim leaves; an approximate one leaves at least that.
+/// Applies an exact trim to the model. An approximate trim keeps at least as much.
 fn trim_model(model: &mut Model, bound: Bound) {
     match bound {
         Bound::Count(max) => {
@@ -317,7 +317,7 @@ fn counters() {
     assert_eq!(stream.next_id(7), None);
 }
 
-/// About 16 bytes for an entry of two small fields: notes/engine.md 6.1.
+/// About 16 bytes for an entry of two small fields.
 #[test]
 fn memory_of_many_entries() {
     let mut stream = Stream::new();

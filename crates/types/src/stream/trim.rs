@@ -1,69 +1,69 @@
 //! Removing entries: one by one, and from the old end.
 //!
-//! Trimming goes block by block while a whole block may go, and then, unless it is approximate, entry
-//! by entry. So an approximate trim costs O(blocks), and leaves what the peers leave. What consumer
-//! groups still refer to is kept, forgotten or respected ([`References`]).
+//! Trimming removes whole blocks first and then, unless it is approximate, single entries. An
+//! approximate trim costs O(blocks) and keeps the same entries as Redis. [`References`] controls
+//! how consumer groups' references are handled.
 
 use super::id::StreamId;
 use super::{Block, Stream};
 
-/// What remains after a trim.
+/// The trim threshold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bound {
-    /// So many entries at most.
+    /// Keep at most this many entries (MAXLEN).
     Count(u64),
-    /// Entries from this id on.
+    /// Keep entries from this ID on (MINID).
     From(StreamId),
 }
 
-/// What becomes of consumer groups' references to entries that are to go.
+/// Policy for consumer groups' references to removed entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum References {
-    /// They stay, and refer to nothing.
+    /// Leave the references dangling (KEEPREF).
     #[default]
     Keep,
-    /// They go as well.
+    /// Remove the references too (DELREF).
     Remove,
     /// An entry that a group has still to read or to acknowledge stays.
     Respect,
 }
 
-/// A trim.
+/// Parameters of a trim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Trim {
-    /// What remains.
+    /// The trim threshold.
     pub bound: Bound,
-    /// Only whole blocks go.
+    /// Remove only whole blocks.
     pub approximate: bool,
-    /// Most entries that may go when it is approximate; 0 for no limit.
+    /// Maximum entries that an approximate trim removes; 0 for no limit.
     pub limit: u64,
-    /// References to what goes.
+    /// Policy for references to removed entries.
     pub references: References,
 }
 
-/// What a trim did.
+/// The result of a trim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Trimmed {
     /// Entries removed.
     pub count: u64,
-    /// Where a trim with [`References::Respect`] stopped: an exact one up to this id does the same.
-    /// None when what went is a prefix.
+    /// The ID at which a [`References::Respect`] trim stopped; an exact trim to this ID is
+    /// equivalent. `None` if the removed entries were a prefix.
     pub looked_before: Option<StreamId>,
 }
 
-/// What became of an entry that was to be deleted with respect for references.
+/// The outcome of deleting an entry under a reference policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Deleted {
-    /// There was none.
+    /// The entry does not exist.
     Absent,
-    /// It is gone.
+    /// The entry was deleted.
     Gone,
-    /// It is still referred to.
+    /// The entry was kept because a group still needs it.
     Referenced,
 }
 
 impl Stream {
-    /// Deletes an entry. What groups know of it stays. O(log n), and one block.
+    /// Deletes an entry. Groups keep their references. O(log n), and one block.
     pub fn delete(&mut self, id: StreamId) -> bool {
         let Some((&master, block)) = self.blocks.range_mut(..=id).next_back() else { return false };
         let Some(place) = block.find(id).filter(|place| !place.deleted) else { return false };
@@ -82,7 +82,7 @@ impl Stream {
         true
     }
 
-    /// Deletes an entry and does with references what is said. O(groups log n) besides.
+    /// Deletes an entry under a reference policy. Adds O(groups log n).
     pub fn delete_with(&mut self, id: StreamId, references: References) -> Deleted {
         match references {
             References::Keep => {}
@@ -116,7 +116,7 @@ impl Stream {
         trimmed
     }
 
-    /// Whether all of a block may go.
+    /// Whether a whole block can be trimmed.
     fn may_go(&self, block: &Block, bound: Bound) -> bool {
         match bound {
             Bound::Count(max) => {
@@ -158,8 +158,8 @@ impl Stream {
         Trimmed { count, looked_before: None }
     }
 
-    /// Removes the entries of one block that are out of bounds and that `choose` lets go. Gives how
-    /// many, and the first entry within bounds.
+    /// Removes a block's out-of-bounds entries that `choose` accepts. Returns their count and the
+    /// first entry within bounds.
     fn trim_block(
         &mut self,
         master: StreamId,
@@ -195,7 +195,8 @@ impl Stream {
         (count, stopped)
     }
 
-    /// Trims but for what groups need. An approximate trim looks at those blocks that might go whole.
+    /// Trims entries that no group needs. An approximate trim considers only blocks entirely out of
+    /// bounds.
     fn trim_unneeded(&mut self, trim: &Trim) -> Trimmed {
         let mut trimmed = Trimmed::default();
         let mut from = StreamId::MIN;

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The sixteen bytes from 48 on are loaded at once and compared by SSE2 where there is SSE2; the
-//! scalar twin is [`matches_scalar`], and one test holds the two together.
+//! scalar version is [`matches_scalar`], and one test compares the two.
 
 /// Values in a bucket.
 pub(super) const LANES: usize = 12;
@@ -43,13 +43,14 @@ impl Bucket {
         self.word() & ALL_LANES
     }
 
-    /// Bit i is set when the value in lane i is at home in an earlier bucket: nobody has to read its key to know.
+    /// Bit i is set if lane i holds a value displaced from an earlier bucket. Avoids reading its
+    /// key to find out.
     #[inline]
     pub(super) fn guests(&self) -> u32 {
         self.word() >> LANES & ALL_LANES
     }
 
-    /// Values at home here that lie in a later bucket.
+    /// Number of values displaced from this bucket into later ones.
     #[inline]
     pub(super) fn away(&self) -> u8 {
         self.meta[15]
@@ -68,7 +69,7 @@ impl Bucket {
         self.values[lane]
     }
 
-    /// What was put there with the value.
+    /// The hash tag of a lane.
     #[inline]
     pub(super) fn tag(&self, lane: usize) -> u8 {
         self.meta[lane]
@@ -126,7 +127,7 @@ fn matches_wide(meta: &[u8; 16], tag: u8) -> u32 {
     matches_scalar(meta, tag)
 }
 
-/// The scalar twin of the SIMD comparison.
+/// The scalar version of the SIMD comparison.
 #[cfg(any(test, not(target_arch = "x86_64")))]
 fn matches_scalar(meta: &[u8; 16], tag: u8) -> u32 {
     meta.iter().enumerate().fold(0, |mask, (i, &b)| mask | u32::from(b == tag) << i)

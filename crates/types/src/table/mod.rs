@@ -38,7 +38,7 @@ use segment::{BUCKETS, Place, Segment};
 
 /// Bits of the home bucket.
 const HOME_BITS: u32 = 6;
-/// Steps of a scan that are fetched together: about 90 values.
+/// Steps of a scan that are prefetched together: about 90 values.
 const STEPS_AHEAD: usize = 10;
 /// A directory is at most this deep: the prefix has 32 bits, and 2^24 segments hold 10^10 values.
 const DEPTH_MAX: u8 = 24;
@@ -55,7 +55,8 @@ fn home_of(hash: u64) -> usize {
     (hash >> 20) as usize & (BUCKETS - 1)
 }
 
-/// The phase map: see the module's head.
+/// Maps a hash to its segment prefix, skewed so that segments do not all split at once (the phase
+/// map).
 #[inline]
 fn prefix_of(hash: u64) -> u32 {
     let x = hash >> 32;
@@ -70,14 +71,14 @@ fn phased(x: u32) -> u32 {
     prefix_of(u64::from(x) << 32)
 }
 
-/// Where the order of [`Table::scan`] has a value with this hash: a scan that stands at a cursor has
-/// emitted every value at a lower position, and none at another that was not emitted before.
+/// The position of a hash in the order of [`Table::scan`]: a scan at a cursor has emitted every
+/// value at a lower position, and none at another that was not emitted before.
 #[inline]
 pub fn position(hash: u64) -> u64 {
     (home_of(hash) as u64) << 32 | u64::from(prefix_of(hash))
 }
 
-/// What a table must know of its values to move them.
+/// Callbacks that a table needs to relocate its values.
 pub trait Keyed {
     /// The hash of the key that `value` stands for: the one it was inserted with.
     fn hash(&self, value: u32) -> u64;
@@ -88,7 +89,7 @@ pub trait Keyed {
         false
     }
 
-    /// Fetches what [`Keyed::hash`] will look at.
+    /// Prefetches the memory that [`Keyed::hash`] reads.
     #[inline]
     fn prefetch(&self, _value: u32) {}
 }
@@ -116,7 +117,7 @@ impl Slot {
     }
 }
 
-/// The table. See the module's head.
+/// An extendible hash table of 32-bit values that grows one segment at a time.
 #[derive(Default)]
 pub struct Table {
     directory: Vec<u32>,
@@ -155,7 +156,7 @@ impl Table {
         self.len == 0
     }
 
-    /// Fetches into the cache what [`Table::len`] looks at.
+    /// Prefetches the field that [`Table::len`] reads.
     #[inline]
     pub fn fetch_len(&self) {
         prefetch(&self.len);
@@ -182,7 +183,7 @@ impl Table {
         Some(Slot { segment: segment as u32, place, hash })
     }
 
-    /// Notes the home bucket of `hash`, to be fetched.
+    /// Adds the home bucket of `hash` to the lines to prefetch.
     #[inline]
     pub fn note_bucket(&self, hash: u64, lines: &mut Lines) {
         if self.len != 0 {
@@ -284,7 +285,7 @@ impl Table {
         self.point(prefix, depth, self.segments.len() - 1);
     }
 
-    /// Lets the directory entries of a segment name it.
+    /// Points a segment's directory entries at it.
     fn point(&mut self, prefix: u32, depth: u8, index: usize) {
         let shift = 32 - u32::from(self.depth);
         let first = if self.depth == 0 { 0 } else { (prefix >> shift) as usize };
@@ -327,7 +328,7 @@ impl Table {
             return;
         }
         let (keep, gone) = if prefix < other.prefix { (index, buddy) } else { (buddy, index) };
-        // Draining forgets the count, which is that of the values: none of them changes its deadline here.
+        // Draining resets the deadline count, so save it: merging changes no deadline.
         let (deadlines, earliest) = (self.segments[gone].deadlines, self.segments[gone].earliest);
         let values = self.segments[gone].drain(keyed);
         let kept = &mut self.segments[keep];
@@ -417,8 +418,8 @@ impl Table {
         if next_home >= BUCKETS { 0 } else { (next_home as u64) << 32 | u64::from(next_prefix) }
     }
 
-    /// Fetches what the next steps of a scan will look at: their buckets, and then the values there, which
-    /// `fetch` knows to fetch. A scan of a large table waits for memory otherwise, value by value.
+    /// Prefetches the buckets of the next scan steps, then calls `fetch` to prefetch their values.
+    /// Avoids one cache miss per value.
     pub fn fetch_ahead(&self, cursor: u64, mut fetch: impl FnMut(u32)) {
         if self.len == 0 {
             return;
@@ -465,7 +466,7 @@ impl Table {
         early.iter().chain(late).flat_map(Segment::iter).next()
     }
 
-    /// Segments now; indices below are valid for [`Table::segment_values`].
+    /// Number of segments; indices below are valid for [`Table::segment_values`].
     pub fn segments(&self) -> usize {
         self.segments.len()
     }

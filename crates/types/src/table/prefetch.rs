@@ -1,12 +1,12 @@
-//! Asking the processor for cache lines ahead of their use.
+//! Cache prefetch hints.
 
 use super::Table;
 use crate::arena::{Arena, Ref};
 
-/// Bytes of a line.
+/// Cache line size in bytes.
 const LINE: usize = 64;
 
-/// Fetches the line at `place` into the cache, without waiting for it and without reading it.
+/// Prefetches the cache line at `place`.
 #[inline]
 pub fn prefetch<T>(place: &T) {
     fetch(std::ptr::from_ref(place).cast());
@@ -25,8 +25,8 @@ fn fetch(at: *const u8) {
     let _ = at;
 }
 
-/// Fetches the line at `place` into the second-level cache only: for long stretches of memory, which would hold up the
-/// few requests that the first level has room for, and push out what it holds.
+/// Prefetches into the L2 cache only. For long ranges, which would occupy the L1 fill buffers and
+/// evict its contents.
 #[inline]
 pub fn prefetch_many<T>(place: &T) {
     fetch_far(std::ptr::from_ref(place).cast());
@@ -44,8 +44,8 @@ fn fetch_far(at: *const u8) {
     let _ = at;
 }
 
-/// Memory to be fetched as [`prefetch_many`] does, once the lock under which it was found is let go. What lay there may
-/// be gone by then.
+/// A memory range to prefetch with [`prefetch_many`] after a lock is released. The memory may be
+/// freed by then.
 #[derive(Debug, Clone, Copy)]
 pub struct Stretch {
     start: *const u8,
@@ -53,18 +53,18 @@ pub struct Stretch {
 }
 
 impl Stretch {
-    /// Notes where `bytes` lie.
+    /// Records the address range of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
         Self { start: bytes.as_ptr(), len: bytes.len() }
     }
 
-    /// Fetches it.
+    /// Prefetches the range.
     pub fn fetch(self) {
         (0..self.len).step_by(LINE).for_each(|at| fetch_far(self.start.wrapping_add(at)));
     }
 }
 
-/// Fetches the line at `place` to be written: another processor gives it up. For locks, several at a time.
+/// Prefetches the line at `place` in exclusive state. Used before taking several locks.
 #[inline]
 pub fn prefetch_for_write<T>(place: &T) {
     #[cfg(all(target_arch = "x86_64", not(miri)))]
@@ -80,11 +80,11 @@ pub fn prefetch_for_write<T>(place: &T) {
     prefetch(place);
 }
 
-/// Lines to be fetched together, once the locks under which they were found are let go.
+/// Cache lines to prefetch together, after the locks under which they were found are released.
 ///
-/// The processor does not begin to take a lock before it knows the page of every line that it was asked to fetch. With
-/// a lock between any two, the look-ups of pages stand in a row; together they overlap. What lay at a line may be gone
-/// by then, which costs a fetch in vain. More lines than there is room for are fetched in between.
+/// A locked instruction waits for the page walks of all earlier prefetches. Interleaving locks and
+/// prefetches therefore serializes the TLB misses, while batching overlaps them. A line may be
+/// freed by then, which only wastes a prefetch. A full buffer is flushed early.
 #[derive(Debug)]
 pub struct Lines {
     places: [*const u8; ROOM],
@@ -101,7 +101,7 @@ impl Default for Lines {
 }
 
 impl Lines {
-    /// Notes the line at `place`.
+    /// Adds the cache line at `place`.
     #[inline]
     pub fn add<T>(&mut self, place: &T) {
         if self.len == ROOM {
@@ -111,7 +111,7 @@ impl Lines {
         self.len += 1;
     }
 
-    /// Fetches the lines noted, and forgets them.
+    /// Prefetches all collected lines and clears the list.
     #[inline]
     pub fn fetch(&mut self) {
         self.places.iter().take(self.len).copied().for_each(fetch);
@@ -130,7 +130,7 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// Notes what this stage of a look-up of `hash` touches in a table of blocks.
+    /// Collects the cache lines that this stage of a lookup of `hash` touches.
     #[inline]
     pub fn note(self, table: &Table, arena: &Arena, hash: u64, lines: &mut Lines) {
         match self {

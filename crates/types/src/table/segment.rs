@@ -2,14 +2,14 @@
 //!
 //! A value's home is six bits of its hash; in a segment of fewer buckets (a small table) the home's
 //! high bits choose. When the home is full the next three buckets are tried, and the home counts
-//! what it has away, so that a look-up leaves the home only when something may lie outside. A value
-//! that finds no room although the segment is sparse (a freak of the hash) goes to `spill`, a plain
-//! list, which keeps every insert total.
+//! its displaced values, so that a look-up leaves the home only when something may lie outside. A
+//! value that finds no room although the segment is sparse (unlucky hashes) goes to `spill`, a
+//! plain list, so an insert never fails.
 
 use super::bucket::{Bucket, LANES};
 use super::{HOME_BITS, Keyed, home_of, tag_of};
 
-/// Keys that are fetched ahead of the one whose hash is taken.
+/// Prefetch distance, in keys, while rehashing.
 const AHEAD: usize = 24;
 
 /// Buckets of a full-grown segment.
@@ -23,15 +23,15 @@ pub(super) struct Segment {
     count: u16,
     /// Leading bits of the phased hash that all values here share.
     pub(super) depth: u8,
-    /// Those bits, left-aligned in 32.
+    /// The shared prefix, left-aligned in 32 bits.
     pub(super) prefix: u32,
     /// Values with a deadline.
     pub(super) deadlines: u16,
-    /// No deadline here is earlier. Units and zero are the owner's.
+    /// Lower bound of the segment's deadlines, in the owner's time units.
     pub(super) earliest: u64,
 }
 
-/// Where a value lies within its segment.
+/// A value's position within its segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
     Bucket { bucket: u8, lane: u8 },
@@ -171,7 +171,7 @@ impl Segment {
         let mask = self.buckets.len() - 1;
         let to = (from + by) & mask;
         let (used, guests) = (self.buckets[from].used(), self.buckets[from].guests());
-        // Where a guest is at home only its key tells, which lies anywhere: they come last.
+        // Try displaced values last: finding their home needs their key, a likely cache miss.
         for lane in lanes(used & !guests).chain(lanes(guests)) {
             let value = self.buckets[from].value(lane);
             let home = match guests >> lane & 1 {
@@ -291,7 +291,7 @@ impl Segment {
         let first = self.index(home);
         let next = (first + 1) << (HOME_BITS - self.buckets.len().trailing_zeros());
         let is_home = |value: u32| self.index(home_of(keyed.hash(value))) == first;
-        // Taking a hash means to wait for the key's memory: no more of them than needed.
+        // Hashing a key costs a cache miss, so hash as few as possible.
         let home = &self.buckets[first];
         values_in(home, home.used() & !home.guests()).for_each(&mut emit);
         let away = usize::from(home.away());
@@ -309,7 +309,7 @@ impl Segment {
         let raw: Vec<u32> = self.iter().collect();
         let mut values = Vec::with_capacity(raw.len());
         for (at, &value) in raw.iter().enumerate() {
-            // Keys lie anywhere: without this, a split would wait for the memory several hundred times.
+            // Without prefetching, a split would take several hundred serial cache misses.
             if let Some(&ahead) = raw.get(at + AHEAD) {
                 keyed.prefetch(ahead);
             }

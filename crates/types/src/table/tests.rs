@@ -16,7 +16,7 @@ fn poor(value: u32) -> u64 {
     mix(value % 97) & 0xF000_0000_0FFF_FFFF
 }
 
-/// Every bucket knows how many of its own are away, and which of its values are guests.
+/// Checks each bucket's displaced count and guest bits.
 fn check_counts(table: &Table, hash: fn(u32) -> u64) {
     for segment in &table.segments {
         let shift = HOME_BITS - segment.buckets.len().trailing_zeros();

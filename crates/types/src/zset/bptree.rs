@@ -125,8 +125,8 @@ fn rewrite_leaf<const L: usize>(
     }
 }
 
-/// Where a leaf of its own opens for a slot that belongs beyond the full leaf `i` at an end of the
-/// whole tree; none when the slot belongs elsewhere.
+/// The index for a new leaf if the slot belongs beyond the full leaf `i` at an edge of the tree;
+/// otherwise `None`.
 fn new_leaf_at<const L: usize>(
     leaf: &Leaf<L>,
     i: usize,

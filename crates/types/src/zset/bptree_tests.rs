@@ -5,7 +5,7 @@ use super::*;
 use ochre_base::rng::Rng;
 use proptest::prelude::*;
 
-/// What `check` learns of a subtree.
+/// Summary of a subtree, computed by `check`.
 struct Seen {
     depth: usize,
     leaves: usize,

@@ -24,7 +24,7 @@ use std::cmp::Ordering;
 pub struct Entry<'a> {
     /// The member's bytes.
     pub member: &'a [u8],
-    /// Its score; never NaN.
+    /// The member's score; never NaN.
     pub score: f64,
 }
 
@@ -48,7 +48,7 @@ const LONG: usize = 63;
 /// The widths of the score forms, by form number.
 const WIDTHS: [usize; 4] = [2, 4, 6, 8];
 
-/// Where the parts of an entry lie, in bytes from its start.
+/// Byte offsets of an entry's parts.
 struct Parts {
     form: u8,
     score_at: usize,
@@ -59,7 +59,7 @@ struct Parts {
 /// The first form that holds `score` exactly.
 #[inline]
 fn form_of(score: f64) -> u8 {
-    // The cast saturates, and what does not survive the way back is no integer (nor is -0.0).
+    // The cast saturates. A value that does not round-trip, including -0.0, is not an integer.
     let whole = score as i64;
     if (whole as f64).to_bits() != score.to_bits() {
         return 3;

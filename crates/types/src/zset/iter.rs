@@ -1,9 +1,9 @@
 //! Walking a span of ranks, in either direction, over either form.
 //!
 //! The tree's walk takes one descent per leaf (a hundred entries) instead of links between leaves,
-//! which every split would have to mend; blocks are asked from memory a few entries ahead.
-//! The packed form can only be walked from its front, so its descending walk notes the offsets of
-//! [`AHEAD`] entries at a time: about 8 walks for a whole set of 128, one for the usual top ten.
+//! which every split would have to update; blocks are prefetched a few entries ahead. The packed
+//! form can only be walked from its front, so its descending walk notes the offsets of [`AHEAD`]
+//! entries at a time: about 8 walks for a whole set of 128, one for the usual top ten.
 
 use super::entry::{self, Entry};
 use super::node::Slot;
@@ -16,7 +16,7 @@ use std::ops::Range;
 /// Entries whose offsets a descending packed walk notes at a time.
 const AHEAD: usize = 16;
 
-/// Blocks asked ahead of their use: a few memory latencies' worth of entries.
+/// Prefetch distance in entries, enough to cover a few memory latencies.
 const PREFETCH: usize = 6;
 
 /// The entries of a span of ranks. See [`super::ZsetRef::iter_span`].
@@ -83,7 +83,7 @@ impl ExactSizeIterator for Iter<'_> {}
 #[derive(Clone, Debug)]
 struct PackedDown<'a> {
     bytes: &'a [u8],
-    /// Ranks not yet given.
+    /// Ranks not yet yielded.
     span: Range<usize>,
     /// Offsets of the entries of the ranks `span.end - held..span.end`.
     noted: [u32; AHEAD],
@@ -115,10 +115,10 @@ const _: () = assert!(packed::BYTES_MAX <= u32::MAX as usize);
 #[derive(Clone, Debug)]
 pub(super) struct TreeIter<'a, const L: usize, const F: usize> {
     tree: &'a ZsetTree<L, F>,
-    /// Ranks not yet given.
+    /// Ranks not yet yielded.
     span: Range<usize>,
     order: Order,
-    /// The part of the present leaf that is left to give.
+    /// The remaining slots of the current leaf.
     leaf: &'a [Slot],
 }
 

@@ -27,12 +27,10 @@
 //! O(log n); iterating O(log n + m); removing a span O(m + m/100 log n). The packed form is linear,
 //! over at most a few KB.
 //!
-//! Measured with a million random 16-byte members (release build, jemalloc, 2-vCPU AMD EPYC, best
-//! of 8 rounds): integer scores 41.9 bytes per member (blocks 24, table 8, leaves 9.3, inner nodes
-//! 0.3), float scores 49.8; adding 0.7 to 0.9 us, removing 0.9 to 1.2, rank 0.9, score 0.25, a new
-//! random score 1.5 to 1.9, iterating 0.03 per entry. Where most scores are equal, or too close for
-//! a slot's 32-bit image of the score, comparisons read blocks: 2 to 3 us, and up to 6 for a change
-//! of score.
+//! Memory for a million random 16-byte members: 41.9 bytes each with integer scores (blocks 24,
+//! table 8, leaves 9.3, inner nodes 0.3), and 49.8 with float scores. If most scores are equal, or
+//! too close for the slot's 32-bit prefix, comparisons must read blocks and are several times
+//! slower.
 //!
 //! Source: the behaviour of the Z* commands of Redis 7.2; `t_zset.c` is not followed in structure.
 

@@ -1,4 +1,4 @@
-//! The nodes of the B+tree, and how they keep full: giving, splitting, joining.
+//! B+tree nodes and their rebalancing: redistribution, split and merge.
 //!
 //! ```text
 //! leaf   (L = 127: 1020 bytes)   [len 2][pad 2] slots: L x [prefix 4][ref 4]
@@ -7,10 +7,10 @@
 //!                                kids:   F x page of a leaf, or of an inner node
 //! ```
 //!
-//! A full node first gives half of a neighbour's room away to it; only when both neighbours are
-//! full do two nodes become three. A node below half joins a neighbour when both fit with an eighth
-//! to spare, and below a quarter takes from it otherwise. Leaves and inner nodes share this code
-//! through [`Child`].
+//! A full node first shifts items into half of a neighbour's free space; only when both neighbours
+//! are full do two nodes become three. A node below half joins a neighbour when both fit with an
+//! eighth to spare, and below a quarter takes from it otherwise. Leaves and inner nodes share this
+//! code through [`Child`].
 //!
 //! Costs: a comparison per step of a binary search, and copying within two or three nodes.
 
@@ -20,7 +20,7 @@ use crate::page::Page;
 use crate::table::prefetch;
 use smallvec::SmallVec;
 
-/// One element of the tree: where its block is, and what is compared before looking there.
+/// One element of the tree: a block reference and a score prefix that is compared first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Slot {
     /// The score's 32-bit image, which never falls as scores rise.
@@ -37,15 +37,15 @@ impl Default for Slot {
 
 const _: () = assert!(size_of::<Slot>() == 8);
 
-/// The number of slots of which `before` is true. All cache lines are asked for at once, which costs
-/// less than a binary search's four or five misses one after the other.
+/// The number of slots of which `before` is true. All cache lines are prefetched at once, which
+/// costs less than a binary search's four or five misses one after the other.
 #[inline]
 pub(super) fn position(slots: &[Slot], before: &impl Fn(Slot) -> bool) -> usize {
     slots.chunks(64 / size_of::<Slot>()).for_each(|line| prefetch(&line[0]));
     slots.partition_point(|slot| before(*slot))
 }
 
-/// A node that is the child of an inner node: what filling and balancing need of it.
+/// The operations that rebalancing needs from a child node.
 pub(super) trait Child: Clone {
     /// Slots or children that fit.
     const CAPACITY: usize;
@@ -125,7 +125,7 @@ impl<const L: usize> Child for Leaf<L> {
     }
 }
 
-/// What an inner node knows of its children without looking at them.
+/// An inner node's separators and subtree counts.
 #[derive(Clone, Debug)]
 pub(super) struct Index<const F: usize> {
     pub(super) seps: Run<Slot, F>,

@@ -15,7 +15,7 @@ use super::range::{LexRange, ScoreRange};
 use crate::packed::grow;
 use std::ops::Range;
 
-/// Where entries begin.
+/// Offset of the first entry.
 pub(super) const HEAD: usize = 2;
 
 /// The count that stands for "too many for 16 bits".
@@ -79,7 +79,7 @@ fn set_len(bytes: &mut Vec<u8>, len: usize) {
     bytes[..HEAD].copy_from_slice(&count.to_le_bytes());
 }
 
-/// Where `member` is.
+/// Finds `member`.
 #[inline]
 pub(super) fn find(bytes: &[u8], member: &[u8]) -> Option<Found> {
     Walk::new(bytes)

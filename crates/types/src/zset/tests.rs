@@ -107,7 +107,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// What both the tiny tree and the whole value can do.
+/// Operations common to the tiny tree and the full value.
 trait Subject {
     fn put(&mut self, score: f64, member: &[u8]) -> Change;
     fn remove(&mut self, member: &[u8]) -> Option<f64>;

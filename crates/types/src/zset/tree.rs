@@ -42,26 +42,26 @@ pub struct ZsetTree<const L: usize = LEAF, const F: usize = FANOUT> {
     capture: Capture<FromTop<L, F>>,
 }
 
-/// The capture of a sorted set: from the highest entry down, so that a reader of the file that keeps a
-/// list adds each at its head. An entry that is not kept was given exactly when it lies above the cursor
-/// now: whatever moves it over the cursor keeps it.
+/// The capture of a sorted set: from the highest entry down, so that a reader of the file that
+/// keeps a list adds each at its head. An entry without a pre-image has been emitted exactly if it
+/// is above the cursor, because any move across the cursor saves one.
 #[derive(Debug)]
 struct FromTop<const L: usize, const F: usize> {
-    /// The lowest entry that was given.
+    /// The lowest entry emitted so far.
     cursor: Option<(f64, Vec<u8>)>,
     kept: Kept,
-    /// The set as it was when all of it was removed at once; what came after is not of the capture.
+    /// The old set, if it was cleared during the capture. Later members are not captured.
     removed: Option<Box<ZsetTree<L, F>>>,
 }
 
 impl<const L: usize, const F: usize> FromTop<L, F> {
-    /// Whether an entry lies where the walk is still to come.
+    /// Whether the scan has yet to reach an entry.
     fn is_ahead(&self, entry: Entry<'_>) -> bool {
         let Some((score, member)) = &self.cursor else { return true };
         entry.order(&Entry { member, score: *score }).is_lt()
     }
 
-    /// Before an entry changes, comes or goes.
+    /// Saves an entry's pre-image before it is changed, added or removed.
     #[cold]
     fn keep(&mut self, hash: u64, member: &[u8], old: Option<f64>, new: Option<f64>) {
         if self.removed.is_some() || self.kept.contains(hash, member) {
@@ -71,7 +71,7 @@ impl<const L: usize, const F: usize> FromTop<L, F> {
         if let Some(score) = old.filter(is_ahead) {
             self.kept.keep(hash, member, Some([&score.to_le_bytes(), &[]]));
         } else if new.as_ref().is_some_and(is_ahead) {
-            // It was not there, or was given: the walk must not take it for another.
+            // The entry is new or already emitted, so the scan must skip it.
             self.kept.keep(hash, member, None);
         }
     }
@@ -136,7 +136,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         self.members.find(hash, |raw| entry::member(self.arena.bytes(Ref::from_raw(raw))) == member)
     }
 
-    /// Notes what a look-up of `member` will touch; see [`Stage`].
+    /// Collects the cache lines to prefetch for a lookup of `member`; see [`Stage`].
     pub fn note(&self, member: &[u8], stage: Stage, lines: &mut Lines) {
         stage.note(&self.members, &self.arena, hash(member), lines);
     }
@@ -367,7 +367,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         }
     }
 
-    /// Before an entry changes, comes or goes: keeps it for the capture that is under way.
+    /// Saves an entry's pre-image for a running capture.
     #[inline]
     fn keep(&mut self, hash: u64, member: &[u8], old: Option<f64>, new: Option<f64>) {
         if let Some(capture) = &mut self.capture.0 {
@@ -439,8 +439,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         })
     }
 
-    /// Gives memory back that removals left scattered, if an eighth or more of the blocks' memory can
-    /// come back; otherwise costs nothing to speak of. O(n).
+    /// Compacts the arena if that frees at least an eighth of it; otherwise nearly free. O(n).
     pub fn compact(&mut self) {
         if !self.arena.begin_compaction() {
             return;
@@ -476,7 +475,7 @@ impl<const L: usize, const F: usize> Default for BpTree<L, F> {
     }
 }
 
-/// `span` without what lies beyond `len`.
+/// Clamps `span` to `len`.
 #[inline]
 pub(super) fn cut(span: Range<usize>, len: usize) -> Range<usize> {
     let start = span.start.min(len);

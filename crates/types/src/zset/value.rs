@@ -19,7 +19,7 @@ use crate::limits::Limits;
 use ochre_base::rng::Rng;
 use std::ops::Range;
 
-/// What a write did to one member.
+/// The effect of a write on one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// The member was absent and is in the set now.
@@ -33,9 +33,9 @@ pub enum Change {
 /// The logical encoding, as OBJECT ENCODING names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ZsetEncoding {
-    /// Within the thresholds since it was made.
+    /// The set has never exceeded the thresholds.
     Listpack,
-    /// Beyond them at some time; the name only, no skip list is involved.
+    /// The set has exceeded the thresholds. This is only a name: no skip list is used.
     Skiplist,
 }
 
@@ -223,7 +223,7 @@ impl<'a> ZsetRef<'a> {
         }
     }
 
-    /// A set of its own with the same entries and the same form. O(n).
+    /// An owned copy in the same form. O(n).
     pub fn duplicate(self) -> Zset {
         match self {
             Self::Packed(bytes, named) => Zset::Packed(bytes.to_vec(), named),
@@ -265,8 +265,7 @@ fn distinct_ranks(count: usize, len: usize, rng: &mut Rng) -> Vec<usize> {
 /// A sorted set that owns its form. Read it through [`Zset::view`].
 #[derive(Debug)]
 pub enum Zset {
-    /// A small set: the bytes that `packed` draws, none at all when empty, and the encoding that is
-    /// reported.
+    /// A small set: its packed bytes (empty for an empty set) and the reported encoding.
     Packed(Vec<u8>, Named),
     /// A large set.
     Tree(Box<ZsetTree>),

@@ -125,7 +125,7 @@ fn a_digest_merged_with_itself_doubles_up_to_a_limit() {
     assert!(TDigest::decode(&mut Reader::new(&bytes)).is_ok());
 }
 
-/// Bytes that nobody's commands would lead to: all weight at one end, next to numbers alone.
+/// Crafted input that no command produces: all weight at one end, next to single samples.
 #[test]
 fn lopsided_weights_can_be_merged() {
     for heavy_first in [true, false] {
