@@ -1,14 +1,13 @@
 //! CRC-64/REDIS: Jones' polynomial ad93d23594c935a9, reflected both ways, from 0, nothing xored.
 //!
-//! By tables, although processors can multiply without carries: the library for that uses AVX-512 where it is there, and
-//! while a snapshot's thread did so, a server and its client on two processors of an Intel Xeon (Skylake) did a quarter
-//! less work: 270,000 SETs a second instead of 360,000.
+//! Table-driven rather than carry-less multiplication. The library for the latter uses AVX-512,
+//! which on some CPUs slowed down request processing during snapshots.
 
 use crc::{CRC_64_REDIS, Crc, Digest, Table};
 
 static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
-/// A sum under way.
+/// A running CRC-64.
 #[derive(Clone)]
 pub struct Crc64(Digest<'static, u64, Table<16>>);
 

@@ -16,10 +16,10 @@ const FOOTER: usize = 10;
 /// Why a payload is refused.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// The version is not read here, or the checksum is another one.
+    /// Unsupported version or checksum mismatch.
     #[error("DUMP payload version or checksum are wrong")]
     Footer,
-    /// The value is none.
+    /// The value is invalid.
     #[error("Bad data format")]
     Value(#[source] LoadError),
 }
@@ -56,7 +56,7 @@ fn version_of(payload: &[u8]) -> Result<u16, RestoreError> {
     if is_known_version(version) { Ok(version) } else { Err(RestoreError::Footer) }
 }
 
-/// What a payload's value is called in reports, by its type.
+/// The name of a payload's value type, for messages.
 pub fn kind_name(payload: &[u8]) -> &'static str {
     use crate::format::kind;
     match payload.first().copied().unwrap_or_default() {
@@ -82,7 +82,7 @@ pub fn restore(payload: &[u8], limits: &Limits) -> Result<LoadedValue, RestoreEr
     value_of(body, version, limits).map_err(RestoreError::Value)
 }
 
-/// The same whatever the checksum is: for tests of what a broken payload does.
+/// Decodes a payload without verifying its checksum, for corruption tests.
 pub fn restore_unchecked(payload: &[u8], limits: &Limits) -> Result<LoadedValue, RestoreError> {
     let version = version_of(payload)?;
     let body = &payload[..payload.len() - FOOTER];

@@ -8,26 +8,26 @@ pub enum LoadError {
     /// The bytes could not be read.
     #[error("failed to read: {0}")]
     Io(#[from] std::io::Error),
-    /// The bytes end within something.
+    /// Unexpected end of input.
     #[error("unexpected end of the data")]
     Truncated,
-    /// The file begins with neither family's magic.
+    /// The file has neither the Redis nor the Valkey magic.
     #[error("wrong signature, not an RDB file")]
     Signature,
-    /// A version that is not read.
+    /// An unsupported RDB version.
     #[error("can't handle RDB format version {version} of {family:?}")]
     Version {
-        /// Whose.
+        /// Redis or Valkey.
         family: Family,
-        /// Which.
+        /// The version found.
         version: u16,
     },
-    /// The checksum is another one.
+    /// Checksum mismatch.
     #[error("RDB CRC error: the data says {expected:016x}, it is {found:016x}")]
     Checksum {
-        /// What stands in the data.
+        /// The stored checksum.
         expected: u64,
-        /// What its bytes give.
+        /// The computed checksum.
         found: u64,
     },
     /// A type that is not known.
@@ -45,10 +45,10 @@ pub enum LoadError {
     /// A collection without elements.
     #[error("empty collection")]
     Empty,
-    /// Bytes that mean nothing where they stand.
+    /// Malformed data, with a description.
     #[error("corrupt {0}")]
     Corrupt(&'static str),
 }
 
-/// What loading gives.
+/// The result of a load operation.
 pub type Result<T> = std::result::Result<T, LoadError>;

@@ -1,4 +1,4 @@
-//! The numbers of the RDB format, drawn, and the dialects that are written.
+//! The RDB format: layout, constants and output dialects.
 //!
 //! ```text
 //! file      "REDIS" version:4 digits | "VALKEY" version:3 digits
@@ -18,16 +18,16 @@
 //! DUMP      type:u8 value version:u16 crc64:u64     the sum is of all before it
 //! ```
 //!
-//! Numbers without a word about their order have the low byte first. The checksum is CRC-64/REDIS
-//! (Jones' polynomial, reflected, from 0). Types 22 and 23 mean different things in the two families,
-//! which is why a value is read together with the version of its file or payload.
+//! Numbers are little-endian unless noted. The checksum is CRC-64/REDIS (Jones' polynomial,
+//! reflected, from 0). Types 22 and 23 mean different things in the two families, which is why a
+//! value is read together with the version of its file or payload.
 //!
 //! Source: the RDB files and DUMP payloads of redis-server 7.0.15, Redis 8.0.6 and Valkey 9.1.2, taken
 //! apart; the published descriptions of the format for what those no longer write.
 
 use ochre_base::compat::Compat;
 
-/// What may stand where a key's type could.
+/// Opcodes, which appear in place of a type byte.
 pub mod opcode {
     /// Valkey 9: a slot migration that comes in: `job:string count:length [first:length last:length]`.
     pub const SLOT_IMPORT: u8 = 243;
@@ -35,15 +35,15 @@ pub mod opcode {
     pub const SLOT_INFO: u8 = 244;
     /// The source of a library of functions: string.
     pub const FUNCTION: u8 = 245;
-    /// The same in the release candidates of Redis 7.0: not read.
+    /// A function library from Redis 7.0 release candidates; unsupported.
     pub const FUNCTION_PRE_RELEASE: u8 = 246;
-    /// What a module keeps outside keys: module:length, then parts as in a module's value.
+    /// A module's auxiliary data: module:length, then parts as in a module's value.
     pub const MODULE_AUX: u8 = 247;
     /// Seconds since the last access of the next key: length.
     pub const IDLE: u8 = 248;
     /// The access counter of the next key: u8.
     pub const FREQUENCY: u8 = 249;
-    /// A fact about the file: name:string value:string.
+    /// An aux field: name:string value:string.
     pub const AUX: u8 = 250;
     /// keys:length expires:length: hints for the database that follows.
     pub const RESIZE_DB: u8 = 251;
@@ -53,7 +53,7 @@ pub mod opcode {
     pub const EXPIRE_S: u8 = 253;
     /// The following keys are in this database: length.
     pub const SELECT_DB: u8 = 254;
-    /// The end.
+    /// End of file.
     pub const EOF: u8 = 255;
 }
 
@@ -113,15 +113,15 @@ pub mod kind {
     pub const HASH_LISTPACK_EXPIRY: u8 = 25;
 }
 
-/// What a part of a list is.
+/// Container types of a quicklist node.
 pub mod container {
-    /// One element as it is.
+    /// A single raw element.
     pub const PLAIN: u64 = 1;
     /// A listpack.
     pub const PACKED: u64 = 2;
 }
 
-/// Which of the two lines of servers a file belongs to.
+/// The RDB lineage of a file: Redis or Valkey.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Family {
     /// Redis of any version, and Valkey up to 8.
@@ -136,7 +136,7 @@ impl Family {
         if compat == Compat::Valkey9 { Self::Valkey } else { Self::Redis }
     }
 
-    /// The other one.
+    /// The other family.
     pub fn other(self) -> Self {
         match self {
             Self::Redis => Self::Valkey,
@@ -144,7 +144,7 @@ impl Family {
         }
     }
 
-    /// Whose payload has this version.
+    /// The family that uses this RDB version.
     pub fn of_version(version: u16) -> Self {
         if version >= VALKEY_VERSION { Self::Valkey } else { Self::Redis }
     }
@@ -160,7 +160,7 @@ pub fn is_known_version(version: u16) -> bool {
     (1..=REDIS_VERSION_MAX).contains(&version) || version == VALKEY_VERSION
 }
 
-/// What is written: whose readers it is for, and whether strings are compressed.
+/// An output format: family, RDB version and string compression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Dialect {
     family: Family,
@@ -169,18 +169,18 @@ pub struct Dialect {
 }
 
 impl Dialect {
-    /// What Redis 7.0 reads, and everything after it: version 10.
+    /// RDB version 10, readable by Redis 7.0 and later.
     pub const REDIS_7_0: Self = Self { family: Family::Redis, version: 10, compress: true };
-    /// What Redis 7.2 and Valkey 7.2 read: version 11.
+    /// RDB version 11, readable by Redis 7.2 and Valkey 7.2.
     pub const REDIS_7_2: Self = Self { family: Family::Redis, version: 11, compress: true };
-    /// What Redis 7.4 and 8.0 read: version 12.
+    /// RDB version 12, readable by Redis 7.4 and 8.0.
     pub const REDIS_8: Self = Self { family: Family::Redis, version: 12, compress: true };
-    /// What Valkey 9 reads: version 80.
+    /// RDB version 80, readable by Valkey 9.
     pub const VALKEY_9: Self =
         Self { family: Family::Valkey, version: VALKEY_VERSION, compress: true };
 
-    /// The oldest that holds the data, so that as many servers as possible load it: Redis 7.0's, which all do.
-    /// Only hashes whose fields expire need a newer one, which each family has of its own.
+    /// The oldest dialect that can hold the data, for widest compatibility. That is Redis 7.0's,
+    /// unless field TTLs need the family's newer format.
     pub fn oldest(family: Family, has_field_expiry: bool) -> Self {
         match (has_field_expiry, family) {
             (false, _) => Self::REDIS_7_0,
@@ -189,7 +189,7 @@ impl Dialect {
         }
     }
 
-    /// What the server of that name writes.
+    /// The dialect that the given server writes.
     pub fn of(compat: Compat) -> Self {
         match compat {
             Compat::Redis70 => Self::REDIS_7_0,
@@ -199,7 +199,7 @@ impl Dialect {
         }
     }
 
-    /// The same with strings compressed or not: rdbcompression.
+    /// Sets string compression (`rdbcompression`).
     pub fn compress(self, compress: bool) -> Self {
         Self { compress, ..self }
     }
@@ -209,7 +209,7 @@ impl Dialect {
         self.version
     }
 
-    /// Whose readers it is for.
+    /// The target family.
     pub fn family(self) -> Family {
         self.family
     }
@@ -219,8 +219,8 @@ impl Dialect {
         self.compress
     }
 
-    /// Whether hashes whose fields expire have a form in it. They are written all the same where they
-    /// have none, in Redis 8's form, which older servers refuse; who must not write such a file asks
+    /// Whether the dialect supports field TTLs. If not, such hashes are written in Redis 8's
+    /// encoding, which older servers reject. To avoid that, check
     /// [`ValueRef::foreign_to`](crate::ValueRef::foreign_to) first.
     pub fn has_field_expiry(self) -> bool {
         self.version > Self::REDIS_7_2.version

@@ -1,7 +1,7 @@
-//! What a stream remembers of producers' messages (XADD IDMP), beside the stream's record.
+//! Persistence of a stream's deduplication state (XADD IDMP).
 //!
-//! No published form of a stream has a place for it. So it stands before the record as a fact about the file,
-//! which servers that do not know its name pass over, wherever it stands:
+//! No published stream encoding can hold this state. It is written as an aux field before the key's
+//! record; other servers skip unknown aux fields anywhere:
 //!
 //! ```text
 //! FA "ochre-idmp":string content:string  [ the record of a key: expiry, .., type, key, stream ]
@@ -10,11 +10,11 @@
 //!           messages:length [ producer:string message:string last.ms:length last.seq:length ]...
 //! ```
 //!
-//! `duration` is in seconds, from 1 to 86,400, `max` from 1 to 10,000. Messages stand by producer, and the oldest of
-//! each producer first. It belongs to a record: whoever copies records copies it along. A payload of DUMP is one
-//! value without anything before it, so it has none.
+//! `duration` is in seconds, from 1 to 86,400, `max` from 1 to 10,000. Messages are grouped by
+//! producer, oldest first. The field is part of the record and must be copied with it. A DUMP
+//! payload holds only the value, so it omits the field.
 //!
-//! Failure: content that is none of this is [`LoadError::Corrupt`], as it is before a value of another type.
+//! Failure: [`LoadError::Corrupt`] for malformed content, or if the next value is not a stream.
 
 use ochre_types::stream::{Idempotence, StreamId};
 
@@ -23,11 +23,11 @@ use crate::format::{Dialect, opcode};
 use crate::load::Input;
 use crate::save::{put_len, put_string};
 
-/// What the fact is called.
+/// Name of the aux field.
 pub(crate) const NAME: &[u8] = b"ochre-idmp";
 
 const BROKEN: LoadError = LoadError::Corrupt("what a stream remembers of messages");
-/// What stands before anything that is no stream.
+/// The error for this aux field before a non-stream value.
 pub(crate) const MISPLACED: LoadError =
     LoadError::Corrupt("what a stream remembers of messages, before no stream");
 
@@ -37,7 +37,7 @@ const COUNT_MAX: u64 = 10_000;
 /// Bytes that a message takes at least.
 const LEAST: u64 = 4;
 
-/// Appends it, to stand before the stream's record.
+/// Appends the aux field that precedes the stream's record.
 pub(crate) fn put(out: &mut Vec<u8>, seen: &Idempotence, dialect: &Dialect) {
     let mut content = Vec::new();
     for n in [u64::from(seen.duration_s), u64::from(seen.max_count), seen.added, seen.duplicates] {
@@ -55,7 +55,7 @@ pub(crate) fn put(out: &mut Vec<u8>, seen: &Idempotence, dialect: &Dialect) {
     put_string(out, &content, dialect);
 }
 
-/// Reads its content.
+/// Parses the aux field's content.
 pub(crate) fn read(content: &[u8]) -> Result<Idempotence> {
     let mut input = Input::of_slice(content);
     let limit = |n: u64, max: u64| match n {
@@ -70,7 +70,7 @@ pub(crate) fn read(content: &[u8]) -> Result<Idempotence> {
     for _ in 0..input.count(LEAST)? {
         let (producer, message) = (input.string()?, input.string()?);
         let id = StreamId::new(input.len()?, input.len()?);
-        // At the beginning of time nothing is too old: what is past its time goes with the next message.
+        // At time 0 nothing has expired. The next message drops expired IDs.
         seen.record(&producer, &message, id, 0);
     }
     (seen.added, seen.duplicates) = (added, duplicates);
@@ -106,7 +106,7 @@ mod tests {
         seen.iter().map(|(p, m, id)| (p.to_vec(), m.to_vec(), id)).collect()
     }
 
-    /// A file with a text, a stream that remembers and expires, and one that remembers nothing.
+    /// A file with a string, a stream with deduplication state and a TTL, and a plain stream.
     fn file() -> Vec<u8> {
         let mut stream = Stream::new();
         assert!(stream.append(
@@ -128,7 +128,7 @@ mod tests {
         file
     }
 
-    /// What each stream of some keys remembers.
+    /// The deduplication state of each stream among `keys`.
     fn of_streams(keys: Vec<crate::Loaded>) -> Vec<Option<Idempotence>> {
         let stream = |key: crate::Loaded| match key.value {
             LoadedValue::Whole(Value::Stream(stream)) => Some(stream.idempotence().cloned()),

@@ -1,16 +1,16 @@
-//! The RDB format: values as bytes and back, without files, clocks or keys' whereabouts.
+//! The RDB codec. It uses no files, clocks or keyspace.
 //!
-//! - [`mod@format`]: the numbers, drawn, and the dialects that are written;
-//! - [`record`]: a value and what goes with its key, as they are handed over;
+//! - [`mod@format`]: layout, constants and output dialects;
+//! - [`record`]: a borrowed value and its key's metadata;
 //! - [`save`]: a value, or a key's whole record, as bytes;
 //! - [`writer`]: a file, record by record, to any sink;
 //! - [`load`]: a value from bytes of any published version of either family;
-//! - `idempotence`: what a stream remembers of producers' messages, beside its record;
+//! - `idempotence`: a stream's deduplication state;
 //! - [`reader`]: a file, item by item, from any [`std::io::Read`], or piece by piece for others to decode;
 //! - [`mod@dump`]: the payloads of DUMP and RESTORE.
 //!
-//! Everything read is taken for hostile: each nested encoding is checked whole, nothing is allocated for a
-//! length that no bytes stand behind, and whatever is wrong is a [`LoadError`].
+//! All input is untrusted: nested encodings are fully validated, a length field alone never causes
+//! a large allocation, and every problem is a [`LoadError`].
 //!
 //! A snapshot encodes keys in any number of threads with [`save::encode_key`] and hands the bytes to one
 //! [`writer::RdbWriter`] in any order within a database.

@@ -1,11 +1,10 @@
-//! What is believed of foreign bytes before they have been seen.
+//! Limits for untrusted input.
 
 /// Longest string, in bytes: what the packed encodings can hold. Redis' own bound is 512 MB unless
 /// proto-max-bulk-len says otherwise.
 pub const STRING_MAX: u64 = u32::MAX as u64;
 
-/// Most bytes that are allocated ahead of what has been read: a length that nothing stands behind costs
-/// no more than this.
+/// Maximum bytes allocated ahead of the data read. Bounds the cost of a bogus length.
 pub const STEP_BYTES: usize = 1 << 20;
 
 /// Bytes read from a file at once.

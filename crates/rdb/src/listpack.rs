@@ -28,7 +28,7 @@ const END: u8 = 0xFF;
 const UNCOUNTED: u16 = u16::MAX;
 const BROKEN: LoadError = LoadError::Corrupt("listpack");
 
-/// A listpack as it is written.
+/// A listpack builder.
 #[derive(Debug)]
 pub(crate) struct Writer {
     out: Vec<u8>,
@@ -36,7 +36,7 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// An empty one, with room for about so many bytes.
+    /// Creates an empty listpack with capacity for about `bytes` bytes.
     pub(crate) fn with_capacity(bytes: usize) -> Self {
         let mut out = Vec::with_capacity(bytes + HEAD + 1);
         out.extend_from_slice(&[0; HEAD]);
@@ -109,7 +109,8 @@ impl Writer {
     }
 }
 
-/// Bytes of the backlen of an element of `size` bytes. The steps are the peers', one below the powers.
+/// Bytes of the backlen of an element of `size` bytes. As in Redis, the thresholds are one below
+/// the powers of two.
 fn backlen_bytes(size: usize) -> usize {
     match size {
         0..=127 => 1,
@@ -143,7 +144,7 @@ impl<'a> Walk<'a> {
         Ok(Self { bytes, at: HEAD, said, seen: 0, over: false })
     }
 
-    /// How many elements the head says there are, if it does.
+    /// The element count from the header, if stated.
     pub(crate) fn said(&self) -> Option<usize> {
         (self.said != UNCOUNTED).then_some(usize::from(self.said))
     }

@@ -1,4 +1,4 @@
-//! A file, item by item, from anything that can be read.
+//! A streaming RDB file reader.
 //!
 //! Keys come decoded ([`RdbReader::next_item`]), or as the bytes of their records ([`RdbReader::next_piece`]),
 //! whose ends are found by the lengths alone, for other threads to decode with [`Records`].
@@ -22,14 +22,14 @@ use crate::load::{self, Input, LoadedValue, module_name, skip_module};
 use crate::record::KeyMeta;
 use crate::skip;
 
-/// Checksums stand in files from this version on.
+/// The first RDB version with a checksum.
 const FIRST_WITH_CHECKSUM: u16 = 5;
 /// Bytes of the name of a slot migration.
 const JOB_BYTES: usize = 40;
 /// Slots of a cluster.
 const SLOTS: u64 = 16_384;
 
-/// How a file is read.
+/// Options for reading an RDB file.
 #[derive(Debug, Clone)]
 pub struct ReadOptions {
     /// Thresholds for the values' forms.
@@ -51,47 +51,47 @@ impl Default for ReadOptions {
 /// A key as it was loaded.
 #[derive(Debug)]
 pub struct Loaded {
-    /// Its name.
+    /// The key's name.
     pub key: Vec<u8>,
-    /// Its value.
+    /// The key's value.
     pub value: LoadedValue,
-    /// What goes with it.
+    /// The key's expiry and access metadata.
     pub meta: KeyMeta,
 }
 
-/// What a file holds.
+/// One item of an RDB file.
 #[derive(Debug)]
 pub enum Item {
-    /// A fact about the file.
+    /// An aux field.
     Aux {
-        /// Its name.
+        /// The field's name.
         name: Vec<u8>,
-        /// Its value.
+        /// The field's value.
         value: Vec<u8>,
     },
     /// The following keys are in this database.
     Select(u64),
-    /// About how many they are.
+    /// Size hints for the current database.
     Resize {
-        /// Keys.
+        /// Number of keys.
         keys: u64,
-        /// Those that expire.
+        /// Number of keys with a TTL.
         expires: u64,
     },
-    /// How many keys of a slot follow.
+    /// Size hints for a cluster slot.
     SlotInfo {
         /// The slot.
         slot: u64,
-        /// Keys.
+        /// Number of keys.
         keys: u64,
-        /// Those that expire.
+        /// Number of keys with a TTL.
         expires: u64,
     },
     /// A slot migration of Valkey that was coming in when the file was written.
     SlotImport {
-        /// Its name.
+        /// The migration's name.
         job: Vec<u8>,
-        /// Its slots, each range with its last one.
+        /// The migrating slots, as inclusive ranges.
         ranges: Vec<(u16, u16)>,
     },
     /// The source of a library of functions.
@@ -100,25 +100,25 @@ pub enum Item {
     ModuleAux(String),
     /// A key.
     Key(Loaded),
-    /// The end; the checksum was right.
+    /// End of file, after any checksum verification.
     End,
 }
 
-/// What [`RdbReader::next_piece`] gives.
+/// The result of [`RdbReader::next_piece`].
 #[derive(Debug)]
 pub enum Piece {
     /// A key's record, whose bytes were appended.
     Record,
-    /// Anything that is no key.
+    /// Any item other than a key.
     Item(Item),
 }
 
-/// What the reader was doing: for messages.
+/// The reader's current operation, for error messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
     /// Magic and version.
     Start,
-    /// What comes next.
+    /// A type byte or opcode.
     Type,
     /// The expiry or the access clock of a key.
     Meta,
@@ -126,18 +126,18 @@ pub enum Stage {
     Key,
     /// A key's value.
     Value,
-    /// A fact about the file.
+    /// An aux field or other file metadata.
     Fact,
     /// A library of functions.
     Function,
-    /// What a module keeps outside keys.
+    /// A module's auxiliary data.
     ModuleAux,
     /// The checksum.
     Checksum,
 }
 
 impl Stage {
-    /// A few words, as the peers' tools say it.
+    /// The stage's name as `redis-check-rdb` prints it.
     pub fn name(self) -> &'static str {
         match self {
             Self::Start => "start",
@@ -153,7 +153,7 @@ impl Stage {
     }
 }
 
-/// A file under way. See the module's head.
+/// A streaming reader of an RDB file.
 #[derive(Debug)]
 pub struct RdbReader<R> {
     input: Input<R>,
@@ -161,7 +161,7 @@ pub struct RdbReader<R> {
     family: Family,
     version: u16,
     skipped_empty: u64,
-    /// The first names of them, for the log: see [`NAMES_KEPT`].
+    /// Names of the first skipped empty keys, for the log: see [`NAMES_KEPT`].
     empty_names: Vec<Vec<u8>>,
     over: bool,
     stage: Stage,
@@ -172,13 +172,13 @@ pub struct RdbReader<R> {
     failed_key: Option<Vec<u8>>,
 }
 
-/// What stands in front of the reader.
+/// The result of skipping one record.
 enum Walked {
     /// A key's record, which was passed over.
     Record,
-    /// A fact about the file: its name was taken.
+    /// An aux field, whose name was consumed.
     Aux(Vec<u8>),
-    /// This opcode, which was taken.
+    /// Another opcode, already consumed.
     Fact(u8),
 }
 
@@ -205,7 +205,7 @@ pub fn key_of(bytes: &[u8]) -> Result<Vec<u8>> {
 pub struct Records<'a>(RdbReader<&'a [u8]>);
 
 impl<'a> Records<'a> {
-    /// Of a file of this family.
+    /// Creates a decoder for records from a file of this family.
     pub fn new(bytes: &'a [u8], family: Family, limits: &Limits) -> Self {
         let options = ReadOptions { limits: *limits, ..ReadOptions::default() };
         Self(RdbReader::over(Input::of_slice(bytes), options, family, 0))
@@ -233,13 +233,13 @@ impl<'a> Records<'a> {
         self.0.failed_key()
     }
 
-    /// Keys without elements that were passed over, and the names of the first of them, which are long ones' starts.
+    /// The number of empty keys skipped, and the first few names, truncated.
     pub fn skipped_empty(&self) -> (u64, &[Vec<u8>]) {
         (self.0.skipped_empty, &self.0.empty_names)
     }
 }
 
-/// Names of keys without elements that are kept, and bytes of each.
+/// Maximum number of empty key names to keep.
 const NAMES_KEPT: usize = 64;
 const NAME_KEPT: usize = 256;
 
@@ -288,12 +288,12 @@ impl<R: Read> RdbReader<R> {
         }
     }
 
-    /// Whose file it is.
+    /// The file's family.
     pub fn family(&self) -> Family {
         self.family
     }
 
-    /// Its version.
+    /// The file's RDB version.
     pub fn version(&self) -> u16 {
         self.version
     }
@@ -308,7 +308,8 @@ impl<R: Read> RdbReader<R> {
         self.skipped_empty
     }
 
-    /// What was read ahead, and the reader: after [`Item::End`], what follows the file.
+    /// Returns the read-ahead bytes and the reader. After [`Item::End`], they hold the data that
+    /// follows the RDB.
     pub fn into_rest(self) -> (Vec<u8>, R) {
         self.input.into_rest()
     }
@@ -319,7 +320,7 @@ impl<R: Read> RdbReader<R> {
         self.checksum
     }
 
-    /// What it is doing, or was doing when it failed.
+    /// The current operation, or the one that failed.
     pub fn stage(&self) -> Stage {
         self.stage
     }
@@ -431,7 +432,7 @@ impl<R: Read> RdbReader<R> {
         }
     }
 
-    /// Passes over a key's record, or says what is none.
+    /// Skips a key's record, or reports a non-key item.
     fn walk_record(&mut self) -> Result<Walked> {
         loop {
             self.stage = Stage::Type;
@@ -463,7 +464,7 @@ impl<R: Read> RdbReader<R> {
         }
     }
 
-    /// An item that is no key.
+    /// Reads a non-key item.
     fn fact(&mut self, what: u8) -> Result<Item> {
         self.stage = match what {
             opcode::EOF => return self.end(),

@@ -1,4 +1,4 @@
-//! A value as it is to be saved, and what goes with its key.
+//! A borrowed value to save, and its key's metadata.
 
 use ochre_types::capture::Head;
 use ochre_types::hash::HashRef;
@@ -11,7 +11,7 @@ use ochre_types::zset::ZsetRef;
 
 use crate::format::Dialect;
 
-/// How a hash is called that older servers have no form for.
+/// The type name used in errors for a hash with field TTLs.
 const HASH_WITH_EXPIRY: &str = "hash with fields that expire";
 
 /// A value, borrowed from wherever it lies.
@@ -79,13 +79,13 @@ pub fn head_foreign_to(head: &Head, dialect: &Dialect) -> Option<&'static str> {
     }
 }
 
-/// What a file says of a key besides its value.
+/// A key's expiry and access metadata in an RDB file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct KeyMeta {
-    /// When it expires, in Unix milliseconds.
+    /// Expiry in Unix milliseconds.
     pub expire_at_ms: Option<i64>,
-    /// Seconds since it was last used: under an LRU policy.
+    /// Idle time in seconds, under an LRU policy.
     pub idle_s: Option<u64>,
-    /// How often it is used, 0 to 255: under an LFU policy.
+    /// The access counter, under an LFU policy.
     pub frequency: Option<u8>,
 }

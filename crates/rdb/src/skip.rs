@@ -1,11 +1,13 @@
-//! Passing over one value: to its end by the lengths alone.
+//! Skips one value, using only its length fields.
 //!
-//! Nothing is decoded, no compressed string is expanded and nothing is checked but that lengths make sense:
-//! whoever decodes the bytes later checks them. That makes finding the ends of records so much cheaper than
-//! loading them that one thread can feed many. O(strings in the value) and no memory.
+//! Nothing is decoded, no compressed string is expanded and nothing is checked but that lengths
+//! make sense: the decoder validates the bytes later. That makes finding the ends of records so
+//! much cheaper than loading them that one thread can feed many. O(strings in the value) and no
+//! memory.
 //!
-//! Failure: [`LoadError`] when the bytes end, a length is none, or the type is not known. Any type that
-//! [`crate::load`] refuses by its number is refused here too; what a value's bytes mean is not.
+//! Failure: [`LoadError`] when the bytes end, a length is invalid, or the type is not known. Any
+//! type that [`crate::load`] refuses by its number is refused here too; what a value's bytes mean
+//! is not.
 //!
 //! Source: the layouts in [`mod@crate::format`] and in the files that save and load them.
 
@@ -71,7 +73,7 @@ pub(crate) fn value<R: Read>(input: &mut Input<R>, kind: u8, family: Family) -> 
     }
 }
 
-/// Passes over as many as a count says, of at least `least` bytes each.
+/// Reads a count and skips that many items of at least `least` bytes each.
 fn each<R: Read>(
     input: &mut Input<R>,
     least: u64,

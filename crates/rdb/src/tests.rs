@@ -322,7 +322,7 @@ proptest! {
     }
 }
 
-/// A listpack has no -0, and a set with a long member is none: it keeps its -0, whichever entry is read first.
+/// A set with a long member is not a listpack, so it keeps a score of -0 regardless of load order.
 #[test]
 fn a_score_of_minus_zero_comes_back() {
     use ochre_types::zset::Entry;

@@ -1,4 +1,4 @@
-//! A file, record by record, to any sink.
+//! A streaming RDB file writer.
 //!
 //! The order is the caller's: [`RdbWriter::header`] first, then functions, then for each database
 //! [`RdbWriter::select`] and its keys, [`RdbWriter::finish`] last. Records may be encoded elsewhere, in
@@ -13,11 +13,11 @@ use crate::format::{Dialect, opcode};
 use crate::record::{KeyMeta, ValueRef};
 use crate::save::{encode_key, put_len, put_string};
 
-/// Where the bytes of a file go.
+/// The destination of an RDB file's bytes.
 pub trait Sink {
-    /// Why it may not take them.
+    /// The write error.
     type Error;
-    /// Takes bytes, all or with an error after which the file is of no use.
+    /// Writes all bytes. After an error the file is unusable.
     fn put(&mut self, bytes: &[u8]) -> Result<(), Self::Error>;
 }
 
@@ -42,14 +42,14 @@ impl<W: io::Write> Sink for IoSink<W> {
     }
 }
 
-/// A file under way. See the module's head.
+/// A streaming writer of an RDB file.
 #[derive(Debug)]
 pub struct RdbWriter<W> {
     sink: W,
     dialect: Dialect,
     /// None when the file is to have no checksum.
     crc: Option<Crc64>,
-    /// One record at a time.
+    /// Buffer for encoding one record.
     scratch: Vec<u8>,
     written: u64,
 }
@@ -66,7 +66,7 @@ impl<W: Sink> RdbWriter<W> {
         &self.dialect
     }
 
-    /// Where the bytes go.
+    /// The underlying sink.
     pub fn sink(&self) -> &W {
         &self.sink
     }
@@ -76,8 +76,8 @@ impl<W: Sink> RdbWriter<W> {
         self.written
     }
 
-    /// Writes the magic and then facts, usually `redis-ver` (`valkey-ver`), `redis-bits`, `ctime`,
-    /// `used-mem`, `repl-stream-db`, `repl-id`, `repl-offset` and `aof-base`.
+    /// Writes the magic and then aux fields, usually `redis-ver` (`valkey-ver`), `redis-bits`,
+    /// `ctime`, `used-mem`, `repl-stream-db`, `repl-id`, `repl-offset` and `aof-base`.
     pub fn header(&mut self, facts: &[(&[u8], &[u8])]) -> Result<(), W::Error> {
         let magic = self.dialect.magic();
         self.put(&magic)?;
@@ -87,7 +87,7 @@ impl<W: Sink> RdbWriter<W> {
         Ok(())
     }
 
-    /// Writes one fact.
+    /// Writes one aux field.
     pub fn aux(&mut self, name: &[u8], value: &[u8]) -> Result<(), W::Error> {
         self.record(|out, dialect| {
             out.push(opcode::AUX);

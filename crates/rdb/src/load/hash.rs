@@ -1,7 +1,7 @@
 //! Loading hashes.
 //!
-//! A small hash is laid out directly, and that no field stands twice is found once at the end by sorting
-//! the fields' hashes; a large one finds it as it is filled. Names and forms follow `ochre_types::form`.
+//! A small hash is built directly and checked for duplicate fields at the end, by sorting their
+//! hashes; a large one detects duplicates on insert. Names and forms follow `ochre_types::form`.
 
 use std::io::Read;
 
@@ -57,13 +57,13 @@ pub(super) fn load<R: Read>(
     }
 }
 
-/// Where a field's expiry stands.
+/// The encoding of field expiries.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Expiries {
     None,
     /// Before the field, 0 for none.
     Absolute,
-    /// Before the field, 0 for none, else 1 and what it is after this.
+    /// Before the field: 0 for none, else 1 plus the offset from this time.
     Since(u64),
     /// Behind the value, -1 for none.
     Behind,
@@ -121,11 +121,11 @@ fn triples(bytes: &[u8], limits: &Limits) -> Result<Hash> {
 
 const PAIR: usize = 2;
 const TRIPLE: usize = 3;
-/// Bytes that are made ready for each field of unknown length, and for how many fields at most.
+/// Bytes reserved per field of unknown length.
 const FIELD_BYTES: usize = 64;
 const FIELDS_MAX: usize = 64;
 
-/// A hash as it is filled.
+/// A hash being loaded.
 struct Builder<'a> {
     limits: &'a Limits,
     /// Elements for each field in `packed`.
@@ -133,7 +133,7 @@ struct Builder<'a> {
     packed: Vec<u8>,
     /// The encoding that it reports.
     named: Named,
-    /// Of the fields in `packed`.
+    /// Hashes of the field names in `packed`.
     hashes: Vec<u64>,
     /// Fields in `packed` that expire.
     expiring: usize,
@@ -219,7 +219,7 @@ impl<'a> Builder<'a> {
         if self.hashes.windows(2).all(|pair| pair[0] != pair[1]) {
             return Ok(());
         }
-        // Equal hashes of different names are all but impossible; look.
+        // A hash collision is very unlikely but possible, so compare the names.
         let mut names: Vec<Vec<u8>> =
             packed::iter(&self.packed).step_by(self.stride).map(Entry::to_vec).collect();
         names.sort_unstable();

@@ -1,7 +1,7 @@
 //! Bytes as they come in: a buffer over a reader, lengths, integers and strings of the format, and the
 //! checksum of what was consumed.
 //!
-//! Bytes that are passed over may be kept as they are ([`Input::keep`]), for someone else to decode.
+//! Skipped bytes can be recorded verbatim ([`Input::keep`]), for another thread to decode.
 //!
 //! Nothing is allocated for more than [`STEP_BYTES`] beyond what has been read. When it is known how many
 //! bytes will come at most, a length beyond that is refused before anything is read.
@@ -31,7 +31,7 @@ pub(crate) enum Text {
     Int(i64),
 }
 
-/// See the module's head.
+/// A buffered, checksumming reader of RDB primitives.
 #[derive(Debug)]
 pub(crate) struct Input<R> {
     read: R,
@@ -42,9 +42,9 @@ pub(crate) struct Input<R> {
     crc: Option<Crc64>,
     /// Bytes consumed before those in `buf`.
     before: u64,
-    /// Bytes that come at most, those in `buf` included from its start.
+    /// Upper bound of the input size, including the bytes in `buf`.
     total: Option<u64>,
-    /// What is kept of the bytes consumed.
+    /// The recording of consumed bytes, if active.
     kept: Option<Kept>,
 }
 
@@ -52,12 +52,12 @@ pub(crate) struct Input<R> {
 #[derive(Debug)]
 struct Kept {
     bytes: Vec<u8>,
-    /// From here on what is consumed of the buffer is not among `bytes` yet; `from <= at`.
+    /// Start of the consumed buffer bytes not yet copied to `bytes`; `from <= at`.
     from: usize,
 }
 
 impl<'a> Input<&'a [u8]> {
-    /// Over bytes that are all there.
+    /// Creates an input over a slice.
     pub(crate) fn of_slice(bytes: &'a [u8]) -> Self {
         Self::new(bytes, Some(bytes.len() as u64), false)
     }
@@ -75,7 +75,7 @@ impl<R: Read> Input<R> {
         self.before + self.at as u64
     }
 
-    /// What was read ahead, and the reader.
+    /// Returns the unconsumed buffered bytes and the reader.
     pub(crate) fn into_rest(mut self) -> (Vec<u8>, R) {
         self.buf.drain(..self.at);
         (self.buf, self.read)
@@ -95,13 +95,13 @@ impl<R: Read> Input<R> {
         self.summed = self.at;
     }
 
-    /// From here on what is passed over is appended to `bytes`, until [`Input::kept`]. Strings are better
-    /// passed over meanwhile than taken: long ones are then read through the buffer.
+    /// Starts appending skipped bytes to `bytes`, until [`Input::kept`]. Skip strings meanwhile
+    /// instead of reading them, so that long ones pass through the buffer.
     pub(crate) fn keep(&mut self, bytes: Vec<u8>) {
         self.kept = Some(Kept { bytes, from: self.at });
     }
 
-    /// What was given to [`Input::keep`], with what was passed over since.
+    /// Stops recording and returns the buffer passed to [`Input::keep`].
     pub(crate) fn kept(&mut self) -> Vec<u8> {
         self.note_kept();
         self.kept.take().map(|kept| kept.bytes).unwrap_or_default()
@@ -164,7 +164,7 @@ impl<R: Read> Input<R> {
         Ok(byte)
     }
 
-    /// So many bytes as they are.
+    /// Reads `N` raw bytes.
     #[inline]
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
         if let Some(bytes) = self.buf.get(self.at..).and_then(|rest| rest.first_chunk::<N>()) {
@@ -247,7 +247,7 @@ impl<R: Read> Input<R> {
         }
     }
 
-    /// How many elements follow, each of which takes `each` bytes at least.
+    /// Reads an element count. Each element must take at least `each` bytes.
     pub(crate) fn count(&mut self, each: u64) -> Result<usize> {
         let count = self.len()?;
         match usize::try_from(count) {
@@ -320,7 +320,7 @@ impl<R: Read> Input<R> {
         self.skip(len)
     }
 
-    /// Passes over so many bytes.
+    /// Skips `len` bytes.
     pub(crate) fn skip(&mut self, mut len: u64) -> Result<()> {
         while len > 0 {
             self.fill()?;

@@ -1,12 +1,13 @@
 //! Loading one value, of any type that any published version wrote.
 //!
-//! The value is built with this server's own types, in the form that the thresholds say; a form that a
-//! peer kept beyond them (an intset above `set-max-intset-entries`) is not kept. All nested encodings are
-//! checked whole: sizes, counts, backward lengths, the order of integers, that no member or field stands
-//! twice, that scores are numbers and ids ascend.
+//! The value is built with this server's own types, in the form that the thresholds say; a form
+//! that another server kept beyond them (an intset above `set-max-intset-entries`) is not kept. All
+//! nested encodings are checked whole: sizes, counts, backward lengths, the order of integers, that
+//! no member or field is duplicated, that scores are numbers and ids ascend.
 //!
-//! Costs: O(n) for lists and strings, O(n log n) for the others at most. Failure: see [`LoadError`]; a
-//! collection without elements is [`LoadError::Empty`], which is nothing for a file to break at.
+//! Costs: O(n) for lists and strings, O(n log n) for the others at most. Failure: see
+//! [`LoadError`]; a collection without elements is [`LoadError::Empty`], which does not fail a file
+//! load.
 
 mod hash;
 mod input;

@@ -26,7 +26,7 @@ pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream> {
             return Err(LoadError::Corrupt("stream: blocks out of order"));
         }
     }
-    // Entries are counted here; a wrong count is nothing to refuse a whole file for, an absurd one is.
+    // Entries are recounted, so tolerate a wrong count unless it is impossible.
     if input.len()? > 0 && stream.len() == 0 {
         return Err(LoadError::Corrupt("stream length"));
     }

@@ -31,7 +31,7 @@ const BROKEN: LoadError = LoadError::Corrupt("ziplist");
 pub(super) struct Walk<'a> {
     bytes: &'a [u8],
     at: usize,
-    /// Where the entry before begins; none at the first.
+    /// Offset of the previous entry; `None` for the first.
     before: Option<usize>,
     last_at: usize,
     said: u16,

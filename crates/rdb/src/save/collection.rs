@@ -12,9 +12,9 @@ use super::{put_entry, put_len, put_string};
 use crate::format::{Dialect, Family, container, kind};
 use crate::listpack::Writer;
 
-/// A list's element of more bytes stands alone and as it is, as Redis 7.2 has it by default.
+/// List elements above this size are saved as plain nodes, as in Redis 7.2 by default.
 const PLAIN_ABOVE: usize = 8192;
-/// The same for Redis 7.0, which has listpacks of any size below this.
+/// The plain node threshold for Redis 7.0, which packs anything smaller.
 const PLAIN_ABOVE_7_0: usize = (1 << 30) - 64;
 
 /// Appends a list; gives its type.

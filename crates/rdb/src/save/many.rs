@@ -1,9 +1,10 @@
 //! Records of many keys, one after another: short strings are not compressed where that gains nothing.
 //!
-//! To find that 32 random bytes do not compress was a third of the processor time of saving five million of them. So
-//! after [`VAIN_MAX`] short strings in a row that were not worth it, only one in [`TRY_EVERY`] is tried, until one
-//! is. Where one string in a hundred compresses, tries go on most of the time, and where fewer do there is little to
-//! gain. Long strings are always tried: compression steps over what does not repeat.
+//! Failed attempts to compress short random strings can take much of a save's CPU time. So after
+//! [`VAIN_MAX`] short strings in a row that were not worth it, only one in [`TRY_EVERY`] is tried,
+//! until one is. Where one string in a hundred compresses, tries go on most of the time, and where
+//! fewer do there is little to gain. Long strings are always tried: compression steps over what
+//! does not repeat.
 //!
 //! What is written is valid either way, and loads the same. O(size of the value); it does not fail.
 
@@ -11,14 +12,14 @@ use super::{COMPRESS_ABOVE, encode_key, len_bytes, put_keyed, put_meta};
 use crate::format::Dialect;
 use crate::record::{KeyMeta, ValueRef};
 
-/// Tries in a row that were in vain, after which there are fewer.
+/// Consecutive failed compression attempts before backing off.
 const VAIN_MAX: u32 = 512;
-/// Of so many short strings one is tried then.
+/// While backed off, one in this many short strings is tried.
 const TRY_EVERY: u32 = 16;
-/// Longest string that is short.
+/// Maximum length of a short string.
 const SHORT_MAX: usize = 128;
 
-/// See the module's head.
+/// A key encoder that adaptively skips compression of short strings.
 #[derive(Debug)]
 pub struct KeysEncoder {
     dialect: Dialect,
@@ -29,7 +30,7 @@ pub struct KeysEncoder {
 }
 
 impl KeysEncoder {
-    /// One that tries.
+    /// Creates an encoder that starts by trying every string.
     pub fn new(dialect: Dialect) -> Self {
         Self { dialect, vain: 0, passed: 0 }
     }

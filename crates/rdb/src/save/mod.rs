@@ -16,11 +16,11 @@
 //! sketch                       MODULE: see the file on sketches
 //! ```
 //!
-//! A large collection can also be saved part by part while it changes: see [`PartsEncoder`]. Who saves many keys does
-//! it by a [`KeysEncoder`], which finds out whether short strings are worth compressing.
+//! A large collection can also be saved part by part while it changes: see [`PartsEncoder`]. For
+//! many keys, use a [`KeysEncoder`], which finds out whether short strings are worth compressing.
 //!
-//! A hash whose fields expire is saved in Redis 8's form where the dialect is too old to have one: its
-//! readers refuse it, which is better than a loss that nobody sees. Fields past their time are saved.
+//! A hash whose fields expire is saved in Redis 8's form where the dialect is too old to have one:
+//! its readers refuse it, which is better than silent data loss. Expired fields are saved.
 //!
 //! Nothing here keeps state or fails; O(size of the value), and a small collection is built once more as
 //! a listpack. Source: see [`format`](mod@crate::format).
@@ -74,7 +74,7 @@ fn put_keyed(out: &mut Vec<u8>, key: &[u8], value: ValueRef<'_>, dialect: &Diale
     out[type_at] = save_value(out, value, dialect);
 }
 
-/// Appends what stands before a key's type.
+/// Appends the expiry and access metadata that precede a key's type.
 fn put_meta(out: &mut Vec<u8>, meta: &KeyMeta) {
     if let Some(at_ms) = meta.expire_at_ms {
         out.push(opcode::EXPIRE_MS);
@@ -89,7 +89,7 @@ fn put_meta(out: &mut Vec<u8>, meta: &KeyMeta) {
     }
 }
 
-/// Appends a value, and gives its type's number, which stands elsewhere.
+/// Appends a value and returns its type byte, which the caller writes.
 pub fn save_value(out: &mut Vec<u8>, value: ValueRef<'_>, dialect: &Dialect) -> u8 {
     match value {
         ValueRef::Text(text) => {

@@ -5,8 +5,8 @@
 //! bound of their expiries where a whole one gives the earliest, since its fields' expiries are stored as
 //! differences from it.
 //!
-//! State: what stands between the parts. A stream's group lists for each consumer what it has not
-//! acknowledged, behind all that is pending: the ids are held back until the group is over, 24 bytes for each.
+//! State: the RDB lists each consumer's pending IDs after the group's whole PEL. The IDs are
+//! therefore buffered until the group ends, at 24 bytes each.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ use crate::format::{Dialect, Family, kind};
 use crate::idempotence;
 use crate::record::KeyMeta;
 
-/// A key's record under way. See the file's head.
+/// Encodes one key's record from captured parts.
 #[derive(Debug)]
 pub struct PartsEncoder {
     dialect: Dialect,
@@ -53,7 +53,7 @@ struct StreamForm {
 #[derive(Debug)]
 struct OpenGroup {
     head: GroupHead,
-    /// What each consumer has not acknowledged; none for nobody's.
+    /// Pending IDs by consumer; the key `None` holds unowned ones.
     owned: BTreeMap<Option<u32>, Vec<StreamId>>,
 }
 
@@ -160,7 +160,7 @@ impl PartsEncoder {
         }
     }
 
-    /// What follows the last block of a stream.
+    /// Writes the stream metadata that follows the last block.
     fn after_blocks(&mut self, out: &mut Vec<u8>) {
         if let Form::Stream(stream) = &self.form
             && stream.blocks_left == 0
@@ -186,7 +186,7 @@ impl PartsEncoder {
         }
     }
 
-    /// The consumers of the group that is over.
+    /// Writes the consumers of the finished group.
     fn end_group(&mut self, out: &mut Vec<u8>) {
         let Form::Stream(stream) = &mut self.form else { return };
         let Some(OpenGroup { head, mut owned }) = stream.group.take() else { return };

@@ -12,10 +12,10 @@
 //!                                    pending:length [ id:16 bytes ]... ]... ]...
 //! ```
 //!
-//! Ids of 16 bytes have the high byte first. Every pending entry has to belong to a consumer, or the
-//! peers refuse the whole; entries that were given back (XNACK) are therefore saved with a consumer
-//! without name that was never seen ([`NOBODY`]), which loading removes again. What is remembered of
-//! producers' messages (XADD IDMP) has no place in any published form; it stands before the record, see
+//! Ids of 16 bytes have the high byte first. Every pending entry has to belong to a consumer, or
+//! the peers refuse the whole; entries that were given back (XNACK) are therefore saved with a
+//! consumer without name that was never seen ([`NOBODY`]), which loading removes again.
+//! Deduplication state (XADD IDMP) has no published encoding; it is written before the record, see
 //! [`crate::idempotence`].
 
 use ochre_types::capture::{GroupHead, StreamHead};
@@ -24,8 +24,8 @@ use ochre_types::stream::{Block, Group, Pending, Stream, StreamId};
 use super::{put_len, put_string};
 use crate::format::{Dialect, kind};
 
-/// The name of the consumer that has what belongs to nobody; its time of being seen is 0, and its
-/// entries' time of delivery is, too.
+/// Name of the placeholder consumer for unowned pending entries. Its seen time and its entries'
+/// delivery times are 0.
 pub(crate) const NOBODY: &[u8] = b"";
 
 /// Appends a stream; gives its type.
@@ -47,7 +47,7 @@ pub(super) fn put_block(out: &mut Vec<u8>, block: &Block, dialect: &Dialect) {
     put_string(out, &block.listpack(), dialect);
 }
 
-/// Appends what stands between the blocks and the groups.
+/// Appends the stream metadata between the blocks and the groups.
 pub(super) fn put_tail(out: &mut Vec<u8>, head: &StreamHead) {
     put_len(out, head.len);
     put_id(out, head.last_id);
@@ -57,7 +57,7 @@ pub(super) fn put_tail(out: &mut Vec<u8>, head: &StreamHead) {
     put_len(out, head.groups as u64);
 }
 
-/// Appends what stands before a group's pending entries.
+/// Appends a group's header.
 pub(super) fn put_group_head(out: &mut Vec<u8>, head: &GroupHead, dialect: &Dialect) {
     put_string(out, &head.name, dialect);
     put_id(out, head.last_id);

@@ -90,7 +90,7 @@ fn random_changes_do_no_harm() {
     assert!(longest < Duration::from_secs(2), "one payload took {longest:?}");
 }
 
-/// Lengths that nothing stands behind.
+/// Lengths beyond the input are rejected immediately.
 #[test]
 fn absurd_lengths_are_refused_at_once() {
     for kind in 0..=30_u8 {

@@ -1,4 +1,4 @@
-//! What older servers wrote, put together by hand from the format's description.
+//! Legacy encodings, built by hand from the format's description.
 
 use ochre_types::limits::Limits;
 

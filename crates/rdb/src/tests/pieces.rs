@@ -12,7 +12,7 @@ use super::{DIALECTS, facts, loaded};
 use crate::reader::key_of;
 use crate::{Item, LoadError, Loaded, Piece, RdbReader, ReadOptions, Records};
 
-/// All keys of a file, through records in batches of `batch`, and how many of its items are none.
+/// All keys of a file, through records in batches of `batch`, and the number of non-key items.
 fn through_records(bytes: &[u8], batch: usize) -> Result<(Vec<Loaded>, usize), LoadError> {
     let options = ReadOptions { size: Some(bytes.len() as u64), ..ReadOptions::default() };
     let mut reader = RdbReader::new(bytes, options)?;
@@ -97,7 +97,7 @@ fn old_types_end_where_they_end() {
     }
 }
 
-/// Whatever the bytes are, walking and decoding end, and agree on whether the file is good.
+/// On arbitrary bytes, skipping and decoding both terminate and agree on validity.
 #[test]
 fn changed_files_are_refused_by_both_or_neither() {
     let bytes = file(DIALECTS[2].compress(false), false, "many noise plain");

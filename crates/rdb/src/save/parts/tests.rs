@@ -1,4 +1,4 @@
-//! What is saved in parts is read as what is saved whole.
+//! A value saved in parts loads the same as one saved whole.
 
 use ochre_base::rng::Rng;
 use ochre_types::limits::Limits;
@@ -48,7 +48,7 @@ fn parts_make_the_same_value() {
     assert!(in_parts > 100);
 }
 
-/// What a format lacks is the same for a value that is saved whole and one that comes in parts.
+/// Unsupported values are detected alike whether saved whole or in parts.
 #[test]
 fn what_a_format_lacks() {
     let (mut in_parts, mut lacking) = (0, 0);
@@ -69,7 +69,7 @@ fn what_a_format_lacks() {
     assert!(in_parts > 50 && lacking > 5, "{in_parts} {lacking}");
 }
 
-/// Many pending entries, of consumers, of nobody, and of the consumer without a name.
+/// Many pending entries: owned, unowned, and owned by a consumer with an empty name.
 #[test]
 fn groups_of_several_steps() {
     for seed in 0..20 {
