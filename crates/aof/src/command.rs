@@ -1,13 +1,12 @@
-//! One record at the start of some bytes: a command, or a note.
+//! Parses one AOF record: a command or an annotation.
 //!
 //! ```text
 //! command   "*" count CRLF  [ "$" length CRLF  length bytes  CRLF ] x count
 //! note      "#" anything CRLF
 //! ```
 //!
-//! The form is the one that requests have, without their liberties: no inline commands, no empty ones, numbers
-//! of digits only. Nothing is copied and values are passed over by their lengths, so that a record costs what
-//! its arguments are in number, not in bytes.
+//! The syntax is strict RESP: no inline or empty commands, and only digits in numbers. Values are
+//! skipped by length without copying, so parsing is O(arguments).
 
 use std::ops::Range;
 
@@ -18,20 +17,20 @@ const LINE_MAX: usize = 24;
 /// Longest argument, in bytes: more than any server takes.
 const ARGUMENT_MAX: usize = 1 << 31;
 
-/// What stands at the start of some bytes.
+/// The result of parsing one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Record {
-    /// A command, of so many bytes.
+    /// A command, with its length in bytes.
     Command(usize),
-    /// A note, of so many bytes.
+    /// An annotation, with its length in bytes.
     Note(usize),
-    /// The bytes end within it.
+    /// The input ends inside the record.
     Incomplete,
-    /// It is neither; with what is wrong.
+    /// A syntax error, with its description.
     Broken(&'static str),
 }
 
-/// Looks at the start of `bytes`; the arguments' places in it are put into `args`.
+/// Parses the record at the start of `bytes`, storing argument ranges in `args`.
 pub fn record(bytes: &[u8], args: &mut Vec<Range<usize>>) -> Record {
     args.clear();
     match bytes.first() {
@@ -75,7 +74,7 @@ fn command(bytes: &[u8], args: &mut Vec<Range<usize>>) -> Result<usize, Record> 
     Ok(at)
 }
 
-/// The number behind the letter at `at`, and where the line after it begins.
+/// Parses the number after the type byte at `at`. Also returns the start of the next line.
 fn number(bytes: &[u8], at: usize) -> Result<(usize, usize), Record> {
     let line = &bytes[at + 1..bytes.len().min(at + LINE_MAX)];
     let digits = line.iter().take_while(|byte| byte.is_ascii_digit()).count();

@@ -2,9 +2,9 @@
 //! file.
 //!
 //! - [`manifest`]: which files there are, in which order;
-//! - [`command`]: one command, or one note, at the start of some bytes;
+//! - [`command`]: parses one command or annotation;
 //! - [`walk`]: the commands of a file one after the other, and where a torn one is to be cut;
-//! - [`notes`]: lines between commands.
+//! - [`notes`]: annotations between commands.
 
 #![forbid(unsafe_code)]
 

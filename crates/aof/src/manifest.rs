@@ -15,21 +15,21 @@
 
 use std::fmt::{self, Write as _};
 
-/// Bytes of a line, as the peers read them.
+/// Maximum line length that Redis reads.
 const LINE_MAX: usize = 1022;
 
-/// The comment that tells of a newer snapshot. The peers pass over it.
+/// The comment that marks the AOF as older than the RDB file. Redis and Valkey ignore it.
 pub const OUTDATED: &str =
     "# The snapshot file is newer: it was saved after the append-only file was switched off.";
 
 const FORM: &str = "Invalid AOF manifest file format";
 
-/// What a file of the append-only file is.
+/// The role of a file in a multi-part AOF.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
-    /// The state that the increments begin with.
+    /// The base file: the state before the incremental files.
     Base,
-    /// Commands since.
+    /// An incremental file of commands.
     Increment,
     /// Replaced by a rewrite.
     History,
@@ -48,15 +48,15 @@ impl Part {
 /// One file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Its name, without a folder.
+    /// The file name, without a directory.
     pub name: String,
-    /// Its number, from 1.
+    /// The sequence number, from 1.
     pub seq: u64,
-    /// What it is.
+    /// The file's role.
     pub part: Part,
 }
 
-/// See the module's head.
+/// The list of files that make up a multi-part AOF.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Manifest {
     /// The base, if there is one.
@@ -69,12 +69,12 @@ pub struct Manifest {
     pub is_outdated: bool,
 }
 
-/// A line that is no line of a manifest.
+/// A manifest syntax error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Invalid {
-    /// Its number, from 1.
+    /// The line number, from 1.
     pub line: usize,
-    /// What is wrong.
+    /// Description of the error.
     pub why: &'static str,
 }
 
@@ -233,7 +233,7 @@ fn entry(line: &str) -> Result<Entry, &'static str> {
     Ok(Entry { name, seq: seq.ok_or(FORM)?, part: part.ok_or(FORM)? })
 }
 
-/// A name in double quotes, of which the first is passed, and what follows it.
+/// Parses a quoted name, starting after the opening quote. Also returns the remaining text.
 fn unquote(text: &str) -> Option<(String, &str)> {
     let mut name = String::new();
     let mut chars = text.char_indices();

@@ -1,14 +1,15 @@
-//! Notes between the commands of an append-only file: lines that begin with `#` and are not commands.
+//! Annotations between the commands of an append-only file: lines that begin with `#` and are not
+//! commands.
 //!
 //! The one that is written is the time, `#TS:<unix seconds>\r\n`, for recovery to a point in time
-//! (aof-timestamp-enabled). Others are passed over. They stand at the start of a record only.
+//! (aof-timestamp-enabled). Others are passed over. They occur at the start of a record only.
 
-/// The note of a time, in Unix seconds.
+/// Encodes a timestamp annotation.
 pub fn time(unix_s: i64) -> Vec<u8> {
     format!("#TS:{unix_s}\r\n").into_bytes()
 }
 
-/// The length of the note at the start of `bytes`; none when there is none, 0 when it is not complete.
+/// The length of the annotation at the start of `bytes`: `None` if there is none, 0 if incomplete.
 pub fn note(bytes: &[u8]) -> Option<usize> {
     if bytes.first() != Some(&b'#') {
         return None;
@@ -17,7 +18,7 @@ pub fn note(bytes: &[u8]) -> Option<usize> {
     Some(end.map_or(0, |at| at + 2))
 }
 
-/// The time that a note tells, in Unix seconds; none when it tells something else.
+/// The Unix time of a timestamp annotation; `None` for other annotations.
 pub fn time_of(note: &[u8]) -> Option<i64> {
     let text = note.strip_prefix(b"#TS:")?.strip_suffix(b"\r\n")?;
     std::str::from_utf8(text).ok()?.parse().ok()

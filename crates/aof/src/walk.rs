@@ -1,8 +1,8 @@
-//! The commands of a file, one run after the other, from anything that can be read.
+//! A streaming AOF parser that yields runs of commands.
 //!
-//! A run is what lies complete in the buffer, up to the next note, so that whoever executes it has more than one
-//! command at a time. The walker follows transactions: [`Walk::good`] is always where the file could end, outside
-//! of any. A file that ends elsewhere is cut off there ([`Step::Cut`]).
+//! A run is all complete commands in the buffer up to the next annotation, so that they can execute
+//! as a batch. The parser tracks transactions: [`Walk::good`] is always a record boundary outside
+//! any. A file that ends elsewhere is truncated ([`Step::Cut`]).
 //!
 //! Memory: a block of 1 MB, and the largest command. O(bytes).
 
@@ -15,22 +15,22 @@ use crate::notes;
 /// Bytes read at once.
 const BLOCK: usize = 1 << 20;
 
-/// What comes next.
+/// The result of one parser step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     /// Commands: [`Walk::run`].
     Commands,
-    /// A note; with the time, in Unix seconds, if it tells one.
+    /// An annotation, with its Unix time if it is a timestamp.
     Note(Option<i64>),
-    /// The end.
+    /// A clean end of file.
     End,
-    /// The end, within a record or a transaction.
+    /// End of file inside a record or transaction.
     Cut,
-    /// Something else; with what is wrong. It stands at [`Walk::offset`].
+    /// A syntax error at [`Walk::offset`], with its description.
     Broken(&'static str),
 }
 
-/// See the module's head.
+/// A streaming AOF parser that tracks the last valid truncation point.
 #[derive(Debug)]
 pub struct Walk<R> {
     read: R,
@@ -39,13 +39,13 @@ pub struct Walk<R> {
     from: usize,
     last: usize,
     to: usize,
-    /// Where `bytes` begins in the file.
+    /// File offset of `bytes`.
     base: u64,
-    /// Where to stop.
+    /// File offset at which to stop.
     stop: u64,
     /// The arguments of the last command, from `last` on.
     args: Vec<Range<usize>>,
-    /// Where the transaction under way began.
+    /// File offset of the open transaction's MULTI.
     multi: Option<u64>,
     good: u64,
     lines: u64,
@@ -80,7 +80,7 @@ impl<R: Read> Walk<R> {
         &mut self.bytes[self.from..self.to]
     }
 
-    /// The same, to look at.
+    /// The read-only bytes of the last step's commands.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes[self.from..self.to]
     }
@@ -102,22 +102,22 @@ impl<R: Read> Walk<R> {
         self.args.iter().map(|range| &self.bytes[self.last + range.start..self.last + range.end])
     }
 
-    /// Where the last record of the last step began; what is broken, or cut off, begins there.
+    /// File offset of the last step's last record, or of a corrupt or truncated one.
     pub fn offset(&self) -> u64 {
         self.base + self.last as u64
     }
 
-    /// Where the last step ended.
+    /// File offset after the last step.
     pub fn end(&self) -> u64 {
         self.base + self.to as u64
     }
 
-    /// The last place at which the file could end: behind a record, and outside of a transaction.
+    /// The last valid truncation point: a record boundary outside any transaction.
     pub fn good(&self) -> u64 {
         self.good
     }
 
-    /// Where the transaction began that the last step ended in.
+    /// Start offset of the transaction still open after the last step.
     pub fn multi(&self) -> Option<u64> {
         self.multi
     }
@@ -138,7 +138,7 @@ impl<R: Read> Walk<R> {
             let found = record(&self.bytes[self.to..], &mut self.args);
             let is_command = matches!(found, Record::Command(_));
             if count > 0 && !is_command {
-                // Of the last command, which is still the last one.
+                // Restore the arguments of the last command.
                 record(&self.bytes[self.last..], &mut self.args);
                 return Ok(Step::Commands);
             }
@@ -172,7 +172,7 @@ impl<R: Read> Walk<R> {
         }
     }
 
-    /// A record is complete.
+    /// Consumes a complete record.
     fn take(&mut self, length: usize, lines: u64) {
         self.to += length;
         self.lines += lines;
@@ -181,7 +181,7 @@ impl<R: Read> Walk<R> {
         }
     }
 
-    /// Looks at the command at `last`, which is not taken yet; what is wrong with it, if anything.
+    /// Updates the transaction state for the unconsumed command at `last`. Returns any error.
     fn follow_transaction(&mut self) -> Option<&'static str> {
         let [name] = &self.args[..] else { return None };
         let name = &self.bytes[self.last + name.start..self.last + name.end];
@@ -202,7 +202,7 @@ impl<R: Read> Walk<R> {
         self.base += self.to as u64;
         (self.from, self.last, self.to) = (0, 0, 0);
         let start = self.bytes.len();
-        // As much again as is there, so that a large command is looked at a few times only.
+        // Double the buffer, so that a large command is reparsed only a few times.
         let room = BLOCK.max(start);
         self.bytes.resize(start + room, 0);
         let got = loop {
