@@ -4,10 +4,9 @@
 //! bytes only for what is incomplete: ten thousand idle connections hold no buffer. When a large argument
 //! is under way its room is reserved ahead and the socket is read straight into it.
 //!
-//! Limit: what a client announces costs nothing until it comes. Up to `ANNOUNCED` bytes are reserved at
-//! once; beyond that the room at most doubles with what has come, so that a command of which half a
-//! gigabyte is promised and a byte is sent holds 8 MB. The price is one more copy of a very long argument,
-//! in all.
+//! Limit: an announced length reserves at most `ANNOUNCED` bytes. Beyond that, capacity at most
+//! doubles with the data received, so announcing 512 MB and sending one byte costs 8 MB. A very
+//! long argument is copied once more in total.
 
 use std::io;
 
@@ -15,14 +14,15 @@ use crate::socket::Socket;
 
 /// Bytes of a loop's read buffer.
 pub const SCRATCH: usize = 64 * 1024;
-/// Most bytes of one read into a large argument's room.
+/// Maximum bytes per direct read into a large argument.
 const STEP: usize = 4 * SCRATCH;
-/// Room above which an emptied buffer is given back.
+/// Capacity above which an emptied buffer is freed.
 const KEEP: usize = 32 * 1024;
-/// Most room reserved on a client's word. Larger than nearly all arguments, so that these are copied once.
+/// Maximum capacity reserved for an announced length. Larger than nearly all arguments, so that
+/// these are copied once.
 const ANNOUNCED: usize = 8 << 20;
 
-/// See the module's head.
+/// A connection's query buffer: the bytes not yet consumed.
 #[derive(Debug, Default)]
 pub struct Input {
     /// Bytes of a command that is not complete.
@@ -31,12 +31,12 @@ pub struct Input {
     wanted: usize,
 }
 
-/// What a read gave.
+/// The result of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Got {
-    /// So many bytes.
+    /// The number of bytes read.
     Bytes(usize),
-    /// Nothing now.
+    /// The read would block.
     Nothing,
     /// The peer has closed.
     Closed,
@@ -53,7 +53,7 @@ impl Input {
         self.pending.is_empty()
     }
 
-    /// Room beyond the bytes held.
+    /// Spare capacity in bytes.
     pub fn room(&self) -> usize {
         self.pending.capacity() - self.pending.len()
     }
@@ -121,7 +121,7 @@ impl Input {
         self.pending = pending;
     }
 
-    /// Gives back the room of a connection that has nothing unread.
+    /// Frees the buffer if it is empty.
     pub fn release(&mut self) {
         if self.pending.is_empty() {
             self.pending = Vec::new();
@@ -133,7 +133,7 @@ impl Input {
         Self::grow(bytes, wanted);
     }
 
-    /// Makes room for an argument under way, see the module's head.
+    /// Reserves capacity for an incomplete argument, bounded by the data actually received.
     fn grow(bytes: &mut Vec<u8>, wanted: usize) {
         let room = wanted.min((2 * bytes.len()).max(ANNOUNCED));
         // Room for the next step is enough: it is grown again when that has come.
@@ -156,7 +156,7 @@ mod tests {
         (theirs, Socket::Unix(mio::net::UnixStream::from_std(ours)))
     }
 
-    /// Promises are not paid for: only what came, and a bounded room beyond it.
+    /// An announced length costs only the received bytes plus bounded spare capacity.
     #[test]
     fn an_announced_argument_costs_little_until_it_comes() {
         let mut input = Input::default();

@@ -1,10 +1,10 @@
-//! Sockets: what reads and writes bytes. It knows no commands and no keys.
+//! Socket I/O. This crate knows no commands or keys.
 //!
 //! - [`outgoing`]: connections that this server opens;
 //! - [`socket`]: a client's connection, TCP or unix;
 //! - [`listener`]: the addresses that clients connect to;
 //! - [`input`]: a connection's unread bytes;
-//! - [`tls`]: what encrypts, between a TCP socket and the rest.
+//! - [`tls`]: TLS over TCP.
 //!
 //! The event loop itself stands in `server`, on `mio`: epoll, edge-triggered.
 

@@ -17,18 +17,18 @@ use crate::socket::Socket;
 /// A listening socket.
 #[derive(Debug)]
 pub enum Listener {
-    /// On an address.
+    /// A TCP listener.
     Tcp(TcpListener),
-    /// On a path.
+    /// A Unix socket listener.
     Unix(UnixListener),
 }
 
-/// What a `bind` word asks for.
+/// A parsed `bind` address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BindAddr {
     /// The address.
     pub ip: IpAddr,
-    /// An address that cannot be had is passed over (a `-` before it).
+    /// The address has a `-` prefix and is skipped if unavailable.
     pub optional: bool,
 }
 
@@ -88,12 +88,12 @@ impl Listener {
     /// replaced, as in the peers: mostly it is the socket of an earlier process.
     pub fn unix(path: &Path, mode: u32, backlog: u32) -> io::Result<Self> {
         use std::os::unix::fs::PermissionsExt;
-        // What cannot be removed fails to be bound, which is the better error.
+        // If removal fails, bind reports the more useful error.
         drop(std::fs::remove_file(path));
         let socket = RawSocket::new(Domain::UNIX, Type::STREAM, None)?;
         socket.set_nonblocking(true)?;
         socket.bind(&SockAddr::unix(path)?)?;
-        // Nobody can connect before the socket listens.
+        // No client can connect before `listen`, so setting the mode here is safe.
         if mode != 0 {
             std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
         }
@@ -101,7 +101,7 @@ impl Listener {
         Ok(Self::Unix(UnixListener::from_std(socket.into())))
     }
 
-    /// Tells the loop's poll of it.
+    /// Registers the listener with the event loop's poller.
     pub fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
         let source: &mut dyn Source = match self {
             Self::Tcp(listener) => listener,

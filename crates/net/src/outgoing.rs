@@ -1,7 +1,7 @@
 //! Connections that this server opens, from the address that `bind-source-addr` names.
 //!
-//! Failure: a source address that cannot be had is no obstacle, as with the peers: the kernel chooses one then. What
-//! fails is the connection, with the system's error.
+//! Failure: as in Redis, an unavailable source address is ignored and the kernel chooses one.
+//! Connect errors are returned unchanged.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -24,7 +24,7 @@ pub fn connect(
     }
 }
 
-/// A socket that is bound to the first address of `source` of the right family that can be had.
+/// Creates a socket bound to the first usable address of `source` in the right family.
 fn bound(address: &SocketAddr, source: &str) -> Option<Socket> {
     let candidates = (source, 0).to_socket_addrs().ok()?;
     candidates.filter(|candidate| candidate.is_ipv4() == address.is_ipv4()).find_map(|candidate| {

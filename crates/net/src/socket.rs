@@ -1,12 +1,12 @@
 //! A client's connection: TCP, TLS over TCP, or unix; non-blocking.
 //!
-//! The rest of the server sees plain bytes in and out only. What TLS needs beyond that: a handshake before
-//! the first byte ([`Socket::handshake`]), bytes that no edge of the socket tells of
-//! ([`Socket::may_hold_more`]), and records that were made and not yet sent ([`Socket::finish_write`]). For
-//! the other two kinds these say at once that there is nothing to do.
+//! The rest of the server sees plain bytes in and out only. What TLS needs beyond that: a handshake
+//! before the first byte ([`Socket::handshake`]), buffered input that triggers no event
+//! ([`Socket::may_hold_more`]), and records that were made and not yet sent
+//! ([`Socket::finish_write`]). For the other two kinds these are no-ops.
 //!
-//! Plain sockets are read and written by bare system calls: the C library's are points of cancellation, which in a
-//! process with several threads costs two locked instructions each, 2 % of a small request.
+//! Plain sockets use raw system calls. The libc wrappers are cancellation points, which cost two
+//! atomic instructions each in a multi-threaded process.
 
 use std::io::{self, IoSlice};
 use std::os::fd::{AsRawFd, RawFd};
@@ -21,7 +21,7 @@ use socket2::{SockRef, TcpKeepalive};
 
 use crate::tls::TlsStream;
 
-/// See the module's head.
+/// A non-blocking TCP, TLS or Unix socket connection.
 #[derive(Debug)]
 pub enum Socket {
     /// A TCP connection.
@@ -80,7 +80,7 @@ impl Socket {
         })
     }
 
-    /// Whether what goes over it is encrypted.
+    /// Whether the connection uses TLS.
     pub fn is_tls(&self) -> bool {
         matches!(self, Self::Tls(_))
     }
@@ -102,14 +102,14 @@ impl Socket {
         }
     }
 
-    /// Tells the loop's poll of it, for reading and writing at once: edges of the write side come only
-    /// after a write that did not fit.
+    /// Registers the socket for read and write events. Being edge-triggered, write events follow
+    /// only a short write.
     pub fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
         let interest = Interest::READABLE | Interest::WRITABLE;
         self.source().register(registry, token, interest)
     }
 
-    /// Goes on with what has to come before the first byte; true when it is done.
+    /// Advances the TLS handshake, if any. Returns true when it is complete.
     pub fn handshake(&mut self) -> io::Result<bool> {
         match self {
             Self::Tcp(_) | Self::Unix(_) => Ok(true),
@@ -142,8 +142,7 @@ impl Socket {
         }
     }
 
-    /// Whether, after a read of `bytes` into a room of `asked`, more may be had although no edge will
-    /// tell.
+    /// Whether more input may be available without a new event, after reading `bytes` of `asked`.
     pub fn may_hold_more(&self, bytes: usize, asked: usize) -> bool {
         match self {
             Self::Tcp(_) | Self::Unix(_) => bytes >= asked,
@@ -175,7 +174,7 @@ impl Socket {
         }
     }
 
-    /// Brings what was written to the socket; false when some of it waits for an edge.
+    /// Flushes buffered TLS records. Returns false if the socket is full.
     pub fn finish_write(&mut self) -> io::Result<bool> {
         match self {
             Self::Tcp(_) | Self::Unix(_) => Ok(true),
@@ -183,7 +182,7 @@ impl Socket {
         }
     }
 
-    /// Whether something that was written waits for an edge.
+    /// Whether buffered TLS records await a write event.
     pub fn has_unsent(&self) -> bool {
         match self {
             Self::Tcp(_) | Self::Unix(_) => false,
@@ -191,14 +190,14 @@ impl Socket {
         }
     }
 
-    /// Says good-bye before the socket is closed, if it can be said now.
+    /// Sends TLS close_notify if that does not block.
     pub fn say_good_bye(&mut self) {
         if let Self::Tls(stream) = self {
             stream.close();
         }
     }
 
-    /// Bytes held beside the socket, about.
+    /// Approximate user-space memory of the connection, in bytes.
     pub fn held(&self) -> usize {
         match self {
             Self::Tcp(_) | Self::Unix(_) => 0,

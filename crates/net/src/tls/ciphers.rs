@@ -1,8 +1,8 @@
-//! Which ciphers and protocol versions are offered, in OpenSSL's words.
+//! Selects ciphers and protocol versions from lists in OpenSSL syntax.
 //!
-//! Every suite here is an authenticated one with forward secrecy: three of TLS 1.3 and six of TLS 1.2. A
-//! list may name others that OpenSSL has, as lists written for it do; these are left out and told of. A list
-//! that leaves nothing is an error.
+//! Every suite here is an authenticated one with forward secrecy: three of TLS 1.3 and six of TLS
+//! 1.2. A list may name others that OpenSSL has, as lists written for it do; these are skipped and
+//! reported. A list that leaves nothing is an error.
 //!
 //! Source: OpenSSL's manual page `ciphers(1)`; the directives `tls-ciphers`, `tls-ciphersuites` and
 //! `tls-protocols` of redis.conf 7.0.
@@ -69,12 +69,12 @@ const SUITES_13: [(&str, SupportedCipherSuite); 3] = [
     ("TLS_CHACHA20_POLY1305_SHA256", ring::TLS13_CHACHA20_POLY1305_SHA256),
 ];
 
-/// What a list comes to.
+/// The result of evaluating a list.
 #[derive(Debug)]
 pub(super) struct Chosen<T> {
-    /// In the list's order.
+    /// The selected items, in list order.
     pub(super) offered: Vec<T>,
-    /// Words that name nothing there is.
+    /// Names that match nothing supported.
     pub(super) left_out: Vec<String>,
 }
 
@@ -141,8 +141,8 @@ pub(super) fn cipher_suites(list: &str) -> Chosen<SupportedCipherSuite> {
     chosen
 }
 
-/// `tls-protocols`, letter case ignored; none when a word is none of TLS' versions. The versions before 1.2
-/// are left out: they are not there.
+/// Parses `tls-protocols`, ignoring case. Returns `None` for an unknown name. Versions before 1.2
+/// are unsupported and skipped.
 pub(super) fn protocols(list: &str) -> Option<Chosen<&'static SupportedProtocolVersion>> {
     let mut chosen = Chosen { offered: Vec::new(), left_out: Vec::new() };
     let list = if list.is_empty() { "TLSv1.2 TLSv1.3" } else { list };
@@ -191,7 +191,7 @@ mod tests {
                 "ECDHE-RSA-CHACHA20-POLY1305"
             ]
         );
-        // What is banned does not come back; what is not there is told.
+        // A banned suite cannot be added again, and unsupported ones are reported.
         let (offered, left_out) = names("!AES:ALL:AES128-SHA");
         assert_eq!((offered.len(), left_out), (2, vec!["AES128-SHA".to_owned()]));
         assert_eq!(names("FOO"), (vec![], vec!["FOO".to_owned()]));

@@ -1,11 +1,10 @@
-//! From [`Options`] to what accepts connections ([`Acceptor`]) and what opens them ([`Connector`]).
+//! Builds an [`Acceptor`] and a [`Connector`] from [`Options`].
 //!
-//! Everything is read and checked here, so that a configuration that was made works: the key is that of the
-//! certificate, the authorities are there, ciphers are left to offer. What is merely worth knowing comes back
-//! as notices.
+//! Everything is validated here: the key matches the certificate, the CAs load, and some cipher
+//! remains. Non-fatal problems are returned as notices.
 //!
-//! Whoever connects to a server checks that one of the authorities vouches for it, and not its name: servers
-//! of these families know each other by addresses that change, and the peers do the same.
+//! Outbound connections verify the server's certificate chain but not its host name. Servers reach
+//! each other by changing addresses, and Redis and Valkey do the same.
 //!
 //! Limits: rustls knows certificates of X.509 version 3 only, and keys are RSA of 2048 bits and more, ECDSA
 //! on P-256 and P-384, or Ed25519. An encrypted key is PKCS #8 (`BEGIN ENCRYPTED PRIVATE KEY`) with PBES2.
@@ -42,16 +41,16 @@ pub struct Acceptor(pub(super) Arc<ServerConfig>);
 #[derive(Debug, Clone)]
 pub struct Connector(pub(super) Arc<ClientConfig>);
 
-/// Something that was made, and what the operator should know of it.
+/// A built configuration with notices for the operator.
 #[derive(Debug)]
 pub struct Made<T> {
-    /// What was made.
+    /// The built configuration.
     pub made: T,
     /// Lines for the log.
     pub notices: Vec<String>,
 }
 
-/// Why [`Options`] come to nothing.
+/// The reason [`Options`] are invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// `tls-cert-file` is not set.
@@ -60,7 +59,7 @@ pub enum ConfigError {
     /// `tls-key-file` is not set.
     #[error("No tls-key-file configured!")]
     NoKey,
-    /// Nobody vouches for the certificates that are asked for.
+    /// Peer verification is required, but no CA is configured.
     #[error(
         "Either tls-ca-cert-file or tls-ca-cert-dir must be specified when tls-cluster, \
          tls-replication or tls-auth-clients are enabled!"
@@ -72,7 +71,7 @@ pub enum ConfigError {
     /// A key cannot be used.
     #[error("Failed to load private key: {0}: {1}")]
     Key(String, String),
-    /// The authorities cannot be used.
+    /// The CA certificates cannot be used.
     #[error("Failed to configure CA certificate(s) file/directory: {0}: {1}")]
     Authorities(String, String),
     /// `tls-protocols` names what is no version of TLS.
@@ -97,7 +96,7 @@ pub enum ConfigError {
     Other(String),
 }
 
-/// What the operator allows, as rustls wants it.
+/// The allowed versions and ciphers, as rustls types.
 struct Allowed {
     provider: Arc<CryptoProvider>,
     versions: Vec<&'static SupportedProtocolVersion>,
@@ -213,7 +212,7 @@ impl Allowed {
     }
 }
 
-/// The system's words for an error, without its number.
+/// The OS error message without the error number.
 fn reason(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or(&text).to_owned()
@@ -253,7 +252,7 @@ fn certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
 
 const ENCRYPTED: &str = "-----BEGIN ENCRYPTED PRIVATE KEY-----";
 const ENCRYPTED_END: &str = "-----END ENCRYPTED PRIVATE KEY-----";
-/// How OpenSSL marked encrypted keys before PKCS #8.
+/// The header of OpenSSL's encrypted keys before PKCS #8.
 const OLD_ENCRYPTED: &str = "Proc-Type: 4,ENCRYPTED";
 
 fn private_key(text: &[u8], pass: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
@@ -280,7 +279,7 @@ fn private_key(text: &[u8], pass: &[u8]) -> Result<PrivateKeyDer<'static>, Strin
     Ok(PrivatePkcs8KeyDer::from(open.as_bytes().to_vec()).into())
 }
 
-/// Those who vouch for the other side: of the file all, of the folder those that can be read.
+/// Loads the trusted CAs: all from the file, and the readable ones from the directory.
 fn authorities(options: &Options, notices: &mut Vec<String>) -> Result<RootCertStore, ConfigError> {
     let mut roots = RootCertStore::empty();
     let mut add = |path: &Path| -> Result<(), String> {
@@ -310,7 +309,7 @@ fn authorities(options: &Options, notices: &mut Vec<String>) -> Result<RootCertS
     }
 }
 
-/// Checks a server's certificate but for its name.
+/// Verifies a server certificate, ignoring the host name.
 #[derive(Debug)]
 struct AnyName(Arc<WebPkiServerVerifier>);
 
@@ -327,7 +326,7 @@ impl ServerCertVerifier for AnyName {
         let verified =
             self.0.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
         match verified {
-            // The name is looked at last: all else has been found right.
+            // The name is checked last, so all other checks have passed.
             Err(Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {
                 Ok(ServerCertVerified::assertion())
             }

@@ -8,10 +8,10 @@
 //! The handshake comes first, step by step ([`TlsClient::handshake`]), so that the caller can look at its clock
 //! and at what others want between two waits; this file reads no clock.
 //!
-//! Failure: what the other side does wrong is an error of kind `InvalidData` with rustls' words, and the alert
-//! that tells it so is sent if the socket takes it. A write that failed may have sent a part: the connection is
-//! of no use then. The end of the connection reads as 0 bytes whether or not it was announced: what is said over
-//! links has ends of its own. Limits: 64 KB of records and the plain bytes of one of them wait here.
+//! Failure: a peer's protocol violation is an `InvalidData` error with rustls' message, and an
+//! alert is sent if possible. A failed write may be partial and leaves the connection unusable. EOF
+//! reads as 0 bytes with or without close_notify, because the link protocols have their own
+//! framing. Limits: 64 KB of records plus one record's plaintext are buffered.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -35,16 +35,16 @@ impl Connector {
     }
 }
 
-/// See the module's head.
+/// A blocking TLS client connection.
 pub struct TlsClient {
     tcp: TcpStream,
     tls: ClientConnection,
     records: Box<[u8]>,
-    /// Those of `records` that were read and not yet given to rustls.
+    /// The range of `records` not yet passed to rustls.
     unfed: Range<usize>,
     /// Plain bytes that wait within rustls.
     readable: usize,
-    /// Nothing will come any more.
+    /// The peer has closed the connection.
     closed: bool,
 }
 
@@ -130,7 +130,7 @@ impl TlsClient {
         };
         self.readable = state.plaintext_bytes_to_read();
         if taken == 0 || state.peer_has_closed() {
-            // It has said good-bye; what comes after that is nobody's.
+            // Ignore data after close_notify.
             self.closed = true;
             self.unfed = 0..0;
         }
@@ -162,7 +162,7 @@ impl Read for TlsClient {
         }
         loop {
             let bytes = self.take(into)?;
-            // What the protocol itself has to say: answers to changes of keys.
+            // Send protocol messages, such as key update replies.
             self.send()?;
             if bytes > 0 || self.closed {
                 return Ok(bytes);

@@ -1,7 +1,7 @@
 //! TLS below the event loop: configurations made from files, and streams that look like sockets.
 //!
-//! - [`options`]: what the operator asks for, and a stamp of the files it names;
-//! - [`config`]: from that to what accepts or opens connections;
+//! - [`options`]: TLS options and change detection for their files;
+//! - [`config`]: builds acceptors and connectors;
 //! - [`stream`]: a connection without blocking, plain bytes in and out;
 //! - [`connect`]: a connection to another server for a thread that may block;
 //! - [`subject`]: the names in a certificate, for finding a client's user;

@@ -1,4 +1,4 @@
-//! What the operator asks of TLS, free of where it was configured.
+//! TLS options, independent of the configuration syntax.
 //!
 //! Paths are as written: relative ones lead from the process' working folder. A [`Stamp`] tells whether any
 //! of the files may have changed since it was taken, by their sizes and times of change.
@@ -10,25 +10,25 @@ use std::time::SystemTime;
 /// Whether clients show a certificate (`tls-auth-clients`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Verify {
-    /// They are not asked for one.
+    /// No client certificate is requested.
     No,
-    /// One that is shown must be right.
+    /// A client certificate is optional, but must be valid if sent.
     Optional,
-    /// They must.
+    /// A valid client certificate is required.
     #[default]
     Yes,
 }
 
-/// How many sessions are remembered for clients to resume, and for how long.
+/// Size and lifetime of the session cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionLimits {
     /// Sessions, at least 1.
     pub entries: usize,
-    /// Seconds.
+    /// Session lifetime in seconds.
     pub seconds: u64,
 }
 
-/// See the module's head. Each field names its directive.
+/// The TLS options. Each field names its directive.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Options {
     /// `tls-cert-file`: the certificate, with intermediate ones behind it.
@@ -64,7 +64,7 @@ pub struct Options {
 /// A file's time of change and size; none when it cannot be looked at.
 type FileStamp = Option<(SystemTime, u64)>;
 
-/// How the files of [`Options`] looked at one time.
+/// Sizes and modification times of the files in [`Options`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Stamp(Vec<(PathBuf, FileStamp)>);
 

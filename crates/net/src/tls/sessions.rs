@@ -1,8 +1,8 @@
-//! Sessions that clients may resume: a bounded memory of secrets, each with its end.
+//! The TLS session cache: a bounded store of secrets with expiry times.
 //!
-//! A session holds the certificate that its client showed, so that a resumed connection has the same user.
-//! Each configuration has a memory of its own: after a reload nobody resumes what the old authorities
-//! vouched for.
+//! A session holds the certificate that its client showed, so that a resumed connection has the
+//! same user. Each configuration has its own cache, so a reload invalidates sessions verified by
+//! the old CAs.
 //!
 //! Limits: entries and seconds as configured, and [`BYTES_MAX`] in all; the oldest go first. Lock: one mutex,
 //! a leaf, taken in handshakes only.
@@ -19,7 +19,7 @@ use super::options::SessionLimits;
 /// Bytes of all keys and values: a client's chain of certificates may be long.
 const BYTES_MAX: usize = 32 << 20;
 
-/// See the module's head.
+/// A bounded TLS session cache.
 pub(super) struct Sessions {
     limits: SessionLimits,
     memory: Mutex<Memory>,
@@ -28,9 +28,9 @@ pub(super) struct Sessions {
 #[derive(Default)]
 struct Memory {
     by_key: HashMap<Vec<u8>, Vec<u8>>,
-    /// All keys that are there, and some that were taken, oldest first, each with its end.
+    /// Keys with their expiry, oldest first. May include removed keys.
     order: VecDeque<(Instant, Vec<u8>)>,
-    /// Of what is in `by_key`.
+    /// Total bytes in `by_key`.
     bytes: usize,
 }
 
@@ -88,7 +88,7 @@ impl Sessions {
 }
 
 impl fmt::Debug for Sessions {
-    /// Without the secrets.
+    /// Omits the secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Sessions").field("limits", &self.limits).finish_non_exhaustive()
     }

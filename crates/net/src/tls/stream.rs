@@ -10,9 +10,9 @@
 //! with its owner, whose limits see it. Bytes that were taken are sent for sure only when
 //! [`TlsStream::finish_write`] says so.
 //!
-//! Failure: what the other side does wrong is an error of kind `InvalidData` with rustls' words; the alert
-//! that tells it so is sent if the socket takes it. Limits: a handshake message of 64 KB, unread records of
-//! 64 KB, and the plain bytes of one record.
+//! Failure: a peer's protocol violation is an `InvalidData` error with rustls' message, and an
+//! alert is sent if possible. Limits: a handshake message of 64 KB, unread records of 64 KB, and
+//! the plain bytes of one record.
 
 use std::cell::Cell;
 use std::fmt;
@@ -25,19 +25,19 @@ use super::config::{Acceptor, Connector};
 
 /// Most bytes of one read, as much as a loop's own buffer.
 const RECORDS: usize = crate::input::SCRATCH;
-/// Reads of one call that gave no plain bytes: then others have their turn.
+/// Maximum reads without plaintext per call, for fairness to other connections.
 const ROUNDS_MAX: usize = 4;
 /// The first byte of a record of the handshake (RFC 8446, section 5.1).
 const HANDSHAKE: u8 = 22;
-/// What rustls keeps for a connection that is idle: its state and the buffer of records, about.
+/// Approximate bytes that rustls holds for an idle connection.
 const STATE: usize = 8 * 1024;
 
 thread_local! {
-    /// Where records are read to. Taken for the time of a read, so that nothing is borrowed.
+    /// Per-thread read buffer for records. Moved out during a read, to avoid a borrow.
     static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// See the module's head.
+/// A non-blocking TLS connection.
 pub struct TlsStream {
     stream: TcpStream,
     tls: Connection,
@@ -47,7 +47,7 @@ pub struct TlsStream {
     readable: usize,
     /// The last read left nothing in the socket.
     drained: bool,
-    /// Nothing will come any more.
+    /// The peer has closed the connection.
     closed: bool,
     /// The other side has sent the beginning of a handshake.
     greeted: bool,
@@ -96,7 +96,7 @@ impl TlsStream {
         &mut self.stream
     }
 
-    /// Whether the handshake has not come to its end.
+    /// Whether the handshake is in progress.
     pub fn is_handshaking(&self) -> bool {
         self.tls.is_handshaking()
     }
@@ -106,7 +106,7 @@ impl TlsStream {
         self.tls.peer_certificates()?.first().map(AsRef::as_ref)
     }
 
-    /// Bytes held beside the socket, about.
+    /// Approximate user-space memory of the connection, in bytes.
     pub fn held(&self) -> usize {
         size_of::<Self>() + STATE + self.unfed.capacity() + self.readable
     }
@@ -135,7 +135,7 @@ impl TlsStream {
         self.drained = false;
         let mut bytes = self.take(into)?;
         let mut rounds = 0;
-        // A large room (the rest of a large argument) is filled by several reads.
+        // Fill a large buffer with several reads.
         while (bytes == 0 || into.len() - bytes >= RECORDS)
             && !(self.closed || self.drained)
             && rounds < ROUNDS_MAX
@@ -143,12 +143,12 @@ impl TlsStream {
             bytes += self.round(&mut into[bytes..])?;
             rounds += 1;
         }
-        // What the protocol itself has to say: tickets, answers to changes of keys.
+        // Send protocol messages, such as tickets and key update replies.
         self.send()?;
         Ok(if bytes > 0 || self.closed { Some(bytes) } else { None })
     }
 
-    /// Whether another read may give something although no edge of the socket will tell.
+    /// Whether another read may return data without a new socket event.
     pub fn may_hold_more(&self) -> bool {
         !self.drained || self.readable > 0 || !self.unfed.is_empty() || self.closed
     }
@@ -205,7 +205,8 @@ impl TlsStream {
             && let Some(&first) = records.first()
         {
             if first != HANDSHAKE {
-                // A client that does not speak TLS takes an alert for an answer: it gets none, as in the peers.
+                // Like Redis, send no alert to a non-TLS client, which would mistake it for a
+                // reply.
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "no TLS handshake"));
             }
             self.greeted = true;
@@ -216,7 +217,7 @@ impl TlsStream {
                 break;
             }
             if self.tls.read_tls(&mut records)? == 0 {
-                // It has said good-bye; what comes after that is nobody's.
+                // Ignore data after close_notify.
                 break;
             }
             let state = match self.tls.process_new_packets() {
@@ -260,7 +261,7 @@ impl TlsStream {
         self.tls.wants_write()
     }
 
-    /// Says good-bye, if the socket takes it now.
+    /// Sends close_notify if that does not block.
     pub fn close(&mut self) {
         if !self.tls.is_handshaking() {
             self.tls.send_close_notify();

@@ -11,8 +11,8 @@
 //!     [3] extensions { SEQUENCE OF SEQUENCE { id OID, critical BOOLEAN OPTIONAL, value OCTET STRING } } } }
 //! ```
 //!
-//! Failure: what cannot be read is no name. A name with a zero byte is none either: the tools that sign and
-//! those that read would not agree on it.
+//! Failure: an unparsable name is ignored. So is one with a NUL byte, which signers and readers
+//! could interpret differently.
 //!
 //! Source: RFC 5280, sections 4.1 and 4.2.1.6; X.690 for the encoding.
 
@@ -36,7 +36,7 @@ const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
 /// 2.5.29.17
 const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 0x11];
 
-/// What is left to read of a run of values.
+/// A cursor over DER values.
 #[derive(Clone, Copy)]
 struct Der<'a>(&'a [u8]);
 
@@ -70,7 +70,7 @@ impl<'a> Der<'a> {
     }
 }
 
-/// What follows the fields before the subject.
+/// A cursor positioned at the certificate's subject.
 fn from_subject(certificate: &[u8]) -> Option<Der<'_>> {
     let mut fields = Der(Der(Der(certificate).expect(SEQUENCE)?).expect(SEQUENCE)?);
     let mut ahead = fields;

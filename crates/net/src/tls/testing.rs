@@ -9,10 +9,10 @@ use rcgen::{
 
 use crate::tls::options::{Options, Verify};
 
-/// In front of a name, a URI.
+/// The prefix that turns a name into a URI.
 pub(crate) const URN: &str = "urn:ochre:user:";
 
-/// One who vouches for others.
+/// A test certificate authority.
 pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
@@ -38,7 +38,7 @@ impl Authority {
     }
 }
 
-/// A folder that goes with the test.
+/// A temporary directory, removed on drop.
 pub(crate) struct Folder(pub(crate) PathBuf);
 
 impl Folder {

@@ -81,7 +81,7 @@ fn large_and_small_both_ways() {
     }
 }
 
-/// Silence is an error that changes nothing, during the handshake and after it.
+/// A timeout loses no data, during or after the handshake.
 #[test]
 fn time_outs_lose_nothing() {
     let (_authority, _folder, options) = files("silence");
@@ -127,7 +127,8 @@ fn time_outs_lose_nothing() {
     with_server(&acceptor, &connector, serve, ask);
 }
 
-/// One of our authorities has to vouch for the server, whatever its name; the server for us if it asks.
+/// The server needs a certificate from a trusted CA, under any name. So does the client, if the
+/// server asks.
 #[test]
 fn who_is_believed() {
     let (authority, folder, options) = files("believed");
@@ -185,7 +186,7 @@ fn half_a_pair() {
     assert_eq!(Connector::new(&options).map(drop).unwrap_err(), ConfigError::NoAuthority);
 }
 
-/// A server that goes away, and one that talks something else.
+/// A server that disconnects, and one that does not speak TLS.
 #[test]
 fn ends_and_nonsense() {
     let (_authority, _folder, options) = files("ends");

@@ -61,7 +61,7 @@ fn write(stream: &mut TlsStream, bytes: &[u8]) -> io::Result<Option<usize>> {
     stream.write_vectored(&[IoSlice::new(bytes)])
 }
 
-/// Reads until so many bytes have come, in rooms of such a size.
+/// Reads `count` bytes through a buffer of `room` bytes.
 fn read_all(stream: &mut TlsStream, count: usize, room: usize) -> Vec<u8> {
     let deadline = deadline();
     let (mut got, mut buffer) = (Vec::new(), vec![0; room]);
@@ -206,7 +206,7 @@ fn certificates_are_asked_for_as_configured() {
     assert!(tries(Verify::Optional, Some(&good)).unwrap());
     assert!(tries(Verify::Optional, Some(&strange)).is_err());
     assert!(!tries(Verify::No, Some(&strange)).unwrap());
-    // A server that nobody vouches for is not talked to.
+    // An untrusted server is rejected.
     let acceptor = Acceptor::new(&Options { verify: Verify::No, ..strange }).unwrap().made;
     let connector = Connector::new(&good).unwrap().made;
     let (client, server) = sockets();
