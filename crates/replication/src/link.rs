@@ -1,4 +1,4 @@
-//! The link of a replica to its primary, from the greeting to the stream.
+//! The link of a replica to its primary, from the handshake to the stream.
 //!
 //! ```text
 //! -> PING                                     +PONG, or an error that asks for a password
@@ -16,11 +16,11 @@
 //! [`Link::tick`] is called a few times a second. What is to be sent is appended to `out`. A primary that is
 //! busy before it answers sends empty lines, so that neither side gives up.
 //!
-//! The stream itself is not looked into: its bytes are handed out as they come, whoever applies them says how
-//! far that is ([`Link::acknowledge`]).
+//! The stream is not parsed here. Its bytes are passed on, and the caller reports the applied
+//! offset ([`Link::acknowledge`]).
 //!
-//! Limits: a line of an answer has at most [`LINE_MAX`] bytes. Failure: [`Failure`], after which the connection
-//! is to be closed; what was learned about the history stays with the owner.
+//! Limits: a line of an answer has at most [`LINE_MAX`] bytes. Failure: [`Failure`], after which
+//! the connection is to be closed; the caller keeps the replication ID and offset.
 
 use ochre_base::num::parse_u64;
 use ochre_resp::push_command;
@@ -28,86 +28,86 @@ use ochre_resp::push_command;
 use crate::LINE_MAX;
 use crate::payload::Payload;
 
-/// Bytes of a history's name.
+/// Length of a replication ID.
 const ID: usize = 40;
 /// Time between two acknowledgements, in milliseconds.
 const ACK_EVERY_MS: i64 = 1000;
-/// Time between two signs of life while a snapshot is being received or loaded, in milliseconds.
+/// Time between keepalives while a snapshot is being received or loaded, in milliseconds.
 const NEWLINE_EVERY_MS: i64 = 1000;
 
-/// What a replica says of itself.
+/// A replica's handshake parameters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Introduction {
-    /// The port that it is reached at.
+    /// The announced listening port.
     pub port: u16,
-    /// The address that it is reached at, when it is not the one that the primary sees.
+    /// The announced IP, if it differs from the one that the primary sees.
     pub ip: Option<String>,
-    /// The user that it logs in as; none: the default one.
+    /// The user for AUTH; `None` for the default user.
     pub user: Option<Vec<u8>>,
-    /// The password that it logs in with; none: it does not.
+    /// The password for AUTH; `None` to skip authentication.
     pub password: Option<Vec<u8>>,
     /// The newest version of Valkey whose snapshots it reads, as three numbers.
     pub version: &'static str,
-    /// Silence after which it gives up, in milliseconds.
+    /// The replication timeout in milliseconds.
     pub timeout_ms: i64,
-    /// It asks the primary, which is a replica still, to take over.
+    /// Send PSYNC FAILOVER, asking the target replica to promote itself.
     pub takes_over: bool,
-    /// The history it has, and the offset up to which: from there it wants to go on.
+    /// Replication ID and offset for a partial resync.
     pub resume: Option<(String, u64)>,
 }
 
-/// What happened.
+/// A protocol event on the replication link.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A snapshot of this history at this offset will come.
+    /// +FULLRESYNC: an RDB follows.
     FullSync {
-        /// The history's name.
+        /// The replication ID.
         id: String,
         /// The offset at the snapshot.
         offset: u64,
     },
-    /// The stream goes on where it was.
+    /// +CONTINUE: the stream resumes at the requested offset.
     Continue {
-        /// The history's name, when it is another one now.
+        /// The new replication ID, if it changed.
         id: Option<String>,
     },
     /// The snapshot begins.
     PayloadBegins {
-        /// Its bytes, if they are known.
+        /// The RDB size in bytes, if known.
         total: Option<u64>,
     },
-    /// Bytes of the snapshot: these many, at the start of those that were given.
+    /// The input starts with RDB bytes.
     Payload {
-        /// How many.
+        /// Number of RDB bytes.
         bytes: usize,
-        /// It is complete with them.
+        /// These bytes complete the RDB.
         is_last: bool,
     },
-    /// Bytes of the stream: all that were given.
+    /// All input belongs to the command stream.
     Stream,
 }
 
-/// Why a link is over.
+/// The reason a link failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
-    /// Nothing was heard for too long.
+    /// The primary was silent for too long.
     TimedOut(
-        /// What was waited for.
+        /// The phase that timed out.
         Wait,
     ),
     /// The primary cannot serve now: it loads, is busy, or has no link to its own primary.
     NotReady(
-        /// Its words.
+        /// The primary's error text.
         String,
     ),
-    /// It refused.
+    /// The primary rejected a command.
     Refused(
-        /// What was asked, and its answer.
+        /// The command and the primary's reply.
         String,
     ),
-    /// It said something that cannot be.
+    /// The primary violated the protocol.
     Nonsense(
-        /// What.
+        /// Description of the violation.
         String,
     ),
 }
@@ -130,10 +130,10 @@ impl std::fmt::Display for Failure {
     }
 }
 
-/// What a primary owed when it was silent for too long.
+/// The data that was awaited when the link timed out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wait {
-    /// An answer to what introduces a replica.
+    /// A handshake reply.
     Answer,
     /// The snapshot.
     Snapshot,
@@ -141,7 +141,7 @@ pub enum Wait {
     Stream,
 }
 
-/// An answer that is waited for.
+/// The handshake reply being awaited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     Ping,
@@ -167,23 +167,23 @@ enum Phase {
     Streaming,
 }
 
-/// What was made of some bytes.
+/// The result of processing input.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Received {
-    /// Bytes that are dealt with.
+    /// Bytes consumed.
     pub consumed: usize,
-    /// What happened; none: more bytes are needed if none were consumed.
+    /// The event, if any. With no event and nothing consumed, more input is needed.
     pub event: Option<Event>,
 }
 
-/// See the module's head.
+/// The replica's state machine for one connection to its primary.
 #[derive(Debug)]
 pub struct Link {
     who: Introduction,
     phase: Phase,
     heard_ms: i64,
     acked_ms: i64,
-    /// What was last said beside the protocol's course.
+    /// Time of the last keepalive newline.
     newline_ms: i64,
 }
 
@@ -192,7 +192,7 @@ fn request(out: &mut Vec<u8>, args: &[&[u8]]) {
 }
 
 impl Link {
-    /// A connection is there: the greeting is appended to `out`.
+    /// Starts the handshake on a new connection, appending PING to `out`.
     pub fn connected(who: Introduction, now_ms: i64, out: &mut Vec<u8>) -> Self {
         request(out, &[b"PING"]);
         Self {
@@ -204,7 +204,7 @@ impl Link {
         }
     }
 
-    /// When the primary was last heard of.
+    /// Time of the last input from the primary.
     pub fn heard_ms(&self) -> i64 {
         self.heard_ms
     }
@@ -214,7 +214,7 @@ impl Link {
         self.phase == Phase::Streaming
     }
 
-    /// Takes what lies at the start of `bytes`: those not consumed yet and newer ones.
+    /// Processes the start of `bytes`, which holds all unconsumed input.
     pub fn receive(
         &mut self,
         bytes: &[u8],
@@ -247,7 +247,7 @@ impl Link {
                 let event = (part.data > 0 || part.is_last).then_some(event);
                 Ok(Received { consumed: part.consumed, event })
             }
-            // The stream's beginning stays with the owner until the snapshot is loaded.
+            // The caller buffers the stream until the RDB is loaded.
             Phase::Loading { .. } => Ok(Received { consumed: 0, event: None }),
             Phase::Streaming => Ok(Received { consumed: bytes.len(), event: Some(Event::Stream) }),
         }
@@ -295,7 +295,7 @@ impl Link {
                 }
                 self.introduce(out);
             }
-            // What a primary does not know of these, it does without.
+            // These options are optional, so errors are ignored.
             Step::Port if self.who.ip.is_some() => self.phase = Phase::Greeting(Step::Ip),
             Step::Port | Step::Ip => self.phase = Phase::Greeting(Step::Capa),
             Step::Capa => self.phase = Phase::Greeting(Step::Version),
@@ -325,7 +325,7 @@ impl Link {
         self.phase = Phase::Greeting(Step::Auth);
     }
 
-    /// All at once; the answers come one by one.
+    /// Sends the REPLCONF commands as one pipeline.
     fn introduce(&mut self, out: &mut Vec<u8>) {
         let port = self.who.port.to_string();
         request(out, &[b"REPLCONF", b"listening-port", port.as_bytes()]);
@@ -371,8 +371,8 @@ impl Link {
         }
     }
 
-    /// The snapshot is loaded, up to `offset`: the stream is taken from now on. A primary that made the
-    /// snapshot on the way is told so at once, and others have nothing against it.
+    /// Switches to streaming after the RDB is loaded at `offset`. Sends an ACK, which a diskless
+    /// primary awaits and others tolerate.
     pub fn loaded(&mut self, offset: u64, synced: Option<u64>, now_ms: i64, out: &mut Vec<u8>) {
         if let Phase::Loading { .. } = self.phase {
             self.phase = Phase::Streaming;
@@ -405,8 +405,8 @@ impl Link {
         }
     }
 
-    /// Called a few times a second: says what is due, and whether the silence has lasted too long. A link
-    /// whose snapshot is being loaded need not be heard of.
+    /// Sends due messages and checks the timeout, which is suspended while loading. Call it a few
+    /// times a second.
     pub fn tick(
         &mut self,
         offset: u64,

@@ -1,4 +1,4 @@
-//! The snapshot on its way from a primary.
+//! Framing of the RDB that a primary sends.
 //!
 //! ```text
 //! $1234 LF  1234 bytes                      from a file: the size is known
@@ -8,38 +8,38 @@
 //! The mark may come in pieces, so the last 39 bytes that were received are held back until it is known that
 //! they are not the beginning of one. The mark is random, so that it does not occur in the data.
 
-/// Bytes of a mark.
+/// Length of the EOF marker.
 pub const MARK: usize = 40;
 
-/// Where a snapshot ends. See the module's head.
+/// Finds the end of an RDB transfer, by length or by EOF marker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Payload {
     end: End,
-    /// Bytes that were given out.
+    /// RDB bytes returned so far.
     given: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum End {
-    /// So many bytes are to come.
+    /// The RDB has a known length.
     After(u64),
-    /// It ends with this mark.
+    /// The RDB ends with this marker.
     Mark([u8; MARK]),
 }
 
-/// What lies at the start of some bytes.
+/// The RDB data found at the start of the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Part {
     /// Bytes of the snapshot.
     pub data: usize,
-    /// Bytes that are dealt with; more than `data` when a mark follows it.
+    /// Bytes consumed; more than `data` if the EOF marker follows.
     pub consumed: usize,
     /// The snapshot is complete.
     pub is_last: bool,
 }
 
 impl Payload {
-    /// From the line that announces it, without `$` and the line's end. None: it is no such line.
+    /// Parses the RDB's header line, without `$` and the line end. Returns `None` if it is invalid.
     pub fn announced(line: &[u8]) -> Option<Self> {
         let end = match line.strip_prefix(b"EOF:") {
             Some(mark) => End::Mark(mark.try_into().ok()?),
@@ -48,7 +48,7 @@ impl Payload {
         Some(Self { end, given: 0 })
     }
 
-    /// Its size, when it is known.
+    /// The RDB size, if known.
     pub fn total(&self) -> Option<u64> {
         match self.end {
             End::After(left) => Some(self.given + left),
@@ -56,7 +56,7 @@ impl Payload {
         }
     }
 
-    /// Bytes that were given out so far.
+    /// RDB bytes returned so far.
     pub fn given(&self) -> u64 {
         self.given
     }
@@ -66,7 +66,7 @@ impl Payload {
         matches!(self.end, End::Mark(_))
     }
 
-    /// Takes what lies at the start of `bytes`, which are those not consumed yet and newer ones.
+    /// Processes the start of `bytes`, which holds all unconsumed input.
     pub fn take(&mut self, bytes: &[u8]) -> Part {
         let part = match &mut self.end {
             End::After(left) => {
@@ -87,7 +87,7 @@ impl Payload {
     }
 }
 
-/// Where the mark lies. Its first byte is looked for, and then the rest is compared.
+/// Finds the EOF marker by searching for its first byte.
 fn find(bytes: &[u8], mark: &[u8; MARK]) -> Option<usize> {
     let last = bytes.len().checked_sub(MARK)?;
     let mut at = 0;

@@ -10,7 +10,7 @@ fn someone() -> Introduction {
     Introduction { port: 7000, version: "9.1.2", timeout_ms: 60_000, ..Introduction::default() }
 }
 
-/// What a conversation came to.
+/// The outcome of a test conversation.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Outcome {
     events: Vec<Event>,
@@ -50,7 +50,7 @@ fn converse(who: &Introduction, pieces: &[&[u8]]) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// The same whatever the cut.
+/// Checks that every split of the input gives the same outcome.
 fn everywhere(who: &Introduction, bytes: &[u8]) -> Outcome {
     let whole = converse(who, &[bytes]).unwrap();
     for cut in 0..bytes.len() {
