@@ -1,10 +1,9 @@
-//! What a row of the directive table says: name, kind, default, flags, standing, documentation.
+//! A directive's definition: name, kind, default, flags, status and documentation.
 //!
-//! A row is a constant, built by [`row`] and the methods behind it, so that the whole of one
-//! directive stands in one place. CONFIG GET, SET and REWRITE, the parser, the start-up checks and
-//! the documentation read it and nothing else.
+//! Each definition is one constant, built by [`row`] and its chained methods. CONFIG GET, SET and
+//! REWRITE, the parser, the start-up checks and the documentation read it and nothing else.
 
-/// How a directive's text is read and shown.
+/// The syntax of a directive's value.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Kind {
     /// `yes` or `no`.
@@ -15,16 +14,16 @@ pub enum Kind {
         min: i64,
         /// Largest value.
         max: i64,
-        /// What is counted: `seconds`, `ms`, `entries`, ...; empty for a plain number.
+        /// The unit: `seconds`, `ms`, `entries`, ...; empty for a plain number.
         unit: &'static str,
     },
-    /// A whole number that is moved into its range instead of being refused.
+    /// An integer that is clamped to its range instead of rejected.
     Clamped {
         /// Smallest value.
         min: i64,
         /// Largest value.
         max: i64,
-        /// What is counted.
+        /// The unit.
         unit: &'static str,
     },
     /// An amount of memory in bytes: `100mb`.
@@ -40,7 +39,7 @@ pub enum Kind {
     Bits(&'static [(&'static str, i64)]),
     /// Any text.
     Text,
-    /// A file's name without a folder, and what is said about one with a folder.
+    /// A file name without a directory. Holds the error text for a path.
     FileName(&'static str),
     /// A host's name as other nodes are told it: up to 255 letters, digits, hyphens and dots.
     HostName,
@@ -64,7 +63,7 @@ pub enum Kind {
     HostPort,
     /// A process title with names in braces.
     TitleTemplate,
-    /// How often something is done: a word, or seconds.
+    /// A schedule: a keyword or a number of seconds.
     Schedule,
 }
 
@@ -84,35 +83,35 @@ impl Kind {
     }
 }
 
-/// How far a directive works.
+/// A directive's implementation status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
-    /// It does what its documentation says.
+    /// Fully implemented.
     Live,
-    /// It needs the named part of the server, which is not there yet: any value but the default is
-    /// refused, at the start and by CONFIG SET, since ignoring it would break a promise.
+    /// Needs the named feature, which is not implemented. Non-default values are rejected, at
+    /// startup and by CONFIG SET, because ignoring them would mislead.
     Later(&'static str),
     /// Any valid value is accepted and remembered, but has no effect, for the reason given; the
     /// log says so when it is set to something other than the default.
     Inert(&'static str),
 }
 
-/// One row of the table.
+/// The definition of one configuration directive.
 #[derive(Debug, Clone, Copy)]
 pub struct Directive {
     /// The name shown first and written by CONFIG REWRITE; lower case.
     pub name: &'static str,
     /// Other names of the same value.
     pub aliases: &'static [&'static str],
-    /// How its text is read.
+    /// The value's syntax.
     pub kind: Kind,
     /// The default, as text of the kind.
     pub default: &'static str,
-    /// How far it works.
+    /// The implementation status.
     pub status: Status,
-    /// Only at the start, not by CONFIG SET.
+    /// Can be set only at startup.
     pub immutable: bool,
-    /// Its value must not appear in logs.
+    /// The value must not appear in logs.
     pub sensitive: bool,
     /// CONFIG SET only if `enable-protected-configs` allows.
     pub protected: bool,
@@ -120,13 +119,13 @@ pub struct Directive {
     pub hidden: bool,
     /// CONFIG SET is refused while data is being loaded.
     pub denied_while_loading: bool,
-    /// CONFIG SET puts it into effect even when its value is the same: it names what may have changed.
+    /// CONFIG SET applies even an unchanged value, because the file that it names may have changed.
     pub volatile: bool,
-    /// What it does, in one or two sentences.
+    /// Documentation in one or two sentences.
     pub doc: &'static str,
 }
 
-/// A row with neither aliases nor flags, live.
+/// Defines an implemented directive without aliases or flags.
 pub const fn row(
     name: &'static str,
     kind: Kind,
@@ -150,19 +149,19 @@ pub const fn row(
 }
 
 impl Directive {
-    /// With these other names.
+    /// Sets the aliases.
     pub const fn also(mut self, aliases: &'static [&'static str]) -> Directive {
         self.aliases = aliases;
         self
     }
 
-    /// Only at the start.
+    /// Forbids CONFIG SET.
     pub const fn immutable(mut self) -> Directive {
         self.immutable = true;
         self
     }
 
-    /// Not to be logged.
+    /// Keeps the value out of logs.
     pub const fn sensitive(mut self) -> Directive {
         self.sensitive = true;
         self
@@ -174,25 +173,25 @@ impl Directive {
         self
     }
 
-    /// Not listed.
+    /// Hides the directive from CONFIG GET patterns.
     pub const fn hidden(mut self) -> Directive {
         self.hidden = true;
         self
     }
 
-    /// Not while loading.
+    /// Forbids CONFIG SET while loading.
     pub const fn denied_while_loading(mut self) -> Directive {
         self.denied_while_loading = true;
         self
     }
 
-    /// Put into effect whenever it is set.
+    /// Applies the value on every CONFIG SET, even if unchanged.
     pub const fn volatile(mut self) -> Directive {
         self.volatile = true;
         self
     }
 
-    /// Waits for a part of the server.
+    /// Marks the directive as needing an unimplemented feature.
     pub const fn later(mut self, part: &'static str) -> Directive {
         self.status = Status::Later(part);
         self

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 /// Names and shown values, in order of name.
 pub type Shown = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// What decides whether a client may set a directive now.
+/// The conditions that decide whether CONFIG SET is allowed.
 #[derive(Debug, Clone, Copy)]
 pub struct SetContext {
     /// Whether the client is on this host.
@@ -32,11 +32,11 @@ pub struct SetContext {
 /// A change that was made.
 #[derive(Debug)]
 pub struct Change {
-    /// The directives whose values are other ones now, or are to be put into effect anyway.
+    /// Directives that changed or must be reapplied.
     pub changed: Vec<Id>,
-    /// What to log.
+    /// Notices to log.
     pub notices: Vec<Notice>,
-    /// Their values before.
+    /// The previous values, for rollback.
     previous: Vec<(Id, Value)>,
 }
 
@@ -52,11 +52,11 @@ pub enum SetError {
     ),
     /// The directive must not change while data is being loaded.
     Loading,
-    /// The directive is there but does not take the value.
+    /// The directive rejected the value.
     Failed {
         /// The name or alias by which it was set.
         name: &'static str,
-        /// Why.
+        /// The reason for the rejection.
         message: Refusal,
     },
 }
@@ -91,13 +91,13 @@ impl SetError {
     }
 }
 
-/// The setting of `enable-protected-configs`, and of the other guards: who may.
+/// The value `yes` of `enable-protected-configs` and similar guards.
 pub(crate) const GUARD_YES: i64 = 1;
-/// Only clients on this host may.
+/// The guard value `local`: only clients on this host.
 pub(crate) const GUARD_LOCAL: i64 = 2;
 
 impl Config {
-    /// What CONFIG GET shows for these names and patterns, letter case ignored.
+    /// The result of CONFIG GET for these case-insensitive names and patterns.
     pub fn get<P: AsRef<[u8]>>(&self, patterns: &[P]) -> Shown {
         // By lower-case name, so that each directive comes once and in order; a name given without
         // wildcards is answered in the case in which it was given.
@@ -184,7 +184,7 @@ impl Config {
         }
     }
 
-    /// Takes a change back.
+    /// Undoes a change.
     pub fn roll_back(&mut self, change: Change) {
         // Backwards, for a directive that was set by two of its names.
         for (id, value) in change.previous.into_iter().rev() {

@@ -1,7 +1,7 @@
 //! Configuration directives, without I/O.
 //!
-//! * [`directive`]: what a row of the table says;
-//! * [`table`]: the one table, every directive of both families of peers;
+//! * [`directive`]: the definition of a directive;
+//! * [`table`]: all directives of Redis and Valkey;
 //! * [`value`] and [`special`]: texts to values and back, by kind;
 //! * [`store`]: the current values;
 //! * [`parse`]: `redis.conf` syntax, includes, options of the command line;

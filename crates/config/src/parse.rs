@@ -37,7 +37,7 @@ pub const INCLUDE_DEPTH_MAX: usize = 16;
 /// Most files that are included, each counted as often as it is.
 pub const INCLUDES_MAX: usize = 1000;
 
-/// How included files are reached.
+/// File access for `include`.
 pub trait Files {
     /// The content of a file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
@@ -46,10 +46,10 @@ pub trait Files {
     fn list(&self, folder: &Path) -> io::Result<Vec<OsString>>;
 }
 
-/// What a configuration holds beside values.
+/// The parts of a configuration other than directive values.
 #[derive(Debug, Default)]
 pub struct Loaded {
-    /// What to log about values without effect.
+    /// Notices about ineffective values.
     pub notices: Vec<Notice>,
     /// `user` lines, each as its words.
     pub users: Vec<Vec<Vec<u8>>>,
@@ -68,7 +68,7 @@ pub struct LoadError {
     pub line: usize,
     /// The line without blanks around it.
     pub text: Vec<u8>,
-    /// What is wrong with it.
+    /// The error message.
     pub message: Cow<'static, str>,
 }
 
@@ -92,7 +92,7 @@ impl fmt::Display for LoadError {
 
 impl std::error::Error for LoadError {}
 
-/// Puts file, standard input and options one behind the other.
+/// Concatenates the file, stdin and the options.
 pub fn joined(file: &[u8], stdin: &[u8], options: &[u8]) -> Vec<u8> {
     let mut text = file.to_vec();
     for part in [stdin, options] {
@@ -263,7 +263,7 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// Adds a line's save points to those of the lines before; none of them drops those before.
+    /// Appends a line's save points to earlier ones. An empty line clears them.
     fn add_save_points(&mut self, id: Id, line: Value) -> Value {
         let seen = std::mem::replace(&mut self.saves_seen, true);
         match (self.config.value(id), line) {

@@ -76,7 +76,7 @@ impl Config {
 }
 
 struct Text {
-    /// What stands in the place of each old line.
+    /// The replacement for each old line.
     lines: Vec<Vec<Vec<u8>>>,
     /// The old lines of each directive.
     places: BTreeMap<Place, Vec<usize>>,
@@ -132,8 +132,8 @@ impl Text {
         }
     }
 
-    /// Puts a directive's lines where its old ones were: the first in place of the first, and so
-    /// on, what is over behind the last. `false` when it had none.
+    /// Replaces a directive's old lines in order, adding extra lines after the last. Returns false
+    /// if it had none.
     fn replace(&mut self, place: Place, lines: Vec<Vec<u8>>) -> bool {
         let Some((last, others)) = self.places.get(&place).and_then(|at| at.split_last()) else {
             return false;

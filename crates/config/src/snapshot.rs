@@ -48,7 +48,7 @@ macro_rules! choices {
 choices! {
     /// `appendfsync`.
     AppendSync {
-        /// When the kernel likes.
+        /// Never fsync; the kernel decides.
         Never = 0,
         /// Once a second.
         EverySecond = 1,
@@ -72,7 +72,7 @@ choices! {
 /// The score that the process gives itself for the kernel's out-of-memory killer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OomScore {
-    /// How the values are meant.
+    /// Whether the values are relative, absolute or unused.
     pub mode: OomMode,
     /// The value of a primary, -2000 to 2000.
     pub primary: i64,
@@ -108,7 +108,7 @@ impl EvictionPolicy {
         matches!(self, EvictionPolicy::VolatileLfu | EvictionPolicy::AllkeysLfu)
     }
 
-    /// Whether keys without a time to live may go too.
+    /// Whether keys without a time to live may be evicted too.
     pub fn takes_all_keys(self) -> bool {
         use EvictionPolicy::{AllkeysLfu, AllkeysLru, AllkeysRandom};
         matches!(self, AllkeysLfu | AllkeysLru | AllkeysRandom)
@@ -120,9 +120,9 @@ choices! {
     LogLevel {
         /// Everything.
         Debug = 0,
-        /// Much.
+        /// Details that rarely matter.
         Verbose = 1,
-        /// What matters in production.
+        /// Events that matter in production.
         Notice = 2,
         /// Only what needs attention.
         Warning = 3,
@@ -134,7 +134,7 @@ choices! {
 choices! {
     /// `log-format`.
     LogFormat {
-        /// The peers' line.
+        /// Redis' traditional line format.
         Legacy = 0,
         /// `key=value` pairs.
         Logfmt = 1,
@@ -146,7 +146,7 @@ choices! {
 choices! {
     /// `log-timestamp-format`.
     TimestampFormat {
-        /// The peers' form.
+        /// Redis' traditional timestamp format.
         Legacy = 0,
         /// ISO 8601.
         Iso8601 = 1,
@@ -156,9 +156,9 @@ choices! {
 }
 
 choices! {
-    /// `supervised`: who started the process and waits for it to be ready.
+    /// `supervised`: the service manager to notify.
     Supervised {
-        /// Nobody.
+        /// No service manager.
         No = 0,
         /// Upstart, by a stop signal.
         Upstart = 1,
@@ -170,11 +170,11 @@ choices! {
 }
 
 choices! {
-    /// Who may use something dangerous.
+    /// The clients that may use a dangerous feature.
     Guard {
-        /// Nobody.
+        /// No client.
         No = 0,
-        /// Everybody.
+        /// All clients.
         Yes = 1,
         /// Clients on this host.
         Local = 2,
@@ -182,7 +182,7 @@ choices! {
 }
 
 impl Guard {
-    /// Whether a client may.
+    /// Whether the guard admits a client.
     pub fn allows(self, local_client: bool) -> bool {
         self == Guard::Yes || (self == Guard::Local && local_client)
     }
@@ -214,7 +214,7 @@ impl ShutdownFlags {
     }
 }
 
-/// Up to which size values keep their compact form.
+/// Size thresholds of the compact encodings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EncodingLimits {
     /// `hash-max-listpack-entries`
@@ -243,7 +243,7 @@ pub struct EncodingLimits {
     pub stream_node_entries: u64,
 }
 
-/// What is freed in the background.
+/// The `lazyfree-*` settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LazyFree {
     /// `lazyfree-lazy-eviction`
@@ -258,7 +258,7 @@ pub struct LazyFree {
     pub user_flush: bool,
 }
 
-/// One of the three logs of remarkable commands.
+/// Settings of a command log: slow, large request or large reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CommandLog {
     /// Value from which a command is logged; `None` for never. Microseconds for the slow log, bytes
@@ -430,13 +430,13 @@ pub struct Settings {
     pub repl_timeout_ms: i64,
     /// `repl-backlog-ttl`, ms; 0 for ever.
     pub backlog_ttl_ms: i64,
-    /// `repl-disable-tcp-nodelay`, the other way round.
+    /// The inverse of `repl-disable-tcp-nodelay`.
     pub repl_no_delay: bool,
     /// `repl-diskless-sync`
     pub diskless_sync: bool,
     /// `repl-diskless-sync-delay`, milliseconds.
     pub diskless_sync_delay_ms: i64,
-    /// `repl-diskless-sync-max-replicas`; 0 for no such number.
+    /// `repl-diskless-sync-max-replicas`; 0 to disable.
     pub diskless_sync_max_replicas: usize,
     /// `min-replicas-to-write`; 0: writes need none
     pub min_replicas: u64,
@@ -458,9 +458,9 @@ pub struct Settings {
     pub aof_keeps_history: bool,
     /// `aof-timestamp-enabled`
     pub aof_timestamps: bool,
-    /// `key-load-delay`, microseconds; below 0: one after so many keys.
+    /// `key-load-delay`, microseconds; -N means one microsecond per N keys.
     pub key_load_delay: i64,
-    /// `rdb-key-save-delay`, microseconds; below 0: one after so many keys.
+    /// `rdb-key-save-delay`, microseconds; -N means one microsecond per N keys.
     pub key_save_delay: i64,
     /// `aof-load-truncated`
     pub aof_load_truncated: bool,
@@ -474,12 +474,12 @@ pub struct Settings {
     pub notify_events: EventClasses,
 }
 
-/// Least that `maxmemory-clients` comes to, so that a server can still be talked to. Peers: 128 KB.
+/// Minimum effective `maxmemory-clients`, as in Redis, so that the server stays reachable.
 const CLIENT_MEMORY_MIN: u64 = 128 << 10;
 
 impl Settings {
-    /// Bytes that all clients together may take (`maxmemory-clients`); none for no limit. A part of
-    /// no `maxmemory` is no limit.
+    /// Bytes that all clients together may take (`maxmemory-clients`); none for no limit. A
+    /// percentage without `maxmemory` means no limit.
     pub fn client_memory_max(&self) -> Option<u64> {
         let bytes = match self.maxmemory_clients {
             Share::Bytes(bytes) => bytes,
@@ -546,7 +546,7 @@ impl Settings {
                 const { id("commandlog-reply-larger-than") },
                 const { id("commandlog-large-reply-max-len") },
             ),
-            // A time that fits its nanoseconds is as good as none.
+            // Clamp, so that the value fits in nanoseconds.
             latency_monitor_threshold_ms: view
                 .number(const { id("latency-monitor-threshold") })
                 .min(u64::MAX / 1_000_000),

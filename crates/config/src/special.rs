@@ -35,7 +35,7 @@ pub(crate) fn parse_save(words: &[&[u8]]) -> Result<Vec<SavePoint>, Refusal> {
     Ok(points)
 }
 
-/// How often something is done: `backup-schedule`.
+/// The interval of `backup-schedule`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Schedule {
     /// Once an hour.
@@ -44,7 +44,7 @@ pub enum Schedule {
     Daily,
     /// Once a week.
     Weekly,
-    /// Once in so many seconds, 1 to [`SCHEDULE_MAX_S`].
+    /// An interval in seconds, 1 to [`SCHEDULE_MAX_S`].
     Seconds(i64),
 }
 
@@ -73,7 +73,7 @@ pub struct OutputLimit {
     pub hard_bytes: u64,
     /// Bytes at which a client is closed after `soft_seconds`.
     pub soft_bytes: u64,
-    /// How long the soft limit may be exceeded.
+    /// Seconds for which the soft limit may be exceeded.
     pub soft_seconds: i64,
 }
 

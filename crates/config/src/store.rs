@@ -10,7 +10,7 @@ use crate::table::{Id, id};
 use crate::value::Value;
 use std::path::{Path, PathBuf};
 
-/// What the defaults depend on.
+/// The environment that defaults depend on.
 #[derive(Debug, Clone)]
 pub struct Surroundings {
     /// Cores that the process may use.
@@ -20,7 +20,7 @@ pub struct Surroundings {
 }
 
 /// Most event loops that are started unless asked for (`io-threads`): beyond eight the kernel's
-/// network stack and the memory, not the loops, are the limit (design, section 1).
+/// network stack and the memory, not the loops, are the limit.
 pub const DEFAULT_THREADS_MAX: usize = 8;
 
 /// Something to log about a value that was accepted.
@@ -120,8 +120,8 @@ impl Config {
         self.value(id).show(id.directive().kind)
     }
 
-    /// Whether a value may be put in force, as far as this server has the directive: the notice to
-    /// log, if it will have no effect.
+    /// Checks a value against the directive's implementation status. Returns a notice if it has no
+    /// effect.
     pub(crate) fn admit(&self, id: Id, value: &Value) -> Result<Option<Notice>, Refusal> {
         if value == self.default_value(id) {
             return Ok(None);

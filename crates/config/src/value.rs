@@ -50,7 +50,7 @@ pub enum Share {
     Percent(u8),
 }
 
-/// What a C `int` holds, and the peers take before they move a number into its range.
+/// The largest C `int`: the most that Redis accepts before clamping.
 const INT_MAX: i64 = i32::MAX as i64;
 
 /// Most addresses in `bind`. Peers: 16.

@@ -117,7 +117,7 @@ fn errors_as_the_peer_reports_them() {
     );
 }
 
-/// What is not there yet is refused unless it asks for the default; what has no effect is noted.
+/// Unimplemented directives accept only their default; ineffective ones produce a notice.
 #[test]
 fn standing_of_directives() {
     let config = loaded("appendonly no\ncluster-enabled no\ntls-port 0\nport 1\n");

@@ -73,7 +73,7 @@ fn one_signature_is_enough() {
 #[test]
 fn save_points_keep_their_places() {
     let old = "save 900 1\n# x\nsave 300 10\nport 1\n";
-    // What is over stands behind the last old line; a shorter value starts in the first place.
+    // Extra lines follow the last old line; a shorter value uses the first positions.
     assert_eq!(rewritten(old, &["save", ""]), "save \"\"\n# x\nport 1\n");
     assert_eq!(rewritten(old, &["save", "1 2"]), "save 1 2\n# x\nport 1\n");
     let more = "save 1 2\n# x\nsave 3 4\nsave 5 6\nport 1\n";

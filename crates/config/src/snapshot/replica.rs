@@ -1,9 +1,9 @@
-//! The typed view of what a server that follows another goes by.
+//! The typed view of the replica settings.
 
 use super::{View, text_of};
 use crate::table::id;
 
-/// How a replica loads a snapshot that arrives: `repl-diskless-load`.
+/// The RDB loading mode of a replica (`repl-diskless-load`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DisklessLoad {
     /// From a file, once all of it is there.
@@ -16,7 +16,7 @@ pub enum DisklessLoad {
     Always,
 }
 
-/// What a server that follows another goes by.
+/// Settings that apply to a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaSettings {
     /// `masterauth`; empty for none.

@@ -8,18 +8,18 @@ use crate::table::id;
 /// `tls-auth-clients`: whether clients show a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TlsClients {
-    /// They are not asked.
+    /// No client certificate is requested.
     No,
-    /// One that is shown must be right.
+    /// A client certificate is optional, but must be valid if sent.
     Optional,
-    /// They must.
+    /// A valid client certificate is required.
     Yes,
 }
 
 /// `tls-auth-clients-user`: the part of a client's certificate that names its user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TlsUser {
-    /// None.
+    /// The certificate does not select a user.
     Off,
     /// The common name of its subject.
     CommonName,

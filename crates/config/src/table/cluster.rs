@@ -3,7 +3,7 @@
 use super::{INT_MAX, bytes, count, number};
 use crate::directive::{Directive, Kind, row};
 
-/// What the directives of atomic slot migration and of slot statistics say.
+/// The message for cluster directives whose feature is not implemented.
 const LATER: &str = "the feature that it belongs to is not there yet";
 
 pub(super) const ROWS: &[Directive] = &[

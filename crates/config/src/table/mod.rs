@@ -22,7 +22,7 @@ use crate::directive::{Directive, Kind, row};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-/// What a C `int` holds at most: the bound of most numbers in the peers.
+/// The largest C `int`, which bounds most numeric directives in Redis.
 const INT_MAX: i64 = i32::MAX as i64;
 
 /// Number without unit between bounds.
@@ -85,7 +85,7 @@ const fn joined() -> [Directive; COUNT] {
 pub struct Id(u16);
 
 impl Id {
-    /// The row.
+    /// The directive's definition.
     pub fn directive(self) -> &'static Directive {
         &TABLE[self.index()]
     }
