@@ -421,9 +421,9 @@ impl<'a> Data<'a> {
         live.then(|| db.stored(&entry))
     }
 
-    /// Edits the collection at `key`. If the key is missing and `absent` allows it, `empty` creates
-    /// the value; otherwise returns `None`. `change` must check the value's type. An emptied
-    /// collection is deleted, as the second result reports. The caller must call [`Data::changed`].
+    /// Edits the collection at `key`. If the key is missing, `create` makes the value; without
+    /// `create` the result is `None`. `change` must check the value's type. An emptied collection
+    /// is deleted, as the second result reports. The caller must call [`Data::changed`].
     pub fn edit<R>(
         &mut self,
         key: Key<'_>,

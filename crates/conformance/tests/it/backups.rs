@@ -151,7 +151,7 @@ fn a_folder_end_to_end() {
     // With a data file it goes by that.
     let server = fresh.server(&["--restore-url", &url]);
     assert_eq!(digest(&mut server.client()), own);
-    assert!(server.log().contains("Starting from dump.rdb; restore-url is passed over"));
+    assert!(server.log().contains("Starting from dump.rdb; ignoring restore-url"));
     stop(server);
 
     // With an append-only file the backup is its base.
@@ -163,7 +163,7 @@ fn a_folder_end_to_end() {
     stop(server);
     let server = fresh.server(&options);
     assert_eq!(digest(&mut server.client()), own);
-    assert!(server.log().contains("appendonly.aof.manifest; restore-url is passed over"));
+    assert!(server.log().contains("appendonly.aof.manifest; ignoring restore-url"));
 }
 
 #[test]
