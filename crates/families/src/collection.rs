@@ -1,5 +1,5 @@
-//! What the commands of all collections share: writing an element to a reply, telling of a change, the
-//! options of HSCAN, SSCAN and ZSCAN, and a few error texts.
+//! Helpers shared by collection commands: element replies, change notification, scan options and
+//! error texts.
 //!
 //! A small collection is scanned whole in one step, whatever COUNT says, and its cursor is always 0.
 //! A table is scanned in steps until COUNT elements were visited or ten times COUNT steps were taken;
@@ -40,7 +40,7 @@ pub(crate) fn write_entry(reply: &mut Reply<'_>, entry: Entry<'_>) {
     }
 }
 
-/// Tells that an edit changed `key`, and that the key is gone when nothing is left of it.
+/// Reports a change to `key`, and its deletion if the collection became empty.
 #[inline]
 pub(crate) fn changed(
     data: &mut Data<'_>,
@@ -63,12 +63,12 @@ pub(crate) fn negatable(arg: &[u8]) -> Result<i64> {
     }
 }
 
-/// How many elements a command samples.
+/// The size and mode of a random sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sample {
-    /// At most so many, all different.
+    /// Up to this many distinct elements.
     Distinct(usize),
-    /// So many, repeats allowed.
+    /// Exactly this many elements, with repeats.
     Repeating(usize),
 }
 
@@ -83,8 +83,9 @@ impl Sample {
         }
     }
 
-    /// Refuses a sample that no reply can hold. Apart from [`Sample::parse`] because syntax errors
-    /// go before it. One for which its client is cut off, at `reply_max` bytes, is made no larger than that takes.
+    /// Rejects a sample too large for any reply, and caps one that would exceed `reply_max` and
+    /// disconnect the client anyway. Separate from [`Sample::parse`], because syntax errors take
+    /// precedence.
     pub(crate) fn within(self, reply_max: usize) -> Result<Self> {
         match self {
             Self::Repeating(n) => {

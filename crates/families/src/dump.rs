@@ -68,7 +68,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
-/// What lies under a key, as it is to be saved.
+/// Borrows a stored value for saving.
 pub fn value_ref<'a>(stored: &Stored<'a>) -> ValueRef<'a> {
     match *stored {
         Stored::Object(value) => ValueRef::from(value),
@@ -100,11 +100,10 @@ fn integer(bytes: &[u8]) -> i64 {
 /// Which servers a payload is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// Those that `save-format` names; without it as many as possible, and those of the family of `compat` where
-    /// the families differ.
+    /// The server named by `save-format`. By default, the most compatible format in the family of
+    /// `compat`.
     Own,
-    /// As many as possible, and those of the other family where they differ: for a server that has refused
-    /// [`Form::Own`].
+    /// The most compatible format of the other family, for a server that rejected [`Form::Own`].
     Other,
 }
 
@@ -236,7 +235,7 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Logs the command as it came, or, when its expiry is relative, with the moment that it is at.
+/// Logs the command verbatim, or with an absolute expiry if it was relative.
 fn log_as(ctx: &mut Ctx<'_>, moment: Option<i64>) {
     let mut room = [0; I64_TEXT_MAX];
     let mut args = ctx.args.to_vec();

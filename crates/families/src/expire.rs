@@ -76,7 +76,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
-/// How long the unit of a command's number is, in milliseconds.
+/// Milliseconds per second.
 const SECOND: i64 = 1000;
 const MILLISECOND: i64 = 1;
 
@@ -96,7 +96,7 @@ fn pexpireat(ctx: &mut Ctx<'_>) -> Result {
     expire_at(ctx, MILLISECOND, 0)
 }
 
-/// When an expiry is set, by the one that the key has.
+/// The NX, XX, GT and LT conditions on the key's current TTL.
 #[derive(Clone, Copy, Debug, Default)]
 struct Conditions {
     nx: bool,
@@ -173,8 +173,8 @@ fn expire_at(ctx: &mut Ctx<'_>, unit: i64, base: Millis) -> Result {
     Ok(())
 }
 
-/// Tells that a key was deleted because the expiry that it was given is past, and logs the deletion. For Valkey the key
-/// has expired.
+/// Reports and logs the deletion of a key whose new expiry is in the past. Valkey treats this as an
+/// expiration.
 pub(crate) fn note_past(data: &mut Data<'_>, key: Key<'_>) {
     if data.env.compat == Compat::Valkey9 {
         data.work.counts.expired += 1;
@@ -203,7 +203,7 @@ fn pexpiretime(ctx: &mut Ctx<'_>) -> Result {
     reply_expiry(ctx, |at| at)
 }
 
-/// Answers what `shown` makes of the key's expiry; -1 without one and -2 without a key.
+/// Replies with the expiry converted by `shown`; -1 without a TTL, -2 without a key.
 fn reply_expiry(ctx: &mut Ctx<'_>, shown: impl FnOnce(Millis) -> i64) -> Result {
     let key = ctx.key(1);
     let answer = match ctx.data.probe(key) {

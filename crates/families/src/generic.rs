@@ -17,7 +17,7 @@ const READ_FAST: Flags = Flags::READONLY.union(Flags::FAST);
 const REMOVES: KeySpec = KeySpec::range(1, -1, 1, KeyFlags::RM.union(KeyFlags::DELETE));
 const LOOKS_AT_ALL: KeySpec = KeySpec::range(1, -1, 1, KeyFlags::RO);
 const SUM_OF_SHARDS: &[&str] = &["request_policy:multi_shard", "response_policy:agg_sum"];
-/// What RENAME takes away.
+/// The key spec of RENAME's source.
 const SOURCE: KeySpec =
     KeySpec::one(1, KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE));
 const TARGET: KeySpec = KeySpec::one(2, KeyFlags::OW.union(KeyFlags::UPDATE));
@@ -150,15 +150,15 @@ fn renamenx(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Whether a key that has the new name already gives way.
+/// Whether an existing destination key is overwritten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Overwrite {
     Yes,
     No,
 }
 
-/// Gives the key at argument 1 the name at argument 2; says whether it may. A key may have its own
-/// name if others give way.
+/// Renames argument 1 to argument 2 and returns whether it succeeded. Renaming a key to itself
+/// succeeds only if overwriting is allowed.
 fn move_name(ctx: &mut Ctx<'_>, overwrite: Overwrite) -> Result<bool> {
     let (source, target) = (ctx.key(1), ctx.key(2));
     if ctx.data.find(source).is_none() {
@@ -184,7 +184,7 @@ struct Taken {
     access: u32,
 }
 
-/// Takes a key's value, and the key with it.
+/// Removes a key and returns its value.
 fn take(data: &mut Data<'_>, key: Key<'_>) -> Option<Taken> {
     let slot = data.find(key)?;
     let (value, expiry, access) = data.db_mut(key).detach(slot);

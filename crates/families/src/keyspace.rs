@@ -115,7 +115,7 @@ fn keys(ctx: &mut Ctx<'_>) -> Result {
     let mut count = 0;
     for id in shard_ids(ctx) {
         if ctx.reply.len() - start >= ctx.data.env.reply_max {
-            // The client is cut off for what there is already.
+            // The reply already exceeds the limit, so the client will be disconnected.
             break;
         }
         let reply = &mut ctx.reply;
@@ -173,7 +173,8 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
     let is_enough = |seen: u64, steps: u64| seen >= count || steps >= count.saturating_mul(10);
     while shard < shards && !is_enough(seen, steps) {
         (inner, steps) = ctx.data.with_shard(shard as ShardId, |shard| {
-            // Each time: a key may leave and come back between two calls. That it may be shown twice is SCAN's way.
+            // List detached keys on every call, because a key may leave and return between calls.
+            // SCAN allows duplicates.
             for (name, kind, expiry) in shard.detached(db) {
                 let live = shown.lives(expiry) && shown.is_here(name);
                 let fits = pattern.is_none_or(|p| matches(p, name, Case::Sensitive));
@@ -217,7 +218,8 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Whether a type has this name; those of sketches are not looked at, as nobody but us has them there.
+/// Whether `name` is a core type name. Sketch types are excluded, because other servers do not list
+/// them here.
 fn is_type(name: &[u8]) -> bool {
     use Type::{Hash, List, Set, Stream, String, Zset};
     [String, List, Set, Zset, Hash, Stream].iter().any(|kind| is(name, kind.name()))

@@ -26,7 +26,7 @@ pub(crate) struct Bench {
     pub(crate) protocol: Protocol,
     /// Whether the last command asked to wait.
     pub(crate) blocked: bool,
-    /// How the last command asked to wait.
+    /// The last command's blocking request.
     pub(crate) block: Option<Box<Block>>,
     /// Whether commands may wait.
     pub(crate) may_block: bool,
@@ -68,12 +68,12 @@ impl Bench {
         self.run_args(&words)
     }
 
-    /// The same for arguments that are given apart.
+    /// Runs a command given as separate arguments.
     pub(crate) fn run_args(&mut self, args: &[&[u8]]) -> String {
         String::from_utf8_lossy(&self.run_raw(args)).replace("\r\n", "|")
     }
 
-    /// The same with the reply as it is.
+    /// Runs a command and returns the raw reply.
     pub(crate) fn run_raw(&mut self, args: &[&[u8]]) -> Vec<u8> {
         let spec = find(args);
         if !spec.accepts(args.len()) {
@@ -145,14 +145,14 @@ impl Bench {
         out
     }
 
-    /// What was logged so far, as it stands in the log.
+    /// The raw bytes logged so far.
     pub(crate) fn log_bytes(&self) -> Vec<u8> {
         let mut out = Vec::new();
         self.log.read(self.log.start(), usize::MAX, &mut out).expect("the window is large enough");
         out
     }
 
-    /// What was logged so far, words only, commands separated by `; `.
+    /// The commands logged so far as text, separated by `; `.
     pub(crate) fn log_text(&self) -> String {
         let mut out = Vec::new();
         self.log.read(self.log.start(), usize::MAX, &mut out).expect("the window is large enough");

@@ -16,9 +16,9 @@
 //! a full one needs no state. An allowed request is logged as `SET key time PXAT ms`, a refused one
 //! changes nothing; so replicas and the log compute nothing.
 //!
-//! The answer is five integers: 1 when refused, else 0; the tokens of a full bucket; those left; the
-//! seconds until the request could succeed (-1: it did, or it never can); the seconds until the bucket
-//! is full. Seconds are rounded up, so that nobody comes back too early.
+//! The answer is five integers: 1 when refused, else 0; the tokens of a full bucket; those left;
+//! the seconds until the request could succeed (-1: it did, or it never can); the seconds until the
+//! bucket is full. Seconds are rounded up, so that no client retries too early.
 //!
 //! Failure: parameters that are no integers or out of range, and those whose room does not fit 64 bits
 //! of nanoseconds (292 years), are refused; so is a key that holds no such time. Cost: O(1).
@@ -54,7 +54,7 @@ const TOO_LARGE: ReplyError = ReplyError::fixed("ERR value is out of range");
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 const NANOS_PER_MILLI: i64 = 1_000_000;
 
-/// How fast a bucket fills and how much goes in. Times are in nanoseconds.
+/// A token bucket's rate and size. Times are in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Bucket {
     /// Tokens of a full bucket.
@@ -65,16 +65,16 @@ struct Bucket {
     room: i64,
 }
 
-/// What became of a request.
+/// The outcome of a throttle request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Outcome {
-    /// When the bucket is full, if tokens were taken.
+    /// The time at which the bucket is full again, if tokens were taken.
     full_at: Option<i64>,
     /// Tokens left.
     left: i64,
-    /// How long until the request could succeed; none: it did, or never can.
+    /// Time until a retry can succeed; `None` if the request succeeded or never can.
     retry_after: Option<i64>,
-    /// How long until the bucket is full.
+    /// Time until the bucket is full.
     reset_after: i64,
 }
 
@@ -90,8 +90,8 @@ impl Bucket {
 
     /// Takes `quantity` tokens at `now` out of a bucket that is full at `full_at`.
     fn take(self, quantity: i64, now: i64, full_at: i64) -> Result<Outcome> {
-        // A time before now is a full bucket, and one beyond all room, of other parameters or a clock
-        // that was set back, is an empty one that stays so for longer.
+        // A past time means a full bucket. A time too far ahead (changed parameters, clock set
+        // back) means that it stays empty for longer.
         let full_at = full_at.max(now);
         let cost = self.interval.checked_mul(quantity).ok_or(TOO_LARGE)?;
         let after = full_at.checked_add(cost).ok_or(TOO_LARGE)?;

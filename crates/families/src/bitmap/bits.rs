@@ -94,7 +94,7 @@ impl Part {
     fn parse(args: &[&[u8]], at: usize) -> Result<Self> {
         let mut cursor = Cursor::new(args, at);
         let (start, end) = (cursor.take_next(), cursor.take_next());
-        // A syntax error goes before an end that is no number.
+        // A syntax error takes precedence over a non-numeric end.
         let unit = match cursor.take_next() {
             None => 8,
             Some(word) if is(word, "bit") => 1,
@@ -110,7 +110,7 @@ impl Part {
         Ok(Self { start: start.unwrap_or(0), end: end.unwrap_or(-1), bounded, unit })
     }
 
-    /// The bits of the part, in a string of so many bytes; none when it is empty.
+    /// The bit range within a string of `len` bytes; `None` if empty.
     fn bits(self, len: usize) -> Option<Range<u64>> {
         let units = (len as u64 * 8 / self.unit) as i64;
         let from_end = |at: i64| if at < 0 { at.saturating_add(units).max(0) } else { at };
@@ -131,8 +131,8 @@ fn bitcount(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
     let mut room = [0; I64_TEXT_MAX];
     let text = ctx.data.text(key)?.map_or(&[][..], |text| text_bytes(text, &mut room));
-    // Negative ends that are crossed may both lie before the string, and would meet at its start:
-    // there BITPOS looks, and BITCOUNT does not.
+    // Reversed negative bounds may both clamp to the start of the string. BITPOS searches there,
+    // but BITCOUNT does not.
     let crossed = part.start < 0 && part.end < 0 && part.start > part.end;
     let bits = part.bits(text.len()).filter(|_| !crossed);
     let count = bits.map_or(0, |bits| bitmap::count_range(text, bits));

@@ -51,7 +51,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
-/// What is done with a field.
+/// The action on a field.
 #[derive(Clone, Copy, Debug)]
 enum Action {
     Get,
@@ -74,12 +74,12 @@ impl Operation {
         matches!(self.action, Action::Get)
     }
 
-    /// Bytes that a string needs for it.
+    /// The string length that the operation needs.
     fn reach(self) -> usize {
         (self.offset + self.field.bits()).div_ceil(8) as usize
     }
 
-    /// Runs it: the answer, and whether the bytes changed.
+    /// Runs the operation. Returns its reply and whether the bytes changed.
     fn run(self, bytes: &mut [u8]) -> (Option<i64>, bool) {
         let old = self.field.read(bytes, self.offset);
         let (new, answers_old) = match self.action {

@@ -26,7 +26,7 @@ pub mod field;
 /// A position of a bit that is no number, or beyond the longest string.
 const BAD_OFFSET: ReplyError =
     ReplyError::fixed("ERR bit offset is not an integer or out of range");
-/// A large string that grows gets this part of its length in advance, and so many bytes at most.
+/// A growing large string reserves 1/`SPARE_PART` of its length as spare capacity.
 const SPARE_PART: usize = 4;
 const SPARE_MAX: usize = 1 << 20;
 
@@ -46,15 +46,15 @@ fn bit_offset(ctx: &Ctx<'_>, arg: &[u8]) -> Result<u64> {
     scaled_offset(ctx, arg, 1)
 }
 
-/// The same in units of `scale` bits.
+/// Parses a bit offset given in units of `scale` bits.
 fn scaled_offset(ctx: &Ctx<'_>, arg: &[u8], scale: u64) -> Result<u64> {
     let at = parse_i64(arg).and_then(|at| u64::try_from(at).ok());
     let at = at.and_then(|at| at.checked_mul(scale)).filter(|at| i64::try_from(*at).is_ok());
     at.filter(|at| at / 8 < ctx.data.env.string_max as u64).ok_or(BAD_OFFSET)
 }
 
-/// Lends the bytes of a string out for changes, made at least `len` long with zeros behind; an absent
-/// key becomes such a string. The key holds a string, which the caller has looked up.
+/// Edits a string's bytes, zero-padded to at least `len`. Creates the key if it is absent. The
+/// caller has checked the type.
 pub(crate) fn lend_bytes<R>(
     data: &mut Data<'_>,
     key: Key<'_>,

@@ -16,7 +16,7 @@ use ochre_types::zset::ZsetRef;
 pub mod members;
 pub mod search;
 
-/// What is stored, as a sorted set.
+/// Views a stored value as a sorted set, or fails with WRONGTYPE.
 pub(crate) fn as_zset(stored: Stored<'_>) -> Result<ZsetRef<'_>> {
     stored.zset().ok_or(WRONG_TYPE)
 }

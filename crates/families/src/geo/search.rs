@@ -34,7 +34,7 @@ const STORES: KeyFlags = KeyFlags::OW.union(KeyFlags::UPDATE);
 const COST: &str = "O(N+log(M)) where N is the number of members in the cells that cover the area \
                     and M that of the set.";
 
-/// The key behind a word.
+/// A key spec for the argument after a keyword.
 const fn behind(word: &'static str, from: i32) -> KeySpec {
     let find = Find::Range { last: 0, step: 1, limit: 0 };
     KeySpec { begin: Begin::Keyword(word, from), find, flags: STORES }
@@ -118,7 +118,7 @@ pub const COMMANDS: &[CommandSpec] = &[
 /// Fewest corners of a polygon.
 const CORNERS_MIN: usize = 3;
 
-/// Which of the commands it is.
+/// The search command variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     /// GEORADIUS; whether it may store.
@@ -166,7 +166,7 @@ fn geosearchstore(ctx: &mut Ctx<'_>) -> Result {
     run(ctx, Form::Store)
 }
 
-/// What a command asks for.
+/// A parsed geo search.
 #[derive(Debug, Default)]
 struct Query {
     centre: Option<Position>,
@@ -269,7 +269,7 @@ impl Query {
         Ok(())
     }
 
-    /// Where GEOSEARCH looks, and for GEOSEARCHSTORE what it stores.
+    /// Parses GEOSEARCH's area options and GEOSEARCHSTORE's storage option.
     fn area(&mut self, cursor: &mut Cursor<'_>, form: Form, set: Option<ZsetRef<'_>>) -> Result {
         let polygon = matches!(self.shape, Some(Shape::Polygon(_)));
         let (member, place) = (self.from_member, self.from_place);
@@ -355,7 +355,7 @@ impl Query {
         Ok(())
     }
 
-    /// What the options exclude.
+    /// Rejects conflicting options.
     fn check(&mut self, args: &[&[u8]], form: Form, compat: Compat) -> Result {
         let name = String::from_utf8_lossy(args[0]);
         let polygon = matches!(self.shape, Some(Shape::Polygon(_)));
@@ -410,9 +410,9 @@ fn is_next(cursor: &Cursor<'_>, word: &str) -> bool {
 struct Match<'a> {
     entry: Entry<'a>,
     place: Position,
-    /// In metres.
+    /// Distance from the centre, in metres.
     distance: f64,
-    /// The how-manieth it was found.
+    /// Position in search order.
     found: usize,
 }
 

@@ -105,13 +105,13 @@ pub(super) const NUMFIELDS: ReplyError = ReplyError::fixed(
     "ERR numfields should be greater than 0 and match the provided number of fields",
 );
 
-/// Where a command's fields begin: the position of the word FIELDS, looked for from `from` on.
+/// The index of the FIELDS keyword, searching from `from`.
 pub(super) fn fields_word(args: &[&[u8]], from: usize) -> Result<usize> {
     (from..args.len()).find(|&at| args::is(args[at], "fields")).ok_or(NUMFIELDS)
 }
 
-/// The arguments behind FIELDS and its number, which must be so many groups of `each`. `mismatch` is
-/// the error when they are not.
+/// The arguments after FIELDS and its count, in groups of `each`. Fails with `mismatch` if the
+/// count is wrong.
 pub(super) fn fields_after<'a>(
     args: &'a [&'a [u8]],
     word_at: usize,
@@ -141,12 +141,12 @@ pub(super) fn fields_at_two<'a>(
     fields_after(args, 2, 1, mismatch)
 }
 
-/// How a command gives a time.
+/// The unit and base of a time argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TimeForm {
     /// Milliseconds in one unit.
     pub(super) unit_ms: i64,
-    /// It counts from now on.
+    /// The time is relative to now.
     pub(super) relative: bool,
 }
 
@@ -344,7 +344,7 @@ fn hpexpiretime(ctx: &mut Ctx<'_>) -> Result {
     ask(ctx, |at| at)
 }
 
-/// Answers what `say` makes of each field's expiry.
+/// Replies with each field's expiry, converted by `say`.
 fn ask(ctx: &mut Ctx<'_>, say: impl Fn(Millis) -> i64) -> Result {
     let fields = fields_at_two(ctx.args, outcome::SYNTAX)?;
     let (key, now) = (ctx.key(1), now_ms(ctx));

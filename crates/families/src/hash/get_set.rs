@@ -1,7 +1,7 @@
 //! Fields together with their expiries: HGETEX, HSETEX, HGETDEL.
 //!
-//! What is logged are the parts: HSET, HPEXPIREAT, HPERSIST, HDEL. Only a value that is set under an
-//! expiry that stays has no such form; it is logged as HSETEX with KEEPTTL.
+//! These commands are logged as HSET, HPEXPIREAT, HPERSIST and HDEL. Only a write that keeps a TTL
+//! is logged as HSETEX with KEEPTTL.
 
 use ochre_base::clock::Millis;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
@@ -54,7 +54,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
 ];
 
-/// What becomes of the fields' expiries. The text of a time is parsed after the key's type is known.
+/// The effect on the fields' TTLs. The text of a time is parsed after the key's type is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Expiry<'a> {
     /// No option.
@@ -67,10 +67,10 @@ enum Expiry<'a> {
     Keep,
 }
 
-/// A choice between a word and its opposite.
+/// An existence condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Only {
-    /// Whatever is there.
+    /// No condition.
     Always,
     /// NX, FNX.
     IfAbsent,
@@ -92,9 +92,9 @@ impl Only {
 #[derive(Clone, Copy, Debug)]
 struct Options<'a> {
     expiry: Expiry<'a>,
-    /// What must hold of the key.
+    /// The condition on the key.
     key: Only,
-    /// What must hold of every field.
+    /// The condition on every field.
     fields: Only,
 }
 
@@ -277,7 +277,7 @@ fn names<'a>(pairs: &[&'a [u8]]) -> Names<'a> {
     pairs.chunks_exact(2).map(|pair| pair[0]).collect()
 }
 
-/// Sets fields whose time is past already: they are gone at once. A hash that is absent stays so.
+/// Sets fields with an expiry in the past, which deletes them. Does not create the hash.
 fn set_in_the_past(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
     let mut gone: Names<'_> = SmallVec::new();
     let edited = ctx.data.edit(key, None, |value, _, _| {

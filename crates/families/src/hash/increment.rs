@@ -34,14 +34,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
 ];
 
-/// What was under a field before it was written.
+/// The state of a field before a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Before {
     /// Nothing, or a value that does not expire.
     Lasting,
     /// A value that will expire, and keeps doing so.
     Expiring,
-    /// A value whose time had passed.
+    /// An expired value.
     Expired,
 }
 

@@ -1,10 +1,10 @@
 //! Hash commands: writing fields ([`mod@write`]), reading them ([`read`]), counters ([`increment`]), and
 //! fields that expire ([`expire`], [`get_set`]).
 //!
-//! A field whose time has passed is absent for every command, but for HLEN it counts until it is
-//! removed, as with the peers. Reads never remove one; a write removes those it touches, and
-//! [`drop_expired_fields`] removes the others. What is removed so is logged as HDEL, so that no
-//! reader of the log needs a clock.
+//! An expired field is absent for every command, but for HLEN it counts until it is removed, as
+//! with the peers. Reads never remove one; a write removes those it touches, and
+//! [`drop_expired_fields`] removes the others. Such removals are logged as HDEL, so that no reader
+//! of the log needs a clock.
 //!
 //! Source: documentation of the hash commands of Redis 7.2; of the commands for fields that expire,
 //! Valkey 9.1, whose texts, order of checks, rounding and events hold where Redis 8.0 differs.
@@ -44,13 +44,13 @@ const INSERTS: KeyFlags = KeyFlags::RW.union(KeyFlags::INSERT);
 /// Names of fields that a command touched.
 type Names<'a> = SmallVec<[&'a [u8]; 8]>;
 
-/// What is stored, as a hash to be read.
+/// Views a stored value as a hash, or fails with WRONGTYPE.
 #[inline]
 pub(crate) fn hash_view(stored: Stored<'_>) -> Result<HashRef<'_>> {
     stored.hash().ok_or(WRONG_TYPE)
 }
 
-/// A value that an edit was lent, as a hash.
+/// Mutably borrows a value as a hash, or fails with WRONGTYPE.
 #[inline]
 fn hash_mut(value: &mut Value) -> Result<&mut Hash> {
     match value {
@@ -69,13 +69,13 @@ fn read_hash<'d>(data: &'d mut Data<'_>, key: Key<'_>) -> Result<Option<HashRef<
     data.stored(key).map(hash_view).transpose()
 }
 
-/// The moment as fields' expiries are given.
+/// Converts a time to the representation of field expiries.
 #[inline]
 fn as_field_time(now: Millis) -> u64 {
     now.max(0).unsigned_abs()
 }
 
-/// The moment the command runs at, as fields' expiries are given.
+/// The command's time, in the representation of field expiries.
 #[inline]
 fn now_ms(ctx: &Ctx<'_>) -> u64 {
     as_field_time(ctx.expiry_now())
@@ -119,13 +119,13 @@ pub fn drop_expired_fields(data: &mut Data<'_>, key: Key<'_>, most: usize) -> us
     names.len()
 }
 
-/// Tells who wants to hear of fields which ones an event was about.
+/// Emits a subkey event that lists the affected fields.
 #[inline]
 fn tell_fields(data: &Data<'_>, key: Key<'_>, event: &'static str, fields: &[&[u8]]) {
     data.tell_parts(key, Class::Hash, event, fields.iter().copied());
 }
 
-/// Counts fields that had expired and are removed now, and tells of them.
+/// Counts and reports expired fields that were removed.
 fn note_expired(data: &mut Data<'_>, key: Key<'_>, left: Left, fields: &[&[u8]]) {
     data.work.counts.expired_fields += fields.len() as u64;
     data.tell(key, Class::Hash, "hexpired");

@@ -233,7 +233,7 @@ fn hrandfield(ctx: &mut Ctx<'_>) -> Result {
         return Err(TOO_MANY_PAIRS);
     }
     let (key, now) = (ctx.key(1), now_ms(ctx));
-    // A generator of its own, because the value is borrowed from where the loop's generator is.
+    // Use a separate generator, because the value borrows the struct that holds the shared one.
     let mut rng = Rng::new(ctx.data.work.rng.next_u64());
     let random = || rng.next_u64();
     let reply_max = ctx.data.env.reply_max;

@@ -31,7 +31,7 @@ fn in_each_form(check: impl Fn(&mut Bench)) {
     }
 }
 
-/// What was logged after the first `skip` commands.
+/// The commands logged after the first `skip`.
 fn logged_after(bench: &Bench, skip: usize) -> String {
     let text = bench.log_text();
     text.split("; ").skip(skip).collect::<Vec<_>>().join("; ")
@@ -569,7 +569,7 @@ fn a_cursor_may_be_anything() {
     }
 }
 
-/// What the active cycle does: some fields at a time, logged, and the key at last.
+/// Active expiry removes and logs a few fields at a time, and finally the key.
 #[test]
 fn expired_fields_are_dropped_in_portions() {
     for entries in [512, 0] {

@@ -1,10 +1,10 @@
 //! List commands that wait for an element: BLPOP, BRPOP, BLMPOP, BLMOVE, BRPOPLPUSH; and for several:
 //! BLMOVEM, which with EXACTLY is not served before there are enough ([`is_enough`]), while those behind it are.
 //!
-//! A handler first tries to answer. When no key holds anything it says how it wants to wait, by the
-//! command that is to run once a key is ready; it runs in its place in the queue, finds the element
-//! and answers by the same handler. Where waiting is not allowed it answers that there is nothing.
-//! What is logged is the command without the wait: LPOP, RPOP, LMOVE, RPOPLPUSH.
+//! A handler first tries to reply. If all keys are empty, it blocks and supplies a command to run
+//! once a key is ready. That command runs in queue order through the same handler. Where blocking
+//! is not allowed, the reply is null. The non-blocking equivalent is logged: LPOP, RPOP, LMOVE or
+//! RPOPLPUSH.
 
 use ochre_command::args;
 use ochre_command::ctx::{Block, OnTimeout};
@@ -75,7 +75,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .deprecated("6.2.0", "`BLMOVE` with the `RIGHT` and `LEFT` arguments"),
 ];
 
-/// What a command waits with: the parts of [`Block`] that differ.
+/// The command-specific parts of a [`Block`].
 struct Wait<'a> {
     keys: &'a [&'a [u8]],
     also: &'a [&'a [u8]],

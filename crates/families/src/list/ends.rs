@@ -200,11 +200,11 @@ pub(super) fn pop_many(
 /// The arguments of LMPOP and BLMPOP.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MultiPop<'a> {
-    /// Where elements are looked for, in order.
+    /// The keys to try, in order.
     pub(super) keys: &'a [&'a [u8]],
-    /// At which end.
+    /// The end to pop from.
     pub(super) end: End,
-    /// How many at most; not zero.
+    /// Maximum number of elements; not zero.
     pub(super) count: usize,
 }
 

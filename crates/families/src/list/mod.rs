@@ -1,8 +1,8 @@
-//! List commands: pushing and popping ([`ends`]), reading and editing inside ([`range`]), moving from
-//! list to list ([`moves`]), and waiting for an element ([`blocking`]).
+//! List commands: pushing and popping ([`ends`]), reading and editing inside ([`range`]), moving
+//! from list to list ([`moves`]), and blocking for an element ([`blocking`]).
 //!
-//! Every write is one edit of the value under its key; a list that it leaves empty takes its key with
-//! it. Source: documentation of the list commands of Redis 7.2 and 8.10; texts and order of checks as
+//! Every write is one edit of the value under its key; an emptied list is deleted. Source:
+//! documentation of the list commands of Redis 7.2 and 8.10; texts and order of checks as
 //! redis-server 7.0.15 and valkey-server 9.1.
 
 use ochre_command::args;
@@ -18,13 +18,13 @@ pub mod ends;
 pub mod moves;
 pub mod range;
 
-/// Reads in constant time.
+/// Flags of a constant-time read.
 const READ_FAST: Flags = Flags::READONLY.union(Flags::FAST);
-/// Removes in constant time.
+/// Flags of a constant-time removal.
 const WRITE_FAST: Flags = Flags::WRITE.union(Flags::FAST);
-/// Adds.
+/// Flags of a command that adds elements.
 const GROW: Flags = Flags::WRITE.union(Flags::DENYOOM);
-/// Adds in constant time.
+/// Flags of a constant-time insert.
 const GROW_FAST: Flags = GROW.union(Flags::FAST);
 
 /// A key whose elements are read.
@@ -38,7 +38,7 @@ const UPDATES: KeyFlags = KeyFlags::RW.union(KeyFlags::UPDATE);
 /// A key that elements are taken from.
 const TAKES: KeyFlags = DELETES.union(KeyFlags::ACCESS);
 
-/// What is stored, as a list to be read.
+/// Views a stored value as a list, or fails with WRONGTYPE.
 #[inline]
 pub(crate) fn list_view(stored: Stored<'_>) -> Result<ListRef<'_>> {
     match stored {
@@ -48,7 +48,7 @@ pub(crate) fn list_view(stored: Stored<'_>) -> Result<ListRef<'_>> {
     }
 }
 
-/// A value that an edit was lent, as a list.
+/// Mutably borrows a value as a list, or fails with WRONGTYPE.
 #[inline]
 fn list_mut(value: &mut Value) -> Result<&mut List> {
     match value {
@@ -80,7 +80,7 @@ const fn end_word(end: End) -> &'static [u8] {
     }
 }
 
-/// The name of the command that pops there, and that of its event.
+/// The pop command and event names for an end.
 const fn pop_names(end: End) -> (&'static [u8], &'static str) {
     match end {
         End::Front => (b"LPOP", "lpop"),
@@ -88,7 +88,7 @@ const fn pop_names(end: End) -> (&'static [u8], &'static str) {
     }
 }
 
-/// The event of a push there.
+/// The push event name for an end.
 const fn push_event(end: End) -> &'static str {
     match end {
         End::Front => "lpush",

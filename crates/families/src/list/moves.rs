@@ -110,7 +110,7 @@ pub(super) fn move_element(ctx: &mut Ctx<'_>, from: End, to: End) -> Result<bool
     Ok(true)
 }
 
-/// What LMOVEM moves.
+/// The options of LMOVEM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Several {
     pub(super) from: End,
@@ -146,7 +146,7 @@ impl Several {
         Ok(Self { from, to, count, exactly, one_by_one })
     }
 
-    /// The words that say so, with a count.
+    /// Encodes the options as arguments, with `count`.
     pub(super) fn words(self, count: &[u8]) -> [&[u8]; 3] {
         [
             if self.exactly { b"EXACTLY" } else { b"COUNT" },
@@ -160,7 +160,7 @@ impl Several {
         len > 0 && (!self.exactly || len >= self.count)
     }
 
-    /// Brings elements from the order in which they were taken into that in which they will lie.
+    /// Reorders elements from pop order to their final order in the target.
     fn arrange(self, taken: &mut [Vec<u8>]) {
         let turned = if self.one_by_one { self.to == End::Front } else { self.from == End::Back };
         if turned {
@@ -168,7 +168,7 @@ impl Several {
         }
     }
 
-    /// Elements that lie so, in the order in which they are pushed.
+    /// The push order that produces `block` in the target.
     fn pushed(self, block: &[Vec<u8>]) -> impl Iterator<Item = &[u8]> {
         let count = block.len();
         (0..count).map(move |at| match self.to {
@@ -210,7 +210,7 @@ pub(super) fn move_several(ctx: &mut Ctx<'_>, several: Several) -> Result<bool> 
     Ok(true)
 }
 
-/// Moves `count` elements, of which there are so many, and gives them as they lie in the target.
+/// Moves `count` elements, which must exist. Returns them in target order.
 fn move_block(
     ctx: &mut Ctx<'_>,
     source: Key<'_>,
@@ -272,8 +272,8 @@ fn log_between(
     ctx.data.effect(words.into_iter());
 }
 
-/// Logs a move within a list. A pop could empty it, and its expiry would be lost: a turn of the list is
-/// so many LMOVE, a block turned around where it lies so many LSET, and one that stays is nothing.
+/// Logs a move within one list without popping, which could empty it and lose its TTL. A rotation
+/// is logged as LMOVEs, an in-place reversal as LSETs, and a no-op not at all.
 fn log_within(ctx: &mut Ctx<'_>, key: Key<'_>, several: Several, block: &[Vec<u8>]) {
     if several.from != several.to {
         let (from, to) = (end_word(several.from), end_word(several.to));

@@ -132,9 +132,9 @@ fn lrange(ctx: &mut Ctx<'_>) -> Result {
 struct Search {
     /// Which match comes first; negative from the tail.
     rank: i64,
-    /// How many matches to return; 0: all. None: one, and not as an array.
+    /// COUNT: matches to return, 0 for all. `None` returns one, not in an array.
     count: Option<usize>,
-    /// How many elements to look at; 0: all.
+    /// MAXLEN: elements to compare, 0 for all.
     looks: usize,
 }
 

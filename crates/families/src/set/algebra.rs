@@ -115,7 +115,7 @@ pub const COMMANDS: &[CommandSpec] = &[
 /// Source sets in the order of the command; none where the key is absent.
 type Sources<'d> = SmallVec<[Option<SetRef<'d>>; 8]>;
 
-/// What is computed.
+/// A set operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operation {
     Intersection,
@@ -290,7 +290,7 @@ fn store(ctx: &mut Ctx<'_>, operation: Operation) -> Result {
 /// The arguments of a command that counts.
 struct Counted<'a> {
     names: &'a [&'a [u8]],
-    /// Where counting stops; 0: nowhere.
+    /// LIMIT: the count at which to stop; 0 for no limit.
     limit: u64,
     approx: bool,
 }

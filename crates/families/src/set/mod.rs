@@ -26,13 +26,13 @@ const INSERTS: KeyFlags = KeyFlags::RW.union(KeyFlags::INSERT);
 /// A key that members are taken from.
 const TAKES: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE);
 
-/// What is stored, as a set to be read.
+/// Views a stored value as a set, or fails with WRONGTYPE.
 #[inline]
 pub(crate) fn set_view(stored: Stored<'_>) -> Result<SetRef<'_>> {
     stored.set().ok_or(WRONG_TYPE)
 }
 
-/// A value that an edit was lent, as a set.
+/// Mutably borrows a value as a set, or fails with WRONGTYPE.
 #[inline]
 fn set_mut(value: &mut Value) -> Result<&mut Set> {
     match value {

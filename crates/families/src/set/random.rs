@@ -137,7 +137,7 @@ fn srandmember(ctx: &mut Ctx<'_>) -> Result {
         3 => Some(Sample::parse(ctx.arg(2))?),
         _ => return Err(outcome::SYNTAX),
     };
-    // A generator of its own, because the value is borrowed from where the loop's generator is.
+    // Use a separate generator, because the value borrows the struct that holds the shared one.
     let mut rng = Rng::new(ctx.data.work.rng.next_u64());
     let random = || rng.next_u64();
     let reply_max = ctx.data.env.reply_max;

@@ -313,14 +313,14 @@ fn card(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// What BF.INFO says of one thing.
+/// One value in BF.INFO.
 enum Fact {
     Count(u64),
     Share(f64),
     Nothing,
 }
 
-/// The words that choose a fact, its name in the full answer, and itself; those of Redis first.
+/// BF.INFO fields as (selector, display name, value), Redis' fields first.
 fn facts(bloom: &Bloom) -> Vec<(&'static str, &'static str, Fact)> {
     let scales = bloom.expansion() > 0;
     let expansion = if scales { Fact::Count(bloom.expansion().into()) } else { Fact::Nothing };

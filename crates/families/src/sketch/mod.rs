@@ -52,7 +52,7 @@ const BAD_DATA: ReplyError = ReplyError::fixed("ERR received bad data");
 /// An iterator that is no number.
 const BAD_ITERATOR: ReplyError = ReplyError::fixed("ERR Second argument must be numeric");
 
-/// A row of this family.
+/// Builds the spec of a sketch command.
 const fn row(name: &'static str, arity: i32, flags: Flags, run: Handler) -> CommandSpec {
     CommandSpec::new(name, arity, flags, Group::Module, run)
 }
@@ -61,7 +61,7 @@ const fn row(name: &'static str, arity: i32, flags: Flags, run: Handler) -> Comm
 trait Kind: Sized {
     /// The sketch, if it is of this kind.
     fn of(sketch: &Sketch) -> Option<&Self>;
-    /// The same for changes.
+    /// The mutable sketch, if it is of this kind.
     fn of_mut(sketch: &mut Sketch) -> Option<&mut Self>;
     /// As a sketch of any kind.
     fn whole(self) -> Sketch;
@@ -92,7 +92,7 @@ macro_rules! kinds {
 }
 kinds!(Bloom, Cms, Cuckoo, TDigest, TopK);
 
-/// What is stored, as this kind of sketch.
+/// Views a stored value as this kind of sketch, or fails with WRONGTYPE.
 fn as_kind<K: Kind>(stored: Stored<'_>) -> Result<&K> {
     match stored {
         Stored::Object(Value::Sketch(sketch)) => K::of(sketch).ok_or(WRONG_TYPE),
@@ -123,7 +123,7 @@ fn edit<K: Kind, R>(
     Ok(edited.map(|(result, _)| result))
 }
 
-/// Puts a sketch under a key, whatever was there but for its expiry, and says that the key changed.
+/// Stores a sketch under a key, keeping its TTL, and reports the change.
 fn put<K: Kind>(data: &mut Data<'_>, key: Key<'_>, sketch: K, event: &'static str) {
     let slot = data.find(key);
     let expiry = slot.and_then(|slot| data.expiry_at(key, slot));

@@ -240,7 +240,7 @@ fn merged(
     TDigest::merged(compression, &all).map_err(|TooLarge| TOO_MANY)
 }
 
-/// Asks a digest one question for each argument; `parse` reads one, `ask` answers it.
+/// Queries a digest once per argument: `parse` reads the argument and `ask` replies.
 fn ask_each<T>(
     ctx: &mut Ctx<'_>,
     parse: impl Fn(&[u8]) -> Result<T>,
@@ -255,7 +255,7 @@ fn ask_each<T>(
     Ok(())
 }
 
-/// What there is no answer for is not a number.
+/// Maps a missing result to NaN.
 fn known(answer: Option<f64>) -> f64 {
     answer.unwrap_or(f64::NAN)
 }

@@ -361,7 +361,7 @@ fn copies_stand_alone() {
     assert_eq!(bench.run("BF.MEXISTS r x y"), "*2|:1|:0|");
 }
 
-/// What changes nothing is not logged, nor what fails.
+/// Failed and no-op commands are not logged.
 #[test]
 fn logs_changes_alone() {
     let mut bench = Bench::new();

@@ -5,9 +5,9 @@
 //! are their numbers; a LIMIT selects its part before it sorts it, so that ten of a million cost
 //! O(million) and not O(million log million). Elements that compare equal keep their order.
 //!
-//! The locks: a pattern names keys that are not declared, and the row is marked so. That takes all
-//! locks when a command has more than one key by its specifications, so these have the words behind BY,
-//! GET and STORE, and a plain SORT takes one lock.
+//! Locking: patterns name undeclared keys, and the spec is flagged accordingly. Such a command
+//! takes all locks if its key specs find more than one key. The specs therefore include the
+//! arguments after BY, GET and STORE, and a plain SORT takes one lock.
 //!
 //! STORE is logged as the list that comes out, since what patterns find may depend on the time. A set
 //! that is not to be sorted is sorted by bytes when it is stored or read by a transaction or script,
@@ -42,7 +42,7 @@ const COST: &str = "O(N+M*log(M)) where N is the number of elements and M that o
 const BY: KeySpec = behind("BY", READS.union(KeyFlags::INCOMPLETE));
 const GET: KeySpec = behind("GET", READS.union(KeyFlags::INCOMPLETE));
 
-/// The word behind another.
+/// A key spec for the argument after a keyword.
 const fn behind(word: &'static str, flags: KeyFlags) -> KeySpec {
     let find = Find::Range { last: 0, step: 1, limit: 0 };
     KeySpec { begin: Begin::Keyword(word, 2), find, flags }
@@ -93,7 +93,7 @@ pub const COMMANDS: &[CommandSpec] = &[
 /// Elements of one RPUSH in the log.
 const LOGGED_AT_ONCE: usize = 512;
 
-/// What a command asks for.
+/// A parsed SORT command.
 #[derive(Debug)]
 struct Query<'a> {
     by: Option<Pattern<'a>>,
@@ -137,8 +137,8 @@ impl<'a> Query<'a> {
                 () => return Err(outcome::SYNTAX),
             }
         }
-        // What is written to is what was checked and locked: a STORE that is followed by a pattern "store", which
-        // the key search takes for it, is refused.
+        // The destination must be the key that was checked and locked. Reject a later pattern
+        // "store" that the key search mistakes for the keyword.
         let keyword = (2..args.len().saturating_sub(1)).rev().find(|at| is(args[*at], "store"));
         if query.target.is_some() && query.target != keyword.map(|at| args[at + 1]) {
             return Err(outcome::SYNTAX);

@@ -89,7 +89,7 @@ impl Elements {
     }
 }
 
-/// What a pattern found for each element.
+/// The value that a pattern found for each element.
 #[derive(Debug, Default)]
 pub(super) struct Texts {
     texts: Elements,
@@ -128,8 +128,8 @@ pub(super) fn weight(text: &[u8]) -> Option<f64> {
     parse_f64(&text[blanks..])
 }
 
-/// The part that an offset and a count choose from so many: a negative offset is 0, a negative count
-/// is all.
+/// The range that LIMIT selects from `len` elements. A negative offset means 0; a negative count
+/// means all.
 pub(super) fn part(len: usize, (offset, count): (i64, i64)) -> Range<usize> {
     let start = usize::try_from(offset.max(0)).unwrap_or(usize::MAX).min(len);
     let end = match usize::try_from(count) {

@@ -22,7 +22,7 @@ pub(super) enum Pattern<'a> {
     Element,
     /// Nothing at all.
     Nothing,
-    /// What stands under a key.
+    /// The value of a key or hash field.
     Key {
         before: &'a [u8],
         behind: &'a [u8],
@@ -47,7 +47,7 @@ impl<'a> Pattern<'a> {
         }
     }
 
-    /// Appends what an element has there; says whether there is something.
+    /// Appends the pattern's value for an element. Returns whether it exists.
     pub(super) fn append(&self, data: &mut Data<'_>, element: &[u8], out: &mut Vec<u8>) -> bool {
         let (before, behind, field) = match *self {
             Self::Element => {

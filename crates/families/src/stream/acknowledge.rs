@@ -1,4 +1,4 @@
-//! Saying that entries were processed, or were not: XACK, XACKDEL, XNACK.
+//! Acknowledging and releasing entries: XACK, XACKDEL, XNACK.
 
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int};
@@ -76,13 +76,13 @@ fn xackdel(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// What XNACK makes of the number of deliveries.
+/// The effect of XNACK on the delivery count.
 #[derive(Debug, Clone, Copy)]
 enum Mode {
     /// The delivery did not count.
     Silent,
     Fail,
-    /// Nobody should get the entry again.
+    /// The entry should never be delivered again.
     Fatal,
 }
 

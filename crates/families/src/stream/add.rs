@@ -48,11 +48,11 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
-/// What XADD did.
+/// The outcome of XADD.
 enum Added {
-    /// An entry is there that was not.
+    /// A new entry was added.
     New(StreamId, Option<Trimmed>),
-    /// The producer's message was there.
+    /// The producer's message was a duplicate.
     Known(StreamId),
 }
 

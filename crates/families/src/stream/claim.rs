@@ -38,10 +38,10 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
 ];
 
-/// Pending entries that XAUTOCLAIM looks at for one that it gives, with the peers.
+/// Pending entries that XAUTOCLAIM scans per returned entry, as in Redis.
 const LOOKS_PER_ENTRY: i64 = 10;
 
-/// What a claim did.
+/// The result of a claim.
 #[derive(Debug, Default)]
 struct Claims {
     consumer_made: bool,
@@ -66,7 +66,7 @@ impl Claims {
     }
 }
 
-/// A claim's consumer and its wishes.
+/// The claiming consumer and its options.
 struct Claimer<'a> {
     group: &'a [u8],
     owner: ConsumerId,
@@ -78,7 +78,7 @@ struct Claimer<'a> {
     just_id: bool,
 }
 
-/// What became of one entry.
+/// The outcome of claiming one entry.
 enum Outcome {
     Claimed,
     Dropped,
@@ -114,7 +114,7 @@ impl Claimer<'_> {
         }
         let old = match old {
             Some(old) => old,
-            // As if it had been delivered to nobody.
+            // Treat the entry as delivered but unowned.
             None if self.force => Pending { delivered_ms: 0, deliveries: 1, owner: None },
             None => return Outcome::Left,
         };
@@ -185,8 +185,8 @@ impl Options {
 }
 
 impl Options {
-    /// When the entries count as delivered. A time ahead is taken as now, but for the form that is
-    /// logged: a replica whose clock is behind is to have what its primary has.
+    /// The delivery time to record. A future time is clamped to now, except in the logged form, so
+    /// that a replica with a slow clock matches its primary.
     fn delivery(&self, now_ms: i64) -> i64 {
         let logged = self.force && self.just_id && self.retries.is_some();
         match self.delivered_ms {
@@ -258,7 +258,7 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
     while options.left() > 0 {
         if options.left() > 1 && options.take("count") {
             count = int(options.need()?).map_err(|_| BAD_COUNT)?;
-            // What the peers could still hold in memory.
+            // The same bound as in Redis.
             if !(1..=i64::MAX / 16).contains(&count) {
                 return Err(BAD_COUNT);
             }
@@ -269,7 +269,7 @@ fn xautoclaim(ctx: &mut Ctx<'_>) -> Result {
         }
     }
     let Ctx { data, reply, .. } = ctx;
-    // Where the walk ends is known behind the entries, but stands before them.
+    // The cursor precedes the entries in the reply but is known only after them.
     let mut entries = Vec::new();
     let mut body = Reply::new(&mut entries, reply.protocol());
     let (claims, next, written) = edit_group(data, key, name, |stream| {

@@ -61,7 +61,7 @@ fn xdel(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// What a reply says of one entry that was to be deleted.
+/// The reply code for one entry's deletion.
 pub(super) fn code(deleted: Deleted) -> i64 {
     match deleted {
         Deleted::Absent => -1,

@@ -1,4 +1,4 @@
-//! What consumer groups' commands log.
+//! The logged effects of consumer group commands.
 //!
 //! A delivery is logged as the claim that has the same result, with its absolute time and count, and
 //! is applied by XCLAIM with FORCE; how far a group has read is logged as XGROUP SETID. Entries with
@@ -15,7 +15,7 @@ pub(super) struct Claimed {
     pub(super) deliveries: i64,
 }
 
-/// Logs who has these entries. Those in a row with the same time and count become one command.
+/// Logs the owner of these entries. Consecutive ones with equal time and count share one command.
 pub(super) fn claims(
     data: &mut Data<'_>,
     key: Key<'_>,

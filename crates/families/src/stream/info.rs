@@ -46,7 +46,7 @@ fn unknown(ctx: &mut Ctx<'_>) -> Result {
     Err(outcome::unknown_subcommand("xinfo", ctx.args[1]))
 }
 
-/// How much FULL shows; none without FULL.
+/// The item limit of FULL; `None` without FULL.
 fn full(args: &[&[u8]]) -> Result<Option<usize>> {
     let wrong = || bad_subcommand("XINFO", args[1]);
     match args[3..] {

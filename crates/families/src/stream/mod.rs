@@ -105,7 +105,7 @@ fn ids(args: &[&[u8]]) -> Result<Vec<StreamId>> {
     args.iter().map(|arg| id(arg, 0)).collect()
 }
 
-/// Where an interval begins: `-`, an id, or `(` and the id before.
+/// Parses an interval start: `-`, an ID, or an exclusive ID with `(`.
 fn interval_start(arg: &[u8]) -> Result<StreamId> {
     const NO_NEXT: ReplyError = ReplyError::fixed("ERR invalid start ID for the interval");
     match arg.strip_prefix(b"(") {
@@ -114,7 +114,7 @@ fn interval_start(arg: &[u8]) -> Result<StreamId> {
     }
 }
 
-/// Where an interval ends: `+`, an id, or `(` and the id behind.
+/// Parses an interval end: `+`, an ID, or an exclusive ID with `(`.
 fn interval_end(arg: &[u8]) -> Result<StreamId> {
     const NO_PREVIOUS: ReplyError = ReplyError::fixed("ERR invalid end ID for the interval");
     match arg.strip_prefix(b"(") {
@@ -186,7 +186,7 @@ fn edit_group<R>(
     done.map(|(result, _)| result).ok_or_else(missing)
 }
 
-/// The name of who has a pending entry; empty when nobody has.
+/// The name of a pending entry's owner; empty if unowned.
 fn owner_name(group: &Group, owner: Option<ConsumerId>) -> &[u8] {
     owner.and_then(|owner| group.consumer(owner)).map_or(b"", |consumer| consumer.name())
 }

@@ -9,11 +9,11 @@ use super::id;
 
 /// Entries that an approximate trim without LIMIT may remove: this many blocks' worth.
 const BLOCKS_PER_TRIM: u64 = 100;
-/// The same when blocks have no bound of entries.
+/// The default limit of an approximate trim when blocks have no entry limit.
 const UNBOUNDED_TRIM: u64 = 10_000;
 const TRIM_MAX: u64 = 1_000_000;
 
-/// How XADD gets the new entry's id.
+/// The ID argument of XADD.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NewId {
     /// `*`
@@ -24,15 +24,15 @@ pub(super) enum NewId {
     Given(StreamId),
 }
 
-/// Which message a producer says an entry is.
+/// The producer and message ID of an idempotent XADD.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Message<'a> {
     pub(super) producer: &'a [u8],
-    /// None: from what the message says.
+    /// The message ID; `None` derives it from the content.
     pub(super) id: Option<&'a [u8]>,
 }
 
-/// What stands before the id of XADD, or behind the key of XTRIM.
+/// The options of XADD or XTRIM.
 #[derive(Debug, Clone)]
 pub(super) struct Options<'a> {
     pub(super) create: bool,
@@ -161,7 +161,7 @@ impl<'a> Options<'a> {
     }
 }
 
-/// What becomes of references, when the argument says so.
+/// Parses a reference policy keyword.
 pub(super) fn references(arg: &[u8]) -> Option<References> {
     if is(arg, "keepref") {
         Some(References::Keep)
@@ -174,7 +174,7 @@ pub(super) fn references(arg: &[u8]) -> Option<References> {
     }
 }
 
-/// The word for it.
+/// The keyword of a reference policy.
 pub(super) fn references_word(references: References) -> &'static [u8] {
     match references {
         References::Keep => b"KEEPREF",

@@ -1,9 +1,9 @@
 //! Reading what is new: XREAD and XREADGROUP.
 //!
-//! XREAD gives what is behind an id. XREADGROUP gives, for `>`, what the group has not read, and notes
-//! it as pending for the consumer; for an id, what is pending for the consumer behind it. With CLAIM
-//! it first takes over what has been pending for long. Where nothing can be given a command may wait;
-//! see [`waiting`](super::waiting) for how it is served.
+//! XREAD returns entries after an ID. XREADGROUP with `>` returns the group's unread entries and
+//! marks them pending; with an ID it returns the consumer's pending entries after it. CLAIM first
+//! takes over long-idle entries. With nothing to return, a command may block: see
+//! [`waiting`](super::waiting).
 
 use ochre_base::compat::Compat;
 use ochre_command::Ctx;
@@ -52,7 +52,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
 ];
 
-/// Where a stream is read from.
+/// The start position of a stream read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum From {
     /// Behind this id; with a group, in the consumer's pending entries.
@@ -333,7 +333,7 @@ fn xreadgroup(ctx: &mut Ctx<'_>) -> Result {
     if served.finish(&mut ctx.reply) { Ok(()) } else { wait(ctx, &request, &from) }
 }
 
-/// What one stream's part of XREADGROUP did.
+/// The result of XREADGROUP on one stream.
 #[derive(Debug, Default)]
 struct Delivery {
     consumer_made: bool,
@@ -341,7 +341,7 @@ struct Delivery {
     claimed: Vec<Claimed>,
     /// Pending entries that are no more: their entries were deleted.
     dropped: Vec<StreamId>,
-    /// How far the group has read now.
+    /// The group's new last ID and entries-read counter.
     position: Option<(StreamId, Option<i64>)>,
 }
 
@@ -414,7 +414,7 @@ struct Reader<'r, 'o> {
 }
 
 impl Reader<'_, '_> {
-    /// What is pending for the consumer behind an id. An entry that is gone shows as null.
+    /// Delivers the consumer's pending entries after an ID. Deleted entries appear as null.
     fn history(&mut self, after: StreamId, delivery: &mut Delivery) {
         self.served.name(self.reply, self.name);
         let group = self.stream.group(self.group);
@@ -450,7 +450,7 @@ impl Reader<'_, '_> {
         delivery.claimed.push(Claimed { id, delivered_ms, deliveries });
     }
 
-    /// What the group has not read, behind what CLAIM takes over.
+    /// Delivers entries taken over by CLAIM, then the group's unread entries.
     fn unread(&mut self, delivery: &mut Delivery) {
         let due = self.due(delivery);
         let Some(group) = self.stream.group(self.group) else { return };

@@ -1,4 +1,4 @@
-//! How clients that wait for entries are served: for the engine, when a key has changed.
+//! Helpers for the engine to serve blocked stream readers after a key changes.
 //!
 //! A waiting XREAD or XREADGROUP names several keys, each with an id of its own, so it is cut down to
 //! the keys that may have changed; and it takes nothing away, so a change may serve any number of waiters, or

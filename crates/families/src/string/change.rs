@@ -19,7 +19,7 @@ use smallvec::SmallVec;
 
 use super::{bytes, length};
 
-/// A large string that grows gets this part of its length in advance, and so many bytes at most.
+/// A growing large string reserves 1/`SPARE_PART` of its length as spare capacity.
 const SPARE_PART: usize = 4;
 const SPARE_MAX: usize = 1 << 20;
 

@@ -1,8 +1,8 @@
 //! DIGEST: a fingerprint of a string, so that clients compare large values without sending them.
 //!
 //! The digest is XXH3 with 64 bits and seed 0, written as 16 lower-case hexadecimal digits, leading
-//! zeros included. It is no secret and no proof: whoever chooses the values can make two digests
-//! equal. SET and DELEX compare by it (IFDEQ, IFDNE), whatever the case of the digits.
+//! zeros included. It is not cryptographic: collisions can be constructed. SET and DELEX compare by
+//! it (IFDEQ, IFDNE), whatever the case of the digits.
 //!
 //! Cost: O(N) in the length of the string; nothing is stored. Source: documentation of Redis 8.4;
 //! XXH3 as specified by xxHash 0.8.

@@ -52,7 +52,7 @@ const CROSSED: ReplyError = ReplyError::fixed("ERR LBOUND can't be greater than 
 const ENX_ALONE: ReplyError = ReplyError::fixed("ERR ENX flag requires an expiration");
 const NO_NUMBER: ReplyError = ReplyError::fixed("ERR increment would produce NaN or Infinity");
 
-/// By how much, its text not read yet.
+/// The increment, not yet parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step<'a> {
     Int(&'a [u8]),
@@ -61,7 +61,7 @@ enum Step<'a> {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Options<'a> {
-    /// None: one.
+    /// The increment; `None` means 1.
     step: Option<Step<'a>>,
     low: Option<&'a [u8]>,
     high: Option<&'a [u8]>,
@@ -216,7 +216,7 @@ fn by_float(
     Ok(())
 }
 
-/// What is to be stored under which key, apart from the value.
+/// The key and expiry of a pending write.
 struct Change<'c, 'a> {
     key: Key<'c>,
     slot: Option<Slot>,
@@ -227,7 +227,7 @@ struct Change<'c, 'a> {
 }
 
 impl Change<'_, '_> {
-    /// Stores a value and logs its SET. One whose expiry has passed already takes the key with it.
+    /// Stores a value and logs its SET. An expiry in the past deletes the key.
     fn store(&self, ctx: &mut Ctx<'_>, value: NewValue<'_>, text: &[u8]) {
         let key = self.key;
         let had = self.slot.and_then(|slot| ctx.data.expiry_at(key, slot));

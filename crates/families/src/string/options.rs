@@ -13,7 +13,7 @@ use super::digest;
 /// A digest that cannot be one.
 const BAD_DIGEST: ReplyError = ReplyError::fixed("ERR must be exactly 16 hexadecimal characters");
 
-/// How a command's argument gives a moment.
+/// The unit and base of a time argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unit {
     /// Seconds from now: EX.
@@ -54,17 +54,17 @@ impl Unit {
     }
 }
 
-/// What becomes of the key's expiry.
+/// The effect on the key's TTL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(super) enum Expiry<'a> {
-    /// Nothing was said.
+    /// No expiry option.
     #[default]
     Unsaid,
     /// KEEPTTL.
     Keep,
     /// PERSIST.
     Persist,
-    /// A new one, its text not read yet.
+    /// A new expiry, not yet parsed.
     New(Unit, &'a [u8]),
 }
 
@@ -78,7 +78,7 @@ impl Expiry<'_> {
     }
 }
 
-/// When a value is set.
+/// The condition for setting a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(super) enum Condition<'a> {
     /// In any case.
@@ -163,11 +163,11 @@ pub(super) enum Syntax {
 /// The options of one command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(super) struct Options<'a> {
-    /// When to set.
+    /// The condition for setting the value.
     pub(super) condition: Condition<'a>,
     /// Whether the old value is the reply.
     pub(super) get: bool,
-    /// What becomes of the expiry.
+    /// The effect on the key's TTL.
     pub(super) expiry: Expiry<'a>,
 }
 

@@ -1,7 +1,7 @@
 //! Adding members and changing scores: ZADD, ZINCRBY.
 //!
-//! All scores are read before anything changes. Both are logged as they are: whoever replays them has
-//! the same set and computes the same sums.
+//! All scores are read before anything changes. Both are logged as they are: a replay has the same
+//! set and computes the same sums.
 
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, float};
@@ -106,7 +106,7 @@ fn zincrby(ctx: &mut Ctx<'_>) -> Result {
     add(ctx, options, pairs)
 }
 
-/// What became of the pairs.
+/// The results of applying the score-member pairs.
 #[derive(Clone, Copy, Debug, Default)]
 struct Tally {
     added: i64,

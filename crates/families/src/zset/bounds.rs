@@ -24,8 +24,8 @@ fn score_bound(text: &[u8]) -> Result<ScoreBound> {
     Ok(ScoreBound { value, exclusive })
 }
 
-/// What upstream takes besides numbers: nothing at all is 0, and what is too large or too small for a
-/// double is the nearest that there is.
+/// Redis' lenient bound parsing: empty text is 0, and an out-of-range number becomes the nearest
+/// double.
 fn lenient(text: &[u8]) -> Option<f64> {
     if text.is_empty() {
         return Some(0.0);

@@ -88,7 +88,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
-/// How inputs are combined.
+/// A sorted set operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operation {
     Union,
@@ -96,7 +96,7 @@ enum Operation {
     Diff,
 }
 
-/// What the scores of a member in several inputs give.
+/// The AGGREGATE function for a member's scores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Aggregate {
     Sum,
@@ -216,7 +216,7 @@ enum Syntax {
     Count,
 }
 
-/// What stands behind the keys.
+/// The options that follow the keys.
 struct Options {
     /// One for each input, or none at all.
     weights: SmallVec<[f64; 8]>,

@@ -26,7 +26,7 @@ pub mod read;
 pub mod remove;
 pub mod store;
 
-/// What is stored, as a sorted set.
+/// Views a stored value as a sorted set, or fails with WRONGTYPE.
 #[inline]
 fn as_zset(stored: Stored<'_>) -> Result<ZsetRef<'_>> {
     stored.zset().ok_or(WRONG_TYPE)

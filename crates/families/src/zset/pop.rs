@@ -158,7 +158,7 @@ fn zpop(ctx: &mut Ctx<'_>, end: End) -> Result {
     pop(ctx, key, end, taken, if flat { Form::Flat } else { Form::Entries })
 }
 
-/// How popped entries are written.
+/// The reply format of popped entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     /// Member, score, member, score.
@@ -169,7 +169,7 @@ enum Form {
     Pairs,
 }
 
-/// Pops `count` entries, so many as there are at least, and writes them.
+/// Pops and writes `count` entries, which must exist.
 fn pop(ctx: &mut Ctx<'_>, key: Key<'_>, end: End, count: usize, form: Form) -> Result {
     if count == 0 {
         return Ok(());

@@ -89,7 +89,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
-/// What bounds are.
+/// The kind of range: rank, score or lex.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum By {
     Rank,
@@ -97,7 +97,7 @@ enum By {
     Lex,
 }
 
-/// What a command's name settles before its options are read; none is left to the options.
+/// Range settings implied by the command name. `None` leaves a setting to the options.
 #[derive(Clone, Copy, Debug)]
 struct Form {
     by: Option<By>,

@@ -139,7 +139,7 @@ mod tests {
     use crate::testing::Bench;
     use ochre_resp::Protocol;
 
-    /// The same answers for a listpack and a skiplist, which an added and removed long member makes.
+    /// Runs a check on a listpack and on a skiplist, forced by adding and removing a long member.
     fn both(check: impl Fn(&mut Bench)) {
         for skiplist in [false, true] {
             let mut bench = Bench::new();
