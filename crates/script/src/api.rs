@@ -22,11 +22,11 @@ use crate::{luau, source, wording};
 pub struct Constants {
     /// The version that is reported: `7.2.0`.
     pub version: &'static str,
-    /// What the server calls itself.
+    /// The reported server name.
     pub server_name: &'static str,
-    /// Its own version.
+    /// The reported server version.
     pub server_version: &'static str,
-    /// Whose words errors have.
+    /// The server whose error texts are used.
     pub compat: Compat,
 }
 
@@ -123,7 +123,7 @@ pub(crate) fn natives<H: Host>(
     Ok(table)
 }
 
-/// What a function of the table gives, or its error.
+/// The result of a `redis.*` function.
 type Checked = Native<Option<Value>>;
 
 /// An error that is raised as a table.
@@ -131,12 +131,12 @@ fn fault(text: &str) -> Fault {
     Fault::Reply { text: text.as_bytes().to_vec(), counted: false }
 }
 
-/// What a script sees of an error: the string or table that a C function would have raised.
+/// Converts a fault to the string or table that Redis' C function would raise.
 fn raised(lua: &Lua, names: &Names, fault: Fault) -> Result<Value> {
     match fault {
         Fault::Text(text) => lua.create_string(text).map(Value::String),
         Fault::Reply { mut text, counted } => {
-            // What a command answered has its words already.
+            // A command's error reply is already worded correctly.
             if !counted {
                 text = wording::of_bytes(names.compat, &text);
             }
@@ -367,10 +367,10 @@ fn find(_: &Lua, (text, what, from): (LuaString, LuaString, usize)) -> Result<Op
     Ok(memchr::memmem::find(rest, &what).map(|at| from + at))
 }
 
-/// What the prelude's own chunk is called, as error positions see it.
+/// The prelude's chunk name in error positions.
 pub(crate) const PRELUDE: &str = "=ochre";
 
-/// What a level of the stack is, with source and line.
+/// The kind, source and line of a stack frame.
 fn frame(lua: &Lua, level: usize) -> Option<(&'static str, String, i64)> {
     lua.inspect_stack(level, |debug| {
         let source = debug.source();
@@ -380,9 +380,8 @@ fn frame(lua: &Lua, level: usize) -> Option<(&'static str, String, i64)> {
     })
 }
 
-/// Where the error was raised that the prelude's handler is looking at: source and line of the
-/// function that raised it, or of its caller when that is a native one. The prelude's own functions
-/// stand for native ones.
+/// The source and line of the error being handled. For a native or prelude function, uses its
+/// caller.
 fn position(lua: &Lua) -> (Option<String>, Option<i64>) {
     // 0 is this function, 1 the handler, 2 what raised the error.
     let mut level = 2;
@@ -398,8 +397,7 @@ fn position(lua: &Lua) -> (Option<String>, Option<i64>) {
     }
 }
 
-/// Where a script is that the hook interrupts: its innermost function that is neither native nor the
-/// prelude's.
+/// The position of an interrupted script: its innermost frame outside native and prelude code.
 pub(crate) fn interrupted(lua: &Lua) -> (String, i64) {
     let mut level = 0;
     while let Some((what, source, line)) = frame(lua, level) {
@@ -425,7 +423,7 @@ fn worded(lua: &Lua, text: &[u8]) -> Option<Vec<u8>> {
     Some([place.as_bytes(), rest.as_slice()].concat())
 }
 
-/// What is wrong with a function's name or flags, if anything.
+/// Validates a function's name and flags.
 fn check_function(
     _: &Lua,
     (name, flags): (LuaString, Option<Table>),

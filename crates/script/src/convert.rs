@@ -34,7 +34,7 @@ const REPLY_MAX: usize = 1 << 30;
 /// The names of fields, made once: looking them up costs no hashing.
 #[derive(Debug)]
 pub(crate) struct Names {
-    /// Whose words errors have.
+    /// The server whose error texts are used.
     pub(crate) compat: Compat,
     pub(crate) ok: LuaString,
     pub(crate) err: LuaString,
@@ -108,7 +108,7 @@ impl IntoLua for Element<'_, '_> {
 }
 
 impl<'a> Reader<'a> {
-    /// What follows the type byte, without the line end, which is skipped.
+    /// Reads the rest of the line after the type byte, and skips the line end.
     fn line(&self) -> &'a [u8] {
         let start = (self.at.get() + 1).min(self.bytes.len());
         let rest = &self.bytes[start..];

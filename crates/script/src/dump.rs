@@ -58,7 +58,7 @@ pub fn encode<'a>(codes: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
 pub enum Error {
     /// The footer is wrong.
     Checksum,
-    /// What it holds is not libraries.
+    /// The payload does not contain libraries.
     Content,
 }
 

@@ -7,7 +7,7 @@
 //! * `source`: a script's text as Luau reads it; `luau`: number texts and the counting of steps;
 //! * [`proof`]: finds scripts that cannot leave their declared keys; `tokens`: their text;
 //! * [`shebang`]: the first line; [`store`]: scripts and libraries by name; [`dump`]: FUNCTION DUMP;
-//! * [`wording`]: what Valkey says in other words.
+//! * [`wording`]: Valkey's variants of error texts.
 //!
 //! Source: the behaviour of EVAL and FUNCTION of Redis 7.0 to 7.2, observed on redis-server 7.0.15.
 

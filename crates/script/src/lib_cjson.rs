@@ -23,7 +23,7 @@ use crate::lua::{
 /// Deepest nesting, whatever the settings: a level takes some hundred bytes of the stack.
 const DEPTH_MAX: i32 = 1000;
 
-/// What to do with numbers that JSON does not have.
+/// The handling of NaN and infinities, which JSON lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Invalid {
     Refuse,

@@ -1,5 +1,5 @@
-//! What the native libraries share: errors, argument checks as `luaL_check...` words them, and the
-//! text of numbers.
+//! Helpers for the native libraries: errors, `luaL_check...`-style argument checks, and number
+//! formatting.
 //!
 //! Lua raises strings and tables; a native function can only raise an object. So natives raise a
 //! [`Fault`], and whatever catches errors (`pcall`, `xpcall`, `coroutine.resume`, the runner) sees it
@@ -19,7 +19,7 @@ pub(crate) enum Fault {
     Reply {
         /// Code word and text.
         text: Vec<u8>,
-        /// See above.
+        /// The failure is already counted in the statistics.
         counted: bool,
     },
 }
@@ -45,7 +45,7 @@ impl From<&str> for Fault {
     }
 }
 
-/// What a native function gives or raises.
+/// The result of a native function.
 pub(crate) type Native<T> = std::result::Result<T, Fault>;
 
 /// The results of a native function.
@@ -71,7 +71,7 @@ pub(crate) fn lower<T>(lua: &Lua, done: Native<T>) -> Result<T> {
     })
 }
 
-/// What a raised object stands for: a table's text with whether it was counted, or a string.
+/// Converts a raised error back to a fault.
 pub(crate) fn translate(error: &mlua::Error) -> Fault {
     match error {
         mlua::Error::CallbackError { cause, .. } => translate(cause),
@@ -98,7 +98,7 @@ pub(crate) const STEP_BYTES: usize = 64;
 pub(crate) struct TextMax(pub(crate) usize);
 
 impl TextMax {
-    /// What fits a memory limit; 0: there is none.
+    /// The text limit for a memory limit, where 0 means unlimited.
     pub(crate) fn within(memory: usize) -> Self {
         // As long as a value of a key can be.
         const MAX: usize = 512 << 20;
@@ -113,8 +113,8 @@ pub(crate) type LookFn = dyn Fn(&Lua) -> Result<()>;
 #[derive(Clone)]
 pub(crate) struct Look(pub(crate) Rc<LookFn>);
 
-/// The work of a native function that walks over tables or builds them. Few tables can hold each other so often that
-/// the walk takes years and its text more than all memory.
+/// Work accounting for native functions that traverse or build tables. A few mutually nested tables
+/// can expand to exponential time and output.
 pub(crate) struct Work<'l> {
     lua: &'l Lua,
     values: usize,

@@ -44,10 +44,10 @@ unsafe extern "C" fn num2str(to: *mut c_char, number: f64) -> *mut c_char {
     let whole = number as i64;
     if whole as f64 == number && whole.unsigned_abs() < 100_000_000_000_000 && whole != 0 {
         let mut digits = [0; ochre_base::num::I64_TEXT_MAX];
-        // SAFETY: the caller's promise is the same.
+        // SAFETY: the caller guarantees the buffer size that `put` needs.
         return unsafe { put(to, ochre_base::num::format_i64(whole, &mut digits)) };
     }
-    // SAFETY: the same.
+    // SAFETY: the caller guarantees the buffer size that `put` needs.
     unsafe { put(to, format_g(number, 14).as_bytes()) }
 }
 

@@ -1,5 +1,5 @@
-//! Which scripts cannot touch a key outside KEYS: those may run under the locks of their declared
-//! keys alone, beside other scripts.
+//! Static analysis that proves a script touches only KEYS. Such scripts lock only their declared
+//! keys and run concurrently.
 //!
 //! The analysis is of the text, and conservative: what it does not understand is not proven. Every
 //! use of `redis` (or `server`) has to be a harmless member, or `redis.call(` and `redis.pcall(` with a

@@ -7,14 +7,14 @@
 //!
 //! Source: POSIX drand48; the sequence of redis-server 7.0.15 (its unit tests are observed values).
 
-/// See the module's head.
+/// The `drand48` generator behind `math.random`.
 #[derive(Debug, Clone)]
 pub(crate) struct Random {
     x: u64,
 }
 
 impl Random {
-    /// A generator that nobody has seeded.
+    /// A generator in its default state.
     pub(crate) fn unseeded() -> Self {
         Self { x: 0x1234_ABCD_330E }
     }

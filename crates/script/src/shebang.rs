@@ -2,20 +2,20 @@
 //!
 //! Source: "Eval scripts" and "Functions" of the Redis documentation; texts of redis-server 7.0.15.
 
-/// What a script may do, as bits.
+/// The flags of a script or function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Flags(pub u8);
 
 impl Flags {
-    /// It runs no command that writes.
+    /// The script runs no write commands.
     pub const NO_WRITES: Self = Self(1);
-    /// It may run when memory is short.
+    /// The script may run above `maxmemory`.
     pub const ALLOW_OOM: Self = Self(2);
-    /// It may run on a replica with stale data.
+    /// The script may run on a stale replica.
     pub const ALLOW_STALE: Self = Self(4);
-    /// It does not run in cluster mode.
+    /// The script may not run in cluster mode.
     pub const NO_CLUSTER: Self = Self(8);
-    /// It may use keys of several slots.
+    /// The script may use keys of several slots.
     pub const ALLOW_CROSS_SLOT: Self = Self(16);
 
     /// Whether all bits of `other` are set.
@@ -38,7 +38,7 @@ const NAMES: &[(&str, Flags)] = &[
     ("allow-cross-slot-keys", Flags::ALLOW_CROSS_SLOT),
 ];
 
-/// The text for a name that is none.
+/// The error for an invalid name.
 pub const BAD_NAME: &str = "Library names can only contain letters, numbers, or underscores(_) and \
                             must be at least one character long";
 

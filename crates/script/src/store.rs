@@ -1,9 +1,9 @@
-//! What the process keeps of scripts and libraries, shared by all loops: sources and facts, no
+//! The script and library store, shared by all event loops. Holds sources and metadata, not
 //! compiled code.
 //!
-//! A script that EVAL brought (not SCRIPT LOAD) may be dropped: beyond [`EVAL_MAX`] of them the one
-//! that was used longest ago goes. Loops that have it compiled see [`Script::dropped`]. Libraries have
-//! an epoch: a loop that saw an older one loads them anew.
+//! Scripts cached by EVAL (not SCRIPT LOAD) are evicted in LRU order beyond [`EVAL_MAX`]. Loops
+//! that have it compiled see [`Script::dropped`]. Libraries have an epoch: a loop that saw an older
+//! one loads them anew.
 //!
 //! Costs: look-ups O(1); dropping looks at all scripts, which are few.
 
@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::shebang::Flags;
 
-/// Most scripts that EVAL brought: as Redis 7.4 and Valkey.
+/// Maximum scripts cached by EVAL, as in Redis 7.4 and Valkey.
 pub const EVAL_MAX: usize = 500;
 
 /// A script's name: 40 hexadecimal digits.
@@ -22,21 +22,21 @@ pub type Sha = [u8; 40];
 /// A script.
 #[derive(Debug)]
 pub struct Script {
-    /// Its name.
+    /// The script's SHA1.
     pub sha: Sha,
-    /// Its whole text.
+    /// The full source.
     pub source: Vec<u8>,
-    /// What its first line says; none without one.
+    /// The shebang flags; `None` without a shebang.
     pub flags: Option<Flags>,
-    /// It cannot leave its declared keys.
+    /// The script is proven to touch only its declared keys.
     pub proven: bool,
-    /// It touched a key that it did not declare, once.
+    /// The script has touched an undeclared key.
     pub widened: AtomicBool,
-    /// SCRIPT LOAD brought it: it stays.
+    /// Added by SCRIPT LOAD, and so never evicted.
     pub loaded: AtomicBool,
-    /// It is no longer among the scripts.
+    /// The script was removed from the store.
     pub dropped: AtomicBool,
-    /// When it was last used, in any ascending unit.
+    /// LRU stamp of the last use.
     pub used: AtomicU64,
 }
 
@@ -48,7 +48,7 @@ pub struct Scripts {
     pub evicted: u64,
 }
 
-/// Bytes that a script takes beside its text, roughly: its row and its place in the table.
+/// Approximate per-script overhead besides the source, in bytes.
 const SCRIPT_OVERHEAD: usize = size_of::<Script>() + size_of::<Sha>() + size_of::<usize>() * 3;
 
 impl Scripts {
@@ -93,7 +93,7 @@ impl Scripts {
         }
     }
 
-    /// How many there are.
+    /// Number of scripts.
     pub fn len(&self) -> usize {
         self.by_sha.len()
     }
@@ -103,7 +103,7 @@ impl Scripts {
         self.by_sha.is_empty()
     }
 
-    /// Bytes that they take.
+    /// Memory used by the scripts, in bytes.
     pub fn bytes(&self) -> usize {
         self.by_sha.values().map(|script| script.source.len() + SCRIPT_OVERHEAD).sum()
     }
@@ -112,24 +112,24 @@ impl Scripts {
 /// A library's function.
 #[derive(Debug)]
 pub struct FunctionFacts {
-    /// Its name.
+    /// The function's name.
     pub name: String,
-    /// What it is for.
+    /// The function's description.
     pub description: Option<String>,
-    /// What it may do.
+    /// The function's flags.
     pub flags: Flags,
-    /// It touched a key that it did not declare, once.
+    /// The function has touched an undeclared key.
     pub widened: AtomicBool,
 }
 
 /// A library.
 #[derive(Debug)]
 pub struct Library {
-    /// Its name.
+    /// The library's name.
     pub name: String,
-    /// Its whole text.
+    /// The full source.
     pub code: Vec<u8>,
-    /// Its functions, in the order of their registration.
+    /// The library's functions, in registration order.
     pub functions: Vec<Arc<FunctionFacts>>,
 }
 
@@ -193,7 +193,7 @@ impl Libraries {
         (self.by_name.len(), self.by_function.len())
     }
 
-    /// Bytes that they take.
+    /// Memory used by the libraries, in bytes.
     pub fn bytes(&self) -> usize {
         let library = |library: &Arc<Library>| {
             let functions: usize = library.functions.iter().map(|f| f.name.len()).sum();

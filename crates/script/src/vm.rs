@@ -38,7 +38,7 @@ const INSTRUCTION_BYTES: usize = 64;
 /// Instructions that loading a library may take: about half a second.
 const LOAD_INSTRUCTIONS: u64 = 500_000_000;
 
-/// What a script may use.
+/// Resource limits of a script.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Limits {
     /// Bytes of the interpreter; 0: no limit.
@@ -50,13 +50,13 @@ pub struct Limits {
 /// Whether a script goes on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tick {
-    /// It does.
+    /// Continue running.
     Continue,
-    /// It ends with this error.
+    /// Abort with this error.
     Stop(&'static str),
 }
 
-/// What a script needs of the server: it lives inside the interpreter while the script runs.
+/// A script's interface to the server. The interpreter holds it during a run.
 pub trait Host: 'static {
     /// Runs a command and appends its reply, an error included, to `out`.
     fn call(&mut self, args: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>);
@@ -77,13 +77,13 @@ pub trait Host: 'static {
     fn cpu_seconds(&self) -> f64;
 }
 
-/// What the native functions and the runner share.
+/// State shared by the native functions and the runner.
 pub(crate) struct Shared<H> {
     /// The running script's host.
     pub(crate) host: Option<H>,
     /// Arguments of the command under way, one after the other.
     pub(crate) args: Vec<u8>,
-    /// Its reply.
+    /// The current command's reply.
     pub(crate) out: Vec<u8>,
     /// The protocol whose types replies have: `setresp`.
     pub(crate) protocol: Protocol,
@@ -115,17 +115,17 @@ pub enum Entry {
 /// A function that a library registered.
 #[derive(Debug, Clone)]
 pub struct Registered {
-    /// Its name.
+    /// The function's name.
     pub name: String,
-    /// What it is for.
+    /// The function's description.
     pub description: Option<String>,
-    /// What it may do.
+    /// The function's flags.
     pub flags: Flags,
-    /// What runs it.
+    /// The Lua callback.
     pub callback: Function,
 }
 
-/// How a run ended.
+/// The outcome of a run.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Done {
     /// The reply is written.
@@ -139,7 +139,7 @@ pub enum Done {
     },
 }
 
-/// What the prelude gives.
+/// The values exported by the prelude.
 #[derive(Debug)]
 struct Prelude {
     /// Luau's `xpcall`, which runs everything.
@@ -152,7 +152,7 @@ struct Prelude {
     function_globals: Table,
     function_own: Table,
     load_own: Table,
-    /// Its `functions` are those that the library being loaded has registered.
+    /// A table whose `functions` field collects the registrations of the library being loaded.
     loading: Table,
 }
 
@@ -189,13 +189,13 @@ impl Prelude {
     }
 }
 
-/// An interpreter. See the module's head.
+/// A sandboxed Luau interpreter, used by one thread.
 pub struct Vm<H: Host> {
     lua: Lua,
     shared: Rc<RefCell<Shared<H>>>,
     names: Rc<Names>,
     prelude: Prelude,
-    /// Whose globals the interpreter has.
+    /// The active globals: those of scripts or of functions.
     globals: Cell<Option<Entry>>,
     limits: Limits,
     /// Memory after the last full collection, in bytes.

@@ -1,7 +1,7 @@
 //! Error texts in the words of the server that a client expects.
 //!
-//! What Valkey 9 says where Redis says something else. All texts here are written as Redis has them; where a server
-//! is to be taken for Valkey they are reworded on their way to the script or the client.
+//! Texts in this crate use Redis' wording. In Valkey mode they are reworded before they reach the
+//! script or client.
 //!
 //! Source: replies of valkey-server 9.1.2.
 
@@ -33,7 +33,7 @@ pub fn of(compat: Compat, text: &str) -> Cow<'_, str> {
     worded
 }
 
-/// The same for bytes, which are left alone when they are no text.
+/// Rewords an error given as bytes. Invalid UTF-8 is left unchanged.
 pub(crate) fn of_bytes(compat: Compat, text: &[u8]) -> Vec<u8> {
     match std::str::from_utf8(text) {
         Ok(text) => of(compat, text).into_owned().into_bytes(),
