@@ -1,12 +1,13 @@
 //! Addresses of instances: what was written, and the IP address that it means.
 //!
-//! Two addresses are the same when IP address and port are; the name is kept to be shown and written. Names are
-//! resolved when they are learnt and when a link is made anew, by whoever implements [`Host`]; a name that does
-//! not resolve at the moment may be kept with an empty IP address, and is then the same as nothing.
+//! Two addresses are the same when IP address and port are; the name is kept to be shown and
+//! written. Names are resolved when they are learnt and when a link is made anew, through [`Host`];
+//! a name that does not resolve at the moment may be kept with an empty IP address, and is then the
+//! same as nothing.
 
 use std::net::IpAddr;
 
-/// What is asked of the machine that a sentinel runs on.
+/// The OS services that a sentinel needs.
 pub trait Host: Send {
     /// The address of a name; none when it has none. This may take a while.
     fn resolve(&mut self, host: &str) -> Option<IpAddr>;
@@ -15,7 +16,7 @@ pub trait Host: Send {
     fn is_executable(&mut self, path: &str) -> bool;
 }
 
-/// Resolves nothing and takes every script for executable: for whoever uses neither.
+/// A stub host that resolves no names and treats every script as executable.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct NoNames;
 
@@ -29,7 +30,7 @@ impl Host for NoNames {
     }
 }
 
-/// See the module's head.
+/// An instance's address: the host as written, its resolved IP, and the port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Addr {
     /// As written: a name or an IP address.
@@ -56,12 +57,12 @@ impl Addr {
             && ((!self.ip.is_empty() && self.ip == other.ip) || self.host == other.host)
     }
 
-    /// How it is shown: by name if names are announced.
+    /// The host name if names are announced, otherwise the IP.
     pub fn shown(&self, by_name: bool) -> &str {
         if by_name || self.ip.is_empty() { &self.host } else { &self.ip }
     }
 
-    /// The key of a replica: where it is.
+    /// The map key of a replica at this address.
     pub fn key(&self) -> String {
         let ip = if self.ip.is_empty() { &self.host } else { &self.ip };
         format!("{ip}:{}", self.port)

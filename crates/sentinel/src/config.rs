@@ -1,7 +1,8 @@
 //! Lines of the configuration that begin with `sentinel`: read at the start, written whenever the state changes.
 //!
-//! Lines are read in three rounds, so that their order does not matter: what is not of one primary, `monitor`, the rest.
-//! What is written loads to the same state: epochs, votes, replicas and sentinels are in it.
+//! Lines are read in three rounds, so that their order does not matter: global settings, `monitor`,
+//! the rest. What is written loads to the same state: epochs, votes, replicas and sentinels are in
+//! it.
 
 use std::borrow::Cow;
 
@@ -16,7 +17,7 @@ use crate::{PRIMARIES_MAX, TEXT_MAX};
 /// Values of `loglevel`.
 pub const LOG_LEVELS: [&str; 5] = ["debug", "verbose", "notice", "warning", "nothing"];
 
-/// What is not of one primary.
+/// Sentinel settings that are not specific to one primary.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Globals {
     /// This sentinel's run id, 40 hexadecimal digits, kept over restarts.
@@ -44,7 +45,7 @@ pub struct Globals {
 }
 
 impl Globals {
-    /// Those of a sentinel with this run id.
+    /// Default settings for a sentinel with this run ID.
     pub fn new(myid: String, port: u16) -> Self {
         Self { myid, port, deny_scripts_reconfig: true, ..Self::default() }
     }
@@ -59,7 +60,7 @@ impl Globals {
     }
 }
 
-/// What is wrong with a line.
+/// The error message for a configuration line.
 pub type Wrong = Cow<'static, str>;
 
 const NO_SUCH: &str = "No such master with specified name.";
@@ -420,7 +421,7 @@ known-sentinel m 10.0.0.9 26379 bbbb
 announce-ip 1.2.3.4
 current-epoch 3";
 
-    /// What was written loads to the same, and the order does not matter.
+    /// The written configuration loads back unchanged, in any line order.
     #[test]
     fn lines_come_back() {
         let mut one = sentinel();

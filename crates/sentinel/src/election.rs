@@ -1,8 +1,9 @@
-//! Votes: who may lead the failover of a primary in an epoch.
+//! Leader election for a failover.
 //!
-//! Whoever wants to lead asks all others for their votes, in a new epoch. Each votes once in an epoch, for whoever asks
-//! first, and writes that down before it answers. Whoever has the votes of a majority of all sentinels, and no fewer than
-//! the quorum, leads. Two majorities have a member in common, who voted for one of them only.
+//! A candidate requests votes from all other sentinels in a new epoch. Each sentinel votes once per
+//! epoch, for the first requester, and persists the vote before replying. The leader needs a
+//! majority of all sentinels and at least the quorum. Any two majorities overlap, so an epoch has
+//! at most one leader.
 
 use std::collections::BTreeMap;
 
@@ -96,7 +97,7 @@ pub(crate) fn vote(
         primary.leader_epoch = epoch;
         core.persist();
         core.event(Level::Warning, "+vote-for-leader", format!("{candidate} {epoch}"), None);
-        // Whoever was voted for gets time to do it.
+        // Give the chosen candidate time to run the failover.
         if candidate != core.globals.myid {
             primary.failover.started_at = Some(core.now + core.desync());
         }
@@ -108,7 +109,7 @@ pub(crate) fn vote(
     (primary.leader.clone(), primary.leader_epoch)
 }
 
-/// Who leads in an epoch, as far as is known; this sentinel votes for whoever is ahead, else for itself.
+/// The leader of an epoch, if known. This sentinel votes for the front-runner, or else for itself.
 pub(crate) fn leader(core: &mut Core, primary: &mut Primary, epoch: u64) -> Option<String> {
     let voters = primary.sentinels.len() + 1;
     let mut votes: BTreeMap<String, usize> = BTreeMap::new();

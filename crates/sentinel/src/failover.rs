@@ -40,7 +40,7 @@ pub(crate) fn run(core: &mut Core, primary: &mut Primary) {
             Step::WaitPromotion => wait_promotion(core, primary),
             Step::Reconfigure => reconfigure(core, primary),
         }
-        // What needs no answer needs no time: nobody takes writes meanwhile.
+        // Run the next step immediately, because writes are unavailable meanwhile.
         if primary.failover.step == before {
             break;
         }
@@ -73,12 +73,12 @@ fn may_start(core: &mut Core, primary: &mut Primary) -> bool {
     false
 }
 
-/// How much later than its predecessor a sentinel begins a failover by itself: time enough to ask for votes.
+/// Delay per rank before a sentinel starts a failover: enough for its predecessor to request votes.
 const PLACE: Millis = 120;
 
-/// How many sentinels that answer come before this one, by run id. All that take a primary for down at the same moment would
-/// else vote for themselves, and the next attempt is twice `failover-timeout` away. Who comes first waits for nobody, and the
-/// others only until it has asked for their votes.
+/// This sentinel's rank by run ID among the responsive ones. Staggering by rank avoids a split
+/// vote, which would delay the retry by twice `failover-timeout`. The first starts immediately, and
+/// the others wait only for its vote request.
 fn place(core: &Core, primary: &Primary) -> Millis {
     let before = |run_id: &str| run_id < core.globals.myid.as_str();
     let peers = primary.sentinels.iter();
@@ -121,13 +121,13 @@ fn tell_of(core: &mut Core, primary: &Primary, name: &str, key: &str) {
     core.event(Level::Notice, name, text, None);
 }
 
-/// Gives the failover up.
+/// Aborts the failover.
 fn abort(core: &mut Core, primary: &mut Primary, name: &str) {
     warn(core, primary, name);
     give_up(core, primary);
 }
 
-/// Back to where nothing was under way.
+/// Resets the failover state to idle.
 pub(crate) fn give_up(core: &mut Core, primary: &mut Primary) {
     if let Some(key) = primary.failover.promoted.take()
         && let Some(replica) = primary.replicas.get_mut(&key)
@@ -173,8 +173,8 @@ fn select(core: &mut Core, primary: &mut Primary) {
     go(core, primary, Step::SendPromotion);
 }
 
-/// Asks all replicas how far they are: what they said while the primary was alive may be seconds old, and the one that was
-/// ahead then need not be the one that has the last write.
+/// Refreshes all replicas' offsets. Those from before the primary failed may be seconds old and
+/// rank the replicas wrongly.
 fn ask_replicas(core: &mut Core, primary: &mut Primary) {
     if core.has(Mutation::StaleOffsets) {
         return;
@@ -187,8 +187,8 @@ fn ask_replicas(core: &mut Core, primary: &mut Primary) {
     }
 }
 
-/// Whether a replica that answers has not said yet how far it is without the primary. None is waited for longer than a ping
-/// period.
+/// Whether a responsive replica has yet to report its offset since the primary failed. Waits at
+/// most one ping period.
 fn awaits_offsets(core: &Core, primary: &Primary) -> bool {
     let Some(since) = primary.node.sdown_since else { return false };
     primary.failover.cause == Cause::Down
@@ -202,8 +202,8 @@ fn awaits_offsets(core: &Core, primary: &Primary) -> bool {
 /// The replica to be promoted: of those in working order with fresh data, the one with the lowest priority number, then
 /// the greatest offset, then the smallest run id.
 ///
-/// Before all others comes one that says that it is a primary and has no less than any of them: another leader has
-/// promoted it and could not tell anyone any more. To promote a second one would lose what clients may have written there.
+/// A replica that already reports the primary role and has the most data comes first: another
+/// leader promoted it but failed to announce that. Promoting a second one would lose its writes.
 pub(crate) fn best_replica(core: &Core, primary: &Primary) -> Option<String> {
     let all = || primary.replicas.values().filter(|one| is_candidate(core, primary, one));
     let most = all().map(|replica| replica.offset).max().unwrap_or(0);
@@ -249,7 +249,8 @@ fn is_candidate(core: &Core, primary: &Primary, replica: &Replica) -> bool {
         && replica.link_down_ms <= link_down_max
 }
 
-/// Tells a server whom to follow: nobody, or an address. Its clients are cut off, so that they ask anew who the primary is.
+/// Sends REPLICAOF with an address or NO ONE. Also disconnects the server's clients, so that they
+/// rediscover the primary.
 fn replicaof(core: &mut Core, options: &Options, link: LinkId, to: Option<&Addr>) -> bool {
     if !core.is_open(link) {
         return false;
@@ -270,7 +271,7 @@ fn replicaof(core: &mut Core, options: &Options, link: LinkId, to: Option<&Addr>
     requests.iter().all(|request| core.send(link, Purpose::Other, request))
 }
 
-/// The same for a replica of a primary.
+/// Sends REPLICAOF to one of a primary's replicas.
 pub(crate) fn point_at(core: &mut Core, primary: &Primary, key: &str, to: Option<&Addr>) -> bool {
     match primary.replicas.get(key) {
         Some(replica) => replicaof(core, &primary.options, replica.node.link, to),
@@ -312,7 +313,7 @@ fn coordinate(core: &mut Core, primary: &Primary, key: &str) -> bool {
     core.send(primary.node.link, Purpose::Coordinate(primary.name.clone()), &args)
 }
 
-/// The primary does not hand over.
+/// Handles the primary's rejection of FAILOVER.
 pub(crate) fn refused(core: &mut Core, primary: &mut Primary, why: &str) {
     if primary.failover.cause != Cause::Coordinated || primary.failover.step != Step::WaitPromotion
     {
@@ -322,7 +323,7 @@ pub(crate) fn refused(core: &mut Core, primary: &mut Primary, why: &str) {
     abort(core, primary, "-failover-abort-slave-timeout");
 }
 
-/// How often the promoted replica is asked whether it is a primary: clients wait for it.
+/// Polling interval for the promoted replica's role. Short, because clients are waiting.
 const PROMOTED_PERIOD: Millis = 100;
 
 fn wait_promotion(core: &mut Core, primary: &mut Primary) {
@@ -350,7 +351,7 @@ pub(crate) fn promoted(core: &mut Core, primary: &mut Primary, key: &str) {
     primary.config_epoch = primary.failover.epoch;
     go(core, primary, Step::Reconfigure);
     if primary.failover.cause == Cause::Coordinated {
-        // FAILOVER has changed their roles; their files are to say so, and their clients to ask anew.
+        // FAILOVER swapped the roles. Persist them and disconnect clients.
         let command = |name: &str| server_command(&primary.options, name);
         let replica = primary.replicas.get(key).map_or(0, |replica| replica.node.link);
         for link in [replica, primary.node.link] {
@@ -372,7 +373,7 @@ pub(crate) fn promoted(core: &mut Core, primary: &mut Primary, key: &str) {
     say_hello_soon(core, primary);
 }
 
-/// Everyone is told with the next look.
+/// Schedules hello messages to all instances for the next tick.
 fn say_hello_soon(core: &Core, primary: &mut Primary) {
     let at = core.now - core.timing.publish_period - 1;
     let nodes = std::iter::once(&mut primary.node)

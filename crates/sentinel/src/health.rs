@@ -1,4 +1,5 @@
-//! Who is down: subjectively, objectively; and tilt mode, in which this sentinel trusts its own view of time no more.
+//! Failure detection (SDOWN and ODOWN), and TILT mode, in which the sentinel distrusts its own
+//! clock.
 
 use ochre_base::clock::{Millis, Now};
 
@@ -70,7 +71,7 @@ enum Who {
     Sentinel(String),
 }
 
-/// Whether nobody answered for too long.
+/// Whether a link has had no valid reply for longer than `down_after`.
 fn is_silent(core: &Core, id: LinkId, down_after: Millis) -> bool {
     let Some(link) = core.links.get(&id) else { return false };
     let elapsed = match link.unanswered_since {
@@ -82,7 +83,7 @@ fn is_silent(core: &Core, id: LinkId, down_after: Millis) -> bool {
     elapsed > after
 }
 
-/// Notes whether a node is down; true when that is news.
+/// Updates a node's SDOWN state. Returns true if it changed.
 fn turn(core: &Core, node: &mut Node, down: bool) -> bool {
     if node.is_down() == down {
         return false;

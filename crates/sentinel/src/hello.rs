@@ -18,7 +18,7 @@ use crate::output::Level;
 use crate::primary::Primary;
 use crate::scripts;
 
-/// What this sentinel says of a primary.
+/// The content of this sentinel's hello message for a primary.
 pub(crate) struct Text<'a> {
     pub(crate) primary: &'a str,
     pub(crate) addr: &'a Addr,
@@ -26,7 +26,7 @@ pub(crate) struct Text<'a> {
 }
 
 impl Text<'_> {
-    /// The message for whoever listens at the other end of a link.
+    /// Encodes the hello message for a link.
     pub(crate) fn encode(&self, core: &Core, link: LinkId) -> String {
         let globals = &core.globals;
         let local = || core.links.get(&link).map_or("", |link| link.local_ip.as_str());
@@ -102,7 +102,7 @@ pub(crate) fn receive(core: &mut Core, primaries: &mut BTreeMap<String, Primary>
     }
 }
 
-/// Takes note of the sentinel that speaks.
+/// Registers the sentinel that sent a hello message.
 fn meet(core: &mut Core, primary: &mut Primary, message: &Message<'_>) {
     let known = primary.sentinels.get(message.run_id).map(|peer| peer.node.addr.clone());
     let is_at = |addr: &Addr| {
@@ -141,8 +141,8 @@ fn meet(core: &mut Core, primary: &mut Primary, message: &Message<'_>) {
     core.persist_soon();
 }
 
-/// Another sentinel is where one was known to be: that one cannot be there. It stays known, since it counts for the
-/// majority, without an address.
+/// Invalidates a known sentinel's address after another one claims it. The sentinel stays listed,
+/// because it counts towards the majority.
 fn displace(core: &mut Core, primary: &mut Primary, addr: &Addr) {
     let there = primary.sentinels.iter().find(|(_, peer)| peer.node.addr.is_same(addr));
     let Some(run_id) = there.map(|(run_id, _)| run_id.clone()) else { return };
@@ -165,7 +165,7 @@ fn follow(core: &mut Core, primary: &mut Primary, message: &Message<'_>) {
     }
     primary.config_epoch = message.config_epoch;
     if addr.is_same(&primary.node.addr) {
-        // A newer configuration says that the primary is where it was: whatever this sentinel has promoted is not.
+        // A newer configuration keeps the old primary, which overrides this sentinel's promotion.
         let is_overtaken =
             primary.is_failing_over() && primary.failover.epoch <= message.config_epoch;
         match is_overtaken {
@@ -181,9 +181,9 @@ fn follow(core: &mut Core, primary: &mut Primary, message: &Message<'_>) {
     core.move_primary(primary, addr);
 }
 
-/// Two configurations of one epoch: nobody votes on a failover that an operator forces, so that its epoch can be that of
-/// another failover. Else both would stay for ever. The sentinel with the smaller run id moves its own to a new epoch,
-/// which all others then follow; one that fails over will have a new epoch anyway.
+/// Resolves two configurations with the same epoch, which would otherwise both persist. A forced
+/// failover has no election, so its epoch can collide. The sentinel with the smaller run ID moves
+/// to a new epoch and the others follow; one that is failing over gets a new epoch anyway.
 fn settle(core: &mut Core, primary: &mut Primary, message: &Message<'_>) {
     let known = &primary.node.addr;
     let is_same_text = known.port == message.primary_port
@@ -208,7 +208,7 @@ fn settle(core: &mut Core, primary: &mut Primary, message: &Message<'_>) {
     core.event(Level::Warning, "+config-epoch-collision", format!("{text} #epoch {epoch}"), None);
 }
 
-/// Tells that a primary is elsewhere.
+/// Announces a primary's new address.
 pub(crate) fn announce_switch(core: &mut Core, primary: &Primary, to: &Addr) {
     let from = &primary.node.addr;
     let text = format!(

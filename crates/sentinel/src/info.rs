@@ -1,7 +1,8 @@
-//! What INFO tells: replicas of a primary, who follows whom, and when a server is not what it should be.
+//! INFO processing: discovers replicas, tracks roles, and corrects misconfigured servers.
 //!
-//! Corrections are slow on purpose: a replica that says it is a primary may have been promoted by another sentinel
-//! whose message is still on its way, so that several hello periods pass before it is led back.
+//! Corrections are slow on purpose: a replica that says it is a primary may have been promoted by
+//! another sentinel whose message is still on its way, so that several hello periods pass before it
+//! is demoted.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use crate::mutation::Mutation;
 use crate::output::Level;
 use crate::primary::{Node, Primary, Reconf, Role, Step};
 
-/// What was found in the text.
+/// The fields parsed from an INFO reply.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Facts<'a> {
     run_id: &'a str,
@@ -26,9 +27,9 @@ struct Facts<'a> {
     link_up: bool,
     link_down_s: i64,
     priority: Option<i64>,
-    /// How far a replica is.
+    /// A replica's replication offset.
     offset: Option<u64>,
-    /// How far its history goes, of whatever role.
+    /// The end offset of the replication log, in either role.
     end: Option<u64>,
     announced: Option<bool>,
 }
@@ -100,7 +101,7 @@ pub(crate) fn received(
     }
 }
 
-/// What is noted of every server. Gives whether its run id has changed, and whether its role has.
+/// Records the INFO fields common to all servers. Returns whether the run ID and the role changed.
 fn note(core: &Core, node: &mut Node, facts: &Facts<'_>, text: &str) -> (bool, bool) {
     text.clone_into(&mut node.info_text);
     node.info_at = Some(core.now);
@@ -196,7 +197,7 @@ fn of_replica(core: &mut Core, primary: &mut Primary, key: &str, facts: &Facts<'
     }
 }
 
-/// A replica says that it is a primary: it was promoted, or must be led back.
+/// Handles a replica that reports the primary role: it was promoted, or must be demoted.
 fn claims_primary(core: &mut Core, primary: &mut Primary, key: &str) {
     let is_promoted = primary.failover.promoted.as_deref() == Some(key);
     if is_promoted && primary.failover.step == Step::WaitPromotion {
@@ -239,7 +240,7 @@ fn check_followed(core: &mut Core, primary: &mut Primary, key: &str) {
     }
 }
 
-/// How far a replica is that was told to follow the promoted one.
+/// Tracks a replica's reconfiguration to the promoted primary.
 fn check_progress(core: &mut Core, primary: &mut Primary, key: &str) {
     let Some(to) = primary.failover.promoted.clone() else { return };
     let Some(promoted) = primary.replicas.get(&to).map(|replica| replica.node.addr.clone()) else {

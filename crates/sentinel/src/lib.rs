@@ -6,7 +6,7 @@
 //!
 //! - [`machine`]: the state as a whole and what goes in;
 //! - [`output`]: what comes out;
-//! - [`addr`](mod@addr): addresses, and whoever resolves names;
+//! - [`addr`](mod@addr): addresses and name resolution;
 //! - [`link`](mod@link): connections to others, and the requests under way on them;
 //! - [`primary`]: what is known of one primary, its replicas and the other sentinels;
 //! - `schedule`: what is sent when, and which links are made anew;

@@ -19,7 +19,7 @@ pub type LinkId = u64;
 /// Most requests under way for each user of a link.
 pub(crate) const PENDING_MAX: usize = 100;
 
-/// What a link is for.
+/// The purpose of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// Requests and replies.
@@ -28,18 +28,18 @@ pub enum Kind {
     Subscription,
 }
 
-/// How far a link is.
+/// The connection state of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// Not there; to be made.
+    /// Not connected.
     Closed,
-    /// Under way.
+    /// A connection attempt is in progress.
     Connecting,
     /// Usable.
     Open,
 }
 
-/// Whose server a link leads to.
+/// The instance at the other end of a link.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Target {
     /// The primary of this name.
@@ -50,7 +50,7 @@ pub(crate) enum Target {
     Sentinel(String, String),
 }
 
-/// What a request was for.
+/// The purpose of a pending request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Ping,
@@ -60,34 +60,34 @@ pub(crate) enum Purpose {
     Ask(String, String),
     /// FAILOVER of the named primary.
     Coordinate(String),
-    /// Its reply changes nothing.
+    /// A request whose reply is ignored.
     Other,
 }
 
-/// See the module's head.
+/// A connection to an instance, with its pending requests and liveness times.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) kind: Kind,
     pub(crate) target: Target,
     pub(crate) addr: Addr,
     pub(crate) state: State,
-    /// How many instances use it.
+    /// Number of instances that share the link.
     pub(crate) users: usize,
     pub(crate) pending: VecDeque<Purpose>,
-    /// Since when it is open, or being opened.
+    /// Time at which the link was opened or began connecting.
     pub(crate) opened_at: Millis,
-    /// When the last attempt to open it was made.
+    /// Time of the last connection attempt.
     pub(crate) tried_at: Option<Millis>,
-    /// When the first PING without an answer was sent, or the link was made.
+    /// Time of the oldest unanswered PING, or of the link's creation.
     pub(crate) unanswered_since: Option<Millis>,
     pub(crate) ping_at: Millis,
-    /// When the last answer to a PING came, whatever it said.
+    /// Time of the last PING reply of any kind.
     pub(crate) pong_at: Millis,
-    /// When the last answer came that a server in working order gives.
+    /// Time of the last reply that showed a healthy server.
     pub(crate) avail_at: Millis,
-    /// When anything came on a subscription.
+    /// Time of the last input on a subscription link.
     pub(crate) activity_at: Millis,
-    /// The address of this end of it.
+    /// The link's local IP address.
     pub(crate) local_ip: String,
 }
 
@@ -120,7 +120,7 @@ impl Link {
         self.pending.len() < PENDING_MAX * self.users.max(1)
     }
 
-    /// It has gone, whatever was under way.
+    /// Marks the link as closed and drops its pending requests.
     pub(crate) fn lose(&mut self) {
         self.state = State::Closed;
         self.pending.clear();

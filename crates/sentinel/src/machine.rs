@@ -35,17 +35,17 @@ pub struct Timing {
     pub default_failover_timeout: Millis,
     /// Time between two looks after which tilt mode begins.
     pub tilt_trigger: Millis,
-    /// How long tilt mode lasts.
+    /// Duration of TILT mode.
     pub tilt_period: Millis,
-    /// How long a replica may take to follow a promoted one.
+    /// Timeout for a replica to follow the promoted primary.
     pub replica_reconf_timeout: Millis,
-    /// How often a link is made anew at most.
+    /// Minimum interval between forced reconnects of a link.
     pub min_link_reconnect_period: Millis,
-    /// How long a sentinel waits to be elected at most.
+    /// Maximum wait for winning an election.
     pub election_timeout: Millis,
-    /// How long a script may run.
+    /// Maximum run time of a script.
     pub script_max_runtime: Millis,
-    /// How long until a script is tried again, at first.
+    /// Initial retry delay of a script.
     pub script_retry_delay: Millis,
 }
 
@@ -69,7 +69,7 @@ impl Default for Timing {
     }
 }
 
-/// Where the process is to end by itself.
+/// The crash points of SENTINEL SIMULATE-FAILURE.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Simulated {
     /// After being elected.
@@ -95,7 +95,7 @@ pub(crate) struct Core {
     pub(crate) tilt_since: Option<Millis>,
     last_tick: Option<Now>,
     pub(crate) out: Vec<Output>,
-    /// Something is to be written at the next tick.
+    /// The state must be persisted at the next tick.
     has_news: bool,
     pub(crate) mutation: Option<Mutation>,
 }
@@ -105,7 +105,7 @@ impl Core {
         self.mutation == Some(mutation)
     }
 
-    /// Tells of something; warnings also run the script, when there is one.
+    /// Emits an event. Warnings also run the notification script, if any.
     pub(crate) fn event(
         &mut self,
         level: Level,
@@ -126,8 +126,9 @@ impl Core {
         self.out.push(Output::Persist);
     }
 
-    /// Has the state written at the next tick. For what other sentinels have told, and would tell again after a crash:
-    /// else anybody who may publish on a primary could make this sentinel do nothing but write.
+    /// Persists the state at the next tick. For information that other sentinels would repeat after
+    /// a crash. Writing immediately would let any publisher on a primary flood this sentinel with
+    /// disk writes.
     pub(crate) fn persist_soon(&mut self) {
         self.has_news = true;
     }
@@ -166,7 +167,7 @@ impl Core {
         id
     }
 
-    /// Somebody does not use a link any more.
+    /// Releases one user's reference to a link.
     pub(crate) fn release_link(&mut self, id: LinkId) {
         let Some(link) = self.links.get_mut(&id) else { return };
         link.users = link.users.saturating_sub(1);
@@ -348,7 +349,7 @@ impl Core {
         self.persist();
     }
 
-    /// A reset that nothing is told of: the switch has been.
+    /// Resets a primary without an event, because the switch was already announced.
     fn reset_quietly(&mut self, primary: &mut Primary) {
         let before = self.out.len();
         let leader = std::mem::take(&mut primary.leader);
@@ -386,7 +387,7 @@ impl Core {
         format!("{kind} {id} {host} {} @ {} {at} {to}", addr.port, primary.name)
     }
 
-    /// How an address is shown to others.
+    /// The announced form of an address.
     pub(crate) fn shown<'a>(&self, addr: &'a Addr) -> &'a str {
         addr.shown(self.globals.announce_hostnames)
     }
@@ -459,7 +460,7 @@ impl Sentinel {
         self.core.mutation = mutation;
     }
 
-    /// What is to be done since the last time, in order.
+    /// Takes the pending outputs, in order.
     pub fn outputs(&mut self) -> Vec<Output> {
         std::mem::take(&mut self.core.out)
     }
@@ -469,12 +470,12 @@ impl Sentinel {
         &mut self.core.timing
     }
 
-    /// What is not of one primary.
+    /// The sentinel's global settings.
     pub fn globals(&self) -> &Globals {
         &self.core.globals
     }
 
-    /// The same, to set what the process knows: its port, its password.
+    /// Mutable global settings, for setting the port and password.
     pub fn globals_mut(&mut self) -> &mut Globals {
         &mut self.core.globals
     }
@@ -494,12 +495,12 @@ impl Sentinel {
         &self.core.scripts
     }
 
-    /// Since when tilt mode lasts, in milliseconds; none when it does not.
+    /// Milliseconds spent in TILT mode; `None` outside it.
     pub fn tilt_ms(&self) -> Option<Millis> {
         self.core.tilt_since.map(|since| self.core.now - since)
     }
 
-    /// Takes the time over without acting on it: before a command.
+    /// Updates the clock before a command, without running timers.
     pub fn at(&mut self, now: Now) {
         self.core.now = millis(&now).max(self.core.now);
     }
@@ -565,8 +566,8 @@ impl Sentinel {
             if let Some(text) = published(value) {
                 hello::receive(core, &mut self.primaries, text);
             } else if value.error().is_some_and(|error| error.starts_with(b"NO")) {
-                // Whoever is not let in (NOAUTH, NOPERM) will never hear anything here. The next attempt may be, when
-                // the password is another one by then.
+                // A rejected subscription (NOAUTH, NOPERM) never receives anything. Reconnect, in
+                // case the password changes.
                 core.cut(id);
             }
             return;

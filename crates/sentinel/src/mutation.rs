@@ -15,7 +15,7 @@ pub enum Mutation {
     FollowOldConfig,
     /// Acts as leader without being elected.
     SkipElection,
-    /// Never leads a former primary that comes back to the new one.
+    /// Never demotes a former primary that returns.
     NeverDemote,
     /// Takes a server for down after a single late answer.
     HastyDown,

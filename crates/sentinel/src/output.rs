@@ -1,11 +1,11 @@
-//! What the state machine wants to be done, in the order in which it has to be done.
+//! The state machine's outputs, which must be executed in order.
 
 use crate::link::LinkId;
 
-/// How much an event matters.
+/// The severity of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// For whoever looks for an error; not published.
+    /// For debugging; not published.
     Debug,
     /// Rarely of interest.
     Verbose,
@@ -28,9 +28,9 @@ pub enum Output {
         /// TCP port.
         port: u16,
     },
-    /// Close a link; nothing is to be told of it any more.
+    /// Close a link, and report no further events for it.
     Close {
-        /// Its number.
+        /// The link's ID.
         link: LinkId,
     },
     /// Send an encoded request.
@@ -42,14 +42,14 @@ pub enum Output {
     },
     /// Log, and publish on the channel of the event's name unless it is of level debug.
     Event {
-        /// How much it matters.
+        /// The event's severity.
         level: Level,
         /// The event: `+sdown`.
         name: String,
-        /// What it says.
+        /// The event's message.
         text: String,
     },
-    /// Write the configuration and sync it before anything that stands behind this is done.
+    /// Write and fsync the configuration before executing any later output.
     Persist,
     /// Start a script, without waiting for it.
     Run {
@@ -60,7 +60,7 @@ pub enum Output {
     },
     /// Kill a script that runs too long.
     Kill {
-        /// Its number.
+        /// The script's job ID.
         job: u64,
     },
     /// End the process at once: a simulated failure (SENTINEL SIMULATE-FAILURE).

@@ -1,4 +1,5 @@
-//! What is known of one primary: itself, its replicas, the other sentinels that watch it, and the failover under way.
+//! The state of a monitored primary: the server, its replicas, the other sentinels and any
+//! failover.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +8,12 @@ use ochre_base::clock::Millis;
 use crate::addr::Addr;
 use crate::link::LinkId;
 
-/// What a server says that it is.
+/// The role that a server reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// It takes writes.
+    /// The server accepts writes.
     Primary,
-    /// It follows another.
+    /// The server replicates another.
     Replica,
 }
 
@@ -26,32 +27,32 @@ impl Role {
     }
 }
 
-/// What every instance has.
+/// State common to primaries, replicas and sentinels.
 #[derive(Debug, Clone)]
 pub struct Node {
-    /// Where it is.
+    /// The instance's address.
     pub addr: Addr,
-    /// Its run id; empty when it is not known.
+    /// The run ID; empty if unknown.
     pub run_id: String,
     /// The link that commands go by.
     pub link: LinkId,
     /// The link that hello messages come by; not of sentinels.
     pub subscription: Option<LinkId>,
-    /// Since when it is subjectively down.
+    /// Start of the current SDOWN state.
     pub sdown_since: Option<Millis>,
-    /// When it last went down, also when it is up again.
+    /// Start of the most recent SDOWN, even if it has ended.
     pub went_down_at: Option<Millis>,
-    /// When the last hello was sent to it.
+    /// Time of the last hello sent to the instance.
     pub hello_sent_at: Millis,
-    /// Its last INFO, for INFO-CACHE.
+    /// The last INFO reply, for INFO-CACHE.
     pub info_text: String,
-    /// When that came; none before the first.
+    /// Time of the last INFO reply.
     pub info_at: Option<Millis>,
-    /// When INFO was last asked for.
+    /// Time of the last INFO request.
     pub info_sent_at: Option<Millis>,
-    /// What it said that it is.
+    /// The reported role.
     pub role: Role,
-    /// Since when it says so.
+    /// Time at which the reported role last changed.
     pub role_at: Millis,
 }
 
@@ -79,23 +80,23 @@ impl Node {
     }
 }
 
-/// How far a replica is in following a primary that was promoted.
+/// A replica's progress in switching to the promoted primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reconf {
     /// Nothing was sent.
     None,
     /// REPLICAOF was sent.
     Sent,
-    /// It follows the new primary, and is not in step.
+    /// The replica follows the new primary but is not in sync yet.
     InProgress,
-    /// It is in step, or was given up.
+    /// The replica is in sync, or the sentinel stopped waiting.
     Done,
 }
 
 /// A replica.
 #[derive(Debug, Clone)]
 pub struct Replica {
-    /// What every instance has.
+    /// The common instance state.
     pub node: Node,
     /// `slave_priority`
     pub priority: i64,
@@ -103,19 +104,19 @@ pub struct Replica {
     pub offset: u64,
     /// `replica_announced`
     pub announced: bool,
-    /// Which primary it says it follows.
+    /// The primary that the replica reports.
     pub follows: (String, u16),
-    /// Since when it says that.
+    /// Time at which `follows` last changed.
     pub follows_at: Millis,
     /// Whether its link to its primary is up.
     pub link_up: bool,
-    /// How long that link is down, in milliseconds.
+    /// Downtime of the replication link, in milliseconds.
     pub link_down_ms: Millis,
-    /// It was chosen to be promoted.
+    /// The replica was selected for promotion.
     pub promoted: bool,
-    /// How far it is.
+    /// The reconfiguration progress.
     pub reconf: Reconf,
-    /// When REPLICAOF was sent.
+    /// Time at which REPLICAOF was sent.
     pub reconf_at: Millis,
 }
 
@@ -140,19 +141,19 @@ impl Replica {
 /// Another sentinel, with what it thinks of this primary.
 #[derive(Debug, Clone)]
 pub struct Peer {
-    /// What every instance has.
+    /// The common instance state.
     pub node: Node,
-    /// When its last hello came.
+    /// Time of the sentinel's last hello.
     pub hello_at: Millis,
-    /// It said that the primary is down.
+    /// The sentinel reported the primary as down.
     pub says_down: bool,
-    /// When it last answered to being asked.
+    /// Time of the last reply to the down query.
     pub answered_at: Millis,
-    /// When it was last asked.
+    /// Time of the last down query.
     pub asked_at: Option<Millis>,
-    /// Whom it voted for.
+    /// Run ID of the candidate that the sentinel voted for.
     pub leader: String,
-    /// In which epoch.
+    /// The epoch of the vote.
     pub leader_epoch: u64,
 }
 
@@ -165,11 +166,11 @@ pub enum Step {
     WaitStart,
     /// Choosing a replica.
     SelectReplica,
-    /// Telling it to follow nobody.
+    /// Sending REPLICAOF NO ONE to the selected replica.
     SendPromotion,
-    /// Waiting until it says that it is a primary.
+    /// Waiting for the selected replica to report the primary role.
     WaitPromotion,
-    /// Leading the others to it.
+    /// Pointing the other replicas at the new primary.
     Reconfigure,
     /// Taking over the new configuration.
     UpdateConfig,
@@ -190,7 +191,7 @@ impl Step {
     }
 }
 
-/// Who asked for a failover.
+/// The trigger of a failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
     /// The primary is down.
@@ -204,15 +205,15 @@ pub enum Cause {
 /// The failover under way, or the last one.
 #[derive(Debug, Clone)]
 pub struct Failover {
-    /// How far it is.
+    /// The current step.
     pub step: Step,
-    /// When it came to that step.
+    /// Start time of the current step.
     pub step_at: Millis,
-    /// Its epoch.
+    /// The failover's epoch.
     pub epoch: u64,
-    /// When the last one was begun, here or by the sentinel that was voted for; none if there was none.
+    /// Start of the last attempt, by this sentinel or the one it voted for.
     pub started_at: Option<Millis>,
-    /// Who asked for it.
+    /// The failover's trigger.
     pub cause: Cause,
     /// The key of the replica that is promoted.
     pub promoted: Option<String>,
@@ -220,7 +221,7 @@ pub struct Failover {
     pub delay_logged: Option<Millis>,
 }
 
-/// What an operator sets for one primary.
+/// The configuration of one monitored primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
     /// Sentinels that must agree that it is down.
@@ -245,30 +246,30 @@ pub struct Options {
     pub reboot_down_after: Millis,
 }
 
-/// See the module's head.
+/// A monitored primary with its replicas, sentinels and failover state.
 #[derive(Debug, Clone)]
 pub struct Primary {
-    /// Its name.
+    /// The primary's configured name.
     pub name: String,
-    /// What every instance has.
+    /// The common instance state.
     pub node: Node,
-    /// What an operator sets.
+    /// The primary's configuration.
     pub options: Options,
-    /// The epoch of the configuration that says where it is.
+    /// The config epoch of the primary's address.
     pub config_epoch: u64,
-    /// Since when it is objectively down.
+    /// Start of the current ODOWN state.
     pub odown_since: Option<Millis>,
-    /// Replicas by where they are.
+    /// Replicas, keyed by address.
     pub replicas: BTreeMap<String, Replica>,
     /// Other sentinels by run id.
     pub sentinels: BTreeMap<String, Peer>,
-    /// Whom this sentinel voted for.
+    /// Run ID of the candidate that this sentinel voted for.
     pub leader: String,
-    /// In which epoch.
+    /// The epoch of the vote.
     pub leader_epoch: u64,
     /// The failover.
     pub failover: Failover,
-    /// It was started anew, since then, and has not answered as a server in working order.
+    /// Time of a detected restart, until the server replies as healthy.
     pub rebooted_at: Option<Millis>,
 }
 
@@ -278,7 +279,8 @@ impl Primary {
         self.failover.step != Step::None
     }
 
-    /// Where clients should go, and what hello messages announce: the promoted replica as soon as it is one.
+    /// The address announced to clients and sentinels: the promoted replica's, once it is a
+    /// primary.
     pub fn current_addr(&self) -> &Addr {
         let promoted = || self.replicas.get(self.failover.promoted.as_ref()?);
         match self.failover.step {

@@ -1,11 +1,11 @@
 //! The `sentinel` lines of a configuration file's text brought up to date.
 //!
-//! Comments and all other lines stay where they are. A line about a thing that had one takes its place; lines of things
-//! that are not there any more go; new ones come at the end.
+//! Comments and other lines keep their positions. Existing settings are updated in place, obsolete
+//! ones are removed, and new ones are appended.
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// What a line is about: the option, and the primary it is of.
+/// A line's identity: its option and primary name.
 fn subject(words: &[String]) -> (String, String) {
     let name = words.first().map(|word| word.to_ascii_lowercase()).unwrap_or_default();
     let name = if name == "known-slave" { "known-replica".to_owned() } else { name };

@@ -1,4 +1,4 @@
-//! What is sent when: links made anew, PING, INFO, hello messages.
+//! Periodic work: reconnects, PING, INFO and hello messages.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::machine::Core;
 use crate::output::{Level, Output};
 use crate::primary::{Node, Options, Primary};
 
-/// What a node is to its primary.
+/// A node's role relative to its primary.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Part {
     Primary,
@@ -85,7 +85,7 @@ impl Round<'_> {
     }
 }
 
-/// How a command is called at the servers of a primary.
+/// The name of a command on this kind of node, after `rename-command`.
 fn renamed(options: &Options, part: Part, name: &str) -> String {
     match part {
         Part::Sentinel => name.to_ascii_uppercase(),
@@ -93,7 +93,7 @@ fn renamed(options: &Options, part: Part, name: &str) -> String {
     }
 }
 
-/// How a command is called at the servers of a primary.
+/// The name of a command on a primary's servers, after `rename-command`.
 pub(crate) fn server_command(options: &Options, name: &str) -> String {
     options.renames.get(name).cloned().unwrap_or_else(|| name.to_ascii_uppercase())
 }
@@ -117,7 +117,7 @@ fn ping(core: &mut Core, id: LinkId, options: &Options) {
     }
 }
 
-/// A link that was answered by nobody for half the time after which its server counts as down is made anew.
+/// Reconnects a link that has been silent for half of `down_after`.
 fn check_link(core: &mut Core, id: LinkId, down_after: Millis) {
     let now = core.now;
     let reconnect = core.timing.min_link_reconnect_period;
@@ -132,7 +132,7 @@ fn check_link(core: &mut Core, id: LinkId, down_after: Millis) {
     }
 }
 
-/// Hello messages come all the time, at least those of this sentinel.
+/// Reconnects a silent subscription, which should at least receive this sentinel's own hellos.
 fn check_subscription(core: &mut Core, id: LinkId) {
     let now = core.now;
     let (reconnect, publish) = (core.timing.min_link_reconnect_period, core.timing.publish_period);
@@ -171,7 +171,7 @@ fn reopen(core: &mut Core, id: LinkId) {
     core.out.push(Output::Open { link: id, ip, port });
 }
 
-/// What goes over a new link first: who this is, and what it listens to.
+/// Sends the initial commands on a new link: identification and subscription.
 pub(crate) fn greet(core: &mut Core, primaries: &BTreeMap<String, Primary>, id: LinkId) {
     let now = core.now;
     let Some(link) = core.links.get_mut(&id) else { return };

@@ -16,36 +16,36 @@ const QUEUE_MAX: usize = 256;
 const RUNNING_MAX: usize = 16;
 const TRIES_MAX: u32 = 10;
 
-/// How a script ended.
+/// The exit status of a script.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ending {
     /// By itself, with this code.
     Exit(i32),
     /// By this signal.
     Signal(i32),
-    /// It could not be started.
+    /// The script could not be started.
     NotStarted,
 }
 
 /// One script, waiting or running.
 #[derive(Debug, Clone)]
 pub struct Job {
-    /// Its number.
+    /// The job ID.
     pub id: u64,
     /// Path and arguments.
     pub argv: Vec<String>,
     /// Times it was started.
     pub tries: u32,
-    /// Since when it runs.
+    /// Start time of the current run.
     pub running_since: Option<Millis>,
     /// The process that runs it; 0 for none.
     pub pid: u32,
-    /// Not before this time.
+    /// Earliest time of the next attempt.
     pub not_before: Millis,
     killed: bool,
 }
 
-/// See the module's head.
+/// The queue of pending and running scripts.
 #[derive(Debug, Default)]
 pub struct Scripts {
     queue: VecDeque<Job>,
@@ -58,7 +58,7 @@ impl Scripts {
         self.queue.iter()
     }
 
-    /// How many run.
+    /// Number of running scripts.
     pub fn running(&self) -> usize {
         self.queue.iter().filter(|job| job.running_since.is_some()).count()
     }

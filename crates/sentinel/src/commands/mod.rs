@@ -1,6 +1,7 @@
 //! The SENTINEL command, and what INFO, ROLE and PUBLISH say in a sentinel.
 //!
-//! The caller has checked that the subcommand exists and has as many arguments as it may. After a command the outputs are done before its reply is sent: an answer that tells of a vote stands behind the writing of it.
+//! The caller has checked the subcommand and its arity. Outputs are executed before the reply is
+//! sent, so a vote is persisted before it is announced.
 
 mod help;
 mod set;
@@ -91,7 +92,7 @@ impl Sentinel {
         }
     }
 
-    /// Whether this sentinel takes a primary for down; and its vote, if it is asked for.
+    /// Replies whether this sentinel considers a primary down, and votes if asked to.
     fn is_down(
         &mut self,
         host: &str,

@@ -1,4 +1,4 @@
-//! What operators change at run time: MONITOR, SET, CONFIG, DEBUG.
+//! Run-time configuration: SENTINEL MONITOR, SET, CONFIG and DEBUG.
 
 use ochre_base::clock::Millis;
 use ochre_base::glob::{Case, matches};
@@ -48,7 +48,8 @@ impl Sentinel {
             Err(Refusal::TooMany) => return reply.error("ERR Too many masters."),
         }
         if let Some(primary) = self.primaries.get_mut(name) {
-            // It may have been watched before, under this name, and a vote given in this epoch: none is given twice.
+            // This sentinel may have voted in this epoch when it monitored the same name earlier.
+            // Never vote twice.
             primary.leader_epoch = self.core.current_epoch;
         }
         self.core.persist();
@@ -192,7 +193,7 @@ impl Sentinel {
         Ok(())
     }
 
-    /// Links are made anew, to log in anew.
+    /// Reconnects the links so that they authenticate again.
     fn reconnect(&mut self, primary: &Primary) {
         let nodes = std::iter::once(&primary.node)
             .chain(primary.replicas.values().map(|replica| &replica.node));
@@ -367,7 +368,7 @@ mod tests {
     use ochre_base::clock::Now;
     use ochre_resp::Protocol;
 
-    /// What stands in the configuration file is read by lines.
+    /// The configuration file is line-based, so values may not contain line ends.
     #[test]
     fn values_with_line_ends_are_refused() {
         let globals = Globals::new("a".repeat(40), 26379);

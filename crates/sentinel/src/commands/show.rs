@@ -1,4 +1,4 @@
-//! What SENTINEL shows: instances field by field, scripts, cached INFO.
+//! SENTINEL's reports: instance fields, scripts and cached INFO.
 
 use ochre_base::clock::Millis;
 use ochre_resp::Reply;

@@ -90,7 +90,7 @@ fn a_vote_outlasts_remove_and_monitor() {
     assert_eq!(ask(&mut one, "4", "cccc"), "*3\r\n:0\r\n$4\r\ncccc\r\n:4\r\n");
 }
 
-/// Silence makes everyone down subjectively, and nobody objectively: the others have not agreed.
+/// Silence causes SDOWN for all instances but no ODOWN, because no other sentinel agrees.
 #[test]
 fn silence_is_down_for_one_only() {
     let mut one = sentinel();
@@ -143,7 +143,8 @@ fn the_best_replica() {
         }
         assert_eq!(best_replica(core, primary).as_deref(), best);
     }
-    // One that another leader has promoted comes first while the primary is down, unless somebody has more.
+    // One that another leader has promoted comes first while the primary is down, unless another
+    // replica has more data.
     primary.replicas.get_mut(y).unwrap().node.role = Role::Primary;
     for ((p1, o1), (p2, o2), is_down, best) in [
         ((100, 6), (100, 6), true, y),
@@ -161,7 +162,7 @@ fn the_best_replica() {
     }
 }
 
-/// What is not a hello message, or of nobody known, changes nothing; a newer configuration is followed.
+/// Malformed hello messages and unknown primaries are ignored; a newer configuration is adopted.
 #[test]
 fn hello_messages() {
     let mut one = sentinel();
@@ -199,8 +200,8 @@ fn hello(one: &mut Sentinel, run_id: &str, current: u64, primary: &str, config: 
     one.publish(crate::HELLO_CHANNEL.as_bytes(), text.as_bytes(), &mut reply);
 }
 
-/// Two configurations of one epoch, as forced failovers leave them: the smaller run id moves its own on, and a greatest
-/// epoch is no end of the world.
+/// After an epoch collision, the smaller run ID moves to a new epoch. The maximum epoch is handled
+/// safely.
 #[test]
 fn configurations_of_one_epoch_are_settled() {
     for (current, settled) in [(5, 6), (u64::MAX, u64::MAX)] {
@@ -221,8 +222,8 @@ fn configurations_of_one_epoch_are_settled() {
     }
 }
 
-/// Hello messages that anybody can publish do not make the sentinel write at each of them, which would keep it from
-/// its work and put it into tilt mode.
+/// A flood of hello messages causes one write. A write for each would stall the sentinel into TILT
+/// mode.
 #[test]
 fn a_flood_of_hello_messages_is_written_once() {
     let mut one = sentinel();
