@@ -15,20 +15,20 @@ use crate::commands::RowId;
 use crate::selector::{ON_DATABASE, Selector};
 use crate::user::User;
 
-/// A command that wants to run.
+/// A command to authorize.
 #[derive(Debug, Clone, Copy)]
 pub struct Request<'a> {
-    /// Its row's number.
+    /// The command's index in the command table.
     pub row: RowId,
-    /// Its row. Of a subcommand this is the subcommand's.
+    /// The spec of the command or subcommand.
     pub spec: &'a CommandSpec,
-    /// Its arguments, with its name.
+    /// The arguments, including the command name.
     pub args: &'a [&'a [u8]],
     /// The session's database.
     pub db: u32,
 }
 
-/// Why it may not: the kind, and the argument that decided. Later kinds are told rather than earlier.
+/// The reason for a denial, with the offending argument. Later variants take precedence in reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denied {
     /// The command itself.
@@ -42,7 +42,7 @@ pub enum Denied {
 }
 
 impl User {
-    /// Whether it may run a command.
+    /// Checks whether the user may run a command.
     pub fn check(&self, request: &Request<'_>) -> Result<(), Denied> {
         if self.is_unrestricted() {
             return Ok(());
@@ -67,7 +67,7 @@ impl User {
 }
 
 impl Selector {
-    /// Whether it allows all of a command.
+    /// Checks whether this selector permits a whole command.
     pub fn check(&self, request: &Request<'_>) -> Result<(), Denied> {
         let Request { row, spec, args, .. } = *request;
         if !spec.flags.contains(Flags::NO_AUTH)
@@ -92,7 +92,7 @@ impl Selector {
         let mut refused = None;
         let is_sort = matches!(request.spec.name, "sort" | "sort_ro");
         each_key(request.spec, request.args, |at, flags| {
-            // What SORT's specifications do not find whole are patterns, with a rule of their own.
+            // SORT's incomplete key specs match patterns, which have their own rule.
             let is_pattern = is_sort && flags.contains(KeyFlags::INCOMPLETE);
             let is_key = !is_pattern && !flags.contains(KeyFlags::NOT_KEY);
             if is_key && refused.is_none() && !self.allows_key(request.args[at], flags) {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// See the module's head.
+/// An invalid ACL rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RuleError {
     /// No rule reads like this.

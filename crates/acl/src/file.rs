@@ -18,7 +18,7 @@ use crate::user::{Context, User, merged};
 
 const DEFAULT: &[u8] = b"default";
 
-/// See the module's head.
+/// All ACL users, by name.
 #[derive(Debug, Clone)]
 pub struct Users {
     by_name: BTreeMap<Box<[u8]>, Arc<User>>,
@@ -30,7 +30,7 @@ pub struct Users {
 pub struct LineError {
     /// Number of the line among those given, from 0.
     pub at: usize,
-    /// What is wrong.
+    /// The error message.
     pub message: String,
 }
 
@@ -60,7 +60,7 @@ impl Users {
 
     /// The user `default`.
     pub fn default_user(&self, context: Context<'_>) -> Arc<User> {
-        // It cannot be removed; should it be missing all the same, nobody gets its rights.
+        // The default user cannot be removed. If it is missing anyway, grant nothing.
         self.find(DEFAULT).cloned().unwrap_or_else(|| Arc::new(User::new(0, DEFAULT, context)))
     }
 
@@ -89,8 +89,7 @@ impl Users {
         }
     }
 
-    /// Whether there is nothing that would not be there without lines of users, with this password
-    /// (or none) for the user `default`.
+    /// Whether the users equal the initial state, given this password (or none) for `default`.
     pub fn are_default(&self, password: &[u8], context: Context<'_>) -> bool {
         let mut plain = User::default_user(0, context);
         plain.set_password(password);

@@ -1,13 +1,13 @@
-//! The log of refused accesses (ACL LOG): newest first, like ones of the last minute counted together.
+//! The ACL LOG: denied accesses, newest first. Similar ones within a minute are merged.
 
 use std::collections::VecDeque;
 
 /// Refusals of the same kind within this time are one entry.
 const GROUPED_MS: i64 = 60_000;
-/// Entries that are looked at for a like one: the newest.
+/// Number of recent entries searched for one to merge with.
 const LOOKED_AT: usize = 10;
 
-/// What was refused.
+/// The kind of denied access.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
     /// A log-in.
@@ -41,15 +41,15 @@ impl Reason {
 /// One entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// How often it happened.
+    /// Number of occurrences.
     pub count: u64,
-    /// What was refused.
+    /// The kind of denied access.
     pub reason: Reason,
-    /// Where the command came from: `toplevel`, `multi`, `lua`.
+    /// The command's context: `toplevel`, `multi` or `lua`.
     pub context: &'static str,
     /// The command's name, the key, the channel.
     pub object: Vec<u8>,
-    /// Who it was refused to.
+    /// The denied user.
     pub username: Vec<u8>,
     /// The client, as CLIENT LIST shows it, the last time.
     pub client: String,
@@ -61,7 +61,7 @@ pub struct Entry {
     pub updated_ms: i64,
 }
 
-/// See the module's head.
+/// A bounded log of denied accesses.
 #[derive(Debug, Default)]
 pub struct Log {
     entries: VecDeque<Entry>,

@@ -46,7 +46,7 @@ impl fmt::Display for Digest {
     }
 }
 
-/// Digests are as good as passwords to whoever can try many: they do not belong into a log.
+/// Hides the digest, which could be brute-forced if it reached a log.
 impl fmt::Debug for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Digest(..)")

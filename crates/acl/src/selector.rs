@@ -23,13 +23,13 @@ use crate::user::Context;
 pub struct KeyPattern {
     /// The glob.
     pub glob: Box<[u8]>,
-    /// Their values may be read.
+    /// Matching keys may be read.
     pub read: bool,
-    /// They may be changed.
+    /// Matching keys may be written.
     pub write: bool,
 }
 
-/// See the module's head.
+/// A compiled set of permissions: commands, keys, channels and databases.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Selector {
     /// The last rule for all commands was `+@all`.
@@ -44,7 +44,7 @@ pub struct Selector {
     pub(crate) keys: Vec<KeyPattern>,
     pub(crate) all_channels: bool,
     pub(crate) channels: Vec<Box<[u8]>>,
-    /// None: all.
+    /// The allowed databases; `None` for all.
     pub(crate) databases: Option<Vec<u32>>,
 }
 
@@ -223,7 +223,7 @@ impl Selector {
         Ok(())
     }
 
-    /// What follows `%`: `R~glob`, `W~glob`, `RW~glob`.
+    /// Parses the text after `%`: `R~glob`, `W~glob`, `RW~glob`.
     fn add_key_permission(&mut self, rest: &[u8]) -> Result<(), RuleError> {
         let end = rest.iter().position(|byte| *byte == b'~').unwrap_or(rest.len());
         let (mut read, mut write) = (false, false);

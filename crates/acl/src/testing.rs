@@ -6,7 +6,7 @@ use ochre_command::{Ctx, Result};
 use crate::commands::{Commands, RowId};
 use crate::user::Context;
 
-/// See the module's head.
+/// A small command table for tests.
 pub(crate) struct Table {
     rows: Vec<(CommandSpec, &'static str, Vec<RowId>)>,
 }

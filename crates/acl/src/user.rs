@@ -10,7 +10,7 @@ use crate::error::RuleError;
 use crate::password::Digest;
 use crate::selector::Selector;
 
-/// What rules are read against.
+/// The context for parsing rules.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
     /// The command table.
@@ -28,17 +28,16 @@ impl std::fmt::Debug for Context<'_> {
     }
 }
 
-/// See the module's head.
+/// An ACL user: name, passwords and selectors.
 #[derive(Debug, Clone)]
 pub struct User {
     /// Tells a user from a later one of the same name.
     pub id: u64,
-    /// Its name.
+    /// The user's name.
     pub name: Box<[u8]>,
     enabled: bool,
     no_password: bool,
-    /// What was said of payloads: checked (true), trusted, or nothing. It is shown and nothing else:
-    /// payloads are always checked.
+    /// The sanitize-payload flag, if set. It is only displayed: payloads are always validated.
     sanitize: Option<bool>,
     passwords: Vec<Digest>,
     root: Selector,
@@ -105,12 +104,12 @@ impl User {
         self.enabled & (self.no_password | known)
     }
 
-    /// Its first selector.
+    /// The root selector.
     pub fn root(&self) -> &Selector {
         &self.root
     }
 
-    /// The others.
+    /// The additional selectors.
     pub fn selectors(&self) -> &[Selector] {
         &self.selectors
     }
