@@ -1,5 +1,5 @@
-//! Where backups go: a folder (`file:///dir`) or a bucket (`s3://`, `az://`, `gs://`), by its URL. Buckets need
-//! the feature `object-stores`.
+//! Backup destinations: a folder (`file:///dir`) or a bucket (`s3://`, `az://`, `gs://`), by its
+//! URL. Buckets need the feature `object-stores`.
 //!
 //! Credentials, endpoints and the like come from the environment, under the names that the `object_store`
 //! crate documents (AWS_ACCESS_KEY_ID, AWS_ENDPOINT, AWS_ALLOW_HTTP and so on).
@@ -42,26 +42,26 @@ pub const PARTS_MAX: u64 = 9000;
 const STEP: Duration = Duration::from_millis(100);
 /// Longest time for cleaning up.
 const CLEAN_UP: Duration = Duration::from_secs(2);
-/// Letters of an error's text: a store may answer with pages.
+/// Maximum length of an error text, because a store may return whole pages.
 const TEXT_MAX: usize = 400;
 
-/// What goes wrong with a destination.
+/// An error from a backup destination.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The URL names no destination.
     #[error("'{url}' is no destination for backups: {why}")]
     Url {
-        /// What was given.
+        /// The URL as given.
         url: String,
-        /// What is wrong with it.
+        /// The reason it is invalid.
         why: String,
     },
     /// A request failed.
     #[error("{doing}: {why}")]
     Store {
-        /// What was being done, to which object.
+        /// The operation and its object.
         doing: String,
-        /// What the store says.
+        /// The store's error message.
         why: String,
         /// There is no such object.
         missing: bool,
@@ -69,12 +69,12 @@ pub enum Error {
     /// A local file cannot be read or written.
     #[error("{0}")]
     File(#[from] io::Error),
-    /// The process is to end.
+    /// Interrupted by shutdown.
     #[error("stopped")]
     Stopped,
 }
 
-/// The runtime of the thread that talks to a store: see the crate's head.
+/// A single-threaded async runtime that runs only while its owner waits for a request.
 #[derive(Debug)]
 pub struct Async {
     runtime: tokio::runtime::Runtime,
@@ -93,16 +93,16 @@ impl Async {
         Ok(Self { runtime })
     }
 
-    /// Ends it; what does not end within two seconds is left behind.
+    /// Shuts the runtime down, abandoning tasks after two seconds.
     pub fn end(self) {
         self.runtime.shutdown_timeout(CLEAN_UP);
     }
 }
 
-/// Says whether the process is to end.
+/// A callback that reports whether the server is shutting down.
 pub type Stop<'a> = &'a (dyn Fn() -> bool + Sync);
 
-/// See the module's head.
+/// A directory or bucket that holds backups.
 pub struct Destination<'a> {
     runtime: &'a Async,
     stop: Stop<'a>,
@@ -121,19 +121,19 @@ impl std::fmt::Debug for Destination<'_> {
 /// A backup that is there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// Its name.
+    /// The backup's name.
     pub name: String,
-    /// When it was taken, in Unix seconds.
+    /// The backup's time, in Unix seconds.
     pub at_s: i64,
     location: Path,
 }
 
-/// What was sent.
+/// Size and checksum of an upload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sent {
-    /// Bytes.
+    /// Size in bytes.
     pub bytes: u64,
-    /// CRC-64 of them.
+    /// CRC-64 of the content.
     pub sum: u64,
 }
 
@@ -333,7 +333,7 @@ pub struct Object<'a> {
 }
 
 impl Object<'_> {
-    /// How many bytes it has.
+    /// The object's size in bytes.
     pub fn size(&self) -> u64 {
         self.bytes
     }

@@ -1,4 +1,4 @@
-//! Whether what is read is a whole snapshot: checksum, structure, every value, and nothing behind it.
+//! Validates an RDB file: checksum, structure, every value, and no trailing data.
 //!
 //! Every value is decoded as a server that loads the file would decode it, one at a time: the memory is that
 //! of the largest value.
@@ -8,12 +8,12 @@ use std::io::{self, Read, Write};
 use ochre_rdb::checksum::Crc64;
 use ochre_rdb::{Item, LoadError, RdbReader, ReadOptions};
 
-/// What a good snapshot held.
+/// Summary of a valid RDB file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Inspected {
-    /// Keys.
+    /// Number of keys.
     pub keys: u64,
-    /// Bytes.
+    /// Size in bytes.
     pub bytes: u64,
     /// CRC-64 of all bytes.
     pub sum: u64,
@@ -52,7 +52,7 @@ pub struct Tee<R, W> {
 }
 
 impl<R: Read, W: Write> Tee<R, W> {
-    /// What is read of `read` goes to `write`.
+    /// Creates a reader that copies everything from `read` to `write`.
     pub fn new(read: R, write: W) -> Self {
         Self { read, write, sum: Crc64::default(), bytes: 0 }
     }

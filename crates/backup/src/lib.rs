@@ -1,4 +1,4 @@
-//! Scheduled backups: all of them that is not the server.
+//! The server-independent parts of scheduled backups.
 //!
 //! - [`name`]: what a backup is called, and when it was taken;
 //! - [`schedule`]: when one is due, and how long to wait after a failure;

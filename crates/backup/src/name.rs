@@ -15,7 +15,7 @@ use jiff::tz::TimeZone;
 const PREFIX: &str = "ochre-";
 const SUFFIX: &str = ".rdb";
 const STAMP: &str = "%Y%m%dT%H%M%SZ";
-/// Letters of the run id, and of the time.
+/// Length of the run ID prefix in a name.
 const RUN_LEN: usize = 8;
 const STAMP_LEN: usize = 16;
 
@@ -27,7 +27,7 @@ pub fn of(run_id: &str, at_s: i64) -> String {
     format!("{PREFIX}{run}-{}{SUFFIX}", at.strftime(STAMP))
 }
 
-/// When the backup of this name was taken, in Unix seconds; none when it is not the name of a backup.
+/// Parses the Unix time from a backup's name; `None` for other names.
 pub fn time_of(name: &str) -> Option<i64> {
     let rest = name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?;
     let (run, stamp) = rest.split_once('-')?;

@@ -1,8 +1,9 @@
-//! Which backups are no longer wanted: grandfather, father, son.
+//! Grandfather-father-son retention of backups.
 //!
-//! There are three classes: hours, days, and weeks that begin on Monday (UTC). A class wants the newest backup
-//! of each of its latest so many slots that have one. A backup is kept while any class wants it, and the newest
-//! one is kept always. Slots without a backup do not count, so nothing goes only because time passes.
+//! There are three classes: hours, days, and weeks that begin on Monday (UTC). Each class keeps the
+//! newest backup in each of its N most recent non-empty periods. A backup stays while any class
+//! keeps it, and the newest always stays. Empty periods do not count, so time alone never deletes a
+//! backup.
 //!
 //! O(n log n) in the backups.
 
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 
 use crate::schedule::Schedule;
 
-/// How many of each class are kept.
+/// The number of backups to keep per class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Keep {
     /// Hours.
@@ -21,7 +22,7 @@ pub struct Keep {
     pub weekly: u64,
 }
 
-/// The places of those backups, given by their times in Unix seconds in any order, that are no longer wanted.
+/// Indices of the backups to delete, given their Unix times in any order.
 pub fn surplus(times_s: &[i64], keep: Keep) -> Vec<usize> {
     let mut wanted = vec![false; times_s.len()];
     if let Some(newest) = (0..times_s.len()).max_by_key(|&at| (times_s[at], at)) {

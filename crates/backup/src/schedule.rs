@@ -1,4 +1,4 @@
-//! When a backup is due.
+//! Backup scheduling.
 //!
 //! Time is cut into slots of one length: hours, days, weeks that begin on Monday, or any number of seconds,
 //! counted from the epoch; all in UTC. A backup is due when the newest one lies in an earlier slot than now, or
@@ -16,7 +16,7 @@ const MONDAY_S: i64 = 3 * DAY_S;
 /// Longest wait after failures, in seconds.
 const RETRY_MAX_S: i64 = 300;
 
-/// How often a backup is taken.
+/// The interval between backups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Schedule {
     /// Length of a slot in seconds, at least 1.
@@ -33,7 +33,7 @@ impl Schedule {
     /// Once a week.
     pub const WEEKLY: Self = Self { period_s: WEEK_S, shift_s: MONDAY_S };
 
-    /// Once in so many seconds, at least 1.
+    /// A schedule with a period of `seconds`, at least 1.
     pub fn every(seconds: i64) -> Self {
         Self { period_s: seconds.max(1), shift_s: 0 }
     }
@@ -43,7 +43,7 @@ impl Schedule {
         at_s.saturating_add(self.shift_s).div_euclid(self.period_s)
     }
 
-    /// When the next backup is due, given the newest one: not later than `now_s` when it is due.
+    /// The due time of the next backup. At most `now_s` if one is already due.
     pub fn next(self, newest_s: Option<i64>, now_s: i64) -> i64 {
         match newest_s {
             Some(newest_s) if newest_s <= now_s.saturating_add(self.period_s) => {
@@ -60,7 +60,7 @@ impl Schedule {
     }
 }
 
-/// How long to wait after so many failures in a row, in seconds: 1, 2, 4 and so on, up to five minutes.
+/// Retry delay in seconds after consecutive failures: doubles from 1 up to five minutes.
 pub fn retry_after_s(failures: u32) -> i64 {
     (1 << failures.saturating_sub(1).min(16)).min(RETRY_MAX_S)
 }
