@@ -1,7 +1,7 @@
 //! The numbers of a running server: counters, command statistics, slow log, latency monitor.
 //!
-//! Each loop adds up its own [`stats::LoopStats`] behind a lock that nobody else takes but INFO and its
-//! kin; a reader merges them.
+//! Each event loop accumulates its own [`stats::LoopStats`] under a lock shared only with INFO and
+//! similar commands, which merge them.
 
 #![forbid(unsafe_code)]
 

@@ -11,11 +11,11 @@ const ARG_BYTES_MAX: usize = 128;
 pub struct Entry {
     /// Rises by one with each entry of its log.
     pub id: u64,
-    /// When it ran, in Unix seconds.
+    /// Execution time, in Unix seconds.
     pub unix_s: i64,
     /// Microseconds that it took, or bytes.
     pub value: u64,
-    /// Its arguments, shortened.
+    /// The command's arguments, truncated.
     pub args: Vec<Vec<u8>>,
     /// The client's address.
     pub addr: String,

@@ -1,4 +1,4 @@
-//! What a loop counts: calls and time by command, errors by code, traffic.
+//! Per-event-loop statistics: calls and time by command, errors by code, traffic.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +69,7 @@ const ERRORS_OVERFLOW: &str = "ERRORSTATS_OVERFLOW";
 /// Everything that a loop counts.
 #[derive(Debug, Clone, Default)]
 pub struct LoopStats {
-    /// By row number.
+    /// Statistics by command table index.
     pub commands: Vec<CommandStats>,
     /// Error replies by their code word.
     pub errors: BTreeMap<String, u64>,
@@ -83,7 +83,7 @@ pub struct LoopStats {
     pub rejected_connections: u64,
     /// TLS connections that ended before the handshake did.
     pub tls_handshake_failures: u64,
-    /// Bytes read and written.
+    /// Bytes read.
     pub net_in: u64,
     /// Bytes written.
     pub net_out: u64,
@@ -93,7 +93,7 @@ pub struct LoopStats {
     pub writes: u64,
     /// Commands that waited for a lock or a key which a slow command used.
     pub held_up_commands: u64,
-    /// How long they waited, in microseconds.
+    /// Total wait of held-up commands, in microseconds.
     pub held_up_us: u64,
     /// The longest of these waits.
     pub held_up_us_max: u64,
