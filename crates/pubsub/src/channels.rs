@@ -1,9 +1,9 @@
 //! The registry of channels, patterns and shard channels.
 //!
-//! Three maps from a name to its subscribers, behind one lock. Publishing delivers *under* the lock,
-//! so that all subscribers of a channel see its messages in one order; what delivering does is to put
-//! a message into a mailbox, which comes last in the order of locks. A channel that nobody listens to
-//! costs two loads.
+//! Three maps from a name to its subscribers, behind one lock. Publishing delivers *under* the
+//! lock, so that all subscribers of a channel see its messages in one order; what delivering does
+//! is to put a message into a mailbox, which comes last in the order of locks. A channel without
+//! subscribers costs two loads.
 //!
 //! Subscribers are sorted by their loop, so that one message goes to each loop, however many of its
 //! clients listen. Costs: subscribe and unsubscribe O(log N) with N subscribers of the name; publish
@@ -15,7 +15,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ochre_base::glob::{self, Case};
 
-/// What a name is.
+/// The kind of subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A channel of SUBSCRIBE.
@@ -29,21 +29,21 @@ pub enum Kind {
 /// A client that listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subscriber {
-    /// The loop that owns it.
+    /// The client's event loop.
     pub event_loop: u16,
-    /// Its id.
+    /// The client ID.
     pub client: u64,
 }
 
-/// All who listen to one name, by their loops.
+/// The subscribers of one name, ordered by event loop.
 pub type Subscribers = BTreeSet<Subscriber>;
 
 type Table = HashMap<Box<[u8]>, Subscribers>;
 
-/// See the module's head.
+/// The registry of channel, pattern and shard channel subscriptions.
 #[derive(Debug, Default)]
 pub struct Channels {
-    /// Names of each kind, for looks without the lock.
+    /// Name counts per kind, readable without the lock.
     counts: [AtomicUsize; 3],
     tables: Mutex<[Table; 3]>,
 }
@@ -105,7 +105,7 @@ impl Channels {
         receivers
     }
 
-    /// The same for a shard channel.
+    /// Calls `deliver` with a shard channel's subscribers and returns their number.
     pub fn publish_shard(&self, channel: &[u8], deliver: impl FnOnce(&Subscribers)) -> usize {
         if self.counts[Kind::Shard as usize].load(Ordering::Acquire) == 0 {
             return 0;
@@ -116,7 +116,7 @@ impl Channels {
         subscribers.len()
     }
 
-    /// How many names of a kind have subscribers.
+    /// Number of names of this kind that have subscribers.
     pub fn count(&self, kind: Kind) -> usize {
         self.counts[kind as usize].load(Ordering::Relaxed)
     }
@@ -128,7 +128,7 @@ impl Channels {
         }
     }
 
-    /// How many subscribers a name has.
+    /// Number of subscribers of a name.
     pub fn subscribers(&self, kind: Kind, name: &[u8]) -> usize {
         self.tables()[kind as usize].get(name).map_or(0, Subscribers::len)
     }

@@ -1,4 +1,4 @@
-//! Publish and subscribe: who listens to which channel.
+//! Pub/sub subscription registries.
 //!
 //! It knows names and subscribers, and nothing of sockets or encodings: the engine delivers.
 

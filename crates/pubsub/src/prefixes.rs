@@ -1,4 +1,4 @@
-//! Clients that cache by prefix (CLIENT TRACKING with BCAST): who wants to hear of which keys.
+//! The prefix table for broadcast tracking (CLIENT TRACKING with BCAST).
 //!
 //! A client is told of every change to a key that begins with one of its prefixes, read or not. Nothing
 //! is remembered of keys, so the table grows with the prefixes only. Looking up the prefixes of a key is
@@ -11,15 +11,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// A client that caches by prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// The loop that owns it.
+    /// The client's event loop.
     pub event_loop: u16,
-    /// It does not want to hear of its own changes.
+    /// NOLOOP: skip invalidations caused by the client's own writes.
     pub noloop: bool,
 }
 
 type Table = BTreeMap<Box<[u8]>, BTreeMap<u64, Target>>;
 
-/// See the module's head.
+/// Maps key prefixes to the clients that track them.
 #[derive(Debug, Default)]
 pub struct Prefixes {
     count: AtomicUsize,
@@ -50,13 +50,12 @@ impl Prefixes {
         self.count.store(table.len(), Ordering::Release);
     }
 
-    /// How many different prefixes there are.
+    /// Number of distinct prefixes.
     pub fn count(&self) -> usize {
         self.count.load(Ordering::Acquire)
     }
 
-    /// For each prefix that some of `keys` begin with: those keys, and the clients that want them but
-    /// are not to be spared as the `writer`.
+    /// Visits each matching prefix with its keys and clients, skipping `writer` if it has NOLOOP.
     pub fn each_match(
         &self,
         keys: &[Vec<u8>],
