@@ -1,4 +1,4 @@
-//! Why a rule is refused, in the peers' words.
+//! The reason a rule is refused, in Redis' words.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use std::fmt;
 pub enum RuleError {
     /// No rule reads like this.
     Syntax,
-    /// A command, subcommand or category that is not there.
+    /// A command, subcommand or category that is absent.
     Unknown,
     /// A first argument behind a subcommand.
     FirstArgOfSubcommand,
@@ -15,7 +15,7 @@ pub enum RuleError {
     KeyAfterAll,
     /// A channel pattern where all channels are allowed.
     ChannelAfterAll,
-    /// A password to remove that is not there.
+    /// A password to remove that is absent.
     NoSuchPassword,
     /// A digest that is not 64 digits.
     BadHash,

@@ -25,7 +25,7 @@ pub struct Users {
     next_id: u64,
 }
 
-/// Why a line of users in the configuration is refused.
+/// The reason a line of users in the configuration is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LineError {
     /// Number of the line among those given, from 0.
@@ -107,8 +107,8 @@ impl Users {
         self.lines(compat).iter().flat_map(|line| line.iter().chain(b"\n")).copied().collect()
     }
 
-    /// Reads a file of users; `path` is its name in messages. Users that `before` has, too, keep
-    /// their number.
+    /// Reads an ACL file; `path` is its name in messages. Users that `before` has, too, keep their
+    /// number.
     pub fn parse_file(
         text: &[u8],
         path: &str,

@@ -1,5 +1,5 @@
-//! Users and what each may do: rules as text, their compiled form, the check of one command, the file
-//! of users, the log of refusals. No locks, no sockets, no clock.
+//! Users and what each may do: rules as text, their compiled form, the check of one command, the
+//! ACL file, the log of refusals. No locks, no sockets, no clock.
 //!
 //! A user has one root [`Selector`] and any number of further ones; a command runs when at least one
 //! of them allows all of it: the command (a bit for each row of the command table, with first
@@ -7,7 +7,7 @@
 //! compiled when they are set, so that a check reads bits and matches patterns and nothing else. A
 //! user that may do everything says so in one flag.
 //!
-//! The command table is reached through [`Commands`], since rows of several crates stand in it.
+//! The command table is reached through [`Commands`], since rows of several crates are in it.
 //!
 //! Source: ACL SETUSER, ACL GETUSER and the ACL file of Redis 7.2 and Valkey 9.1.
 

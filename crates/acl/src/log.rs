@@ -69,7 +69,7 @@ pub struct Log {
 }
 
 impl Log {
-    /// Notes a refusal (`count` and `id` are set here), and keeps at most `max` entries.
+    /// Records a refusal (`count` and `id` are set here), and keeps at most `max` entries.
     pub fn note(&mut self, mut new: Entry, max: usize) {
         let like = |old: &Entry| {
             old.reason == new.reason
@@ -100,7 +100,7 @@ impl Log {
         self.entries.iter().take(most).cloned().collect()
     }
 
-    /// Forgets all.
+    /// Discards all.
     pub fn clear(&mut self) {
         self.entries.clear();
     }

@@ -16,7 +16,7 @@ impl Digest {
         Self(Sha256::digest(password).into())
     }
 
-    /// A digest from its 64 digits; upper case is refused, as the peers do.
+    /// A digest from its 64 digits; upper case is refused, as Redis and Valkey do.
     pub fn parse(text: &[u8]) -> Option<Self> {
         if text.len() != 64 {
             return None;

@@ -34,7 +34,7 @@ pub struct KeyPattern {
 pub struct Selector {
     /// The last rule for all commands was `+@all`.
     base_all: bool,
-    /// The rules behind it, as `+get`, `-@write`, `+config|get`, `+select|0`; names in lower case.
+    /// The rules after it, as `+get`, `-@write`, `+config|get`, `+select|0`; names in lower case.
     rules: Vec<Box<[u8]>>,
     /// One bit for each row.
     allowed: Vec<u64>,
@@ -165,7 +165,7 @@ impl Selector {
         self.first_args.remove(&row);
     }
 
-    /// Puts a rule behind the others, and takes out those that it covers.
+    /// Puts a rule after the others, and takes out those that it covers.
     fn note(&mut self, sign: u8, name: &[u8]) {
         self.rules.retain(|rule| {
             let covered = rule[1..].strip_prefix(name);
@@ -344,7 +344,7 @@ impl Selector {
     }
 }
 
-/// Whether a pattern or an argument holds what would end it in the file of users.
+/// Whether a pattern or an argument holds what would end it in the ACL file.
 fn has_blank(glob: &[u8]) -> bool {
     glob.iter().any(|byte| matches!(byte, b' ' | b'\t' | b'\n' | 0x0B | 0x0C | b'\r' | 0))
 }

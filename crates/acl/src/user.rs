@@ -188,7 +188,7 @@ impl User {
         Ok(())
     }
 
-    /// Its flags, as ACL GETUSER names them.
+    /// The user's flags, as ACL GETUSER names them.
     pub fn flags(&self, compat: Compat) -> Vec<&'static str> {
         let mut flags = vec![if self.enabled { "on" } else { "off" }];
         if self.no_password {
@@ -206,7 +206,7 @@ impl User {
         flags
     }
 
-    /// Name and rules as ACL LIST and the file of users show them, without the word `user`.
+    /// Name and rules as ACL LIST and the ACL file show them, without the word `user`.
     pub fn text(&self, compat: Compat) -> Vec<u8> {
         let mut parts: Vec<Vec<u8>> = vec![self.name.to_vec()];
         parts.extend(self.flags(compat).iter().map(|flag| flag.as_bytes().to_vec()));
@@ -217,7 +217,7 @@ impl User {
     }
 
     /// Whether every channel that `before` could use is one of this user's: by the patterns' texts,
-    /// as the peers compare them.
+    /// as Redis and Valkey compare them.
     pub fn keeps_channels_of(&self, before: &User) -> bool {
         let all = |user: &User| user.all_selectors().any(|selector| selector.all_channels);
         if all(self) {

@@ -1,5 +1,5 @@
-//! The append-only file as a format: which files make it up, and what lies in them. Nothing here opens a
-//! file.
+//! The append-only file as a format: which files make it up, and what is in them. Nothing here
+//! opens a file.
 //!
 //! - [`manifest`]: which files there are, in which order;
 //! - [`command`]: parses one command or annotation;

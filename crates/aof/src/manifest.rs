@@ -5,11 +5,12 @@
 //! file appendonly.aof.4.incr.aof seq 4 type i
 //! ```
 //!
-//! One line a file: its name (in double quotes and with escapes when it has blanks or what cannot be printed), its
-//! sequence number, and its type: `b` the base (at most one), `i` an increment (ascending numbers, applied in that
-//! order), `h` history, which a rewrite has replaced and which may be deleted. Other pairs of words may follow and
-//! are passed over. Lines that begin with `#` are comments. One comment has a meaning here ([`OUTDATED`]). A line has at most 1022 bytes; an empty line or a text
-//! without lines is no manifest, since either tells of a file that was damaged.
+//! One line a file: its name (in double quotes and with escapes when it has blanks or what cannot
+//! be printed), its sequence number, and its type: `b` the base (at most one), `i` an increment
+//! (ascending numbers, applied in that order), `h` history, which a rewrite has replaced and which
+//! may be deleted. Other pairs of words may follow and are skipped. Lines that begin with `#` are
+//! comments. One comment has a meaning here ([`OUTDATED`]). A line has at most 1022 bytes; an empty
+//! line or a text without lines is no manifest, since either tells of a file that was damaged.
 //!
 //! Source: the documentation of Redis 7's multi-part append-only file, and files of redis-server 7.0.15.
 
@@ -135,7 +136,7 @@ impl Manifest {
         self.base.as_ref().map_or(0, |base| base.seq).max(gone.unwrap_or(0))
     }
 
-    /// Adds the next increment of `stem`, and gives its name.
+    /// Adds the next increment of `stem`, and returns its name.
     pub fn add_increment(&mut self, stem: &str) -> String {
         let seq = self.last_increment() + 1;
         let name = format!("{stem}.{seq}.incr.aof");
@@ -157,7 +158,7 @@ impl Manifest {
         let (gone, kept) = self.increments.drain(..).partition(|entry| entry.seq < from);
         self.increments = kept;
         let gone: Vec<Entry> = gone;
-        // The newest in front, as the peers list them.
+        // The newest in front, as Redis and Valkey list them.
         let gone = gone.into_iter().rev().chain(old);
         let gone = gone.map(|entry| Entry { part: Part::History, ..entry });
         self.history.splice(..0, gone);
@@ -179,7 +180,7 @@ impl fmt::Display for Manifest {
     }
 }
 
-/// A name in double quotes, with the escapes of the peers' quoting rules, so that it stays on one line.
+/// A name in double quotes, with the escapes of Redis' quoting rules, so that it stays on one line.
 fn quoted(name: &str) -> String {
     let mut out = String::from("\"");
     for c in name.chars() {
@@ -226,7 +227,7 @@ fn entry(line: &str) -> Result<Entry, &'static str> {
             _ => {}
         }
     }
-    // A name with a folder could reach files elsewhere.
+    // A name with a directory could reach files elsewhere.
     if name.is_empty() || name.contains('/') {
         return Err("File can't be a path, just a filename");
     }

@@ -2,7 +2,7 @@
 //! commands.
 //!
 //! The one that is written is the time, `#TS:<unix seconds>\r\n`, for recovery to a point in time
-//! (aof-timestamp-enabled). Others are passed over. They occur at the start of a record only.
+//! (aof-timestamp-enabled). Others are skipped. They occur at the start of a record only.
 
 /// Encodes a timestamp annotation.
 pub fn time(unix_s: i64) -> Vec<u8> {

@@ -35,7 +35,7 @@ pub enum Step {
 pub struct Walk<R> {
     read: R,
     bytes: Vec<u8>,
-    /// The run under way is `bytes[from..to]`, its last record `bytes[last..to]`.
+    /// The run in progress is `bytes[from..to]`, its last record `bytes[last..to]`.
     from: usize,
     last: usize,
     to: usize,
@@ -69,7 +69,7 @@ impl<R: Read> Walk<R> {
         }
     }
 
-    /// Ends before the first record that begins at this offset or behind it.
+    /// Ends before the first record that begins at this offset or after it.
     pub fn stop_at(mut self, offset: u64) -> Self {
         self.stop = offset;
         self

@@ -1,4 +1,4 @@
-//! Backup destinations: a folder (`file:///dir`) or a bucket (`s3://`, `az://`, `gs://`), by its
+//! Backup destinations: a directory (`file:///dir`) or a bucket (`s3://`, `az://`, `gs://`), by its
 //! URL. Buckets need the feature `object-stores`.
 //!
 //! Credentials, endpoints and the like come from the environment, under the names that the `object_store`
@@ -9,8 +9,8 @@
 //! of it is there, never before. **Reading** goes in ranges of the same size, each tied to the version of the
 //! object that was found first, so that one that is replaced meanwhile is an error and no mixture.
 //!
-//! **Stopping.** Each wait looks ten times a second whether the process is to end ([`Error::Stopped`]); what is
-//! left of a sending is then cleaned up for at most two seconds.
+//! **Stopping.** Each wait looks ten times a second whether the server is shutting down
+//! ([`Error::Stopped`]); what is left of a sending is then cleaned up for at most two seconds.
 //!
 //! **Failure.** Requests are tried again by `object_store` for at most a minute; then [`Error::Store`] says
 //! which and why. The caller decides about the whole.
@@ -36,9 +36,9 @@ use crate::{buckets, name};
 
 /// Bytes of a part. S3 wants at least 5 MB.
 pub const PART_BYTES: u64 = 8 << 20;
-/// Most parts of an object. S3 allows 10,000.
+/// Maximum parts of an object. S3 allows 10,000.
 pub const PARTS_MAX: u64 = 9000;
-/// Time between two looks whether to stop.
+/// Time between checks whether to stop.
 const STEP: Duration = Duration::from_millis(100);
 /// Longest time for cleaning up.
 const CLEAN_UP: Duration = Duration::from_secs(2);
@@ -86,7 +86,7 @@ impl Async {
         buckets::prepare();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
-            // Look-ups of names and access to local files.
+            // Lookups of names and access to local files.
             .max_blocking_threads(2)
             .thread_name("backup-io")
             .build()?;
@@ -141,7 +141,7 @@ fn store_error(doing: &str, location: &Path, error: &object_store::Error) -> Err
     let missing = matches!(error, object_store::Error::NotFound { .. });
     let text = error.to_string();
     let mut why = one_line(&text);
-    // The clients of stores name the request; what was wrong with it stands at the end of the chain.
+    // The clients of stores name the request; what was wrong with it is at the end of the chain.
     let mut source = std::error::Error::source(error);
     let mut cause = String::new();
     while let Some(error) = source {
@@ -188,7 +188,7 @@ impl<'a> Destination<'a> {
         format!("{}/{name}", self.url)
     }
 
-    /// Waits for a request, unless the process is to end.
+    /// Waits for a request, unless the server is shutting down.
     fn wait<T>(
         &self,
         doing: &str,
@@ -211,7 +211,7 @@ impl<'a> Destination<'a> {
         let request = self.store.list_with_delimiter(Some(&self.path));
         let listed = match self.wait("listing", &self.path, request) {
             Ok(listed) => listed.objects,
-            // A folder that is made with the first backup.
+            // A directory that is made with the first backup.
             Err(Error::Store { missing: true, .. }) => Vec::new(),
             Err(error) => return Err(error),
         };
@@ -274,7 +274,7 @@ impl<'a> Destination<'a> {
         self.read_at(self.path.clone().join(name))
     }
 
-    /// Opens the object that the URL itself names; none when there is none.
+    /// Opens the object that the URL itself names; `None` when there is none.
     pub fn read_itself(&self) -> Result<Option<Object<'_>>, Error> {
         if self.path.parts().next().is_none() {
             return Ok(None);

@@ -3,7 +3,7 @@
 //! - [`name`]: what a backup is called, and when it was taken;
 //! - [`schedule`]: when one is due, and how long to wait after a failure;
 //! - [`retention`]: which ones are no longer wanted;
-//! - [`destination`]: a folder or a bucket: listing, sending in parts, reading back, removing;
+//! - [`destination`]: a directory or a bucket: listing, sending in parts, reading back, removing;
 //! - [`mod@inspect`]: whether what was read is a whole snapshot.
 //!
 //! **The runtime.** Clients of object stores are asynchronous; the server is not. [`destination::Async`] holds

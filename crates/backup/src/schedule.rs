@@ -1,9 +1,10 @@
 //! Backup scheduling.
 //!
-//! Time is cut into slots of one length: hours, days, weeks that begin on Monday, or any number of seconds,
-//! counted from the epoch; all in UTC. A backup is due when the newest one lies in an earlier slot than now, or
-//! there is none. So servers that start again at any time neither take one too many nor wait too long, a slot
-//! that was missed is made up for once, and what is due follows from the newest backup's name and the time alone.
+//! Time is cut into slots of one length: hours, days, weeks that begin on Monday, or any number of
+//! seconds, counted from the epoch; all in UTC. A backup is due when the newest one is in an
+//! earlier slot than now, or there is none. So servers that start again at any time neither take
+//! one too many nor wait too long, a slot that was missed is made up for once, and what is due
+//! follows from the newest backup's name and the time alone.
 //!
 //! A newest backup that lies far in the future was taken before the clock was set back: it does not count.
 
@@ -38,7 +39,7 @@ impl Schedule {
         Self { period_s: seconds.max(1), shift_s: 0 }
     }
 
-    /// The number of the slot that a time lies in.
+    /// The number of the slot that a time is in.
     pub fn slot(self, at_s: i64) -> i64 {
         at_s.saturating_add(self.shift_s).div_euclid(self.period_s)
     }
@@ -110,7 +111,7 @@ mod tests {
     }
 
     proptest! {
-        /// The next one is the first second after the newest one that lies in another slot.
+        /// The next one is the first second after the newest one that is in another slot.
         #[test]
         fn the_next_is_the_first_of_another_slot(schedule in schedules(), newest in 0i64..4_000_000_000) {
             let next = schedule.next(Some(newest), newest);

@@ -15,7 +15,7 @@ pub struct Waits([AtomicU64; BUCKETS]);
 
 /// Waits for commands and maintenance.
 pub static FOR_OTHERS: Waits = Waits::new();
-/// Waits for the walker of a snapshot.
+/// Waits for the snapshot thread.
 pub static FOR_WALKER: Waits = Waits::new();
 
 impl Waits {

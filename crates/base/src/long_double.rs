@@ -14,22 +14,22 @@
 //! and the exponent range: at worst some 400 words.
 //!
 //! Invariants: a finite value is normalised, its top bit set, unless it is zero or subnormal.
-//! Failure: a text that is no number, that overflows, or that rounds to zero without being zero,
-//! is refused; so is a sum that is infinite or not a number.
+//! Failure: a text that is not a valid number, that overflows, or that rounds to zero without being
+//! zero, is refused; so is a sum that is infinite or not a number.
 //!
 //! Source: Intel SDM vol. 1, 4.2.2 and 8.2 (double extended precision); behaviour of redis-server
 //! 7.0.15.
 
 use crate::num::{is_infinity_word, parse_exponent, parse_hex, round_shift, split_sign};
 
-/// Longest text that is read, in bytes. Peers: 5 KB, more than the 4933 digits of the largest
-/// value.
+/// Longest text that is read, in bytes. Redis and Valkey: 5 KB, more than the 4933 digits of the
+/// largest value.
 pub const TEXT_MAX: usize = 5 * 1024 - 1;
 
 /// Exponent of the lowest bit of subnormal numbers: 2^-16445 is the smallest value.
 const EXPONENT_MIN: i64 = -16445;
 
-/// Every value lies below 2 to this power.
+/// Every value is below 2 to this power.
 const TOP_MAX: i64 = 16384;
 
 /// A number of double extended precision, or an infinity.
@@ -264,7 +264,7 @@ impl Magnitude {
 struct Decimal<'a> {
     /// The digits with at most one point among them, from the first that is not zero on.
     digits: &'a [u8],
-    /// Count of digits, the point left out.
+    /// Count of digits, the point omitted.
     count: i64,
     /// Power of ten of the last digit.
     exponent: i64,

@@ -25,9 +25,9 @@ use std::ops::Range;
 const SHORT_MAX: usize = 128;
 /// Maximum literal bytes per run.
 const LITERALS_MAX: usize = 32;
-/// Fewest bytes that are worth a copy.
+/// Minimum bytes that are worth a copy.
 const COPY_MIN: usize = 3;
-/// Most bytes of one copy.
+/// Maximum bytes of one copy.
 const COPY_MAX: usize = 264;
 /// Maximum back-reference distance.
 const DISTANCE_MAX: usize = 1 << 13;
@@ -222,7 +222,7 @@ pub fn expand(input: &[u8], len: usize) -> Option<Vec<u8>> {
     (out.len() == len).then_some(out)
 }
 
-/// Appends `count` bytes from `distance` back; none when that passes either end.
+/// Appends `count` bytes from `distance` back; `None` when that passes either end.
 fn copy_back(out: &mut Vec<u8>, distance: usize, count: usize, len: usize) -> Option<()> {
     let from = out.len().checked_sub(distance)?;
     if count > len - out.len() {

@@ -1,9 +1,9 @@
 //! Exact accounting of memory in use, cheap enough to run on every allocation.
 //!
 //! `used = bytes handed out by the global allocator - bytes free inside the keyspace's arenas`. The
-//! process' allocator calls [`add`] and [`sub`]; an arena that many keys share hides the free part of
-//! its chunks with the same two calls, so that deleting a key is seen at once although its chunk stays
-//! with the arena. All that a single value holds counts, its spare room included.
+//! process' allocator calls [`add`] and [`sub`]; an arena that many keys share hides the free part
+//! of its chunks with the same two calls, so that deleting a key is seen at once although its chunk
+//! stays with the arena. All that a single value holds counts, its spare capacity included.
 //!
 //! Each thread owns one padded counter (plain load and store, no locked instruction); threads past
 //! the last slot share one, with atomic adds. A block freed by another thread than its owner makes
@@ -88,7 +88,7 @@ pub fn used() -> usize {
     sum.max(0) as usize
 }
 
-/// Notes the present sum for [`peak`], and returns it.
+/// Records the present sum for [`peak`], and returns it.
 pub fn note_peak() -> usize {
     let now = used();
     PEAK.fetch_max(now as i64, Ordering::Relaxed);

@@ -241,8 +241,8 @@ fn power_of_two(exponent: i64) -> f64 {
     f64::from_bits(((exponent + 1023) as u64) << 52)
 }
 
-/// `value >> shift`, rounded to nearest with ties to even; `inexact` says that something nonzero
-/// lies below `value`'s lowest bit.
+/// `value >> shift`, rounded to nearest with ties to even; `inexact` says that something nonzero is
+/// below `value`'s lowest bit.
 pub(crate) fn round_shift(value: u128, shift: u32, inexact: bool) -> u128 {
     if shift == 0 {
         return value;
@@ -374,8 +374,8 @@ fn decompose(text: &[u8]) -> ([u8; 20], usize, i32) {
 }
 
 /// Reads an amount of memory: digits, then a unit in any case: none or `b` (1), `k` (1000), `kb`
-/// (1024), `m`, `mb`, `g`, `gb`. No digits mean zero, as for the peers (`CONFIG SET maxmemory ""`).
-/// `None` on anything else and on overflow.
+/// (1024), `m`, `mb`, `g`, `gb`. No digits mean zero, as for Redis and Valkey
+/// (`CONFIG SET maxmemory ""`). `None` on anything else and on overflow.
 pub fn parse_memory(text: &[u8]) -> Option<u64> {
     let split = text.iter().position(|b| !b.is_ascii_digit()).unwrap_or(text.len());
     let (digits, unit) = text.split_at(split);

@@ -53,8 +53,9 @@ fn hashed_part(key: &[u8]) -> &[u8] {
     tag.filter(|tag| !tag.is_empty()).unwrap_or(key)
 }
 
-/// Decides how the keys of this process are hashed. `shards`: in cluster mode the number of shards, a power of two from 4
-/// to 4096; none for a single server. False if another server of the process has chosen otherwise.
+/// Decides how the keys of this process are hashed. `shards`: in cluster mode the number of shards,
+/// a power of two from 4 to 4096; `None` for a single server. False if another server of the
+/// process has chosen otherwise.
 pub fn choose(shards: Option<usize>) -> bool {
     let layout = shards.map_or(PLAIN, |shards| shards.trailing_zeros() + 2);
     let chosen = LAYOUT.compare_exchange(0, layout, Ordering::AcqRel, Ordering::Acquire);
@@ -112,7 +113,7 @@ pub struct Stretch {
     pub prefixes: RangeInclusive<u32>,
 }
 
-/// The part of a shard's table that holds the keys of a slot; none on a single server.
+/// The part of a shard's table that holds the keys of a slot; `None` outside cluster mode.
 pub fn stretch(slot: u16) -> Option<Stretch> {
     let bits = shard_bits()?;
     let hash = with_slot(0, slot, bits);
@@ -120,7 +121,7 @@ pub fn stretch(slot: u16) -> Option<Stretch> {
     Some(Stretch { hash, prefixes: first..=first | u32::MAX >> (SLOT_BITS - bits) })
 }
 
-/// Slots of one shard in cluster mode; 0 on a single server.
+/// Slots of one shard in cluster mode; 0 outside cluster mode.
 pub fn slots_of_shard() -> usize {
     shard_bits().map_or(0, |bits| SLOTS >> bits)
 }

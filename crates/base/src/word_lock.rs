@@ -15,10 +15,10 @@
 //! mutual exclusion. The window is two adjacent instructions, and the waiter must enter the kernel
 //! within it to miss the wake-up.
 //!
-//! A thread that sleeps may get a processor back after milliseconds on a busy machine. So a waiter
-//! spins for longer than small commands and the snapshot thread hold a lock. It then sleeps mostly
-//! for a holder that was preempted. Sleeps are counted ([`crate::lock_waits`]), those for the
-//! snapshot thread separately.
+//! A thread that sleeps may get a CPU back after milliseconds on a busy machine. So a waiter spins
+//! for longer than small commands and the snapshot thread hold a lock. It then sleeps mostly for a
+//! holder that was preempted. Sleeps are counted ([`crate::lock_waits`]), those for the snapshot
+//! thread separately.
 //!
 //! Invariants: the word is FREE if and only if no thread holds the lock; only the holder makes it
 //! FREE. There is no fairness and no poisoning.
@@ -36,7 +36,7 @@ const FREE: u32 = 0;
 const HELD: u32 = 1;
 /// A waiter is asleep or about to sleep.
 const AWAITED: u32 = 2;
-/// Held by the walker of a snapshot.
+/// Held by the snapshot thread.
 const WALKS: u32 = 4;
 /// Spin iterations before a waiter sleeps.
 const SPINS: u32 = if cfg!(feature = "shuttle") { 1 } else { 4000 };
@@ -53,7 +53,7 @@ pub type Mutex<T> = lock_api::Mutex<WordLock, T>;
 /// See [`Mutex`].
 pub type MutexGuard<'a, T> = lock_api::MutexGuard<'a, WordLock, T>;
 
-/// Locks as [`lock_api::Mutex::lock`] does, for the walker of a snapshot.
+/// Locks as [`lock_api::Mutex::lock`] does, for the snapshot thread.
 pub fn lock_walking<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     let guard = mutex.lock();
     // SAFETY: this only sets a flag in a lock that this thread holds; it neither acquires nor

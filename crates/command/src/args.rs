@@ -90,7 +90,7 @@ impl<'a> Cursor<'a> {
         self.at
     }
 
-    /// Takes the next argument; none at the end.
+    /// Takes the next argument; `None` at the end.
     pub fn take_next(&mut self) -> Option<&'a [u8]> {
         let arg = self.args.get(self.at)?;
         self.at += 1;

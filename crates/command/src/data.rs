@@ -84,7 +84,7 @@ pub struct Counts {
     pub hits: u64,
     /// Keyspace misses.
     pub misses: u64,
-    /// Keys that a look-up found expired.
+    /// Keys that a lookup found expired.
     pub expired: u64,
     /// Hash fields found expired.
     pub expired_fields: u64,

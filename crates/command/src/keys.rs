@@ -4,8 +4,8 @@ use crate::spec::{Begin, CommandSpec, Find, Flags, KeyFlags, KeySpec};
 use ochre_base::num::parse_i64;
 
 /// Calls `visit` with the position and the flags of each key, in order of the specifications.
-/// Arguments that do not fit a specification (a count that is no number, say) yield no key from it;
-/// the handler will refuse them. Returns false in that case.
+/// Arguments that do not fit a specification (a count that is not a valid number, say) yield no key
+/// from it; the handler will refuse them. Returns false in that case.
 #[inline]
 pub fn each_key(
     spec: &CommandSpec,

@@ -10,7 +10,7 @@ pub use ochre_resp::Reply;
 /// A handler's result. `Ok` means that the reply is written; the caller writes an error.
 pub type Result<T = ()> = std::result::Result<T, ReplyError>;
 
-/// An error reply: the code word and the text, without the leading `-`.
+/// An error reply: the error code and the text, without the leading `-`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplyError(pub Cow<'static, str>);
 
@@ -70,14 +70,14 @@ pub const NAN_SCORE: ReplyError = ReplyError::fixed("ERR resulting score is not 
 /// The string would grow beyond proto-max-bulk-len.
 pub const STRING_TOO_LONG: ReplyError =
     ReplyError::fixed("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
-/// A blocking command's time-out is no number.
+/// A blocking command's timeout is not a valid number.
 pub const TIMEOUT_NOT_FLOAT: ReplyError =
     ReplyError::fixed("ERR timeout is not a float or out of range");
-/// A blocking command's time-out is negative.
+/// A blocking command's timeout is negative.
 pub const TIMEOUT_NEGATIVE: ReplyError = ReplyError::fixed("ERR timeout is negative");
-/// A blocking command's time-out is too large.
+/// A blocking command's timeout is too large.
 pub const TIMEOUT_RANGE: ReplyError = ReplyError::fixed("ERR timeout is out of range");
-/// A scan cursor that is no number.
+/// A scan cursor that is not a valid number.
 pub const BAD_CURSOR: ReplyError = ReplyError::fixed("ERR invalid cursor");
 
 /// Too few or too many arguments. `name` is the command's full name, as in `config|get`.

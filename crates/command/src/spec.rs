@@ -24,7 +24,7 @@ bitflags! {
         const WRITE = 1 << 0;
         /// Reads data.
         const READONLY = 1 << 1;
-        /// Refused when memory is short.
+        /// Refused when memory is low.
         const DENYOOM = 1 << 2;
         /// For operators.
         const ADMIN = 1 << 3;

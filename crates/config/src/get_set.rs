@@ -40,7 +40,7 @@ pub struct Change {
     previous: Vec<(Id, Value)>,
 }
 
-/// Why CONFIG SET was refused.
+/// The reason CONFIG SET was refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SetError {
     /// A name without a value.
@@ -67,7 +67,7 @@ impl SetError {
         SetError::Failed { name: id.directive().name, message: message.into() }
     }
 
-    /// Appends the error reply's text, code word first.
+    /// Appends the error reply's text, error code first.
     pub fn append_text(&self, out: &mut Vec<u8>) {
         match self {
             SetError::Syntax => out.extend_from_slice(b"ERR syntax error"),

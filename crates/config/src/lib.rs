@@ -9,7 +9,7 @@
 //! * [`rewrite`]: CONFIG REWRITE;
 //! * [`snapshot`]: the typed, immutable view that the server reads while it runs.
 //!
-//! Files, folders and the number of cores are arguments; nothing here touches the machine.
+//! Files, directories and the number of cores are arguments; nothing here touches the machine.
 //!
 //! Source: behaviour and texts of redis-server 7.0.15 and valkey-server 9.1; defaults of Redis
 //! 7.2.

@@ -30,11 +30,11 @@ use std::ffi::OsString;
 use std::path::{Component, Path, PathBuf};
 use std::{fmt, io};
 
-/// Deepest nesting of included files. The peers have no limit and exhaust their stack on a cycle;
-/// real configurations nest once or twice.
+/// Deepest nesting of included files. Redis and Valkey have no limit and exhaust their stack on a
+/// cycle; real configurations nest once or twice.
 pub const INCLUDE_DEPTH_MAX: usize = 16;
 
-/// Most files that are included, each counted as often as it is.
+/// Maximum files that are included, each counted as often as it is.
 pub const INCLUDES_MAX: usize = 1000;
 
 /// File access for `include`.
@@ -42,7 +42,7 @@ pub trait Files {
     /// The content of a file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
 
-    /// The names in a folder, in any order.
+    /// The names in a directory, in any order.
     fn list(&self, folder: &Path) -> io::Result<Vec<OsString>>;
 }
 
@@ -73,7 +73,7 @@ pub struct LoadError {
 }
 
 impl LoadError {
-    /// The whole report as the peers print it. `server` is name and version, `Redis 7.2.4`.
+    /// The whole report as Redis and Valkey print it. `server` is name and version, `Redis 7.2.4`.
     pub fn report(&self, server: &str) -> String {
         format!("\n*** FATAL CONFIG FILE ERROR ({server}) ***\n{self}\n")
     }
@@ -175,7 +175,7 @@ struct Loader<'a> {
     at: usize,
 }
 
-/// Why a line is wrong; an included file's own error passes through.
+/// The reason a line is wrong; an included file's own error passes through.
 enum Wrong {
     Here(Cow<'static, str>),
     Within(LoadError),
@@ -328,7 +328,7 @@ fn expand(path: &Path, files: &dyn Files) -> Vec<PathBuf> {
         let mut next = Vec::new();
         for folder in &found {
             let here = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
-            // A folder that cannot be listed holds nothing that matches.
+            // A directory that cannot be listed holds nothing that matches.
             for name in files.list(here).unwrap_or_default() {
                 let bytes = name.as_encoded_bytes();
                 // As for the shell, a leading dot must be written out.

@@ -7,8 +7,8 @@
 //! (`include`, `rename-command`) stay; those of users are what the caller says; lines that cannot be read become comments. Runs of
 //! blank lines shrink to one.
 //!
-//! The result loads to the values in force. One departure from the peers: directives without line
-//! that have their default are never written, also not `dir`, `save` and the percentiles.
+//! The result loads to the values in force. One departure from Redis and Valkey: directives without
+//! line that have their default are never written, also not `dir`, `save` and the percentiles.
 //!
 //! Writing the file (temporary, sync, rename) is the caller's. Cost: O((lines + directives) * log
 //! directives).
@@ -170,7 +170,7 @@ impl Text {
             out.extend_from_slice(&line);
             out.push(b'\n');
         }
-        // The blank piece behind the last line end is no line.
+        // The empty piece after the final newline does not count as a line.
         if after_blank && !out.is_empty() {
             out.pop();
         }

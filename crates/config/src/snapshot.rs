@@ -338,7 +338,7 @@ pub struct Settings {
     pub hz: u32,
     /// `lazyfree-*`
     pub lazyfree: LazyFree,
-    /// `*-max-listpack-*` and their kin.
+    /// `*-max-listpack-*` and similar.
     pub encodings: EncodingLimits,
     /// `slowlog-*`
     pub slowlog: CommandLog,
@@ -418,7 +418,7 @@ pub struct Settings {
     pub rdb_incremental_fsync: bool,
     /// `stop-writes-on-bgsave-error`
     pub stop_writes_on_save_error: bool,
-    /// `save-format`; none: by `compat`.
+    /// `save-format`; `None`: by `compat`.
     pub save_format: Option<Compat>,
     /// `availability-zone`; empty for none.
     pub availability_zone: String,
@@ -428,7 +428,7 @@ pub struct Settings {
     pub replica: ReplicaSettings,
     /// `repl-timeout`, ms.
     pub repl_timeout_ms: i64,
-    /// `repl-backlog-ttl`, ms; 0 for ever.
+    /// `repl-backlog-ttl` in milliseconds; 0 keeps the backlog forever.
     pub backlog_ttl_ms: i64,
     /// The inverse of `repl-disable-tcp-nodelay`.
     pub repl_no_delay: bool,

@@ -5,7 +5,7 @@
 use ochre_base::num::{parse_f64, parse_i64, parse_memory};
 use std::borrow::Cow;
 
-/// Why a value is refused, as the peers say it.
+/// The reason a value is refused, as Redis and Valkey say it.
 pub type Refusal = Cow<'static, str>;
 
 /// Save when `changes` writes are `seconds` old.
@@ -48,7 +48,7 @@ pub enum Schedule {
     Seconds(i64),
 }
 
-/// Most seconds of a schedule: a year.
+/// Maximum seconds of a schedule: a year.
 pub const SCHEDULE_MAX_S: i64 = 365 * 24 * 3600;
 
 impl Schedule {
@@ -115,7 +115,7 @@ pub(crate) fn parse_output_limits(
     Ok(limits)
 }
 
-/// Classes of keyspace events, as bits (the numbers are the peers').
+/// Keyspace event classes, with the same bit values as in Redis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct EventClasses(pub u32);
 
@@ -194,7 +194,7 @@ impl EventClasses {
         (b'e', Self::EVICTED),
         (b't', Self::STREAM),
         (b'd', Self::MODULE),
-        // The peers leave this one out beside `A`; a rewritten file would lose it.
+        // Redis and Valkey leave this one out beside `A`; a rewritten file would lose it.
         (b'n', Self::NEW),
         (b'K', Self::KEYSPACE),
         (b'E', Self::KEYEVENT),

@@ -15,11 +15,11 @@ use std::path::{Path, PathBuf};
 pub struct Surroundings {
     /// Cores that the process may use.
     pub cores: usize,
-    /// Folder in which the server was started.
+    /// Directory in which the server was started.
     pub folder: PathBuf,
 }
 
-/// Most event loops that are started unless asked for (`io-threads`): beyond eight the kernel's
+/// Maximum event loops that are started unless asked for (`io-threads`): beyond eight the kernel's
 /// network stack and the memory, not the loops, are the limit.
 pub const DEFAULT_THREADS_MAX: usize = 8;
 
@@ -28,7 +28,7 @@ pub const DEFAULT_THREADS_MAX: usize = 8;
 pub struct Notice {
     /// The directive.
     pub id: Id,
-    /// Why it has no effect.
+    /// The reason the value has no effect.
     pub reason: &'static str,
 }
 
@@ -68,7 +68,7 @@ impl Config {
         self.file.as_deref()
     }
 
-    /// Notes the configuration file's absolute path.
+    /// Records the configuration file's absolute path.
     pub fn set_file(&mut self, path: PathBuf) {
         self.file = Some(path);
     }
@@ -78,7 +78,7 @@ impl Config {
         &self.users
     }
 
-    /// Notes the `user` lines of the configuration.
+    /// Records the `user` lines of the configuration.
     pub fn set_users(&mut self, lines: Vec<Vec<Vec<u8>>>) {
         self.users = lines;
     }
@@ -88,7 +88,7 @@ impl Config {
         &self.renames
     }
 
-    /// Notes the `rename-command` lines of the configuration.
+    /// Records the `rename-command` lines of the configuration.
     pub fn set_renames(&mut self, lines: Vec<(Vec<u8>, Vec<u8>)>) {
         self.renames = lines;
     }

@@ -53,7 +53,7 @@ pub enum Share {
 /// The largest C `int`: the most that Redis accepts before clamping.
 const INT_MAX: i64 = i32::MAX as i64;
 
-/// Most addresses in `bind`. Peers: 16.
+/// Maximum addresses in `bind`. Redis and Valkey: 16.
 pub const BIND_MAX: usize = 16;
 
 impl Value {
@@ -283,7 +283,7 @@ fn parse_share(word: &[u8]) -> Result<Share, Refusal> {
             if i64::try_from(bytes).is_ok() {
                 return Ok(Share::Bytes(bytes));
             }
-            // The peers keep a percentage as a negative number of bytes, and take 2^64 - 1 for 1 %.
+            // Redis keeps a percentage as a negative number of bytes, and takes 2^64 - 1 for 1 %.
             (bytes as i64).unsigned_abs()
         }
         Some(digits) => parse_i64(digits).and_then(|p| u64::try_from(p).ok()).ok_or(REFUSED)?,

@@ -22,8 +22,8 @@ const NOT_NEGATABLE: ReplyError = ReplyError::fixed(
 );
 /// A sample that no reply can hold.
 const SAMPLE_TOO_LARGE: ReplyError = ReplyError::fixed("ERR value is out of range");
-/// Most elements that a sample with repeats may have. The peers take any number, and run out of
-/// memory.
+/// Maximum elements that a sample with repeats may have. Redis and Valkey take any number, and run
+/// out of memory.
 const SAMPLE_MAX: u64 = 1 << 26;
 /// Bytes of the shortest element in a reply: an integer of one digit.
 const ELEMENT_MIN: usize = 4;
@@ -73,7 +73,7 @@ pub(crate) enum Sample {
 }
 
 impl Sample {
-    /// Reads the count of SRANDMEMBER and its kin: a negative one allows repeats.
+    /// Reads the count of SRANDMEMBER and similar: a negative one allows repeats.
     pub(crate) fn parse(arg: &[u8]) -> Result<Self> {
         let count = negatable(arg)?;
         if count >= 0 {
@@ -142,8 +142,8 @@ impl<'a> ScanOptions<'a> {
             .is_none_or(|pattern| glob::matches(pattern, entry.text(&mut [0; 20]), Case::Sensitive))
     }
 
-    /// Calls `step` with a cursor, beginning with `cursor`, until COUNT elements were visited or the
-    /// scan is complete; gives the cursor to go on with. `step` answers the next cursor and the number
+    /// Calls `step` with a cursor, beginning with `cursor`, until COUNT elements were visited or
+    /// the scan is complete; returns the next cursor. `step` answers the next cursor and the number
     /// of elements it visited.
     pub(crate) fn run(&self, mut cursor: u64, mut step: impl FnMut(u64) -> (u64, usize)) -> u64 {
         let mut seen = 0;
@@ -174,7 +174,7 @@ pub(crate) fn scan_cursor(arg: &[u8]) -> Result<u64> {
     })
 }
 
-/// The reply to a scan of a key that is not there.
+/// The reply to a scan of a key that is absent.
 pub(crate) fn empty_scan(reply: &mut Reply<'_>) {
     reply.array(2);
     reply.bulk("0");

@@ -35,7 +35,7 @@ const RESTORE_COMPLEXITY: &str = "O(1) to create the new key and additional O(N*
 const RESTORE_SYNTAX: &str =
     "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]";
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("dump", 2, Flags::READONLY, Group::Generic, dump)
         .keys(&[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))])
@@ -88,7 +88,7 @@ pub fn value_ref<'a>(stored: &Stored<'a>) -> ValueRef<'a> {
     }
 }
 
-/// An entry's integer: 1 to 8 bytes, low byte first.
+/// An entry's integer: 1 to 8 bytes, little-endian.
 fn integer(bytes: &[u8]) -> i64 {
     let negative = bytes.last().is_some_and(|byte| byte & 0x80 != 0);
     let mut wide = [if negative { 0xFF } else { 0 }; 8];

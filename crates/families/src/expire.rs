@@ -1,4 +1,4 @@
-//! Expiry of keys: EXPIRE and its kin, TTL and its kin, PERSIST.
+//! Expiry of keys: EXPIRE and similar, TTL and similar, PERSIST.
 //!
 //! Expiries are absolute Unix milliseconds everywhere, and are logged so. One that has passed already
 //! deletes the key at once.
@@ -18,7 +18,7 @@ const UPDATES: KeySpec = KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE));
 const READS: KeySpec = KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS));
 const VARIES: &[&str] = &["nondeterministic_output"];
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("expire", -3, WRITE_FAST, Group::Generic, expire).keys(&[UPDATES]).docs(
         "1.0.0",

@@ -1,6 +1,6 @@
 //! Commands on keys of any type: DEL, UNLINK, EXISTS, TYPE, TOUCH, RENAME, RENAMENX, COPY, MOVE.
 //!
-//! A key's shard follows from its name alone, so that the same name in another database lies under
+//! A key's shard follows from its name alone, so that the same name in another database is under
 //! the same lock: MOVE and COPY act there by switching the database for a moment.
 
 use ochre_base::clock::Millis;
@@ -24,7 +24,7 @@ const TARGET: KeySpec = KeySpec::one(2, KeyFlags::OW.union(KeyFlags::UPDATE));
 
 const SAME_PLACE: ReplyError = ReplyError::fixed("ERR source and destination objects are the same");
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("del", -2, Flags::WRITE, Group::Generic, del)
         .keys(&[REMOVES])

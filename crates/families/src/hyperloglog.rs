@@ -1,9 +1,9 @@
 //! HyperLogLog commands: PFADD, PFCOUNT, PFMERGE, PFDEBUG, PFSELFTEST.
 //!
-//! A sketch is a string (see [`ochre_types::hyperloglog`]). A dense one is changed where it lies; a
-//! sparse one, which is small, is changed in a copy that is stored when it differs. PFCOUNT of one key
-//! notes the count in the sketch, which is a change of the string: it is logged like one, although the
-//! command counts as a read.
+//! A sketch is a string (see [`ochre_types::hyperloglog`]). A dense one is changed in place; a
+//! sparse one, which is small, is changed in a copy that is stored when it differs. PFCOUNT of one
+//! key notes the count in the sketch, which is a change of the string: it is logged like one,
+//! although the command counts as a read.
 //!
 //! Source: documentation of the commands of Redis 7.2; texts, order of checks and every byte of a
 //! sketch as redis-server 7.0.15.
@@ -23,7 +23,7 @@ use crate::bitmap::{lend_bytes, put_raw, text_bytes};
 /// PFCOUNT keeps its result in the value.
 const COUNTS: Flags = Flags::READONLY.union(Flags::MAY_REPLICATE);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new(
         "pfadd",
@@ -81,7 +81,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
-/// A string that is no sketch.
+/// A string that is not a valid sketch.
 const NO_SKETCH: ReplyError =
     ReplyError::fixed("WRONGTYPE Key is not a valid HyperLogLog string value.");
 /// A sketch whose registers do not add up.
@@ -114,7 +114,7 @@ fn store(data: &mut Data<'_>, key: Key<'_>, slot: Option<Slot>, mut bytes: Vec<u
     put_raw(data, key, slot, bytes, expiry);
 }
 
-// HOT PATH: a dense sketch is changed where it lies, without an allocation.
+// HOT PATH: a dense sketch is changed in place, without an allocation.
 fn pfadd(ctx: &mut Ctx<'_>) -> Result {
     let (key, elements) = (ctx.key(1), &ctx.args[2..]);
     let slot = ctx.data.find(key);
@@ -275,7 +275,7 @@ fn pfdebug(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Makes a sketch dense; says whether it was not.
+/// Makes a sketch dense; returns whether it was not.
 fn to_dense(ctx: &mut Ctx<'_>, key: Key<'_>, slot: Slot, bytes: &[u8]) -> Result<bool> {
     if sketch::form(bytes) == Some(Form::Dense) {
         return Ok(false);

@@ -20,7 +20,7 @@ use ochre_types::value::Type;
 const WALK: Flags = Flags::READONLY.union(Flags::WALKS_SHARDS);
 const FLUSH: Flags = Flags::WRITE.union(Flags::ALL_KEYS);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("dbsize", 1, WALK.union(Flags::FAST), Group::Server, dbsize)
         .also(Categories::KEYSPACE)
@@ -78,7 +78,8 @@ fn shard_ids(ctx: &Ctx<'_>) -> impl Iterator<Item = ShardId> + use<> {
     (0..ctx.data.env.shards.count()).map(|id| id as ShardId)
 }
 
-/// Whether clients see a key: not if it is past its time, nor while its cluster slot moves from or to another node.
+/// Whether clients see a key: not if it is expired, nor while its cluster slot moves from or to
+/// another node.
 #[derive(Clone, Copy)]
 struct Shown<'a> {
     now: Millis,
@@ -183,7 +184,8 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
                 }
             }
             let db = shard.db(db);
-            // A shard without keys is passed over at once, and not a step: a small database is one call's work.
+            // A shard without keys is skipped at once, and not a step: a small database is one
+            // call's work.
             let steps = steps + u64::from(!db.is_empty());
             let next = db.scan(inner, |entry| {
                 seen += 1;
@@ -228,12 +230,12 @@ fn is_type(name: &[u8]) -> bool {
 /// A cursor is the place within a shard times this, plus the shard: more than there can be shards.
 const SHARD_SPAN: u64 = 4096;
 
-/// Random keys that are looked at before all are walked over.
+/// Random keys that are examined before all are walked over.
 const RANDOM_TRIES: usize = 100;
 
-/// Expired keys are passed over, and deleted. Where nearly all are expired, the first that is not is as good as
-/// any. A replica, which deletes none and may hold nothing but expired ones, shows one of them in the
-/// end, as the peers do.
+/// Expired keys are skipped, and deleted. Where nearly all are expired, the first that is not is as
+/// good as any. A replica, which deletes none and may hold nothing but expired ones, shows one of
+/// them in the end, as Redis and Valkey do.
 fn randomkey(ctx: &mut Ctx<'_>) -> Result {
     let (db, shown) = (ctx.db(), Shown::new(ctx));
     let len = |shard: &mut Shard| shard.db(db).len_without(shown.hidden);
@@ -340,7 +342,7 @@ fn flush(ctx: &mut Ctx<'_>, chosen: impl Fn(DbIndex) -> bool, lazy: bool) -> Res
             ctx.data.env.bin.free_db(table);
         }
     }
-    // Logged even when there was nothing to remove, as the peers do.
+    // Logged even when there was nothing to remove, as Redis and Valkey do.
     ctx.data.work.counts.dirty += removed.max(1);
     ctx.reply.ok();
     Ok(())

@@ -21,7 +21,7 @@ const EMBSTR_MAX: usize = 44;
 const KEY: KeySpec = KeySpec::one(2, KeyFlags::RO);
 const VARIES: &[&str] = &["nondeterministic_output"];
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] =
     &[CommandSpec::new("object", -2, Flags::empty(), Group::Generic, unknown)
         .docs(
@@ -73,8 +73,7 @@ fn encoding(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// The logical encoding of a value, by the peers' names. Redis 7.0 has one
-/// form of a list only.
+/// The logical encoding of a value, by Redis' names. Redis 7.0 has one form of a list only.
 pub fn encoding_name(stored: &Stored<'_>, compat: Compat) -> &'static str {
     match *stored {
         Stored::Inline(Kind::List, _) | Stored::Object(Value::List(_))
@@ -127,7 +126,7 @@ fn idletime(ctx: &mut Ctx<'_>) -> Result {
 }
 
 /// A value belongs to one key: there is nothing to count. Small integers are said to be shared, as
-/// they are by the peers.
+/// they are by Redis and Valkey.
 fn refcount(ctx: &mut Ctx<'_>) -> Result {
     const SHARED: std::ops::Range<i64> = 0..10_000;
     let Some(slot) = place(ctx) else { return Ok(()) };

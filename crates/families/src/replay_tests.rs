@@ -175,7 +175,7 @@ fn command(rng: &mut Rng) -> Vec<Vec<u8>> {
             "Y" => format!("keys{}", rng.below(3)),
             "G" => format!("g{}", rng.below(3)),
             "C" => format!("c{}", rng.below(3)),
-            // The clock goes on by 30 ms for each of 400 commands.
+            // The clock advances by 30 ms for each of 400 commands.
             "I" => (1_700_000_000_000 + rng.below(12_000)).to_string(),
             "V" if rng.below(12) == 0 => "long".repeat(1 + rng.below(30) as usize),
             "V" => format!("v{}", rng.below(9)),

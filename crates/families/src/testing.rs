@@ -58,7 +58,7 @@ impl Bench {
         }
     }
 
-    /// Runs one command line (words split at blanks; `''` is the empty word) and gives the reply
+    /// Runs one command line (words split at blanks; `''` is the empty word) and returns the reply
     /// with its line ends as `|`: `+OK|`, `$3|abc|`.
     pub(crate) fn run(&mut self, line: &str) -> String {
         let words: Vec<&[u8]> = line
@@ -137,7 +137,7 @@ impl Bench {
             self.blocked = block.is_some();
             self.block = block;
         }
-        // What the engine sends from where it lies.
+        // What the engine sends from storage.
         self.shared = self.work.blobs.len();
         for (at, blob) in self.work.blobs.drain(..).rev() {
             out.splice(at..at, blob.iter().copied());

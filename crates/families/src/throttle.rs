@@ -33,7 +33,7 @@ use ochre_keyspace::db::Text;
 
 use crate::string::set::store;
 
-/// The row of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[CommandSpec::new(
     "cl.throttle",
     -5,

@@ -43,7 +43,7 @@ const LINE: usize = 64;
 /// Maximum stale index items that [`Db::has_field_expiry`] examines.
 const STALE_MAX: usize = 1000;
 
-/// A key with its hash, so that it is hashed once for lock, prefetch and look-up.
+/// A key with its hash, so that it is hashed once for lock, prefetch and lookup.
 #[derive(Clone, Copy, Debug)]
 pub struct Key<'a> {
     /// The key's bytes.
@@ -168,7 +168,7 @@ pub struct Db {
     field_expiries: FieldExpiries,
     /// The mark of entries that the last snapshot has captured, or that came after its cut.
     mark: bool,
-    /// The snapshot under way.
+    /// The snapshot in progress.
     walk: Option<Walk>,
     /// Keys being captured in parts. They may outlast the snapshot's scan of this database.
     opens: Option<Box<Opens>>,
@@ -304,7 +304,7 @@ impl Db {
         Stored::Inline(entry.kind, entry.value)
     }
 
-    /// An entry's value as a string; none when it is of another type.
+    /// An entry's value as a string; `None` when it is of another type.
     #[inline]
     pub fn text<'a>(&'a self, entry: &Entry<'a>) -> Option<Text<'a>> {
         match entry.kind {
@@ -408,8 +408,8 @@ impl Db {
         self.write(slot, Parts { kind, access, key: key.name, expiry, value, mark }, key.hash)
     }
 
-    /// Writes an entry over the one at `slot`, or as a new one. Gives back the old large value,
-    /// unless the new entry names the same object.
+    /// Writes an entry over the one at `slot`, or as a new one. Returns the old large value, unless
+    /// the new entry names the same object.
     #[inline]
     fn write(&mut self, slot: Option<Slot>, parts: Parts<'_>, hash: u64) -> Option<Value> {
         let size = parts.size();
@@ -472,7 +472,7 @@ impl Db {
         let (key, value) = copy.split_at(entry.key.len());
         let mut parts = Parts { kind, access, key, expiry, value, mark: self.mark };
         change(&mut parts);
-        // The hash is not looked at when the slot is known.
+        // The hash is not examined when the slot is known.
         let old = self.write(Some(slot), parts, 0);
         debug_assert!(old.is_none(), "a rewrite keeps the value");
         self.scratch = copy;
@@ -589,7 +589,7 @@ impl Db {
         Some(&mut bytes[range])
     }
 
-    /// Removes the key at `slot`; gives back its large value, for its owner to free. O(1).
+    /// Removes the key at `slot`; returns its large value, for its owner to free. O(1).
     pub fn remove(&mut self, slot: Slot) -> Option<Value> {
         self.capture(slot);
         let block = Ref::from_raw(self.table.value(slot));
@@ -607,7 +607,7 @@ impl Db {
         object.and_then(|index| self.take_object(index))
     }
 
-    /// Removes the key at `slot` and gives its value in stored form, its expiry and its access
+    /// Removes the key at `slot` and returns its value in stored form, its expiry and its access
     /// clock: for RENAME and MOVE. O(1) for large values.
     pub fn detach(&mut self, slot: Slot) -> (Detached, Option<Millis>, u32) {
         self.capture(slot);

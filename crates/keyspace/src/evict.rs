@@ -168,7 +168,7 @@ pub struct Evictor {
 pub struct Order {
     /// The eviction policy.
     pub policy: Policy,
-    /// maxmemory-samples: keys looked at for each eviction.
+    /// maxmemory-samples: keys examined for each eviction.
     pub samples: usize,
     /// The current access clock.
     pub clock: AccessClock,
@@ -338,7 +338,7 @@ mod tests {
         }
     }
 
-    /// Notes what was evicted.
+    /// Records what was evicted.
     #[derive(Default)]
     struct Gone(std::sync::Mutex<Vec<u32>>);
 

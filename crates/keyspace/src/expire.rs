@@ -185,7 +185,7 @@ mod tests {
         for (owner, cycle) in cycles.iter_mut().enumerate() {
             let bin = Bin::inline();
             let mut turns = 0;
-            // Out of time every few steps: the cycle goes on where it stopped.
+            // Out of time every few steps: the cycle continues where it stopped.
             for _ in 0..2000 {
                 cycle.run(
                     &shards,

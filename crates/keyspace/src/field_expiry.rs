@@ -18,7 +18,7 @@ pub(crate) struct FieldExpiries {
 }
 
 impl FieldExpiries {
-    /// Notes that a field of the hash `name` expires at `at_ms`, and none before. O(log n).
+    /// Records that a field of the hash `name` expires at `at_ms`, and none before. O(log n).
     pub(crate) fn note(&mut self, name: &[u8], at_ms: u64) {
         if self.by_name.get(name).is_some_and(|noted| *noted <= at_ms) {
             return;

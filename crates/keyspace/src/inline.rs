@@ -54,7 +54,7 @@ pub fn from_inline(kind: Kind, bytes: Vec<u8>) -> Value {
     }
 }
 
-/// Views of a collection, inline or large; none when the value is of another type.
+/// Views of a collection, inline or large; `None` when the value is of another type.
 impl<'a> Stored<'a> {
     /// The value as a list.
     #[inline]

@@ -22,8 +22,8 @@ use ochre_base::num::{I64_TEXT_MAX, format_i64, push_header};
 use crate::shard::DbIndex;
 use crate::sync::{Mutex, lock};
 
-/// Most bytes of a chunk that holds more than one record: large enough to amortise its allocation, small enough to drop
-/// early.
+/// Maximum bytes of a chunk that holds more than one record: large enough to amortise its
+/// allocation, small enough to drop early.
 const CHUNK: usize = 64 * 1024;
 /// Minimum chunk size. A small backlog uses small chunks, because only whole chunks are dropped.
 const CHUNK_MIN: usize = 4 * 1024;
@@ -129,7 +129,7 @@ pub struct Log {
 pub enum ReadError {
     /// The bytes at this offset are no longer held.
     Lost,
-    /// The offset lies beyond the end.
+    /// The offset is beyond the end.
     Future,
 }
 

@@ -32,7 +32,7 @@ pub struct Waiter {
     pub event_loop: u16,
     /// The client's id.
     pub client: u64,
-    /// Set by the event that ends the wait: the writer that serves it, its time-out, its
+    /// Set by the event that ends the wait: the writer that serves it, its timeout, its
     /// disconnection, CLIENT UNBLOCK. Exactly one wins.
     claimed: AtomicBool,
     /// The blocked command, for the writer to run on the waiter's behalf.
@@ -275,7 +275,7 @@ impl Shard {
         self.readers.keys().next().cloned()
     }
 
-    /// Forgets all clients that cache keys.
+    /// Discards all clients that cache keys.
     pub fn forget_readers(&mut self) {
         self.readers = HashMap::default();
     }
@@ -442,7 +442,7 @@ impl Shard {
         Some(changed.extract_if(.., |(_, name)| wanted(slot_of(name))).collect())
     }
 
-    /// Notes a change of a key of a slot that is being sent.
+    /// Records a change of a key of a slot that is being sent.
     #[inline]
     pub fn note_export(&self, db: DbIndex, key: &[u8]) {
         if let Some(exports) = &self.exports

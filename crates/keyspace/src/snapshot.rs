@@ -67,7 +67,7 @@ pub trait Capture: Send + Sync {
     /// thread only.
     fn take_page(&self, db: DbIndex, page: &Page<'_>);
 
-    /// Whether anything is still to be captured; false when the snapshot was given up.
+    /// Whether anything is still to be captured; false when the snapshot was aborted.
     fn is_wanted(&self) -> bool;
 
     /// Starts a key that is captured in parts. Such keys never interleave. Called by the snapshot
@@ -91,7 +91,7 @@ pub(crate) struct Shared {
     open: AtomicUsize,
 }
 
-/// A database's part of a snapshot under way.
+/// A database's part of a snapshot in progress.
 pub(crate) struct Walk {
     pub(crate) db: DbIndex,
     pub(crate) shared: Arc<Shared>,

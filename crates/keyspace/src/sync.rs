@@ -25,7 +25,7 @@ pub(crate) fn try_lock<T>(mutex: &Mutex<T>) -> Option<MutexGuard<'_, T>> {
     mutex.try_lock()
 }
 
-/// Locks for the walker of a snapshot: see [`ochre_base::word_lock`].
+/// Locks for the snapshot thread: see [`ochre_base::word_lock`].
 #[cfg(not(feature = "shuttle"))]
 pub(crate) use ochre_base::word_lock::lock_walking;
 

@@ -118,7 +118,7 @@ fn widening_scripts_wait_for_nobody_who_waits() {
     );
 }
 
-/// A writer that serves and a time-out race for a waiter: exactly one ends the wait.
+/// A writer that serves and a timeout race for a waiter: exactly one ends the wait.
 #[test]
 fn a_waiter_has_one_winner() {
     shuttle::check_random(

@@ -1,8 +1,9 @@
 //! A connection's unread bytes.
 //!
-//! Most reads end at a command's end, so a loop reads into one buffer of its own and a connection keeps
-//! bytes only for what is incomplete: ten thousand idle connections hold no buffer. When a large argument
-//! is under way its room is reserved ahead and the socket is read straight into it.
+//! Most reads end at a command's end, so a loop reads into one buffer of its own and a connection
+//! keeps bytes only for what is incomplete: ten thousand idle connections hold no buffer. When a
+//! large argument is in progress its room is reserved ahead and the socket is read straight into
+//! it.
 //!
 //! Limit: an announced length reserves at most `ANNOUNCED` bytes. Beyond that, capacity at most
 //! doubles with the data received, so announcing 512 MB and sending one byte costs 8 MB. A very
@@ -136,7 +137,7 @@ impl Input {
     /// Reserves capacity for an incomplete argument, bounded by the data actually received.
     fn grow(bytes: &mut Vec<u8>, wanted: usize) {
         let room = wanted.min((2 * bytes.len()).max(ANNOUNCED));
-        // Room for the next step is enough: it is grown again when that has come.
+        // Capacity for the next step is enough: it is grown again when that has come.
         let enough = wanted.min(bytes.len() + STEP);
         if wanted > SCRATCH && bytes.capacity() < enough {
             bytes.reserve_exact(room.max(enough) - bytes.len());

@@ -6,7 +6,7 @@
 //! - [`input`]: a connection's unread bytes;
 //! - [`tls`]: TLS over TCP.
 //!
-//! The event loop itself stands in `server`, on `mio`: epoll, edge-triggered.
+//! The event loop itself is in `server`, on `mio`: epoll, edge-triggered.
 
 #![forbid(unsafe_code)]
 

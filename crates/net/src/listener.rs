@@ -33,7 +33,7 @@ pub struct BindAddr {
 }
 
 impl BindAddr {
-    /// Reads a `bind` word that is no host name.
+    /// Parses a `bind` argument without resolving host names.
     pub fn parse(word: &str) -> Option<Self> {
         let (word, optional) = Self::split(word);
         let ip = match word {
@@ -44,8 +44,8 @@ impl BindAddr {
         Some(Self { ip, optional })
     }
 
-    /// Reads a `bind` word; a host name is looked up, which may take a while. Peers: names are looked
-    /// up as IPv4 only.
+    /// Reads a `bind` word; a host name is looked up, which may take a while. Redis and Valkey:
+    /// names are looked up as IPv4 only.
     pub fn resolve(word: &str) -> Option<Self> {
         Self::parse(word).or_else(|| {
             let (host, optional) = Self::split(word);
@@ -84,8 +84,8 @@ impl Listener {
         Ok(Self::Tcp(TcpListener::from_std(socket.into())))
     }
 
-    /// Listens on a path, with permissions other than the usual when `mode` is not 0. A file that is there is
-    /// replaced, as in the peers: mostly it is the socket of an earlier process.
+    /// Listens on a path, with permissions other than the usual when `mode` is not 0. A file that
+    /// is there is replaced, as in Redis and Valkey: mostly it is the socket of an earlier process.
     pub fn unix(path: &Path, mode: u32, backlog: u32) -> io::Result<Self> {
         use std::os::unix::fs::PermissionsExt;
         // If removal fails, bind reports the more useful error.
@@ -110,7 +110,7 @@ impl Listener {
         source.register(registry, token, Interest::READABLE)
     }
 
-    /// Takes one connection; none when there is none now.
+    /// Takes one connection; `None` when there is none now.
     pub fn accept(&self) -> io::Result<Option<Socket>> {
         let result = match self {
             Self::Tcp(listener) => listener.accept().map(|(stream, _)| Socket::Tcp(stream)),

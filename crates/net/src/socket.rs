@@ -47,7 +47,7 @@ impl Socket {
         let Some(stream) = self.tcp() else { return Ok(()) };
         stream.set_nodelay(true)?;
         if keepalive_s > 0 {
-            // Probes at a third of the interval, three of them, as the peers do.
+            // Probes at a third of the interval, three of them, as Redis and Valkey do.
             let interval = Duration::from_secs((keepalive_s / 3).max(1));
             let keepalive = TcpKeepalive::new()
                 .with_time(Duration::from_secs(keepalive_s))
@@ -125,7 +125,7 @@ impl Socket {
         }
     }
 
-    /// Reads once; none when there is nothing now.
+    /// Reads once; `None` when there is nothing now.
     pub fn read(&mut self, into: &mut [u8]) -> io::Result<Option<usize>> {
         loop {
             let result = match self {
@@ -150,12 +150,12 @@ impl Socket {
         }
     }
 
-    /// Writes once; none when the socket takes nothing now.
+    /// Writes once; `None` when the socket takes nothing now.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<Option<usize>> {
         self.write_vectored(&[IoSlice::new(bytes)])
     }
 
-    /// Writes several parts at once; none when the socket takes nothing now.
+    /// Writes several parts at once; `None` when the socket takes nothing now.
     pub fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<Option<usize>> {
         loop {
             let result = match (&mut *self, parts) {

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// Samples kept for an event, as the peers.
+/// Samples kept for an event, as in Redis and Valkey.
 const SAMPLES: usize = 160;
 
 /// One second's worst.
@@ -47,7 +47,7 @@ pub struct LatencyMonitor {
 }
 
 impl LatencyMonitor {
-    /// Notes that `event` took `ms`. Within one second only the worst is kept.
+    /// Records that `event` took `ms`. Within one second only the worst is kept.
     pub fn add(&mut self, event: &'static str, unix_s: i64, ms: u64) {
         let history = self.events.entry(event).or_default();
         history.max_ms = history.max_ms.max(ms);
@@ -75,7 +75,7 @@ impl LatencyMonitor {
         self.events.iter().map(|(name, history)| (*name, history))
     }
 
-    /// Forgets the events that `chosen` accepts, and says how many.
+    /// Discards the events that `chosen` accepts, and returns the count.
     pub fn reset(&mut self, chosen: impl Fn(&str) -> bool) -> usize {
         let before = self.events.len();
         self.events.retain(|name, _| !chosen(name));

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-/// Most arguments kept of one command, and most bytes kept of one argument: as the peers.
+/// Maximum arguments logged per command, as in Redis and Valkey.
 const ARGS_MAX: usize = 32;
 const ARG_BYTES_MAX: usize = 128;
 
@@ -62,12 +62,12 @@ impl CommandLog {
         self.entries.len()
     }
 
-    /// Whether there is none.
+    /// Whether the collection is empty.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Forgets all entries; ids go on.
+    /// Discards all entries; ids go on.
     pub fn reset(&mut self) {
         self.entries.clear();
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
 
-/// Highest latency told apart, in nanoseconds: one second, as the peers.
+/// Highest latency told apart, in nanoseconds: one second, as in Redis and Valkey.
 const LATENCY_NS_MAX: u64 = 1_000_000_000;
 
 /// One command's statistics.
@@ -71,7 +71,7 @@ const ERRORS_OVERFLOW: &str = "ERRORSTATS_OVERFLOW";
 pub struct LoopStats {
     /// Statistics by command table index.
     pub commands: Vec<CommandStats>,
-    /// Error replies by their code word.
+    /// Error replies by their error code.
     pub errors: BTreeMap<String, u64>,
     /// Error replies.
     pub error_replies: u64,
@@ -97,11 +97,11 @@ pub struct LoopStats {
     pub held_up_us: u64,
     /// The longest of these waits.
     pub held_up_us_max: u64,
-    /// Look-ups that hit.
+    /// Lookups that hit.
     pub keyspace_hits: u64,
-    /// Look-ups that missed.
+    /// Lookups that missed.
     pub keyspace_misses: u64,
-    /// Keys expired, by look-ups and by the active cycle.
+    /// Keys expired, by lookups and by the active cycle.
     pub expired_keys: u64,
     /// Hash fields expired.
     pub expired_fields: u64,
@@ -117,9 +117,9 @@ pub struct LoopStats {
     pub query_limit_disconnections: u64,
     /// Clients closed for their output buffer.
     pub output_limit_disconnections: u64,
-    /// Turns of the loop.
+    /// Event loop iterations.
     pub cycles: u64,
-    /// Time in turns, in microseconds, sleep left out.
+    /// Time in iterations, in microseconds, sleep omitted.
     pub cycle_us: u64,
     /// Time in commands, in microseconds.
     pub command_us: u64,
@@ -135,7 +135,7 @@ impl LoopStats {
         Self { commands: vec![CommandStats::default(); rows], ..Self::default() }
     }
 
-    /// Counts an error reply by its code word.
+    /// Counts an error reply by its error code.
     pub fn record_error(&mut self, code: &str) {
         self.error_replies += 1;
         if let Some(count) = self.errors.get_mut(code) {

@@ -1,5 +1,5 @@
-//! The payloads of DUMP and RESTORE: one value with its type before it, and the version and a checksum
-//! behind it.
+//! The payloads of DUMP and RESTORE: one value with its type before it, and the version and a
+//! checksum after it.
 
 use ochre_types::limits::Limits;
 
@@ -10,10 +10,10 @@ use crate::load::{self, Input, LoadedValue};
 use crate::record::ValueRef;
 use crate::save::save_value;
 
-/// Bytes behind the value: version and checksum.
+/// Bytes after the value: version and checksum.
 const FOOTER: usize = 10;
 
-/// Why a payload is refused.
+/// The reason a payload is refused.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// Unsupported version or checksum mismatch.

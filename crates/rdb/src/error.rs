@@ -1,8 +1,8 @@
-//! Why a file or payload cannot be loaded.
+//! The reason a file or payload cannot be loaded.
 
 use crate::format::Family;
 
-/// Why a file or value cannot be loaded. What was read of it so far is of no use.
+/// The reason a file or value cannot be loaded. What was read of it so far is of no use.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// The bytes could not be read.

@@ -204,7 +204,7 @@ impl Dialect {
         Self { compress, ..self }
     }
 
-    /// The version that stands in the file or payload.
+    /// The version that is in the file or payload.
     pub fn version(self) -> u16 {
         self.version
     }

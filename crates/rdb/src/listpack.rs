@@ -1,4 +1,4 @@
-//! Listpacks: the peers' packed sequences, which RDB holds small collections in.
+//! Listpacks: Redis' packed sequences, which RDB holds small collections in.
 //!
 //! ```text
 //! listpack  [ bytes:u32 ][ elements:u16 ][ element ]...[ FF ]        low byte first
@@ -215,7 +215,7 @@ fn read(rest: &[u8]) -> Option<(Entry<'_>, usize)> {
     }
 }
 
-/// A signed integer of 1 to 8 bytes, low byte first.
+/// A signed integer of 1 to 8 bytes, little-endian.
 pub(crate) fn signed(data: &[u8]) -> i64 {
     let negative = data.last().is_some_and(|byte| byte & 0x80 != 0);
     let mut wide = [if negative { 0xFF } else { 0 }; 8];

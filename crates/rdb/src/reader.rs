@@ -5,9 +5,9 @@
 //!
 //! After a failure the reader knows where it was: [`RdbReader::offset`], [`RdbReader::stage`] and the key.
 //!
-//! Memory: a buffer of 64 KB and the value at hand. Reading ends behind the checksum; what was read ahead
-//! of it is given back by [`RdbReader::into_rest`], for files and connections in which more follows.
-//! Keys without elements, which old servers could leave, are passed over and counted.
+//! Memory: a buffer of 64 KB and the value at hand. Reading ends after the checksum; what was read
+//! ahead of it is given back by [`RdbReader::into_rest`], for files and connections in which more
+//! follows. Keys without elements, which old servers could leave, are skipped and counted.
 
 use std::io::Read;
 
@@ -96,7 +96,7 @@ pub enum Item {
     },
     /// The source of a library of functions.
     Function(Vec<u8>),
-    /// A module's own data, passed over.
+    /// A module's own data, skipped.
     ModuleAux(String),
     /// A key.
     Key(Loaded),
@@ -165,7 +165,7 @@ pub struct RdbReader<R> {
     empty_names: Vec<Vec<u8>>,
     over: bool,
     stage: Stage,
-    /// The checksum that stands in the file, once it was read.
+    /// The checksum that is in the file, once it was read.
     checksum: Option<u64>,
     /// The type of the last key, and its name if it was decoded and failed.
     kind: Option<u8>,
@@ -174,7 +174,7 @@ pub struct RdbReader<R> {
 
 /// The result of skipping one record.
 enum Walked {
-    /// A key's record, which was passed over.
+    /// A key's record, which was skipped.
     Record,
     /// An aux field, whose name was consumed.
     Aux(Vec<u8>),
@@ -211,7 +211,7 @@ impl<'a> Records<'a> {
         Self(RdbReader::over(Input::of_slice(bytes), options, family, 0))
     }
 
-    /// The next key; none at the end.
+    /// The next key; `None` at the end.
     pub fn next_key(&mut self) -> Result<Option<Loaded>> {
         while !self.0.input.is_done() {
             match self.0.step()? {
@@ -303,7 +303,7 @@ impl<R: Read> RdbReader<R> {
         self.input.offset()
     }
 
-    /// Keys without elements that were passed over.
+    /// Keys without elements that were skipped.
     pub fn skipped_empty(&self) -> u64 {
         self.skipped_empty
     }
@@ -314,8 +314,8 @@ impl<R: Read> RdbReader<R> {
         self.input.into_rest()
     }
 
-    /// The checksum that stands at the end, 0 when it was written without one; none before it was read, and in
-    /// versions that have none.
+    /// The checksum that is at the end, 0 when it was written without one; `None` before it was
+    /// read, and in versions that have none.
     pub fn checksum(&self) -> Option<u64> {
         self.checksum
     }
@@ -344,7 +344,7 @@ impl<R: Read> RdbReader<R> {
         }
     }
 
-    /// The next item; none for a key without elements.
+    /// The next item; `None` for a key without elements.
     fn step(&mut self) -> Result<Option<Item>> {
         let mut meta = KeyMeta::default();
         let mut seen = None;

@@ -50,7 +50,7 @@ impl<'a> From<&'a Value> for ValueRef<'a> {
 }
 
 impl ValueRef<'_> {
-    /// Whether it is a hash of which fields expire: older dialects have no form for it, see
+    /// Whether it is a hash with field TTLs: older dialects have no form for it, see
     /// [`Dialect::has_field_expiry`](crate::Dialect::has_field_expiry).
     pub fn has_field_expiry(&self) -> bool {
         matches!(self, Self::Hash(hash) if hash.expiring() > 0)

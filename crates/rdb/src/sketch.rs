@@ -1,8 +1,9 @@
 //! Sketches in the RDB format: as the value of a module that no other server has.
 //!
-//! The peers keep sketches in modules, whose layouts are their own and change with their versions. Ochre
-//! writes a module's value under a name of its own, so that a peer which is given the file says which
-//! type it lacks instead of misreading it, and tools that walk the file pass over it:
+//! Redis and Valkey keep sketches in modules, whose layouts are their own and change with their
+//! versions. Ochre writes a module's value under a name of its own, so that a peer which is given
+//! the file says which type it lacks instead of misreading it, and tools that walk the file pass
+//! over it:
 //!
 //! ```text
 //! MODULE_ID:length   5:length (a string follows)   the sketch's bytes:string   0:length (the end)
@@ -44,7 +45,7 @@ const fn module_id(name: [u8; 9]) -> u64 {
     id << 10
 }
 
-/// Appends a sketch, and gives its type's number.
+/// Appends a sketch, and returns its type's number.
 pub(crate) fn save(out: &mut Vec<u8>, sketch: &Sketch, dialect: &Dialect) -> u8 {
     let mut bytes = Vec::new();
     sketch.encode(&mut bytes);

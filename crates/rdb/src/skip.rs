@@ -22,7 +22,7 @@ const WORD: u64 = 8;
 /// The id of an entry of a stream.
 const STREAM_ID: u64 = 16;
 
-/// Passes over a value of type `kind`.
+/// Skips a value of type `kind`.
 pub(crate) fn value<R: Read>(input: &mut Input<R>, kind: u8, family: Family) -> Result<()> {
     match kind {
         kind::STRING

@@ -47,7 +47,7 @@ impl<W: io::Write> Sink for IoSink<W> {
 pub struct RdbWriter<W> {
     sink: W,
     dialect: Dialect,
-    /// None when the file is to have no checksum.
+    /// `None` when the file is to have no checksum.
     crc: Option<Crc64>,
     /// Buffer for encoding one record.
     scratch: Vec<u8>,
@@ -115,7 +115,7 @@ impl<W: Sink> RdbWriter<W> {
         })
     }
 
-    /// Goes on with a database that was selected before.
+    /// Continues with a database that was selected before.
     pub fn select_again(&mut self, db: u32) -> Result<(), W::Error> {
         self.record(|out, _| {
             out.push(opcode::SELECT_DB);
@@ -133,7 +133,7 @@ impl<W: Sink> RdbWriter<W> {
         self.put(records)
     }
 
-    /// Ends the file, and gives back the sink.
+    /// Ends the file, and returns the sink.
     pub fn finish(mut self) -> Result<W, W::Error> {
         self.put(&[opcode::EOF])?;
         let sum = self.crc.as_ref().map_or(0, Crc64::sum);

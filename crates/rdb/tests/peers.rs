@@ -61,7 +61,7 @@ fn borrowed(value: &LoadedValue) -> ValueRef<'_> {
     }
 }
 
-/// Reads a file and writes what is in it to another; gives the number of keys, and the family.
+/// Reads a file and writes what is in it to another; returns the number of keys, and the family.
 fn rewrite(from: &std::path::Path, to: &std::path::Path, dialect: Dialect) -> (u64, Family) {
     let size = fs::metadata(from).unwrap().len();
     let options = ReadOptions { size: Some(size), ..ReadOptions::default() };

@@ -1,7 +1,7 @@
 //! The replica's end of a replication link, as a state machine: bytes and the time go in, requests to be sent
 //! and events come out. Nothing here opens a socket or reads a clock.
 //!
-//! - [`link`]: from the handshake to the stream, with offsets, acknowledgements and time-outs;
+//! - [`link`]: from the handshake to the stream, with offsets, acknowledgements and timeouts;
 //! - [`payload`]: framing of the RDB transfer.
 //!
 //! Source: the published description of the replication protocol; redis-server 7.0.15, valkey-server 9.1 and
@@ -12,5 +12,5 @@
 pub mod link;
 pub mod payload;
 
-/// Most bytes of one line of a primary's answers.
+/// Maximum bytes of one line of a primary's answers.
 pub const LINE_MAX: usize = 4096;

@@ -12,9 +12,9 @@
 //! <- the stream                               -> REPLCONF ACK offset, each second and when asked
 //! ```
 //!
-//! [`Link::connected`] begins, [`Link::receive`] takes what lies at the start of the bytes received, and
-//! [`Link::tick`] is called a few times a second. What is to be sent is appended to `out`. A primary that is
-//! busy before it answers sends empty lines, so that neither side gives up.
+//! [`Link::connected`] begins, [`Link::receive`] takes what is at the start of the bytes received,
+//! and [`Link::tick`] is called a few times a second. What is to be sent is appended to `out`. A
+//! primary that is busy before it answers sends empty lines, so that neither side gives up.
 //!
 //! The stream is not parsed here. Its bytes are passed on, and the caller reports the applied
 //! offset ([`Link::acknowledge`]).

@@ -1,24 +1,24 @@
 //! Limits of the wire protocol, each with the origin of its number.
 
-/// Longest inline request, and longest line that holds a count or a length, in bytes.
-/// Peers: 64 KB (`PROTO_INLINE_MAX_SIZE`). A longer line ends the connection.
+/// Longest inline request, and longest line that holds a count or a length, in bytes. Redis and
+/// Valkey: 64 KB (`PROTO_INLINE_MAX_SIZE`). A longer line ends the connection.
 pub const LINE_BYTES_MAX: usize = 64 * 1024;
 
-/// Most arguments in one command. Peers since 7.0: what a C `int` holds.
+/// Maximum arguments per command: the largest C `int`, as in Redis since 7.0.
 pub const ARGS_MAX: i64 = i32::MAX as i64;
 
-/// Most arguments before the client has authenticated, where authentication is required.
-/// Peers since 6.2.6 (CVE-2021-32675): 10, enough for HELLO with AUTH and SETNAME.
+/// Maximum arguments before authentication, as in Redis since 6.2.6 (CVE-2021-32675). Enough for
+/// HELLO with AUTH and SETNAME.
 pub const ARGS_MAX_UNAUTHENTICATED: i64 = 10;
 
-/// Longest argument before authentication, in bytes. Peers since 6.2.6: 16 KB.
+/// Maximum argument size before authentication, in bytes, as in Redis since 6.2.6.
 pub const BULK_BYTES_MAX_UNAUTHENTICATED: u64 = 16 * 1024;
 
-/// Default of `proto-max-bulk-len`, in bytes. Peers: 512 MB.
+/// Default of `proto-max-bulk-len`, in bytes. Redis and Valkey: 512 MB.
 pub const BULK_BYTES_MAX_DEFAULT: u64 = 512 * 1024 * 1024;
 
-/// Arguments from this size on are worth reading straight into their final buffer, in bytes.
-/// Peers: 32 KB (`PROTO_MBULK_BIG_ARG`).
+/// Arguments from this size on are worth reading straight into their final buffer, in bytes. Redis
+/// and Valkey: 32 KB (`PROTO_MBULK_BIG_ARG`).
 pub const BIG_ARG_BYTES: usize = 32 * 1024;
 
 /// Maximum argument slots reserved from a multibulk header, so that a hostile count costs nothing.
@@ -33,5 +33,5 @@ pub const REQUEST_BYTES_MAX: u64 = u32::MAX as u64;
 /// COMMAND DOCS, nests about ten levels; scripts may nest more.
 pub const REPLY_DEPTH_MAX: usize = 128;
 
-/// Most elements in one aggregate of a reply that the client-side parser accepts.
+/// Maximum elements in one aggregate of a reply that the client-side parser accepts.
 pub const REPLY_ELEMENTS_MAX: u64 = u32::MAX as u64;

@@ -73,7 +73,7 @@ impl Output {
         self.blobs.is_empty().then(|| &self.buffer[self.sent..])
     }
 
-    /// Fills `into` with the first pending parts, and says how many.
+    /// Fills `into` with the first pending parts, and returns the count.
     pub fn gather<'a>(&'a self, into: &mut [IoSlice<'a>]) -> usize {
         let (mut count, mut at, mut blob_from) = (0, self.sent, self.blob_sent);
         let mut add = |bytes: &'a [u8]| {
@@ -91,7 +91,7 @@ impl Output {
         count
     }
 
-    /// Notes that `bytes` more were written.
+    /// Records that `bytes` more were written.
     pub fn advance(&mut self, mut bytes: usize) {
         while let Some((position, blob)) = self.blobs.front() {
             let before = position - self.sent;

@@ -27,7 +27,7 @@ const LINE_MAX: usize = 1 << 20;
 pub enum Value {
     /// A simple string (`+`).
     Status(Vec<u8>),
-    /// `-`, without the sign: code word and text.
+    /// `-`, without the sign: error code and text.
     Error(Vec<u8>),
     /// An integer (`:`).
     Integer(i64),
@@ -77,7 +77,7 @@ impl Value {
         matches!(self, Value::Null | Value::NullBulk | Value::NullArray)
     }
 
-    /// The text of an error reply, code word first.
+    /// The text of an error reply, error code first.
     pub fn error(&self) -> Option<&[u8]> {
         match self {
             Value::Error(text) | Value::BulkError(text) => Some(text),
@@ -153,7 +153,7 @@ impl std::error::Error for ReplyError {}
 pub struct ReplyLimits {
     /// Longest string in bytes.
     pub bulk_bytes: u64,
-    /// Most elements of one aggregate (a map's pair counts as two).
+    /// Maximum elements of one aggregate (a map's pair counts as two).
     pub elements: u64,
     /// Deepest nesting.
     pub depth: usize,
@@ -182,7 +182,7 @@ enum Kind {
 #[derive(Debug)]
 struct Frame {
     kind: Kind,
-    /// Elements still to come; an attribute also waits for the reply behind it.
+    /// Elements still to come; an attribute also waits for the reply after it.
     left: u64,
     items: Vec<Value>,
 }
@@ -255,7 +255,7 @@ fn finish(kind: Kind, mut items: Vec<Value>) -> Value {
         Kind::Push => Value::Push(items),
         Kind::Map => Value::Map(pairs(items)),
         Kind::Attribute => {
-            // The element behind the pairs is the reply; a frame of this kind always has it.
+            // The element after the pairs is the reply; a frame of this kind always has it.
             let value = Box::new(items.pop().unwrap_or(Value::Null));
             Value::Attributed { attribute: pairs(items), value }
         }
@@ -367,7 +367,7 @@ mod tests {
     use crate::reply::{Protocol, Reply};
     use proptest::prelude::*;
 
-    /// Feeds `stream` in pieces of `piece` bytes and gives all replies.
+    /// Feeds `stream` in pieces of `piece` bytes and returns all replies.
     fn feed(stream: &[u8], piece: usize) -> Result<Vec<Value>, ReplyError> {
         let mut parser = ReplyParser::default();
         let (mut buf, mut values) = (Vec::new(), Vec::new());

@@ -148,7 +148,7 @@ impl<'a> Reply<'a> {
         self.line(b'+', text.as_ref());
     }
 
-    /// An error: code word and text, without the `-`. Line ends become blanks, since they would
+    /// An error: error code and text, without the `-`. Line ends become blanks, since they would
     /// break the frame (the text may quote what the client sent).
     pub fn error(&mut self, text: impl AsRef<[u8]>) {
         self.line(b'-', text.as_ref());
@@ -335,8 +335,8 @@ impl<'a> Reply<'a> {
         Deferred { at }
     }
 
-    /// Makes the deferred aggregate an array of `count` items. O(1) below ten items, otherwise
-    /// what was written behind the mark moves by a few bytes.
+    /// Makes the deferred aggregate an array of `count` items. O(1) below ten items, otherwise what
+    /// was written after the mark moves by a few bytes.
     pub fn finish_array(&mut self, mark: Deferred, count: usize) {
         self.finish(mark, b'*', count as i64);
     }
@@ -355,7 +355,7 @@ impl<'a> Reply<'a> {
         self.finish(mark, kind, count as i64);
     }
 
-    /// Makes the deferred aggregate a null array, dropping what was written behind the mark.
+    /// Makes the deferred aggregate a null array, dropping what was written after the mark.
     #[expect(clippy::needless_pass_by_value, reason = "a mark is used up by finishing it")]
     pub fn finish_null_array(&mut self, mark: Deferred) {
         self.out.truncate(mark.at);

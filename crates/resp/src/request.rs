@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The parser copies nothing: arguments are ranges of the caller's buffer. It is resumable: after
-//! `Incomplete` the same bytes are given again with more behind them, and work goes on where it
+//! `Incomplete` the same bytes are given again with more after them, and work continues where it
 //! stopped, so a command costs O(its bytes + its arguments) however it is cut up.
 //!
 //! ```text
@@ -20,8 +20,8 @@
 //!
 //! Invariants: between commands `at == 0` and `left == 0`; inside one, `left > 0`,
 //! `at <= buf.len()`, and `partial` holds the ranges so far. What is accepted does not depend on
-//! how the stream is cut (the peers' limit on lines does, slightly: they check it only when no
-//! line end has arrived).
+//! how the stream is cut (Redis' limit on lines does, slightly: they check it only when no line end
+//! has arrived).
 //!
 //! Failure: [`ProtocolError`], after which the connection must be closed. As in redis 7.2 the two
 //! bytes after an argument are skipped unread (Valkey 9 checks them).
@@ -91,7 +91,7 @@ pub enum Parsed {
         /// Bytes consumed from the start of the buffer.
         consumed: usize,
     },
-    /// More bytes are needed. Call again with the same bytes and more behind them.
+    /// More bytes are needed. Call again with the same bytes and more after them.
     Incomplete {
         /// Minimum buffer length needed, always more than was given. Exact up to the end of the
         /// current argument, once that has begun.
@@ -112,7 +112,7 @@ pub enum ProtocolError {
     TooBigCountLine,
     /// The line after `$` has no end within [`LINE_BYTES_MAX`].
     TooBigBulkLine,
-    /// The count after `*` is no number or too large.
+    /// The count after `*` is not a valid number or too large.
     InvalidMultibulkLength,
     /// More than [`ARGS_MAX_UNAUTHENTICATED`] arguments before authentication.
     UnauthenticatedMultibulkLength,
@@ -121,7 +121,7 @@ pub enum ProtocolError {
         /// The byte found.
         u8,
     ),
-    /// The length after `$` is no number, negative, or above `proto-max-bulk-len`.
+    /// The length after `$` is not a valid number, negative, or above `proto-max-bulk-len`.
     InvalidBulkLength,
     /// An argument above [`BULK_BYTES_MAX_UNAUTHENTICATED`] before authentication.
     UnauthenticatedBulkLength,
@@ -130,8 +130,8 @@ pub enum ProtocolError {
 }
 
 impl ProtocolError {
-    /// Appends the peers' text, from `Protocol error: ` on, byte for byte (the byte found may be
-    /// any, so the text need not be UTF-8).
+    /// Appends Redis' text, from `Protocol error: ` on, byte for byte (the byte found may be any,
+    /// so the text need not be UTF-8).
     pub fn append_text(self, out: &mut Vec<u8>) {
         out.extend_from_slice(b"Protocol error: ");
         let text: &str = match self {
@@ -172,7 +172,7 @@ pub struct Parser {
     at: usize,
     /// Arguments still to come; 0 between commands.
     left: u32,
-    /// Length of the argument under way, once its line was read.
+    /// Length of the argument in progress, once its line was read.
     bulk: Option<u32>,
     /// Argument ranges of an incomplete command, saved between calls.
     partial: Args,
@@ -198,7 +198,7 @@ impl Parser {
         self.left == 0 && self.at == 0
     }
 
-    /// Length in bytes of the argument under way, once known. From
+    /// Length in bytes of the argument in progress, once known. From
     /// [`BIG_ARG_BYTES`](crate::limits::BIG_ARG_BYTES) on it is worth reading it into a buffer of
     /// its own.
     pub fn bulk_under_way(&self) -> Option<u32> {
@@ -318,7 +318,7 @@ fn bulk_length(
     at: usize,
     limits: &Limits,
 ) -> Result<Option<(usize, usize)>, ProtocolError> {
-    // The peers look at the first byte only once the line is complete, and so does this.
+    // Redis and Valkey look at the first byte only once the line is complete, and so does this.
     let (len, after) = match number_line(buf, at + 1) {
         // A line that begins with its end is complete, though the rest looks like a length that is not.
         Line::Partial if buf.len() > at + 1 && buf[at] == b'\r' => {
@@ -387,8 +387,8 @@ fn short_line(buf: &[u8], at: usize, kind: u8) -> Option<(usize, usize)> {
     }
 }
 
-/// Reads a number that begins at `from`, one behind the line's first byte, and ends at CR; the
-/// byte after the CR belongs to the line and is not looked at.
+/// Reads a number that begins at `from`, one behind the line's first byte, and ends at CR; the byte
+/// after the CR belongs to the line and is not examined.
 #[inline]
 fn number_line(buf: &[u8], from: usize) -> Line {
     // Up to nine digits cannot overflow and cover every length below a gigabyte.

@@ -218,7 +218,7 @@ fn call<H: Host>(
 /// Steps that a command counts as.
 const COMMAND_STEPS: usize = 8;
 
-/// Room that the buffers of arguments and replies keep between calls, in bytes.
+/// Capacity that the buffers of arguments and replies keep between calls, in bytes.
 const KEEP: usize = 64 * 1024;
 
 fn log<H: Host>(_: &Lua, shared: &mut Shared<H>, args: &MultiValue) -> Checked {
@@ -322,7 +322,7 @@ fn acl_check_cmd<H: Host>(_: &Lua, shared: &mut Shared<H>, args: &MultiValue) ->
     Ok(Some(Value::Boolean(allowed)))
 }
 
-/// `math.random`, with the peers' generator.
+/// `math.random`, with Redis' generator.
 fn random<H: Host>(_: &Lua, shared: &mut Shared<H>, args: &MultiValue) -> Checked {
     let draw = shared.random.next();
     let empty = |at| Err(bad_argument(at, "random", "interval is empty"));
@@ -409,8 +409,8 @@ pub(crate) fn interrupted(lua: &Lua) -> (String, i64) {
     (String::new(), -1)
 }
 
-/// An error's text as Lua 5.1 has it; none when it is that already. Where it names the prelude, a function of the
-/// prelude has called the one that failed: then the script's own place is named.
+/// An error's text as Lua 5.1 has it; `None` when it is that already. Where it names the prelude, a
+/// function of the prelude has called the one that failed: then the script's own place is named.
 fn worded(lua: &Lua, text: &[u8]) -> Option<Vec<u8>> {
     let named = text.strip_prefix(b"ochre:").and_then(|rest| {
         let digits = rest.iter().take_while(|b| b.is_ascii_digit()).count();

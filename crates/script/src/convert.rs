@@ -27,8 +27,8 @@ use ochre_resp::Reply;
 /// Deepest nesting of a reply.
 const DEPTH_MAX: usize = 512;
 
-/// Bytes from which on a result's tables are not followed any more: one that holds itself twice would
-/// double with every level.
+/// Reply size at which conversion stops following tables. A table that contains itself twice would
+/// double at every level.
 const REPLY_MAX: usize = 1 << 30;
 
 /// The names of fields, made once: looking them up costs no hashing.
@@ -117,7 +117,7 @@ impl<'a> Reader<'a> {
         &rest[..len]
     }
 
-    /// `len` bytes and the line end behind them.
+    /// `len` bytes and the line end after them.
     fn bulk(&self, len: usize) -> &'a [u8] {
         let start = self.at.get().min(self.bytes.len());
         let end = start.saturating_add(len).min(self.bytes.len());
@@ -229,7 +229,7 @@ fn write_value(
     Ok(())
 }
 
-/// A number as C's cast makes an integer of it on the peers' machines.
+/// Converts a number to an integer as Redis' C cast does.
 fn cut(n: f64) -> i64 {
     let fits = (-9_223_372_036_854_775_808.0..9_223_372_036_854_775_808.0).contains(&n);
     if fits { n as i64 } else { i64::MIN }
@@ -319,7 +319,7 @@ fn write_array(
     Ok(())
 }
 
-/// An error's text without line ends behind it.
+/// An error's text without line ends after it.
 pub(crate) fn trim(text: &[u8]) -> &[u8] {
     let end = text.iter().rposition(|b| !matches!(b, b'\r' | b'\n')).map_or(0, |at| at + 1);
     &text[..end]

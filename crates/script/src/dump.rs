@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The checksum covers all before it: polynomial ad93d23594c935a9 (Jones), reflected, start 0. A
-//! version above what this reader knows is refused, as the peers do.
+//! version above what this reader knows is refused, as Redis and Valkey do.
 //!
 //! Source: rdb.h and the DUMP format of Redis 7; payloads of redis-server 7.0.15.
 
@@ -53,7 +53,7 @@ pub fn encode<'a>(codes: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     out
 }
 
-/// Why a payload is refused.
+/// The reason a payload is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Error {
     /// The footer is wrong.

@@ -9,8 +9,8 @@ use mlua::{Lua, MultiValue, Result, Table, Value};
 
 use crate::lua::{Native, int, lower, number, results};
 
-/// A number as 32 bits: the low ones of its mantissa once this sum has shifted it to whole numbers. Beyond 2^51 they
-/// are not the number's own any more, but the same as with the peers.
+/// A number as 32 bits: the low ones of its mantissa once this sum has shifted it to whole numbers.
+/// Beyond 2^51 they are not the number's own any more, but the same as in Redis and Valkey.
 fn bits(n: f64) -> u32 {
     const SHIFT: f64 = 6_755_399_441_055_744.0;
     (n + SHIFT).to_bits() as u32

@@ -31,7 +31,7 @@ enum Invalid {
     Null,
 }
 
-/// The library's settings; they last as long as the interpreter, as the peers' do.
+/// The cjson settings. As in Redis, they last as long as the interpreter.
 #[derive(Debug, Clone)]
 struct Settings {
     sparse_convert: bool,
@@ -245,7 +245,7 @@ impl Encoder<'_> {
         }
     }
 
-    /// The length of an array; none for an object.
+    /// The length of an array; `None` for an object.
     fn array_len(&self, table: &Table) -> Native<Option<usize>> {
         let (mut max, mut items) = (0f64, 0f64);
         for pair in table.pairs::<Value, Value>() {

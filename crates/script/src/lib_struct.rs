@@ -81,7 +81,7 @@ impl<'a> Format<'a> {
         Ok(if self.at == start { default } else { n })
     }
 
-    /// Bytes of an option; none for control options.
+    /// Bytes of an option; `None` for control options.
     fn size(&mut self, option: u8) -> Native<Option<usize>> {
         Ok(Some(match option {
             b'B' | b'b' | b'x' => 1,
@@ -190,7 +190,7 @@ fn pack(lua: &Lua, args: &MultiValue) -> Native<MultiValue> {
     Ok(results([Value::String(lua.create_string(&out).map_err(broken)?)]))
 }
 
-/// The peers see a nil behind the last argument.
+/// Redis and Valkey see a nil after the last argument.
 fn number_or_nil(args: &MultiValue, at: usize) -> Native<f64> {
     if at > args.len() {
         return Err(bad_argument(at, "pack", "number expected, got nil"));
@@ -207,7 +207,7 @@ fn string_or_nil(args: &MultiValue, at: usize) -> Native<Vec<u8>> {
 
 fn put_int(n: f64, size: usize, big: bool, out: &mut Vec<u8>) {
     // Beyond the range of signed numbers the unsigned one has the bits. What is above them is zero,
-    // for negative numbers too, as the peers do it.
+    // for negative numbers too, as Redis and Valkey do it.
     let bits = if n < 0.0 { n as i64 as u64 } else { n as u64 };
     let low = bits.to_le_bytes();
     let byte = |at: usize| low.get(at).copied().unwrap_or(0);

@@ -17,7 +17,7 @@ pub(crate) enum Fault {
     Text(Vec<u8>),
     /// A table with this as its `err`; whether the failure has been counted already.
     Reply {
-        /// Code word and text.
+        /// Error code and text.
         text: Vec<u8>,
         /// The failure is already counted in the statistics.
         counted: bool,
@@ -54,7 +54,7 @@ pub(crate) fn results(values: impl IntoIterator<Item = Value>) -> MultiValue {
 }
 
 /// Raises what a native function could not do. A text gets its caller's position, as `luaL_error`
-/// adds it: none when the caller is native too.
+/// adds it: `None` when the caller is native too.
 pub(crate) fn lower<T>(lua: &Lua, done: Native<T>) -> Result<T> {
     done.map_err(|mut fault| {
         if let Fault::Text(text) = &mut fault {
@@ -106,7 +106,7 @@ impl TextMax {
     }
 }
 
-/// Asks whether the script goes on.
+/// Asks whether the script continues.
 pub(crate) type LookFn = dyn Fn(&Lua) -> Result<()>;
 
 /// The interrupt function, for native functions that work long.

@@ -77,13 +77,14 @@ static NUM2STR: unsafe extern "C" fn(*mut c_char, f64) -> *mut c_char = num2str;
 #[used]
 static INT2STR: unsafe extern "C" fn(*mut c_char, i64) -> *mut c_char = int2str;
 
-/// Steps between two looks at the clock. Few, because a single step may be a native function that takes a second.
+/// Steps between checks of the clock. Few, because a single step may be a native function that
+/// takes a second.
 pub(crate) const WINDOW: u32 = 32;
 
 type Interrupt = unsafe extern "C-unwind" fn(*mut lua_State, c_int);
 
 thread_local! {
-    /// Steps since the last look. A thread runs one script at a time.
+    /// Steps since the last check. A thread runs one script at a time.
     static STEPS: Cell<u32> = const { Cell::new(0) };
     /// The interrupt function of the Rust interface.
     static LOOK: Cell<Option<Interrupt>> = const { Cell::new(None) };

@@ -2,13 +2,13 @@
 //! keys and run concurrently.
 //!
 //! The analysis is of the text, and conservative: what it does not understand is not proven. Every
-//! use of `redis` (or `server`) has to be a harmless member, or `redis.call(` and `redis.pcall(` with a
-//! literal command; where the command's row has a key, the argument has to be `KEYS[...]`; and nothing
-//! may rebind or alias `redis`, `server`, `KEYS` or `unpack`, write to an element of KEYS, or name a
-//! function that reaches globals or compiles text.
+//! use of `redis` (or `server`) has to be a harmless member, or `redis.call(` and `redis.pcall(`
+//! with a literal command; where the command's spec has a key, the argument has to be `KEYS[...]`;
+//! and nothing may rebind or alias `redis`, `server`, `KEYS` or `unpack`, write to an element of
+//! KEYS, or name a function that reaches globals or compiles text.
 //!
-//! Arguments are counted exactly: any expression but the last gives one value, and the last may give
-//! several (a call, `...`), which then stand behind all that was counted.
+//! Arguments are counted exactly: any expression but the last gives one value, and the last may
+//! give several (a call, `...`), which then are behind all that was counted.
 //!
 //! Costs: O(text), once for each script.
 
@@ -16,11 +16,11 @@ use ochre_command::spec::{Begin, CommandSpec, Find, Flags, KeyFlags, KeySpec};
 
 use crate::tokens::{Code, Token};
 
-/// Finds the row of a command by its name and its first argument.
+/// Finds the spec of a command by its name and its first argument.
 pub type Lookup<'l, 's> = &'l dyn Fn(&[u8], Option<&[u8]>) -> Option<&'s CommandSpec>;
 
-/// Whether a script's code stays within KEYS. `lookup` finds the row of a command, given its name and
-/// first argument when that is a literal.
+/// Whether a script's code stays within KEYS. `lookup` finds the spec of a command, given its name
+/// and first argument when that is a literal.
 pub fn is_confined<'s>(code: &[u8], lookup: Lookup<'_, 's>) -> bool {
     Code::new(code).is_some_and(|code| Checker { code: &code, lookup }.check())
 }

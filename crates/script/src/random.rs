@@ -1,5 +1,6 @@
 //! The generator behind `math.random`: the 48-bit linear congruence of `drand48`, with its
-//! documented state at the start. As with the peers, the sequence goes on from script to script.
+//! documented state at the start. As with Redis and Valkey, the sequence continues from script to
+//! script.
 //!
 //! ```text
 //! x' = (x * 0x5DEECE66D + 0xB) mod 2^48      output: x' >> 17, 31 bits      seed s: x = s << 16 | 0x330E

@@ -98,7 +98,7 @@ pub fn library(text: &[u8]) -> Result<(String, &[u8]), String> {
         return Err("ERR Missing library metadata".into());
     }
     let (line, body) = split(text).ok_or("ERR Invalid library metadata")?;
-    // A blank behind the mark leaves the engine's name empty.
+    // A blank after the mark leaves the engine's name empty.
     let mut words = words(line);
     let engine = words.next().unwrap_or_default();
     let engine = engine.strip_prefix(b"#!").unwrap_or_default();

@@ -1,8 +1,9 @@
 //! The text of a script of Lua 5.1 as Luau reads it, and its compilation.
 //!
-//! Luau knows the escapes `\x41`, `\u{41}` and `\z`, which are the plain letters x, u and z in Lua 5.1: the backslash
-//! is taken away. Luau takes a zero byte for the end of the text: in a string it is written as an escape, in a comment
-//! as a blank, and elsewhere it is refused, so that no part of a script is left out in silence.
+//! Luau knows the escapes `\x41`, `\u{41}` and `\z`, which are the plain letters x, u and z in Lua
+//! 5.1: the backslash is taken away. Luau takes a zero byte for the end of the text: in a string it
+//! is written as an escape, in a comment as a blank, and elsewhere it is refused, so that no part
+//! of a script is omitted in silence.
 
 use std::borrow::Cow;
 
@@ -24,7 +25,7 @@ pub(crate) fn compile(lua: &Lua, code: &[u8], name: &str) -> Result<mlua::Functi
     })
 }
 
-/// None for a text that Luau cannot be given.
+/// `None` for a text that Luau cannot be given.
 fn adapted(code: &[u8]) -> Option<Cow<'_, [u8]>> {
     let differs = |pair: &[u8]| matches!(pair, [b'\\', b'x' | b'u' | b'z'] | [0, _] | [_, 0]);
     if !code.windows(2).any(differs) {
@@ -55,7 +56,7 @@ fn adapted(code: &[u8]) -> Option<Cow<'_, [u8]>> {
     Some(Cow::Owned(out))
 }
 
-/// Copies a string in quotes, and gives its length.
+/// Copies a string in quotes, and returns its length.
 fn quoted(text: &[u8], out: &mut Vec<u8>) -> usize {
     out.push(text[0]);
     let mut at = 1;

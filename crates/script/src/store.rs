@@ -5,7 +5,7 @@
 //! that have it compiled see [`Script::dropped`]. Libraries have an epoch: a loop that saw an older
 //! one loads them anew.
 //!
-//! Costs: look-ups O(1); dropping looks at all scripts, which are few.
+//! Costs: lookups O(1); dropping looks at all scripts, which are few.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -98,7 +98,7 @@ impl Scripts {
         self.by_sha.len()
     }
 
-    /// Whether there is none.
+    /// Whether the collection is empty.
     pub fn is_empty(&self) -> bool {
         self.by_sha.is_empty()
     }

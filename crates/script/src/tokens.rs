@@ -5,7 +5,7 @@
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Token<'a> {
     Name(&'a [u8]),
-    /// A plain string's text; none for one that would have to be decoded.
+    /// A plain string's text; `None` for one that would have to be decoded.
     Text(Option<&'a [u8]>),
     Number,
     /// An operator or bracket.
@@ -32,7 +32,7 @@ const FORBIDDEN: &[&[u8]] = &[
 pub(crate) struct Code<'t>(Vec<Token<'t>>);
 
 impl<'t> Code<'t> {
-    /// None for a text that cannot be read: it does not compile either.
+    /// `None` for a text that cannot be read: it does not compile either.
     pub(crate) fn new(text: &'t [u8]) -> Option<Self> {
         tokens(text).map(Self)
     }
@@ -51,14 +51,15 @@ impl<'t> Code<'t> {
     pub(crate) fn is_tame(&self, at: usize) -> bool {
         match self.name(at) {
             Some(b"unpack") => self.sign(at + 1, b"(") && !self.is_bound(at),
-            // `table.insert` and its kin, with a list that cannot be KEYS: that stands only before `[`.
+            // `table.insert` and similar, with a list that cannot be KEYS: that stands only before
+            // `[`.
             Some(b"table") => self.sign(at + 1, b".") && !self.is_bound(at),
             Some(name) => !FORBIDDEN.contains(&name),
             None => true,
         }
     }
 
-    /// Whether this operator or bracket stands at `at`.
+    /// Whether this operator or bracket is at `at`.
     pub(crate) fn sign(&self, at: usize, sign: &[u8]) -> bool {
         matches!(self.0.get(at), Some(Token::Sign(found)) if *found == sign)
     }
@@ -120,7 +121,7 @@ impl<'t> Code<'t> {
                         | b"in"
                 )
             }
-            // ...or at the start of a statement, behind the end of another.
+            // ...or at the start of a statement, after the end of another.
             Some(Token::Text(_) | Token::Number) | None => false,
         }
     }
@@ -257,8 +258,8 @@ fn tokens(code: &[u8]) -> Option<Vec<Token<'_>>> {
     Some(all)
 }
 
-/// The length of an operator or bracket. None for those that only Luau has: `+=`, `//`, types, strings with
-/// expressions in them.
+/// The length of an operator or bracket. `None` for those that only Luau has: `+=`, `//`, types,
+/// strings with expressions in them.
 fn sign_len(text: &[u8]) -> Option<usize> {
     const FOREIGN: &[&[u8]] =
         &[b"+=", b"-=", b"*=", b"/=", b"%=", b"^=", b"..=", b"//", b"::", b"->"];

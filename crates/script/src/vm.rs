@@ -4,10 +4,11 @@
 //! which the runner owns for the time of a run: a script's functions are made once, and find the
 //! running script in a shared cell, so nothing is made or registered per call.
 //!
-//! **Limits.** At safe points (loop passes, calls, steps of a pattern) the interpreter calls an interrupt function,
-//! which asks the host now and then whether to go on. Once the host says no, the function raises an error at every safe
-//! point, so that `pcall` cannot keep the script alive. The work of native functions and commands counts, too.
-//! Memory is bounded by the interpreter's allocator; running out is an ordinary error.
+//! **Limits.** At safe points (loop passes, calls, steps of a pattern) the interpreter calls an
+//! interrupt function, which asks the host now and then whether to continue. Once the host says no,
+//! the function raises an error at every safe point, so that `pcall` cannot keep the script alive.
+//! The work of native functions and commands counts, too. Memory is bounded by the interpreter's
+//! allocator; running out is an ordinary error.
 //!
 //! **Globals.** The tables that scripts share are frozen. KEYS and ARGV are the only globals that change, and only
 //! the runner sets them.
@@ -47,7 +48,7 @@ pub struct Limits {
     pub instructions: u64,
 }
 
-/// Whether a script goes on.
+/// Whether a script continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tick {
     /// Continue running.
@@ -61,19 +62,19 @@ pub trait Host: 'static {
     /// Runs a command and appends its reply, an error included, to `out`.
     fn call(&mut self, args: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>);
 
-    /// Asked every few microseconds: whether to go on.
+    /// Asked every few microseconds: whether to continue.
     fn tick(&mut self) -> Tick;
 
     /// Writes a line to the server's log; levels are 0 (debug) to 3 (warning).
     fn log(&mut self, level: u8, text: &str);
 
-    /// Whether the script's user may run a command; none when there is no such command.
+    /// Whether the script's user may run a command; `None` when there is no such command.
     fn allows(&mut self, args: &[&[u8]]) -> Option<bool>;
 
     /// Whether the effects of the commands that follow go to the log: `set_repl`.
     fn set_logged(&mut self, logged: bool);
 
-    /// Processor time used by the process, in seconds: `os.clock`.
+    /// CPU time used by the process, in seconds: `os.clock`.
     fn cpu_seconds(&self) -> f64;
 }
 
@@ -81,7 +82,7 @@ pub trait Host: 'static {
 pub(crate) struct Shared<H> {
     /// The running script's host.
     pub(crate) host: Option<H>,
-    /// Arguments of the command under way, one after the other.
+    /// Arguments of the command in progress, one after the other.
     pub(crate) args: Vec<u8>,
     /// The current command's reply.
     pub(crate) out: Vec<u8>,
@@ -89,11 +90,11 @@ pub(crate) struct Shared<H> {
     pub(crate) protocol: Protocol,
     /// `math.random`.
     pub(crate) random: Random,
-    /// Instructions left; none: no limit.
+    /// Instructions left; `None`: no limit.
     left: Option<u64>,
-    /// The interpreter's memory at the last look, in bytes.
+    /// The interpreter's memory at the last check, in bytes.
     used: usize,
-    /// Why the script is being ended, with source and line.
+    /// The reason the script is being ended, with source and line.
     ended: Option<(&'static str, String, i64)>,
     /// The text when `left` is used up.
     exhausted: &'static str,
@@ -132,7 +133,7 @@ pub enum Done {
     Replied,
     /// The script gave this error.
     Failed {
-        /// Code word and text.
+        /// Error code and text.
         text: Vec<u8>,
         /// The command that failed has been counted already.
         counted: bool,
@@ -304,7 +305,7 @@ impl<H: Host> Vm<H> {
         Ok(())
     }
 
-    /// Runs a library's code and gives the functions it registers. The error is a reply.
+    /// Runs a library's code and returns the functions it registers. The error is a reply.
     pub fn load_library(&self, code: &[u8]) -> Result<Vec<Registered>, Vec<u8>> {
         let chunk = self
             .chunk(code, "@user_function", Entry::Function)
@@ -393,7 +394,7 @@ impl<H: Host> Vm<H> {
         (host, done)
     }
 
-    /// Runs a function, and gives whether it came to its end, with its result or error.
+    /// Runs a function, and returns whether it came to its end, with its result or error.
     fn enter(
         &self,
         Function(code): &Function,

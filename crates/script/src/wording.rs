@@ -55,7 +55,8 @@ pub(crate) fn of_registering(compat: Compat, text: &[u8]) -> Vec<u8> {
     [b"ERR Error registering functions: ", text.as_slice()].concat()
 }
 
-/// An error text of Luau in the words of Lua 5.1, where only words differ; none when it is the same.
+/// An error text of Luau in the words of Lua 5.1, where only words differ; `None` when it is the
+/// same.
 pub(crate) fn of_luau(text: &[u8]) -> Option<Vec<u8>> {
     const READ_ONLY: &str = "attempt to modify a readonly table";
     let text = std::str::from_utf8(text).ok()?;

@@ -1,7 +1,7 @@
 //! Addresses of instances: what was written, and the IP address that it means.
 //!
 //! Two addresses are the same when IP address and port are; the name is kept to be shown and
-//! written. Names are resolved when they are learnt and when a link is made anew, through [`Host`];
+//! written. Names are resolved when they are learnt and when a link is recreated, through [`Host`];
 //! a name that does not resolve at the moment may be kept with an empty IP address, and is then the
 //! same as nothing.
 
@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 /// The OS services that a sentinel needs.
 pub trait Host: Send {
-    /// The address of a name; none when it has none. This may take a while.
+    /// The address of a name; `None` when it has none. This may take a while.
     fn resolve(&mut self, host: &str) -> Option<IpAddr>;
 
     /// Whether there is a file that can be executed.

@@ -284,7 +284,7 @@ impl Lines {
     }
 }
 
-/// Why a primary is not watched.
+/// The reason a primary is not watched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refusal {
     Duplicate,
@@ -387,7 +387,7 @@ fn of_primary(
 }
 
 impl Core {
-    /// How an address is written to the file: by name when names are resolved.
+    /// The address as written to the file: the host name if names are resolved.
     fn written<'a>(&self, addr: &'a Addr) -> &'a str {
         addr.shown(self.globals.resolve_hostnames)
     }

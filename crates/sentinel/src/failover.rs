@@ -23,7 +23,7 @@ use crate::primary::{Cause, Options, Primary, Reconf, Replica, Role, Step};
 use crate::schedule::server_command;
 use crate::scripts;
 
-/// Begins a failover if it is needed, and goes on with the one under way.
+/// Begins a failover if it is needed, and continues with the one in progress.
 pub(crate) fn run(core: &mut Core, primary: &mut Primary) {
     if may_start(core, primary) {
         start(core, primary, Cause::Down);
@@ -199,8 +199,8 @@ fn awaits_offsets(core: &Core, primary: &Primary) -> bool {
         })
 }
 
-/// The replica to be promoted: of those in working order with fresh data, the one with the lowest priority number, then
-/// the greatest offset, then the smallest run id.
+/// The replica to be promoted: of those in good health with fresh data, the one with the lowest
+/// priority number, then the greatest offset, then the smallest run id.
 ///
 /// A replica that already reports the primary role and has the most data comes first: another
 /// leader promoted it but failed to announce that. Promoting a second one would lose its writes.
@@ -227,7 +227,7 @@ pub(crate) fn best_replica(core: &Core, primary: &Primary) -> Option<String> {
     best.map(|best| best.node.addr.key())
 }
 
-/// Whether a replica is in working order.
+/// Whether a replica is in good health.
 fn answers(core: &Core, replica: &Replica) -> bool {
     let node = &replica.node;
     let avail = core.links.get(&node.link).map_or(0, |link| link.avail_at);
@@ -237,7 +237,7 @@ fn answers(core: &Core, replica: &Replica) -> bool {
         && replica.priority != 0
 }
 
-/// Whether a replica is in working order, with fresh data, and may be promoted.
+/// Whether a replica is in good health, with fresh data, and may be promoted.
 fn is_candidate(core: &Core, primary: &Primary, replica: &Replica) -> bool {
     let timing = &core.timing;
     let down_ms = primary.node.sdown_since.map_or(0, |since| core.now - since);
@@ -340,7 +340,7 @@ fn wait_promotion(core: &mut Core, primary: &mut Primary) {
     }
     if primary.failover.cause == Cause::Coordinated {
         let command = server_command(&primary.options, "failover");
-        // When it cannot be sent, FAILOVER's own time-out ends it.
+        // When it cannot be sent, FAILOVER's own timeout ends it.
         core.send(primary.node.link, Purpose::Other, &[&*command, "ABORT"]);
     }
     abort(core, primary, "-failover-abort-slave-timeout");

@@ -9,7 +9,8 @@ use crate::mutation::Mutation;
 use crate::output::Level;
 use crate::primary::{Node, Primary, Role};
 
-/// Enters tilt mode when the time between two looks is negative or long, and leaves it after a while without that.
+/// Enters tilt mode when the time between checks is negative or long, and leaves it after a while
+/// without that.
 pub(crate) fn check_tilt(core: &mut Core, last: Option<Now>, now: Now) {
     if let Some(last) = last {
         let trigger = core.timing.tilt_trigger;

@@ -1,4 +1,4 @@
-//! Connections to others, and the requests under way on them.
+//! Connections to others, and the requests in progress on them.
 //!
 //! Each server has a command link and a link that listens to hello messages; another sentinel has a command link,
 //! shared by all primaries that both watch. Replies come in the order of the requests, so what a reply answers is the
@@ -16,7 +16,7 @@ use crate::addr::Addr;
 /// Number of a link, never used twice.
 pub type LinkId = u64;
 
-/// Most requests under way for each user of a link.
+/// Maximum requests in progress for each user of a link.
 pub(crate) const PENDING_MAX: usize = 100;
 
 /// The purpose of a link.

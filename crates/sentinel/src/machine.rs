@@ -33,7 +33,7 @@ pub struct Timing {
     pub default_down_after: Millis,
     /// `failover-timeout` of new primaries.
     pub default_failover_timeout: Millis,
-    /// Time between two looks after which tilt mode begins.
+    /// Time between checks after which tilt mode begins.
     pub tilt_trigger: Millis,
     /// Duration of TILT mode.
     pub tilt_period: Millis,
@@ -198,7 +198,7 @@ impl Core {
         }
     }
 
-    /// Sends a request; false when the link is not open or too much is under way.
+    /// Sends a request; false when the link is not open or too much is in progress.
     pub(crate) fn send<A: AsRef<[u8]>>(
         &mut self,
         id: LinkId,
@@ -302,8 +302,8 @@ impl Core {
         true
     }
 
-    /// Forgets replicas and the failover of a primary, and makes its own links anew; its sentinels stay when `keep`
-    /// says so.
+    /// Discards replicas and the failover of a primary, and makes its own links anew; its sentinels
+    /// stay when `keep` says so.
     pub(crate) fn reset_primary(&mut self, primary: &mut Primary, keep: KeepPeers) {
         for replica in std::mem::take(&mut primary.replicas).values() {
             self.release_node(&replica.node);
@@ -515,8 +515,8 @@ impl Sentinel {
         }
     }
 
-    /// Does what is due. Gives the milliseconds until the next call, which are random so that sentinels started
-    /// together do not stay in step.
+    /// Does what is due. Returns the milliseconds until the next call, which are random so that
+    /// sentinels started together do not stay in step.
     pub fn tick(&mut self, now: Now) -> Millis {
         self.at(now);
         if self.core.has_news {

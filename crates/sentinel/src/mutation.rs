@@ -19,7 +19,7 @@ pub enum Mutation {
     NeverDemote,
     /// Takes a server for down after a single late answer.
     HastyDown,
-    /// Promotes the worst of the replicas in working order.
+    /// Promotes the worst of the replicas in good health.
     WrongReplica,
     /// Answers with a vote without having written it; it is written with whatever is written next.
     UnsyncedVote,

@@ -160,7 +160,7 @@ pub struct Peer {
 /// The steps of a failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// None is under way.
+    /// None is in progress.
     None,
     /// Waiting to be elected.
     WaitStart,
@@ -202,7 +202,7 @@ pub enum Cause {
     Coordinated,
 }
 
-/// The failover under way, or the last one.
+/// The failover in progress, or the last one.
 #[derive(Debug, Clone)]
 pub struct Failover {
     /// The current step.
@@ -274,7 +274,7 @@ pub struct Primary {
 }
 
 impl Primary {
-    /// Whether a failover is under way.
+    /// Whether a failover is in progress.
     pub fn is_failing_over(&self) -> bool {
         self.failover.step != Step::None
     }

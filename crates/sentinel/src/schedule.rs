@@ -221,7 +221,7 @@ pub(crate) fn greet(core: &mut Core, primaries: &BTreeMap<String, Primary>, id: 
     }
 }
 
-/// An answer to PING. A server that loads, or has lost its primary, is in working order.
+/// An answer to PING. A server that loads, or has lost its primary, is in good health.
 pub(crate) fn ponged(
     core: &mut Core,
     primaries: &mut BTreeMap<String, Primary>,

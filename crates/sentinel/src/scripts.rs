@@ -63,7 +63,7 @@ impl Scripts {
         self.queue.iter().filter(|job| job.running_since.is_some()).count()
     }
 
-    /// Notes which process runs a script.
+    /// Records which process runs a script.
     pub(crate) fn started(&mut self, id: u64, pid: u32) {
         if let Some(job) = self.queue.iter_mut().find(|job| job.id == id) {
             job.pid = pid;

@@ -18,7 +18,7 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    /// Calibrates the processor's counter against the monotonic clock (some milliseconds).
+    /// Calibrates the CPU's counter against the monotonic clock (some milliseconds).
     pub(crate) fn new() -> Self {
         let fast = quanta::Clock::new();
         let base = fast.raw();

@@ -19,7 +19,7 @@ use crate::event_loop::Hands;
 
 /// Slices per vectored write.
 const PARTS: usize = 16;
-/// Reads of one connection in one turn, so that a fast sender does not starve the others.
+/// Reads of one connection in one iteration, so that a fast sender does not starve the others.
 const READS_MAX: usize = 4;
 /// Request bytes to run between output checks: about a hundred small commands.
 const WINDOW: usize = 4 * 1024;

@@ -66,7 +66,8 @@ pub struct Ochre {
 }
 
 impl Ochre {
-    /// Starts a server with one event loop. It listens on a socket in a private folder, saves nothing and logs nothing.
+    /// Starts a server with one event loop. It listens on a socket in a private directory, saves
+    /// nothing and logs nothing.
     ///
     /// # Errors
     /// A thread, memory or the socket cannot be allocated.

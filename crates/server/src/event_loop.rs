@@ -159,7 +159,7 @@ pub(crate) struct EventLoop {
 /// An event loop's connections and their bookkeeping.
 #[derive(Default)]
 struct Io {
-    /// None when another thread has the loop.
+    /// `None` when another thread has the loop.
     poll: Option<LoopPoll>,
     connections: Vec<Option<Box<Connection>>>,
     free: Vec<usize>,
@@ -479,7 +479,7 @@ impl EventLoop {
         }
     }
 
-    /// Notes that a connection may have output, and checks its limits.
+    /// Records that a connection may have output, and checks its limits.
     fn after_commands(&mut self, index: usize) {
         let Some(Some(connection)) = self.io.connections.get_mut(index) else { return };
         if !connection.dirty && !connection.output.is_empty() && !connection.stuck {

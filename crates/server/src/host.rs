@@ -197,7 +197,7 @@ pub(crate) fn resident() -> usize {
     pages * rustix::param::page_size()
 }
 
-/// Processor time in the kernel and in user mode, in seconds: fields 15 and 14 of /proc/self/stat.
+/// CPU time in the kernel and in user mode, in seconds: fields 15 and 14 of /proc/self/stat.
 pub(crate) fn processor_time() -> (f64, f64) {
     let text = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     // The name in parentheses may contain spaces; later fields do not.

@@ -150,7 +150,7 @@ impl Instance {
                 while !thread.is_finished() {
                     thread.thread().unpark();
                     if let Some(engine) = self.engine.get() {
-                        // A thread may begin a snapshot after the last look.
+                        // A thread may begin a snapshot after the last check.
                         engine.saves.cancel();
                     }
                     std::thread::sleep(STEP);

@@ -54,7 +54,7 @@ impl Early {
         Self(tcp.chain(unix).map(open).map_while(io::Result::ok).collect())
     }
 
-    /// Opens a free port on 127.0.0.1, and gives its number.
+    /// Opens a free port on 127.0.0.1, and returns its number.
     pub(crate) fn any_port() -> io::Result<(Self, u16)> {
         let socket = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         socket.set_nonblocking(true)?;
@@ -263,7 +263,7 @@ impl Listening {
         self.state().open.iter().any(is_it)
     }
 
-    /// Closes all sockets for good. Files of unix sockets stay.
+    /// Closes all sockets permanently. Files of unix sockets stay.
     pub(crate) fn close(&self) {
         let mut state = self.state();
         state.open.clear();

@@ -1,4 +1,5 @@
-//! The folder of an embedded server: its socket, and its files unless `dir` names another folder.
+//! The directory of an embedded server: its socket, and its files unless `dir` names another
+//! directory.
 //!
 //! The directory is created under the system's temporary directory. Only its owner can enter it,
 //! and thus connect. It is removed with the server. A killed process, or a server held in a

@@ -372,7 +372,7 @@ impl Arena {
         &mut self.chunks[(r.0 >> CHUNK_SHIFT) as usize][at..]
     }
 
-    /// Heap bytes held, book-keeping included.
+    /// Heap bytes held, bookkeeping included.
     pub fn held_bytes(&self) -> usize {
         self.held
             + self.pages.held_bytes()
@@ -414,7 +414,7 @@ impl Arena {
         let mut order: Vec<usize> =
             (1..count).filter(|&chunk| !self.chunks[chunk].is_empty()).collect();
         order.sort_unstable_by_key(|&chunk| live[chunk]);
-        // Room for half a page more of each class that will be allocated from meanwhile.
+        // Capacity for half a page more of each class that will be allocated from meanwhile.
         let mut keep = held;
         for chunk in order {
             if keep < needed + needed / 32 + CHUNK {
@@ -426,7 +426,7 @@ impl Arena {
         true
     }
 
-    /// Whether `r` lies in a chunk that a compaction is emptying.
+    /// Whether `r` is in a chunk that a compaction is emptying.
     #[inline]
     pub fn should_move(&self, r: Ref) -> bool {
         r.0 < LARGE_TAG && self.pages[page_of(r.0).0].evacuating
@@ -590,7 +590,7 @@ impl Arena {
         page
     }
 
-    /// Makes sure that the first `bytes` of a chunk have memory behind them.
+    /// Ensures that the first `bytes` of a chunk are backed by memory.
     fn back(&mut self, chunk: usize, bytes: usize) {
         let have = self.chunks[chunk].len();
         if have >= bytes {
@@ -603,7 +603,7 @@ impl Arena {
         } else if self.is_shared {
             bytes.max(2 * have)
         } else {
-            // The spare room of a value counts.
+            // The spare capacity of a value counts.
             bytes.max(have + have / 4).next_multiple_of(SMALL_PAGE)
         };
         let mut fresh = vec![0u8; want];

@@ -13,7 +13,7 @@
 //! cache, so each source is read once and the result is written once.
 //!
 //! Costs: all O(bytes) but for [`bit`], [`set_bit`] and fields, which are O(1). Failure: positions
-//! behind the end are no error for reads; writers take slices that reach far enough, and positions
+//! after the end are no error for reads; writers take slices that reach far enough, and positions
 //! that they do not reach are ignored.
 //!
 //! Source: documentation of BITCOUNT, BITPOS and BITOP of Redis 8.2; Warren, "Hacker's Delight", 5-1,
@@ -33,7 +33,7 @@ pub fn bit(bytes: &[u8], at: u64) -> bool {
     byte.is_some_and(|byte| byte & top(at) != 0)
 }
 
-/// Sets or clears bit `at`, which lies within `bytes`; returns its old value.
+/// Sets or clears bit `at`, which is within `bytes`; returns its old value.
 #[inline]
 pub fn set_bit(bytes: &mut [u8], at: u64, on: bool) -> bool {
     let byte = usize::try_from(at / 8).ok().and_then(|byte| bytes.get_mut(byte));

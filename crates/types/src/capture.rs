@@ -8,7 +8,7 @@
 //!
 //! - A walk goes through the elements in an order in which an element never moves by itself: hashes
 //!   and sets by the position of the element's hash, sorted sets from the highest (score, member)
-//!   down, lists by pages, streams by ids. Whether an element lies before the cursor, and so was
+//!   down, lists by pages, streams by ids. Whether an element is before the cursor, and so was
 //!   already emitted, follows from the element alone: nothing is marked, splits and merges of
 //!   tables do not matter.
 //! - A change to an element beyond the cursor first saves its pre-image ([`Kept`]): the old
@@ -16,9 +16,9 @@
 //!   the end. Each original element is thus emitted once, unchanged.
 //! - Lists and streams save whole pages and blocks, and emit them in their original order.
 //!
-//! Costs: one branch a change when no capture is under way. Memory: what was changed ahead of the walk,
-//! element by element (page by page), and about 10 bytes for each; a collection that is emptied or
-//! replaced is handed to the walk instead of being freed.
+//! Costs: one branch a change when no capture is in progress. Memory: what was changed ahead of the
+//! walk, element by element (page by page), and about 10 bytes for each; a collection that is
+//! emptied or replaced is handed to the walk instead of being freed.
 //!
 //! Invariants: a captured collection is not captured again before its capture has ended; a copy of a
 //! collection has no capture. A capture may end at any moment ([`Value::end_capture`]).
@@ -149,7 +149,7 @@ impl Step {
     }
 }
 
-/// Book-keeping of a capture that has ended.
+/// Bookkeeping of a capture that has ended.
 #[derive(Debug)]
 pub struct Remains(
     #[expect(dead_code, reason = "it is only held, to be dropped where no lock is")]
@@ -161,7 +161,7 @@ pub(crate) trait Held: std::fmt::Debug + Send + Sync {}
 
 impl<T: std::fmt::Debug + Send + Sync> Held for T {}
 
-/// The capture of a collection, if one is under way. A copy of the collection has none.
+/// The capture of a collection, if one is in progress. A copy of the collection has none.
 #[derive(Debug)]
 pub(crate) struct Capture<T>(pub(crate) Option<Box<T>>);
 
@@ -347,7 +347,7 @@ impl ByHash {
         position >= self.cursor && (self.kept.is_empty() || !self.kept.contains(hash, name))
     }
 
-    /// A step's result; `next` is the cursor to go on with, 0 after the last one.
+    /// A step's result; `next` is the next cursor, 0 after the last one.
     pub(crate) fn step(capture: &mut Capture<Self>, copied: Copied, next: u64) -> Step {
         let mut step = Step::of(Part::Elements(copied));
         match capture.0.as_mut() {

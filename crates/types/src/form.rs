@@ -1,13 +1,13 @@
 //! The form of a collection in memory, and the encoding that it reports: two separate things.
 //!
 //! The thresholds of the configuration decide the *name* that OBJECT ENCODING answers and the type
-//! under which a collection is saved. Size decides the *form*. So a hash of five fields of which one
-//! has 200 bytes is a "hashtable", as with the peers, and still lies in one buffer: a table with an
-//! arena of its own would take several times its bytes.
+//! under which a collection is saved. Size decides the *form*. So a hash of five fields of which
+//! one has 200 bytes is a "hashtable", as in Redis and Valkey, and still is in one buffer: a table
+//! with an arena of its own would take several times its bytes.
 //!
-//! A collection within the thresholds is always packed, however high they are set: that is what they
-//! ask for. Beyond them it stays packed while [`stays_packed`] holds, and then turns into a table for
-//! good.
+//! A collection within the thresholds is always packed, however high they are set: that is what
+//! they ask for. Beyond them it stays packed while [`stays_packed`] holds, and then turns into a
+//! table permanently.
 
 /// The encoding that a packed collection reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -19,14 +19,14 @@ pub enum Named {
     Large,
 }
 
-/// Most elements of a packed collection that is beyond the thresholds. Its elements are long, so that
-/// a walk costs a cache miss for each.
+/// Maximum elements of a packed collection that is beyond the thresholds. Its elements are long, so
+/// that a walk costs a cache miss for each.
 pub const LONG_ELEMENTS_MAX: usize = 32;
 /// Maximum bytes of a packed collection beyond the thresholds. Bounds what a write moves; above it,
 /// a table's overhead is relatively small.
 pub const LONG_BYTES_MAX: usize = 16 << 10;
 
-/// Whether a collection of that size that is beyond the thresholds lies in one buffer.
+/// Whether a collection of that size that is beyond the thresholds is in one buffer.
 #[inline]
 pub const fn stays_packed(elements: usize, bytes: usize) -> bool {
     elements <= LONG_ELEMENTS_MAX && bytes <= LONG_BYTES_MAX

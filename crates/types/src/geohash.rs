@@ -10,10 +10,10 @@
 //! Mercator map; each is cut into 2^26 steps. A number with fewer steps is a cell that holds all that
 //! begin with it. The distance is that along a great circle of a sphere ([`distance`]).
 //!
-//! Invariants: coordinates that are encoded lie within the limits; a number may be any (a client can
-//! store any score). The very limits of the map give one step too many, and so a bit above the 52, as
-//! they do upstream. All O(1). Source: documentation of GEOADD and GEOSEARCH of Redis 7.2; Niemeyer's
-//! geohash (2008) for the text form; results as redis-server 7.0.15 answers them.
+//! Invariants: coordinates that are encoded are within the limits; a number may be any (a client
+//! can store any score). The very limits of the map give one step too many, and so a bit above the
+//! 52, as they do upstream. All O(1). Source: documentation of GEOADD and GEOSEARCH of Redis 7.2;
+//! Niemeyer's geohash (2008) for the text form; results as redis-server 7.0.15 answers them.
 
 use ochre_base::num::parse_f64;
 

@@ -8,14 +8,14 @@
 //!
 //! A hash begins as `Packed`, becomes `PackedEx` with the first expiry and `Packed` again when the
 //! last one goes. When it passes `hash-max-listpack-entries`, or a field or value passes
-//! `hash-max-listpack-value`, its logical encoding turns from "listpack" to "hashtable" for good; it
-//! becomes a `Table` when it is large as well (see [`crate::form`]).
+//! `hash-max-listpack-value`, its logical encoding turns from "listpack" to "hashtable"
+//! permanently; it becomes a `Table` when it is large as well (see [`crate::form`]).
 //!
 //! Reading goes through [`HashRef`], because the keyspace also keeps packed bytes inside a key's
-//! entry. Expiries are absolute milliseconds below 2^48; a field has expired when its time lies
+//! entry. Expiries are absolute milliseconds below 2^48; a field has expired when its time is
 //! before `now_ms`. Expired fields are absent for every operation that takes `now_ms`, but they
-//! occupy memory and count in [`HashRef::len`] until [`Hash::take_expired`] or a write removes them,
-//! which is how HLEN behaves.
+//! occupy memory and count in [`HashRef::len`] until [`Hash::take_expired`] or a write removes
+//! them, which is how HLEN behaves.
 //!
 //! Costs: packed forms O(n) with n bounded by the limits, the table O(1); see each method.
 //! Source: documentation of the hash commands of Redis 7.4 and Valkey 9.
@@ -186,8 +186,8 @@ impl Hash {
         }
     }
 
-    /// Removes the field `name`. `false` when it was absent or had expired; in the latter case it is
-    /// removed all the same.
+    /// Removes the field `name`. `false` when it was absent or had expired; in the latter case it
+    /// is removed anyway.
     #[inline]
     pub fn remove(&mut self, name: &[u8], now_ms: u64) -> bool {
         self.take(name).is_some_and(|expiry| !is_expired(expiry, now_ms))
@@ -253,8 +253,8 @@ impl Hash {
     }
 
     /// Removes up to `most` fields that have expired, and calls `removed` with each one's name.
-    /// Gives their number; fewer than `most` means that none is left. O(n) for the packed form; for
-    /// the table O(segments with something due).
+    /// Returns their number; fewer than `most` means that none is left. O(n) for the packed form;
+    /// for the table O(segments with something due).
     pub fn take_expired(
         &mut self,
         now_ms: u64,

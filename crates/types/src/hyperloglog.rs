@@ -37,7 +37,7 @@ use estimate::Histogram;
 pub const REGISTERS: usize = 1 << INDEX_BITS;
 /// Bits of the hash that choose a register.
 const INDEX_BITS: u32 = 14;
-/// Bits of the hash that are looked at for a run of zeros.
+/// Bits of the hash that are examined for a run of zeros.
 const RUN_BITS: u32 = 64 - INDEX_BITS;
 /// Bytes before the registers.
 const HEADER: usize = 16;
@@ -63,7 +63,7 @@ pub enum Form {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Corrupt;
 
-/// The form of a sketch; none when the bytes are no sketch.
+/// The form of a sketch; `None` when the bytes are not a valid sketch.
 pub fn form(bytes: &[u8]) -> Option<Form> {
     match bytes {
         [b'H', b'Y', b'L', b'L', 0, ..] => (bytes.len() == DENSE_LEN).then_some(Form::Dense),
@@ -108,15 +108,15 @@ pub fn place(element: &[u8]) -> (usize, u8) {
     (hash as usize % REGISTERS, run.trailing_zeros() as u8 + 1)
 }
 
-/// Adds an element to a dense sketch; says whether a register was raised.
+/// Adds an element to a dense sketch; returns whether a register was raised.
 #[inline]
 pub fn add_dense(bytes: &mut [u8], element: &[u8]) -> bool {
     let (index, value) = place(element);
     dense::raise(&mut bytes[HEADER..], index, value)
 }
 
-/// Adds an element to a sketch of either form; says whether a register was raised. A sparse sketch
-/// that would need more than `sparse_max` bytes becomes dense.
+/// Adds an element to a sketch of either form; returns whether a register was raised. A sparse
+/// sketch that would need more than `sparse_max` bytes becomes dense.
 pub fn add(bytes: &mut Vec<u8>, element: &[u8], sparse_max: usize) -> Result<bool, Corrupt> {
     let (index, value) = place(element);
     raise(bytes, index, value, sparse_max)

@@ -3,7 +3,7 @@
 //! The names are the directives' (with `_` for `-`), so that a reader of the configuration can find
 //! them; the defaults are what Redis 7.0, Redis 8.0 and Valkey 9.1 answer to `CONFIG GET`. They are
 //! arguments of the operations, never stored in a value: a changed directive shows with the next
-//! write, as with the peers.
+//! write, as in Redis and Valkey.
 //!
 //! `list-max-listpack-size` has two readings, which [`PageLimit`] unfolds: -1 to -5 bound a page
 //! by bytes (4, 8, 16, 32, 64 KB), a positive number bounds it by elements, and then by
@@ -14,17 +14,17 @@ use crate::stream::BlockLimit;
 /// Conversion thresholds of all collection types.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Most fields of a hash that is a listpack.
+    /// Maximum fields of a hash that is a listpack.
     pub hash_max_listpack_entries: usize,
     /// Longest field or value, in bytes, of a hash that is a listpack.
     pub hash_max_listpack_value: usize,
-    /// Most members of a set that is an intset.
+    /// Maximum members of a set that is an intset.
     pub set_max_intset_entries: usize,
-    /// Most members of a set that is a listpack.
+    /// Maximum members of a set that is a listpack.
     pub set_max_listpack_entries: usize,
     /// Longest member, in bytes, of a set that is a listpack.
     pub set_max_listpack_value: usize,
-    /// Most members of a sorted set that is a listpack.
+    /// Maximum members of a sorted set that is a listpack.
     pub zset_max_listpack_entries: usize,
     /// Longest member, in bytes, of a sorted set that is a listpack.
     pub zset_max_listpack_value: usize,
@@ -33,11 +33,11 @@ pub struct Limits {
     /// Pages at each end of a list that stay uncompressed. Kept for `CONFIG`; pages are never
     /// compressed.
     pub list_compress_depth: u32,
-    /// Most bytes of a block of a stream; 0 for no bound.
+    /// Maximum bytes of a block of a stream; 0 for no bound.
     pub stream_node_max_bytes: usize,
-    /// Most entries of a block of a stream; 0 for no bound.
+    /// Maximum entries of a block of a stream; 0 for no bound.
     pub stream_node_max_entries: usize,
-    /// Most bytes of a HyperLogLog in its sparse form.
+    /// Maximum bytes of a HyperLogLog in its sparse form.
     pub hll_sparse_max_bytes: usize,
 }
 
@@ -77,9 +77,9 @@ impl Limits {
 /// The size limit of a list page; both bounds apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PageLimit {
-    /// Most bytes of elements.
+    /// Maximum bytes of elements.
     pub bytes: u32,
-    /// Most elements.
+    /// Maximum elements.
     pub count: u32,
 }
 

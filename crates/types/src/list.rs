@@ -14,9 +14,9 @@
 //! side keeps at most half of the room, so that any mix of pushes is amortised. Only pages that
 //! grow have room: a page is cut to size when the next one is begun.
 //!
-//! `quick` is the logical encoding: "listpack" until a write would pass the limit (the peers count
-//! a header of 7 bytes and the plain length of the new element, and so do we), "quicklist" then,
-//! and "listpack" again when a removal leaves one page of at most half the limit.
+//! `quick` is the logical encoding: "listpack" until a write would pass the limit (Redis and Valkey
+//! count a header of 7 bytes and the plain length of the new element, and so do we), "quicklist"
+//! then, and "listpack" again when a removal leaves one page of at most half the limit.
 //!
 //! Invariants: no page is empty; `len` is the sum of the pages' counts; more than one page implies
 //! `quick`. Removals inside the list merge neighbours that fit half a page together.
@@ -37,7 +37,7 @@ use crate::capture::{Head, Remains, Step};
 use crate::limits::PageLimit;
 use crate::packed::{self, Encoded, Entry};
 
-/// Header and terminator of the peers' listpack, which their thresholds count.
+/// Header and terminator of Redis' listpack, which their thresholds count.
 const LISTPACK_OVERHEAD: usize = 7;
 
 /// An end of a list.
@@ -243,7 +243,8 @@ impl List {
         if self.pages.len() > 1 && element.len() < width {
             self.compact(place.page.saturating_sub(1), place.page + 2, limit);
         }
-        // LSET is the one command after which the peers look at the whole limit, not at its half.
+        // LSET is the one command after which Redis and Valkey look at the whole limit, not at its
+        // half.
         self.quick = !self.within(limit);
         true
     }
@@ -267,7 +268,7 @@ impl List {
     }
 
     /// Removes the first `most` elements that are `text`, seen from `end`; all of them when `most`
-    /// is 0. Gives the number removed.
+    /// is 0. Returns the number removed.
     pub fn remove(&mut self, limit: PageLimit, end: End, text: &[u8], most: usize) -> usize {
         let wanted = Entry::of(text);
         let most = if most == 0 { usize::MAX } else { most };

@@ -447,7 +447,7 @@ pub fn iter_between(buf: &[u8], front: usize, back: usize) -> Iter<'_> {
 }
 
 /// Looks at each `stride`-th element, from the first on, for one whose text is `text`: its offset,
-/// or the number of elements looked at.
+/// or the number of elements examined.
 #[inline]
 pub fn find_or_count(buf: &[u8], text: &[u8], stride: usize) -> Result<usize, usize> {
     find_entry(buf, Entry::of(text), stride)

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! The logical encoding changes as with Redis 7.2: integers stay an intset up to
-//! `set-max-intset-entries` and turn to a hashtable beyond it; a member that is no integer turns an
-//! intset into a listpack if it and the members fit `set-max-listpack-entries` and
+//! `set-max-intset-entries` and turn to a hashtable beyond it; a member that is not a valid integer
+//! turns an intset into a listpack if it and the members fit `set-max-listpack-entries` and
 //! `set-max-listpack-value`, else into a hashtable; a listpack that passes them turns into a
 //! hashtable. Nothing turns back. A small hashtable is still packed: see [`crate::form`].
 //!
@@ -26,7 +26,7 @@ use crate::form::{LONG_ELEMENTS_MAX, Named, stays_packed};
 use crate::limits::Limits;
 use crate::packed::{self, Encoded, Entry, below};
 
-/// The peers' bound of `set-max-intset-entries`, whatever the directive says.
+/// Redis' bound of `set-max-intset-entries`, whatever the directive says.
 const INTSET_ENTRIES_MAX: usize = 1 << 30;
 
 /// A set. An empty one is to be deleted by its owner.
@@ -189,7 +189,7 @@ impl Set {
         }
     }
 
-    /// Removes `member`. `false` when it is not there.
+    /// Removes `member`. `false` when it is absent.
     #[inline]
     pub fn remove(&mut self, member: &[u8]) -> bool {
         self.remove_canonical(Entry::of(member))

@@ -10,7 +10,7 @@
 //! [`pages`], cells that cost memory once they are used and are shared with a copy until one is
 //! changed. Nothing here draws random numbers from outside: the same commands give the same bytes.
 //!
-//! A sketch as bytes ([`Sketch::encode`]), low byte first:
+//! A sketch as bytes ([`Sketch::encode`]), little-endian:
 //!
 //! ```text
 //! 0  u8   kind: 1 Bloom, 2 cuckoo, 3 count-min, 4 top-k, 5 t-digest

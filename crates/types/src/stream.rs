@@ -7,7 +7,7 @@
 //!          idempotence                     which messages producers have added already
 //! ```
 //!
-//! Appending writes behind the last block's bytes; a range finds its first block in the map and then
+//! Appending writes after the last block's bytes; a range finds its first block in the map and then
 //! walks. See [`block`](Block) for the bytes of an entry, `group` for consumer groups, `trim` for
 //! removal. A stream without entries is a value like any other: its key stays.
 //!
@@ -15,8 +15,9 @@
 //! `len` is the sum of the blocks' live entries; `first_id` is that of the first live entry, or
 //! [`StreamId::MIN`]; `entries_added` never falls.
 //!
-//! Costs for n entries in b blocks: append O(log b) amortised; look-up and deletion O(log b) and one
-//! block; range O(log b), one block and what it gives; 2 small fields and values take about 16 bytes.
+//! Costs for n entries in b blocks: append O(log b) amortised; lookup and deletion O(log b) and one
+//! block; range O(log b), one block and what it gives; 2 small fields and values take about 16
+//! bytes.
 //!
 //! For codecs: [`Stream::blocks`] with [`Block::listpack`], [`Stream::push_block`] with
 //! [`Block::from_listpack`], the public counters, and [`Group`]'s `add_consumer` and `pend`.
@@ -80,7 +81,7 @@ impl Stream {
         self.first_id
     }
 
-    /// The id that an entry added at `now_ms` gets; none when there is none left.
+    /// The id that an entry added at `now_ms` gets; `None` when there is none left.
     pub fn next_id(&self, now_ms: u64) -> Option<StreamId> {
         if now_ms > self.last_id.ms { Some(StreamId::new(now_ms, 0)) } else { self.last_id.next() }
     }
@@ -182,7 +183,7 @@ impl Stream {
         Range::all(&self.blocks, Order::Descending).next()
     }
 
-    /// Makes a group; false when there is one of that name.
+    /// Creates a group; false when there is one of that name.
     pub fn add_group(&mut self, name: &[u8], group: Group) -> bool {
         if self.groups.contains_key(name) {
             return false;
@@ -279,7 +280,7 @@ impl Stream {
         last_id: StreamId,
         id: StreamId,
     ) -> Option<i64> {
-        // Whatever was trimmed lies before the first entry.
+        // Whatever was trimmed is before the first entry.
         let is_whole = last_id >= self.first_id && !self.has_gap_from(last_id);
         match entries_read {
             Some(read) if is_whole => Some(read.saturating_add(1)),

@@ -1,4 +1,4 @@
-//! Checks against a naive model, and the peers' corner cases.
+//! Checks against a naive model, and Redis' corner cases.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! The file of users: whole or not at all, with the peers' messages.
+//! The ACL file: whole or not at all, with Redis' messages.
 
 use super::*;
 use crate::testing::Table;

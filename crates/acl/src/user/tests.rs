@@ -1,4 +1,4 @@
-//! Rules become text and back; the peers' texts and errors.
+//! Rules become text and back; Redis' texts and errors.
 
 use proptest::prelude::*;
 
@@ -100,7 +100,7 @@ fn wrong_rules_are_refused_and_change_nothing() {
         ("", "+config|get|a", RuleError::FirstArgOfSubcommand),
         ("", "+config|none", RuleError::Unknown),
         ("", "+get|", RuleError::Syntax),
-        // It would break the file of users.
+        // It would break the ACL file.
         ("", "+get|a\nuser b", RuleError::Syntax),
         ("", "+|x", RuleError::Unknown),
         ("", "+@nosuch", RuleError::Unknown),

@@ -214,7 +214,7 @@ fn guards() {
 }
 
 proptest! {
-    /// Whatever is accepted is shown in a form that is accepted again with the same result.
+    /// Every accepted value is displayed in a form that parses to the same value.
     #[test]
     fn shown_values_are_accepted_again(
         name in prop::sample::select(NAMES.keys().copied().collect::<Vec<_>>()),

@@ -186,7 +186,7 @@ fn options_are_lines() {
         "port \"7000\"\nsave \"\"\nbind \"::1\" \"a\\\"b\"\nSAVE \"\"\n"
     );
     assert_eq!(options_text(&["extra", "--port"]), b"\"extra\"\nport\n");
-    // The peer counts lines in the same way: the option of a file of one line stands in line 3.
+    // The peer counts lines in the same way: the option of a file of one line is in line 3.
     let text = joined(b"port 1\n", b"", &options_text(&["--port", "abc"]));
     let error = load(&mut fresh(), &text, &Fake::default()).unwrap_err();
     assert_eq!((error.line, error.text.as_slice()), (3, &b"port \"abc\""[..]));

@@ -44,7 +44,7 @@ impl BackupSettings {
     }
 }
 
-/// `save-format`; none: by `compat`.
+/// `save-format`; `None`: by `compat`.
 pub(super) fn save_format(config: &Config) -> Option<Compat> {
     match config.int(const { id("save-format") }) {
         number @ 0.. => Some(Compat::of(number)),

@@ -86,7 +86,7 @@ pub struct ClusterSettings {
     pub move_lag: i64,
     /// `cluster-preferred-endpoint-type`
     pub endpoint_type: EndpointType,
-    /// `cluster-ping-interval`, milliseconds; 0 for half the node time-out.
+    /// `cluster-ping-interval`, milliseconds; 0 for half the node timeout.
     pub ping_interval_ms: i64,
     /// `cluster-message-gossip-perc`
     pub gossip_percent: u32,

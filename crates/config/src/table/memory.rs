@@ -3,7 +3,7 @@
 use super::{INT_MAX, count, number};
 use crate::directive::{Directive, Kind, row};
 
-/// The words of `maxmemory-policy`, in the peers' order, with the numbers of
+/// The words of `maxmemory-policy`, in Redis' order, with the numbers of
 /// [`EvictionPolicy`](crate::snapshot::EvictionPolicy).
 const POLICIES: Kind = Kind::Choice(&[
     ("volatile-lru", 0),

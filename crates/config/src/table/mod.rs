@@ -1,8 +1,8 @@
 //! The one table of directives.
 //!
-//! Rows stand in groups by subject; here they become one array whose index is an [`Id`]. An `Id`
-//! of a known name is found while compiling (`const PORT: Id = id("port")`), so reading a value at
-//! run time is one indexing, and a misspelt name does not compile.
+//! Rows are in groups by subject; here they become one array whose index is an [`Id`]. An `Id` of a
+//! known name is found while compiling (`const PORT: Id = id("port")`), so reading a value at run
+//! time is one indexing, and a misspelt name does not compile.
 //!
 //! Ranges are those of redis-server 7.0.15 and valkey-server 9.1 (each bound was tried by CONFIG
 //! SET), defaults those of Redis 7.2, or of Valkey where only Valkey has the directive.
@@ -146,7 +146,7 @@ pub fn find(name: &[u8]) -> Option<(&'static str, Id)> {
     Some((spelt, id))
 }
 
-/// Names that older configurations hold and that mean nothing any more: the line is passed over.
+/// Names that older configurations hold and that mean nothing any more: the line is skipped.
 pub const RETIRED: &[&str] =
     &["list-max-ziplist-entries", "list-max-ziplist-value", "lua-replicate-commands"];
 
@@ -188,8 +188,8 @@ mod tests {
         assert_eq!(find(b"nothing"), None);
     }
 
-    /// Every name that the peers list (`names/config.txt` of the specification, copied as it is)
-    /// and every hidden one is in the table, listed or hidden as there.
+    /// Every name that Redis and Valkey list (`names/config.txt` of the specification, copied as it
+    /// is) and every hidden one is in the table, listed or hidden as there.
     #[test]
     fn all_names_of_the_peers_are_there() {
         for line in include_str!("../../tests/peer-names.txt").lines() {

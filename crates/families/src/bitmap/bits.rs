@@ -19,7 +19,7 @@ const READS: KeySpec = KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS));
 const WRITES: KeySpec =
     KeySpec::one(1, KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE));
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("setbit", 4, Flags::WRITE.union(Flags::DENYOOM), Group::Bitmap, setbit)
         .keys(&[WRITES])
@@ -46,7 +46,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
-// HOT PATH: one look-up and one byte changed in place.
+// HOT PATH: one lookup and one byte changed in place.
 fn setbit(ctx: &mut Ctx<'_>) -> Result {
     const BAD_BIT: ReplyError = ReplyError::fixed("ERR bit is not an integer or out of range");
     let at = bit_offset(ctx, ctx.args[2])?;
@@ -79,7 +79,7 @@ fn getbit(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// The part of a string that is looked at.
+/// The part of a string that is examined.
 #[derive(Clone, Copy, Debug)]
 struct Part {
     start: i64,

@@ -1,6 +1,6 @@
 //! Combining strings bit by bit: BITOP.
 //!
-//! The sources are read where they lie; the result is a new string under the destination, which may be
+//! The sources are read in place; the result is a new string under the destination, which may be
 //! among the sources.
 
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
@@ -15,7 +15,7 @@ use smallvec::SmallVec;
 
 use super::put_raw;
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] =
     &[CommandSpec::new("bitop", -4, Flags::WRITE.union(Flags::DENYOOM), Group::Bitmap, bitop)
         .keys(&[

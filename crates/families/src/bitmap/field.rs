@@ -16,7 +16,7 @@ use super::{lend_bytes, scaled_offset, text_bytes};
 
 const COST: &str = "O(1) for each operation";
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("bitfield", -2, Flags::WRITE.union(Flags::DENYOOM), Group::Bitmap, bitfield)
         .keys(&[KeySpec::one(

@@ -1,8 +1,8 @@
 //! Bitmap commands: single bits, counts and searches ([`bits`]), combinations ([`combine`]) and integers
 //! of any width ([`field`]), all on the bytes of a string.
 //!
-//! A write edits the string where it lies, as APPEND and SETRANGE do: a large one in place with room to
-//! spare, a small one in its entry. Whatever was written to is `raw` from then on.
+//! A write edits the string in place, as APPEND and SETRANGE do: a large one in place with spare
+//! capacity, a small one in its entry. Whatever was written to is `raw` from then on.
 //!
 //! Source: documentation of the bitmap commands of Redis 8.2; texts and order of checks as
 //! redis-server 7.0.15, and as valkey-server 9.1 where that checks more before it looks at the key.
@@ -23,7 +23,7 @@ pub mod bits;
 pub mod combine;
 pub mod field;
 
-/// A position of a bit that is no number, or beyond the longest string.
+/// A position of a bit that is not a valid number, or beyond the longest string.
 const BAD_OFFSET: ReplyError =
     ReplyError::fixed("ERR bit offset is not an integer or out of range");
 /// A growing large string reserves 1/`SPARE_PART` of its length as spare capacity.

@@ -18,7 +18,7 @@ use super::{as_zset, position, unit, write_distance, write_position};
 
 const READS: KeySpec = KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS));
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("geoadd", -5, Flags::WRITE.union(Flags::DENYOOM), Group::Geo, geoadd)
         .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE))])

@@ -1,7 +1,8 @@
 //! Geo commands: places as members of a sorted set whose scores are geohashes. Members one by one
 //! ([`members`]) and all those within an area ([`search`]).
 //!
-//! Coordinates are answered with up to 17 decimals and distances with 4, as the peers print them.
+//! Coordinates are answered with up to 17 decimals and distances with 4, as Redis and Valkey print
+//! them.
 //!
 //! Source: documentation of the geo commands of Redis 7.2, and of BYPOLYGON of Valkey 9.1; texts,
 //! order of checks and digits as redis-server 7.0.15.

@@ -40,7 +40,7 @@ const fn behind(word: &'static str, from: i32) -> KeySpec {
     KeySpec { begin: Begin::Keyword(word, from), find, flags: STORES }
 }
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("georadius", -6, WRITE.union(Flags::MOVABLEKEYS), Group::Geo, georadius)
         .keys(&[KeySpec::one(1, READS), behind("STORE", 6), behind("STOREDIST", 6)])
@@ -115,7 +115,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
 ];
 
-/// Fewest corners of a polygon.
+/// Minimum corners of a polygon.
 const CORNERS_MIN: usize = 3;
 
 /// The search command variant.
@@ -259,7 +259,7 @@ impl Query {
             return Err(outcome::SYNTAX);
         };
         cursor.need()?;
-        // The locks were taken for the key behind the first such word.
+        // The locks were taken for the key after the first such word.
         let first = (from..args.len()).find(|at| is(args[*at], word));
         if first != Some(at) {
             return Err(outcome::SYNTAX);
@@ -392,7 +392,7 @@ impl Query {
         Ok(())
     }
 
-    /// The area; none when nothing can be in it.
+    /// The area; `None` when nothing can be in it.
     fn take_area(&mut self) -> Option<Area> {
         match self.shape.take()? {
             Shape::Polygon(corners) => Some(Area::polygon(corners)),

@@ -42,7 +42,7 @@ const fn asker(name: &'static str, handler: Handler) -> CommandSpec {
     CommandSpec::new(name, -5, READ_FAST, Group::Hash, handler).keys(READ)
 }
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     setter("hexpire", hexpire).docs(
         "7.4.0",

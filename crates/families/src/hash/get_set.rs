@@ -23,7 +23,7 @@ use super::{
 };
 use crate::collection::{self, write_entry};
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("hgetex", -5, WRITE_FAST, Group::Hash, hgetex)
         .keys(&[KeySpec::one(1, UPDATES_READS)])
@@ -59,7 +59,7 @@ pub const COMMANDS: &[CommandSpec] = &[
 enum Expiry<'a> {
     /// No option.
     Unsaid,
-    /// EX and its kin.
+    /// EX and similar.
     At(TimeForm, &'a [u8]),
     /// PERSIST.
     Persist,

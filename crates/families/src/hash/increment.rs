@@ -1,7 +1,7 @@
 //! Counters in fields: HINCRBY and HINCRBYFLOAT. A field keeps its expiry.
 //!
-//! HINCRBYFLOAT computes as the peers do on x86, in 80-bit numbers, and logs its result instead of
-//! the sum.
+//! HINCRBYFLOAT computes as Redis and Valkey do on x86, in 80-bit numbers, and logs its result
+//! instead of the sum.
 
 use ochre_base::long_double::LongDouble;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
@@ -13,7 +13,7 @@ use ochre_command::spec::{CommandSpec, Group, KeySpec};
 
 use super::{GROW_FAST, UPDATES_READS, hash_mut, log_values, new_hash, now_ms, tell_fields};
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("hincrby", 4, GROW_FAST, Group::Hash, hincrby)
         .element(2)

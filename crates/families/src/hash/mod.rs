@@ -1,8 +1,8 @@
 //! Hash commands: writing fields ([`mod@write`]), reading them ([`read`]), counters ([`increment`]), and
 //! fields that expire ([`expire`], [`get_set`]).
 //!
-//! An expired field is absent for every command, but for HLEN it counts until it is removed, as
-//! with the peers. Reads never remove one; a write removes those it touches, and
+//! An expired field is absent for every command, but for HLEN it counts until it is removed, as in
+//! Redis and Valkey. Reads never remove one; a write removes those it touches, and
 //! [`drop_expired_fields`] removes the others. Such removals are logged as HDEL, so that no reader
 //! of the log needs a clock.
 //!
@@ -63,7 +63,7 @@ fn new_hash() -> Value {
     Value::Hash(Hash::new())
 }
 
-/// The hash under argument 1, for reading; counts and touches. None when it is absent.
+/// The hash under argument 1, for reading; counts and touches. `None` when it is absent.
 #[inline]
 fn read_hash<'d>(data: &'d mut Data<'_>, key: Key<'_>) -> Result<Option<HashRef<'d>>> {
     data.stored(key).map(hash_view).transpose()
@@ -98,8 +98,8 @@ fn log_values(data: &mut Data<'_>, key: Key<'_>, pairs: &[&[u8]]) {
 }
 
 /// Removes up to `most` fields that have expired from the hash under `key`, tells and logs it, and
-/// gives their number. Does nothing to keys that are absent or hold something else. O(n) for a packed
-/// hash, O(segments with something due) for a table. For the active expiry cycle.
+/// returns their number. Does nothing to keys that are absent or hold something else. O(n) for a
+/// packed hash, O(segments with something due) for a table. For the active expiry cycle.
 pub fn drop_expired_fields(data: &mut Data<'_>, key: Key<'_>, most: usize) -> usize {
     let now = as_field_time(data.env.expiry_now);
     let mut names: Vec<Vec<u8>> = Vec::new();

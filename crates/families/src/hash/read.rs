@@ -14,7 +14,7 @@ use crate::collection::{self, Sample, ScanOptions, write_entry};
 const ANY_ORDER: &[&str] = &["nondeterministic_output_order"];
 const ANY_OUTPUT: &[&str] = &["nondeterministic_output"];
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("hget", 3, READ_FAST, Group::Hash, hget)
         .element(2)
@@ -82,7 +82,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .tips(ANY_OUTPUT),
 ];
 
-// HOT PATH: the value goes straight from where it lies to the reply.
+// HOT PATH: the value goes straight from storage to the reply.
 fn hget(ctx: &mut Ctx<'_>) -> Result {
     let (key, now) = (ctx.key(1), now_ms(ctx));
     let hash = read_hash(&mut ctx.data, key)?;
@@ -189,7 +189,7 @@ fn known_len(hash: HashRef<'_>) -> Option<usize> {
     }
 }
 
-// HOT PATH: one walk, fields go straight from where they lie to the reply.
+// HOT PATH: one walk, fields go straight from storage to the reply.
 fn hgetall(ctx: &mut Ctx<'_>) -> Result {
     let (key, now) = (ctx.key(1), now_ms(ctx));
     let Some(hash) = read_hash(&mut ctx.data, key)? else {

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::collection;
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("hset", -4, GROW_FAST, Group::Hash, hset)
         .element(2)
@@ -63,7 +63,7 @@ fn hmset(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Sets the fields from argument 2 on and gives the number of new ones.
+/// Sets the fields from argument 2 on and returns the number of new ones.
 // HOT PATH: one edit.
 #[inline]
 fn set_fields(ctx: &mut Ctx<'_>) -> Result<usize> {

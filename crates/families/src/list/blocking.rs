@@ -1,5 +1,6 @@
-//! List commands that wait for an element: BLPOP, BRPOP, BLMPOP, BLMOVE, BRPOPLPUSH; and for several:
-//! BLMOVEM, which with EXACTLY is not served before there are enough ([`is_enough`]), while those behind it are.
+//! List commands that wait for an element: BLPOP, BRPOP, BLMPOP, BLMOVE, BRPOPLPUSH; and for
+//! several: BLMOVEM, which with EXACTLY is not served before there are enough ([`is_enough`]),
+//! while those after it are.
 //!
 //! A handler first tries to reply. If all keys are empty, it blocks and supplies a command to run
 //! once a key is ready. That command runs in queue order through the same handler. Where blocking
@@ -20,7 +21,7 @@ use super::{GROW, INSERTS, TAKES, end, end_word, list_view, pop_names};
 
 const WAITS: Flags = Flags::WRITE.union(Flags::BLOCKING);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("blpop", -3, WAITS, Group::List, blpop)
         .keys(&[KeySpec::range(1, -2, 1, TAKES)])
@@ -83,8 +84,8 @@ struct Wait<'a> {
     serve: &'a [&'a [u8]],
     key_at: usize,
     deadline: Option<i64>,
-    /// The answer where no wait is allowed. At the end of a wait it is always the null array: the
-    /// peers differ there from the documentation of BLMOVE.
+    /// The answer where no wait is allowed. At the end of a wait it is always the null array: Redis
+    /// and Valkey differ there from the documentation of BLMOVE.
     refused: OnTimeout,
 }
 
@@ -118,7 +119,7 @@ fn brpop(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn pop(ctx: &mut Ctx<'_>, end: End, name: &[u8]) -> Result {
-    // The arity says that there is a key and a time-out.
+    // The arity says that there is a key and a timeout.
     let last = ctx.args.len() - 1;
     let deadline = args::deadline(ctx.arg(last), ctx.now().unix_ms)?;
     let keys = &ctx.args[1..last];

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::collection::{self, write_entry};
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("lpush", -3, GROW_FAST, Group::List, lpush)
         .keys(&[KeySpec::one(1, INSERTS)])
@@ -171,8 +171,8 @@ pub(super) fn pop_one(
     Ok(true)
 }
 
-/// Pops up to `count` elements to the reply, as an array, and gives their number. None when there is
-/// no list, and nothing is written then. `count` is not zero.
+/// Pops up to `count` elements to the reply, as an array, and returns their number. `None` when
+/// there is no list, and nothing is written then. `count` is not zero.
 pub(super) fn pop_many(
     data: &mut Data<'_>,
     reply: &mut Reply<'_>,

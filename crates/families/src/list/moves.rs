@@ -25,7 +25,7 @@ use super::{
 };
 use crate::collection;
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("lmove", 5, GROW, Group::List, lmove)
         .keys(&[KeySpec::one(1, TAKES), KeySpec::one(2, INSERTS)])
@@ -123,7 +123,7 @@ pub(super) struct Several {
 }
 
 impl Several {
-    /// The ends stand at 3 and 4, the options from `options` on.
+    /// The ends are at 3 and 4, the options from `options` on.
     pub(super) fn parse(args: &[&[u8]], options: usize) -> Result<Self> {
         let (from, to) = (end(args[3])?, end(args[4])?);
         let mut cursor = Cursor::new(args, options);
@@ -155,7 +155,7 @@ impl Several {
         ]
     }
 
-    /// Whether a list of so many elements is enough.
+    /// Whether a list of the given number of elements is enough.
     pub(super) fn fits(self, len: usize) -> bool {
         len > 0 && (!self.exactly || len >= self.count)
     }

@@ -11,7 +11,7 @@ use ochre_types::list::{End, Side};
 use super::{DELETES, GROW, INSERTS, READ_FAST, READS, UPDATES, list_mut, list_view};
 use crate::collection::{self, negatable, write_entry};
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("llen", 2, READ_FAST, Group::List, llen)
         .keys(&[KeySpec::one(1, KeyFlags::RO)])

@@ -39,7 +39,7 @@ const STORE_KEYS: &[KeySpec] =
 const READ_KEYS: &[KeySpec] = &[KeySpec::range(1, -1, 1, READS)];
 const ANY_ORDER: &[&str] = &["nondeterministic_output_order"];
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("sinter", -2, Flags::READONLY, Group::Set, sinter)
         .keys(READ_KEYS)
@@ -149,7 +149,7 @@ impl Operation {
     }
 }
 
-/// The sets under `names`. Looks all up before it borrows any, since a look-up may delete an expired
+/// The sets under `names`. Looks all up before it borrows any, since a lookup may delete an expired
 /// key.
 fn sources<'d, 'a>(data: &'d mut Data<'a>, names: &'a [&'a [u8]]) -> Result<Sources<'d>> {
     let mut keys: SmallVec<[Key<'a>; 8]> = SmallVec::with_capacity(names.len());

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use super::{INSERTS, READ_FAST, READS, TAKES, WRITE_FAST, new_set, set_mut, set_view};
 use crate::collection::{self, ScanOptions, write_entry};
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("sadd", -3, WRITE_FAST.union(Flags::DENYOOM), Group::Set, sadd)
         .element(2)

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use super::{READS, TAKES, WRITE_FAST, set_mut, set_view};
 use crate::collection::{self, Sample, write_entry};
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("spop", -2, WRITE_FAST, Group::Set, spop)
         .keys(&[KeySpec::one(1, TAKES)])

@@ -25,7 +25,7 @@ use super::{
 };
 use ochre_command::data::Class;
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     row("bf.reserve", -4, GROWS_FAST, reserve).keys(KEY_INSERT).docs(
         "1.0.0",
@@ -281,7 +281,7 @@ fn insert(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Whether a filter with these options could hold so many items.
+/// Whether a filter with these options could hold the given number of items.
 fn check_scale(options: Options, items: u64) -> Result {
     if options.expansion == 0 {
         return Err(SCALE_TO_FIXED);
@@ -356,7 +356,7 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
     let bloom: &Bloom = read(&mut ctx.data, key)?.ok_or(NOT_FOUND)?;
     let mut facts = facts(bloom);
     if is_valkey {
-        // There the rate stands before the expansion.
+        // There the rate is before the expansion.
         facts.swap(4, 5);
     } else {
         facts.truncate(5);

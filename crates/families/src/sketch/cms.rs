@@ -18,7 +18,7 @@ use super::{
     row, view,
 };
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     row("cms.initbydim", 4, GROWS_FAST, init_by_dim).keys(KEY_INSERT).docs(
         "2.0.0",
@@ -148,7 +148,7 @@ fn sources<'a>(args: &[&'a [u8]]) -> Result<Vec<(&'a [u8], i64)>> {
         }
         return Ok(rest.iter().map(|name| (*name, 1)).collect());
     }
-    // A position in `rest`, which ends behind it: no overflow.
+    // A position in `rest`, which ends after it: no overflow.
     let fits = count > 0 && rest.len() == 2 * count + 1 && is(rest[count], "weights");
     if !fits {
         return Err(WRONG_WEIGHTS);

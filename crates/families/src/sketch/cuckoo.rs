@@ -27,7 +27,7 @@ const INSERT_COMPLEXITY: &str = "O(n * (k + i)), where n is the number of items,
                                  of sub-filters and i is maxIterations";
 const INSERT_SYNTAX: &str = "key [CAPACITY capacity] [NOCREATE] ITEMS item [item ...]";
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     row("cf.reserve", -3, GROWS_FAST, reserve).keys(KEY_INSERT).docs(
         "1.0.0",

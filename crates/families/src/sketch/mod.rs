@@ -4,8 +4,9 @@
 //! replaying them gives the same bytes. What would change nothing is not logged. A sketch is made whole
 //! before it is put under its key, so that an error leaves no half of one behind.
 //!
-//! Source: the documentation of the commands on redis.io (Redis 8.0) and valkey.io (valkey-bloom 1.0), down
-//! to the texts that clients' tests rely on. Several of these errors carry no code word there, and so here.
+//! Source: the documentation of the commands on redis.io (Redis 8.0) and valkey.io (valkey-bloom
+//! 1.0), down to the texts that clients' tests rely on. Several of these errors carry no error code
+//! there, and so here.
 
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result, WRONG_TYPE};
@@ -34,22 +35,22 @@ const KEY_READ: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCE
 const KEY_INSERT: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::INSERT))];
 const KEY_UPDATE: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE))];
 const KEY_DELETE: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::DELETE))];
-/// A destination, a number of keys, and so many sources.
+/// A destination, a number of keys, and the given number of sources.
 const KEYS_MERGE: &[KeySpec] = &[
     KeySpec::one(1, KeyFlags::RW.union(KeyFlags::INSERT)),
     KeySpec::counted(2, KeyFlags::RO.union(KeyFlags::ACCESS)),
 ];
 
-/// Most bytes of a chunk of a dump: a reply that is copied under a lock.
+/// Maximum bytes of a chunk of a dump: a reply that is copied under a lock.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// A filter that is not there.
+/// A filter that is absent.
 const NOT_FOUND: ReplyError = ReplyError::fixed("ERR not found");
 /// A filter that is to be made is there.
 const ITEM_EXISTS: ReplyError = ReplyError::fixed("ERR item exists");
 /// A chunk that does not belong where it is put.
 const BAD_DATA: ReplyError = ReplyError::fixed("ERR received bad data");
-/// An iterator that is no number.
+/// An iterator that is not a valid number.
 const BAD_ITERATOR: ReplyError = ReplyError::fixed("ERR Second argument must be numeric");
 
 /// Builds the spec of a sketch command.
@@ -110,7 +111,7 @@ fn view<'d, K: Kind>(data: &'d Data<'_>, key: Key<'_>) -> Result<Option<&'d K>> 
     data.view(key).map(as_kind).transpose()
 }
 
-/// Lends the sketch under a key out for changes; none when the key is absent.
+/// Edits the sketch under a key; `None` when the key is absent.
 fn edit<K: Kind, R>(
     data: &mut Data<'_>,
     key: Key<'_>,
@@ -140,7 +141,7 @@ fn is_there<K: Kind>(data: &mut Data<'_>, key: Key<'_>) -> Result<bool> {
     }
 }
 
-/// Writes one step of a dump: where the next one goes on, 0 at the end, and the bytes.
+/// Writes one step of a dump: where the next one continues, 0 at the end, and the bytes.
 fn reply_chunk(ctx: &mut Ctx<'_>, next: u64, chunk: &[u8]) {
     ctx.reply.array(2);
     // At most 1 + BYTES_MAX.

@@ -21,7 +21,7 @@ use super::{
 
 const PER_NUMBER: &str = "O(N) where N is the number of values specified.";
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     row("tdigest.create", -2, GROWS_FAST, create).keys(KEY_INSERT).docs(
         "2.4.0",

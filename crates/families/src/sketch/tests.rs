@@ -4,7 +4,7 @@
 use crate::testing::Bench;
 use ochre_resp::Protocol;
 
-/// Runs lines and compares each reply with what stands behind `=>`.
+/// Runs lines and compares each reply with what is behind `=>`.
 fn check(bench: &mut Bench, script: &str) {
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (command, expected) = line.split_once(" => ").expect("a line is command => reply");

@@ -17,7 +17,7 @@ use super::{
     GROWS, GROWS_FAST, KEY_INSERT, KEY_READ, KEY_UPDATE, READS, READS_FAST, edit, put, read, row,
 };
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     row("topk.reserve", -3, GROWS_FAST, reserve).keys(KEY_INSERT).docs(
         "2.0.0",

@@ -48,13 +48,13 @@ const fn behind(word: &'static str, flags: KeyFlags) -> KeySpec {
     KeySpec { begin: Begin::Keyword(word, 2), find, flags }
 }
 
-/// The last STORE counts. It is looked for from the end, as the peers' key search has it.
+/// The last STORE counts. It is searched for from the end, as Redis' key search has it.
 const STORE: KeySpec = KeySpec {
     begin: Begin::Keyword("STORE", -2),
     ..behind("", KeyFlags::OW.union(KeyFlags::UPDATE))
 };
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new(
         "sort",
@@ -201,7 +201,7 @@ fn run(ctx: &mut Ctx<'_>, may_store: bool) -> Result {
     Ok(())
 }
 
-/// Copies the elements out; says whether they are those of a set.
+/// Copies the elements out; returns whether they are those of a set.
 fn load(ctx: &mut Ctx<'_>, key: Key<'_>, backwards: bool) -> Result<(Elements, bool)> {
     let mut elements = Elements::default();
     let Some(stored) = ctx.data.stored(key) else {

@@ -117,8 +117,8 @@ impl Texts {
     }
 }
 
-/// The number that a text is for C's `strtod`: blanks in front are skipped, an empty text is 0, and a
-/// zero byte ends it. None when something is left over.
+/// The number that a text is for C's `strtod`: blanks in front are skipped, an empty text is 0, and
+/// a zero byte ends it. `None` when something is left over.
 pub(super) fn weight(text: &[u8]) -> Option<f64> {
     let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
     if text.is_empty() {

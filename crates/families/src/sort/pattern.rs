@@ -7,8 +7,9 @@
 //! nosort          nothing: there is no star
 //! ```
 //!
-//! Only the first star counts, and the first arrow behind it; an arrow with nothing behind it is part of
-//! the key. A key that is absent or of another type gives nothing. Source: documentation of SORT.
+//! Only the first star counts, and the first arrow after it; an arrow with nothing after it is part
+//! of the key. A key that is absent or of another type gives nothing. Source: documentation of
+//! SORT.
 
 use ochre_base::num::I64_TEXT_MAX;
 use ochre_command::{Data, Key};

@@ -12,7 +12,7 @@ use super::{Absent, DELETES, UPDATE, UPDATES, counted_ids, edit, edit_group, ids
 
 const FAST: Flags = Flags::WRITE.union(Flags::FAST);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("xack", -4, FAST, Family::Stream, xack).keys(&[UPDATE]).docs(
         "5.0.0",

@@ -17,7 +17,7 @@ use super::{Absent, UPDATE, edit, id, write_id};
 
 const ADDS: Flags = Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("xadd", -5, ADDS, Group::Stream, xadd)
         .keys(&[UPDATE])

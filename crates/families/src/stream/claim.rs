@@ -18,7 +18,7 @@ use super::{
 const FAST: Flags = Flags::WRITE.union(Flags::FAST);
 const VARIES: &[&str] = &["nondeterministic_output"];
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("xclaim", -6, FAST, Family::Stream, xclaim).keys(&[UPDATE]).tips(VARIES).docs(
         "5.0.0",
@@ -86,7 +86,7 @@ enum Outcome {
 }
 
 impl Claimer<'_> {
-    /// Makes the consumer if need be, and notes that it was seen.
+    /// Creates the consumer if need be, and notes that it was seen.
     fn appear(
         stream: &mut Stream,
         group: &[u8],

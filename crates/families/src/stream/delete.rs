@@ -13,7 +13,7 @@ use super::{Absent, DELETE, UPDATE, counted_ids, edit, id, ids, peek};
 
 const FAST: Flags = Flags::WRITE.union(Flags::FAST);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("xdel", -3, FAST, Group::Stream, xdel).keys(&[DELETE]).docs(
         "5.0.0",

@@ -16,7 +16,7 @@ const HELP: Flags = Flags::LOADING.union(Flags::STALE);
 const INSERT: KeySpec = KeySpec::one(2, KeyFlags::RW.union(KeyFlags::INSERT));
 const DELETE: KeySpec = KeySpec::one(2, DELETES);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] =
     &[CommandSpec::new("xgroup", -2, Flags::empty(), Family::Stream, unknown)
         .docs(
@@ -125,7 +125,7 @@ fn create(ctx: &mut Ctx<'_>) -> Result {
     let is_there = ctx.data.find(key).is_some();
     edit(&mut ctx.data, key, absent, |stream, _, _| {
         if args.len() > 8 {
-            // An option twice, which the peers see no sooner than here.
+            // An option twice, which Redis and Valkey see no sooner than here.
             return Err(bad_subcommand("XGROUP", args[1]));
         }
         let group = Group::new(position(at, stream, false)?, options.entries_read);

@@ -1,6 +1,6 @@
 //! XINFO: a stream's counters, groups and consumers.
 //!
-//! `radix-tree-keys` is the number of blocks; `radix-tree-nodes` is computed as the peers' index would
+//! `radix-tree-keys` is the number of blocks; `radix-tree-nodes` is computed as Redis' index would
 //! have it.
 
 use ochre_command::args::{int, is};
@@ -19,7 +19,7 @@ const HELP: Flags = Flags::LOADING.union(Flags::STALE);
 /// Entries that FULL shows of each thing, unless it says otherwise.
 const SHOWN: usize = 10;
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] =
     &[CommandSpec::new("xinfo", -2, Flags::empty(), Family::Stream, unknown)
         .docs("5.0.0", "Holds the commands that look at streams.", "Depends on subcommand.", "")

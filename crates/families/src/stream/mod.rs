@@ -41,7 +41,7 @@ const DELETES: KeyFlags = KeyFlags::RW.union(KeyFlags::DELETE);
 const UPDATE: KeySpec = KeySpec::one(1, UPDATES);
 const DELETE: KeySpec = KeySpec::one(1, DELETES);
 
-/// An argument is no id.
+/// An argument is not a valid id.
 const INVALID_ID: ReplyError =
     ReplyError::fixed("ERR Invalid stream ID specified as stream command argument");
 
@@ -69,7 +69,7 @@ enum Absent {
     Leave,
 }
 
-/// Lends the stream under a key out for changes; none when the key is absent and is left so.
+/// Edits the stream under a key; `None` when the key is absent and is left so.
 fn edit<R>(
     data: &mut Data<'_>,
     key: Key<'_>,
@@ -149,13 +149,13 @@ fn shown(text: &[u8]) -> std::borrow::Cow<'_, str> {
     String::from_utf8_lossy(text)
 }
 
-/// The key or its group is not there.
+/// The key or its group is absent.
 fn no_group(key: &[u8], group: &[u8]) -> ReplyError {
     let (key, group) = (shown(key), shown(group));
     ReplyError::new(format!("NOGROUP No such key '{key}' or consumer group '{group}'"))
 }
 
-/// The group is not there, but its key is.
+/// The group is absent, but its key is.
 fn no_group_for_key(key: &[u8], group: &[u8]) -> ReplyError {
     let (key, group) = (shown(key), shown(group));
     ReplyError::new(format!("NOGROUP No such consumer group '{group}' for key name '{key}'"))

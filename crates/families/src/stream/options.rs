@@ -88,7 +88,7 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// Reads `[= | ~] threshold`; gives how many arguments that were.
+    /// Reads `[= | ~] threshold`; returns how many arguments that were.
     fn bound(&mut self, by_count: bool, rest: &[&[u8]]) -> Result<usize> {
         const BOTH: ReplyError = ReplyError::fixed(
             "ERR syntax error, MAXLEN and MINID options at the same time are not compatible",

@@ -8,7 +8,7 @@ use ochre_types::stream::{Group, Pending, StreamId};
 
 use super::{READS, interval_end, interval_start, no_group, owner_name, read, write_id};
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] =
     &[CommandSpec::new("xpending", -3, Flags::READONLY, Family::Stream, xpending)
         .keys(&[KeySpec::one(1, READS)])

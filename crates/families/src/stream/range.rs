@@ -12,7 +12,7 @@ const RANGE_COST: &str = "O(N) with N being the number of elements returned. If 
                           always asking for the first 10 elements with COUNT), you can consider it \
                           O(1).";
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("xlen", 2, Flags::READONLY.union(Flags::FAST), Group::Stream, xlen)
         .keys(&[KeySpec::one(1, KeyFlags::RO)])

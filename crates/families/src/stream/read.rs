@@ -31,7 +31,7 @@ const fn keys_behind(from: i32) -> KeySpec {
 
 const WAITS: Flags = Flags::BLOCKING.union(Flags::MOVABLEKEYS);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("xread", -4, Flags::READONLY.union(WAITS), Family::Stream, xread)
         .keys(&[keys_behind(1)])
@@ -70,7 +70,7 @@ pub(super) struct Request<'a> {
     pub(super) ids: &'a [&'a [u8]],
     /// Entries of one stream; `usize::MAX` for all.
     count: usize,
-    /// Milliseconds to wait; 0 for ever.
+    /// BLOCK timeout in milliseconds; 0 blocks forever.
     block_ms: Option<i64>,
     /// Milliseconds that a pending entry is left with its consumer.
     pub(super) claim_ms: Option<i64>,
@@ -486,7 +486,7 @@ impl Reader<'_, '_> {
         self.note(&fresh, last_id, entries_read, delivery);
     }
 
-    /// Notes new entries as delivered.
+    /// Records new entries as delivered.
     fn note(
         &mut self,
         fresh: &[StreamId],

@@ -10,7 +10,8 @@ use ochre_command::{Data, Key};
 use super::read::Request;
 use super::{id, peek};
 
-/// A waiting command cut down to those of its keys that are chosen; none when it names none of them.
+/// A waiting command cut down to those of its keys that are chosen; `None` when it names none of
+/// them.
 pub fn narrow<'a>(args: &[&'a [u8]], chosen: impl Fn(&[u8]) -> bool) -> Option<Vec<&'a [u8]>> {
     // Behind the names of group and consumer, which may be any words.
     let from = if args.first()?.eq_ignore_ascii_case(b"XREADGROUP") { 4 } else { 1 };

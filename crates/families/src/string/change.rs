@@ -1,7 +1,7 @@
 //! Changing a part of a string: APPEND, SETRANGE.
 //!
-//! A large string grows in place, with room to spare so that repeated appends are amortised O(1); a
-//! small one is put together anew in its entry. Either is `raw` from then on.
+//! A large string grows in place, with spare capacity so that repeated appends are amortised O(1);
+//! a small one is put together anew in its entry. Either is `raw` from then on.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use super::{bytes, length};
 const SPARE_PART: usize = 4;
 const SPARE_MAX: usize = 1 << 20;
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new(
         "append",

@@ -18,7 +18,7 @@ use super::bytes;
 /// Digits of a digest.
 pub(super) const LEN: usize = 16;
 
-/// The row of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] =
     &[CommandSpec::new("digest", 2, Flags::READONLY.union(Flags::FAST), Group::String, digest)
         .keys(&[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))])

@@ -30,7 +30,7 @@ use super::bytes;
 use super::options::{Expiry, Unit};
 use crate::expire::note_past;
 
-/// The row of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[CommandSpec::new(
     "increx",
     -2,
@@ -138,7 +138,7 @@ fn by_int(ctx: &mut Ctx<'_>, options: &Options<'_>, step: i64, expiry: Option<Mi
             parse_i64(bytes(ctx.data.text_at(key, slot)?, &mut room)).ok_or(outcome::NOT_INTEGER)?
         }
     };
-    // The sum of two 64-bit integers, and what of it lies within the bounds, which is one again.
+    // The sum of two 64-bit integers, and what of it is within the bounds, which is one again.
     let sum = i128::from(old) + i128::from(step);
     let new = sum.clamp(i128::from(low), i128::from(high)) as i64;
     let applies = i128::from(new) == sum || options.saturate;
@@ -181,7 +181,7 @@ fn by_float(
         return Err(NO_NUMBER);
     }
     let (sum, bound) = match old.value.checked_add(step.value) {
-        // A sum that no long double holds lies beyond the bound that the step leads to.
+        // A sum that no long double holds is beyond the bound that the step leads to.
         None => (None, if step.is_negative { low } else { high }),
         Some(sum) if high.is_some_and(|high| is_above(sum, high.minus)) => (None, high),
         Some(sum) if low.is_some_and(|low| is_below(sum, low)) => (None, low),

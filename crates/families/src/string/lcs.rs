@@ -14,7 +14,7 @@ use ochre_keyspace::db::Text;
 
 use super::bytes;
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] =
     &[CommandSpec::new("lcs", -3, Flags::READONLY, Group::String, lcs)
         .keys(&[KeySpec::range(1, 1, 1, KeyFlags::RO.union(KeyFlags::ACCESS))])
@@ -131,7 +131,7 @@ struct Table {
 }
 
 impl Table {
-    /// The table of two strings; none when it would take more than `bytes_max` bytes.
+    /// The table of two strings; `None` when it would take more than `bytes_max` bytes.
     fn new(a: &[u8], b: &[u8], bytes_max: usize) -> Option<Self> {
         let width = b.len() + 1;
         let cells = (a.len() + 1).checked_mul(width)?;

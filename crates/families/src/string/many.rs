@@ -15,7 +15,7 @@ use super::{share, write};
 const WRITE: Flags = Flags::WRITE.union(Flags::DENYOOM);
 const UPDATES: KeyFlags = KeyFlags::OW.union(KeyFlags::UPDATE);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("mget", -2, Flags::READONLY.union(Flags::FAST), Group::String, mget)
         .keys(&[KeySpec::range(1, -1, 1, KeyFlags::RO.union(KeyFlags::ACCESS))])
@@ -59,7 +59,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
 ];
 
-// HOT PATH: one look-up and one copy for each key.
+// HOT PATH: one lookup and one copy for each key.
 fn mget(ctx: &mut Ctx<'_>) -> Result {
     let names = &ctx.args[1..];
     ctx.reply.array(names.len());
@@ -79,7 +79,7 @@ fn mget(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-// HOT PATH: one look-up and one copy over the old value for each key.
+// HOT PATH: one lookup and one copy over the old value for each key.
 fn mset(ctx: &mut Ctx<'_>) -> Result {
     let pairs = pairs(ctx)?;
     set_all(ctx, pairs);
@@ -87,7 +87,7 @@ fn mset(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Keys and values behind the command's name.
+/// Keys and values after the command's name.
 fn pairs<'a>(ctx: &Ctx<'a>) -> Result<&'a [[&'a [u8]; 2]]> {
     match ctx.args[1..].as_chunks() {
         (pairs, []) => Ok(pairs),

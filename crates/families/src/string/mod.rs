@@ -23,7 +23,7 @@ mod options;
 pub mod read;
 pub mod set;
 
-/// From this many bytes on a value is sent from where it lies instead of being copied.
+/// From this many bytes on a value is sent from storage instead of being copied.
 const SHARED_MIN: usize = 16 * 1024;
 
 /// A large string that is to be sent without a copy.
@@ -42,7 +42,7 @@ fn write(reply: &mut Reply<'_>, text: Text<'_>) -> Option<Blob> {
     None
 }
 
-/// Notes a large string to be sent at this place of the reply.
+/// Records a large string to be sent at this place of the reply.
 #[cold]
 fn share(ctx: &mut Ctx<'_>, blob: Blob) {
     ctx.reply.bulk_header(blob.len());

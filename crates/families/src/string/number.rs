@@ -16,7 +16,7 @@ const WRITE_FAST: Flags = Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST);
 const COUNTS: KeySpec =
     KeySpec::one(1, KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE));
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("incr", 2, WRITE_FAST, Group::String, incr).keys(&[COUNTS]).docs(
         "1.0.0",
@@ -71,7 +71,7 @@ fn decrby(ctx: &mut Ctx<'_>) -> Result {
     add(ctx, increment)
 }
 
-// HOT PATH: one look-up; the new integer is written over the old one.
+// HOT PATH: one lookup; the new integer is written over the old one.
 #[inline]
 fn add(ctx: &mut Ctx<'_>, increment: i64) -> Result {
     let key = ctx.key(1);

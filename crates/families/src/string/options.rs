@@ -104,7 +104,7 @@ impl<'a> Condition<'a> {
         ["ifeq", "ifne", "ifdeq", "ifdne"].iter().any(|known| is(word, known))
     }
 
-    /// The condition of a word and what stands behind it; none if it is no such word.
+    /// The condition of a word and what is after it; `None` if it is no such word.
     pub(super) fn comparison(word: &[u8], wanted: &'a [u8]) -> Option<Self> {
         Some(match () {
             () if is(word, "ifeq") => Self::Equals(wanted),

@@ -19,7 +19,7 @@ const READ_FAST: Flags = Flags::READONLY.union(Flags::FAST);
 const WRITE_FAST: Flags = Flags::WRITE.union(Flags::FAST);
 const READS: KeySpec = KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS));
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("get", 2, READ_FAST, Group::String, get).keys(&[READS]).docs(
         "1.0.0",
@@ -59,7 +59,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .docs("6.2.0", "Gives the string value of a key and deletes the key.", "O(1)", "key"),
 ];
 
-// HOT PATH: one look-up, one copy into the reply.
+// HOT PATH: one lookup, one copy into the reply.
 fn get(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
     if let Some(large) = reply_value(ctx, key)?.1 {

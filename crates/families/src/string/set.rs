@@ -22,7 +22,7 @@ const WRITE_FAST: Flags = WRITE.union(Flags::FAST);
 const OVERWRITES: KeySpec = KeySpec::one(1, KeyFlags::OW.union(KeyFlags::UPDATE));
 const EXCHANGES: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("set", -3, WRITE, Group::String, set)
         .keys(&[KeySpec::one(1, EXCHANGES.union(KeyFlags::VARIABLE_FLAGS))])
@@ -71,7 +71,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
 ];
 
-// HOT PATH: one look-up, one copy over the old value.
+// HOT PATH: one lookup, one copy over the old value.
 fn set(ctx: &mut Ctx<'_>) -> Result {
     if ctx.args.len() > 3 {
         return set_with_options(ctx);

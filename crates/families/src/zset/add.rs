@@ -16,7 +16,7 @@ use super::edit;
 
 const WRITE_FAST: Flags = Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zadd", -4, WRITE_FAST, Group::SortedSet, zadd)
         .element(3)
@@ -78,7 +78,7 @@ impl Options {
         Err(ReplyError::fixed(error))
     }
 
-    /// The score that a member with the score `old` is to have; none: as it is.
+    /// The score that a member with the score `old` is to have; `None`: as it is.
     #[inline]
     fn decide(self, old: Option<f64>, given: f64) -> Option<f64> {
         let Some(old) = old else {

@@ -87,7 +87,7 @@ pub(super) enum Bounds<'a> {
 }
 
 impl Bounds<'_> {
-    /// The span of ranks that lies in the range; ranks are counted in `order`.
+    /// The span of ranks that is in the range; ranks are counted in `order`.
     pub(super) fn span(&self, set: ZsetRef<'_>, order: Order) -> Range<usize> {
         match self {
             Self::Ranks(ranks) => ranks.span(set.len(), order),

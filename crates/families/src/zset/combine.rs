@@ -1,9 +1,9 @@
 //! Union, intersection and difference of sets and sorted sets: ZUNION, ZINTER, ZDIFF, their STORE
 //! forms, and ZINTERCARD. A plain set counts as a sorted set whose scores are all 1.
 //!
-//! The inputs are read where they lie, and the result is a list of borrowed members that is sorted once
-//! at the end and then answered or stored. Scores are summed over the inputs from the smallest to the
-//! largest, as upstream does: with fractions the order shows in the last digit.
+//! The inputs are read in place, and the result is a list of borrowed members that is sorted once
+//! at the end and then answered or stored. Scores are summed over the inputs from the smallest to
+//! the largest, as upstream does: with fractions the order shows in the last digit.
 //!
 //! ```text
 //! union   all members, sorted by member, runs of equal ones merged      O(N log N), N their number
@@ -38,7 +38,7 @@ const INTER_COST: &str = "O(N*K)+O(M*log(M)) where N is the number of members of
 const DIFF_COST: &str = "O((N+L)*log(N)) at worst, where N is the number of members of the first \
                          input and L that of the others.";
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zunion", -3, READ, Group::SortedSet, zunion).keys(INPUTS).docs(
         "6.2.0",
@@ -107,7 +107,7 @@ enum Aggregate {
 }
 
 impl Aggregate {
-    /// Infinities of both signs add up to 0, as upstream has it.
+    /// Infinities of both signs add up to 0, as in Redis.
     fn of(self, a: f64, b: f64) -> f64 {
         match self {
             Self::Sum | Self::Count if (a + b).is_nan() => 0.0,
@@ -191,8 +191,8 @@ fn zintercard(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// The names of the inputs, whose number stands at argument `at`. Looks all of them up: afterwards
-/// none is expired, and each is a set, a sorted set or absent.
+/// The names of the inputs, whose number is at argument `at`. Looks all of them up: afterwards none
+/// is expired, and each is a set, a sorted set or absent.
 fn inputs<'a>(ctx: &mut Ctx<'a>, at: usize) -> Result<&'a [&'a [u8]]> {
     let count = int(ctx.args[at])?;
     if count < 1 {
@@ -226,7 +226,7 @@ struct Options {
 }
 
 impl Options {
-    /// Reads what stands behind `inputs` keys, the first of which is argument `first`.
+    /// Reads what is behind `inputs` keys, the first of which is argument `first`.
     fn parse(args: &[&[u8]], first: usize, inputs: usize, syntax: Syntax) -> Result<Self> {
         let mut options = Self {
             weights: SmallVec::new(),
@@ -280,7 +280,7 @@ fn limit(text: &[u8]) -> Result<usize> {
     }
 }
 
-/// The members of an input, where they lie.
+/// The members of an input, in place.
 #[derive(Clone, Copy, Debug)]
 enum Members<'a> {
     Absent,
@@ -393,7 +393,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// A score with the weight; 0 where the product is no number.
+    /// The weighted score; 0 if the product is NaN.
     fn weigh(&self, score: f64) -> f64 {
         if self.is_counted {
             return self.weight;

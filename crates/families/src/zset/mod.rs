@@ -43,8 +43,8 @@ fn peek<'d>(data: &'d mut Data<'_>, key: Key<'_>) -> Result<Option<ZsetRef<'d>>>
     data.peek(key).map(as_zset).transpose()
 }
 
-/// Lends the sorted set under a key out for changes; `create` says whether an absent key becomes an
-/// empty set first.
+/// Edits the sorted set under a key; `create` says whether an absent key becomes an empty set
+/// first.
 #[inline]
 fn edit<R>(
     data: &mut Data<'_>,
@@ -59,7 +59,7 @@ fn edit<R>(
     })
 }
 
-/// Notes that members were removed, and with the last of them the key.
+/// Records that members were removed, and with the last of them the key.
 fn removed(data: &mut Data<'_>, key: Key<'_>, event: &'static str, left: Left) {
     data.changed(key, Class::Zset, event);
     if left == Left::Nothing {

@@ -21,7 +21,7 @@ const POPS: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELE
 const COST: &str = "O(M*log(N)) where N is the number of members of the set and M that of those \
                     taken.";
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zpopmin", -2, WRITE_FAST, Group::SortedSet, zpopmin)
         .keys(&[KeySpec::one(1, POPS)])
@@ -235,7 +235,7 @@ struct Request<'a> {
     names: &'a [&'a [u8]],
     end: End,
     count: usize,
-    /// Everything behind the keys.
+    /// Everything after the keys.
     options: &'a [&'a [u8]],
 }
 
@@ -290,7 +290,7 @@ fn bzmpop(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Pops the first set that there is; says whether there is one.
+/// Pops the first set that there is; returns whether there is one.
 fn mpop<'a>(ctx: &mut Ctx<'a>, request: &Request<'a>) -> Result<bool> {
     let Some((key, available)) = first_set(ctx, request.names)? else {
         return Ok(false);
@@ -307,7 +307,7 @@ fn mpop<'a>(ctx: &mut Ctx<'a>, request: &Request<'a>) -> Result<bool> {
     Ok(true)
 }
 
-/// Waits for one of the keys, or answers as on time-out where waiting is not allowed.
+/// Waits for one of the keys, or answers as on timeout where waiting is not allowed.
 fn wait(
     ctx: &mut Ctx<'_>,
     names: &[&[u8]],

@@ -13,7 +13,7 @@ use crate::collection::Sample;
 const READS: KeySpec = KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS));
 const VARIES: &[&str] = &["nondeterministic_output"];
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zrandmember", -2, Flags::READONLY, Group::SortedSet, zrandmember)
         .keys(&[READS])

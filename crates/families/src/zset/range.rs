@@ -17,7 +17,7 @@ const READS: KeySpec = KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS));
 const COST: &str = "O(log(N)+M) where N is the number of members of the set and M that of the \
                     members in the range.";
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zrange", -4, READ, Group::SortedSet, zrange).keys(&[READS]).docs(
         "1.2.0",
@@ -162,13 +162,13 @@ fn zrangestore(ctx: &mut Ctx<'_>) -> Result {
 struct Query<'a> {
     bounds: Bounds<'a>,
     order: Order,
-    /// Members of the range to pass over, and to take then; negative: all.
+    /// Members of the range to skip, and to take then; negative: all.
     limit: Option<(i64, i64)>,
     scores: Scores,
 }
 
 impl<'a> Query<'a> {
-    /// Reads the bounds at `at` and the options behind them.
+    /// Reads the bounds at `at` and the options after them.
     fn parse(args: &'a [&'a [u8]], at: usize, form: Form) -> Result<Self> {
         let (mut by, mut order) = (form.by, form.order);
         let (mut limit, mut scores) = (None, Scores::Without);
@@ -207,7 +207,7 @@ impl<'a> Query<'a> {
     fn span(&self, set: ZsetRef<'_>) -> Range<usize> {
         let span = self.bounds.span(set, self.order);
         let Some((offset, count)) = self.limit else { return span };
-        // A negative offset passes over everything, as upstream has it.
+        // A negative offset skips everything, as in Redis.
         let offset = usize::try_from(offset).unwrap_or(usize::MAX).min(span.len());
         let left = span.len() - offset;
         let count = usize::try_from(count).map_or(left, |count| count.min(left));

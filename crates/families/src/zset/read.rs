@@ -12,7 +12,7 @@ use super::read;
 const READ_FAST: Flags = Flags::READONLY.union(Flags::FAST);
 const READS: KeySpec = KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS));
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zcard", 2, READ_FAST, Group::SortedSet, zcard)
         .keys(&[KeySpec::one(1, KeyFlags::RO)])

@@ -12,7 +12,7 @@ const REMOVES: KeySpec = KeySpec::one(1, KeyFlags::RW.union(KeyFlags::DELETE));
 const COST: &str = "O(log(N)+M) where N is the number of members of the set and M that of those \
                     removed.";
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new(
         "zrem",

@@ -8,7 +8,7 @@ use ochre_base::slot_set::SlotSet;
 use super::Db;
 use crate::entry::Entry;
 
-/// Number of keys in each cluster slot of the shard. Holds no memory on a single server.
+/// Number of keys in each cluster slot of the shard. Holds no memory outside cluster mode.
 #[derive(Default)]
 pub(super) struct SlotCounts {
     keys: Box<[u32]>,

@@ -91,7 +91,7 @@ pub(crate) struct Place {
     pub(crate) object: u32,
 }
 
-/// An open key for the walker to close.
+/// An open key for the snapshot thread to close.
 #[derive(Debug)]
 pub(crate) enum Next {
     /// The value was deleted and now belongs to the snapshot.

@@ -379,8 +379,9 @@ proptest! {
     }
 }
 
-/// Large collections that are changed, renamed, copied, deleted, overwritten, emptied and flushed between
-/// the walker's steps; some snapshots are given up, and the next one is whole again.
+/// Large collections that are changed, renamed, copied, deleted, overwritten, emptied and flushed
+/// between the snapshot thread's steps; some snapshots are aborted, and the next one is whole
+/// again.
 #[test]
 fn holds_large_collections_of_the_cut() {
     for seed in 0..150 {

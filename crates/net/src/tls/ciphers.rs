@@ -88,8 +88,8 @@ fn is_in(suite: &Suite, word: &str) -> bool {
     })
 }
 
-/// `tls-ciphers`. Words append, `!` removes for good, `-` removes, `+` moves to the end; `@STRENGTH` and its
-/// kin change nothing, since all suites are strong.
+/// `tls-ciphers`. Words append, `!` removes permanently, `-` removes, `+` moves to the end;
+/// `@STRENGTH` and similar change nothing, since all suites are strong.
 pub(super) fn ciphers(list: &str) -> Chosen<SupportedCipherSuite> {
     let (mut offered, mut banned): (Vec<usize>, Vec<usize>) = Default::default();
     let mut left_out = Vec::new();

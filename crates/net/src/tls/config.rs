@@ -140,8 +140,9 @@ impl Acceptor {
 }
 
 impl Connector {
-    /// Reads the files and checks that all fits together. Shows the certificate for clients, else that of
-    /// the server, else none. As in the peers, the one for clients counts only together with its key.
+    /// Reads the files and checks that all fits together. Shows the certificate for clients, else
+    /// that of the server, else none. As in Redis and Valkey, the one for clients counts only
+    /// together with its key.
     pub fn new(options: &Options) -> Result<Made<Self>, ConfigError> {
         let mut allowed = Allowed::new(options)?;
         let roots = authorities(options, &mut allowed.notices)?;

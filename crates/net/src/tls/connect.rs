@@ -1,9 +1,10 @@
 //! A TLS connection to another server for a thread of its own: blocking, plain bytes in and out.
 //!
-//! It reads and writes as the socket below would, and obeys that socket's time-outs: a read that ends with
-//! `WouldBlock` or `TimedOut` has lost nothing and may be repeated. One read of the socket takes up to 64 KB
-//! of records; a read of plain bytes gives all that these hold, as far as the caller has room, so that a stream
-//! of small records costs few calls. What does not fit waits here.
+//! It reads and writes as the underlying socket would, and obeys that socket's timeouts: a read
+//! that ends with `WouldBlock` or `TimedOut` has lost nothing and may be repeated. One read of the
+//! socket takes up to 64 KB of records; a read of plain bytes gives all that these hold, as far as
+//! the caller has room, so that a stream of small records costs few calls. What does not fit waits
+//! here.
 //!
 //! The handshake comes first, step by step ([`TlsClient::handshake`]), so that the caller can look at its clock
 //! and at what others want between two waits; this file reads no clock.
@@ -23,7 +24,7 @@ use rustls::pki_types::ServerName;
 
 use super::config::Connector;
 
-/// Most bytes of one read of the socket.
+/// Maximum bytes of one read of the socket.
 const RECORDS: usize = 64 << 10;
 
 impl Connector {
@@ -70,13 +71,13 @@ impl TlsClient {
         })
     }
 
-    /// The socket below, for its addresses and time-outs.
+    /// The underlying socket, for its addresses and timeouts.
     pub fn tcp(&self) -> &TcpStream {
         &self.tcp
     }
 
-    /// One step of the handshake, which waits for the socket once at most; true when the handshake has come
-    /// to its end. A step that timed out may be repeated.
+    /// One step of the handshake, which waits for the socket once at most; true when the handshake
+    /// is complete. A step that timed out may be repeated.
     ///
     /// A server that refuses this side's certificate may say so only after that, to the first read.
     pub fn handshake(&mut self) -> io::Result<bool> {

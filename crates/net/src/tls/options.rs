@@ -1,7 +1,8 @@
 //! TLS options, independent of the configuration syntax.
 //!
-//! Paths are as written: relative ones lead from the process' working folder. A [`Stamp`] tells whether any
-//! of the files may have changed since it was taken, by their sizes and times of change.
+//! Paths are as written: relative ones lead from the process' working directory. A [`Stamp`] tells
+//! whether any of the files may have changed since it was taken, by their sizes and times of
+//! change.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -31,7 +32,7 @@ pub struct SessionLimits {
 /// The TLS options. Each field names its directive.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Options {
-    /// `tls-cert-file`: the certificate, with intermediate ones behind it.
+    /// `tls-cert-file`: the certificate, with intermediate ones after it.
     pub cert_file: Option<PathBuf>,
     /// `tls-key-file`
     pub key_file: Option<PathBuf>,
@@ -57,11 +58,11 @@ pub struct Options {
     pub cipher_suites: String,
     /// `tls-prefer-server-ciphers`
     pub prefer_server_ciphers: bool,
-    /// `tls-session-caching` and its kin; none: no session can be resumed.
+    /// `tls-session-caching` and similar; `None`: no session can be resumed.
     pub sessions: Option<SessionLimits>,
 }
 
-/// A file's time of change and size; none when it cannot be looked at.
+/// A file's time of change and size; `None` when it cannot be examined.
 type FileStamp = Option<(SystemTime, u64)>;
 
 /// Sizes and modification times of the files in [`Options`].
@@ -69,7 +70,7 @@ type FileStamp = Option<(SystemTime, u64)>;
 pub struct Stamp(Vec<(PathBuf, FileStamp)>);
 
 impl Options {
-    /// Looks at all files, those of the folder of authorities too. O(files).
+    /// Looks at all files, those of the directory of authorities too. O(files).
     pub fn stamp(&self) -> Stamp {
         let files = [
             &self.cert_file,
@@ -91,7 +92,7 @@ fn look(path: &Path) -> FileStamp {
     Some((meta.modified().ok()?, meta.len()))
 }
 
-/// The regular files of a folder and what links there lead to, in order of name.
+/// The regular files of a directory and what links there lead to, in order of name.
 pub(super) fn files_of(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder)? {

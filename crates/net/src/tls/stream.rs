@@ -23,7 +23,7 @@ use rustls::{Connection, ServerConnection};
 
 use super::config::{Acceptor, Connector};
 
-/// Most bytes of one read, as much as a loop's own buffer.
+/// Maximum bytes of one read, as much as a loop's own buffer.
 const RECORDS: usize = crate::input::SCRATCH;
 /// Maximum reads without plaintext per call, for fairness to other connections.
 const ROUNDS_MAX: usize = 4;
@@ -86,12 +86,12 @@ impl TlsStream {
         }
     }
 
-    /// The socket below.
+    /// The underlying socket.
     pub fn tcp(&self) -> &TcpStream {
         &self.stream
     }
 
-    /// The socket below, to register.
+    /// The underlying socket, to register.
     pub fn tcp_mut(&mut self) -> &mut TcpStream {
         &mut self.stream
     }
@@ -111,7 +111,7 @@ impl TlsStream {
         size_of::<Self>() + STATE + self.unfed.capacity() + self.readable
     }
 
-    /// Goes on with the handshake as far as the socket allows; true when it has come to its end. Call it
+    /// Continues with the handshake as far as the socket allows; true when it is complete. Call it
     /// at every edge of either side, and again when [`TlsStream::may_hold_more`].
     pub fn handshake(&mut self) -> io::Result<bool> {
         self.drained = false;
@@ -130,7 +130,7 @@ impl TlsStream {
         Ok(!self.is_handshaking())
     }
 
-    /// Reads plain bytes; none when there are none now, 0 when there will be none.
+    /// Reads plain bytes; `None` when there are none now, 0 when there will be none.
     pub fn read(&mut self, into: &mut [u8]) -> io::Result<Option<usize>> {
         self.drained = false;
         let mut bytes = self.take(into)?;
@@ -238,7 +238,7 @@ impl TlsStream {
         Ok(filled)
     }
 
-    /// Takes plain bytes; none when the socket takes no records now.
+    /// Takes plain bytes; `None` when the socket takes no records now.
     pub fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<Option<usize>> {
         if !self.send()? {
             return Ok(None);

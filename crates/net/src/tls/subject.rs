@@ -1,7 +1,7 @@
 //! The names in a client's certificate that can say which user it is.
 //!
-//! Read from the certificate's DER as it came; the signatures have been verified before, by rustls. Only
-//! what leads to the names is looked at:
+//! Read from the certificate's DER as it came; the signatures have been verified before, by rustls.
+//! Only what leads to the names is examined:
 //!
 //! ```text
 //! Certificate ::= SEQUENCE { tbs SEQUENCE {
@@ -41,8 +41,8 @@ const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 0x11];
 struct Der<'a>(&'a [u8]);
 
 impl<'a> Der<'a> {
-    /// Tag and content of the next value; none at the end, and for forms that certificates do not use:
-    /// tags of several bytes, lengths that are left open or take more than four bytes.
+    /// Tag and content of the next value; `None` at the end, and for forms that certificates do not
+    /// use: tags of several bytes, lengths that are left open or take more than four bytes.
     fn next(&mut self) -> Option<(u8, &'a [u8])> {
         let (&tag, rest) = self.0.split_first()?;
         let (&first, mut rest) = rest.split_first()?;

@@ -22,7 +22,7 @@ enum Head {
     Compressed,
 }
 
-/// A string as it stands in the format.
+/// A string as it is in the format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Text {
     /// Bytes.
@@ -36,7 +36,8 @@ pub(crate) enum Text {
 pub(crate) struct Input<R> {
     read: R,
     buf: Vec<u8>,
-    /// `summed <= at <= buf.len()`; what lies before `at` is consumed, before `summed` in the checksum.
+    /// `summed <= at <= buf.len()`; what is before `at` is consumed, before `summed` in the
+    /// checksum.
     at: usize,
     summed: usize,
     crc: Option<Crc64>,
@@ -81,7 +82,7 @@ impl<R: Read> Input<R> {
         (self.buf, self.read)
     }
 
-    /// The checksum of all bytes consumed; none when none is kept.
+    /// The checksum of all bytes consumed; `None` when none is kept.
     pub(crate) fn sum(&mut self) -> Option<u64> {
         self.note();
         self.crc.as_ref().map(Crc64::sum)
@@ -204,7 +205,8 @@ impl<R: Read> Input<R> {
         Ok(())
     }
 
-    /// Reads past the buffer, which is empty, straight into `out`; gives how many of `most` bytes.
+    /// Reads past the buffer, which is empty, straight into `out`; returns how many of `most`
+    /// bytes.
     fn take_directly(&mut self, most: usize, out: &mut Vec<u8>) -> Result<usize> {
         debug_assert!(self.kept.is_none(), "what is kept is passed over, not taken");
         self.note();
@@ -298,7 +300,7 @@ impl<R: Read> Input<R> {
         lzf::expand(&data, len as usize).ok_or(LoadError::Corrupt("compressed string"))
     }
 
-    /// Passes over a string; what is compressed is not expanded.
+    /// Skips a string; what is compressed is not expanded.
     pub(crate) fn skip_string(&mut self) -> Result<()> {
         let len = match self.head()? {
             Head::Int(_) => return Ok(()),

@@ -97,7 +97,7 @@ pub(crate) fn module_name(id: u64) -> String {
     (0..9).map(letter).collect()
 }
 
-/// Passes over what a module saved: parts, each behind a number that says what it is.
+/// Skips what a module saved: parts, each behind a number that says what it is.
 pub(crate) fn skip_module<R: Read>(input: &mut Input<R>) -> Result<()> {
     loop {
         match input.len()? {

@@ -30,7 +30,7 @@ pub(super) fn walk(bytes: &[u8], mut each: impl FnMut(&[u8], &[u8]) -> Result<()
     }
 }
 
-/// A string from the front; a value has unused bytes behind it.
+/// A string from the front; a value has unused bytes after it.
 fn take_string<'a>(rest: &mut &'a [u8], is_value: bool) -> Option<&'a [u8]> {
     let len = match take(rest, 1)? {
         [END] => return None,

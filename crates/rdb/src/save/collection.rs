@@ -17,7 +17,7 @@ const PLAIN_ABOVE: usize = 8192;
 /// The plain node threshold for Redis 7.0, which packs anything smaller.
 const PLAIN_ABOVE_7_0: usize = (1 << 30) - 64;
 
-/// Appends a list; gives its type.
+/// Appends a list; returns its type.
 pub(super) fn list(out: &mut Vec<u8>, list: ListRef<'_>, dialect: &Dialect) -> u8 {
     match list {
         ListRef::Packed(bytes) => {
@@ -58,7 +58,7 @@ fn put_listpack<'a>(
     put_string(out, &listpack.finish(), dialect);
 }
 
-/// Appends a set; gives its type.
+/// Appends a set; returns its type.
 pub(super) fn set(out: &mut Vec<u8>, set: SetRef<'_>, dialect: &Dialect) -> u8 {
     match set {
         SetRef::Ints(_) => {
@@ -103,7 +103,7 @@ fn int_width(n: i64) -> usize {
     }
 }
 
-/// Appends a sorted set; gives its type.
+/// Appends a sorted set; returns its type.
 pub(super) fn zset(out: &mut Vec<u8>, zset: ZsetRef<'_>, dialect: &Dialect) -> u8 {
     match zset {
         ZsetRef::Packed(bytes, Named::Small) => {
@@ -128,7 +128,7 @@ pub(super) fn zset(out: &mut Vec<u8>, zset: ZsetRef<'_>, dialect: &Dialect) -> u
     }
 }
 
-/// Appends a hash; gives its type.
+/// Appends a hash; returns its type.
 pub(super) fn hash(out: &mut Vec<u8>, hash: HashRef<'_>, dialect: &Dialect) -> u8 {
     match hash {
         HashRef::Packed(bytes, Named::Small) => {

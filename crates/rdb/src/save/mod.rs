@@ -41,7 +41,7 @@ use crate::format::{Dialect, kind, opcode};
 use crate::idempotence;
 use crate::record::{KeyMeta, ValueRef};
 
-/// Longest text that is looked at as an integer: that of the lowest of 32 bits.
+/// Length of the longest 32-bit integer text.
 const INT_TEXT_MAX: usize = 11;
 /// Shortest string that is compressed, less one.
 const COMPRESS_ABOVE: usize = 20;
@@ -162,8 +162,8 @@ fn put_small_int(out: &mut Vec<u8>, n: i32) {
     out.extend_from_slice(&bytes[..width]);
 }
 
-/// Appends a string compressed; false, and nothing done, when that gains nothing. The length of the data
-/// stands before it and is known after it: room is left for the text's own length, and cut then.
+/// Appends a string compressed; false, and nothing done, when that gains nothing. The length of the
+/// data is before it and is known after it: room is left for the text's own length, and cut then.
 fn put_compressed(out: &mut Vec<u8>, text: &[u8]) -> bool {
     let start = out.len();
     out.push(0xC3);
@@ -236,7 +236,7 @@ mod tests {
         }
         assert_eq!(hex(ValueRef::Int(12_345_678_901)), "0b3132333435363738393031");
         assert_eq!(hex(ValueRef::Int(1234)), "c1d204");
-        // The peers take nine bytes for it: a byte as it is, a copy, and the end as it is.
+        // Redis and Valkey take nine bytes for it: a byte as it is, a copy, and the end as it is.
         assert_eq!(hex(ValueRef::Text(&[b'a'; 100])), "c30540640061e05a00");
     }
 

@@ -13,8 +13,8 @@
 //! ```
 //!
 //! Ids of 16 bytes have the high byte first. Every pending entry has to belong to a consumer, or
-//! the peers refuse the whole; entries that were given back (XNACK) are therefore saved with a
-//! consumer without name that was never seen ([`NOBODY`]), which loading removes again.
+//! Redis and Valkey refuse the whole; entries that were given back (XNACK) are therefore saved with
+//! a consumer without name that was never seen ([`NOBODY`]), which loading removes again.
 //! Deduplication state (XADD IDMP) has no published encoding; it is written before the record, see
 //! [`crate::idempotence`].
 
@@ -28,7 +28,7 @@ use crate::format::{Dialect, kind};
 /// delivery times are 0.
 pub(crate) const NOBODY: &[u8] = b"";
 
-/// Appends a stream; gives its type.
+/// Appends a stream; returns its type.
 pub(super) fn save(out: &mut Vec<u8>, stream: &Stream, dialect: &Dialect) -> u8 {
     put_len(out, stream.blocks().len() as u64);
     stream.blocks().for_each(|block| put_block(out, block, dialect));

@@ -167,7 +167,7 @@ fn heads_are_checked() {
     for bad in [&b"REDIS001x"[..], b"REDIX0011", b"", b"REDIS", b"VALKEY08"] {
         assert!(matches!(head(bad, true), Err(LoadError::Signature)), "{bad:?}");
     }
-    // Before version 5 nothing stands behind the end.
+    // Before version 5 nothing is after the end.
     let (items, _) =
         read_all(&b"REDIS0004\xFE\0\0\x01k\x01v\xFF"[..], ReadOptions::default()).unwrap();
     assert_eq!(items.len(), 2);

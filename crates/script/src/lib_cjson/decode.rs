@@ -1,4 +1,4 @@
-//! JSON to Lua values: tokens as the peers' parser names them in its errors, and `strtod`'s numbers.
+//! JSON to Lua values: tokens as Redis' parser names them in its errors, and `strtod`'s numbers.
 //!
 //! Nesting is bounded by the library's settings and by its own limit. Costs: O(bytes).
 //!

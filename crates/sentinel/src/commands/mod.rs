@@ -160,7 +160,7 @@ impl Sentinel {
         reply.ok();
     }
 
-    /// Forgets what is known of the primaries whose names match.
+    /// Discards what is known of the primaries whose names match.
     fn reset(&mut self, pattern: &[u8]) -> i64 {
         let mut count = 0;
         for (name, primary) in &mut self.primaries {

@@ -79,7 +79,7 @@ impl Sentinel {
         }
     }
 
-    /// Sets options one by one; those before one that is wrong stay set. Gives how many were.
+    /// Sets options one by one; those before one that is wrong stay set. Returns how many were.
     fn set_options(
         &mut self,
         primary: &mut Primary,

@@ -36,7 +36,7 @@ const LISTENERS: usize = usize::MAX - 64;
 /// Time between two ticks of the machine, in milliseconds.
 const TICK: i64 = 100;
 
-/// Most accepted connections that wait for their TLS handshake.
+/// Maximum accepted connections that wait for their TLS handshake.
 const STRANGERS_MAX: usize = 1000;
 
 /// Longest TLS handshake of an accepted connection, in milliseconds.

@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use mio::Waker;
 
-/// Most names that wait to be looked up.
+/// Maximum names that wait to be looked up.
 const WAITING_MAX: usize = 1024;
 
 /// A name with its addresses.
@@ -43,7 +43,7 @@ impl Names {
 
     /// Asks for the addresses of a name.
     pub(super) fn look_up(&self, host: String) {
-        // If too many names wait, the machine asks again after the node time-out.
+        // If too many names wait, the machine asks again after the node timeout.
         drop(self.asked.try_send(host));
     }
 

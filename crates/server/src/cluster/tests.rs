@@ -148,7 +148,7 @@ struct Redis {
 }
 
 impl Redis {
-    /// None if there is no redis-server.
+    /// `None` if there is no redis-server.
     fn start() -> Option<Self> {
         let (port, bus_port) = (free_port(), free_port());
         let options = [("port", port), ("cluster-port", bus_port), ("cluster-node-timeout", 5000)];

@@ -21,9 +21,9 @@
 //! - Events and messages for a connection held by another thread are queued in order ([`Away`])
 //!   until it returns.
 //!
-//! **Limits.** There are up to [`SPARES_MAX`] threads more than loops. When all of them are busy, a loop waits for its
-//! command. DEBUG SLEEP stops the whole server, as in the peers, so that a failover can be tried out: then no loop
-//! changes its thread.
+//! **Limits.** There are up to [`SPARES_MAX`] threads more than loops. When all of them are busy, a
+//! loop waits for its command. DEBUG SLEEP stops the whole server, as in Redis and Valkey, so that
+//! a failover can be tried out: then no loop changes its thread.
 
 use std::collections::VecDeque;
 use std::io;
@@ -213,7 +213,7 @@ struct Seen {
     used_ns: u64,
 }
 
-/// Processor time that a thread has used, in nanoseconds.
+/// CPU time that a thread has used, in nanoseconds.
 fn processor_time(thread: i32) -> u64 {
     let text = std::fs::read_to_string(format!("/proc/self/task/{thread}/schedstat"));
     text.ok().and_then(|text| text.split(' ').next()?.parse().ok()).unwrap_or(0)

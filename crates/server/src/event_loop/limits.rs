@@ -1,12 +1,13 @@
 //! Client limits: output buffer, memory and idle timeout.
 //!
-//! Memory (`maxmemory-clients`): each connection's bytes are counted whenever it was read or written; each
-//! loop keeps the sum of its own and publishes it once a turn. About every 100 ms, and as soon as its own sum
-//! has grown by 64 KB, a loop adds up the sums of all. When they are above the limit it closes the largest
-//! clients, of whatever loop, until the rest fits; clients with NO-EVICT are spared.
+//! Memory (`maxmemory-clients`): each connection's bytes are counted whenever it was read or
+//! written; each loop keeps the sum of its own and publishes it once an iteration. About every 100
+//! ms, and as soon as its own sum has grown by 64 KB, a loop adds up the sums of all. When they are
+//! above the limit it closes the largest clients, of whatever loop, until the rest fits; clients
+//! with NO-EVICT are spared.
 //!
-//! Output (`client-output-buffer-limit`): looked at when a write did not take everything, and once a second
-//! for clients that neither read nor send.
+//! Output (`client-output-buffer-limit`): examined when a write did not take everything, and once a
+//! second for clients that neither read nor send.
 //!
 //! Source: behaviour of redis-server 7.0.15 and its documentation of these directives.
 

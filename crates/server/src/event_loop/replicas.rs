@@ -178,7 +178,7 @@ impl EventLoop {
         true
     }
 
-    /// After a turn in which the log grew: wakes the other loops that have replicas.
+    /// After an iteration in which the log grew: wakes the other loops that have replicas.
     fn wake_feeders(&mut self, now_ns: u64) {
         if self.engine.replicas.count() == 0 {
             return;

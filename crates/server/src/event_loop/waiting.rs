@@ -1,7 +1,7 @@
 //! Clients that are blocked in a command or paused by CLIENT PAUSE.
 //!
-//! A wait ends by a writer's reply (through the mailbox), by its time-out, by CLIENT UNBLOCK, or with the
-//! pause; then the commands that the client sent meanwhile run.
+//! A wait ends by a writer's reply (through the mailbox), by its timeout, by CLIENT UNBLOCK, or
+//! with the pause; then the commands that the client sent meanwhile run.
 //!
 //! Operations on a client's shards run with the event loop parked ([`super::hand_off`]), because
 //! the locks may be held for a long time.

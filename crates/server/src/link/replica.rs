@@ -12,8 +12,9 @@
 //! loop that is sent pipelined commands without replies, which is more than one core of a primary
 //! writes; loops that serve readers run concurrently.
 //!
-//! **After each batch**, in this order: the append-only file is written, as a loop does at the end of its turn;
-//! loops with replicas of our own are woken; an acknowledgement goes out when the primary asked for one.
+//! **After each batch**, in this order: the append-only file is written, as a loop does at the end
+//! of its iteration; loops with replicas of our own are woken; an acknowledgement goes out when the
+//! primary asked for one.
 //!
 //! With `tls-replication yes` the link uses TLS. `repl-timeout` bounds the handshake, and the TLS
 //! port is announced if there is one. Changes to that directive or to certificates apply to the

@@ -26,7 +26,7 @@ impl Stream {
         })
     }
 
-    /// The underlying socket, for its addresses and time-outs.
+    /// The underlying socket, for its addresses and timeouts.
     pub(super) fn tcp(&self) -> &TcpStream {
         match self {
             Self::Plain(tcp) => tcp,

@@ -153,7 +153,7 @@ enum From {
 struct Source<'t, 'w> {
     talk: &'t mut Conversation<'w>,
     from: From,
-    /// Why reading failed.
+    /// The reason reading failed.
     failure: Option<Broken>,
 }
 

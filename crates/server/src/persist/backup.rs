@@ -130,7 +130,7 @@ impl Worker {
         self.engine.saves.change(|state| change(&mut state.backup));
     }
 
-    /// Takes a backup if one is due; gives the time until the next look.
+    /// Takes a backup if one is due; returns the time until the next check.
     fn look(&mut self, settings: &BackupSettings) -> Duration {
         if self.url != settings.url {
             self.url.clone_from(&settings.url);

@@ -18,7 +18,7 @@ use rustix::fs::fstatvfs;
 
 use crate::log;
 
-/// Bytes written between two looks at the free space.
+/// Bytes written between checks of the free space.
 const LOOK_EVERY: u64 = 16 << 20;
 /// 1/`RESERVE_SHARE` of the file system is kept free.
 const RESERVE_SHARE: u64 = 50;
@@ -52,7 +52,7 @@ impl Room {
 pub(crate) struct Received {
     file: File,
     path: PathBuf,
-    /// Bytes that may be written before the next look.
+    /// Bytes that may be written before the next check.
     unchecked: u64,
     is_placed: bool,
     room: fn(&File) -> io::Result<Room>,
@@ -146,7 +146,7 @@ pub(crate) fn remove_left(folder: &Path) -> io::Result<()> {
         if !entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes()) {
             continue;
         }
-        // Another server that uses this folder may be writing it.
+        // Another server that uses this directory may be writing it.
         let path = entry.path();
         if File::open(&path)?.try_lock().is_ok() {
             std::fs::remove_file(&path)?;

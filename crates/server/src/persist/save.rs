@@ -89,8 +89,8 @@ fn save_cut(
     }
 }
 
-/// Takes a snapshot into a file, which may be the base of an append-only file; gives the count of changes at the cut.
-/// `at_cut` runs while all locks are held.
+/// Takes a snapshot into a file, which may be the base of an append-only file; returns the count of
+/// changes at the cut. `at_cut` runs while all locks are held.
 pub(super) fn write(
     engine: &'static Engine,
     settings: &Settings,

@@ -27,7 +27,8 @@ const WORK_NS: u64 = 250_000;
 const LOOK_NS: u64 = 50_000_000;
 /// Nanoseconds of a tick of `/proc/stat`: USER_HZ is 100 on Linux.
 const TICK_NS: u64 = 10_000_000;
-/// Least share of a processor, in percent. Less prolongs a save under load, more takes processor time from clients.
+/// Minimum share of a CPU, in percent. Less prolongs a save under load, more takes CPU time from
+/// clients.
 const LEAST: u64 = 25;
 /// Percentage points added per sample with an idle CPU.
 const MORE: u64 = 10;
@@ -112,7 +113,7 @@ fn time_ns(id: ClockId) -> u64 {
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
 }
 
-/// Processor time that the thread has taken.
+/// CPU time that the thread has taken.
 fn thread_ns() -> u64 {
     time_ns(ClockId::ThreadCPUTime)
 }

@@ -13,7 +13,7 @@ use crate::host::reason;
 
 pub(super) const WRONG_PASSWORD: &str =
     "WRONGPASS invalid username-password pair or user is disabled.";
-/// Most bits of ACL GENPASS.
+/// Maximum bits of ACL GENPASS.
 const BITS_MAX: usize = 4096;
 
 /// Loads users from the configuration or the ACL file.
@@ -41,7 +41,7 @@ pub(super) fn load(
     }
 }
 
-/// The `user` lines of the configuration file; none when there is an ACL file.
+/// The `user` lines of the configuration file; `None` when there is an ACL file.
 pub(super) fn lines(users: &Users, settings: &Settings) -> Vec<Vec<u8>> {
     if settings.aclfile.is_some() { Vec::new() } else { users.lines(settings.compat) }
 }

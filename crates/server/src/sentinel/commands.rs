@@ -19,7 +19,7 @@ use super::client::{Client, Silence};
 use super::driver::Driver;
 use crate::host::processor_time;
 
-/// Most channels and patterns of one client.
+/// Maximum channels and patterns of one client.
 const CHANNELS_MAX: usize = 10_000;
 
 const FLAG_NAMES: &[(Flags, &str)] = &[

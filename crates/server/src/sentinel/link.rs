@@ -14,11 +14,12 @@ use ochre_net::socket::Socket;
 use ochre_net::tls::{Connector, TlsStream};
 use ochre_resp::parse::{ReplyLimits, ReplyParser, Value};
 
-/// Most bytes of one string of a reply: an INFO of very many replicas has some hundred kilobytes.
+/// Maximum bytes of one string of a reply: an INFO of very many replicas has some hundred
+/// kilobytes.
 const REPLY_MAX: u64 = 8 << 20;
 /// Maximum elements per reply. The sentinel's transactions return six.
 const ELEMENTS_MAX: u64 = 1024;
-/// Most bytes that wait to be sent.
+/// Maximum bytes that wait to be sent.
 const UNSENT_MAX: usize = 1 << 20;
 /// Bytes read at once.
 const BLOCK: usize = 16 << 10;

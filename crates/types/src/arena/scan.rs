@@ -13,7 +13,7 @@ use super::{
 };
 use crate::table::Stretch;
 
-/// Most blocks of a page.
+/// Maximum blocks of a page.
 const BLOCKS_MAX: usize = PAGE / GRANULE;
 
 impl Ref {
@@ -43,7 +43,7 @@ impl Blocks {
         self.0[number / 64] &= !(1 << (number % 64));
     }
 
-    /// Whether there is none.
+    /// Whether the collection is empty.
     pub fn is_empty(&self) -> bool {
         *self == Self::NONE
     }

@@ -5,9 +5,9 @@
 //!                 ......ab  cde.....      value = abcde, the top bit first
 //! ```
 //!
-//! A field of at most 64 bits lies in at most nine bytes, which are read into a 128-bit window, cut,
+//! A field of at most 64 bits is in at most nine bytes, which are read into a 128-bit window, cut,
 //! and written back. Sums are formed in 128 bits, where nothing overflows, and then fitted to the
-//! field. Bits behind the end of a string read as zero; writes behind it are dropped, so writers make
+//! field. Bits after the end of a string read as zero; writes after it are dropped, so writers make
 //! room first. All O(1). Source: documentation of BITFIELD of Redis 7.2.
 
 /// The type of a field: `i1` to `i64`, `u1` to `u63`.
@@ -29,7 +29,7 @@ pub enum Overflow {
 }
 
 impl Field {
-    /// Reads `i16`, `u8` and so on; none for anything else.
+    /// Reads `i16`, `u8` and so on; `None` for anything else.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let (kind, width) = text.split_first()?;
         let signed = match kind {

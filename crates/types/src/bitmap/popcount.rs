@@ -1,4 +1,4 @@
-//! Counting bits with the instructions that a processor has beyond the baseline.
+//! Counting bits with the instructions that a CPU has beyond the baseline.
 //!
 //! A simple word loop is compiled for AVX-512 VPOPCNTDQ and for POPCNT. AVX2 uses carry-save
 //! adders, which beat both nibble lookups and POPCNT. Features are checked on each call; the
@@ -18,7 +18,7 @@ use std::arch::{
     },
 };
 
-/// The number of bits that are set, on a processor that has more than the baseline.
+/// The number of bits that are set, on a CPU that has more than the baseline.
 #[inline]
 pub(super) fn count(bytes: &[u8]) -> Option<u64> {
     #[cfg(target_arch = "x86_64")]

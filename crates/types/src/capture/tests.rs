@@ -1,5 +1,6 @@
-//! Captures against models: whatever is done to a collection between two steps, the parts together are the
-//! collection as it was at the beginning, each element once, and the collection itself goes on as ever.
+//! Captures against models: whatever is done to a collection between two steps, the parts together
+//! are the collection as it was at the beginning, each element once, and the collection itself
+//! continues as ever.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,7 @@ trait Subject: Sized {
     fn captured(head: &Head, parts: &[Part]) -> Self::Model;
 }
 
-/// Captures a value up to four times while it changes; some captures are given up.
+/// Captures a value up to four times while it changes; some captures are aborted.
 fn trial<S: Subject>(seed: u64, empty: Value, mut model: S::Model) {
     let mut rng = Rng::new(seed);
     let mut value = empty;
@@ -172,7 +173,7 @@ impl Subject for OfSet {
         let n = rng.below(1500);
         let member = match n % 3 {
             0 => n.to_string(),
-            // Beyond the integers that lie in the table itself.
+            // Beyond the integers that are in the table itself.
             1 => (n + 10_000_000_000).to_string(),
             _ => format!("member:{n}"),
         };

@@ -8,11 +8,11 @@
 //! 8 | 2 | 6   (6 is north-west and 7 south-east in the search: NE, NW, SE, SW)
 //! ```
 //!
-//! A range of scores is one cell. The size of the cells follows from the radius and the latitude; one
-//! correction makes them twice as large where a neighbour does not reach far enough. Circles and boxes
-//! are searched exactly as upstream, near the poles and the date line too, where it does not find
-//! all. A polygon's cells grow until they cover its bounds, and its places are those within it on the
-//! flat map, its edges being straight there.
+//! A range of scores is one cell. The size of the cells follows from the radius and the latitude;
+//! one correction makes them twice as large where a neighbour does not reach far enough. Circles
+//! and boxes are searched exactly as in Redis, near the poles and the date line too, where it does
+//! not find all. A polygon's cells grow until they cover its bounds, and its places are those
+//! within it on the flat map, its edges being straight there.
 //!
 //! Costs: O(1) for a cover, O(1) for a test of a place, O(vertices) for a polygon. Source: GEOSEARCH
 //! documentation of Redis 7.2 and Valkey 9.1; answers of redis-server 7.0.15.
@@ -78,7 +78,7 @@ impl Area {
         Self { centre: centroid(&corners), shape: Shape::Polygon(corners) }
     }
 
-    /// The distance of a place from the centre, when it lies in the area.
+    /// The distance of a place from the centre, when it is in the area.
     pub fn distance(&self, at: Position) -> Option<f64> {
         let centre = self.centre;
         match &self.shape {
@@ -213,7 +213,8 @@ fn cells(cell: Cell, bounds: &Bounds) -> SmallVec<[Range<u64>; 9]> {
         let bits = cell.moved(way.0, way.1).bits();
         let shift = 2 * (STEPS - cell.steps);
         let range = bits << shift..(bits + 1) << shift;
-        // With few cells a neighbour is met from both sides. The first is not compared, as upstream.
+        // With few cells a neighbour is met from both sides. The first is not compared, as in
+        // Redis.
         if i > 1 && ranges.len() > 1 && ranges.last() == Some(&range) {
             continue;
         }

@@ -116,7 +116,7 @@ pub(crate) fn varint_width(n: usize) -> usize {
     width
 }
 
-/// Writes `n` at `at` and gives the offset after it.
+/// Writes `n` at `at` and returns the offset after it.
 #[inline]
 pub(crate) fn write_varint(out: &mut [u8], mut at: usize, mut n: usize) -> usize {
     while n >= 0x80 {

@@ -139,9 +139,9 @@ impl<'a> HashRef<'a> {
         self.iter_any().filter(move |field| !field.is_expired(now_ms))
     }
 
-    /// One step of HSCAN: emits about ten fields, or all of a packed hash, and gives the cursor to go
-    /// on with. 0 starts a scan, and 0 comes back when it is complete. A field that is there all the
-    /// time is emitted at least once.
+    /// One step of HSCAN: emits about ten fields, or all of a packed hash, and returns the next
+    /// cursor. 0 starts a scan, and 0 is returned when it is complete. A field that is there all
+    /// the time is emitted at least once.
     pub fn scan(self, cursor: u64, now_ms: u64, mut emit: impl FnMut(Field<'a>)) -> u64 {
         let live = |field: Field<'a>| {
             if !field.is_expired(now_ms) {

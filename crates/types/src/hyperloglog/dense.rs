@@ -16,7 +16,7 @@ const MAX: u16 = 63;
 /// Registers that are unpacked at a time.
 const BLOCK: usize = 64;
 
-/// Raises register `index` to `value`, if it is below; says whether it was.
+/// Raises register `index` to `value`, if it is below; returns whether it was.
 #[inline]
 pub(super) fn raise(registers: &mut [u8], index: usize, value: u8) -> bool {
     let (at, shift) = (index * 6 / 8, index * 6 % 8);

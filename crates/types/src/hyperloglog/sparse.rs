@@ -6,9 +6,10 @@
 //! 1vvvvvll            VAL     l + 1 registers of value v + 1, at most 4 of at most 32
 //! ```
 //!
-//! Raising a register cuts its run into at most three: what is before, the register, what is behind.
-//! Then equal neighbours among VAL runs near the cut are joined. Which pieces are joined, and that a
-//! cut which does not lengthen the bytes is never refused, shows in the bytes: both are as upstream.
+//! Raising a register cuts its run into at most three: what is before, the register, what is
+//! behind. Then equal neighbours among VAL runs near the cut are joined. Which pieces are joined,
+//! and that a cut which does not lengthen the bytes is never refused, shows in the bytes: both are
+//! as in Redis.
 //!
 //! Everything is O(bytes), which `hll-sparse-max-bytes` bounds for what was made here.
 
@@ -25,7 +26,7 @@ const ZERO_MAX: usize = 64;
 const VALUE_RUN_MAX: usize = 4;
 /// Largest value that a run can have.
 const VALUE_MAX: u8 = 32;
-/// Runs that are looked at for joining, from the one before the cut on.
+/// Runs that are examined for joining, from the one before the cut on.
 const JOIN_REACH: usize = 5;
 
 /// The outcome of [`raise`].

@@ -1,9 +1,9 @@
 //! A page of a list: a packed sequence with a gap in front and unused capacity behind.
 //!
 //! The layout is drawn in the file of [`List`](super::List). `start <= buf.len()`, the bytes from
-//! `start` on are a valid packed sequence of `count` elements, and what stands in the gap means
-//! nothing. A page grows to the allocator's next size class. One with a gap, which is a queue, takes an
-//! eighth more, so that its bytes are not moved for every element.
+//! `start` on are a valid packed sequence of `count` elements, and what is in the gap means
+//! nothing. A page grows to the allocator's next size class. One with a gap, which is a queue,
+//! takes an eighth more, so that its bytes are not moved for every element.
 
 use ochre_base::memory;
 

@@ -13,8 +13,9 @@
 //! unless the scan has passed it. Each original page is thus in exactly one place: a run, `early`,
 //! or already emitted.
 //!
-//! Costs while a capture is under way: a change O(log r) for r runs, and for a page that is met for the
-//! first time a copy of it and O(r); r is at most the number of pages changed inside the list.
+//! Costs while a capture is in progress: a change O(log r) for r runs, and for a page that is met
+//! for the first time a copy of it and O(r); r is at most the number of pages changed inside the
+//! list.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -94,7 +95,7 @@ impl Numbered {
         Some(run.at + (was - run.was))
     }
 
-    /// Forgets runs that the walk is past, when they are more than half.
+    /// Discards runs that the walk is past, when they are more than half.
     fn trim(&mut self) {
         let past = self.runs.partition_point(|run| run.was + run.len <= self.next);
         if past > self.runs.len() / 2 {

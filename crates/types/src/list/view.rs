@@ -140,7 +140,7 @@ pub struct Range<'a> {
 }
 
 impl<'a> Range<'a> {
-    /// Goes on to the next page in the direction. `None` after the last.
+    /// Continues to the next page in the direction. `None` after the last.
     fn turn_page(&mut self) -> Option<()> {
         let list = self.list?;
         self.page = match self.towards {

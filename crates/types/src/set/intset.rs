@@ -5,7 +5,7 @@
 //! ```
 //!
 //! An empty buffer is an empty set. The width grows with the first integer that needs it and never
-//! shrinks. Look-up is a binary search; writes move the integers above the place, which the limit of
+//! shrinks. Lookup is a binary search; writes move the integers above the place, which the limit of
 //! 512 members bounds to 4 KB.
 
 use crate::packed;
@@ -103,7 +103,7 @@ fn widened(buf: &[u8], width: usize) -> Vec<u8> {
     wide
 }
 
-/// Removes `n`. `false` when it is not there.
+/// Removes `n`. `false` when it is absent.
 pub(super) fn remove(buf: &mut Vec<u8>, n: i64) -> bool {
     let Ok(index) = search(buf, n) else {
         return false;

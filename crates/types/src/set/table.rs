@@ -74,7 +74,7 @@ impl SetTable {
         self.integers.len() + self.texts.len()
     }
 
-    /// Whether there are none.
+    /// Whether the collection is empty.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -142,7 +142,7 @@ impl SetTable {
         true
     }
 
-    /// Removes the canonical `entry`. `false` when it is not there.
+    /// Removes the canonical `entry`. `false` when it is absent.
     #[inline]
     pub(super) fn remove(&mut self, entry: Entry<'_>) -> bool {
         if let Some(value) = small_integer(entry) {

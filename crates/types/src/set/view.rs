@@ -81,9 +81,9 @@ impl<'a> SetRef<'a> {
         }
     }
 
-    /// One step of SSCAN: emits about ten members, or all of a small set, and gives the cursor to go
-    /// on with. 0 starts a scan, and 0 comes back when it is complete. A member that is there all the
-    /// time is emitted at least once. Cursors are below 2^49.
+    /// One step of SSCAN: emits about ten members, or all of a small set, and returns the next
+    /// cursor. 0 starts a scan, and 0 is returned when it is complete. A member that is there all
+    /// the time is emitted at least once. Cursors are below 2^49.
     pub fn scan(self, cursor: u64, emit: impl FnMut(Entry<'a>)) -> u64 {
         match self {
             Self::Table(table) => table.scan(cursor, emit),

@@ -9,7 +9,7 @@
 //! A layer for `n` items at rate `e` has `n * ln(1/e) / ln(2)^2` bits, rounded up to 64, and sets
 //! `log2(1/e)` of them, rounded up, for an item: 1.44 log2(1/e) bits for each item (Bloom, 1970).
 //!
-//! The header of a dump, low byte first; the bits of all layers follow, first layer first:
+//! The header of a dump, little-endian; the bits of all layers follow, first layer first:
 //!
 //! ```text
 //! 0   f64  error            0 < error < 1
@@ -20,8 +20,8 @@
 //!                           f64 error, u32 hashes 1 ..= HASHES_MAX, u32 zero
 //! ```
 //!
-//! Invariants: there is at least one layer; only the newest takes items; the layers together hold at most
-//! [`BYTES_MAX`]. Costs: O(hashes * layers) for a look-up and for an addition.
+//! Invariants: there is at least one layer; only the newest takes items; the layers together hold
+//! at most [`BYTES_MAX`]. Costs: O(hashes * layers) for a lookup and for an addition.
 
 use super::codec::Reader;
 use super::hash::Hash128;
@@ -30,7 +30,7 @@ use super::{BYTES_MAX, Corrupt, TooLarge};
 
 /// Maximum layers. A lookup probes each one.
 const LAYERS_MAX: usize = 1024;
-/// Most hashes of a layer: the smallest positive double is 2^-1074.
+/// Maximum hashes of a layer: the smallest positive double is 2^-1074.
 const HASHES_MAX: u32 = 1100;
 /// Bytes of a layer in the header.
 const LAYER_BYTES: usize = 40;
@@ -55,7 +55,7 @@ impl Default for Options {
     }
 }
 
-/// Why an item could not be added.
+/// The reason an item could not be added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddError {
     /// The filter is at capacity and does not scale.
@@ -246,7 +246,7 @@ impl Bloom {
         capacity
     }
 
-    /// Bytes of all bits, whether they lie in memory or not.
+    /// Bytes of all bits, whether they are in memory or not.
     fn bit_bytes(&self) -> usize {
         self.layers.iter().map(|layer| layer.bits.byte_len()).sum()
     }

@@ -6,7 +6,7 @@
 //! `error` times the sum of all counts with at most that probability (by Markov's inequality a row is off
 //! by more than that with 1/2). Counters are of 32 bits and stop at the highest value.
 //!
-//! As bytes, low byte first:
+//! As bytes, little-endian:
 //!
 //! ```text
 //! 0   u64  width   >= 1
@@ -92,8 +92,8 @@ impl Cms {
         self.total
     }
 
-    /// The weighted sum of sketches, all as wide and deep as the first. None when there is none, or one
-    /// differs. O(counters * sources).
+    /// The weighted sum of sketches, all as wide and deep as the first. `None` when there is none,
+    /// or one differs. O(counters * sources).
     pub fn merged(sources: &[(&Self, i64)]) -> Option<Result<Self, Overflow>> {
         let (width, depth) = sources.first().map(|(first, _)| (first.width, first.depth))?;
         if sources.iter().any(|(one, _)| (one.width, one.depth) != (width, depth)) {

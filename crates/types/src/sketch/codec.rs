@@ -1,4 +1,4 @@
-//! Reading the fields of an encoded sketch, low byte first. Every read is checked; a length beyond
+//! Reading the fields of an encoded sketch, little-endian. Every read is checked; a length beyond
 //! the input is [`Corrupt`] before anything is reserved for it.
 
 use super::Corrupt;

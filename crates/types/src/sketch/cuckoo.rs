@@ -12,7 +12,7 @@
 //! With `b` slots a bucket, a table gives a false positive for about `2 b / 255` of the items when
 //! it is full.
 //!
-//! The header of a dump, low byte first; the slots of all tables follow, first table first:
+//! The header of a dump, little-endian; the slots of all tables follow, first table first:
 //!
 //! ```text
 //! 0   u16  bucket_size      1 ..= 255
@@ -23,16 +23,16 @@
 //! 16  u64  buckets of each  a power of two
 //! ```
 //!
-//! Invariants: the number of slots that are not free is the sum of `items`; only the newest table may be
-//! without items besides the first. Costs: O(tables) for a look-up, O(tables + max_iterations) for an
-//! addition.
+//! Invariants: the number of slots that are not free is the sum of `items`; only the newest table
+//! may be without items besides the first. Costs: O(tables) for a lookup, O(tables +
+//! max_iterations) for an addition.
 
 use super::codec::Reader;
 use super::hash::{Hash128, mix};
 use super::pages::Pages;
 use super::{BYTES_MAX, Corrupt, TooLarge};
 
-/// Most tables: the documentation says that a filter can grow up to 32 times.
+/// Maximum tables: the documentation says that a filter can grow up to 32 times.
 const TABLES_MAX: usize = 33;
 
 /// Parameters of a cuckoo filter.
@@ -55,7 +55,7 @@ impl Default for Options {
     }
 }
 
-/// Why an item could not be added.
+/// The reason an item could not be added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddError {
     /// There is no room and the filter does not grow.
@@ -88,7 +88,7 @@ impl Table {
         (first, self.other(first, print.byte))
     }
 
-    /// The other bucket of a fingerprint that lies in `bucket`.
+    /// The other bucket of a fingerprint that is in `bucket`.
     fn other(&self, bucket: u64, byte: u8) -> u64 {
         (bucket ^ mix(u64::from(byte))) & (self.buckets - 1)
     }
@@ -237,7 +237,7 @@ impl Cuckoo {
         self.matches(item).count() as u64
     }
 
-    /// Removes an item once; false when it is not there. Removing what was never added may remove
+    /// Removes an item once; false when it is absent. Removing what was never added may remove
     /// another item with the same fingerprint.
     pub fn remove(&mut self, item: &[u8]) -> bool {
         let Some((table, slot)) = self.matches(item).next() else { return false };
@@ -278,7 +278,8 @@ impl Cuckoo {
         moved
     }
 
-    /// Puts a fingerprint that lies in a bucket of table `from` into an earlier table, if one has a free slot.
+    /// Puts a fingerprint that is in a bucket of table `from` into an earlier table, if one has a
+    /// free slot.
     fn put_before(&mut self, from: usize, bucket: u64, byte: u8) -> bool {
         (0..from).any(|at| {
             let first = bucket & (self.tables[at].buckets - 1);

@@ -1,8 +1,9 @@
 //! The hash of an item: 128 bits, the same in every process and on every machine.
 //!
-//! The process' keyed hash ([`ochre_base::hash`]) will not do: a filter that was dumped here and loaded
-//! elsewhere must find its items. This is MurmurHash3 in its 128-bit form for 64-bit machines (Austin
-//! Appleby, public domain), with the seed 0; its 16-byte blocks are read low byte first on every machine.
+//! The process' keyed hash ([`ochre_base::hash`]) will not do: a filter that was dumped here and
+//! loaded elsewhere must find its items. This is MurmurHash3 in its 128-bit form for 64-bit
+//! machines (Austin Appleby, public domain), with the seed 0; its 16-byte blocks are read
+//! little-endian on every machine.
 //!
 //! A client that knows the function can choose colliding items and spoil its own sketch: that is so with
 //! every filter that can be moved.

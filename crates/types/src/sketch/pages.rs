@@ -1,10 +1,10 @@
 //! A zero-initialized array of cells that allocates memory only where it is written.
 //!
-//! The cells lie in pages of 4 KB behind counted references. A page that was never written is absent and
-//! reads as zeros, so that reserving a large filter costs 16 bytes for each page; the last page is as
-//! long as it has to be, so that a small filter costs what it holds. A copy shares all pages, and the
-//! first write to a shared page copies that page alone: duplicating a value for COPY or a snapshot is
-//! O(pages) and touches no cell.
+//! The cells are in pages of 4 KB behind counted references. A page that was never written is
+//! absent and reads as zeros, so that reserving a large filter costs 16 bytes for each page; the
+//! last page is as long as it has to be, so that a small filter costs what it holds. A copy shares
+//! all pages, and the first write to a shared page copies that page alone: duplicating a value for
+//! COPY or a snapshot is O(pages) and touches no cell.
 //!
 //! Invariant: `pages.len() == len.div_ceil(PER_PAGE)`; `filled_bytes` is the sum of the bytes of the pages
 //! that are there. Costs: O(1) for a cell; a position outside panics, as with a slice.

@@ -17,7 +17,7 @@
 //! from centroids and buffer together, sorted but not merged: a digest that never filled its buffer
 //! answers exactly, and reading changes nothing, so that replicas stay equal byte by byte.
 //!
-//! As bytes, low byte first:
+//! As bytes, little-endian:
 //!
 //! ```text
 //! 0   u64  compression      1 ..= COMPRESSION_MAX
@@ -37,8 +37,8 @@ use super::{BYTES_MAX, Corrupt, TooLarge};
 /// Largest compression: its nodes take [`BYTES_MAX`].
 const COMPRESSION_MAX: u64 = BYTES_MAX as u64 / 16 / 6 - 2;
 
-/// Most numbers that a merge may come to, so that no sum of weights overflows: a digest merged with itself
-/// doubles.
+/// Maximum numbers that a merge may come to, so that no sum of weights overflows: a digest merged
+/// with itself doubles.
 const WEIGHT_MAX: u64 = 1 << 61;
 
 /// A cluster of nearby samples.
@@ -190,12 +190,12 @@ impl TDigest {
         self.weight.saturating_add(self.buffer.len() as u64)
     }
 
-    /// The lowest number; none without numbers.
+    /// The lowest number; `None` without numbers.
     pub fn min(&self) -> Option<f64> {
         (self.count() > 0).then_some(self.min)
     }
 
-    /// The highest number; none without numbers.
+    /// The highest number; `None` without numbers.
     pub fn max(&self) -> Option<f64> {
         (self.count() > 0).then_some(self.max)
     }
@@ -319,7 +319,7 @@ fn joined_nodes(nodes: &[Centroid], total: u64, compression: f64, factor: f64) -
 
 /// The quantile-independent factor of the weight limit. `ratio` is samples / compression.
 fn limit_scale(ratio: f64) -> f64 {
-    // The exponent and, linearly, what lies between two powers: within 0.06 of the logarithm.
+    // The exponent and, linearly, what is between two powers: within 0.06 of the logarithm.
     let bits = ratio.max(1.0).to_bits();
     let exponent = ((bits >> 52) & 0x7FF) as f64 - 1023.0;
     let part = f64::from_bits((bits & ((1 << 52) - 1)) | (1023 << 52)) - 1.0;
@@ -426,7 +426,7 @@ impl Sorted {
         between(from, self.left_edge(start).max(from), part_of(low, high, number))
     }
 
-    /// The number at quantile `q`, 0 to 1; none without numbers.
+    /// The number at quantile `q`, 0 to 1; `None` without numbers.
     pub fn quantile(&self, q: f64) -> Option<f64> {
         match q {
             _ if self.count == 0 => None,
@@ -436,7 +436,8 @@ impl Sorted {
         }
     }
 
-    /// The share of numbers below `number`, half of those equal to it included; none without numbers.
+    /// The share of numbers below `number`, half of those equal to it included; `None` without
+    /// numbers.
     pub fn cdf(&self, number: f64) -> Option<f64> {
         (self.count > 0).then(|| self.weight_below(number) / self.count as f64)
     }
@@ -462,7 +463,7 @@ impl Sorted {
         }
     }
 
-    /// The number with a rank: infinite from the count on; none without numbers.
+    /// The number with a rank: infinite from the count on; `None` without numbers.
     pub fn by_rank(&self, rank: u64) -> Option<f64> {
         match self.count {
             0 => None,
@@ -471,7 +472,8 @@ impl Sorted {
         }
     }
 
-    /// The number with a rank from above: negatively infinite from the count on; none without numbers.
+    /// The number with a rank from above: negatively infinite from the count on; `None` without
+    /// numbers.
     pub fn by_reverse_rank(&self, rank: u64) -> Option<f64> {
         match self.count {
             0 => None,

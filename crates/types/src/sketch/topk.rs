@@ -14,7 +14,7 @@
 //! from repeated multiplication: the same commands give the same bytes here, on a replica and on
 //! replay.
 //!
-//! As bytes, low byte first:
+//! As bytes, little-endian:
 //!
 //! ```text
 //! 0   u32  k               >= 1
@@ -45,7 +45,7 @@ const POWERS: usize = 256;
 #[derive(Clone, Debug, Default)]
 struct Kept {
     count: u32,
-    /// Fingerprint, to pass over others quickly.
+    /// Fingerprint, to skip others quickly.
     print: u32,
     item: Box<[u8]>,
 }
@@ -178,7 +178,7 @@ impl TopK {
         0
     }
 
-    /// Notes an item's estimate in the heap.
+    /// Records an item's estimate in the heap.
     fn keep(&mut self, item: &[u8], print: u32, count: u32) -> Option<Box<[u8]>> {
         if count < self.heap[0].count {
             return None;

@@ -11,11 +11,11 @@
 //!         flags & 1: deleted;  pieces: elements of the entry before this one, to walk backwards
 //! ```
 //!
-//! `live` and `dead` are kept outside the bytes, for they change with each write; [`Block::listpack`]
-//! puts them in front. Deleting marks an entry; its bytes stay until the block goes, as with the
-//! peers, so that blocks end at the same entries.
+//! `live` and `dead` are kept outside the bytes, for they change with each write;
+//! [`Block::listpack`] puts them in front. Deleting marks an entry; its bytes stay until the block
+//! goes, as in Redis and Valkey, so that blocks end at the same entries.
 //!
-//! Invariants: ids ascend; `live + dead` entries lie in `body` behind `start`; a block whose
+//! Invariants: ids ascend; `live + dead` entries are in `body` behind `start`; a block whose
 //! entries are all dead is dropped by its stream. A lookup scans the block, resuming from the
 //! previous lookup (`lately`) when possible: entries never move, and most readers advance
 //! sequentially.
@@ -31,7 +31,7 @@ use crate::packed::{self, Entry};
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
 
-/// Most bytes of an element beside its text: header and length behind it.
+/// Maximum bytes of an element beside its text: header and length after it.
 const FRAME_MAX: usize = 10;
 /// Integers of an entry at most.
 const INTEGERS: usize = 5;
@@ -354,7 +354,7 @@ impl Block {
         true
     }
 
-    /// The block in the peers' format.
+    /// The block in Redis' format.
     pub fn listpack(&self) -> Vec<u8> {
         let mut counts = Vec::with_capacity(8);
         listpack::push_int(&mut counts, i64::from(self.live));
@@ -362,8 +362,8 @@ impl Block {
         listpack::frame(&[&counts, &self.body], self.elements as usize + 2)
     }
 
-    /// A block from the peers' format, all of it checked: counts, fields, that ids ascend and that
-    /// walking backwards meets the same entries. None when anything is wrong.
+    /// A block from Redis' format, all of it checked: counts, fields, that ids ascend and that
+    /// walking backwards meets the same entries. `None` when anything is wrong.
     pub fn from_listpack(master: StreamId, bytes: &[u8]) -> Option<Self> {
         let elements = listpack::unframe(bytes)?;
         let (live, at) = listpack::read_int(elements, 0)?;

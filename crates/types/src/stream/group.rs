@@ -8,9 +8,9 @@
 //!           by_time    (delivered_ms, id), built on the first claim by age
 //! ```
 //!
-//! Invariants: an id stands in a consumer's set exactly when the pending entry names it as owner, and
-//! in `by_time`, when that is there, with its time. An entry may be pending that the stream does not
-//! hold any more. All operations are O(log n) in pending entries and consumers.
+//! Invariants: an id is in a consumer's set exactly when the pending entry names it as owner, and
+//! in `by_time`, when that is there, with its time. An entry may be pending that the stream does
+//! not hold any more. All operations are O(log n) in pending entries and consumers.
 //!
 //! Source: Redis 7.2, "Streams", consumer groups; Redis 8.8 for entries without owner (XNACK).
 
@@ -106,7 +106,7 @@ impl Group {
         self.consumers.get_mut(id.0 as usize)?.as_mut()
     }
 
-    /// Makes a consumer; false when there is one of that name.
+    /// Creates a consumer; false when there is one of that name.
     pub fn add_consumer(&mut self, name: &[u8], seen_ms: i64) -> (ConsumerId, bool) {
         if let Some(id) = self.find(name) {
             return (id, false);

@@ -26,7 +26,7 @@ impl StreamId {
         Self { ms, seq }
     }
 
-    /// The id that follows; none after the highest.
+    /// The id that follows; `None` after the highest.
     pub const fn next(self) -> Option<Self> {
         match (self.seq.checked_add(1), self.ms.checked_add(1)) {
             (Some(seq), _) => Some(Self { ms: self.ms, seq }),
@@ -35,7 +35,7 @@ impl StreamId {
         }
     }
 
-    /// The id before; none before the lowest.
+    /// The id before; `None` before the lowest.
     pub const fn previous(self) -> Option<Self> {
         match (self.seq.checked_sub(1), self.ms.checked_sub(1)) {
             (Some(seq), _) => Some(Self { ms: self.ms, seq }),
@@ -71,7 +71,7 @@ impl StreamId {
     }
 }
 
-/// A number in decimal; leading zeros are allowed, as with the peers.
+/// A number in decimal; leading zeros are allowed, as in Redis and Valkey.
 fn number(text: &[u8]) -> Option<u64> {
     if text.is_empty() || text.len() > 100 {
         return None;
@@ -85,7 +85,8 @@ fn number(text: &[u8]) -> Option<u64> {
     })
 }
 
-/// Writes a number so that it ends before `at`; gives where it begins. Twenty digits are the most.
+/// Writes a number so that it ends before `at`; returns where it begins. Twenty digits are the
+/// most.
 fn digits_before(room: &mut IdText, mut at: usize, mut n: u64) -> usize {
     loop {
         at -= 1;

@@ -5,7 +5,7 @@
 //! id, whose milliseconds are the time it was made at; so a replayed log forgets at the same
 //! moments. Expired IDs are dropped when their producer adds the next message.
 //!
-//! Costs: a look-up or record O(log n) in the ids of its producer. Source: Redis 8.6, "Idempotent
+//! Costs: a lookup or record O(log n) in the ids of its producer. Source: Redis 8.6, "Idempotent
 //! message processing"; XCFGSET.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -22,7 +22,7 @@ const DEFAULT_MAX_COUNT: u32 = 100;
 pub struct Idempotence {
     /// Seconds that a message id is kept.
     pub duration_s: u32,
-    /// Most message ids kept for one producer.
+    /// Maximum message ids kept for one producer.
     pub max_count: u32,
     /// Message ids ever recorded.
     pub added: u64,

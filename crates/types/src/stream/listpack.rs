@@ -1,7 +1,7 @@
 //! The elements of a listpack: what a stream's blocks are made of.
 //!
-//! Streams use the peers' own format instead of this crate's [`packed`](crate::packed) one: the size
-//! of a block decides where the next one begins, which clients can see (approximate trimming removes
+//! Streams use Redis' own format instead of this crate's [`packed`](crate::packed) one: the size of
+//! a block decides where the next one begins, which clients can see (approximate trimming removes
 //! whole blocks), and RDB files hold the blocks as they are.
 //!
 //! ```text
@@ -188,7 +188,7 @@ pub(super) fn frame(parts: &[&[u8]], count: usize) -> Vec<u8> {
     out
 }
 
-/// The elements of a listpack, without header and terminator; none when the frame is broken.
+/// The elements of a listpack, without header and terminator; `None` when the frame is broken.
 pub(super) fn unframe(bytes: &[u8]) -> Option<&[u8]> {
     let (header, rest) = bytes.split_at_checked(6)?;
     let said = u32::from_le_bytes([header[0], header[1], header[2], header[3]]) as usize;

@@ -8,13 +8,14 @@ use super::id::StreamId;
 /// Bytes of an id as the key of an index.
 const KEY_BYTES: usize = 16;
 
-/// Nodes that a radix tree with compressed paths over the blocks' ids would have, which the peers show:
-/// one for each key, each branching, and each run of bytes between two of those. O(blocks).
+/// Nodes that a radix tree with compressed paths over the blocks' ids would have, which Redis and
+/// Valkey show: one for each key, each branching, and each run of bytes between two of those.
+/// O(blocks).
 pub(super) fn index_nodes(blocks: &BTreeMap<StreamId, Block>) -> u64 {
     let bytes = |id: &StreamId| (u128::from(id.ms) << 64) | u128::from(id.seq);
     let common =
         |(a, b): (&StreamId, &StreamId)| ((bytes(a) ^ bytes(b)).leading_zeros() / 8) as usize;
-    // A run of bytes lies above a node that is deeper than right below its parent.
+    // A run of bytes is above a node that is deeper than right below its parent.
     let with_run = |depth: usize, parent: Option<usize>| {
         1 + u64::from(depth > parent.map_or(0, |parent| parent + 1))
     };

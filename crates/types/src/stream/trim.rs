@@ -105,8 +105,8 @@ impl Stream {
         }
     }
 
-    /// Removes old entries. O(blocks that go), and one block; with [`References::Respect`] O(entries
-    /// looked at).
+    /// Removes old entries. O(blocks that go), and one block; with [`References::Respect`]
+    /// O(entries examined).
     pub fn trim(&mut self, trim: &Trim) -> Trimmed {
         let respect = trim.references == References::Respect && !self.groups.is_empty();
         let trimmed = if respect { self.trim_unneeded(trim) } else { self.trim_front(trim) };

@@ -80,7 +80,7 @@ impl Bucket {
         self.values[lane] = value;
     }
 
-    /// Puts a value into a free lane; none when there is none.
+    /// Puts a value into a free lane; `None` when there is none.
     #[inline]
     pub(super) fn put(&mut self, tag: u8, value: u32, is_guest: bool) -> Option<usize> {
         let free = !self.used() & ALL_LANES;

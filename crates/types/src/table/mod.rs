@@ -150,7 +150,7 @@ impl Table {
         self.len
     }
 
-    /// Whether there is none.
+    /// Whether the collection is empty.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.len == 0
@@ -192,7 +192,7 @@ impl Table {
         }
     }
 
-    /// Calls `visit` with the values that a look-up of `hash` will compare.
+    /// Calls `visit` with the values that a lookup of `hash` will compare.
     #[inline]
     pub fn candidates(&self, hash: u64, visit: impl FnMut(u32)) {
         if self.len != 0 {
@@ -385,8 +385,8 @@ impl Table {
         self.segments.iter().flat_map(Segment::iter)
     }
 
-    /// The values whose hashes have upper 32 bits from `first` to `last`, and others that lie in the same segments.
-    /// O(values given).
+    /// The values whose hashes have upper 32 bits from `first` to `last`, and others that are in
+    /// the same segments. O(values given).
     pub fn between(&self, first: u32, last: u32) -> impl Iterator<Item = u32> + '_ {
         let entry = |prefix: u32| match self.depth {
             0 => 0,
@@ -399,8 +399,8 @@ impl Table {
         segments.flat_map(|same| self.segments[same[0] as usize].iter())
     }
 
-    /// One step of a scan: emits about ten values and gives the cursor to go on with; 0 starts a
-    /// scan, and 0 comes back when it is complete. Cursors are below 2^39.
+    /// One step of a scan: emits about ten values and returns the next cursor; 0 starts a scan, and
+    /// 0 is returned when it is complete. Cursors are below 2^39.
     pub fn scan(&self, cursor: u64, keyed: impl Keyed, emit: impl FnMut(u32)) -> u64 {
         if self.len == 0 {
             return 0;
@@ -483,7 +483,7 @@ impl Table {
         }
     }
 
-    /// Notes that the value at `slot`, which had no deadline, has one now.
+    /// Records that the value at `slot`, which had no deadline, has one now.
     #[inline]
     pub fn add_deadline(&mut self, slot: Slot, at: u64) {
         let segment = &mut self.segments[slot.segment as usize];
@@ -492,14 +492,14 @@ impl Table {
         self.deadlines += 1;
     }
 
-    /// Notes that the deadline of the value at `slot` is now `at`.
+    /// Records that the deadline of the value at `slot` is now `at`.
     #[inline]
     pub fn move_deadline(&mut self, slot: Slot, at: u64) {
         let segment = &mut self.segments[slot.segment as usize];
         segment.earliest = segment.earliest.min(at);
     }
 
-    /// Notes that the value at `slot` has no deadline any more; call it before a removal too.
+    /// Records that the value at `slot` has no deadline any more; call it before a removal too.
     #[inline]
     pub fn drop_deadline(&mut self, slot: Slot) {
         let segment = &mut self.segments[slot.segment as usize];
@@ -516,8 +516,8 @@ impl Table {
         self.deadlines
     }
 
-    /// A time before which no deadline falls; none when there is no deadline, which is known at once.
-    /// O(segments).
+    /// A time before which no deadline falls; `None` when there is no deadline, which is known at
+    /// once. O(segments).
     pub fn earliest(&self) -> Option<u64> {
         if self.deadlines == 0 {
             return None;
@@ -532,7 +532,7 @@ impl Table {
         rest.iter().position(|s| s.deadlines > 0 && s.earliest <= now).map(|at| from + at)
     }
 
-    /// Sets the lower bound of a segment's deadlines, after its owner has looked at all of them.
+    /// Sets the lower bound of a segment's deadlines, after its owner has examined all of them.
     pub fn set_earliest(&mut self, index: usize, earliest: u64) {
         if let Some(segment) = self.segments.get_mut(index) {
             segment.earliest = if segment.deadlines == 0 { u64::MAX } else { earliest };

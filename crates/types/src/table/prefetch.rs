@@ -68,7 +68,8 @@ impl Stretch {
 #[inline]
 pub fn prefetch_for_write<T>(place: &T) {
     #[cfg(all(target_arch = "x86_64", not(miri)))]
-    // SAFETY: a hint, as in `fetch`. Processors that do not have it take it for no operation (Intel SDM, PREFETCHW).
+    // SAFETY: a hint, as in `fetch`. CPUs that do not have it take it for no operation (Intel SDM,
+    // PREFETCHW).
     unsafe {
         std::arch::asm!(
             "prefetchw [{}]",
@@ -119,8 +120,8 @@ impl Lines {
     }
 }
 
-/// A look-up touches a bucket, and then the block that the bucket points at. Prefetching for several
-/// look-ups goes over them once for each, so that the second pass finds the buckets in the cache.
+/// A lookup touches a bucket, and then the block that the bucket points at. Prefetching for several
+/// lookups goes over them once for each, so that the second pass finds the buckets in the cache.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stage {
     /// The buckets.

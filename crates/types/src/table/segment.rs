@@ -2,7 +2,7 @@
 //!
 //! A value's home is six bits of its hash; in a segment of fewer buckets (a small table) the home's
 //! high bits choose. When the home is full the next three buckets are tried, and the home counts
-//! its displaced values, so that a look-up leaves the home only when something may lie outside. A
+//! its displaced values, so that a lookup leaves the home only when something may lie outside. A
 //! value that finds no room although the segment is sparse (unlucky hashes) goes to `spill`, a
 //! plain list, so an insert never fails.
 
@@ -76,7 +76,7 @@ impl Segment {
         &self.buckets[self.index(home)]
     }
 
-    /// The first prefix behind this segment's; none behind the last.
+    /// The first prefix behind this segment's; none after the last.
     #[inline]
     pub(super) fn end(&self) -> Option<u32> {
         if self.depth == 0 {
@@ -108,7 +108,7 @@ impl Segment {
         self.spill.iter().position(|&v| eq(v)).map(|at| Place::Spill(at as u32))
     }
 
-    /// Up to four values whose tag matches: what a look-up will follow.
+    /// Up to four values whose tag matches: what a lookup will follow.
     #[inline]
     pub(super) fn candidates(&self, hash: u64, mut visit: impl FnMut(u32)) {
         let bucket = self.home_bucket(hash);
@@ -280,7 +280,7 @@ impl Segment {
         (bucket.used() >> (at % LANES) & 1 == 1).then(|| bucket.value(at % LANES))
     }
 
-    /// Emits the values whose home is `home`, and gives the first home that was not covered: more
+    /// Emits the values whose home is `home`, and returns the first home that was not covered: more
     /// than one is covered at a time in a small segment.
     pub(super) fn scan_home(
         &self,

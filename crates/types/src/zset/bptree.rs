@@ -55,7 +55,7 @@ impl<const L: usize, const F: usize> Inner<L, F> {
         index.counts[i] += 1;
     }
 
-    /// Removes up to `max` slots from `rank` on, all of one leaf, and says how many.
+    /// Removes up to `max` slots from `rank` on, all of one leaf, and returns the count.
     fn remove_run(&mut self, rank: usize, max: usize, gone: &mut impl FnMut(Slot)) -> usize {
         let Self { index, kids } = self;
         let (i, rank) = index.child_at(rank);
@@ -260,7 +260,7 @@ impl<const L: usize, const F: usize> BpTree<L, F> {
     }
 
     /// Removes up to `max` slots from `rank` on, as many as one leaf holds (one at least, when the
-    /// rank is within the tree), shows each to `gone`, and says how many.
+    /// rank is within the tree), shows each to `gone`, and returns the count.
     pub(super) fn remove_run(
         &mut self,
         rank: usize,

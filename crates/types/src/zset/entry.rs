@@ -119,8 +119,8 @@ fn write_score(out: &mut [u8], form: u8, score: f64) {
     }
 }
 
-/// Writes `score` into the entry at the start of `bytes` when its form can stay, and says whether
-/// it did. The member does not move.
+/// Writes `score` into the entry at the start of `bytes` when its form can stay, and returns
+/// whether it did. The member does not move.
 #[inline]
 pub(super) fn rewrite_score(bytes: &mut [u8], score: f64) -> bool {
     let parts = parts(bytes);

@@ -31,7 +31,7 @@ enum Form<'a> {
 }
 
 impl<'a> Iter<'a> {
-    /// Over a packed set; `span` lies within it.
+    /// Over a packed set; `span` is within it.
     pub(super) fn packed(bytes: &'a [u8], span: Range<usize>, order: Order) -> Self {
         Self(match order {
             Order::Ascending => {
@@ -123,7 +123,7 @@ pub(super) struct TreeIter<'a, const L: usize, const F: usize> {
 }
 
 impl<'a, const L: usize, const F: usize> TreeIter<'a, L, F> {
-    /// Over `span`, which lies within the tree.
+    /// Over `span`, which is within the tree.
     pub(super) fn new(tree: &'a ZsetTree<L, F>, span: Range<usize>, order: Order) -> Self {
         Self { tree, span, order, leaf: &[] }
     }

@@ -57,7 +57,7 @@ pub(super) trait Child: Clone {
     fn total(&self) -> u32;
     /// An empty node of the same level.
     fn empty_beside(&self) -> Self;
-    /// Moves the first `k` parts behind the last of `to`.
+    /// Moves the first `k` parts after the last of `to`.
     fn give_front(&mut self, k: usize, to: &mut Self);
     /// Moves the last `k` parts before the first of `to`.
     fn give_back(&mut self, k: usize, to: &mut Self);

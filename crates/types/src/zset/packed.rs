@@ -160,7 +160,7 @@ pub(super) fn remove(bytes: &mut Vec<u8>, at: usize) {
     set_len(bytes, count - 1);
 }
 
-/// Removes the entries of the ranks in `span`, which lies within the set.
+/// Removes the entries of the ranks in `span`, which is within the set.
 pub(super) fn remove_span(bytes: &mut Vec<u8>, span: Range<usize>) {
     if span.is_empty() {
         return;

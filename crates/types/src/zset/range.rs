@@ -1,6 +1,6 @@
 //! Ranges by score and by member bytes, and the direction of a walk.
 //!
-//! A range says of a score (or member) whether it lies before, in or after it; both are monotone in
+//! A range says of a score (or member) whether it is before, in or after it; both are monotone in
 //! the set's order, which is what lets the tree and the packed form turn a range into ranks. Their
 //! text forms (`(1.5`, `-inf`, `[abc`, `+`) are parsed by the commands.
 //!
@@ -43,13 +43,13 @@ impl ScoreRange {
         }
     }
 
-    /// Whether `score` lies below the range.
+    /// Whether `score` is below the range.
     #[inline]
     pub fn is_above(&self, score: f64) -> bool {
         if self.min.exclusive { score <= self.min.value } else { score < self.min.value }
     }
 
-    /// Whether `score` lies above the range.
+    /// Whether `score` is above the range.
     #[inline]
     pub fn is_below(&self, score: f64) -> bool {
         if self.max.exclusive { score >= self.max.value } else { score > self.max.value }
@@ -92,7 +92,7 @@ pub struct LexRange<'a> {
 }
 
 impl LexRange<'_> {
-    /// Whether `member` lies below the range.
+    /// Whether `member` is below the range.
     #[inline]
     pub fn is_above(&self, member: &[u8]) -> bool {
         match self.min {
@@ -103,7 +103,7 @@ impl LexRange<'_> {
         }
     }
 
-    /// Whether `member` lies above the range.
+    /// Whether `member` is above the range.
     #[inline]
     pub fn is_below(&self, member: &[u8]) -> bool {
         match self.max {

@@ -36,7 +36,7 @@ impl<T: Copy + Default, const N: usize> Run<T, N> {
         self.len -= gone as u16;
     }
 
-    /// Moves the first `k` elements behind the last of `to`.
+    /// Moves the first `k` elements after the last of `to`.
     pub(super) fn give_front(&mut self, k: usize, to: &mut Self) {
         let at = to.len();
         to.items[at..at + k].copy_from_slice(&self[..k]);

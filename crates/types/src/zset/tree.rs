@@ -307,7 +307,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         at
     }
 
-    /// Removes the member, and gives the score that it had. O(log n).
+    /// Removes the member, and returns the score that it had. O(log n).
     pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
         let hash = hash(member);
         let place = self.find(hash, member)?;
@@ -322,8 +322,8 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         Some(score)
     }
 
-    /// Removes the entries of the ranks in `span`, cut to the set, and says how many.
-    /// O(m + m/100 log n).
+    /// Removes the entries of the ranks in `span`, cut to the set, and returns the count. O(m +
+    /// m/100 log n).
     pub fn remove_span(&mut self, span: Range<usize>) -> usize {
         let span = cut(span, self.len());
         if span.len() == self.len() {
@@ -356,7 +356,8 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         }
     }
 
-    /// Removes all members. O(1) while the set is captured, which then goes on with what was removed.
+    /// Removes all members. O(1) while the set is captured, which then continues with what was
+    /// removed.
     fn remove_all(&mut self) {
         let capture = std::mem::take(&mut self.capture);
         let removed = std::mem::replace(self, Self { capture, ..Self::new() });
@@ -431,8 +432,8 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         self.at_rank(rng.below(self.len() as u64) as usize)
     }
 
-    /// One step of a scan: emits about ten entries and gives the cursor to go on with; 0 starts,
-    /// 0 returned is the end. A member present throughout is emitted at least once.
+    /// One step of a scan: emits about ten entries and returns the next cursor; 0 starts, 0
+    /// returned is the end. A member present throughout is emitted at least once.
     pub fn scan(&self, cursor: u64, mut emit: impl FnMut(Entry<'_>)) -> u64 {
         self.members.scan(cursor, hash_of(&self.arena), |raw| {
             emit(entry::read(self.arena.bytes(Ref::from_raw(raw))).0);

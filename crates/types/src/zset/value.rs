@@ -40,7 +40,7 @@ pub enum ZsetEncoding {
 }
 
 impl ZsetEncoding {
-    /// The peers' name of the encoding.
+    /// Redis' name of the encoding.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Listpack => "listpack",
@@ -144,8 +144,8 @@ impl<'a> ZsetRef<'a> {
         }
     }
 
-    /// The entries of the ranks in `span`, from its start up or from its end down. What lies beyond
-    /// the set is left out. O(log n + m).
+    /// The entries of the ranks in `span`, from its start up or from its end down. What is beyond
+    /// the set is omitted. O(log n + m).
     pub fn iter_span(self, span: Range<usize>, order: Order) -> Iter<'a> {
         match self {
             Self::Packed(bytes, _) => Iter::packed(bytes, cut(span, packed::len(bytes)), order),
@@ -418,7 +418,7 @@ impl Zset {
         self.put_with(member, |_| Some(score), limits)
     }
 
-    /// Removes the member, and gives the score that it had. O(log n).
+    /// Removes the member, and returns the score that it had. O(log n).
     pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
         match self {
             Self::Packed(bytes, _) => {
@@ -430,7 +430,7 @@ impl Zset {
         }
     }
 
-    /// Removes the entries of the ranks in `span`, and says how many. What lies beyond the set
+    /// Removes the entries of the ranks in `span`, and returns the count. What is beyond the set
     /// counts for nothing. O(log n + m).
     pub fn remove_span(&mut self, span: Range<usize>) -> usize {
         match self {
@@ -443,20 +443,20 @@ impl Zset {
         }
     }
 
-    /// Removes the entries whose scores are in `range`, and says how many.
+    /// Removes the entries whose scores are in `range`, and returns the count.
     pub fn remove_by_score(&mut self, range: &ScoreRange) -> usize {
         let span = self.view().score_span(range);
         self.remove_span(span)
     }
 
-    /// Removes the entries whose members are in `range`, and says how many.
+    /// Removes the entries whose members are in `range`, and returns the count.
     pub fn remove_by_lex(&mut self, range: &LexRange<'_>) -> usize {
         let span = self.view().lex_span(range);
         self.remove_span(span)
     }
 
     /// Removes up to `count` entries from the low end ([`Order::Ascending`]) or the high end,
-    /// showing each to `emit` in that order before it goes, and says how many.
+    /// showing each to `emit` in that order before it goes, and returns the count.
     pub fn pop(&mut self, count: usize, order: Order, emit: impl FnMut(Entry<'_>)) -> usize {
         self.view().iter_from(0, count, order).for_each(emit);
         let len = self.len();
@@ -527,8 +527,8 @@ impl Zset {
     }
 }
 
-/// The score as a packed set stores it: what is called a listpack forgets the sign of zero, as with
-/// the peers, and a skiplist keeps it.
+/// The score as a packed set stores it: what is called a listpack forgets the sign of zero, as in
+/// Redis and Valkey, and a skiplist keeps it.
 #[inline]
 fn signed(score: f64, named: Named) -> f64 {
     if named == Named::Small { score + 0.0 } else { score }

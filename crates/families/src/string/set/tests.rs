@@ -1,4 +1,4 @@
-//! Tests of SET and its kin, of the conditional deletes, and of what they log.
+//! Tests of SET and similar, of the conditional deletes, and of what they log.
 
 use crate::testing::Bench;
 use ochre_resp::Protocol;

@@ -173,7 +173,8 @@ fn who_is_believed() {
     assert!(answered);
 }
 
-/// A certificate for links without its key is left out, as the peers do; the server's then serves.
+/// A certificate for links without its key is omitted, as Redis and Valkey do; the server's then
+/// serves.
 #[test]
 fn half_a_pair() {
     let (_authority, _folder, mut options) = files("half");

@@ -11,7 +11,7 @@ use crate::dump::{dump, restore};
 use crate::record::head_foreign_to;
 use crate::tests::{DIALECTS, facts, loaded, samples, with_footer};
 
-/// A value in parts as a payload for RESTORE; none when it is only saved whole.
+/// A value in parts as a payload for RESTORE; `None` when it is only saved whole.
 fn payload_in_parts(value: &mut Value, dialect: &Dialect) -> Option<Vec<u8>> {
     let head = value.begin_capture()?;
     let mut out = Vec::new();

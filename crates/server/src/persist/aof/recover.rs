@@ -222,7 +222,7 @@ impl Aof {
     }
 }
 
-/// Links the files and writes their manifest into a folder of their own.
+/// Links the files and writes their manifest into a directory of their own.
 fn put_aside(folder: &Path, aside: &Path, stem: &str, manifest: &Manifest) -> io::Result<()> {
     std::fs::create_dir(aside)?;
     for entry in manifest.base.iter().chain(&manifest.increments) {

@@ -34,7 +34,7 @@ use crate::persist::load::Pace;
 
 /// Maximum replay threads. With more, the reader is the bottleneck.
 const WORKERS_MAX: usize = 16;
-/// Commands between two looks at the clock.
+/// Commands between checks of the clock.
 const LOOK_EVERY: u64 = 256;
 /// Argument count that needs no allocation.
 const FEW: usize = 8;

@@ -80,7 +80,7 @@ impl Client {
         Self { engine, lp, session, parser: Parser::new() }
     }
 
-    /// Runs one command, and gives the encoded reply.
+    /// Runs one command, and returns the encoded reply.
     pub(crate) fn command(&mut self, args: &[&[u8]]) -> Vec<u8> {
         let mut request = Vec::new();
         push_command(&mut request, args);
