@@ -1,8 +1,8 @@
 //! May a user run a command?
 //!
-//! Each selector is asked; the first that allows all of it decides. When none does, the reason that is
-//! told is the one of the selector that got furthest: refused at a channel rather than at a key, at a
-//! key rather than at the command, and at a later argument rather than at an earlier one.
+//! A command is allowed if any selector permits all of it. Otherwise the reported reason comes from
+//! the selector that got furthest: channel over key, key over command, and a later argument over an
+//! earlier one.
 //!
 //! Cost: O(selectors * (keys * patterns)); for a user without restrictions the caller asks nothing.
 

@@ -1,22 +1,22 @@
-//! The command table as rules see it: rows by number, found by full name.
+//! The ACL's view of the command table.
 
 use ochre_command::spec::Categories;
 
-/// Number of a row of the command table.
+/// Index of a command in the command table.
 pub type RowId = u16;
 
 /// The command table. Names are in lower case; a subcommand's full name is `config|get`.
 pub trait Commands {
-    /// Rows, subcommands included; their numbers are below it.
+    /// Number of commands, including subcommands.
     fn count(&self) -> usize;
 
-    /// The row of a full name, in any case.
+    /// Finds a command by its case-insensitive full name.
     fn by_name(&self, name: &[u8]) -> Option<RowId>;
 
-    /// A row's full name.
+    /// A command's full name.
     fn full_name(&self, row: RowId) -> &str;
 
-    /// A row's categories.
+    /// A command's categories.
     fn categories(&self, row: RowId) -> Categories;
 
     /// A container's subcommands.

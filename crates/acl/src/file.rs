@@ -4,9 +4,9 @@
 //! user alice on #<64 digits> ~app:* resetchannels &news -@all +@read (~tmp:* resetchannels +set)
 //! ```
 //!
-//! One user a line; words are separated by single blanks and are not quoted; empty lines are skipped.
-//! A file is taken whole or not at all: every line is read, and all that is wrong is told in one text.
-//! The user `default` is always there; a file that does not name it gives it all rights.
+//! One user a line; words are separated by single blanks and are not quoted; empty lines are
+//! skipped. Loading is atomic, and reports all errors in one message. The user `default` is always
+//! there; a file that does not name it gives it all rights.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

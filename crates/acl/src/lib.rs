@@ -7,7 +7,7 @@
 //! compiled when they are set, so that a check reads bits and matches patterns and nothing else. A
 //! user that may do everything says so in one flag.
 //!
-//! The command table is reached through [`Commands`], since rows of several crates are in it.
+//! The command table is reached through [`Commands`], since it spans several crates.
 //!
 //! Source: ACL SETUSER, ACL GETUSER and the ACL file of Redis 7.2 and Valkey 9.1.
 

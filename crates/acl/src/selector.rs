@@ -1,10 +1,10 @@
 //! A set of permissions, compiled from its rules: commands, keys, channels, databases.
 //!
-//! Commands are one bit for each row of the command table (`allowed`), and for rows that are allowed
-//! with certain first arguments only, the list of these. What the rules were is kept as text beside
-//! it, since a category may mean other commands in the next release: `base` (`+@all` or `-@all`) and
-//! the rules after it in order. A rule makes earlier ones that it covers whole disappear: the same
-//! command or category, a command's subcommands and first arguments, and all of them for `@all`.
+//! Permissions are one bit per command (`allowed`), plus lists of allowed first arguments. The
+//! rules are also kept as text, since a category may mean other commands in the next release:
+//! `base` (`+@all` or `-@all`) and the rules after it in order. A rule makes earlier ones that it
+//! covers whole disappear: the same command or category, a command's subcommands and first
+//! arguments, and all of them for `@all`.
 //!
 //! Invariant: applying [`Selector::text`] to an empty selector gives the same selector.
 //!
@@ -36,9 +36,9 @@ pub struct Selector {
     base_all: bool,
     /// The rules after it, as `+get`, `-@write`, `+config|get`, `+select|0`; names in lower case.
     rules: Vec<Box<[u8]>>,
-    /// One bit for each row.
+    /// One bit for each command.
     allowed: Vec<u64>,
-    /// First arguments of rows that are allowed with them, in lower case, by row.
+    /// The allowed first arguments of each command, in lower case.
     first_args: BTreeMap<RowId, BTreeSet<Box<[u8]>>>,
     pub(crate) all_keys: bool,
     pub(crate) keys: Vec<KeyPattern>,
@@ -74,14 +74,14 @@ impl Selector {
             && self.databases.is_none()
     }
 
-    /// Whether a row is allowed with any arguments.
+    /// Whether a command is allowed with any arguments.
     #[inline]
     pub fn allows_row(&self, row: RowId) -> bool {
         let word = self.allowed.get(usize::from(row / 64)).copied().unwrap_or(0);
         word >> (row % 64) & 1 != 0
     }
 
-    /// Whether a row is allowed with this first argument.
+    /// Whether a command is allowed with this first argument.
     pub fn allows_first_arg(&self, row: RowId, arg: Option<&[u8]>) -> bool {
         let Some(arg) = arg else { return false };
         let of_row = self.first_args.get(&row);
@@ -95,7 +95,7 @@ impl Selector {
         }
         let mut changed = self.clone();
         changed.apply_rule(rule, context.commands)?;
-        // First arguments of a row that is allowed anyway mean nothing.
+        // First arguments of a command that is allowed anyway mean nothing.
         let state = |s: &Self| {
             let mut args = s.first_args.clone();
             args.retain(|row, _| !s.allows_row(*row));

@@ -4,9 +4,9 @@
 //! ochre-<first 8 digits of the run id>-<year month day>T<hour minute second>Z.rdb     ochre-1a2b3c4d-20261122T190203Z.rdb
 //! ```
 //!
-//! The time is that of the cut, in UTC. It is all that the schedule and the retention go by, so a server that
-//! begins anew needs nothing but the list of names. Anything that is not exactly of this form is foreign, and
-//! is neither read nor removed.
+//! The time is that of the cut, in UTC. It is all that the schedule and the retention go by, so a
+//! server that restarts needs nothing but the list of names. Anything that is not exactly of this
+//! form is foreign, and is neither read nor removed.
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;

@@ -50,7 +50,7 @@ pub struct WordLock(AtomicU32);
 
 /// A mutex based on [`WordLock`].
 pub type Mutex<T> = lock_api::Mutex<WordLock, T>;
-/// See [`Mutex`].
+/// The guard of a locked [`Mutex`].
 pub type MutexGuard<'a, T> = lock_api::MutexGuard<'a, WordLock, T>;
 
 /// Locks as [`lock_api::Mutex::lock`] does, for the snapshot thread.

@@ -41,7 +41,7 @@ pub enum Kind {
     Text,
     /// A file name without a directory. Holds the error text for a path.
     FileName(&'static str),
-    /// A host's name as other nodes are told it: up to 255 letters, digits, hyphens and dots.
+    /// An announced host name: up to 255 letters, digits, hyphens and dots.
     HostName,
     /// A permission mask, in octal, up to 0777.
     Octal,

@@ -41,9 +41,9 @@ impl std::fmt::Display for Notice {
 /// The values in force, with their defaults and the file that they came from.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// One for each row of the table.
+    /// The current value of each directive.
     values: Vec<Value>,
-    /// One for each row of the table.
+    /// The default value of each directive.
     defaults: Vec<Value>,
     file: Option<PathBuf>,
     users: Vec<Vec<Vec<u8>>>,

@@ -15,29 +15,30 @@ use ochre_base::num::{parse_i64, parse_memory};
 /// The value of a directive; which variant is decided by its kind.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// Of [`Kind::Bool`].
+    /// A value of [`Kind::Bool`].
     Bool(bool),
-    /// Of [`Kind::Int`], [`Kind::Clamped`], [`Kind::Octal`], [`Kind::Choice`], [`Kind::Bits`].
+    /// A value of [`Kind::Int`], [`Kind::Clamped`], [`Kind::Octal`], [`Kind::Choice`],
+    /// [`Kind::Bits`].
     Int(i64),
-    /// Of [`Kind::Memory`]: bytes.
+    /// A value of [`Kind::Memory`]: bytes.
     Memory(u64),
-    /// Of the kinds that are plain text.
+    /// A value of the kinds that are plain text.
     Text(Vec<u8>),
-    /// Of [`Kind::MemoryOrPercent`].
+    /// A value of [`Kind::MemoryOrPercent`].
     Share(Share),
-    /// Of [`Kind::Bind`].
+    /// A value of [`Kind::Bind`].
     List(Vec<Vec<u8>>),
-    /// Of [`Kind::Save`].
+    /// A value of [`Kind::Save`].
     Save(Vec<SavePoint>),
-    /// Of [`Kind::OutputLimits`].
+    /// A value of [`Kind::OutputLimits`].
     OutputLimits([OutputLimit; 3]),
-    /// Of [`Kind::Events`].
+    /// A value of [`Kind::Events`].
     Events(EventClasses),
-    /// Of [`Kind::OomScores`].
+    /// A value of [`Kind::OomScores`].
     OomScores([i64; 3]),
-    /// Of [`Kind::Percentiles`].
+    /// A value of [`Kind::Percentiles`].
     Percentiles(Vec<f64>),
-    /// Of [`Kind::HostPort`]; `None` for neither.
+    /// A value of [`Kind::HostPort`]; `None` for neither.
     HostPort(Option<(Vec<u8>, u16)>),
 }
 
@@ -57,7 +58,7 @@ const INT_MAX: i64 = i32::MAX as i64;
 pub const BIND_MAX: usize = 16;
 
 impl Value {
-    /// The default of a row.
+    /// A directive's default value.
     pub fn default_of(directive: &Directive) -> Value {
         let words: Vec<&[u8]> = split_value(directive.kind, directive.default.as_bytes());
         // The table is constant, and a test walks it and reads every default.

@@ -1,9 +1,9 @@
 //! DUMP and RESTORE: a value as bytes that another server, or this one later, can take in.
 //!
-//! The bytes are those of the RDB format (see `ochre_rdb`), in the oldest version that holds the value, or in that
-//! of `save-format`. What RESTORE is given is checked whole before anything is touched. It is logged with its
-//! expiry as a moment (ABSTTL), so that replaying it later gives the same; a payload whose moment has
-//! passed makes no key, and deletes the one that is there under REPLACE.
+//! The bytes are those of the RDB format (see `ochre_rdb`), in the oldest version that holds the
+//! value, or in that of `save-format`. RESTORE validates the whole payload first. It is logged with
+//! an absolute expiry (ABSTTL), so that replay is deterministic. An already expired payload creates
+//! no key, and with REPLACE deletes the existing one.
 
 use std::sync::Arc;
 
@@ -107,7 +107,7 @@ pub enum Form {
     Other,
 }
 
-/// The answer of DUMP for a value, compressed as `rdbcompression` has it.
+/// A value's DUMP payload, compressed according to `rdbcompression`.
 pub fn payload(stored: &Stored<'_>, env: &Env<'_>, form: Form) -> Vec<u8> {
     let value = value_ref(stored);
     let oldest = |family| Dialect::oldest(family, value.has_field_expiry());
@@ -119,7 +119,7 @@ pub fn payload(stored: &Stored<'_>, env: &Env<'_>, form: Form) -> Vec<u8> {
     ochre_rdb::dump(value, &dialect.compress(env.compress))
 }
 
-/// A loaded value as it is to be put under a key; `text` keeps a short string meanwhile.
+/// Converts a loaded value for storing. `text` backs a short string.
 pub fn new_value(value: LoadedValue, text: &mut Vec<u8>) -> NewValue<'_> {
     match value {
         LoadedValue::Int(n) => NewValue::Int(n),

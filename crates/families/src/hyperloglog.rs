@@ -331,7 +331,7 @@ mod tests {
         assert_eq!(bench.run("PFCOUNT none"), ":0|");
         assert_eq!(bench.run("TYPE h"), "+string|");
         assert_eq!(bench.run("OBJECT ENCODING h"), "$3|raw|");
-        // A count that is noted is a change; one that is read again is none.
+        // Caching a count is a write; reading the cached count is not.
         assert_eq!(bench.log_text(), "SELECT 0; PFADD h; PFADD h a b c; PFCOUNT h; PFADD g c d");
     }
 

@@ -233,9 +233,8 @@ const SHARD_SPAN: u64 = 4096;
 /// Random keys that are examined before all are walked over.
 const RANDOM_TRIES: usize = 100;
 
-/// Expired keys are skipped, and deleted. Where nearly all are expired, the first that is not is as
-/// good as any. A replica, which deletes none and may hold nothing but expired ones, shows one of
-/// them in the end, as Redis and Valkey do.
+/// RANDOMKEY skips and deletes expired keys. If nearly all are expired, it returns the first live
+/// one. A replica cannot delete them, so like Redis it eventually returns an expired key.
 fn randomkey(ctx: &mut Ctx<'_>) -> Result {
     let (db, shown) = (ctx.db(), Shown::new(ctx));
     let len = |shard: &mut Shard| shard.db(db).len_without(shown.hidden);

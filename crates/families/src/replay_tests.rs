@@ -220,8 +220,8 @@ fn state(bench: &mut Bench) -> Vec<String> {
     lines
 }
 
-/// A stream with its groups; but for when consumers were seen, which is not logged, the repeats of
-/// messages, which change nothing, and the blocks, which an exact trim leaves at other places.
+/// A stream's replicated state. Excludes consumers' seen times and duplicate counts, which are not
+/// logged, and block boundaries, which an exact trim changes.
 fn stream_state(bench: &mut Bench, name: &str) -> String {
     let reply = bench.run(&format!("XINFO STREAM {name} FULL COUNT 0"));
     let mut words = reply.split('|');

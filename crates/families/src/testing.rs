@@ -137,7 +137,7 @@ impl Bench {
             self.blocked = block.is_some();
             self.block = block;
         }
-        // What the engine sends from storage.
+        // Large strings that the engine would send without copying.
         self.shared = self.work.blobs.len();
         for (at, blob) in self.work.blobs.drain(..).rev() {
             out.splice(at..at, blob.iter().copied());

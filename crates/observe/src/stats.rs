@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
 
-/// Highest latency told apart, in nanoseconds: one second, as in Redis and Valkey.
+/// Highest latency tracked, in nanoseconds: one second, as in Redis and Valkey.
 const LATENCY_NS_MAX: u64 = 1_000_000_000;
 
 /// One command's statistics.

@@ -1,8 +1,8 @@
 //! The prefix table for broadcast tracking (CLIENT TRACKING with BCAST).
 //!
-//! A client is told of every change to a key that begins with one of its prefixes, read or not. Nothing
-//! is remembered of keys, so the table grows with the prefixes only. Looking up the prefixes of a key is
-//! O(P) with P prefixes of all clients: there are few.
+//! A client is notified of every change to a key that begins with one of its prefixes, read or not.
+//! No keys are stored, so the table grows with the prefixes only. Looking up the prefixes of a key
+//! is O(P) with P prefixes of all clients: there are few.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

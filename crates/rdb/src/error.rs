@@ -2,7 +2,7 @@
 
 use crate::format::Family;
 
-/// The reason a file or value cannot be loaded. What was read of it so far is of no use.
+/// An error loading an RDB file or value. Partial results must be discarded.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// The bytes could not be read.

@@ -483,7 +483,7 @@ impl<R: Read> RdbReader<R> {
             opcode::FUNCTION_PRE_RELEASE => return Err(LoadError::PreReleaseFunction),
             opcode::MODULE_AUX => {
                 let name = module_name(input.len()?);
-                // When it is to be loaded: a number with its kind before it, like all of the rest.
+                // The module's "when" field is a tagged number, like the other fields.
                 skip_module(input)?;
                 Item::ModuleAux(name)
             }

@@ -20,7 +20,7 @@
 //!
 //! Invariants: between commands `at == 0` and `left == 0`; inside one, `left > 0`,
 //! `at <= buf.len()`, and `partial` holds the ranges so far. What is accepted does not depend on
-//! how the stream is cut (Redis' limit on lines does, slightly: they check it only when no line end
+//! how the stream is cut (Redis' limit on lines does, slightly: it checks it only when no line end
 //! has arrived).
 //!
 //! Failure: [`ProtocolError`], after which the connection must be closed. As in redis 7.2 the two

@@ -409,8 +409,8 @@ pub(crate) fn interrupted(lua: &Lua) -> (String, i64) {
     (String::new(), -1)
 }
 
-/// An error's text as Lua 5.1 has it; `None` when it is that already. Where it names the prelude, a
-/// function of the prelude has called the one that failed: then the script's own place is named.
+/// Rewords an error as Lua 5.1 would; `None` if unchanged. A position in the prelude is replaced by
+/// the script's own.
 fn worded(lua: &Lua, text: &[u8]) -> Option<Vec<u8>> {
     let named = text.strip_prefix(b"ochre:").and_then(|rest| {
         let digits = rest.iter().take_while(|b| b.is_ascii_digit()).count();

@@ -1,5 +1,4 @@
-//! A script's text as tokens, and what can be told of a place in it without parsing: enough for the
-//! analyses, which are conservative.
+//! A Lua tokenizer with local context queries, sufficient for conservative analysis.
 
 /// A token; strings only when they have no escapes.
 #[derive(Debug, Clone, PartialEq)]
@@ -47,7 +46,7 @@ impl<'t> Code<'t> {
         named.filter(|(at, _)| !self.is_field(*at))
     }
 
-    /// Whether the name at `at` is none that reaches globals, compiles text or writes past metatables.
+    /// Whether the name at `at` cannot reach globals, compile text or bypass metatables.
     pub(crate) fn is_tame(&self, at: usize) -> bool {
         match self.name(at) {
             Some(b"unpack") => self.sign(at + 1, b"(") && !self.is_bound(at),

@@ -171,7 +171,7 @@ impl Prelude {
             loading: given.raw_get("loading")?,
         };
         made.eval_globals.set_readonly(true);
-        // Luau may look globals up when it compiles: they do not change, but for KEYS and ARGV.
+        // Luau may look globals up when it compiles: they do not change, except for KEYS and ARGV.
         made.eval_globals.set_safeenv(true);
         made.fill(&made.function_own, true)?;
         Ok(made)

@@ -20,7 +20,7 @@ const REWORDED: &[(&str, &str)] = &[
     ("BUSY Redis is busy", "BUSY Valkey is busy"),
 ];
 
-/// A text of ours as the server that `compat` names has it.
+/// Rewords an error text for the server that `compat` names.
 pub fn of(compat: Compat, text: &str) -> Cow<'_, str> {
     let mut worded = Cow::Borrowed(text);
     if compat == Compat::Valkey9 {

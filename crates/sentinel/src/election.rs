@@ -80,8 +80,8 @@ pub(crate) fn answered(core: &mut Core, primary: &mut Primary, run_id: &str, val
     }
 }
 
-/// Votes for a candidate unless a vote was cast in that epoch. Returns whom this sentinel voted for
-/// last, and when.
+/// Votes for a candidate unless a vote was cast in that epoch. Returns the latest vote's candidate
+/// and epoch.
 pub(crate) fn vote(
     core: &mut Core,
     primary: &mut Primary,

@@ -167,7 +167,7 @@ fn of_replica(core: &mut Core, primary: &mut Primary, key: &str, facts: &Facts<'
         replica.link_down_ms = facts.link_down_s.saturating_mul(1000);
     }
     replica.priority = facts.priority.unwrap_or(replica.priority);
-    // One that was promoted has no offset as a replica any more, and what it had before is old.
+    // A promoted replica no longer reports a replica offset, and its previous one is stale.
     let offset = match facts.role {
         Some(Role::Primary) if !core.has(Mutation::IgnorePromoted) => facts.end,
         _ => facts.offset,

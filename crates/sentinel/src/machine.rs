@@ -302,8 +302,8 @@ impl Core {
         true
     }
 
-    /// Discards replicas and the failover of a primary, and makes its own links anew; its sentinels
-    /// stay when `keep` says so.
+    /// Resets a primary's replicas, failover state and links. `keep` decides whether its sentinels
+    /// stay.
     pub(crate) fn reset_primary(&mut self, primary: &mut Primary, keep: KeepPeers) {
         for replica in std::mem::take(&mut primary.replicas).values() {
             self.release_node(&replica.node);
@@ -336,7 +336,7 @@ impl Core {
         }
         primary.node.addr = addr;
         for peer in primary.sentinels.values_mut() {
-            // What they said was about the old place.
+            // The report was about the old address.
             peer.says_down = false;
         }
         self.reset_quietly(primary);
@@ -536,7 +536,7 @@ impl Sentinel {
         50 + self.core.rng.below(50) as Millis
     }
 
-    /// A link is open; `local_ip` is its own end's address, which others may be told.
+    /// Reports an open link. `local_ip` may be announced to other sentinels.
     pub fn connected(&mut self, now: Now, id: LinkId, local_ip: &str) {
         self.at(now);
         if let Some(link) = self.core.links.get_mut(&id) {

@@ -12,9 +12,9 @@
 //! sixteen is counted; short tails are counted by word. BITOP works in blocks that fit the L1
 //! cache, so each source is read once and the result is written once.
 //!
-//! Costs: all O(bytes) but for [`bit`], [`set_bit`] and fields, which are O(1). Failure: positions
-//! after the end are no error for reads; writers take slices that reach far enough, and positions
-//! that they do not reach are ignored.
+//! Costs: all O(bytes) except for [`bit`], [`set_bit`] and fields, which are O(1). Failure:
+//! positions after the end are no error for reads; writers take slices that reach far enough, and
+//! positions that they do not reach are ignored.
 //!
 //! Source: documentation of BITCOUNT, BITPOS and BITOP of Redis 8.2; Warren, "Hacker's Delight", 5-1,
 //! for the adders.

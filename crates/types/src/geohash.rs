@@ -11,9 +11,9 @@
 //! begin with it. The distance is that along a great circle of a sphere ([`distance`]).
 //!
 //! Invariants: coordinates that are encoded are within the limits; a number may be any (a client
-//! can store any score). The very limits of the map give one step too many, and so a bit above the
-//! 52, as they do upstream. All O(1). Source: documentation of GEOADD and GEOSEARCH of Redis 7.2;
-//! Niemeyer's geohash (2008) for the text form; results as redis-server 7.0.15 answers them.
+//! can store any score). As in Redis, the exact upper limits encode one step too far and set a bit
+//! above the 52. All O(1). Source: documentation of GEOADD and GEOSEARCH of Redis 7.2; Niemeyer's
+//! geohash (2008) for the text form; results as redis-server 7.0.15 answers them.
 
 use ochre_base::num::parse_f64;
 
@@ -189,8 +189,8 @@ fn distance_north(a: Position, b: Position) -> f64 {
     RADIUS * (b.latitude.to_rad() - a.latitude.to_rad()).abs()
 }
 
-/// Degrees and radians by one multiplication or division, rounded as upstream rounds them; the
-/// methods of `f64` differ in the last digit.
+/// Degrees and radians by one multiplication or division, rounded as Redis rounds them; the methods
+/// of `f64` differ in the last digit.
 trait Angle {
     /// From degrees.
     fn to_rad(self) -> f64;

@@ -47,7 +47,7 @@ enum Expiry {
     Keep,
 }
 
-/// A hash. An empty one is to be deleted by its owner.
+/// A hash value. The owner must delete it once it is empty.
 #[derive(Debug)]
 pub enum Hash {
     /// Pairs of field and value, and the encoding that is reported.
@@ -339,8 +339,8 @@ fn expiry_at(buf: &[u8], at: usize) -> u64 {
     }
 }
 
-/// After the value at `value_at` was written: clears the field's expiry unless it is to be kept and
-/// still to come. `true` when the field had expired, so that the write made a new one.
+/// Clears a field's expiry after its value was written, unless a future expiry is to be kept.
+/// Returns true if the field had expired and so counts as new.
 fn renew_expiry(buf: &mut Vec<u8>, value_at: usize, now_ms: u64, expiry: Expiry) -> bool {
     let at = packed::next(buf, value_at);
     let old = expiry_at(buf, at);

@@ -17,9 +17,9 @@
 //!
 //! A sketch begins sparse and becomes dense when a register exceeds 32 or the bytes a limit.
 //!
-//! Invariants: the registers of a sound sketch are 16384. What a client stored may be anything: a
-//! header that is wrong is refused by [`form`], runs that do not add up by [`Corrupt`]. Costs: adding
-//! is O(1) dense and O(bytes) sparse; counting and merging are O(registers).
+//! Invariants: a valid sketch has 16384 registers. Stored bytes are untrusted: [`form`] rejects a
+//! bad header, and runs that do not add up give [`Corrupt`]. Costs: adding is O(1) dense and
+//! O(bytes) sparse; counting and merging are O(registers).
 //!
 //! Source: Flajolet, Fusy, Gandouet, Meunier, "HyperLogLog" (2007); Heule, Nunkesser, Hall, "HyperLogLog
 //! in practice" (2013); Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (2017);

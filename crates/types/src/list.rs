@@ -479,17 +479,17 @@ impl List {
         }
     }
 
-    /// See [`Value::begin_capture`](crate::value::Value::begin_capture).
+    /// Starts a capture: see [`Value::begin_capture`](crate::value::Value::begin_capture).
     pub(crate) fn begin_capture(&mut self) -> Head {
         self.pages.begin_capture()
     }
 
-    /// See [`Value::capture_step`](crate::value::Value::capture_step).
+    /// Captures the next part: see [`Value::capture_step`](crate::value::Value::capture_step).
     pub(crate) fn capture_step(&mut self) -> Step {
         self.pages.capture_step()
     }
 
-    /// See [`Value::end_capture`](crate::value::Value::end_capture).
+    /// Aborts a capture: see [`Value::end_capture`](crate::value::Value::end_capture).
     pub(crate) fn end_capture(&mut self) -> Option<Remains> {
         self.pages.end_capture()
     }

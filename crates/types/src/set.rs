@@ -29,7 +29,7 @@ use crate::packed::{self, Encoded, Entry, below};
 /// Redis' bound of `set-max-intset-entries`, whatever the directive says.
 const INTSET_ENTRIES_MAX: usize = 1 << 30;
 
-/// A set. An empty one is to be deleted by its owner.
+/// A set value. The owner must delete it once it is empty.
 #[derive(Debug)]
 pub enum Set {
     /// Sorted integers.

@@ -230,7 +230,7 @@ proptest! {
         let before = get(&config, &[name]);
         let shown = before[0].1.clone();
         let again = config.set(&[name, &shown], HERE);
-        // What names a file is put into effect again, whatever it is.
+        // A directive that names a file is reapplied even if unchanged.
         let volatile = change.changed.first().is_some_and(|id| id.directive().volatile);
         let unchanged = again.is_ok_and(|c| c.changed.is_empty() || volatile);
         prop_assert!(unchanged, "{} {:?}", name, shown);

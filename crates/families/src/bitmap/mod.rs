@@ -30,7 +30,7 @@ const BAD_OFFSET: ReplyError =
 const SPARE_PART: usize = 4;
 const SPARE_MAX: usize = 1 << 20;
 
-/// The bytes of a string; `room` is where an integer's text goes.
+/// The bytes of a string value. An integer is formatted into `room`.
 #[inline]
 pub(crate) fn text_bytes<'a>(text: Text<'a>, room: &'a mut [u8; I64_TEXT_MAX]) -> &'a [u8] {
     match text {

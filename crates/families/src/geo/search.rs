@@ -5,12 +5,13 @@
 //! tested one by one. Without an order they are answered in that of the ranges. COUNT takes the
 //! nearest, found by selection before the sort; COUNT ANY stops at the first.
 //!
-//! Every form is parsed by one loop, with the checks in the order of upstream: the source's type, the
-//! fixed arguments, the options, and what they exclude. The destination of GEORADIUS is where its key
-//! specification finds it: a command whose STORE is hidden behind another word "store" is refused.
+//! Every form is parsed by one loop, with the checks in the order of Redis: the source's type, the
+//! fixed arguments, the options, and what they exclude. The destination of GEORADIUS is where its
+//! key specification finds it: a command whose STORE is hidden behind another word "store" is
+//! refused.
 //!
-//! Cost: O(N + log M), N members in the cells and M in the set. Reading only, but for the stores, which
-//! are logged as they are.
+//! Cost: O(N + log M), N members in the cells and M in the set. Reading only, except for the
+//! stores, which are logged as they are.
 
 use ochre_base::compat::Compat;
 use ochre_base::num::parse_f64;

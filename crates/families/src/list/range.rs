@@ -279,7 +279,8 @@ fn ltrim(ctx: &mut Ctx<'_>) -> Result {
     })?;
     match edited {
         None => {}
-        // The event is sent whether or not anything was outside. For Redis that is a change, for Valkey 9 it is none.
+        // The event is sent even if nothing was trimmed. Redis counts that as a change; Valkey 9
+        // does not.
         Some((0, _)) if ctx.data.env.compat == Compat::Valkey9 => {
             ctx.data.announce(key, Class::List, "ltrim");
         }

@@ -1,6 +1,6 @@
 //! Members at random: SPOP and SRANDMEMBER.
 //!
-//! What SPOP chose is logged as SREM of the members, in portions, or as DEL when all of them were asked for.
+//! SPOP is logged as batches of SREM, or as DEL if it removes all members.
 
 use ochre_base::rng::Rng;
 use ochre_command::Ctx;

@@ -4,10 +4,10 @@
 //! expansion 2). Expansion 0 is another way to say NONSCALING. When several items are added and the filter
 //! fills up, the reply ends with the error of the first item that found no room, as in both families.
 //!
-//! Source: documentation of the BF commands of Redis 8.0 and valkey-bloom 1.0, which agree but for BF.INFO:
-//! under `compat valkey` it names the rate, the tightening and the furthest capacity, too. BF.INSERT takes
-//! Valkey's TIGHTENING and VALIDATESCALETO everywhere; its SEED, which only a filter with another hash
-//! could use, is not known.
+//! Source: documentation of the BF commands of Redis 8.0 and valkey-bloom 1.0, which agree except
+//! for BF.INFO: under `compat valkey` it names the rate, the tightening and the furthest capacity,
+//! too. BF.INSERT takes Valkey's TIGHTENING and VALIDATESCALETO everywhere; its SEED, which only a
+//! filter with another hash could use, is not known.
 
 use ochre_base::compat::Compat;
 use ochre_base::num::{F64_TEXT_MAX, format_f64, parse_f64};

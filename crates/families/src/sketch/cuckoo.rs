@@ -1,8 +1,8 @@
 //! CF commands: cuckoo filters.
 //!
-//! A filter is made by CF.RESERVE, or by the first addition with the defaults (1024 items, buckets of 2,
-//! 20 moves, further tables of the same size). Adding an item that is there adds it once more, but for
-//! CF.ADDNX and CF.INSERTNX.
+//! A filter is made by CF.RESERVE, or by the first addition with the defaults (1024 items, buckets
+//! of 2, 20 moves, further tables of the same size). Adding an item that is there adds it once
+//! more, except for CF.ADDNX and CF.INSERTNX.
 //!
 //! Source: documentation of the CF commands of Redis 8.0. In RESP3, CF.INSERT answers truth values and
 //! CF.INSERTNX integers, since only the latter tells three cases apart; -1 stands for no room in both.

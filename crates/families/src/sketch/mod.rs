@@ -1,8 +1,7 @@
 //! Commands on sketches (see [`ochre_types::sketch`]), one file for each kind: BF, CF, CMS, TOPK, TDIGEST.
 //!
-//! All of them are functions of their arguments and of the value: they are logged as they were given, and
-//! replaying them gives the same bytes. What would change nothing is not logged. A sketch is made whole
-//! before it is put under its key, so that an error leaves no half of one behind.
+//! Sketch commands are deterministic, so they are logged verbatim. No-ops are not logged. A sketch
+//! is fully built before it is stored, so an error leaves no partial value.
 //!
 //! Source: the documentation of the commands on redis.io (Redis 8.0) and valkey.io (valkey-bloom
 //! 1.0), down to the texts that clients' tests rely on. Several of these errors carry no error code
@@ -46,7 +45,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 /// A filter that is absent.
 const NOT_FOUND: ReplyError = ReplyError::fixed("ERR not found");
-/// A filter that is to be made is there.
+/// The filter to create already exists.
 const ITEM_EXISTS: ReplyError = ReplyError::fixed("ERR item exists");
 /// A chunk that does not belong where it is put.
 const BAD_DATA: ReplyError = ReplyError::fixed("ERR received bad data");

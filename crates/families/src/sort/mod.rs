@@ -1,9 +1,9 @@
 //! SORT and SORT_RO: the elements of a list, a set or a sorted set in order, with weights and values from
 //! other keys.
 //!
-//! Elements are copied out first, since looking up other keys may delete expired ones. What is sorted
-//! are their numbers; a LIMIT selects its part before it sorts it, so that ten of a million cost
-//! O(million) and not O(million log million). Elements that compare equal keep their order.
+//! Elements are copied out first, since looking up other keys may delete expired ones. Only indices
+//! are sorted. LIMIT selects its range first, so a short result costs O(n). Elements that compare
+//! equal keep their order.
 //!
 //! Locking: patterns name undeclared keys, and the spec is flagged accordingly. Such a command
 //! takes all locks if its key specs find more than one key. The specs therefore include the

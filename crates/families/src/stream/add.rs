@@ -176,7 +176,7 @@ pub(super) fn exact_trim(
     }
     let (word, threshold) = match trimmed.looked_before {
         Some(id) => (&b"MINID"[..], id.to_vec()),
-        // What goes is a prefix, whatever bound it was cut by.
+        // A trim removes a prefix, so MAXLEN can express any bound.
         None => (&b"MAXLEN"[..], len.to_string().into_bytes()),
     };
     words.extend([word.to_vec(), b"=".to_vec(), threshold]);

@@ -1,9 +1,9 @@
 //! Stream commands, one file for each thing that is done to a stream.
 //!
 //! Reading goes through `read`, writing through `edit`, which lends the stream out. A stream whose
-//! entries are all gone stays. What is logged is the effect: ids that were made, the exact form of an
-//! approximate trim, and for consumer groups who has which entry since when (XCLAIM, XACK, XGROUP
-//! SETID), so that a replayed log gives the same pending lists.
+//! entries are all gone stays. Effects are logged: generated IDs, exact trims, and the owner and
+//! delivery time of pending entries (XCLAIM, XACK, XGROUP SETID), so that a replayed log gives the
+//! same pending lists.
 //!
 //! Source: documentation of the stream commands of Redis 7.2, Valkey 9.1 and Redis 8.10; errors and
 //! edges by comparison with redis-server 7.0.15.
@@ -50,7 +50,7 @@ fn read<'d>(data: &'d mut Data<'_>, key: Key<'_>) -> Result<Option<&'d Stream>> 
     data.stored(key).map(as_stream).transpose()
 }
 
-/// The stream under a key, for a look that counts nothing.
+/// The stream under a key, without updating counters.
 fn peek<'d>(data: &'d mut Data<'_>, key: Key<'_>) -> Result<Option<&'d Stream>> {
     data.peek(key).map(as_stream).transpose()
 }

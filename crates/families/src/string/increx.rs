@@ -12,8 +12,8 @@
 //! refused increment leaves an absent key absent and an expiry alone. Decimals are computed in 80 bits
 //! as INCRBYFLOAT does; a number is compared with a bound to the 17 decimals that are stored.
 //!
-//! What is logged is the SET of the result, so that replicas compute nothing. Cost: O(1).
-//! Source: documentation of INCREX in Redis 8.8; texts of errors as proposed for Valkey 9.2.
+//! The result is logged as SET, so that replicas compute nothing. Cost: O(1). Source: documentation
+//! of INCREX in Redis 8.8; texts of errors as proposed for Valkey 9.2.
 
 use ochre_base::clock::Millis;
 use ochre_base::long_double::LongDouble;

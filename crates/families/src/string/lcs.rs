@@ -1,9 +1,8 @@
 //! LCS: the longest common subsequence of two strings.
 //!
-//! The textbook table of lengths, walked back from its end. Of several longest subsequences the one is
-//! given that upstream gives: where dropping the last byte of either string leaves the same length, it
-//! is dropped from the second. Time and room are O(N*M); a table larger than proto-max-bulk-len is
-//! refused.
+//! The textbook dynamic programming table, traced back from its end. Ties resolve as in Redis, by
+//! dropping a byte from the second string. Time and space are O(N*M); a table larger than
+//! `proto-max-bulk-len` is rejected.
 
 use ochre_base::num::I64_TEXT_MAX;
 use ochre_command::Ctx;

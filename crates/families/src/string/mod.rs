@@ -50,7 +50,7 @@ fn share(ctx: &mut Ctx<'_>, blob: Blob) {
     ctx.reply.raw(b"\r\n");
 }
 
-/// The bytes of a string; `room` is where an integer's text goes.
+/// The bytes of a string value. An integer is formatted into `room`.
 #[inline]
 fn bytes<'a>(text: Text<'a>, room: &'a mut [u8; I64_TEXT_MAX]) -> &'a [u8] {
     match text {

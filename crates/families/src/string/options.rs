@@ -1,8 +1,8 @@
 //! The options of SET, DELEX, GETEX and MSETEX, and times given as seconds or milliseconds.
 //!
 //! Options may come in any order and may repeat; those that exclude each other are a syntax error.
-//! A time is resolved to absolute milliseconds only after the whole syntax was read, as upstream
-//! does: it decides which error wins.
+//! A time is resolved to absolute milliseconds only after the whole syntax was read, as Redis does:
+//! it decides which error wins.
 
 use ochre_base::clock::Millis;
 use ochre_command::args::{Cursor, int, is};
@@ -115,8 +115,8 @@ impl<'a> Condition<'a> {
         })
     }
 
-    /// Refuses a digest of the wrong length. Nothing else is asked of it, as upstream does: what is
-    /// no hexadecimal number equals no digest.
+    /// Rejects a digest of the wrong length. As in Redis, a non-hexadecimal one is accepted and
+    /// never matches.
     pub(super) fn check(self) -> Result {
         match self {
             Self::Digests(text) | Self::DigestsNot(text) if text.len() != digest::LEN => {

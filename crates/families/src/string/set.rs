@@ -1,8 +1,8 @@
 //! Setting one string: SET with its options, SETNX, SETEX, PSETEX, GETSET, and its undoing on a
 //! condition: DELIFEQ of Valkey and DELEX of Redis 8.4.
 //!
-//! What is logged is what happened: the expiry as an absolute time, without GET and comparisons. A value
-//! whose expiry has passed already is not stored; a key that was there is deleted.
+//! SET is logged with an absolute expiry, without GET and comparisons. A value whose expiry has
+//! passed already is not stored; a key that was there is deleted.
 
 use ochre_base::clock::Millis;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};

@@ -3,7 +3,7 @@
 //!
 //! The inputs are read in place, and the result is a list of borrowed members that is sorted once
 //! at the end and then answered or stored. Scores are summed over the inputs from the smallest to
-//! the largest, as upstream does: with fractions the order shows in the last digit.
+//! the largest, as Redis does: with fractions the order shows in the last digit.
 //!
 //! ```text
 //! union   all members, sorted by member, runs of equal ones merged      O(N log N), N their number
@@ -170,7 +170,7 @@ fn keep(ctx: &mut Ctx<'_>, operation: Operation, event: &'static str) -> Result 
     let sources = sources(&ctx.data, names, &options, operation);
     let texts = int_texts(&sources, operation);
     let result = combine(&sources, &texts, operation, options.aggregate);
-    // Known before: on its way through the packed form a score of -0 would become 0.
+    // Choose the encoding up front: the packed form would turn a score of -0 into 0.
     let longest = result.iter().map(|entry| entry.member.len()).max().unwrap_or(0);
     let result = Zset::from_sorted(result, longest, ctx.data.env.limits);
     drop(sources);
@@ -311,7 +311,7 @@ struct Source<'a> {
 /// The text of a member that its set holds as an integer, and its length.
 type IntText = ([u8; I64_TEXT_MAX], u8);
 
-/// The inputs in the order in which they are combined: the smallest first, but for differences.
+/// The inputs in the order in which they are combined: the smallest first, except for differences.
 fn sources<'d>(
     data: &'d Data<'_>,
     names: &[&[u8]],

@@ -1,8 +1,8 @@
 //! Taking the lowest or highest members: ZPOPMIN, ZPOPMAX, ZMPOP, and the forms that wait: BZPOPMIN,
 //! BZPOPMAX, BZMPOP.
 //!
-//! A waiting client leaves a command of one key that is run in its name when the key is ready. What is
-//! logged is always the pop of one key that took place.
+//! A blocked client supplies a single-key command that runs on its behalf once the key is ready.
+//! The resulting single-key pop is logged.
 
 use ochre_base::clock::Millis;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};

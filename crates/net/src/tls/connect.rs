@@ -1,10 +1,8 @@
 //! A TLS connection to another server for a thread of its own: blocking, plain bytes in and out.
 //!
-//! It reads and writes as the underlying socket would, and obeys that socket's timeouts: a read
-//! that ends with `WouldBlock` or `TimedOut` has lost nothing and may be repeated. One read of the
-//! socket takes up to 64 KB of records; a read of plain bytes gives all that these hold, as far as
-//! the caller has room, so that a stream of small records costs few calls. What does not fit waits
-//! here.
+//! Reads and writes obey the socket's timeouts. A read that fails with `WouldBlock` or `TimedOut`
+//! loses nothing and can be retried. One socket read takes up to 64 KB of records, and one call
+//! returns as much of their plaintext as fits. The rest is buffered.
 //!
 //! The handshake comes first, step by step ([`TlsClient::handshake`]), so that the caller can look at its clock
 //! and at what others want between two waits; this file reads no clock.

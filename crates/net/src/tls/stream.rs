@@ -1,14 +1,13 @@
 //! A TLS connection without blocking: plain bytes in and out, records below.
 //!
-//! Reading: one read of the socket takes what there is, up to 64 KB, into a buffer of the thread; rustls is
-//! given it piece by piece and each piece's plain bytes go to the caller at once, so that rustls' own buffers
-//! stay small. What does not fit the caller's room waits here ([`TlsStream::may_hold_more`] says so, since no
-//! edge of the socket will).
+//! Reading: one socket read takes up to 64 KB into a per-thread buffer. The records are fed to
+//! rustls in pieces and their plaintext goes straight to the caller, so rustls' buffers stay small.
+//! Any excess is buffered here. [`TlsStream::may_hold_more`] reports that, because no socket event
+//! will.
 //!
-//! Writing: plain bytes are taken only when all records made before have gone to the socket, and at most 64 KB
-//! at once, which then leave in one call. So the records that wait are bounded, and output above that stays
-//! with its owner, whose limits see it. Bytes that were taken are sent for sure only when
-//! [`TlsStream::finish_write`] says so.
+//! Writing: plaintext is accepted only after all earlier records were sent, and at most 64 KB at a
+//! time. This bounds the buffered records and leaves further output subject to the client's limits.
+//! Accepted bytes are known to be sent only after [`TlsStream::finish_write`] returns true.
 //!
 //! Failure: a peer's protocol violation is an `InvalidData` error with rustls' message, and an
 //! alert is sent if possible. Limits: a handshake message of 64 KB, unread records of 64 KB, and
@@ -130,7 +129,7 @@ impl TlsStream {
         Ok(!self.is_handshaking())
     }
 
-    /// Reads plain bytes; `None` when there are none now, 0 when there will be none.
+    /// Reads plaintext. Returns `None` if it would block, and 0 at EOF.
     pub fn read(&mut self, into: &mut [u8]) -> io::Result<Option<usize>> {
         self.drained = false;
         let mut bytes = self.take(into)?;

@@ -49,7 +49,7 @@ pub(crate) struct Input<R> {
     kept: Option<Kept>,
 }
 
-/// See [`Input::keep`].
+/// A recording of skipped bytes: see [`Input::keep`].
 #[derive(Debug)]
 struct Kept {
     bytes: Vec<u8>,
@@ -65,7 +65,7 @@ impl<'a> Input<&'a [u8]> {
 }
 
 impl<R: Read> Input<R> {
-    /// Over a reader that gives at most `total` bytes, if that is known.
+    /// Creates an input over a reader of at most `total` bytes, if known.
     pub(crate) fn new(read: R, total: Option<u64>, checksum: bool) -> Self {
         let crc = checksum.then(Crc64::default);
         Self { read, buf: Vec::new(), at: 0, summed: 0, crc, before: 0, total, kept: None }

@@ -1,9 +1,8 @@
 //! Saving a collection that comes in parts, see [`ochre_types::capture`].
 //!
-//! The same types of value as for a whole one, with two differences that readers do not see: elements of
-//! hashes, sets and sorted sets come in the order of the parts, and a hash whose fields expire gives a lower
-//! bound of their expiries where a whole one gives the earliest, since its fields' expiries are stored as
-//! differences from it.
+//! The encoding matches that of a whole value, with two harmless differences. Elements of hashes,
+//! sets and sorted sets appear in capture order. Field expiries are stored relative to a lower
+//! bound instead of the exact minimum.
 //!
 //! State: the RDB lists each consumer's pending IDs after the group's whole PEL. The IDs are
 //! therefore buffered until the group ends, at 24 bytes each.

@@ -49,7 +49,7 @@ fn ask(one: &mut Sentinel, epoch: &str, candidate: &str) -> String {
     String::from_utf8(out).unwrap()
 }
 
-/// One vote an epoch, written before it is told; older epochs get none.
+/// One vote per epoch, persisted before the reply. Older epochs get no vote.
 #[test]
 fn a_vote_is_cast_once_and_written_first() {
     let mut one = sentinel();
@@ -72,7 +72,8 @@ fn command(one: &mut Sentinel, line: &str) -> String {
     String::from_utf8(out).unwrap()
 }
 
-/// A primary that is watched anew, under the name that it had: the vote of this epoch is given, also after a restart.
+/// Removing and monitoring a primary again does not allow a second vote in the epoch, even after a
+/// restart.
 #[test]
 fn a_vote_outlasts_remove_and_monitor() {
     let mut one = sentinel();

@@ -4,9 +4,9 @@
 /// One of two iterators.
 #[derive(Debug, Clone)]
 pub(crate) enum Either<A, B> {
-    /// Over a small form.
+    /// Iterates over a small form.
     Small(A),
-    /// Over the large form.
+    /// Iterates over the large form.
     Large(B),
 }
 

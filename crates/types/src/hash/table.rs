@@ -277,7 +277,7 @@ impl HashTable {
         }
     }
 
-    /// Writes the block at `slot` anew, in place when it stays in its size class.
+    /// Rewrites the block at `slot`, in place if its size class is unchanged.
     #[inline]
     fn rewrite(&mut self, slot: Slot, old_size: usize, name: &[u8], value: &[u8], expiry: u64) {
         let old = Ref::from_raw(self.table.value(slot));
@@ -428,13 +428,13 @@ impl HashTable {
         capture.kept.keep(hash, name, Some([&block.expiry.to_le_bytes(), block.value]));
     }
 
-    /// See [`Value::begin_capture`](crate::value::Value::begin_capture).
+    /// Starts a capture: see [`Value::begin_capture`](crate::value::Value::begin_capture).
     pub(crate) fn begin_capture(&mut self) -> Head {
         self.capture = Capture(Some(Box::default()));
         Head::Hash { len: self.len(), earliest: self.earliest_expiry() }
     }
 
-    /// See [`Value::capture_step`](crate::value::Value::capture_step).
+    /// Captures the next part: see [`Value::capture_step`](crate::value::Value::capture_step).
     pub(crate) fn capture_step(&mut self) -> Step {
         let mut copied = Copied::new();
         let mut next = 0;
@@ -460,7 +460,7 @@ impl HashTable {
         ByHash::step(&mut self.capture, copied, next)
     }
 
-    /// See [`Value::end_capture`](crate::value::Value::end_capture).
+    /// Aborts a capture: see [`Value::end_capture`](crate::value::Value::end_capture).
     pub(crate) fn end_capture(&mut self) -> Option<Remains> {
         self.capture.end()
     }

@@ -171,7 +171,7 @@ fn join(bytes: &mut Vec<u8>, mut at: usize) {
     }
 }
 
-/// See [`super::describe`].
+/// Formats the runs for PFDEBUG DECODE: see [`super::describe`].
 pub(super) fn describe(bytes: &[u8]) -> Result<String, Corrupt> {
     let mut text = String::new();
     let mut at = HEADER;

@@ -223,7 +223,7 @@ impl Pages {
         }
     }
 
-    /// See [`Value::begin_capture`](crate::value::Value::begin_capture).
+    /// Starts a capture: see [`Value::begin_capture`](crate::value::Value::begin_capture).
     pub(super) fn begin_capture(&mut self) -> Head {
         let total = self.pages.len();
         let runs = vec![Run { at: 0, was: 0, len: total }];
@@ -232,7 +232,7 @@ impl Pages {
         Head::List(total)
     }
 
-    /// See [`Value::capture_step`](crate::value::Value::capture_step).
+    /// Captures the next part: see [`Value::capture_step`](crate::value::Value::capture_step).
     pub(super) fn capture_step(&mut self) -> Step {
         let mut step = Step::default();
         let (mut given, mut bytes) = (Vec::new(), 0);
@@ -257,7 +257,7 @@ impl Pages {
         step
     }
 
-    /// See [`Value::end_capture`](crate::value::Value::end_capture).
+    /// Aborts a capture: see [`Value::end_capture`](crate::value::Value::end_capture).
     pub(super) fn end_capture(&mut self) -> Option<Remains> {
         self.capture.end()
     }

@@ -265,13 +265,13 @@ impl SetTable {
         }
     }
 
-    /// See [`Value::begin_capture`](crate::value::Value::begin_capture).
+    /// Starts a capture: see [`Value::begin_capture`](crate::value::Value::begin_capture).
     pub(crate) fn begin_capture(&mut self) -> Head {
         self.capture = Capture(Some(Box::default()));
         Head::Set(self.len())
     }
 
-    /// See [`Value::capture_step`](crate::value::Value::capture_step).
+    /// Captures the next part: see [`Value::capture_step`](crate::value::Value::capture_step).
     pub(crate) fn capture_step(&mut self) -> Step {
         let mut copied = Copied::new();
         let mut next = 0;
@@ -301,7 +301,7 @@ impl SetTable {
         ByHash::step(&mut self.capture, copied, next)
     }
 
-    /// See [`Value::end_capture`](crate::value::Value::end_capture).
+    /// Aborts a capture: see [`Value::end_capture`](crate::value::Value::end_capture).
     pub(crate) fn end_capture(&mut self) -> Option<Remains> {
         self.capture.end()
     }

@@ -53,8 +53,8 @@ impl Hash128 {
         Self { a, b }
     }
 
-    /// The `n`-th of a row of hashes made of the two halves (Kirsch and Mitzenmacher, 2006: as good as
-    /// independent ones for Bloom filters and count-min sketches), in `0..range`.
+    /// The `n`-th of a sequence of hashes made of the two halves (Kirsch and Mitzenmacher, 2006: as
+    /// good as independent ones for Bloom filters and count-min sketches), in `0..range`.
     #[inline]
     pub fn place(self, n: u64, range: u64) -> u64 {
         let hash = self.a.wrapping_add(n.wrapping_mul(self.b | 1));

@@ -5,7 +5,7 @@
 //! of its bucket in each row; where the bucket is another's, the count decays instead, by one with
 //! the probability `decay ^ count`, and a count that reaches zero hands the bucket over. Frequent
 //! items hold their buckets, rare ones wear each other down. The highest of an item's counts is its
-//! estimate, which is (but for colliding fingerprints) never too high. The `k` items with the
+//! estimate, which is (except for colliding fingerprints) never too high. The `k` items with the
 //! highest estimates are kept by name in a heap whose top is the lowest of them. Heap order breaks
 //! ties, and an item that ties with the lowest replaces it. This matches the documented examples,
 //! including reply order.

@@ -184,7 +184,7 @@ impl Group {
 }
 
 impl Stream {
-    /// See [`Value::begin_capture`](crate::value::Value::begin_capture).
+    /// Starts a capture: see [`Value::begin_capture`](crate::value::Value::begin_capture).
     pub(crate) fn begin_capture(&mut self) -> Head {
         let last = self.blocks.last_key_value().map(|(master, _)| *master);
         for (name, group) in &mut self.groups {
@@ -216,7 +216,7 @@ impl Stream {
         }
     }
 
-    /// See [`Value::capture_step`](crate::value::Value::capture_step).
+    /// Captures the next part: see [`Value::capture_step`](crate::value::Value::capture_step).
     pub(crate) fn capture_step(&mut self) -> Step {
         let Some(capture) = &mut self.capture.0 else {
             return Step { is_last: true, ..Step::default() };
@@ -249,7 +249,7 @@ impl Stream {
         step
     }
 
-    /// See [`Value::end_capture`](crate::value::Value::end_capture).
+    /// Aborts a capture: see [`Value::end_capture`](crate::value::Value::end_capture).
     pub(crate) fn end_capture(&mut self) -> Vec<Remains> {
         let groups = self.groups.values_mut().filter_map(|group| group.capture.end());
         groups.chain(self.capture.end()).collect()

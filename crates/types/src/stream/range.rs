@@ -75,7 +75,7 @@ impl<'a> Range<'a> {
         Self { blocks, block: None, at: 0, start, end, order }
     }
 
-    /// Over all entries.
+    /// Iterates over all entries.
     pub(super) fn all(blocks: &'a BTreeMap<StreamId, Block>, order: Order) -> Self {
         let (start, end) = (StreamId::MIN, StreamId::MAX);
         Self { blocks: blocks.range(..), block: None, at: 0, start, end, order }

@@ -447,7 +447,7 @@ impl Table {
         if self.len == 0 {
             return None;
         }
-        // Every segment has the same number of positions but for spilled values, so a uniform
+        // Every segment has the same number of positions except for spilled values, so a uniform
         // position, rejected when free, is a uniform value. Merging keeps a segment 1/8 full on
         // average; after many misses (a table just emptied) the nearest value has to do.
         let longest = self.segments.iter().take(1).map(Segment::capacity).sum::<usize>() as u64;

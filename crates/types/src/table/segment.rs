@@ -304,7 +304,7 @@ impl Segment {
         next
     }
 
-    /// Takes all values out, with their hashes, and counts their deadlines anew from zero.
+    /// Removes all values with their hashes, and resets the deadline count.
     pub(super) fn drain(&mut self, keyed: &impl Keyed) -> Vec<(u64, u32)> {
         let raw: Vec<u32> = self.iter().collect();
         let mut values = Vec::with_capacity(raw.len());

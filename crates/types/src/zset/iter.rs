@@ -31,7 +31,7 @@ enum Form<'a> {
 }
 
 impl<'a> Iter<'a> {
-    /// Over a packed set; `span` is within it.
+    /// Iterates over a packed set. `span` must be in range.
     pub(super) fn packed(bytes: &'a [u8], span: Range<usize>, order: Order) -> Self {
         Self(match order {
             Order::Ascending => {
@@ -45,7 +45,7 @@ impl<'a> Iter<'a> {
         })
     }
 
-    /// Over a tree.
+    /// Iterates over a tree.
     pub(super) fn tree(iter: TreeIter<'a, LEAF, FANOUT>) -> Self {
         Self(Form::Tree(iter))
     }
@@ -123,7 +123,7 @@ pub(super) struct TreeIter<'a, const L: usize, const F: usize> {
 }
 
 impl<'a, const L: usize, const F: usize> TreeIter<'a, L, F> {
-    /// Over `span`, which is within the tree.
+    /// Iterates over `span`, which must be in range.
     pub(super) fn new(tree: &'a ZsetTree<L, F>, span: Range<usize>, order: Order) -> Self {
         Self { tree, span, order, leaf: &[] }
     }

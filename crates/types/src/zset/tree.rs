@@ -376,14 +376,14 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         }
     }
 
-    /// See [`Value::begin_capture`](crate::value::Value::begin_capture).
+    /// Starts a capture: see [`Value::begin_capture`](crate::value::Value::begin_capture).
     pub(crate) fn begin_capture(&mut self) -> Head {
         let capture = FromTop { cursor: None, kept: Kept::default(), removed: None };
         self.capture = Capture(Some(Box::new(capture)));
         Head::Zset(self.len())
     }
 
-    /// See [`Value::capture_step`](crate::value::Value::capture_step).
+    /// Captures the next part: see [`Value::capture_step`](crate::value::Value::capture_step).
     pub(crate) fn capture_step(&mut self) -> Step {
         let Some(mut capture) = self.capture.0.take() else {
             return Step { is_last: true, ..Step::default() };
@@ -422,7 +422,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         step
     }
 
-    /// See [`Value::end_capture`](crate::value::Value::end_capture).
+    /// Aborts a capture: see [`Value::end_capture`](crate::value::Value::end_capture).
     pub(crate) fn end_capture(&mut self) -> Option<Remains> {
         self.capture.end()
     }

@@ -430,8 +430,8 @@ impl Zset {
         }
     }
 
-    /// Removes the entries of the ranks in `span`, and returns the count. What is beyond the set
-    /// counts for nothing. O(log n + m).
+    /// Removes the entries of the ranks in `span`, and returns the count. Ranks past the end are
+    /// ignored. O(log n + m).
     pub fn remove_span(&mut self, span: Range<usize>) -> usize {
         match self {
             Self::Packed(bytes, _) => {
