@@ -122,7 +122,7 @@ impl<R: Read> Walk<R> {
         self.multi
     }
 
-    /// Lines up to the end of the last step, values without line ends taken for one each.
+    /// Line count up to the end of the last step. Each value counts as one line.
     pub fn lines(&self) -> u64 {
         self.lines
     }

@@ -275,7 +275,7 @@ impl Shard {
         self.readers.keys().next().cloned()
     }
 
-    /// Discards all clients that cache keys.
+    /// Clears all tracking registrations of the shard.
     pub fn forget_readers(&mut self) {
         self.readers = HashMap::default();
     }

@@ -24,8 +24,8 @@ pub enum RestoreError {
     Value(#[source] LoadError),
 }
 
-/// A value as a payload. A hash whose fields expire is given Redis 8's version where the dialect has no
-/// form for it.
+/// Encodes a DUMP payload. A hash with field TTLs uses Redis 8's version if the dialect cannot
+/// represent it.
 pub fn dump(value: ValueRef<'_>, dialect: &Dialect) -> Vec<u8> {
     let mut dialect = *dialect;
     if value.has_field_expiry() && !dialect.has_field_expiry() {

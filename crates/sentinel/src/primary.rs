@@ -34,9 +34,9 @@ pub struct Node {
     pub addr: Addr,
     /// The run ID; empty if unknown.
     pub run_id: String,
-    /// The link that commands go by.
+    /// The command link.
     pub link: LinkId,
-    /// The link that hello messages come by; not of sentinels.
+    /// The subscription link for hello messages; `None` for sentinels.
     pub subscription: Option<LinkId>,
     /// Start of the current SDOWN state.
     pub sdown_since: Option<Millis>,

@@ -52,8 +52,7 @@ const SMALL_PAGE_CLASS_MAX: usize = 128;
 /// too much for a small arena.
 const PAGES_FROM: usize = 256 * 1024;
 const SHARED_PAGES_FROM: usize = 32 * 1024;
-/// Blocks above this many bytes get an allocation of their own. Few of them would fill a page, and leave
-/// an eighth of it empty.
+/// Blocks above this size get their own allocation, because they would waste too much of a page.
 const LARGE_MIN: usize = 512;
 /// Size classes up to [`LARGE_MIN`].
 const CLASSES: usize = class_of(LARGE_MIN) + 1;

@@ -2,8 +2,8 @@
 //! the same lane.
 //!
 //! ```text
-//! router --> lane 0: current batch ----> at most DEPTH in a queue --> thread 0: shards 0, n, 2n, ..
-//!        --> lane 1: ..                                                thread 1: shards 1, n+1, ..
+//! router --> lane 0: current batch --> at most DEPTH in a queue --> thread 0: shards 0, n, 2n, ..
+//!        --> lane 1: ..                                              thread 1: shards 1, n+1, ..
 //! ```
 //!
 //! A batch holds raw commands copied from the file and starts with a SELECT, so it is
