@@ -199,7 +199,7 @@ fn wrong_options_are_errors() {
         (&["--dir", "/no/such/folder"], "No such file"),
         (&["/no/such/file.conf"], "can't open config file"),
         (&["--maxmemory", "1gb"], "maxmemory: memory is not counted"),
-        (&["--daemonize", "yes"], "daemonize: it concerns the whole process"),
+        (&["--daemonize", "yes"], "daemonize: it affects the whole process"),
         (&["-"], "stdin"),
     ] {
         let error = Ochre::with(options).unwrap_err().to_string();
