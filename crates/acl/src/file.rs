@@ -4,9 +4,9 @@
 //! user alice on #<64 digits> ~app:* resetchannels &news -@all +@read (~tmp:* resetchannels +set)
 //! ```
 //!
-//! One user a line; words are separated by single blanks and are not quoted; empty lines are skipped.
-//! A file is taken whole or not at all: every line is read, and all that is wrong is told in one text.
-//! The user `default` is always there; a file that does not name it gives it all rights.
+//! One user a line; words are separated by single blanks and are not quoted; empty lines are
+//! skipped. Loading is atomic, and reports all errors in one message. The user `default` is always
+//! there; a file that does not name it gives it all rights.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,19 +18,19 @@ use crate::user::{Context, User, merged};
 
 const DEFAULT: &[u8] = b"default";
 
-/// See the module's head.
+/// All ACL users, by name.
 #[derive(Debug, Clone)]
 pub struct Users {
     by_name: BTreeMap<Box<[u8]>, Arc<User>>,
     next_id: u64,
 }
 
-/// Why a line of users in the configuration is refused.
+/// The reason a line of users in the configuration is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LineError {
     /// Number of the line among those given, from 0.
     pub at: usize,
-    /// What is wrong.
+    /// The error message.
     pub message: String,
 }
 
@@ -60,7 +60,7 @@ impl Users {
 
     /// The user `default`.
     pub fn default_user(&self, context: Context<'_>) -> Arc<User> {
-        // It cannot be removed; should it be missing all the same, nobody gets its rights.
+        // The default user cannot be removed. If it is missing anyway, grant nothing.
         self.find(DEFAULT).cloned().unwrap_or_else(|| Arc::new(User::new(0, DEFAULT, context)))
     }
 
@@ -89,8 +89,7 @@ impl Users {
         }
     }
 
-    /// Whether there is nothing that would not be there without lines of users, with this password
-    /// (or none) for the user `default`.
+    /// Whether the users equal the initial state, given this password (or none) for `default`.
     pub fn are_default(&self, password: &[u8], context: Context<'_>) -> bool {
         let mut plain = User::default_user(0, context);
         plain.set_password(password);
@@ -108,8 +107,8 @@ impl Users {
         self.lines(compat).iter().flat_map(|line| line.iter().chain(b"\n")).copied().collect()
     }
 
-    /// Reads a file of users; `path` is its name in messages. Users that `before` has, too, keep
-    /// their number.
+    /// Reads an ACL file; `path` is its name in messages. Users that `before` has, too, keep their
+    /// number.
     pub fn parse_file(
         text: &[u8],
         path: &str,

@@ -10,7 +10,7 @@ use crate::error::RuleError;
 use crate::password::Digest;
 use crate::selector::Selector;
 
-/// What rules are read against.
+/// The context for parsing rules.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
     /// The command table.
@@ -28,17 +28,16 @@ impl std::fmt::Debug for Context<'_> {
     }
 }
 
-/// See the module's head.
+/// An ACL user: name, passwords and selectors.
 #[derive(Debug, Clone)]
 pub struct User {
     /// Tells a user from a later one of the same name.
     pub id: u64,
-    /// Its name.
+    /// The user's name.
     pub name: Box<[u8]>,
     enabled: bool,
     no_password: bool,
-    /// What was said of payloads: checked (true), trusted, or nothing. It is shown and nothing else:
-    /// payloads are always checked.
+    /// The sanitize-payload flag, if set. It is only displayed: payloads are always validated.
     sanitize: Option<bool>,
     passwords: Vec<Digest>,
     root: Selector,
@@ -105,12 +104,12 @@ impl User {
         self.enabled & (self.no_password | known)
     }
 
-    /// Its first selector.
+    /// The root selector.
     pub fn root(&self) -> &Selector {
         &self.root
     }
 
-    /// The others.
+    /// The additional selectors.
     pub fn selectors(&self) -> &[Selector] {
         &self.selectors
     }
@@ -189,7 +188,7 @@ impl User {
         Ok(())
     }
 
-    /// Its flags, as ACL GETUSER names them.
+    /// The user's flags, as ACL GETUSER names them.
     pub fn flags(&self, compat: Compat) -> Vec<&'static str> {
         let mut flags = vec![if self.enabled { "on" } else { "off" }];
         if self.no_password {
@@ -207,7 +206,7 @@ impl User {
         flags
     }
 
-    /// Name and rules as ACL LIST and the file of users show them, without the word `user`.
+    /// Name and rules as ACL LIST and the ACL file show them, without the word `user`.
     pub fn text(&self, compat: Compat) -> Vec<u8> {
         let mut parts: Vec<Vec<u8>> = vec![self.name.to_vec()];
         parts.extend(self.flags(compat).iter().map(|flag| flag.as_bytes().to_vec()));
@@ -218,7 +217,7 @@ impl User {
     }
 
     /// Whether every channel that `before` could use is one of this user's: by the patterns' texts,
-    /// as the peers compare them.
+    /// as Redis and Valkey compare them.
     pub fn keeps_channels_of(&self, before: &User) -> bool {
         let all = |user: &User| user.all_selectors().any(|selector| selector.all_channels);
         if all(self) {

@@ -1,10 +1,10 @@
-//! The append-only file as a format: which files make it up, and what lies in them. Nothing here opens a
-//! file.
+//! The append-only file as a format: which files make it up, and what is in them. Nothing here
+//! opens a file.
 //!
 //! - [`manifest`]: which files there are, in which order;
-//! - [`command`]: one command, or one note, at the start of some bytes;
+//! - [`command`]: parses one command or annotation;
 //! - [`walk`]: the commands of a file one after the other, and where a torn one is to be cut;
-//! - [`notes`]: lines between commands.
+//! - [`notes`]: annotations between commands.
 
 #![forbid(unsafe_code)]
 

@@ -5,31 +5,32 @@
 //! file appendonly.aof.4.incr.aof seq 4 type i
 //! ```
 //!
-//! One line a file: its name (in double quotes and with escapes when it has blanks or what cannot be printed), its
-//! sequence number, and its type: `b` the base (at most one), `i` an increment (ascending numbers, applied in that
-//! order), `h` history, which a rewrite has replaced and which may be deleted. Other pairs of words may follow and
-//! are passed over. Lines that begin with `#` are comments. One comment has a meaning here ([`OUTDATED`]). A line has at most 1022 bytes; an empty line or a text
-//! without lines is no manifest, since either tells of a file that was damaged.
+//! One line a file: its name (in double quotes and with escapes when it has blanks or what cannot
+//! be printed), its sequence number, and its type: `b` the base (at most one), `i` an increment
+//! (ascending numbers, applied in that order), `h` history, which a rewrite has replaced and which
+//! may be deleted. Other pairs of words may follow and are skipped. Lines that begin with `#` are
+//! comments. One comment has a meaning here ([`OUTDATED`]). A line has at most 1022 bytes; an empty
+//! line or a text without lines is no manifest, since either tells of a file that was damaged.
 //!
 //! Source: the documentation of Redis 7's multi-part append-only file, and files of redis-server 7.0.15.
 
 use std::fmt::{self, Write as _};
 
-/// Bytes of a line, as the peers read them.
+/// Maximum line length that Redis reads.
 const LINE_MAX: usize = 1022;
 
-/// The comment that tells of a newer snapshot. The peers pass over it.
+/// The comment that marks the AOF as older than the RDB file. Redis and Valkey ignore it.
 pub const OUTDATED: &str =
     "# The snapshot file is newer: it was saved after the append-only file was switched off.";
 
 const FORM: &str = "Invalid AOF manifest file format";
 
-/// What a file of the append-only file is.
+/// The role of a file in a multi-part AOF.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
-    /// The state that the increments begin with.
+    /// The base file: the state before the incremental files.
     Base,
-    /// Commands since.
+    /// An incremental file of commands.
     Increment,
     /// Replaced by a rewrite.
     History,
@@ -48,15 +49,15 @@ impl Part {
 /// One file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Its name, without a folder.
+    /// The file name, without a directory.
     pub name: String,
-    /// Its number, from 1.
+    /// The sequence number, from 1.
     pub seq: u64,
-    /// What it is.
+    /// The file's role.
     pub part: Part,
 }
 
-/// See the module's head.
+/// The list of files that make up a multi-part AOF.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Manifest {
     /// The base, if there is one.
@@ -69,12 +70,12 @@ pub struct Manifest {
     pub is_outdated: bool,
 }
 
-/// A line that is no line of a manifest.
+/// A manifest syntax error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Invalid {
-    /// Its number, from 1.
+    /// The line number, from 1.
     pub line: usize,
-    /// What is wrong.
+    /// Description of the error.
     pub why: &'static str,
 }
 
@@ -135,7 +136,7 @@ impl Manifest {
         self.base.as_ref().map_or(0, |base| base.seq).max(gone.unwrap_or(0))
     }
 
-    /// Adds the next increment of `stem`, and gives its name.
+    /// Adds the next increment of `stem`, and returns its name.
     pub fn add_increment(&mut self, stem: &str) -> String {
         let seq = self.last_increment() + 1;
         let name = format!("{stem}.{seq}.incr.aof");
@@ -157,7 +158,7 @@ impl Manifest {
         let (gone, kept) = self.increments.drain(..).partition(|entry| entry.seq < from);
         self.increments = kept;
         let gone: Vec<Entry> = gone;
-        // The newest in front, as the peers list them.
+        // The newest in front, as Redis and Valkey list them.
         let gone = gone.into_iter().rev().chain(old);
         let gone = gone.map(|entry| Entry { part: Part::History, ..entry });
         self.history.splice(..0, gone);
@@ -179,7 +180,7 @@ impl fmt::Display for Manifest {
     }
 }
 
-/// A name in double quotes, with the escapes of the peers' quoting rules, so that it stays on one line.
+/// A name in double quotes, with the escapes of Redis' quoting rules, so that it stays on one line.
 fn quoted(name: &str) -> String {
     let mut out = String::from("\"");
     for c in name.chars() {
@@ -226,14 +227,14 @@ fn entry(line: &str) -> Result<Entry, &'static str> {
             _ => {}
         }
     }
-    // A name with a folder could reach files elsewhere.
+    // A name with a directory could reach files elsewhere.
     if name.is_empty() || name.contains('/') {
         return Err("File can't be a path, just a filename");
     }
     Ok(Entry { name, seq: seq.ok_or(FORM)?, part: part.ok_or(FORM)? })
 }
 
-/// A name in double quotes, of which the first is passed, and what follows it.
+/// Parses a quoted name, starting after the opening quote. Also returns the remaining text.
 fn unquote(text: &str) -> Option<(String, &str)> {
     let mut name = String::new();
     let mut chars = text.char_indices();

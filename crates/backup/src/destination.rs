@@ -1,5 +1,5 @@
-//! Where backups go: a folder (`file:///dir`) or a bucket (`s3://`, `az://`, `gs://`), by its URL. Buckets need
-//! the feature `object-stores`.
+//! Backup destinations: a directory (`file:///dir`) or a bucket (`s3://`, `az://`, `gs://`), by its
+//! URL. Buckets need the feature `object-stores`.
 //!
 //! Credentials, endpoints and the like come from the environment, under the names that the `object_store`
 //! crate documents (AWS_ACCESS_KEY_ID, AWS_ENDPOINT, AWS_ALLOW_HTTP and so on).
@@ -9,8 +9,8 @@
 //! of it is there, never before. **Reading** goes in ranges of the same size, each tied to the version of the
 //! object that was found first, so that one that is replaced meanwhile is an error and no mixture.
 //!
-//! **Stopping.** Each wait looks ten times a second whether the process is to end ([`Error::Stopped`]); what is
-//! left of a sending is then cleaned up for at most two seconds.
+//! **Stopping.** Each wait looks ten times a second whether the server is shutting down
+//! ([`Error::Stopped`]); what is left of a sending is then cleaned up for at most two seconds.
 //!
 //! **Failure.** Requests are tried again by `object_store` for at most a minute; then [`Error::Store`] says
 //! which and why. The caller decides about the whole.
@@ -36,32 +36,32 @@ use crate::{buckets, name};
 
 /// Bytes of a part. S3 wants at least 5 MB.
 pub const PART_BYTES: u64 = 8 << 20;
-/// Most parts of an object. S3 allows 10,000.
+/// Maximum parts of an object. S3 allows 10,000.
 pub const PARTS_MAX: u64 = 9000;
-/// Time between two looks whether to stop.
+/// Time between checks whether to stop.
 const STEP: Duration = Duration::from_millis(100);
 /// Longest time for cleaning up.
 const CLEAN_UP: Duration = Duration::from_secs(2);
-/// Letters of an error's text: a store may answer with pages.
+/// Maximum length of an error text, because a store may return whole pages.
 const TEXT_MAX: usize = 400;
 
-/// What goes wrong with a destination.
+/// An error from a backup destination.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The URL names no destination.
     #[error("'{url}' is no destination for backups: {why}")]
     Url {
-        /// What was given.
+        /// The URL as given.
         url: String,
-        /// What is wrong with it.
+        /// The reason it is invalid.
         why: String,
     },
     /// A request failed.
     #[error("{doing}: {why}")]
     Store {
-        /// What was being done, to which object.
+        /// The operation and its object.
         doing: String,
-        /// What the store says.
+        /// The store's error message.
         why: String,
         /// There is no such object.
         missing: bool,
@@ -69,12 +69,12 @@ pub enum Error {
     /// A local file cannot be read or written.
     #[error("{0}")]
     File(#[from] io::Error),
-    /// The process is to end.
+    /// Interrupted by shutdown.
     #[error("stopped")]
     Stopped,
 }
 
-/// The runtime of the thread that talks to a store: see the crate's head.
+/// A single-threaded async runtime that runs only while its owner waits for a request.
 #[derive(Debug)]
 pub struct Async {
     runtime: tokio::runtime::Runtime,
@@ -86,23 +86,23 @@ impl Async {
         buckets::prepare();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
-            // Look-ups of names and access to local files.
+            // Lookups of names and access to local files.
             .max_blocking_threads(2)
             .thread_name("backup-io")
             .build()?;
         Ok(Self { runtime })
     }
 
-    /// Ends it; what does not end within two seconds is left behind.
+    /// Shuts the runtime down, abandoning tasks after two seconds.
     pub fn end(self) {
         self.runtime.shutdown_timeout(CLEAN_UP);
     }
 }
 
-/// Says whether the process is to end.
+/// A callback that reports whether the server is shutting down.
 pub type Stop<'a> = &'a (dyn Fn() -> bool + Sync);
 
-/// See the module's head.
+/// A directory or bucket that holds backups.
 pub struct Destination<'a> {
     runtime: &'a Async,
     stop: Stop<'a>,
@@ -121,19 +121,19 @@ impl std::fmt::Debug for Destination<'_> {
 /// A backup that is there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// Its name.
+    /// The backup's name.
     pub name: String,
-    /// When it was taken, in Unix seconds.
+    /// The backup's time, in Unix seconds.
     pub at_s: i64,
     location: Path,
 }
 
-/// What was sent.
+/// Size and checksum of an upload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sent {
-    /// Bytes.
+    /// Size in bytes.
     pub bytes: u64,
-    /// CRC-64 of them.
+    /// CRC-64 of the content.
     pub sum: u64,
 }
 
@@ -141,7 +141,7 @@ fn store_error(doing: &str, location: &Path, error: &object_store::Error) -> Err
     let missing = matches!(error, object_store::Error::NotFound { .. });
     let text = error.to_string();
     let mut why = one_line(&text);
-    // The clients of stores name the request; what was wrong with it stands at the end of the chain.
+    // The clients of stores name the request; what was wrong with it is at the end of the chain.
     let mut source = std::error::Error::source(error);
     let mut cause = String::new();
     while let Some(error) = source {
@@ -188,7 +188,7 @@ impl<'a> Destination<'a> {
         format!("{}/{name}", self.url)
     }
 
-    /// Waits for a request, unless the process is to end.
+    /// Waits for a request, unless the server is shutting down.
     fn wait<T>(
         &self,
         doing: &str,
@@ -211,7 +211,7 @@ impl<'a> Destination<'a> {
         let request = self.store.list_with_delimiter(Some(&self.path));
         let listed = match self.wait("listing", &self.path, request) {
             Ok(listed) => listed.objects,
-            // A folder that is made with the first backup.
+            // A directory that is made with the first backup.
             Err(Error::Store { missing: true, .. }) => Vec::new(),
             Err(error) => return Err(error),
         };
@@ -274,7 +274,7 @@ impl<'a> Destination<'a> {
         self.read_at(self.path.clone().join(name))
     }
 
-    /// Opens the object that the URL itself names; none when there is none.
+    /// Opens the object that the URL itself names; `None` when there is none.
     pub fn read_itself(&self) -> Result<Option<Object<'_>>, Error> {
         if self.path.parts().next().is_none() {
             return Ok(None);
@@ -333,7 +333,7 @@ pub struct Object<'a> {
 }
 
 impl Object<'_> {
-    /// How many bytes it has.
+    /// The object's size in bytes.
     pub fn size(&self) -> u64 {
         self.bytes
     }

@@ -1,9 +1,10 @@
-//! When a backup is due.
+//! Backup scheduling.
 //!
-//! Time is cut into slots of one length: hours, days, weeks that begin on Monday, or any number of seconds,
-//! counted from the epoch; all in UTC. A backup is due when the newest one lies in an earlier slot than now, or
-//! there is none. So servers that start again at any time neither take one too many nor wait too long, a slot
-//! that was missed is made up for once, and what is due follows from the newest backup's name and the time alone.
+//! Time is cut into slots of one length: hours, days, weeks that begin on Monday, or any number of
+//! seconds, counted from the epoch; all in UTC. A backup is due when the newest one is in an
+//! earlier slot than now, or there is none. So servers that start again at any time neither take
+//! one too many nor wait too long, a slot that was missed is made up for once, and what is due
+//! follows from the newest backup's name and the time alone.
 //!
 //! A newest backup that lies far in the future was taken before the clock was set back: it does not count.
 
@@ -16,7 +17,7 @@ const MONDAY_S: i64 = 3 * DAY_S;
 /// Longest wait after failures, in seconds.
 const RETRY_MAX_S: i64 = 300;
 
-/// How often a backup is taken.
+/// The interval between backups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Schedule {
     /// Length of a slot in seconds, at least 1.
@@ -33,17 +34,17 @@ impl Schedule {
     /// Once a week.
     pub const WEEKLY: Self = Self { period_s: WEEK_S, shift_s: MONDAY_S };
 
-    /// Once in so many seconds, at least 1.
+    /// A schedule with a period of `seconds`, at least 1.
     pub fn every(seconds: i64) -> Self {
         Self { period_s: seconds.max(1), shift_s: 0 }
     }
 
-    /// The number of the slot that a time lies in.
+    /// The number of the slot that a time is in.
     pub fn slot(self, at_s: i64) -> i64 {
         at_s.saturating_add(self.shift_s).div_euclid(self.period_s)
     }
 
-    /// When the next backup is due, given the newest one: not later than `now_s` when it is due.
+    /// The due time of the next backup. At most `now_s` if one is already due.
     pub fn next(self, newest_s: Option<i64>, now_s: i64) -> i64 {
         match newest_s {
             Some(newest_s) if newest_s <= now_s.saturating_add(self.period_s) => {
@@ -60,7 +61,7 @@ impl Schedule {
     }
 }
 
-/// How long to wait after so many failures in a row, in seconds: 1, 2, 4 and so on, up to five minutes.
+/// Retry delay in seconds after consecutive failures: doubles from 1 up to five minutes.
 pub fn retry_after_s(failures: u32) -> i64 {
     (1 << failures.saturating_sub(1).min(16)).min(RETRY_MAX_S)
 }
@@ -110,7 +111,7 @@ mod tests {
     }
 
     proptest! {
-        /// The next one is the first second after the newest one that lies in another slot.
+        /// The next one is the first second after the newest one that is in another slot.
         #[test]
         fn the_next_is_the_first_of_another_slot(schedule in schedules(), newest in 0i64..4_000_000_000) {
             let next = schedule.next(Some(newest), newest);

@@ -14,11 +14,11 @@
 //! Every function is linear in the text and allocates nothing. Source: behaviour of redis-server
 //! 7.0.15 and 8.0, Valkey 9.1 (the doubles layout is that of 7.2 and later).
 
-/// Room that the longest text of an `i64` or `u64` takes: `-9223372036854775808`.
+/// Length of the longest `i64` or `u64` text: `-9223372036854775808`.
 pub const I64_TEXT_MAX: usize = 20;
 
-/// Room for any text that [`format_f64`] makes. The longest is 25 bytes: sign, 17 digits, point,
-/// and `e-308`, or sign and 24 digits; 32 leaves the compiler a round number.
+/// Buffer size for any text that [`format_f64`] makes. The longest is 25 bytes: sign, 17 digits,
+/// point, and `e-308`, or sign and 24 digits; 32 leaves the compiler a round number.
 pub const F64_TEXT_MAX: usize = 32;
 
 /// Reads a canonical decimal `i64`: an optional `-`, then digits without leading zero. No plus, no
@@ -235,8 +235,8 @@ fn power_of_two(exponent: i64) -> f64 {
     f64::from_bits(((exponent + 1023) as u64) << 52)
 }
 
-/// `value >> shift`, rounded to nearest with ties to even; `inexact` says that something nonzero
-/// lies below `value`'s lowest bit.
+/// `value >> shift`, rounded to nearest with ties to even; `inexact` says that something nonzero is
+/// below `value`'s lowest bit.
 pub(crate) fn round_shift(value: u128, shift: u32, inexact: bool) -> u128 {
     if shift == 0 {
         return value;
@@ -368,8 +368,8 @@ fn decompose(text: &[u8]) -> ([u8; 20], usize, i32) {
 }
 
 /// Reads an amount of memory: digits, then a unit in any case: none or `b` (1), `k` (1000), `kb`
-/// (1024), `m`, `mb`, `g`, `gb`. No digits mean zero, as for the peers (`CONFIG SET maxmemory ""`).
-/// `None` on anything else and on overflow.
+/// (1024), `m`, `mb`, `g`, `gb`. No digits mean zero, as for Redis and Valkey
+/// (`CONFIG SET maxmemory ""`). `None` on anything else and on overflow.
 pub fn parse_memory(text: &[u8]) -> Option<u64> {
     let split = text.iter().position(|b| !b.is_ascii_digit()).unwrap_or(text.len());
     let (digits, unit) = text.split_at(split);
@@ -436,7 +436,7 @@ mod tests {
         assert_eq!(parse_u64(b"-1"), None);
     }
 
-    /// What redis-server 7.0.15 takes as a score.
+    /// The scores that redis-server 7.0.15 accepts.
     #[test]
     fn doubles_in() {
         for (text, value) in [

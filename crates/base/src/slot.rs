@@ -1,7 +1,7 @@
 //! The cluster's hash slot of a key, and hashes that begin with it.
 //!
-//! In cluster mode the hash of a key carries its slot, so that all keys of a slot lie in one shard and in one stretch of
-//! its table:
+//! In cluster mode the hash of a key carries its slot, so that all keys of a slot are in one shard
+//! and in one contiguous range of its table:
 //!
 //! | bits | single server | cluster |
 //! |---|---|---|
@@ -14,8 +14,8 @@
 //!
 //! Which of the two applies is decided once, by the first server of a process ([`choose`]), before it has keys.
 //!
-//! Source: cluster specification at redis.io: CRC16 (XMODEM) modulo 16384, of what stands between the first `{` and the
-//! next `}` if that is not empty.
+//! Source: cluster specification at redis.io: CRC16 (XMODEM) modulo 16384, of the text between the
+//! first `{` and the next `}` if that is not empty.
 
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -53,8 +53,9 @@ fn hashed_part(key: &[u8]) -> &[u8] {
     tag.filter(|tag| !tag.is_empty()).unwrap_or(key)
 }
 
-/// Decides how the keys of this process are hashed. `shards`: in cluster mode the number of shards, a power of two from 4
-/// to 4096; none for a single server. False if another server of the process has chosen otherwise.
+/// Decides how the keys of this process are hashed. `shards`: in cluster mode the number of shards,
+/// a power of two from 4 to 4096; `None` for a single server. False if another server of the
+/// process has chosen otherwise.
 pub fn choose(shards: Option<usize>) -> bool {
     let layout = shards.map_or(PLAIN, |shards| shards.trailing_zeros() + 2);
     let chosen = LAYOUT.compare_exchange(0, layout, Ordering::AcqRel, Ordering::Acquire);
@@ -89,7 +90,7 @@ fn with_slot(hash: u64, slot: u16, shard_bits: u32) -> u64 {
         | (slot >> shard_bits).reverse_bits() & top
 }
 
-/// The place of a key's slot among those of its shard, by the key's hash; none on a single server.
+/// The index of a key's slot among its shard's slots; `None` outside cluster mode.
 #[inline]
 pub fn place_in_shard(hash: u64) -> Option<usize> {
     let bits = shard_bits()?;
@@ -97,7 +98,7 @@ pub fn place_in_shard(hash: u64) -> Option<usize> {
     Some((slot >> bits) as usize)
 }
 
-/// The slot at a place among those of a shard, which a hash of that shard names.
+/// The slot at index `place` in the shard that `hash` maps to.
 pub fn slot_at(place: usize, hash: u64) -> u16 {
     let bits = shard_bits().unwrap_or_default();
     (place << bits) as u16 | (hash & ((1 << bits) - 1)) as u16
@@ -106,13 +107,13 @@ pub fn slot_at(place: usize, hash: u64) -> u16 {
 /// The part of a shard's table that holds the keys of a slot, in cluster mode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stretch {
-    /// A hash of the same shard.
+    /// Any hash that maps to the slot's shard.
     pub hash: u64,
-    /// The upper 32 bits of their hashes.
+    /// Range of the upper 32 hash bits of the slot's keys.
     pub prefixes: RangeInclusive<u32>,
 }
 
-/// The part of a shard's table that holds the keys of a slot; none on a single server.
+/// The part of a shard's table that holds the keys of a slot; `None` outside cluster mode.
 pub fn stretch(slot: u16) -> Option<Stretch> {
     let bits = shard_bits()?;
     let hash = with_slot(0, slot, bits);
@@ -120,7 +121,7 @@ pub fn stretch(slot: u16) -> Option<Stretch> {
     Some(Stretch { hash, prefixes: first..=first | u32::MAX >> (SLOT_BITS - bits) })
 }
 
-/// Slots of one shard in cluster mode; 0 on a single server.
+/// Slots of one shard in cluster mode; 0 outside cluster mode.
 pub fn slots_of_shard() -> usize {
     shard_bits().map_or(0, |bits| SLOTS >> bits)
 }

@@ -1,7 +1,7 @@
 //! Configuration directives, without I/O.
 //!
-//! * [`directive`]: what a row of the table says;
-//! * [`table`]: the one table, every directive of both families of peers;
+//! * [`directive`]: the definition of a directive;
+//! * [`table`]: all directives of Redis and Valkey;
 //! * [`value`] and [`special`]: texts to values and back, by kind;
 //! * [`store`]: the current values;
 //! * [`parse`]: `redis.conf` syntax, includes, options of the command line;
@@ -9,7 +9,7 @@
 //! * [`rewrite`]: CONFIG REWRITE;
 //! * [`snapshot`]: the typed, immutable view that the server reads while it runs.
 //!
-//! Files, folders and the number of cores are arguments; nothing here touches the machine.
+//! Files, directories and the number of cores are arguments; nothing here touches the machine.
 //!
 //! Source: behaviour and texts of redis-server 7.0.15 and valkey-server 9.1; defaults of Redis
 //! 7.2.

@@ -30,26 +30,26 @@ use std::ffi::OsString;
 use std::path::{Component, Path, PathBuf};
 use std::{fmt, io};
 
-/// Deepest nesting of included files. The peers have no limit and exhaust their stack on a cycle;
-/// real configurations nest once or twice.
+/// Deepest nesting of included files. Redis and Valkey have no limit and exhaust their stack on a
+/// cycle; real configurations nest once or twice.
 pub const INCLUDE_DEPTH_MAX: usize = 16;
 
-/// Most files that are included, each counted as often as it is.
+/// Maximum files that are included, each counted as often as it is.
 pub const INCLUDES_MAX: usize = 1000;
 
-/// How included files are reached.
+/// File access for `include`.
 pub trait Files {
     /// The content of a file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
 
-    /// The names in a folder, in any order.
+    /// The names in a directory, in any order.
     fn list(&self, folder: &Path) -> io::Result<Vec<OsString>>;
 }
 
-/// What a configuration holds beside values.
+/// The parts of a configuration other than directive values.
 #[derive(Debug, Default)]
 pub struct Loaded {
-    /// What to log about values without effect.
+    /// Notices about ineffective values.
     pub notices: Vec<Notice>,
     /// `user` lines, each as its words.
     pub users: Vec<Vec<Vec<u8>>>,
@@ -68,12 +68,12 @@ pub struct LoadError {
     pub line: usize,
     /// The line without blanks around it.
     pub text: Vec<u8>,
-    /// What is wrong with it.
+    /// The error message.
     pub message: Cow<'static, str>,
 }
 
 impl LoadError {
-    /// The whole report as the peers print it. `server` is name and version, `Redis 7.2.4`.
+    /// The whole report as Redis and Valkey print it. `server` is name and version, `Redis 7.2.4`.
     pub fn report(&self, server: &str) -> String {
         format!("\n*** FATAL CONFIG FILE ERROR ({server}) ***\n{self}\n")
     }
@@ -92,7 +92,7 @@ impl fmt::Display for LoadError {
 
 impl std::error::Error for LoadError {}
 
-/// Puts file, standard input and options one behind the other.
+/// Concatenates the file, stdin and the options.
 pub fn joined(file: &[u8], stdin: &[u8], options: &[u8]) -> Vec<u8> {
     let mut text = file.to_vec();
     for part in [stdin, options] {
@@ -175,7 +175,7 @@ struct Loader<'a> {
     at: usize,
 }
 
-/// Why a line is wrong; an included file's own error passes through.
+/// The reason a line is wrong; an included file's own error passes through.
 enum Wrong {
     Here(Cow<'static, str>),
     Within(LoadError),
@@ -263,7 +263,7 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// Adds a line's save points to those of the lines before; none of them drops those before.
+    /// Appends a line's save points to earlier ones. An empty line clears them.
     fn add_save_points(&mut self, id: Id, line: Value) -> Value {
         let seen = std::mem::replace(&mut self.saves_seen, true);
         match (self.config.value(id), line) {
@@ -328,7 +328,7 @@ fn expand(path: &Path, files: &dyn Files) -> Vec<PathBuf> {
         let mut next = Vec::new();
         for folder in &found {
             let here = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
-            // A folder that cannot be listed holds nothing that matches.
+            // A directory that cannot be listed holds nothing that matches.
             for name in files.list(here).unwrap_or_default() {
                 let bytes = name.as_encoded_bytes();
                 // As for the shell, a leading dot must be written out.

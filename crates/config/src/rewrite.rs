@@ -7,8 +7,8 @@
 //! (`include`, `rename-command`) stay; those of users are what the caller says; lines that cannot be read become comments. Runs of
 //! blank lines shrink to one.
 //!
-//! The result loads to the values in force. One departure from the peers: directives without line
-//! that have their default are never written, also not `dir`, `save` and the percentiles.
+//! The result loads to the values in force. One departure from Redis and Valkey: directives without
+//! line that have their default are never written, also not `dir`, `save` and the percentiles.
 //!
 //! Writing the file (temporary, sync, rename) is the caller's. Cost: O((lines + directives) * log
 //! directives).
@@ -76,7 +76,7 @@ impl Config {
 }
 
 struct Text {
-    /// What stands in the place of each old line.
+    /// The replacement for each old line.
     lines: Vec<Vec<Vec<u8>>>,
     /// The old lines of each directive.
     places: BTreeMap<Place, Vec<usize>>,
@@ -132,8 +132,8 @@ impl Text {
         }
     }
 
-    /// Puts a directive's lines where its old ones were: the first in place of the first, and so
-    /// on, what is over behind the last. `false` when it had none.
+    /// Replaces a directive's old lines in order, adding extra lines after the last. Returns false
+    /// if it had none.
     fn replace(&mut self, place: Place, lines: Vec<Vec<u8>>) -> bool {
         let Some((last, others)) = self.places.get(&place).and_then(|at| at.split_last()) else {
             return false;
@@ -170,7 +170,7 @@ impl Text {
             out.extend_from_slice(&line);
             out.push(b'\n');
         }
-        // The blank piece behind the last line end is no line.
+        // The empty piece after the final newline does not count as a line.
         if after_blank && !out.is_empty() {
             out.pop();
         }

@@ -10,17 +10,17 @@ use crate::table::{Id, id};
 use crate::value::Value;
 use std::path::{Path, PathBuf};
 
-/// What the defaults depend on.
+/// The environment that defaults depend on.
 #[derive(Debug, Clone)]
 pub struct Surroundings {
     /// Cores that the process may use.
     pub cores: usize,
-    /// Folder in which the server was started.
+    /// Directory in which the server was started.
     pub folder: PathBuf,
 }
 
-/// Most event loops that are started unless asked for (`io-threads`): beyond eight the kernel's
-/// network stack and the memory, not the loops, are the limit (design, section 1).
+/// Maximum event loops that are started unless asked for (`io-threads`): beyond eight the kernel's
+/// network stack and the memory, not the loops, are the limit.
 pub const DEFAULT_THREADS_MAX: usize = 8;
 
 /// Something to log about a value that was accepted.
@@ -28,7 +28,7 @@ pub const DEFAULT_THREADS_MAX: usize = 8;
 pub struct Notice {
     /// The directive.
     pub id: Id,
-    /// Why it has no effect.
+    /// The reason the value has no effect.
     pub reason: &'static str,
 }
 
@@ -41,9 +41,9 @@ impl std::fmt::Display for Notice {
 /// The values in force, with their defaults and the file that they came from.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// One for each row of the table.
+    /// The current value of each directive.
     values: Vec<Value>,
-    /// One for each row of the table.
+    /// The default value of each directive.
     defaults: Vec<Value>,
     file: Option<PathBuf>,
     users: Vec<Vec<Vec<u8>>>,
@@ -68,7 +68,7 @@ impl Config {
         self.file.as_deref()
     }
 
-    /// Notes the configuration file's absolute path.
+    /// Records the configuration file's absolute path.
     pub fn set_file(&mut self, path: PathBuf) {
         self.file = Some(path);
     }
@@ -78,7 +78,7 @@ impl Config {
         &self.users
     }
 
-    /// Notes the `user` lines of the configuration.
+    /// Records the `user` lines of the configuration.
     pub fn set_users(&mut self, lines: Vec<Vec<Vec<u8>>>) {
         self.users = lines;
     }
@@ -88,7 +88,7 @@ impl Config {
         &self.renames
     }
 
-    /// Notes the `rename-command` lines of the configuration.
+    /// Records the `rename-command` lines of the configuration.
     pub fn set_renames(&mut self, lines: Vec<(Vec<u8>, Vec<u8>)>) {
         self.renames = lines;
     }
@@ -120,8 +120,8 @@ impl Config {
         self.value(id).show(id.directive().kind)
     }
 
-    /// Whether a value may be put in force, as far as this server has the directive: the notice to
-    /// log, if it will have no effect.
+    /// Checks a value against the directive's implementation status. Returns a notice if it has no
+    /// effect.
     pub(crate) fn admit(&self, id: Id, value: &Value) -> Result<Option<Notice>, Refusal> {
         if value == self.default_value(id) {
             return Ok(None);

@@ -15,29 +15,30 @@ use ochre_base::num::{parse_i64, parse_memory};
 /// The value of a directive; which variant is decided by its kind.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// Of [`Kind::Bool`].
+    /// A value of [`Kind::Bool`].
     Bool(bool),
-    /// Of [`Kind::Int`], [`Kind::Clamped`], [`Kind::Octal`], [`Kind::Choice`], [`Kind::Bits`].
+    /// A value of [`Kind::Int`], [`Kind::Clamped`], [`Kind::Octal`], [`Kind::Choice`],
+    /// [`Kind::Bits`].
     Int(i64),
-    /// Of [`Kind::Memory`]: bytes.
+    /// A value of [`Kind::Memory`]: bytes.
     Memory(u64),
-    /// Of the kinds that are plain text.
+    /// A value of the kinds that are plain text.
     Text(Vec<u8>),
-    /// Of [`Kind::MemoryOrPercent`].
+    /// A value of [`Kind::MemoryOrPercent`].
     Share(Share),
-    /// Of [`Kind::Bind`].
+    /// A value of [`Kind::Bind`].
     List(Vec<Vec<u8>>),
-    /// Of [`Kind::Save`].
+    /// A value of [`Kind::Save`].
     Save(Vec<SavePoint>),
-    /// Of [`Kind::OutputLimits`].
+    /// A value of [`Kind::OutputLimits`].
     OutputLimits([OutputLimit; 3]),
-    /// Of [`Kind::Events`].
+    /// A value of [`Kind::Events`].
     Events(EventClasses),
-    /// Of [`Kind::OomScores`].
+    /// A value of [`Kind::OomScores`].
     OomScores([i64; 3]),
-    /// Of [`Kind::Percentiles`].
+    /// A value of [`Kind::Percentiles`].
     Percentiles(Vec<f64>),
-    /// Of [`Kind::HostPort`]; `None` for neither.
+    /// A value of [`Kind::HostPort`]; `None` for neither.
     HostPort(Option<(Vec<u8>, u16)>),
 }
 
@@ -50,14 +51,14 @@ pub enum Share {
     Percent(u8),
 }
 
-/// What a C `int` holds, and the peers take before they move a number into its range.
+/// The largest C `int`: the most that Redis accepts before clamping.
 const INT_MAX: i64 = i32::MAX as i64;
 
-/// Most addresses in `bind`. Peers: 16.
+/// Maximum addresses in `bind`. Redis and Valkey: 16.
 pub const BIND_MAX: usize = 16;
 
 impl Value {
-    /// The default of a row.
+    /// A directive's default value.
     pub fn default_of(directive: &Directive) -> Value {
         let words: Vec<&[u8]> = split_value(directive.kind, directive.default.as_bytes());
         // The table is constant, and a test walks it and reads every default.
@@ -283,7 +284,7 @@ fn parse_share(word: &[u8]) -> Result<Share, Refusal> {
             if i64::try_from(bytes).is_ok() {
                 return Ok(Share::Bytes(bytes));
             }
-            // The peers keep a percentage as a negative number of bytes, and take 2^64 - 1 for 1 %.
+            // Redis keeps a percentage as a negative number of bytes, and takes 2^64 - 1 for 1 %.
             (bytes as i64).unsigned_abs()
         }
         Some(digits) => parse_i64(digits).and_then(|p| u64::try_from(p).ok()).ok_or(REFUSED)?,

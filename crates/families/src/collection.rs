@@ -1,5 +1,5 @@
-//! What the commands of all collections share: writing an element to a reply, telling of a change, the
-//! options of HSCAN, SSCAN and ZSCAN, and a few error texts.
+//! Helpers shared by collection commands: element replies, change notification, scan options and
+//! error texts.
 //!
 //! A small collection is scanned whole in one step, whatever COUNT says, and its cursor is always 0.
 //! A table is scanned in steps until COUNT elements were visited or ten times COUNT steps were taken;
@@ -22,8 +22,8 @@ const NOT_NEGATABLE: ReplyError = ReplyError::fixed(
 );
 /// A sample that no reply can hold.
 const SAMPLE_TOO_LARGE: ReplyError = ReplyError::fixed("ERR value is out of range");
-/// Most elements that a sample with repeats may have. The peers take any number, and run out of
-/// memory.
+/// Maximum elements that a sample with repeats may have. Redis and Valkey take any number, and run
+/// out of memory.
 const SAMPLE_MAX: u64 = 1 << 26;
 /// Bytes of the shortest element in a reply: an integer of one digit.
 const ELEMENT_MIN: usize = 4;
@@ -40,7 +40,7 @@ pub(crate) fn write_entry(reply: &mut Reply<'_>, entry: Entry<'_>) {
     }
 }
 
-/// Tells that an edit changed `key`, and that the key is gone when nothing is left of it.
+/// Reports a change to `key`, and its deletion if the collection became empty.
 #[inline]
 pub(crate) fn changed(
     data: &mut Data<'_>,
@@ -63,17 +63,17 @@ pub(crate) fn negatable(arg: &[u8]) -> Result<i64> {
     }
 }
 
-/// How many elements a command samples.
+/// The size and mode of a random sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sample {
-    /// At most so many, all different.
+    /// Up to this many distinct elements.
     Distinct(usize),
-    /// So many, repeats allowed.
+    /// Exactly this many elements, with repeats.
     Repeating(usize),
 }
 
 impl Sample {
-    /// Reads the count of SRANDMEMBER and its kin: a negative one allows repeats.
+    /// Reads the count of SRANDMEMBER and similar: a negative one allows repeats.
     pub(crate) fn parse(arg: &[u8]) -> Result<Self> {
         let count = negatable(arg)?;
         if count >= 0 {
@@ -83,8 +83,9 @@ impl Sample {
         }
     }
 
-    /// Refuses a sample that no reply can hold. Apart from [`Sample::parse`] because syntax errors
-    /// go before it. One for which its client is cut off, at `reply_max` bytes, is made no larger than that takes.
+    /// Rejects a sample too large for any reply, and caps one that would exceed `reply_max` and
+    /// disconnect the client anyway. Separate from [`Sample::parse`], because syntax errors take
+    /// precedence.
     pub(crate) fn within(self, reply_max: usize) -> Result<Self> {
         match self {
             Self::Repeating(n) => {
@@ -141,8 +142,8 @@ impl<'a> ScanOptions<'a> {
             .is_none_or(|pattern| glob::matches(pattern, entry.text(&mut [0; 20]), Case::Sensitive))
     }
 
-    /// Calls `step` with a cursor, beginning with `cursor`, until COUNT elements were visited or the
-    /// scan is complete; gives the cursor to go on with. `step` answers the next cursor and the number
+    /// Calls `step` with a cursor, beginning with `cursor`, until COUNT elements were visited or
+    /// the scan is complete; returns the next cursor. `step` answers the next cursor and the number
     /// of elements it visited.
     pub(crate) fn run(&self, mut cursor: u64, mut step: impl FnMut(u64) -> (u64, usize)) -> u64 {
         let mut seen = 0;
@@ -173,7 +174,7 @@ pub(crate) fn scan_cursor(arg: &[u8]) -> Result<u64> {
     })
 }
 
-/// The reply to a scan of a key that is not there.
+/// The reply to a scan of a key that is absent.
 pub(crate) fn empty_scan(reply: &mut Reply<'_>) {
     reply.array(2);
     reply.bulk("0");

@@ -1,9 +1,9 @@
 //! DUMP and RESTORE: a value as bytes that another server, or this one later, can take in.
 //!
-//! The bytes are those of the RDB format (see `ochre_rdb`), in the oldest version that holds the value, or in that
-//! of `save-format`. What RESTORE is given is checked whole before anything is touched. It is logged with its
-//! expiry as a moment (ABSTTL), so that replaying it later gives the same; a payload whose moment has
-//! passed makes no key, and deletes the one that is there under REPLACE.
+//! The bytes are those of the RDB format (see `ochre_rdb`), in the oldest version that holds the
+//! value, or in that of `save-format`. RESTORE validates the whole payload first. It is logged with
+//! an absolute expiry (ABSTTL), so that replay is deterministic. An already expired payload creates
+//! no key, and with REPLACE deletes the existing one.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ const RESTORE_COMPLEXITY: &str = "O(1) to create the new key and additional O(N*
 const RESTORE_SYNTAX: &str =
     "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]";
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("dump", 2, Flags::READONLY, Group::Generic, dump)
         .keys(&[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))])
@@ -68,7 +68,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
-/// What lies under a key, as it is to be saved.
+/// Borrows a stored value for saving.
 pub fn value_ref<'a>(stored: &Stored<'a>) -> ValueRef<'a> {
     match *stored {
         Stored::Object(value) => ValueRef::from(value),
@@ -88,7 +88,7 @@ pub fn value_ref<'a>(stored: &Stored<'a>) -> ValueRef<'a> {
     }
 }
 
-/// An entry's integer: 1 to 8 bytes, low byte first.
+/// An entry's integer: 1 to 8 bytes, little-endian.
 fn integer(bytes: &[u8]) -> i64 {
     let negative = bytes.last().is_some_and(|byte| byte & 0x80 != 0);
     let mut wide = [if negative { 0xFF } else { 0 }; 8];
@@ -100,15 +100,14 @@ fn integer(bytes: &[u8]) -> i64 {
 /// Which servers a payload is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// Those that `save-format` names; without it as many as possible, and those of the family of `compat` where
-    /// the families differ.
+    /// The server named by `save-format`. By default, the most compatible format in the family of
+    /// `compat`.
     Own,
-    /// As many as possible, and those of the other family where they differ: for a server that has refused
-    /// [`Form::Own`].
+    /// The most compatible format of the other family, for a server that rejected [`Form::Own`].
     Other,
 }
 
-/// The answer of DUMP for a value, compressed as `rdbcompression` has it.
+/// A value's DUMP payload, compressed according to `rdbcompression`.
 pub fn payload(stored: &Stored<'_>, env: &Env<'_>, form: Form) -> Vec<u8> {
     let value = value_ref(stored);
     let oldest = |family| Dialect::oldest(family, value.has_field_expiry());
@@ -120,7 +119,7 @@ pub fn payload(stored: &Stored<'_>, env: &Env<'_>, form: Form) -> Vec<u8> {
     ochre_rdb::dump(value, &dialect.compress(env.compress))
 }
 
-/// A loaded value as it is to be put under a key; `text` keeps a short string meanwhile.
+/// Converts a loaded value for storing. `text` backs a short string.
 pub fn new_value(value: LoadedValue, text: &mut Vec<u8>) -> NewValue<'_> {
     match value {
         LoadedValue::Int(n) => NewValue::Int(n),
@@ -236,7 +235,7 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Logs the command as it came, or, when its expiry is relative, with the moment that it is at.
+/// Logs the command verbatim, or with an absolute expiry if it was relative.
 fn log_as(ctx: &mut Ctx<'_>, moment: Option<i64>) {
     let mut room = [0; I64_TEXT_MAX];
     let mut args = ctx.args.to_vec();

@@ -20,7 +20,7 @@ use ochre_types::value::Type;
 const WALK: Flags = Flags::READONLY.union(Flags::WALKS_SHARDS);
 const FLUSH: Flags = Flags::WRITE.union(Flags::ALL_KEYS);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("dbsize", 1, WALK.union(Flags::FAST), Group::Server, dbsize)
         .also(Categories::KEYSPACE)
@@ -78,7 +78,8 @@ fn shard_ids(ctx: &Ctx<'_>) -> impl Iterator<Item = ShardId> + use<> {
     (0..ctx.data.env.shards.count()).map(|id| id as ShardId)
 }
 
-/// Whether clients see a key: not if it is past its time, nor while its cluster slot moves from or to another node.
+/// Whether clients see a key: not if it is expired, nor while its cluster slot moves from or to
+/// another node.
 #[derive(Clone, Copy)]
 struct Shown<'a> {
     now: Millis,
@@ -115,7 +116,7 @@ fn keys(ctx: &mut Ctx<'_>) -> Result {
     let mut count = 0;
     for id in shard_ids(ctx) {
         if ctx.reply.len() - start >= ctx.data.env.reply_max {
-            // The client is cut off for what there is already.
+            // The reply already exceeds the limit, so the client will be disconnected.
             break;
         }
         let reply = &mut ctx.reply;
@@ -173,7 +174,8 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
     let is_enough = |seen: u64, steps: u64| seen >= count || steps >= count.saturating_mul(10);
     while shard < shards && !is_enough(seen, steps) {
         (inner, steps) = ctx.data.with_shard(shard as ShardId, |shard| {
-            // Each time: a key may leave and come back between two calls. That it may be shown twice is SCAN's way.
+            // List detached keys on every call, because a key may leave and return between calls.
+            // SCAN allows duplicates.
             for (name, kind, expiry) in shard.detached(db) {
                 let live = shown.lives(expiry) && shown.is_here(name);
                 let fits = pattern.is_none_or(|p| matches(p, name, Case::Sensitive));
@@ -182,7 +184,8 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
                 }
             }
             let db = shard.db(db);
-            // A shard without keys is passed over at once, and not a step: a small database is one call's work.
+            // A shard without keys is skipped at once, and not a step: a small database is one
+            // call's work.
             let steps = steps + u64::from(!db.is_empty());
             let next = db.scan(inner, |entry| {
                 seen += 1;
@@ -217,7 +220,8 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Whether a type has this name; those of sketches are not looked at, as nobody but us has them there.
+/// Whether `name` is a core type name. Sketch types are excluded, because other servers do not list
+/// them here.
 fn is_type(name: &[u8]) -> bool {
     use Type::{Hash, List, Set, Stream, String, Zset};
     [String, List, Set, Zset, Hash, Stream].iter().any(|kind| is(name, kind.name()))
@@ -226,12 +230,11 @@ fn is_type(name: &[u8]) -> bool {
 /// A cursor is the place within a shard times this, plus the shard: more than there can be shards.
 const SHARD_SPAN: u64 = 4096;
 
-/// Random keys that are looked at before all are walked over.
+/// Random keys that are examined before all are walked over.
 const RANDOM_TRIES: usize = 100;
 
-/// Expired keys are passed over, and deleted. Where nearly all are expired, the first that is not is as good as
-/// any. A replica, which deletes none and may hold nothing but expired ones, shows one of them in the
-/// end, as the peers do.
+/// RANDOMKEY skips and deletes expired keys. If nearly all are expired, it returns the first live
+/// one. A replica cannot delete them, so like Redis it eventually returns an expired key.
 fn randomkey(ctx: &mut Ctx<'_>) -> Result {
     let (db, shown) = (ctx.db(), Shown::new(ctx));
     let len = |shard: &mut Shard| shard.db(db).len_without(shown.hidden);
@@ -338,7 +341,7 @@ fn flush(ctx: &mut Ctx<'_>, chosen: impl Fn(DbIndex) -> bool, lazy: bool) -> Res
             ctx.data.env.bin.free_db(table);
         }
     }
-    // Logged even when there was nothing to remove, as the peers do.
+    // Logged even when there was nothing to remove, as Redis and Valkey do.
     ctx.data.work.counts.dirty += removed.max(1);
     ctx.reply.ok();
     Ok(())

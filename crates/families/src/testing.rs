@@ -26,7 +26,7 @@ pub(crate) struct Bench {
     pub(crate) protocol: Protocol,
     /// Whether the last command asked to wait.
     pub(crate) blocked: bool,
-    /// How the last command asked to wait.
+    /// The last command's blocking request.
     pub(crate) block: Option<Box<Block>>,
     /// Whether commands may wait.
     pub(crate) may_block: bool,
@@ -58,7 +58,7 @@ impl Bench {
         }
     }
 
-    /// Runs one command line (words split at blanks; `''` is the empty word) and gives the reply
+    /// Runs one command line (words split at blanks; `''` is the empty word) and returns the reply
     /// with its line ends as `|`: `+OK|`, `$3|abc|`.
     pub(crate) fn run(&mut self, line: &str) -> String {
         let words: Vec<&[u8]> = line
@@ -68,12 +68,12 @@ impl Bench {
         self.run_args(&words)
     }
 
-    /// The same for arguments that are given apart.
+    /// Runs a command given as separate arguments.
     pub(crate) fn run_args(&mut self, args: &[&[u8]]) -> String {
         String::from_utf8_lossy(&self.run_raw(args)).replace("\r\n", "|")
     }
 
-    /// The same with the reply as it is.
+    /// Runs a command and returns the raw reply.
     pub(crate) fn run_raw(&mut self, args: &[&[u8]]) -> Vec<u8> {
         let spec = find(args);
         if !spec.accepts(args.len()) {
@@ -135,7 +135,7 @@ impl Bench {
             self.blocked = block.is_some();
             self.block = block;
         }
-        // What the engine sends from where it lies.
+        // Large strings that the engine would send without copying.
         self.shared = self.work.blobs.len();
         for (at, blob) in self.work.blobs.drain(..).rev() {
             out.splice(at..at, blob.iter().copied());
@@ -143,14 +143,14 @@ impl Bench {
         out
     }
 
-    /// What was logged so far, as it stands in the log.
+    /// The raw bytes logged so far.
     pub(crate) fn log_bytes(&self) -> Vec<u8> {
         let mut out = Vec::new();
         self.log.read(self.log.start(), usize::MAX, &mut out).expect("the window is large enough");
         out
     }
 
-    /// What was logged so far, words only, commands separated by `; `.
+    /// The commands logged so far as text, separated by `; `.
     pub(crate) fn log_text(&self) -> String {
         let mut out = Vec::new();
         self.log.read(self.log.start(), usize::MAX, &mut out).expect("the window is large enough");

@@ -17,23 +17,23 @@ use crate::socket::Socket;
 /// A listening socket.
 #[derive(Debug)]
 pub enum Listener {
-    /// On an address.
+    /// A TCP listener.
     Tcp(TcpListener),
-    /// On a path.
+    /// A Unix socket listener.
     Unix(UnixListener),
 }
 
-/// What a `bind` word asks for.
+/// A parsed `bind` address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BindAddr {
     /// The address.
     pub ip: IpAddr,
-    /// An address that cannot be had is passed over (a `-` before it).
+    /// The address has a `-` prefix and is skipped if unavailable.
     pub optional: bool,
 }
 
 impl BindAddr {
-    /// Reads a `bind` word that is no host name.
+    /// Parses a `bind` argument without resolving host names.
     pub fn parse(word: &str) -> Option<Self> {
         let (word, optional) = Self::split(word);
         let ip = match word {
@@ -44,8 +44,8 @@ impl BindAddr {
         Some(Self { ip, optional })
     }
 
-    /// Reads a `bind` word; a host name is looked up, which may take a while. Peers: names are looked
-    /// up as IPv4 only.
+    /// Reads a `bind` word; a host name is looked up, which may take a while. Redis and Valkey:
+    /// names are looked up as IPv4 only.
     pub fn resolve(word: &str) -> Option<Self> {
         Self::parse(word).or_else(|| {
             let (host, optional) = Self::split(word);
@@ -84,16 +84,16 @@ impl Listener {
         Ok(Self::Tcp(TcpListener::from_std(socket.into())))
     }
 
-    /// Listens on a path, with permissions other than the usual when `mode` is not 0. A file that is there is
-    /// replaced, as in the peers: mostly it is the socket of an earlier process.
+    /// Listens on a path, with permissions other than the usual when `mode` is not 0. A file that
+    /// is there is replaced, as in Redis and Valkey: mostly it is the socket of an earlier process.
     pub fn unix(path: &Path, mode: u32, backlog: u32) -> io::Result<Self> {
         use std::os::unix::fs::PermissionsExt;
-        // What cannot be removed fails to be bound, which is the better error.
+        // If removal fails, bind reports the more useful error.
         drop(std::fs::remove_file(path));
         let socket = RawSocket::new(Domain::UNIX, Type::STREAM, None)?;
         socket.set_nonblocking(true)?;
         socket.bind(&SockAddr::unix(path)?)?;
-        // Nobody can connect before the socket listens.
+        // No client can connect before `listen`, so setting the mode here is safe.
         if mode != 0 {
             std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
         }
@@ -101,7 +101,7 @@ impl Listener {
         Ok(Self::Unix(UnixListener::from_std(socket.into())))
     }
 
-    /// Tells the loop's poll of it.
+    /// Registers the listener with the event loop's poller.
     pub fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
         let source: &mut dyn Source = match self {
             Self::Tcp(listener) => listener,
@@ -110,7 +110,7 @@ impl Listener {
         source.register(registry, token, Interest::READABLE)
     }
 
-    /// Takes one connection; none when there is none now.
+    /// Takes one connection; `None` when there is none now.
     pub fn accept(&self) -> io::Result<Option<Socket>> {
         let result = match self {
             Self::Tcp(listener) => listener.accept().map(|(stream, _)| Socket::Tcp(stream)),

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-/// Most arguments kept of one command, and most bytes kept of one argument: as the peers.
+/// Maximum arguments logged per command, as in Redis and Valkey.
 const ARGS_MAX: usize = 32;
 const ARG_BYTES_MAX: usize = 128;
 
@@ -11,11 +11,11 @@ const ARG_BYTES_MAX: usize = 128;
 pub struct Entry {
     /// Rises by one with each entry of its log.
     pub id: u64,
-    /// When it ran, in Unix seconds.
+    /// Execution time, in Unix seconds.
     pub unix_s: i64,
     /// Microseconds that it took, or bytes.
     pub value: u64,
-    /// Its arguments, shortened.
+    /// The command's arguments, truncated.
     pub args: Vec<Vec<u8>>,
     /// The client's address.
     pub addr: String,
@@ -62,12 +62,12 @@ impl CommandLog {
         self.entries.len()
     }
 
-    /// Whether there is none.
+    /// Whether the collection is empty.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Forgets all entries; ids go on.
+    /// Discards all entries; ids go on.
     pub fn reset(&mut self) {
         self.entries.clear();
     }

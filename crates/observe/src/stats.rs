@@ -1,10 +1,10 @@
-//! What a loop counts: calls and time by command, errors by code, traffic.
+//! Per-event-loop statistics: calls and time by command, errors by code, traffic.
 
 use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
 
-/// Highest latency told apart, in nanoseconds: one second, as the peers.
+/// Highest latency tracked, in nanoseconds: one second, as in Redis and Valkey.
 const LATENCY_NS_MAX: u64 = 1_000_000_000;
 
 /// One command's statistics.
@@ -69,9 +69,9 @@ const ERRORS_OVERFLOW: &str = "ERRORSTATS_OVERFLOW";
 /// Everything that a loop counts.
 #[derive(Debug, Clone, Default)]
 pub struct LoopStats {
-    /// By row number.
+    /// Statistics by command table index.
     pub commands: Vec<CommandStats>,
-    /// Error replies by their code word.
+    /// Error replies by their error code.
     pub errors: BTreeMap<String, u64>,
     /// Error replies.
     pub error_replies: u64,
@@ -83,7 +83,7 @@ pub struct LoopStats {
     pub rejected_connections: u64,
     /// TLS connections that ended before the handshake did.
     pub tls_handshake_failures: u64,
-    /// Bytes read and written.
+    /// Bytes read.
     pub net_in: u64,
     /// Bytes written.
     pub net_out: u64,
@@ -93,15 +93,15 @@ pub struct LoopStats {
     pub writes: u64,
     /// Commands that waited for a lock or a key which a slow command used.
     pub held_up_commands: u64,
-    /// How long they waited, in microseconds.
+    /// Total wait of held-up commands, in microseconds.
     pub held_up_us: u64,
     /// The longest of these waits.
     pub held_up_us_max: u64,
-    /// Look-ups that hit.
+    /// Lookups that hit.
     pub keyspace_hits: u64,
-    /// Look-ups that missed.
+    /// Lookups that missed.
     pub keyspace_misses: u64,
-    /// Keys expired, by look-ups and by the active cycle.
+    /// Keys expired, by lookups and by the active cycle.
     pub expired_keys: u64,
     /// Hash fields expired.
     pub expired_fields: u64,
@@ -117,9 +117,9 @@ pub struct LoopStats {
     pub query_limit_disconnections: u64,
     /// Clients closed for their output buffer.
     pub output_limit_disconnections: u64,
-    /// Turns of the loop.
+    /// Event loop iterations.
     pub cycles: u64,
-    /// Time in turns, in microseconds, sleep left out.
+    /// Time in iterations, in microseconds, sleep omitted.
     pub cycle_us: u64,
     /// Time in commands, in microseconds.
     pub command_us: u64,
@@ -135,7 +135,7 @@ impl LoopStats {
         Self { commands: vec![CommandStats::default(); rows], ..Self::default() }
     }
 
-    /// Counts an error reply by its code word.
+    /// Counts an error reply by its error code.
     pub fn record_error(&mut self, code: &str) {
         self.error_replies += 1;
         if let Some(count) = self.errors.get_mut(code) {

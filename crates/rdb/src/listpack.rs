@@ -1,4 +1,4 @@
-//! Listpacks: the peers' packed sequences, which RDB holds small collections in.
+//! Listpacks: Redis' packed sequences, which RDB holds small collections in.
 //!
 //! ```text
 //! listpack  [ bytes:u32 ][ elements:u16 ][ element ]...[ FF ]        low byte first
@@ -28,7 +28,7 @@ const END: u8 = 0xFF;
 const UNCOUNTED: u16 = u16::MAX;
 const BROKEN: LoadError = LoadError::Corrupt("listpack");
 
-/// A listpack as it is written.
+/// A listpack builder.
 #[derive(Debug)]
 pub(crate) struct Writer {
     out: Vec<u8>,
@@ -36,7 +36,7 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// An empty one, with room for about so many bytes.
+    /// Creates an empty listpack with capacity for about `bytes` bytes.
     pub(crate) fn with_capacity(bytes: usize) -> Self {
         let mut out = Vec::with_capacity(bytes + HEAD + 1);
         out.extend_from_slice(&[0; HEAD]);
@@ -109,7 +109,8 @@ impl Writer {
     }
 }
 
-/// Bytes of the backlen of an element of `size` bytes. The steps are the peers', one below the powers.
+/// Bytes of the backlen of an element of `size` bytes. As in Redis, the thresholds are one below
+/// the powers of two.
 fn backlen_bytes(size: usize) -> usize {
     match size {
         0..=127 => 1,
@@ -143,7 +144,7 @@ impl<'a> Walk<'a> {
         Ok(Self { bytes, at: HEAD, said, seen: 0, over: false })
     }
 
-    /// How many elements the head says there are, if it does.
+    /// The element count from the header, if stated.
     pub(crate) fn said(&self) -> Option<usize> {
         (self.said != UNCOUNTED).then_some(usize::from(self.said))
     }
@@ -214,7 +215,7 @@ fn read(rest: &[u8]) -> Option<(Entry<'_>, usize)> {
     }
 }
 
-/// A signed integer of 1 to 8 bytes, low byte first.
+/// A signed integer of 1 to 8 bytes, little-endian.
 pub(crate) fn signed(data: &[u8]) -> i64 {
     let negative = data.last().is_some_and(|byte| byte & 0x80 != 0);
     let mut wide = [if negative { 0xFF } else { 0 }; 8];

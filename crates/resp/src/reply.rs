@@ -42,23 +42,23 @@ impl Protocol {
 pub struct Reply<'a> {
     out: &'a mut Vec<u8>,
     protocol: Protocol,
-    /// Length of the buffer from which on strings are left out.
+    /// Buffer length beyond which strings are omitted.
     limit: usize,
 }
 
-/// Where the header of an aggregate of yet unknown length will stand. Marks are finished in the
-/// reverse of the order in which they were made.
+/// A placeholder for the header of an aggregate of unknown length. Placeholders must be finished in
+/// LIFO order.
 #[derive(Debug)]
 #[must_use = "an unfinished mark leaves a header of zero elements"]
 pub struct Deferred {
     at: usize,
 }
 
-/// What a deferred header starts: room for one digit, so that the usual short aggregates need no
-/// move. A longer count moves what was written behind it, once.
+/// The initial deferred header. One digit suffices for short aggregates; a longer count shifts the
+/// following bytes once.
 const DEFERRED_HEADER: &[u8; 4] = b"*0\r\n";
 
-/// Room for a type byte, a 64-bit number and CRLF.
+/// Maximum header size: type byte, 64-bit number and CRLF.
 const HEADER_MAX: usize = 1 + I64_TEXT_MAX + 2;
 
 impl<'a> Reply<'a> {
@@ -75,7 +75,7 @@ impl<'a> Reply<'a> {
         self
     }
 
-    /// The same reply for a callee.
+    /// Reborrows the writer for a callee.
     #[inline]
     pub fn lend(&mut self) -> Reply<'_> {
         Reply { out: self.out, protocol: self.protocol, limit: self.limit }
@@ -109,7 +109,7 @@ impl<'a> Reply<'a> {
         self.out.is_empty()
     }
 
-    /// Drops everything behind `len`, an earlier [`Reply::len`]: takes back a reply under way.
+    /// Discards a partial reply by truncating to `len`, an earlier [`Reply::len`].
     pub fn truncate(&mut self, len: usize) {
         self.out.truncate(len);
     }
@@ -148,7 +148,7 @@ impl<'a> Reply<'a> {
         self.line(b'+', text.as_ref());
     }
 
-    /// An error: code word and text, without the `-`. Line ends become blanks, since they would
+    /// An error: error code and text, without the `-`. Line ends become blanks, since they would
     /// break the frame (the text may quote what the client sent).
     pub fn error(&mut self, text: impl AsRef<[u8]>) {
         self.line(b'-', text.as_ref());
@@ -335,8 +335,8 @@ impl<'a> Reply<'a> {
         Deferred { at }
     }
 
-    /// Makes the deferred aggregate an array of `count` items. O(1) below ten items, otherwise
-    /// what was written behind the mark moves by a few bytes.
+    /// Makes the deferred aggregate an array of `count` items. O(1) below ten items, otherwise what
+    /// was written after the mark moves by a few bytes.
     pub fn finish_array(&mut self, mark: Deferred, count: usize) {
         self.finish(mark, b'*', count as i64);
     }
@@ -355,7 +355,7 @@ impl<'a> Reply<'a> {
         self.finish(mark, kind, count as i64);
     }
 
-    /// Makes the deferred aggregate a null array, dropping what was written behind the mark.
+    /// Makes the deferred aggregate a null array, dropping what was written after the mark.
     #[expect(clippy::needless_pass_by_value, reason = "a mark is used up by finishing it")]
     pub fn finish_null_array(&mut self, mark: Deferred) {
         self.out.truncate(mark.at);

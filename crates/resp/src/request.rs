@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The parser copies nothing: arguments are ranges of the caller's buffer. It is resumable: after
-//! `Incomplete` the same bytes are given again with more behind them, and work goes on where it
+//! `Incomplete` the same bytes are given again with more after them, and work continues where it
 //! stopped, so a command costs O(its bytes + its arguments) however it is cut up.
 //!
 //! ```text
@@ -20,8 +20,8 @@
 //!
 //! Invariants: between commands `at == 0` and `left == 0`; inside one, `left > 0`,
 //! `at <= buf.len()`, and `partial` holds the ranges so far. What is accepted does not depend on
-//! how the stream is cut (the peers' limit on lines does, slightly: they check it only when no
-//! line end has arrived).
+//! how the stream is cut (Redis' limit on lines does, slightly: it checks it only when no line end
+//! has arrived).
 //!
 //! Failure: [`ProtocolError`], after which the connection must be closed. As in redis 7.2 the two
 //! bytes after an argument are skipped unread (Valkey 9 checks them).
@@ -37,7 +37,7 @@ use smallvec::SmallVec;
 use std::fmt;
 use std::ops::Range;
 
-/// Where an argument lies in the connection's buffer, from the start of the unread bytes.
+/// An argument's byte range, relative to the start of the connection's unread input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ArgRange {
     /// Index of the first byte.
@@ -63,12 +63,12 @@ impl ArgRange {
 /// The arguments of one command; eight fit without an allocation.
 pub type Args = SmallVec<[ArgRange; 8]>;
 
-/// What the connection may send now.
+/// The connection's current request limits.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
     /// Longest argument in bytes: `proto-max-bulk-len`.
     pub max_bulk_len: u64,
-    /// Whether the client has authenticated or need not to.
+    /// Whether the client is authenticated or needs no authentication.
     pub authenticated: bool,
 }
 
@@ -81,27 +81,27 @@ impl Default for Limits {
 /// The result of one step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Parsed {
-    /// A command is there: at least one argument, in `args`.
+    /// A complete command with at least one argument, stored in `args`.
     Complete {
-        /// Bytes that it took from the start of the buffer.
+        /// Bytes consumed from the start of the buffer.
         consumed: usize,
     },
-    /// An empty line or a count of zero or less: nothing to execute, go on behind it.
+    /// An empty line or a count of zero or less: nothing to execute.
     Skipped {
-        /// Bytes that it took from the start of the buffer.
+        /// Bytes consumed from the start of the buffer.
         consumed: usize,
     },
-    /// More bytes are needed. Call again with the same bytes and more behind them.
+    /// More bytes are needed. Call again with the same bytes and more after them.
     Incomplete {
-        /// Bytes, counted from the start of the buffer, that will be needed at least; exact up to
-        /// the end of the argument under way when that has begun. Always more than were given.
+        /// Minimum buffer length needed, always more than was given. Exact up to the end of the
+        /// current argument, once that has begun.
         wanted: usize,
     },
     /// The stream is broken: answer with the error, then close.
     Error(ProtocolError),
 }
 
-/// Why a stream is not a sequence of commands.
+/// A protocol error in a request stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProtocolError {
     /// A quote in an inline command is not closed.
@@ -112,16 +112,16 @@ pub enum ProtocolError {
     TooBigCountLine,
     /// The line after `$` has no end within [`LINE_BYTES_MAX`].
     TooBigBulkLine,
-    /// The count after `*` is no number or too large.
+    /// The count after `*` is not a valid number or too large.
     InvalidMultibulkLength,
     /// More than [`ARGS_MAX_UNAUTHENTICATED`] arguments before authentication.
     UnauthenticatedMultibulkLength,
-    /// Another byte stands where an argument's `$` must be.
+    /// An argument does not start with `$`.
     ExpectedDollar(
         /// The byte found.
         u8,
     ),
-    /// The length after `$` is no number, negative, or above `proto-max-bulk-len`.
+    /// The length after `$` is not a valid number, negative, or above `proto-max-bulk-len`.
     InvalidBulkLength,
     /// An argument above [`BULK_BYTES_MAX_UNAUTHENTICATED`] before authentication.
     UnauthenticatedBulkLength,
@@ -130,8 +130,8 @@ pub enum ProtocolError {
 }
 
 impl ProtocolError {
-    /// Appends the peers' text, from `Protocol error: ` on, byte for byte (the byte found may be
-    /// any, so the text need not be UTF-8).
+    /// Appends Redis' text, from `Protocol error: ` on, byte for byte (the byte found may be any,
+    /// so the text need not be UTF-8).
     pub fn append_text(self, out: &mut Vec<u8>) {
         out.extend_from_slice(b"Protocol error: ");
         let text: &str = match self {
@@ -167,14 +167,14 @@ impl std::error::Error for ProtocolError {}
 /// The state of one connection's stream between calls.
 #[derive(Debug, Default)]
 pub struct Parser {
-    /// Index, in the request's bytes, up to which they are dealt with: the next argument's line
-    /// or content; for an inline command, up to where no line end was found.
+    /// Parse position in the request: the next argument's header or content. For an inline command,
+    /// where the search for the line end resumes.
     at: usize,
     /// Arguments still to come; 0 between commands.
     left: u32,
-    /// Length of the argument under way, once its line was read.
+    /// Length of the argument in progress, once its line was read.
     bulk: Option<u32>,
-    /// Ranges of the command under way, while the caller is away for more bytes.
+    /// Argument ranges of an incomplete command, saved between calls.
     partial: Args,
 }
 
@@ -193,12 +193,12 @@ impl Parser {
         Parser::default()
     }
 
-    /// Whether the stream stands between commands, as far as was parsed.
+    /// Whether the parser is between commands.
     pub fn is_idle(&self) -> bool {
         self.left == 0 && self.at == 0
     }
 
-    /// Length in bytes of the argument under way, once known. From
+    /// Length in bytes of the argument in progress, once known. From
     /// [`BIG_ARG_BYTES`](crate::limits::BIG_ARG_BYTES) on it is worth reading it into a buffer of
     /// its own.
     pub fn bulk_under_way(&self) -> Option<u32> {
@@ -318,7 +318,7 @@ fn bulk_length(
     at: usize,
     limits: &Limits,
 ) -> Result<Option<(usize, usize)>, ProtocolError> {
-    // The peers look at the first byte only once the line is complete, and so does this.
+    // Redis and Valkey look at the first byte only once the line is complete, and so does this.
     let (len, after) = match number_line(buf, at + 1) {
         // A line that begins with its end is complete, though the rest looks like a length that is not.
         Line::Partial if buf.len() > at + 1 && buf[at] == b'\r' => {
@@ -345,10 +345,11 @@ fn bulk_length(
     Ok(Some((len as usize, after)))
 }
 
-/// Takes the command at `at` off `buf`, when all of it is there and its lines are short, as those of nearly all
-/// commands are: appends where its arguments lie in `buf`, and gives the index after it. Its bytes are then just as this
-/// server would write them. `None`, with `args` as they were: [`Parser::next`] has to look. For authenticated connections, whose parser stands between commands.
-// HOT PATH: one look at each line.
+/// Fast path for a complete command at `at` whose headers are short, as most are. Appends its
+/// argument ranges and returns the index after it; its bytes are then in canonical form. Returns
+/// `None`, leaving `args` unchanged, if [`Parser::next`] is needed. Only for authenticated
+/// connections with an idle parser.
+// HOT PATH: each header is read once.
 #[inline]
 pub fn short_command(buf: &[u8], at: usize, args: &mut Vec<ArgRange>) -> Option<usize> {
     let (count, mut end) = short_line(buf, at, b'*')?;
@@ -386,8 +387,8 @@ fn short_line(buf: &[u8], at: usize, kind: u8) -> Option<(usize, usize)> {
     }
 }
 
-/// Reads a number that begins at `from`, one behind the line's first byte, and ends at CR; the
-/// byte after the CR belongs to the line and is not looked at.
+/// Reads a number that begins at `from`, one behind the line's first byte, and ends at CR; the byte
+/// after the CR belongs to the line and is not examined.
 #[inline]
 fn number_line(buf: &[u8], from: usize) -> Line {
     // Up to nine digits cannot overflow and cover every length below a gigabyte.

@@ -44,10 +44,10 @@ unsafe extern "C" fn num2str(to: *mut c_char, number: f64) -> *mut c_char {
     let whole = number as i64;
     if whole as f64 == number && whole.unsigned_abs() < 100_000_000_000_000 && whole != 0 {
         let mut digits = [0; ochre_base::num::I64_TEXT_MAX];
-        // SAFETY: the caller's promise is the same.
+        // SAFETY: the caller guarantees the buffer size that `put` needs.
         return unsafe { put(to, ochre_base::num::format_i64(whole, &mut digits)) };
     }
-    // SAFETY: the same.
+    // SAFETY: the caller guarantees the buffer size that `put` needs.
     unsafe { put(to, format_g(number, 14).as_bytes()) }
 }
 
@@ -77,13 +77,14 @@ static NUM2STR: unsafe extern "C" fn(*mut c_char, f64) -> *mut c_char = num2str;
 #[used]
 static INT2STR: unsafe extern "C" fn(*mut c_char, i64) -> *mut c_char = int2str;
 
-/// Steps between two looks at the clock. Few, because a single step may be a native function that takes a second.
+/// Steps between checks of the clock. Few, because a single step may be a native function that
+/// takes a second.
 pub(crate) const WINDOW: u32 = 32;
 
 type Interrupt = unsafe extern "C-unwind" fn(*mut lua_State, c_int);
 
 thread_local! {
-    /// Steps since the last look. A thread runs one script at a time.
+    /// Steps since the last check. A thread runs one script at a time.
     static STEPS: Cell<u32> = const { Cell::new(0) };
     /// The interrupt function of the Rust interface.
     static LOOK: Cell<Option<Interrupt>> = const { Cell::new(None) };

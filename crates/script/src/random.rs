@@ -1,5 +1,6 @@
 //! The generator behind `math.random`: the 48-bit linear congruence of `drand48`, with its
-//! documented state at the start. As with the peers, the sequence goes on from script to script.
+//! documented state at the start. As with Redis and Valkey, the sequence continues from script to
+//! script.
 //!
 //! ```text
 //! x' = (x * 0x5DEECE66D + 0xB) mod 2^48      output: x' >> 17, 31 bits      seed s: x = s << 16 | 0x330E
@@ -7,14 +8,14 @@
 //!
 //! Source: POSIX drand48; the sequence of redis-server 7.0.15 (its unit tests are observed values).
 
-/// See the module's head.
+/// The `drand48` generator behind `math.random`.
 #[derive(Debug, Clone)]
 pub(crate) struct Random {
     x: u64,
 }
 
 impl Random {
-    /// A generator that nobody has seeded.
+    /// A generator in its default state.
     pub(crate) fn unseeded() -> Self {
         Self { x: 0x1234_ABCD_330E }
     }

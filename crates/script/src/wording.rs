@@ -1,7 +1,7 @@
 //! Error texts in the words of the server that a client expects.
 //!
-//! What Valkey 9 says where Redis says something else. All texts here are written as Redis has them; where a server
-//! is to be taken for Valkey they are reworded on their way to the script or the client.
+//! Texts in this crate use Redis' wording. In Valkey mode they are reworded before they reach the
+//! script or client.
 //!
 //! Source: replies of valkey-server 9.1.2.
 
@@ -20,7 +20,7 @@ const REWORDED: &[(&str, &str)] = &[
     ("BUSY Redis is busy", "BUSY Valkey is busy"),
 ];
 
-/// A text of ours as the server that `compat` names has it.
+/// Rewords an error text for the server that `compat` names.
 pub fn of(compat: Compat, text: &str) -> Cow<'_, str> {
     let mut worded = Cow::Borrowed(text);
     if compat == Compat::Valkey9 {
@@ -33,7 +33,7 @@ pub fn of(compat: Compat, text: &str) -> Cow<'_, str> {
     worded
 }
 
-/// The same for bytes, which are left alone when they are no text.
+/// Rewords an error given as bytes. Invalid UTF-8 is left unchanged.
 pub(crate) fn of_bytes(compat: Compat, text: &[u8]) -> Vec<u8> {
     match std::str::from_utf8(text) {
         Ok(text) => of(compat, text).into_owned().into_bytes(),
@@ -55,7 +55,8 @@ pub(crate) fn of_registering(compat: Compat, text: &[u8]) -> Vec<u8> {
     [b"ERR Error registering functions: ", text.as_slice()].concat()
 }
 
-/// An error text of Luau in the words of Lua 5.1, where only words differ; none when it is the same.
+/// An error text of Luau in the words of Lua 5.1, where only words differ; `None` when it is the
+/// same.
 pub(crate) fn of_luau(text: &[u8]) -> Option<Vec<u8>> {
     const READ_ONLY: &str = "attempt to modify a readonly table";
     let text = std::str::from_utf8(text).ok()?;

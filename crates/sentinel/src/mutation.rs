@@ -15,11 +15,11 @@ pub enum Mutation {
     FollowOldConfig,
     /// Acts as leader without being elected.
     SkipElection,
-    /// Never leads a former primary that comes back to the new one.
+    /// Never demotes a former primary that returns.
     NeverDemote,
     /// Takes a server for down after a single late answer.
     HastyDown,
-    /// Promotes the worst of the replicas in working order.
+    /// Promotes the worst of the replicas in good health.
     WrongReplica,
     /// Answers with a vote without having written it; it is written with whatever is written next.
     UnsyncedVote,

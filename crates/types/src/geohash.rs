@@ -10,9 +10,9 @@
 //! Mercator map; each is cut into 2^26 steps. A number with fewer steps is a cell that holds all that
 //! begin with it. The distance is that along a great circle of a sphere ([`distance`]).
 //!
-//! Invariants: coordinates that are encoded lie within the limits; a number may be any (a client can
-//! store any score). The very limits of the map give one step too many, and so a bit above the 52, as
-//! they do upstream. All O(1). Source: documentation of GEOADD and GEOSEARCH of Redis 7.2; Niemeyer's
+//! Invariants: coordinates that are encoded are within the limits; a number may be any (a client
+//! can store any score). As in Redis, the exact upper limits encode one step too far and set a bit
+//! above the 52. All O(1). Source: documentation of GEOADD and GEOSEARCH of Redis 7.2; Niemeyer's
 //! geohash (2008) for the text form; results as redis-server 7.0.15 answers them.
 
 use ochre_base::num::parse_f64;
@@ -29,9 +29,9 @@ pub const LATITUDE_MAX: f64 = 85.051_128_78;
 const STEPS: u32 = 26;
 /// Radius of the globe in metres.
 const RADIUS: f64 = 6_372_797.560_856;
-/// Letters of the text form.
+/// The geohash base32 alphabet.
 const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
-/// Letters of a text form.
+/// Length of a geohash string.
 pub const TEXT_LEN: usize = 11;
 
 /// A place on the globe, in degrees.
@@ -44,7 +44,7 @@ pub struct Position {
 }
 
 impl Position {
-    /// Whether it is on the map.
+    /// Whether the coordinates are within the Mercator limits.
     pub fn is_on_map(self) -> bool {
         let on = |value: f64, max: f64| (-max..=max).contains(&value);
         on(self.longitude, LONGITUDE_MAX) && on(self.latitude, LATITUDE_MAX)
@@ -103,7 +103,7 @@ impl Cell {
         Self { east: gather(bits >> 1), north: gather(bits), steps: STEPS }
     }
 
-    /// The cell so many to the east and north; the map is closed in both directions.
+    /// The cell at this offset east and north, wrapping around in both directions.
     fn moved(self, east: i32, north: i32) -> Self {
         let go = |from: u32, by: i32| match by {
             0 => from,
@@ -113,7 +113,7 @@ impl Cell {
     }
 }
 
-/// The bits of a number at every other place.
+/// Spreads bits to the even positions, for interleaving.
 fn spread(bits: u32) -> u64 {
     let x = u64::from(bits);
     let x = (x | x << 16) & 0x0000_FFFF_0000_FFFF;
@@ -123,7 +123,7 @@ fn spread(bits: u32) -> u64 {
     (x | x << 1) & 0x5555_5555_5555_5555
 }
 
-/// The way back.
+/// The inverse of `spread`.
 fn gather(bits: u64) -> u32 {
     let x = bits & 0x5555_5555_5555_5555;
     let x = (x | x >> 1) & 0x3333_3333_3333_3333;
@@ -133,7 +133,7 @@ fn gather(bits: u64) -> u32 {
     (x | x >> 16) as u32
 }
 
-/// The number of a place on the map.
+/// Encodes a position as a 52-bit geohash.
 pub fn encode(at: Position) -> u64 {
     MAP.cell(at, STEPS).bits()
 }
@@ -148,8 +148,7 @@ pub fn decode(score: f64) -> Position {
     }
 }
 
-/// The number that a score stands for. What is no geohash is converted as by the x86-64 processor,
-/// which is what upstream's answers for such scores show.
+/// Converts a score to geohash bits. Out-of-range scores convert as on x86-64, to match Redis.
 pub fn bits_of(score: f64) -> u64 {
     const TOP: u64 = 1 << 63;
     const TOP_VALUE: f64 = TOP as f64;
@@ -164,8 +163,7 @@ pub fn bits_of(score: f64) -> u64 {
     }
 }
 
-/// The text form of the place that a score stands for. Its last letter is always 0: the bits end
-/// before it.
+/// The geohash string of a score. The last character is always 0, because the bits run out.
 pub fn text(score: f64) -> [u8; TEXT_LEN] {
     let bits = WHOLE.cell(decode(score), STEPS).bits();
     std::array::from_fn(|i| match 52usize.checked_sub((i + 1) * 5) {
@@ -191,8 +189,8 @@ fn distance_north(a: Position, b: Position) -> f64 {
     RADIUS * (b.latitude.to_rad() - a.latitude.to_rad()).abs()
 }
 
-/// Degrees and radians by one multiplication or division, rounded as upstream rounds them; the
-/// methods of `f64` differ in the last digit.
+/// Degrees and radians by one multiplication or division, rounded as Redis rounds them; the methods
+/// of `f64` differ in the last digit.
 trait Angle {
     /// From degrees.
     fn to_rad(self) -> f64;

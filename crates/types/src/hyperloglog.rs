@@ -1,9 +1,9 @@
 //! HyperLogLog: how many different elements were added, to within 0.81 %, in at most 12 KB.
 //!
-//! An element's hash chooses one of 16384 registers by its low 14 bits; the register keeps the longest
-//! run of zeros seen in the other 50 bits, plus one. From how often each value occurs, the number of
-//! elements follows ([`estimate`]). The bytes are a string that clients may copy with GET and SET, so
-//! they are the peers' own, bit by bit:
+//! An element's hash chooses one of 16384 registers by its low 14 bits; the register keeps the
+//! longest run of zeros seen in the other 50 bits, plus one. From how often each value occurs, the
+//! number of elements follows ([`estimate`]). The bytes are a string that clients may copy with GET
+//! and SET, so the format matches Redis exactly:
 //!
 //! ```text
 //! offset  size   what
@@ -17,9 +17,9 @@
 //!
 //! A sketch begins sparse and becomes dense when a register exceeds 32 or the bytes a limit.
 //!
-//! Invariants: the registers of a sound sketch are 16384. What a client stored may be anything: a
-//! header that is wrong is refused by [`form`], runs that do not add up by [`Corrupt`]. Costs: adding
-//! is O(1) dense and O(bytes) sparse; counting and merging are O(registers).
+//! Invariants: a valid sketch has 16384 registers. Stored bytes are untrusted: [`form`] rejects a
+//! bad header, and runs that do not add up give [`Corrupt`]. Costs: adding is O(1) dense and
+//! O(bytes) sparse; counting and merging are O(registers).
 //!
 //! Source: Flajolet, Fusy, Gandouet, Meunier, "HyperLogLog" (2007); Heule, Nunkesser, Hall, "HyperLogLog
 //! in practice" (2013); Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (2017);
@@ -37,25 +37,25 @@ use estimate::Histogram;
 pub const REGISTERS: usize = 1 << INDEX_BITS;
 /// Bits of the hash that choose a register.
 const INDEX_BITS: u32 = 14;
-/// Bits of the hash that are looked at for a run of zeros.
+/// Bits of the hash that are examined for a run of zeros.
 const RUN_BITS: u32 = 64 - INDEX_BITS;
 /// Bytes before the registers.
 const HEADER: usize = 16;
 /// Bytes of a dense sketch.
 const DENSE_LEN: usize = HEADER + REGISTERS * 6 / 8;
-/// Where the cached count stands.
+/// Byte range of the cached cardinality.
 const CACHE: std::ops::Range<usize> = 8..HEADER;
-/// What says that it is out of date.
+/// Flag that marks the cached cardinality as stale.
 const STALE: u64 = 1 << 63;
-/// Seed of the hash, as the peers have it.
+/// The hash seed that Redis uses.
 const SEED: u64 = 0xadc8_3b19;
 
 /// The two forms of the registers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// Six bits each.
+    /// Six bits per register.
     Dense,
-    /// Runs.
+    /// Run-length encoded registers.
     Sparse,
 }
 
@@ -63,7 +63,7 @@ pub enum Form {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Corrupt;
 
-/// The form of a sketch; none when the bytes are no sketch.
+/// The form of a sketch; `None` when the bytes are not a valid sketch.
 pub fn form(bytes: &[u8]) -> Option<Form> {
     match bytes {
         [b'H', b'Y', b'L', b'L', 0, ..] => (bytes.len() == DENSE_LEN).then_some(Form::Dense),
@@ -72,7 +72,7 @@ pub fn form(bytes: &[u8]) -> Option<Form> {
     }
 }
 
-/// A sketch of nothing.
+/// An empty sketch.
 pub fn empty() -> Vec<u8> {
     let mut bytes = b"HYLL\x01".to_vec();
     bytes.resize(HEADER, 0);
@@ -86,21 +86,21 @@ pub fn cached(bytes: &[u8]) -> Option<u64> {
     (count & STALE == 0).then_some(count)
 }
 
-/// Notes a count.
+/// Stores the cached cardinality.
 pub fn set_cached(bytes: &mut [u8], count: u64) {
     if let Some(field) = bytes.get_mut(CACHE) {
         field.copy_from_slice(&count.to_le_bytes());
     }
 }
 
-/// Says that the cached count is out of date; what it was stays readable below the mark.
+/// Marks the cached cardinality as stale, leaving its other bits intact.
 pub fn forget_cached(bytes: &mut [u8]) {
     if let Some(byte) = bytes.get_mut(CACHE.end - 1) {
         *byte |= 0x80;
     }
 }
 
-/// The register that an element belongs to, and what it raises it to.
+/// An element's register index and register value.
 #[inline]
 pub fn place(element: &[u8]) -> (usize, u8) {
     let hash = murmur(element, SEED);
@@ -108,15 +108,15 @@ pub fn place(element: &[u8]) -> (usize, u8) {
     (hash as usize % REGISTERS, run.trailing_zeros() as u8 + 1)
 }
 
-/// Adds an element to a dense sketch; says whether a register was raised.
+/// Adds an element to a dense sketch; returns whether a register was raised.
 #[inline]
 pub fn add_dense(bytes: &mut [u8], element: &[u8]) -> bool {
     let (index, value) = place(element);
     dense::raise(&mut bytes[HEADER..], index, value)
 }
 
-/// Adds an element to a sketch of either form; says whether a register was raised. A sparse sketch
-/// that would need more than `sparse_max` bytes becomes dense.
+/// Adds an element to a sketch of either form; returns whether a register was raised. A sparse
+/// sketch that would need more than `sparse_max` bytes becomes dense.
 pub fn add(bytes: &mut Vec<u8>, element: &[u8], sparse_max: usize) -> Result<bool, Corrupt> {
     let (index, value) = place(element);
     raise(bytes, index, value, sparse_max)
@@ -202,7 +202,7 @@ impl Registers {
         Ok(())
     }
 
-    /// The value of each.
+    /// The register values.
     pub fn values(&self) -> &[u8; REGISTERS] {
         &self.0
     }

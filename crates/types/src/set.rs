@@ -7,8 +7,8 @@
 //! ```
 //!
 //! The logical encoding changes as with Redis 7.2: integers stay an intset up to
-//! `set-max-intset-entries` and turn to a hashtable beyond it; a member that is no integer turns an
-//! intset into a listpack if it and the members fit `set-max-listpack-entries` and
+//! `set-max-intset-entries` and turn to a hashtable beyond it; a member that is not a valid integer
+//! turns an intset into a listpack if it and the members fit `set-max-listpack-entries` and
 //! `set-max-listpack-value`, else into a hashtable; a listpack that passes them turns into a
 //! hashtable. Nothing turns back. A small hashtable is still packed: see [`crate::form`].
 //!
@@ -26,10 +26,10 @@ use crate::form::{LONG_ELEMENTS_MAX, Named, stays_packed};
 use crate::limits::Limits;
 use crate::packed::{self, Encoded, Entry, below};
 
-/// The peers' bound of `set-max-intset-entries`, whatever the directive says.
+/// Redis' bound of `set-max-intset-entries`, whatever the directive says.
 const INTSET_ENTRIES_MAX: usize = 1 << 30;
 
-/// A set. An empty one is to be deleted by its owner.
+/// A set value. The owner must delete it once it is empty.
 #[derive(Debug)]
 pub enum Set {
     /// Sorted integers.
@@ -82,7 +82,7 @@ impl Set {
         self.view().is_empty()
     }
 
-    /// Whether `member` is one.
+    /// Whether the set contains `member`.
     #[inline]
     pub fn contains(&self, member: &[u8]) -> bool {
         self.view().contains(member)
@@ -174,8 +174,7 @@ impl Set {
         }
     }
 
-    /// Before `members` members are added by one command: if they are beyond the thresholds, takes
-    /// the name that they lead to, and the form, without the steps between.
+    /// Prepares for adding `members` members: converts up front if they exceed the thresholds.
     pub fn expect(&mut self, limits: &Limits, members: usize) {
         let most = match self {
             Self::Ints(_) => limits.set_max_intset_entries,
@@ -190,7 +189,7 @@ impl Set {
         }
     }
 
-    /// Removes `member`. `false` when it is not there.
+    /// Removes `member`. `false` when it is absent.
     #[inline]
     pub fn remove(&mut self, member: &[u8]) -> bool {
         self.remove_canonical(Entry::of(member))
@@ -216,8 +215,8 @@ impl Set {
         }
     }
 
-    /// Removes a member at random, and gives what `read` makes of it; `random` gives uniform 64-bit
-    /// numbers.
+    /// Removes a member at random, and returns the result of `read` on it; `random` gives uniform
+    /// 64-bit numbers.
     pub fn pop<R>(
         &mut self,
         mut random: impl FnMut() -> u64,
@@ -245,7 +244,7 @@ impl Set {
         }
     }
 
-    /// Turns to the large form, if it is not that already. [`Set::add`] does it by itself.
+    /// Converts to the table form if necessary. [`Set::add`] does so automatically.
     pub fn convert_to_table(&mut self) {
         if matches!(self, Self::Table(_)) {
             return;
@@ -257,7 +256,7 @@ impl Set {
         *self = Self::Table(table);
     }
 
-    /// Moves the large form's data together after many removals; see [`SetTable::compact`].
+    /// Compacts the table form after many removals; see [`SetTable::compact`].
     pub fn compact(&mut self) {
         match self {
             Self::Ints(buf) | Self::Packed(buf, _) => buf.shrink_to_fit(),

@@ -7,7 +7,7 @@
 //!          idempotence                     which messages producers have added already
 //! ```
 //!
-//! Appending writes behind the last block's bytes; a range finds its first block in the map and then
+//! Appending writes after the last block's bytes; a range finds its first block in the map and then
 //! walks. See [`block`](Block) for the bytes of an entry, `group` for consumer groups, `trim` for
 //! removal. A stream without entries is a value like any other: its key stays.
 //!
@@ -15,8 +15,9 @@
 //! `len` is the sum of the blocks' live entries; `first_id` is that of the first live entry, or
 //! [`StreamId::MIN`]; `entries_added` never falls.
 //!
-//! Costs for n entries in b blocks: append O(log b) amortised; look-up and deletion O(log b) and one
-//! block; range O(log b), one block and what it gives; 2 small fields and values take about 16 bytes.
+//! Costs for n entries in b blocks: append O(log b) amortised; lookup and deletion O(log b) and one
+//! block; range O(log b), one block and what it gives; 2 small fields and values take about 16
+//! bytes.
 //!
 //! For codecs: [`Stream::blocks`] with [`Block::listpack`], [`Stream::push_block`] with
 //! [`Block::from_listpack`], the public counters, and [`Group`]'s `add_consumer` and `pend`.
@@ -45,12 +46,12 @@ pub use self::range::{Order, Range};
 pub use self::trim::{Bound, Deleted, References, Trim, Trimmed};
 use crate::capture::Capture;
 
-/// A stream. See the module's head.
+/// A stream: entries ordered by ID, and their consumer groups.
 #[derive(Debug, Clone, Default)]
 pub struct Stream {
     blocks: BTreeMap<StreamId, Block>,
     groups: BTreeMap<Box<[u8]>, Group>,
-    /// Shared with a capture that has begun, until it changes.
+    /// The producers' deduplication state, shared with a running capture (copy on write).
     idempotence: Option<Arc<Idempotence>>,
     capture: Capture<ById>,
     len: u64,
@@ -69,7 +70,7 @@ impl Stream {
         Self::default()
     }
 
-    /// Entries.
+    /// Number of entries.
     #[expect(clippy::len_without_is_empty, reason = "a stream without entries is not empty")]
     pub fn len(&self) -> u64 {
         self.len
@@ -80,7 +81,7 @@ impl Stream {
         self.first_id
     }
 
-    /// The id that an entry added at `now_ms` gets; none when there is none left.
+    /// The id that an entry added at `now_ms` gets; `None` when there is none left.
     pub fn next_id(&self, now_ms: u64) -> Option<StreamId> {
         if now_ms > self.last_id.ms { Some(StreamId::new(now_ms, 0)) } else { self.last_id.next() }
     }
@@ -145,7 +146,7 @@ impl Stream {
         self.blocks.values()
     }
 
-    /// Nodes of the index over the blocks that the peers have: for XINFO. O(blocks).
+    /// The node count of Redis' equivalent radix tree, for XINFO. O(blocks).
     pub fn index_nodes(&self) -> u64 {
         range::index_nodes(&self.blocks)
     }
@@ -182,7 +183,7 @@ impl Stream {
         Range::all(&self.blocks, Order::Descending).next()
     }
 
-    /// Makes a group; false when there is one of that name.
+    /// Creates a group; false when there is one of that name.
     pub fn add_group(&mut self, name: &[u8], group: Group) -> bool {
         if self.groups.contains_key(name) {
             return false;
@@ -191,7 +192,7 @@ impl Stream {
         true
     }
 
-    /// Removes a group with all it knows.
+    /// Removes a group with its consumers and pending entries.
     pub fn remove_group(&mut self, name: &[u8]) -> bool {
         let Some((name, group)) = self.groups.remove_entry(name) else { return false };
         if let Some(capture) = &mut self.capture.0 {
@@ -215,23 +216,24 @@ impl Stream {
         self.groups.iter().map(|(name, group)| (&**name, group))
     }
 
-    /// What is remembered of producers' messages; none when no producer ever named one.
+    /// The producers' deduplication state; `None` if it was never used.
     pub fn idempotence(&self) -> Option<&Idempotence> {
         self.idempotence.as_deref()
     }
 
-    /// The same, made when it is not there. Copied, O(messages), when a capture holds it.
+    /// The mutable deduplication state, created on demand. Copied in O(messages) if a capture
+    /// shares it.
     pub fn idempotence_mut(&mut self) -> &mut Idempotence {
         Arc::make_mut(self.idempotence.get_or_insert_default())
     }
 
-    /// Whether an entry was deleted, not trimmed, from `start` on, as far as that is known: then a
-    /// count that was right at `start` cannot be counted on from.
+    /// Whether an entry at or after `start` is known to be deleted (not trimmed). A read counter
+    /// from `start` then cannot simply be incremented.
     fn has_gap_from(&self, start: StreamId) -> bool {
         self.len > 0 && self.max_deleted_id != StreamId::MIN && start <= self.max_deleted_id
     }
 
-    /// How many entries of the stream's life came up to `id`; none when that cannot be told.
+    /// Number of entries ever added up to `id`; `None` if it cannot be determined.
     pub fn count_up_to(&self, id: StreamId) -> Option<i64> {
         let added = self.entries_added as i64;
         if added == 0 {
@@ -258,7 +260,7 @@ impl Stream {
         None
     }
 
-    /// How many entries a group has still to read; none when that cannot be told.
+    /// Number of entries that a group has yet to read; `None` if it cannot be determined.
     pub fn lag(&self, group: &Group) -> Option<i64> {
         let added = self.entries_added as i64;
         if added == 0 {
@@ -271,15 +273,14 @@ impl Stream {
         read.map(|read| added.saturating_sub(read))
     }
 
-    /// What the count of entries read of a group that stands at `last_id` becomes when it reads `id`,
-    /// the next entry.
+    /// The entries-read counter of a group at `last_id` after it reads the next entry, `id`.
     pub fn advance(
         &self,
         entries_read: Option<i64>,
         last_id: StreamId,
         id: StreamId,
     ) -> Option<i64> {
-        // Whatever was trimmed lies before the first entry.
+        // Whatever was trimmed is before the first entry.
         let is_whole = last_id >= self.first_id && !self.has_gap_from(last_id);
         match entries_read {
             Some(read) if is_whole => Some(read.saturating_add(1)),
@@ -308,7 +309,7 @@ impl Stream {
         size_of::<Self>() + blocks + groups + seen
     }
 
-    /// About how many allocations dropping it gives back.
+    /// Approximate number of allocations freed on drop.
     pub fn free_effort(&self) -> usize {
         let pending: usize = self.groups.values().map(|group| group.pending_count() / 8 + 1).sum();
         self.blocks.len() + pending + 1

@@ -214,7 +214,7 @@ fn guards() {
 }
 
 proptest! {
-    /// Whatever is accepted is shown in a form that is accepted again with the same result.
+    /// Every accepted value is displayed in a form that parses to the same value.
     #[test]
     fn shown_values_are_accepted_again(
         name in prop::sample::select(NAMES.keys().copied().collect::<Vec<_>>()),
@@ -230,7 +230,7 @@ proptest! {
         let before = get(&config, &[name]);
         let shown = before[0].1.clone();
         let again = config.set(&[name, &shown], HERE);
-        // What names a file is put into effect again, whatever it is.
+        // A directive that names a file is reapplied even if unchanged.
         let volatile = change.changed.first().is_some_and(|id| id.directive().volatile);
         let unchanged = again.is_ok_and(|c| c.changed.is_empty() || volatile);
         prop_assert!(unchanged, "{} {:?}", name, shown);

@@ -1,8 +1,8 @@
 //! The one table of directives.
 //!
-//! Rows stand in groups by subject; here they become one array whose index is an [`Id`]. An `Id`
-//! of a known name is found while compiling (`const PORT: Id = id("port")`), so reading a value at
-//! run time is one indexing, and a misspelt name does not compile.
+//! Rows are in groups by subject; here they become one array whose index is an [`Id`]. An `Id` of a
+//! known name is found while compiling (`const PORT: Id = id("port")`), so reading a value at run
+//! time is one indexing, and a misspelt name does not compile.
 //!
 //! Ranges are those of redis-server 7.0.15 and valkey-server 9.1 (each bound was tried by CONFIG
 //! SET), defaults those of Redis 7.2, or of Valkey where only Valkey has the directive.
@@ -22,7 +22,7 @@ use crate::directive::{Directive, Kind, row};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-/// What a C `int` holds at most: the bound of most numbers in the peers.
+/// The largest C `int`, which bounds most numeric directives in Redis.
 const INT_MAX: i64 = i32::MAX as i64;
 
 /// Number without unit between bounds.
@@ -85,7 +85,7 @@ const fn joined() -> [Directive; COUNT] {
 pub struct Id(u16);
 
 impl Id {
-    /// The row.
+    /// The directive's definition.
     pub fn directive(self) -> &'static Directive {
         &TABLE[self.index()]
     }
@@ -146,7 +146,7 @@ pub fn find(name: &[u8]) -> Option<(&'static str, Id)> {
     Some((spelt, id))
 }
 
-/// Names that older configurations hold and that mean nothing any more: the line is passed over.
+/// Names that older configurations hold and that mean nothing any more: the line is skipped.
 pub const RETIRED: &[&str] =
     &["list-max-ziplist-entries", "list-max-ziplist-value", "lua-replicate-commands"];
 
@@ -188,8 +188,8 @@ mod tests {
         assert_eq!(find(b"nothing"), None);
     }
 
-    /// Every name that the peers list (`names/config.txt` of the specification, copied as it is)
-    /// and every hidden one is in the table, listed or hidden as there.
+    /// Every name that Redis and Valkey list (`names/config.txt` of the specification, copied as it
+    /// is) and every hidden one is in the table, listed or hidden as there.
     #[test]
     fn all_names_of_the_peers_are_there() {
         for line in include_str!("../../tests/peer-names.txt").lines() {

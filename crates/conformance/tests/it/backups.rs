@@ -151,7 +151,7 @@ fn a_folder_end_to_end() {
     // With a data file it goes by that.
     let server = fresh.server(&["--restore-url", &url]);
     assert_eq!(digest(&mut server.client()), own);
-    assert!(server.log().contains("Starting from dump.rdb; restore-url is passed over"));
+    assert!(server.log().contains("Starting from dump.rdb; ignoring restore-url"));
     stop(server);
 
     // With an append-only file the backup is its base.
@@ -163,7 +163,7 @@ fn a_folder_end_to_end() {
     stop(server);
     let server = fresh.server(&options);
     assert_eq!(digest(&mut server.client()), own);
-    assert!(server.log().contains("appendonly.aof.manifest; restore-url is passed over"));
+    assert!(server.log().contains("appendonly.aof.manifest; ignoring restore-url"));
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn a_broken_backup_is_not_restored() {
     let server = fresh.server(&["--restore-url", &url]);
     assert_eq!(server.client().integer("EXISTS key"), 1);
     let log = server.log();
-    assert_eq!(log.matches("is broken and passed over").count(), 2, "{log}");
+    assert_eq!(log.matches("Skipping corrupt backup").count(), 2, "{log}");
     assert!(log.contains(&format!("Restored {name}")), "{log}");
     stop(server);
 
@@ -206,7 +206,7 @@ fn a_broken_backup_is_not_restored() {
     assert!(text.contains("checksum") || text.contains("CRC"), "{text}");
     fs::remove_file(&good).unwrap();
     let text = fails_to_start(&[], &fresh, &url);
-    assert!(text.contains("none of the 2 backups is whole"), "{text}");
+    assert!(text.contains("all 2 backups are corrupt"), "{text}");
     let text = fails_to_start(&[], &fresh, "file:///no/such/folder");
     assert!(text.contains("there is no backup"), "{text}");
     let text = fails_to_start(&[], &fresh, "ftp://host/x");

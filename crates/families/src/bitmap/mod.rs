@@ -1,8 +1,8 @@
 //! Bitmap commands: single bits, counts and searches ([`bits`]), combinations ([`combine`]) and integers
 //! of any width ([`field`]), all on the bytes of a string.
 //!
-//! A write edits the string where it lies, as APPEND and SETRANGE do: a large one in place with room to
-//! spare, a small one in its entry. Whatever was written to is `raw` from then on.
+//! A write edits the string in place, as APPEND and SETRANGE do: a large one in place with spare
+//! capacity, a small one in its entry. Whatever was written to is `raw` from then on.
 //!
 //! Source: documentation of the bitmap commands of Redis 8.2; texts and order of checks as
 //! redis-server 7.0.15, and as valkey-server 9.1 where that checks more before it looks at the key.
@@ -23,14 +23,14 @@ pub mod bits;
 pub mod combine;
 pub mod field;
 
-/// A position of a bit that is no number, or beyond the longest string.
+/// A position of a bit that is not a valid number, or beyond the longest string.
 const BAD_OFFSET: ReplyError =
     ReplyError::fixed("ERR bit offset is not an integer or out of range");
-/// A large string that grows gets this part of its length in advance, and so many bytes at most.
+/// A growing large string reserves 1/`SPARE_PART` of its length as spare capacity.
 const SPARE_PART: usize = 4;
 const SPARE_MAX: usize = 1 << 20;
 
-/// The bytes of a string; `room` is where an integer's text goes.
+/// The bytes of a string value. An integer is formatted into `room`.
 #[inline]
 pub(crate) fn text_bytes<'a>(text: Text<'a>, room: &'a mut [u8; I64_TEXT_MAX]) -> &'a [u8] {
     match text {
@@ -46,15 +46,15 @@ fn bit_offset(ctx: &Ctx<'_>, arg: &[u8]) -> Result<u64> {
     scaled_offset(ctx, arg, 1)
 }
 
-/// The same in units of `scale` bits.
+/// Parses a bit offset given in units of `scale` bits.
 fn scaled_offset(ctx: &Ctx<'_>, arg: &[u8], scale: u64) -> Result<u64> {
     let at = parse_i64(arg).and_then(|at| u64::try_from(at).ok());
     let at = at.and_then(|at| at.checked_mul(scale)).filter(|at| i64::try_from(*at).is_ok());
     at.filter(|at| at / 8 < ctx.data.env.string_max as u64).ok_or(BAD_OFFSET)
 }
 
-/// Lends the bytes of a string out for changes, made at least `len` long with zeros behind; an absent
-/// key becomes such a string. The key holds a string, which the caller has looked up.
+/// Edits a string's bytes, zero-padded to at least `len`. Creates the key if it is absent. The
+/// caller has checked the type.
 pub(crate) fn lend_bytes<R>(
     data: &mut Data<'_>,
     key: Key<'_>,

@@ -1,7 +1,8 @@
 //! Geo commands: places as members of a sorted set whose scores are geohashes. Members one by one
 //! ([`members`]) and all those within an area ([`search`]).
 //!
-//! Coordinates are answered with up to 17 decimals and distances with 4, as the peers print them.
+//! Coordinates are answered with up to 17 decimals and distances with 4, as Redis and Valkey print
+//! them.
 //!
 //! Source: documentation of the geo commands of Redis 7.2, and of BYPOLYGON of Valkey 9.1; texts,
 //! order of checks and digits as redis-server 7.0.15.
@@ -16,7 +17,7 @@ use ochre_types::zset::ZsetRef;
 pub mod members;
 pub mod search;
 
-/// What is stored, as a sorted set.
+/// Views a stored value as a sorted set, or fails with WRONGTYPE.
 pub(crate) fn as_zset(stored: Stored<'_>) -> Result<ZsetRef<'_>> {
     stored.zset().ok_or(WRONG_TYPE)
 }

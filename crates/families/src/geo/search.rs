@@ -5,12 +5,13 @@
 //! tested one by one. Without an order they are answered in that of the ranges. COUNT takes the
 //! nearest, found by selection before the sort; COUNT ANY stops at the first.
 //!
-//! Every form is parsed by one loop, with the checks in the order of upstream: the source's type, the
-//! fixed arguments, the options, and what they exclude. The destination of GEORADIUS is where its key
-//! specification finds it: a command whose STORE is hidden behind another word "store" is refused.
+//! Every form is parsed by one loop, with the checks in the order of Redis: the source's type, the
+//! fixed arguments, the options, and what they exclude. The destination of GEORADIUS is where its
+//! key specification finds it: a command whose STORE is hidden behind another word "store" is
+//! refused.
 //!
-//! Cost: O(N + log M), N members in the cells and M in the set. Reading only, but for the stores, which
-//! are logged as they are.
+//! Cost: O(N + log M), N members in the cells and M in the set. Reading only, except for the
+//! stores, which are logged as they are.
 
 use ochre_base::compat::Compat;
 use ochre_base::num::parse_f64;
@@ -34,13 +35,13 @@ const STORES: KeyFlags = KeyFlags::OW.union(KeyFlags::UPDATE);
 const COST: &str = "O(N+log(M)) where N is the number of members in the cells that cover the area \
                     and M that of the set.";
 
-/// The key behind a word.
+/// A key spec for the argument after a keyword.
 const fn behind(word: &'static str, from: i32) -> KeySpec {
     let find = Find::Range { last: 0, step: 1, limit: 0 };
     KeySpec { begin: Begin::Keyword(word, from), find, flags: STORES }
 }
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("georadius", -6, WRITE.union(Flags::MOVABLEKEYS), Group::Geo, georadius)
         .keys(&[KeySpec::one(1, READS), behind("STORE", 6), behind("STOREDIST", 6)])
@@ -115,10 +116,10 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
 ];
 
-/// Fewest corners of a polygon.
+/// Minimum corners of a polygon.
 const CORNERS_MIN: usize = 3;
 
-/// Which of the commands it is.
+/// The search command variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     /// GEORADIUS; whether it may store.
@@ -166,7 +167,7 @@ fn geosearchstore(ctx: &mut Ctx<'_>) -> Result {
     run(ctx, Form::Store)
 }
 
-/// What a command asks for.
+/// A parsed geo search.
 #[derive(Debug, Default)]
 struct Query {
     centre: Option<Position>,
@@ -259,7 +260,7 @@ impl Query {
             return Err(outcome::SYNTAX);
         };
         cursor.need()?;
-        // The locks were taken for the key behind the first such word.
+        // The locks were taken for the key after the first such word.
         let first = (from..args.len()).find(|at| is(args[*at], word));
         if first != Some(at) {
             return Err(outcome::SYNTAX);
@@ -269,7 +270,7 @@ impl Query {
         Ok(())
     }
 
-    /// Where GEOSEARCH looks, and for GEOSEARCHSTORE what it stores.
+    /// Parses GEOSEARCH's area options and GEOSEARCHSTORE's storage option.
     fn area(&mut self, cursor: &mut Cursor<'_>, form: Form, set: Option<ZsetRef<'_>>) -> Result {
         let polygon = matches!(self.shape, Some(Shape::Polygon(_)));
         let (member, place) = (self.from_member, self.from_place);
@@ -355,7 +356,7 @@ impl Query {
         Ok(())
     }
 
-    /// What the options exclude.
+    /// Rejects conflicting options.
     fn check(&mut self, args: &[&[u8]], form: Form, compat: Compat) -> Result {
         let name = String::from_utf8_lossy(args[0]);
         let polygon = matches!(self.shape, Some(Shape::Polygon(_)));
@@ -392,7 +393,7 @@ impl Query {
         Ok(())
     }
 
-    /// The area; none when nothing can be in it.
+    /// The area; `None` when nothing can be in it.
     fn take_area(&mut self) -> Option<Area> {
         match self.shape.take()? {
             Shape::Polygon(corners) => Some(Area::polygon(corners)),
@@ -410,9 +411,9 @@ fn is_next(cursor: &Cursor<'_>, word: &str) -> bool {
 struct Match<'a> {
     entry: Entry<'a>,
     place: Position,
-    /// In metres.
+    /// Distance from the centre, in metres.
     distance: f64,
-    /// The how-manieth it was found.
+    /// Position in search order.
     found: usize,
 }
 

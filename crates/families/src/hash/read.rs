@@ -14,7 +14,7 @@ use crate::collection::{self, Sample, ScanOptions, write_entry};
 const ANY_ORDER: &[&str] = &["nondeterministic_output_order"];
 const ANY_OUTPUT: &[&str] = &["nondeterministic_output"];
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("hget", 3, READ_FAST, Group::Hash, hget)
         .element(2)
@@ -82,7 +82,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .tips(ANY_OUTPUT),
 ];
 
-// HOT PATH: the value goes straight from where it lies to the reply.
+// HOT PATH: the value goes straight from storage to the reply.
 fn hget(ctx: &mut Ctx<'_>) -> Result {
     let (key, now) = (ctx.key(1), now_ms(ctx));
     let hash = read_hash(&mut ctx.data, key)?;
@@ -189,7 +189,7 @@ fn known_len(hash: HashRef<'_>) -> Option<usize> {
     }
 }
 
-// HOT PATH: one walk, fields go straight from where they lie to the reply.
+// HOT PATH: one walk, fields go straight from storage to the reply.
 fn hgetall(ctx: &mut Ctx<'_>) -> Result {
     let (key, now) = (ctx.key(1), now_ms(ctx));
     let Some(hash) = read_hash(&mut ctx.data, key)? else {
@@ -233,7 +233,7 @@ fn hrandfield(ctx: &mut Ctx<'_>) -> Result {
         return Err(TOO_MANY_PAIRS);
     }
     let (key, now) = (ctx.key(1), now_ms(ctx));
-    // A generator of its own, because the value is borrowed from where the loop's generator is.
+    // Use a separate generator, because the value borrows the struct that holds the shared one.
     let mut rng = Rng::new(ctx.data.work.rng.next_u64());
     let random = || rng.next_u64();
     let reply_max = ctx.data.env.reply_max;

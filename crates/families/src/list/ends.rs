@@ -15,7 +15,7 @@ use super::{
 };
 use crate::collection::{self, write_entry};
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("lpush", -3, GROW_FAST, Group::List, lpush)
         .keys(&[KeySpec::one(1, INSERTS)])
@@ -171,8 +171,8 @@ pub(super) fn pop_one(
     Ok(true)
 }
 
-/// Pops up to `count` elements to the reply, as an array, and gives their number. None when there is
-/// no list, and nothing is written then. `count` is not zero.
+/// Pops up to `count` elements to the reply, as an array, and returns their number. `None` when
+/// there is no list, and nothing is written then. `count` is not zero.
 pub(super) fn pop_many(
     data: &mut Data<'_>,
     reply: &mut Reply<'_>,
@@ -200,11 +200,11 @@ pub(super) fn pop_many(
 /// The arguments of LMPOP and BLMPOP.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MultiPop<'a> {
-    /// Where elements are looked for, in order.
+    /// The keys to try, in order.
     pub(super) keys: &'a [&'a [u8]],
-    /// At which end.
+    /// The end to pop from.
     pub(super) end: End,
-    /// How many at most; not zero.
+    /// Maximum number of elements; not zero.
     pub(super) count: usize,
 }
 

@@ -11,7 +11,7 @@ use ochre_types::list::{End, Side};
 use super::{DELETES, GROW, INSERTS, READ_FAST, READS, UPDATES, list_mut, list_view};
 use crate::collection::{self, negatable, write_entry};
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("llen", 2, READ_FAST, Group::List, llen)
         .keys(&[KeySpec::one(1, KeyFlags::RO)])
@@ -132,9 +132,9 @@ fn lrange(ctx: &mut Ctx<'_>) -> Result {
 struct Search {
     /// Which match comes first; negative from the tail.
     rank: i64,
-    /// How many matches to return; 0: all. None: one, and not as an array.
+    /// COUNT: matches to return, 0 for all. `None` returns one, not in an array.
     count: Option<usize>,
-    /// How many elements to look at; 0: all.
+    /// MAXLEN: elements to compare, 0 for all.
     looks: usize,
 }
 
@@ -279,7 +279,8 @@ fn ltrim(ctx: &mut Ctx<'_>) -> Result {
     })?;
     match edited {
         None => {}
-        // The event is sent whether or not anything was outside. For Redis that is a change, for Valkey 9 it is none.
+        // The event is sent even if nothing was trimmed. Redis counts that as a change; Valkey 9
+        // does not.
         Some((0, _)) if ctx.data.env.compat == Compat::Valkey9 => {
             ctx.data.announce(key, Class::List, "ltrim");
         }

@@ -1,6 +1,6 @@
 //! Members at random: SPOP and SRANDMEMBER.
 //!
-//! What SPOP chose is logged as SREM of the members, in portions, or as DEL when all of them were asked for.
+//! SPOP is logged as batches of SREM, or as DEL if it removes all members.
 
 use ochre_base::rng::Rng;
 use ochre_command::Ctx;
@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use super::{READS, TAKES, WRITE_FAST, set_mut, set_view};
 use crate::collection::{self, Sample, write_entry};
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("spop", -2, WRITE_FAST, Group::Set, spop)
         .keys(&[KeySpec::one(1, TAKES)])
@@ -137,7 +137,7 @@ fn srandmember(ctx: &mut Ctx<'_>) -> Result {
         3 => Some(Sample::parse(ctx.arg(2))?),
         _ => return Err(outcome::SYNTAX),
     };
-    // A generator of its own, because the value is borrowed from where the loop's generator is.
+    // Use a separate generator, because the value borrows the struct that holds the shared one.
     let mut rng = Rng::new(ctx.data.work.rng.next_u64());
     let random = || rng.next_u64();
     let reply_max = ctx.data.env.reply_max;

@@ -4,10 +4,10 @@
 //! expansion 2). Expansion 0 is another way to say NONSCALING. When several items are added and the filter
 //! fills up, the reply ends with the error of the first item that found no room, as in both families.
 //!
-//! Source: documentation of the BF commands of Redis 8.0 and valkey-bloom 1.0, which agree but for BF.INFO:
-//! under `compat valkey` it names the rate, the tightening and the furthest capacity, too. BF.INSERT takes
-//! Valkey's TIGHTENING and VALIDATESCALETO everywhere; its SEED, which only a filter with another hash
-//! could use, is not known.
+//! Source: documentation of the BF commands of Redis 8.0 and valkey-bloom 1.0, which agree except
+//! for BF.INFO: under `compat valkey` it names the rate, the tightening and the furthest capacity,
+//! too. BF.INSERT takes Valkey's TIGHTENING and VALIDATESCALETO everywhere; its SEED, which only a
+//! filter with another hash could use, is not known.
 
 use ochre_base::compat::Compat;
 use ochre_base::num::{F64_TEXT_MAX, format_f64, parse_f64};
@@ -25,7 +25,7 @@ use super::{
 };
 use ochre_command::data::Class;
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     row("bf.reserve", -4, GROWS_FAST, reserve).keys(KEY_INSERT).docs(
         "1.0.0",
@@ -281,7 +281,7 @@ fn insert(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Whether a filter with these options could hold so many items.
+/// Whether a filter with these options could hold the given number of items.
 fn check_scale(options: Options, items: u64) -> Result {
     if options.expansion == 0 {
         return Err(SCALE_TO_FIXED);
@@ -313,14 +313,14 @@ fn card(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// What BF.INFO says of one thing.
+/// One value in BF.INFO.
 enum Fact {
     Count(u64),
     Share(f64),
     Nothing,
 }
 
-/// The words that choose a fact, its name in the full answer, and itself; those of Redis first.
+/// BF.INFO fields as (selector, display name, value), Redis' fields first.
 fn facts(bloom: &Bloom) -> Vec<(&'static str, &'static str, Fact)> {
     let scales = bloom.expansion() > 0;
     let expansion = if scales { Fact::Count(bloom.expansion().into()) } else { Fact::Nothing };
@@ -356,7 +356,7 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
     let bloom: &Bloom = read(&mut ctx.data, key)?.ok_or(NOT_FOUND)?;
     let mut facts = facts(bloom);
     if is_valkey {
-        // There the rate stands before the expansion.
+        // There the rate is before the expansion.
         facts.swap(4, 5);
     } else {
         facts.truncate(5);

@@ -1,11 +1,11 @@
 //! Commands on sketches (see [`ochre_types::sketch`]), one file for each kind: BF, CF, CMS, TOPK, TDIGEST.
 //!
-//! All of them are functions of their arguments and of the value: they are logged as they were given, and
-//! replaying them gives the same bytes. What would change nothing is not logged. A sketch is made whole
-//! before it is put under its key, so that an error leaves no half of one behind.
+//! Sketch commands are deterministic, so they are logged verbatim. No-ops are not logged. A sketch
+//! is fully built before it is stored, so an error leaves no partial value.
 //!
-//! Source: the documentation of the commands on redis.io (Redis 8.0) and valkey.io (valkey-bloom 1.0), down
-//! to the texts that clients' tests rely on. Several of these errors carry no code word there, and so here.
+//! Source: the documentation of the commands on redis.io (Redis 8.0) and valkey.io (valkey-bloom
+//! 1.0), down to the texts that clients' tests rely on. Several of these errors carry no error code
+//! there, and so here.
 
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result, WRONG_TYPE};
@@ -34,25 +34,25 @@ const KEY_READ: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCE
 const KEY_INSERT: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::INSERT))];
 const KEY_UPDATE: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE))];
 const KEY_DELETE: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::DELETE))];
-/// A destination, a number of keys, and so many sources.
+/// A destination, a number of keys, and the given number of sources.
 const KEYS_MERGE: &[KeySpec] = &[
     KeySpec::one(1, KeyFlags::RW.union(KeyFlags::INSERT)),
     KeySpec::counted(2, KeyFlags::RO.union(KeyFlags::ACCESS)),
 ];
 
-/// Most bytes of a chunk of a dump: a reply that is copied under a lock.
+/// Maximum bytes of a chunk of a dump: a reply that is copied under a lock.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// A filter that is not there.
+/// A filter that is absent.
 const NOT_FOUND: ReplyError = ReplyError::fixed("ERR not found");
-/// A filter that is to be made is there.
+/// The filter to create already exists.
 const ITEM_EXISTS: ReplyError = ReplyError::fixed("ERR item exists");
 /// A chunk that does not belong where it is put.
 const BAD_DATA: ReplyError = ReplyError::fixed("ERR received bad data");
-/// An iterator that is no number.
+/// An iterator that is not a valid number.
 const BAD_ITERATOR: ReplyError = ReplyError::fixed("ERR Second argument must be numeric");
 
-/// A row of this family.
+/// Builds the spec of a sketch command.
 const fn row(name: &'static str, arity: i32, flags: Flags, run: Handler) -> CommandSpec {
     CommandSpec::new(name, arity, flags, Group::Module, run)
 }
@@ -61,7 +61,7 @@ const fn row(name: &'static str, arity: i32, flags: Flags, run: Handler) -> Comm
 trait Kind: Sized {
     /// The sketch, if it is of this kind.
     fn of(sketch: &Sketch) -> Option<&Self>;
-    /// The same for changes.
+    /// The mutable sketch, if it is of this kind.
     fn of_mut(sketch: &mut Sketch) -> Option<&mut Self>;
     /// As a sketch of any kind.
     fn whole(self) -> Sketch;
@@ -92,7 +92,7 @@ macro_rules! kinds {
 }
 kinds!(Bloom, Cms, Cuckoo, TDigest, TopK);
 
-/// What is stored, as this kind of sketch.
+/// Views a stored value as this kind of sketch, or fails with WRONGTYPE.
 fn as_kind<K: Kind>(stored: Stored<'_>) -> Result<&K> {
     match stored {
         Stored::Object(Value::Sketch(sketch)) => K::of(sketch).ok_or(WRONG_TYPE),
@@ -110,7 +110,7 @@ fn view<'d, K: Kind>(data: &'d Data<'_>, key: Key<'_>) -> Result<Option<&'d K>> 
     data.view(key).map(as_kind).transpose()
 }
 
-/// Lends the sketch under a key out for changes; none when the key is absent.
+/// Edits the sketch under a key; `None` when the key is absent.
 fn edit<K: Kind, R>(
     data: &mut Data<'_>,
     key: Key<'_>,
@@ -123,7 +123,7 @@ fn edit<K: Kind, R>(
     Ok(edited.map(|(result, _)| result))
 }
 
-/// Puts a sketch under a key, whatever was there but for its expiry, and says that the key changed.
+/// Stores a sketch under a key, keeping its TTL, and reports the change.
 fn put<K: Kind>(data: &mut Data<'_>, key: Key<'_>, sketch: K, event: &'static str) {
     let slot = data.find(key);
     let expiry = slot.and_then(|slot| data.expiry_at(key, slot));
@@ -140,7 +140,7 @@ fn is_there<K: Kind>(data: &mut Data<'_>, key: Key<'_>) -> Result<bool> {
     }
 }
 
-/// Writes one step of a dump: where the next one goes on, 0 at the end, and the bytes.
+/// Writes one step of a dump: where the next one continues, 0 at the end, and the bytes.
 fn reply_chunk(ctx: &mut Ctx<'_>, next: u64, chunk: &[u8]) {
     ctx.reply.array(2);
     // At most 1 + BYTES_MAX.

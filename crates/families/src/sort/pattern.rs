@@ -7,8 +7,9 @@
 //! nosort          nothing: there is no star
 //! ```
 //!
-//! Only the first star counts, and the first arrow behind it; an arrow with nothing behind it is part of
-//! the key. A key that is absent or of another type gives nothing. Source: documentation of SORT.
+//! Only the first star counts, and the first arrow after it; an arrow with nothing after it is part
+//! of the key. A key that is absent or of another type gives nothing. Source: documentation of
+//! SORT.
 
 use ochre_base::num::I64_TEXT_MAX;
 use ochre_command::{Data, Key};
@@ -22,7 +23,7 @@ pub(super) enum Pattern<'a> {
     Element,
     /// Nothing at all.
     Nothing,
-    /// What stands under a key.
+    /// The value of a key or hash field.
     Key {
         before: &'a [u8],
         behind: &'a [u8],
@@ -47,7 +48,7 @@ impl<'a> Pattern<'a> {
         }
     }
 
-    /// Appends what an element has there; says whether there is something.
+    /// Appends the pattern's value for an element. Returns whether it exists.
     pub(super) fn append(&self, data: &mut Data<'_>, element: &[u8], out: &mut Vec<u8>) -> bool {
         let (before, behind, field) = match *self {
             Self::Element => {

@@ -1,4 +1,4 @@
-//! Saying that entries were processed, or were not: XACK, XACKDEL, XNACK.
+//! Acknowledging and releasing entries: XACK, XACKDEL, XNACK.
 
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int};
@@ -12,7 +12,7 @@ use super::{Absent, DELETES, UPDATE, UPDATES, counted_ids, edit, edit_group, ids
 
 const FAST: Flags = Flags::WRITE.union(Flags::FAST);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("xack", -4, FAST, Family::Stream, xack).keys(&[UPDATE]).docs(
         "5.0.0",
@@ -76,13 +76,13 @@ fn xackdel(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// What XNACK makes of the number of deliveries.
+/// The effect of XNACK on the delivery count.
 #[derive(Debug, Clone, Copy)]
 enum Mode {
     /// The delivery did not count.
     Silent,
     Fail,
-    /// Nobody should get the entry again.
+    /// The entry should never be delivered again.
     Fatal,
 }
 

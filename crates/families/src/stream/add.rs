@@ -17,7 +17,7 @@ use super::{Absent, UPDATE, edit, id, write_id};
 
 const ADDS: Flags = Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("xadd", -5, ADDS, Group::Stream, xadd)
         .keys(&[UPDATE])
@@ -48,11 +48,11 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
-/// What XADD did.
+/// The outcome of XADD.
 enum Added {
-    /// An entry is there that was not.
+    /// A new entry was added.
     New(StreamId, Option<Trimmed>),
-    /// The producer's message was there.
+    /// The producer's message was a duplicate.
     Known(StreamId),
 }
 
@@ -176,7 +176,7 @@ pub(super) fn exact_trim(
     }
     let (word, threshold) = match trimmed.looked_before {
         Some(id) => (&b"MINID"[..], id.to_vec()),
-        // What goes is a prefix, whatever bound it was cut by.
+        // A trim removes a prefix, so MAXLEN can express any bound.
         None => (&b"MAXLEN"[..], len.to_string().into_bytes()),
     };
     words.extend([word.to_vec(), b"=".to_vec(), threshold]);

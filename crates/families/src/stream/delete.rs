@@ -13,7 +13,7 @@ use super::{Absent, DELETE, UPDATE, counted_ids, edit, id, ids, peek};
 
 const FAST: Flags = Flags::WRITE.union(Flags::FAST);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("xdel", -3, FAST, Group::Stream, xdel).keys(&[DELETE]).docs(
         "5.0.0",
@@ -61,7 +61,7 @@ fn xdel(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// What a reply says of one entry that was to be deleted.
+/// The reply code for one entry's deletion.
 pub(super) fn code(deleted: Deleted) -> i64 {
     match deleted {
         Deleted::Absent => -1,

@@ -1,9 +1,9 @@
 //! Stream commands, one file for each thing that is done to a stream.
 //!
 //! Reading goes through `read`, writing through `edit`, which lends the stream out. A stream whose
-//! entries are all gone stays. What is logged is the effect: ids that were made, the exact form of an
-//! approximate trim, and for consumer groups who has which entry since when (XCLAIM, XACK, XGROUP
-//! SETID), so that a replayed log gives the same pending lists.
+//! entries are all gone stays. Effects are logged: generated IDs, exact trims, and the owner and
+//! delivery time of pending entries (XCLAIM, XACK, XGROUP SETID), so that a replayed log gives the
+//! same pending lists.
 //!
 //! Source: documentation of the stream commands of Redis 7.2, Valkey 9.1 and Redis 8.10; errors and
 //! edges by comparison with redis-server 7.0.15.
@@ -41,7 +41,7 @@ const DELETES: KeyFlags = KeyFlags::RW.union(KeyFlags::DELETE);
 const UPDATE: KeySpec = KeySpec::one(1, UPDATES);
 const DELETE: KeySpec = KeySpec::one(1, DELETES);
 
-/// An argument is no id.
+/// An argument is not a valid id.
 const INVALID_ID: ReplyError =
     ReplyError::fixed("ERR Invalid stream ID specified as stream command argument");
 
@@ -50,7 +50,7 @@ fn read<'d>(data: &'d mut Data<'_>, key: Key<'_>) -> Result<Option<&'d Stream>> 
     data.stored(key).map(as_stream).transpose()
 }
 
-/// The stream under a key, for a look that counts nothing.
+/// The stream under a key, without updating counters.
 fn peek<'d>(data: &'d mut Data<'_>, key: Key<'_>) -> Result<Option<&'d Stream>> {
     data.peek(key).map(as_stream).transpose()
 }
@@ -69,7 +69,7 @@ enum Absent {
     Leave,
 }
 
-/// Lends the stream under a key out for changes; none when the key is absent and is left so.
+/// Edits the stream under a key; `None` when the key is absent and is left so.
 fn edit<R>(
     data: &mut Data<'_>,
     key: Key<'_>,
@@ -105,7 +105,7 @@ fn ids(args: &[&[u8]]) -> Result<Vec<StreamId>> {
     args.iter().map(|arg| id(arg, 0)).collect()
 }
 
-/// Where an interval begins: `-`, an id, or `(` and the id before.
+/// Parses an interval start: `-`, an ID, or an exclusive ID with `(`.
 fn interval_start(arg: &[u8]) -> Result<StreamId> {
     const NO_NEXT: ReplyError = ReplyError::fixed("ERR invalid start ID for the interval");
     match arg.strip_prefix(b"(") {
@@ -114,7 +114,7 @@ fn interval_start(arg: &[u8]) -> Result<StreamId> {
     }
 }
 
-/// Where an interval ends: `+`, an id, or `(` and the id behind.
+/// Parses an interval end: `+`, an ID, or an exclusive ID with `(`.
 fn interval_end(arg: &[u8]) -> Result<StreamId> {
     const NO_PREVIOUS: ReplyError = ReplyError::fixed("ERR invalid end ID for the interval");
     match arg.strip_prefix(b"(") {
@@ -149,13 +149,13 @@ fn shown(text: &[u8]) -> std::borrow::Cow<'_, str> {
     String::from_utf8_lossy(text)
 }
 
-/// The key or its group is not there.
+/// The key or its group is absent.
 fn no_group(key: &[u8], group: &[u8]) -> ReplyError {
     let (key, group) = (shown(key), shown(group));
     ReplyError::new(format!("NOGROUP No such key '{key}' or consumer group '{group}'"))
 }
 
-/// The group is not there, but its key is.
+/// The group is absent, but its key is.
 fn no_group_for_key(key: &[u8], group: &[u8]) -> ReplyError {
     let (key, group) = (shown(key), shown(group));
     ReplyError::new(format!("NOGROUP No such consumer group '{group}' for key name '{key}'"))
@@ -186,7 +186,7 @@ fn edit_group<R>(
     done.map(|(result, _)| result).ok_or_else(missing)
 }
 
-/// The name of who has a pending entry; empty when nobody has.
+/// The name of a pending entry's owner; empty if unowned.
 fn owner_name(group: &Group, owner: Option<ConsumerId>) -> &[u8] {
     owner.and_then(|owner| group.consumer(owner)).map_or(b"", |consumer| consumer.name())
 }

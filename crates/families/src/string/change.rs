@@ -1,7 +1,7 @@
 //! Changing a part of a string: APPEND, SETRANGE.
 //!
-//! A large string grows in place, with room to spare so that repeated appends are amortised O(1); a
-//! small one is put together anew in its entry. Either is `raw` from then on.
+//! A large string grows in place, with spare capacity so that repeated appends are amortised O(1);
+//! a small one is put together anew in its entry. Either is `raw` from then on.
 
 use std::sync::Arc;
 
@@ -19,11 +19,11 @@ use smallvec::SmallVec;
 
 use super::{bytes, length};
 
-/// A large string that grows gets this part of its length in advance, and so many bytes at most.
+/// A growing large string reserves 1/`SPARE_PART` of its length as spare capacity.
 const SPARE_PART: usize = 4;
 const SPARE_MAX: usize = 1 << 20;
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new(
         "append",

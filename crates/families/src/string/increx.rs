@@ -12,8 +12,8 @@
 //! refused increment leaves an absent key absent and an expiry alone. Decimals are computed in 80 bits
 //! as INCRBYFLOAT does; a number is compared with a bound to the 17 decimals that are stored.
 //!
-//! What is logged is the SET of the result, so that replicas compute nothing. Cost: O(1).
-//! Source: documentation of INCREX in Redis 8.8; texts of errors as proposed for Valkey 9.2.
+//! The result is logged as SET, so that replicas compute nothing. Cost: O(1). Source: documentation
+//! of INCREX in Redis 8.8; texts of errors as proposed for Valkey 9.2.
 
 use ochre_base::clock::Millis;
 use ochre_base::long_double::LongDouble;
@@ -30,7 +30,7 @@ use super::bytes;
 use super::options::{Expiry, Unit};
 use crate::expire::note_past;
 
-/// The row of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[CommandSpec::new(
     "increx",
     -2,
@@ -52,7 +52,7 @@ const CROSSED: ReplyError = ReplyError::fixed("ERR LBOUND can't be greater than 
 const ENX_ALONE: ReplyError = ReplyError::fixed("ERR ENX flag requires an expiration");
 const NO_NUMBER: ReplyError = ReplyError::fixed("ERR increment would produce NaN or Infinity");
 
-/// By how much, its text not read yet.
+/// The increment, not yet parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step<'a> {
     Int(&'a [u8]),
@@ -61,7 +61,7 @@ enum Step<'a> {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Options<'a> {
-    /// None: one.
+    /// The increment; `None` means 1.
     step: Option<Step<'a>>,
     low: Option<&'a [u8]>,
     high: Option<&'a [u8]>,
@@ -138,7 +138,7 @@ fn by_int(ctx: &mut Ctx<'_>, options: &Options<'_>, step: i64, expiry: Option<Mi
             parse_i64(bytes(ctx.data.text_at(key, slot)?, &mut room)).ok_or(outcome::NOT_INTEGER)?
         }
     };
-    // The sum of two 64-bit integers, and what of it lies within the bounds, which is one again.
+    // The sum of two 64-bit integers, and what of it is within the bounds, which is one again.
     let sum = i128::from(old) + i128::from(step);
     let new = sum.clamp(i128::from(low), i128::from(high)) as i64;
     let applies = i128::from(new) == sum || options.saturate;
@@ -181,7 +181,7 @@ fn by_float(
         return Err(NO_NUMBER);
     }
     let (sum, bound) = match old.value.checked_add(step.value) {
-        // A sum that no long double holds lies beyond the bound that the step leads to.
+        // A sum that no long double holds is beyond the bound that the step leads to.
         None => (None, if step.is_negative { low } else { high }),
         Some(sum) if high.is_some_and(|high| is_above(sum, high.minus)) => (None, high),
         Some(sum) if low.is_some_and(|low| is_below(sum, low)) => (None, low),
@@ -216,7 +216,7 @@ fn by_float(
     Ok(())
 }
 
-/// What is to be stored under which key, apart from the value.
+/// The key and expiry of a pending write.
 struct Change<'c, 'a> {
     key: Key<'c>,
     slot: Option<Slot>,
@@ -227,7 +227,7 @@ struct Change<'c, 'a> {
 }
 
 impl Change<'_, '_> {
-    /// Stores a value and logs its SET. One whose expiry has passed already takes the key with it.
+    /// Stores a value and logs its SET. An expiry in the past deletes the key.
     fn store(&self, ctx: &mut Ctx<'_>, value: NewValue<'_>, text: &[u8]) {
         let key = self.key;
         let had = self.slot.and_then(|slot| ctx.data.expiry_at(key, slot));

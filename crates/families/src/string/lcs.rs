@@ -1,9 +1,8 @@
 //! LCS: the longest common subsequence of two strings.
 //!
-//! The textbook table of lengths, walked back from its end. Of several longest subsequences the one is
-//! given that upstream gives: where dropping the last byte of either string leaves the same length, it
-//! is dropped from the second. Time and room are O(N*M); a table larger than proto-max-bulk-len is
-//! refused.
+//! The textbook dynamic programming table, traced back from its end. Ties resolve as in Redis, by
+//! dropping a byte from the second string. Time and space are O(N*M); a table larger than
+//! `proto-max-bulk-len` is rejected.
 
 use ochre_base::num::I64_TEXT_MAX;
 use ochre_command::Ctx;
@@ -14,7 +13,7 @@ use ochre_keyspace::db::Text;
 
 use super::bytes;
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] =
     &[CommandSpec::new("lcs", -3, Flags::READONLY, Group::String, lcs)
         .keys(&[KeySpec::range(1, 1, 1, KeyFlags::RO.union(KeyFlags::ACCESS))])
@@ -131,7 +130,7 @@ struct Table {
 }
 
 impl Table {
-    /// The table of two strings; none when it would take more than `bytes_max` bytes.
+    /// The table of two strings; `None` when it would take more than `bytes_max` bytes.
     fn new(a: &[u8], b: &[u8], bytes_max: usize) -> Option<Self> {
         let width = b.len() + 1;
         let cells = (a.len() + 1).checked_mul(width)?;

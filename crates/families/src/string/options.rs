@@ -1,8 +1,8 @@
 //! The options of SET, DELEX, GETEX and MSETEX, and times given as seconds or milliseconds.
 //!
 //! Options may come in any order and may repeat; those that exclude each other are a syntax error.
-//! A time is resolved to absolute milliseconds only after the whole syntax was read, as upstream
-//! does: it decides which error wins.
+//! A time is resolved to absolute milliseconds only after the whole syntax was read, as Redis does:
+//! it decides which error wins.
 
 use ochre_base::clock::Millis;
 use ochre_command::args::{Cursor, int, is};
@@ -13,7 +13,7 @@ use super::digest;
 /// A digest that cannot be one.
 const BAD_DIGEST: ReplyError = ReplyError::fixed("ERR must be exactly 16 hexadecimal characters");
 
-/// How a command's argument gives a moment.
+/// The unit and base of a time argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unit {
     /// Seconds from now: EX.
@@ -54,17 +54,17 @@ impl Unit {
     }
 }
 
-/// What becomes of the key's expiry.
+/// The effect on the key's TTL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(super) enum Expiry<'a> {
-    /// Nothing was said.
+    /// No expiry option.
     #[default]
     Unsaid,
     /// KEEPTTL.
     Keep,
     /// PERSIST.
     Persist,
-    /// A new one, its text not read yet.
+    /// A new expiry, not yet parsed.
     New(Unit, &'a [u8]),
 }
 
@@ -78,7 +78,7 @@ impl Expiry<'_> {
     }
 }
 
-/// When a value is set.
+/// The condition for setting a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(super) enum Condition<'a> {
     /// In any case.
@@ -104,7 +104,7 @@ impl<'a> Condition<'a> {
         ["ifeq", "ifne", "ifdeq", "ifdne"].iter().any(|known| is(word, known))
     }
 
-    /// The condition of a word and what stands behind it; none if it is no such word.
+    /// The condition of a word and what is after it; `None` if it is no such word.
     pub(super) fn comparison(word: &[u8], wanted: &'a [u8]) -> Option<Self> {
         Some(match () {
             () if is(word, "ifeq") => Self::Equals(wanted),
@@ -115,8 +115,8 @@ impl<'a> Condition<'a> {
         })
     }
 
-    /// Refuses a digest of the wrong length. Nothing else is asked of it, as upstream does: what is
-    /// no hexadecimal number equals no digest.
+    /// Rejects a digest of the wrong length. As in Redis, a non-hexadecimal one is accepted and
+    /// never matches.
     pub(super) fn check(self) -> Result {
         match self {
             Self::Digests(text) | Self::DigestsNot(text) if text.len() != digest::LEN => {
@@ -163,11 +163,11 @@ pub(super) enum Syntax {
 /// The options of one command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(super) struct Options<'a> {
-    /// When to set.
+    /// The condition for setting the value.
     pub(super) condition: Condition<'a>,
     /// Whether the old value is the reply.
     pub(super) get: bool,
-    /// What becomes of the expiry.
+    /// The effect on the key's TTL.
     pub(super) expiry: Expiry<'a>,
 }
 

@@ -1,8 +1,8 @@
 //! Setting one string: SET with its options, SETNX, SETEX, PSETEX, GETSET, and its undoing on a
 //! condition: DELIFEQ of Valkey and DELEX of Redis 8.4.
 //!
-//! What is logged is what happened: the expiry as an absolute time, without GET and comparisons. A value
-//! whose expiry has passed already is not stored; a key that was there is deleted.
+//! SET is logged with an absolute expiry, without GET and comparisons. A value whose expiry has
+//! passed already is not stored; a key that was there is deleted.
 
 use ochre_base::clock::Millis;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
@@ -22,7 +22,7 @@ const WRITE_FAST: Flags = WRITE.union(Flags::FAST);
 const OVERWRITES: KeySpec = KeySpec::one(1, KeyFlags::OW.union(KeyFlags::UPDATE));
 const EXCHANGES: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("set", -3, WRITE, Group::String, set)
         .keys(&[KeySpec::one(1, EXCHANGES.union(KeyFlags::VARIABLE_FLAGS))])
@@ -71,7 +71,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
 ];
 
-// HOT PATH: one look-up, one copy over the old value.
+// HOT PATH: one lookup, one copy over the old value.
 fn set(ctx: &mut Ctx<'_>) -> Result {
     if ctx.args.len() > 3 {
         return set_with_options(ctx);

@@ -1,7 +1,7 @@
 //! Adding members and changing scores: ZADD, ZINCRBY.
 //!
-//! All scores are read before anything changes. Both are logged as they are: whoever replays them has
-//! the same set and computes the same sums.
+//! All scores are read before anything changes. Both are logged as they are: a replay has the same
+//! set and computes the same sums.
 
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, float};
@@ -16,7 +16,7 @@ use super::edit;
 
 const WRITE_FAST: Flags = Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zadd", -4, WRITE_FAST, Group::SortedSet, zadd)
         .element(3)
@@ -78,7 +78,7 @@ impl Options {
         Err(ReplyError::fixed(error))
     }
 
-    /// The score that a member with the score `old` is to have; none: as it is.
+    /// The score that a member with the score `old` is to have; `None`: as it is.
     #[inline]
     fn decide(self, old: Option<f64>, given: f64) -> Option<f64> {
         let Some(old) = old else {
@@ -106,7 +106,7 @@ fn zincrby(ctx: &mut Ctx<'_>) -> Result {
     add(ctx, options, pairs)
 }
 
-/// What became of the pairs.
+/// The results of applying the score-member pairs.
 #[derive(Clone, Copy, Debug, Default)]
 struct Tally {
     added: i64,

@@ -1,8 +1,8 @@
 //! Taking the lowest or highest members: ZPOPMIN, ZPOPMAX, ZMPOP, and the forms that wait: BZPOPMIN,
 //! BZPOPMAX, BZMPOP.
 //!
-//! A waiting client leaves a command of one key that is run in its name when the key is ready. What is
-//! logged is always the pop of one key that took place.
+//! A blocked client supplies a single-key command that runs on its behalf once the key is ready.
+//! The resulting single-key pop is logged.
 
 use ochre_base::clock::Millis;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
@@ -21,7 +21,7 @@ const POPS: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELE
 const COST: &str = "O(M*log(N)) where N is the number of members of the set and M that of those \
                     taken.";
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zpopmin", -2, WRITE_FAST, Group::SortedSet, zpopmin)
         .keys(&[KeySpec::one(1, POPS)])
@@ -158,7 +158,7 @@ fn zpop(ctx: &mut Ctx<'_>, end: End) -> Result {
     pop(ctx, key, end, taken, if flat { Form::Flat } else { Form::Entries })
 }
 
-/// How popped entries are written.
+/// The reply format of popped entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     /// Member, score, member, score.
@@ -169,7 +169,7 @@ enum Form {
     Pairs,
 }
 
-/// Pops `count` entries, so many as there are at least, and writes them.
+/// Pops and writes `count` entries, which must exist.
 fn pop(ctx: &mut Ctx<'_>, key: Key<'_>, end: End, count: usize, form: Form) -> Result {
     if count == 0 {
         return Ok(());
@@ -235,7 +235,7 @@ struct Request<'a> {
     names: &'a [&'a [u8]],
     end: End,
     count: usize,
-    /// Everything behind the keys.
+    /// Everything after the keys.
     options: &'a [&'a [u8]],
 }
 
@@ -290,7 +290,7 @@ fn bzmpop(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Pops the first set that there is; says whether there is one.
+/// Pops the first set that there is; returns whether there is one.
 fn mpop<'a>(ctx: &mut Ctx<'a>, request: &Request<'a>) -> Result<bool> {
     let Some((key, available)) = first_set(ctx, request.names)? else {
         return Ok(false);
@@ -307,7 +307,7 @@ fn mpop<'a>(ctx: &mut Ctx<'a>, request: &Request<'a>) -> Result<bool> {
     Ok(true)
 }
 
-/// Waits for one of the keys, or answers as on time-out where waiting is not allowed.
+/// Waits for one of the keys, or answers as on timeout where waiting is not allowed.
 fn wait(
     ctx: &mut Ctx<'_>,
     names: &[&[u8]],

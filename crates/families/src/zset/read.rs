@@ -12,7 +12,7 @@ use super::read;
 const READ_FAST: Flags = Flags::READONLY.union(Flags::FAST);
 const READS: KeySpec = KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS));
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zcard", 2, READ_FAST, Group::SortedSet, zcard)
         .keys(&[KeySpec::one(1, KeyFlags::RO)])
@@ -139,7 +139,7 @@ mod tests {
     use crate::testing::Bench;
     use ochre_resp::Protocol;
 
-    /// The same answers for a listpack and a skiplist, which an added and removed long member makes.
+    /// Runs a check on a listpack and on a skiplist, forced by adding and removing a long member.
     fn both(check: impl Fn(&mut Bench)) {
         for skiplist in [false, true] {
             let mut bench = Bench::new();

@@ -1,17 +1,16 @@
 //! A TLS connection to another server for a thread of its own: blocking, plain bytes in and out.
 //!
-//! It reads and writes as the socket below would, and obeys that socket's time-outs: a read that ends with
-//! `WouldBlock` or `TimedOut` has lost nothing and may be repeated. One read of the socket takes up to 64 KB
-//! of records; a read of plain bytes gives all that these hold, as far as the caller has room, so that a stream
-//! of small records costs few calls. What does not fit waits here.
+//! Reads and writes obey the socket's timeouts. A read that fails with `WouldBlock` or `TimedOut`
+//! loses nothing and can be retried. One socket read takes up to 64 KB of records, and one call
+//! returns as much of their plaintext as fits. The rest is buffered.
 //!
 //! The handshake comes first, step by step ([`TlsClient::handshake`]), so that the caller can look at its clock
 //! and at what others want between two waits; this file reads no clock.
 //!
-//! Failure: what the other side does wrong is an error of kind `InvalidData` with rustls' words, and the alert
-//! that tells it so is sent if the socket takes it. A write that failed may have sent a part: the connection is
-//! of no use then. The end of the connection reads as 0 bytes whether or not it was announced: what is said over
-//! links has ends of its own. Limits: 64 KB of records and the plain bytes of one of them wait here.
+//! Failure: a peer's protocol violation is an `InvalidData` error with rustls' message, and an
+//! alert is sent if possible. A failed write may be partial and leaves the connection unusable. EOF
+//! reads as 0 bytes with or without close_notify, because the link protocols have their own
+//! framing. Limits: 64 KB of records plus one record's plaintext are buffered.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -23,7 +22,7 @@ use rustls::pki_types::ServerName;
 
 use super::config::Connector;
 
-/// Most bytes of one read of the socket.
+/// Maximum bytes of one read of the socket.
 const RECORDS: usize = 64 << 10;
 
 impl Connector {
@@ -35,16 +34,16 @@ impl Connector {
     }
 }
 
-/// See the module's head.
+/// A blocking TLS client connection.
 pub struct TlsClient {
     tcp: TcpStream,
     tls: ClientConnection,
     records: Box<[u8]>,
-    /// Those of `records` that were read and not yet given to rustls.
+    /// The range of `records` not yet passed to rustls.
     unfed: Range<usize>,
     /// Plain bytes that wait within rustls.
     readable: usize,
-    /// Nothing will come any more.
+    /// The peer has closed the connection.
     closed: bool,
 }
 
@@ -70,13 +69,13 @@ impl TlsClient {
         })
     }
 
-    /// The socket below, for its addresses and time-outs.
+    /// The underlying socket, for its addresses and timeouts.
     pub fn tcp(&self) -> &TcpStream {
         &self.tcp
     }
 
-    /// One step of the handshake, which waits for the socket once at most; true when the handshake has come
-    /// to its end. A step that timed out may be repeated.
+    /// One step of the handshake, which waits for the socket once at most; true when the handshake
+    /// is complete. A step that timed out may be repeated.
     ///
     /// A server that refuses this side's certificate may say so only after that, to the first read.
     pub fn handshake(&mut self) -> io::Result<bool> {
@@ -130,7 +129,7 @@ impl TlsClient {
         };
         self.readable = state.plaintext_bytes_to_read();
         if taken == 0 || state.peer_has_closed() {
-            // It has said good-bye; what comes after that is nobody's.
+            // Ignore data after close_notify.
             self.closed = true;
             self.unfed = 0..0;
         }
@@ -162,7 +161,7 @@ impl Read for TlsClient {
         }
         loop {
             let bytes = self.take(into)?;
-            // What the protocol itself has to say: answers to changes of keys.
+            // Send protocol messages, such as key update replies.
             self.send()?;
             if bytes > 0 || self.closed {
                 return Ok(bytes);

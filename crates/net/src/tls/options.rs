@@ -1,7 +1,8 @@
-//! What the operator asks of TLS, free of where it was configured.
+//! TLS options, independent of the configuration syntax.
 //!
-//! Paths are as written: relative ones lead from the process' working folder. A [`Stamp`] tells whether any
-//! of the files may have changed since it was taken, by their sizes and times of change.
+//! Paths are as written: relative ones lead from the process' working directory. A [`Stamp`] tells
+//! whether any of the files may have changed since it was taken, by their sizes and times of
+//! change.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,28 +11,28 @@ use std::time::SystemTime;
 /// Whether clients show a certificate (`tls-auth-clients`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Verify {
-    /// They are not asked for one.
+    /// No client certificate is requested.
     No,
-    /// One that is shown must be right.
+    /// A client certificate is optional, but must be valid if sent.
     Optional,
-    /// They must.
+    /// A valid client certificate is required.
     #[default]
     Yes,
 }
 
-/// How many sessions are remembered for clients to resume, and for how long.
+/// Size and lifetime of the session cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionLimits {
     /// Sessions, at least 1.
     pub entries: usize,
-    /// Seconds.
+    /// Session lifetime in seconds.
     pub seconds: u64,
 }
 
-/// See the module's head. Each field names its directive.
+/// The TLS options. Each field names its directive.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Options {
-    /// `tls-cert-file`: the certificate, with intermediate ones behind it.
+    /// `tls-cert-file`: the certificate, with intermediate ones after it.
     pub cert_file: Option<PathBuf>,
     /// `tls-key-file`
     pub key_file: Option<PathBuf>,
@@ -57,19 +58,19 @@ pub struct Options {
     pub cipher_suites: String,
     /// `tls-prefer-server-ciphers`
     pub prefer_server_ciphers: bool,
-    /// `tls-session-caching` and its kin; none: no session can be resumed.
+    /// `tls-session-caching` and similar; `None`: no session can be resumed.
     pub sessions: Option<SessionLimits>,
 }
 
-/// A file's time of change and size; none when it cannot be looked at.
+/// A file's time of change and size; `None` when it cannot be examined.
 type FileStamp = Option<(SystemTime, u64)>;
 
-/// How the files of [`Options`] looked at one time.
+/// Sizes and modification times of the files in [`Options`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Stamp(Vec<(PathBuf, FileStamp)>);
 
 impl Options {
-    /// Looks at all files, those of the folder of authorities too. O(files).
+    /// Looks at all files, those of the directory of authorities too. O(files).
     pub fn stamp(&self) -> Stamp {
         let files = [
             &self.cert_file,
@@ -91,7 +92,7 @@ fn look(path: &Path) -> FileStamp {
     Some((meta.modified().ok()?, meta.len()))
 }
 
-/// The regular files of a folder and what links there lead to, in order of name.
+/// The regular files of a directory and what links there lead to, in order of name.
 pub(super) fn files_of(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder)? {

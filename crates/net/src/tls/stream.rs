@@ -1,18 +1,17 @@
 //! A TLS connection without blocking: plain bytes in and out, records below.
 //!
-//! Reading: one read of the socket takes what there is, up to 64 KB, into a buffer of the thread; rustls is
-//! given it piece by piece and each piece's plain bytes go to the caller at once, so that rustls' own buffers
-//! stay small. What does not fit the caller's room waits here ([`TlsStream::may_hold_more`] says so, since no
-//! edge of the socket will).
+//! Reading: one socket read takes up to 64 KB into a per-thread buffer. The records are fed to
+//! rustls in pieces and their plaintext goes straight to the caller, so rustls' buffers stay small.
+//! Any excess is buffered here. [`TlsStream::may_hold_more`] reports that, because no socket event
+//! will.
 //!
-//! Writing: plain bytes are taken only when all records made before have gone to the socket, and at most 64 KB
-//! at once, which then leave in one call. So the records that wait are bounded, and output above that stays
-//! with its owner, whose limits see it. Bytes that were taken are sent for sure only when
-//! [`TlsStream::finish_write`] says so.
+//! Writing: plaintext is accepted only after all earlier records were sent, and at most 64 KB at a
+//! time. This bounds the buffered records and leaves further output subject to the client's limits.
+//! Accepted bytes are known to be sent only after [`TlsStream::finish_write`] returns true.
 //!
-//! Failure: what the other side does wrong is an error of kind `InvalidData` with rustls' words; the alert
-//! that tells it so is sent if the socket takes it. Limits: a handshake message of 64 KB, unread records of
-//! 64 KB, and the plain bytes of one record.
+//! Failure: a peer's protocol violation is an `InvalidData` error with rustls' message, and an
+//! alert is sent if possible. Limits: a handshake message of 64 KB, unread records of 64 KB, and
+//! the plain bytes of one record.
 
 use std::cell::Cell;
 use std::fmt;
@@ -23,21 +22,21 @@ use rustls::{Connection, ServerConnection};
 
 use super::config::{Acceptor, Connector};
 
-/// Most bytes of one read, as much as a loop's own buffer.
+/// Maximum bytes of one read, as much as a loop's own buffer.
 const RECORDS: usize = crate::input::SCRATCH;
-/// Reads of one call that gave no plain bytes: then others have their turn.
+/// Maximum reads without plaintext per call, for fairness to other connections.
 const ROUNDS_MAX: usize = 4;
 /// The first byte of a record of the handshake (RFC 8446, section 5.1).
 const HANDSHAKE: u8 = 22;
-/// What rustls keeps for a connection that is idle: its state and the buffer of records, about.
+/// Approximate bytes that rustls holds for an idle connection.
 const STATE: usize = 8 * 1024;
 
 thread_local! {
-    /// Where records are read to. Taken for the time of a read, so that nothing is borrowed.
+    /// Per-thread read buffer for records. Moved out during a read, to avoid a borrow.
     static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// See the module's head.
+/// A non-blocking TLS connection.
 pub struct TlsStream {
     stream: TcpStream,
     tls: Connection,
@@ -47,7 +46,7 @@ pub struct TlsStream {
     readable: usize,
     /// The last read left nothing in the socket.
     drained: bool,
-    /// Nothing will come any more.
+    /// The peer has closed the connection.
     closed: bool,
     /// The other side has sent the beginning of a handshake.
     greeted: bool,
@@ -86,17 +85,17 @@ impl TlsStream {
         }
     }
 
-    /// The socket below.
+    /// The underlying socket.
     pub fn tcp(&self) -> &TcpStream {
         &self.stream
     }
 
-    /// The socket below, to register.
+    /// The underlying socket, to register.
     pub fn tcp_mut(&mut self) -> &mut TcpStream {
         &mut self.stream
     }
 
-    /// Whether the handshake has not come to its end.
+    /// Whether the handshake is in progress.
     pub fn is_handshaking(&self) -> bool {
         self.tls.is_handshaking()
     }
@@ -106,12 +105,12 @@ impl TlsStream {
         self.tls.peer_certificates()?.first().map(AsRef::as_ref)
     }
 
-    /// Bytes held beside the socket, about.
+    /// Approximate user-space memory of the connection, in bytes.
     pub fn held(&self) -> usize {
         size_of::<Self>() + STATE + self.unfed.capacity() + self.readable
     }
 
-    /// Goes on with the handshake as far as the socket allows; true when it has come to its end. Call it
+    /// Continues with the handshake as far as the socket allows; true when it is complete. Call it
     /// at every edge of either side, and again when [`TlsStream::may_hold_more`].
     pub fn handshake(&mut self) -> io::Result<bool> {
         self.drained = false;
@@ -130,12 +129,12 @@ impl TlsStream {
         Ok(!self.is_handshaking())
     }
 
-    /// Reads plain bytes; none when there are none now, 0 when there will be none.
+    /// Reads plaintext. Returns `None` if it would block, and 0 at EOF.
     pub fn read(&mut self, into: &mut [u8]) -> io::Result<Option<usize>> {
         self.drained = false;
         let mut bytes = self.take(into)?;
         let mut rounds = 0;
-        // A large room (the rest of a large argument) is filled by several reads.
+        // Fill a large buffer with several reads.
         while (bytes == 0 || into.len() - bytes >= RECORDS)
             && !(self.closed || self.drained)
             && rounds < ROUNDS_MAX
@@ -143,12 +142,12 @@ impl TlsStream {
             bytes += self.round(&mut into[bytes..])?;
             rounds += 1;
         }
-        // What the protocol itself has to say: tickets, answers to changes of keys.
+        // Send protocol messages, such as tickets and key update replies.
         self.send()?;
         Ok(if bytes > 0 || self.closed { Some(bytes) } else { None })
     }
 
-    /// Whether another read may give something although no edge of the socket will tell.
+    /// Whether another read may return data without a new socket event.
     pub fn may_hold_more(&self) -> bool {
         !self.drained || self.readable > 0 || !self.unfed.is_empty() || self.closed
     }
@@ -205,7 +204,8 @@ impl TlsStream {
             && let Some(&first) = records.first()
         {
             if first != HANDSHAKE {
-                // A client that does not speak TLS takes an alert for an answer: it gets none, as in the peers.
+                // Like Redis, send no alert to a non-TLS client, which would mistake it for a
+                // reply.
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "no TLS handshake"));
             }
             self.greeted = true;
@@ -216,7 +216,7 @@ impl TlsStream {
                 break;
             }
             if self.tls.read_tls(&mut records)? == 0 {
-                // It has said good-bye; what comes after that is nobody's.
+                // Ignore data after close_notify.
                 break;
             }
             let state = match self.tls.process_new_packets() {
@@ -237,7 +237,7 @@ impl TlsStream {
         Ok(filled)
     }
 
-    /// Takes plain bytes; none when the socket takes no records now.
+    /// Takes plain bytes; `None` when the socket takes no records now.
     pub fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<Option<usize>> {
         if !self.send()? {
             return Ok(None);
@@ -260,7 +260,7 @@ impl TlsStream {
         self.tls.wants_write()
     }
 
-    /// Says good-bye, if the socket takes it now.
+    /// Sends close_notify if that does not block.
     pub fn close(&mut self) {
         if !self.tls.is_handshaking() {
             self.tls.send_close_notify();

@@ -16,11 +16,11 @@
 //! sketch                       MODULE: see the file on sketches
 //! ```
 //!
-//! A large collection can also be saved part by part while it changes: see [`PartsEncoder`]. Who saves many keys does
-//! it by a [`KeysEncoder`], which finds out whether short strings are worth compressing.
+//! A large collection can also be saved part by part while it changes: see [`PartsEncoder`]. For
+//! many keys, use a [`KeysEncoder`], which finds out whether short strings are worth compressing.
 //!
-//! A hash whose fields expire is saved in Redis 8's form where the dialect is too old to have one: its
-//! readers refuse it, which is better than a loss that nobody sees. Fields past their time are saved.
+//! A hash whose fields expire is saved in Redis 8's form where the dialect is too old to have one:
+//! its readers refuse it, which is better than silent data loss. Expired fields are saved.
 //!
 //! Nothing here keeps state or fails; O(size of the value), and a small collection is built once more as
 //! a listpack. Source: see [`format`](mod@crate::format).
@@ -41,7 +41,7 @@ use crate::format::{Dialect, kind, opcode};
 use crate::idempotence;
 use crate::record::{KeyMeta, ValueRef};
 
-/// Longest text that is looked at as an integer: that of the lowest of 32 bits.
+/// Length of the longest 32-bit integer text.
 const INT_TEXT_MAX: usize = 11;
 /// Shortest string that is compressed, less one.
 const COMPRESS_ABOVE: usize = 20;
@@ -74,7 +74,7 @@ fn put_keyed(out: &mut Vec<u8>, key: &[u8], value: ValueRef<'_>, dialect: &Diale
     out[type_at] = save_value(out, value, dialect);
 }
 
-/// Appends what stands before a key's type.
+/// Appends the expiry and access metadata that precede a key's type.
 fn put_meta(out: &mut Vec<u8>, meta: &KeyMeta) {
     if let Some(at_ms) = meta.expire_at_ms {
         out.push(opcode::EXPIRE_MS);
@@ -89,7 +89,7 @@ fn put_meta(out: &mut Vec<u8>, meta: &KeyMeta) {
     }
 }
 
-/// Appends a value, and gives its type's number, which stands elsewhere.
+/// Appends a value and returns its type byte, which the caller writes.
 pub fn save_value(out: &mut Vec<u8>, value: ValueRef<'_>, dialect: &Dialect) -> u8 {
     match value {
         ValueRef::Text(text) => {
@@ -162,8 +162,8 @@ fn put_small_int(out: &mut Vec<u8>, n: i32) {
     out.extend_from_slice(&bytes[..width]);
 }
 
-/// Appends a string compressed; false, and nothing done, when that gains nothing. The length of the data
-/// stands before it and is known after it: room is left for the text's own length, and cut then.
+/// Appends a string compressed; false, and nothing done, when that gains nothing. The length of the
+/// data is before it and is known after it: room is left for the text's own length, and cut then.
 fn put_compressed(out: &mut Vec<u8>, text: &[u8]) -> bool {
     let start = out.len();
     out.push(0xC3);
@@ -236,7 +236,7 @@ mod tests {
         }
         assert_eq!(hex(ValueRef::Int(12_345_678_901)), "0b3132333435363738393031");
         assert_eq!(hex(ValueRef::Int(1234)), "c1d204");
-        // The peers take nine bytes for it: a byte as it is, a copy, and the end as it is.
+        // Redis and Valkey take nine bytes for it: a byte as it is, a copy, and the end as it is.
         assert_eq!(hex(ValueRef::Text(&[b'a'; 100])), "c30540640061e05a00");
     }
 

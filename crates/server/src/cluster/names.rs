@@ -1,6 +1,6 @@
 //! Host names, looked up on a thread of their own: a name server that does not answer must not stop heartbeats.
 //!
-//! Limit: [`WAITING_MAX`] names wait; the machine asks again for those that do not fit.
+//! Limit: the queue holds [`WAITING_MAX`] names. The state machine retries those that are dropped.
 
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -9,13 +9,13 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use mio::Waker;
 
-/// Most names that wait to be looked up.
+/// Maximum names that wait to be looked up.
 const WAITING_MAX: usize = 1024;
 
 /// A name with its addresses.
 pub(super) type Found = (String, Vec<IpAddr>);
 
-/// See the module's head.
+/// Asynchronous host name resolver.
 #[derive(Debug)]
 pub(super) struct Names {
     asked: SyncSender<String>,
@@ -43,11 +43,11 @@ impl Names {
 
     /// Asks for the addresses of a name.
     pub(super) fn look_up(&self, host: String) {
-        // If too many names wait, the machine asks again after the node time-out.
+        // If too many names wait, the machine asks again after the node timeout.
         drop(self.asked.try_send(host));
     }
 
-    /// The next answer.
+    /// The next resolved name, if any.
     pub(super) fn next(&self) -> Option<Found> {
         self.found.try_recv().ok()
     }

@@ -1,4 +1,4 @@
-//! What reaches a client without its asking: published messages, invalidations, lines of MONITOR.
+//! Push messages: pub/sub deliveries, invalidations and MONITOR output.
 
 use ochre_engine::request::delivery;
 use ochre_engine::state::tracking::{Cause, Names};
@@ -6,7 +6,7 @@ use ochre_engine::state::tracking::{Cause, Names};
 use super::EventLoop;
 
 impl EventLoop {
-    /// Delivers a message that is encoded for RESP2: its first byte is the mark of an array.
+    /// Delivers a RESP2-encoded message, whose first byte is the array marker.
     pub(super) fn deliver(&mut self, clients: &[u64], bytes: &[u8]) {
         for client in clients {
             let Some(&index) = self.io.by_id.get(client) else { continue };
@@ -16,7 +16,7 @@ impl EventLoop {
         }
     }
 
-    /// Tells clients that what they cache is stale.
+    /// Sends invalidation messages to tracking clients.
     pub(super) fn invalidate(&mut self, clients: &[u64], names: &Names, cause: Cause) {
         for &client in clients {
             let Some(&index) = self.io.by_id.get(&client) else { continue };

@@ -5,9 +5,9 @@
 //!                 ......ab  cde.....      value = abcde, the top bit first
 //! ```
 //!
-//! A field of at most 64 bits lies in at most nine bytes, which are read into a 128-bit window, cut,
+//! A field of at most 64 bits is in at most nine bytes, which are read into a 128-bit window, cut,
 //! and written back. Sums are formed in 128 bits, where nothing overflows, and then fitted to the
-//! field. Bits behind the end of a string read as zero; writes behind it are dropped, so writers make
+//! field. Bits after the end of a string read as zero; writes after it are dropped, so writers make
 //! room first. All O(1). Source: documentation of BITFIELD of Redis 7.2.
 
 /// The type of a field: `i1` to `i64`, `u1` to `u63`.
@@ -17,10 +17,10 @@ pub struct Field {
     bits: u32,
 }
 
-/// What becomes of a value that does not fit.
+/// The overflow behaviour of BITFIELD.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Overflow {
-    /// Its low bits count.
+    /// Keep the low bits.
     Wrap,
     /// The nearest value that fits.
     Saturate,
@@ -29,7 +29,7 @@ pub enum Overflow {
 }
 
 impl Field {
-    /// Reads `i16`, `u8` and so on; none for anything else.
+    /// Reads `i16`, `u8` and so on; `None` for anything else.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let (kind, width) = text.split_first()?;
         let signed = match kind {
@@ -47,7 +47,7 @@ impl Field {
         (bits <= if signed { 64 } else { 63 }).then_some(Self { signed, bits })
     }
 
-    /// Its width.
+    /// The field's width in bits.
     #[inline]
     pub fn bits(self) -> u64 {
         u64::from(self.bits)
@@ -72,14 +72,14 @@ impl Field {
         place[..len].copy_from_slice(&new.to_be_bytes()[..len]);
     }
 
-    /// What a field holds that is set to `value`; none when it fails. An unsigned field takes a
-    /// negative value as the large number with the same bits.
+    /// The value stored when setting the field to `value`; `None` if overflow fails it. An unsigned
+    /// field takes a negative value as the large number with the same bits.
     pub fn fit(self, value: i64, overflow: Overflow) -> Option<i64> {
         let value = if self.signed { i128::from(value) } else { i128::from(value as u64) };
         self.fit_wide(value, overflow)
     }
 
-    /// What a field holds that held `old` and is increased by `by`; none when it fails.
+    /// The value stored when adding `by` to `old`; `None` if overflow fails it.
     pub fn add(self, old: i64, by: i64, overflow: Overflow) -> Option<i64> {
         self.fit_wide(i128::from(old) + i128::from(by), overflow)
     }

@@ -1,5 +1,6 @@
-//! Captures against models: whatever is done to a collection between two steps, the parts together are the
-//! collection as it was at the beginning, each element once, and the collection itself goes on as ever.
+//! Captures against models: whatever is done to a collection between two steps, the parts together
+//! are the collection as it was at the beginning, each element once, and the collection itself
+//! continues as ever.
 
 use std::collections::BTreeMap;
 
@@ -17,17 +18,17 @@ const TRIALS: u64 = 300;
 
 /// One type's values, as a trial needs them.
 trait Subject: Sized {
-    /// What a value is to hold.
+    /// The reference model of a value.
     type Model: Clone + PartialEq + std::fmt::Debug;
     /// One random change to the value and its model.
     fn change(value: &mut Value, model: &mut Self::Model, rng: &mut Rng);
-    /// What the value holds.
+    /// Converts a value to its model.
     fn content(value: &Value) -> Self::Model;
-    /// What was captured; panics when an element comes twice.
+    /// Rebuilds the model from captured parts. Panics on a duplicate element.
     fn captured(head: &Head, parts: &[Part]) -> Self::Model;
 }
 
-/// Captures a value up to four times while it changes; some captures are given up.
+/// Captures a value up to four times while it changes; some captures are aborted.
 fn trial<S: Subject>(seed: u64, empty: Value, mut model: S::Model) {
     let mut rng = Rng::new(seed);
     let mut value = empty;
@@ -172,7 +173,7 @@ impl Subject for OfSet {
         let n = rng.below(1500);
         let member = match n % 3 {
             0 => n.to_string(),
-            // Beyond the integers that lie in the table itself.
+            // Beyond the integers that are in the table itself.
             1 => (n + 10_000_000_000).to_string(),
             _ => format!("member:{n}"),
         };
@@ -514,7 +515,7 @@ fn streams() {
     }
 }
 
-/// What a capture holds is counted, and all of it comes back.
+/// A capture's memory is accounted for and fully freed.
 #[test]
 fn captures_leave_nothing_behind() {
     let mut hash = Hash::new();

@@ -16,7 +16,7 @@ const MAX: u16 = 63;
 /// Registers that are unpacked at a time.
 const BLOCK: usize = 64;
 
-/// Raises register `index` to `value`, if it is below; says whether it was.
+/// Raises register `index` to `value`, if it is below; returns whether it was.
 #[inline]
 pub(super) fn raise(registers: &mut [u8], index: usize, value: u8) -> bool {
     let (at, shift) = (index * 6 / 8, index * 6 % 8);
@@ -59,7 +59,7 @@ fn spread(packed: u64) -> u64 {
     x & 0x003F_003F_003F_003F | (x & 0x0FC0_0FC0_0FC0_0FC0) << 2
 }
 
-/// The way back: eight values below 64, a byte each, as 48 bits.
+/// The inverse of `spread`: eight values below 64, a byte each, as 48 bits.
 #[inline(always)]
 fn gather(spread: u64) -> u64 {
     let x = spread & 0x003F_003F_003F_003F | (spread & 0x3F00_3F00_3F00_3F00) >> 2;

@@ -6,9 +6,10 @@
 //! 1vvvvvll            VAL     l + 1 registers of value v + 1, at most 4 of at most 32
 //! ```
 //!
-//! Raising a register cuts its run into at most three: what is before, the register, what is behind.
-//! Then equal neighbours among VAL runs near the cut are joined. Which pieces are joined, and that a
-//! cut which does not lengthen the bytes is never refused, shows in the bytes: both are as upstream.
+//! Raising a register cuts its run into at most three: what is before, the register, what is
+//! behind. Then equal neighbours among VAL runs near the cut are joined. Which pieces are joined,
+//! and that a cut which does not lengthen the bytes is never refused, shows in the bytes: both are
+//! as in Redis.
 //!
 //! Everything is O(bytes), which `hll-sparse-max-bytes` bounds for what was made here.
 
@@ -25,10 +26,10 @@ const ZERO_MAX: usize = 64;
 const VALUE_RUN_MAX: usize = 4;
 /// Largest value that a run can have.
 const VALUE_MAX: u8 = 32;
-/// Runs that are looked at for joining, from the one before the cut on.
+/// Runs that are examined for joining, from the one before the cut on.
 const JOIN_REACH: usize = 5;
 
-/// What [`raise`] did.
+/// The outcome of [`raise`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Raised {
     /// The register is that high already.
@@ -39,14 +40,14 @@ pub(super) enum Raised {
     DoesNotFit,
 }
 
-/// A run as it stands in the bytes.
+/// A decoded run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Run {
     /// 0 for runs of zeros.
     value: u8,
-    /// Registers.
+    /// Number of registers in the run.
     len: usize,
-    /// Bytes.
+    /// Encoded size in bytes.
     size: usize,
 }
 
@@ -65,13 +66,13 @@ impl Run {
         })
     }
 
-    /// Whether it is of the form with a value.
+    /// Whether this is a VAL run.
     fn is_value(self) -> bool {
         self.value > 0
     }
 }
 
-/// Appends a run; one of no registers is none.
+/// Appends a run, unless it is empty.
 fn append(out: &mut SmallVec<[u8; 8]>, value: u8, len: usize) {
     if len == 0 {
         return;
@@ -170,7 +171,7 @@ fn join(bytes: &mut Vec<u8>, mut at: usize) {
     }
 }
 
-/// See [`super::describe`].
+/// Formats the runs for PFDEBUG DECODE: see [`super::describe`].
 pub(super) fn describe(bytes: &[u8]) -> Result<String, Corrupt> {
     let mut text = String::new();
     let mut at = HEADER;

@@ -40,7 +40,7 @@ pub(super) enum Key {
     Text(u32),
 }
 
-/// Where a text belongs: it is looked up as the value of an integer, or as bytes.
+/// The member's value in the integer table, or `None` if it belongs in the text table.
 #[inline]
 fn small_integer(entry: Entry<'_>) -> Option<u32> {
     match entry {
@@ -74,7 +74,7 @@ impl SetTable {
         self.integers.len() + self.texts.len()
     }
 
-    /// Whether there are none.
+    /// Whether the collection is empty.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -85,7 +85,7 @@ impl SetTable {
         self.integers.heap_bytes() + self.texts.heap_bytes() + self.arena.held_bytes()
     }
 
-    /// Notes what a look-up of `member` will touch; see [`Stage`].
+    /// Collects the cache lines to prefetch for a lookup of `member`; see [`Stage`].
     pub fn note(&self, member: &[u8], stage: Stage, lines: &mut Lines) {
         match small_integer(Entry::of(member)) {
             Some(value) => self.integers.note_bucket(hash_integer(value), lines),
@@ -142,7 +142,7 @@ impl SetTable {
         true
     }
 
-    /// Removes the canonical `entry`. `false` when it is not there.
+    /// Removes the canonical `entry`. `false` when it is absent.
     #[inline]
     pub(super) fn remove(&mut self, entry: Entry<'_>) -> bool {
         if let Some(value) = small_integer(entry) {
@@ -246,7 +246,7 @@ impl SetTable {
         self.arena.end_compaction();
     }
 
-    /// Before a member comes or goes: keeps for the capture that is under way whether it was there.
+    /// Records for a running capture whether a member existed, before it is added or removed.
     #[inline]
     fn keep(&mut self, member: Entry<'_>, was_there: bool) {
         if self.capture.is_on() {
@@ -265,13 +265,13 @@ impl SetTable {
         }
     }
 
-    /// See [`Value::begin_capture`](crate::value::Value::begin_capture).
+    /// Starts a capture: see [`Value::begin_capture`](crate::value::Value::begin_capture).
     pub(crate) fn begin_capture(&mut self) -> Head {
         self.capture = Capture(Some(Box::default()));
         Head::Set(self.len())
     }
 
-    /// See [`Value::capture_step`](crate::value::Value::capture_step).
+    /// Captures the next part: see [`Value::capture_step`](crate::value::Value::capture_step).
     pub(crate) fn capture_step(&mut self) -> Step {
         let mut copied = Copied::new();
         let mut next = 0;
@@ -301,13 +301,13 @@ impl SetTable {
         ByHash::step(&mut self.capture, copied, next)
     }
 
-    /// See [`Value::end_capture`](crate::value::Value::end_capture).
+    /// Aborts a capture: see [`Value::end_capture`](crate::value::Value::end_capture).
     pub(crate) fn end_capture(&mut self) -> Option<Remains> {
         self.capture.end()
     }
 }
 
-/// Where a scan has a canonical member whose text has the hash `text_hash`.
+/// The scan position of a canonical member whose text hashes to `text_hash`.
 fn position_of(member: Entry<'_>, text_hash: u64) -> u64 {
     match small_integer(member) {
         Some(value) => position(hash_integer(value)),

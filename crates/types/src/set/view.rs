@@ -7,7 +7,7 @@ use crate::hash::distinct::{distinct, select};
 use crate::hash::either::Either;
 use crate::packed::{self, Entry, below};
 
-/// A set as it is read.
+/// A read-only view of a set in any form.
 #[derive(Debug, Clone, Copy)]
 pub enum SetRef<'a> {
     /// Sorted integers.
@@ -47,7 +47,7 @@ impl<'a> SetRef<'a> {
         }
     }
 
-    /// Whether `member` is one.
+    /// Whether the set contains `member`.
     #[inline]
     pub fn contains(self, member: &[u8]) -> bool {
         self.contains_canonical(Entry::of(member))
@@ -81,9 +81,9 @@ impl<'a> SetRef<'a> {
         }
     }
 
-    /// One step of SSCAN: emits about ten members, or all of a small set, and gives the cursor to go
-    /// on with. 0 starts a scan, and 0 comes back when it is complete. A member that is there all the
-    /// time is emitted at least once. Cursors are below 2^49.
+    /// One step of SSCAN: emits about ten members, or all of a small set, and returns the next
+    /// cursor. 0 starts a scan, and 0 is returned when it is complete. A member that is there all
+    /// the time is emitted at least once. Cursors are below 2^49.
     pub fn scan(self, cursor: u64, emit: impl FnMut(Entry<'a>)) -> u64 {
         match self {
             Self::Table(table) => table.scan(cursor, emit),
@@ -141,7 +141,7 @@ impl<'a> SetRef<'a> {
         }
     }
 
-    /// A set of its own with the same members and the same form.
+    /// An owned copy in the same form.
     pub fn duplicate(self) -> Set {
         match self {
             Self::Ints(buf) => Set::Ints(buf.to_vec()),

@@ -1,13 +1,14 @@
 //! The hash of an item: 128 bits, the same in every process and on every machine.
 //!
-//! The process' keyed hash ([`ochre_base::hash`]) will not do: a filter that was dumped here and loaded
-//! elsewhere must find its items. This is MurmurHash3 in its 128-bit form for 64-bit machines (Austin
-//! Appleby, public domain), with the seed 0; its 16-byte blocks are read low byte first on every machine.
+//! The process' keyed hash ([`ochre_base::hash`]) will not do: a filter that was dumped here and
+//! loaded elsewhere must find its items. This is MurmurHash3 in its 128-bit form for 64-bit
+//! machines (Austin Appleby, public domain), with the seed 0; its 16-byte blocks are read
+//! little-endian on every machine.
 //!
 //! A client that knows the function can choose colliding items and spoil its own sketch: that is so with
 //! every filter that can be moved.
 //!
-//! Costs: about 16 bytes in 4 ns.
+//! Cost: O(length).
 
 /// The two multipliers of the block step.
 const C1: u64 = 0x87C3_7B91_1142_53D5;
@@ -52,8 +53,8 @@ impl Hash128 {
         Self { a, b }
     }
 
-    /// The `n`-th of a row of hashes made of the two halves (Kirsch and Mitzenmacher, 2006: as good as
-    /// independent ones for Bloom filters and count-min sketches), in `0..range`.
+    /// The `n`-th of a sequence of hashes made of the two halves (Kirsch and Mitzenmacher, 2006: as
+    /// good as independent ones for Bloom filters and count-min sketches), in `0..range`.
     #[inline]
     pub fn place(self, n: u64, range: u64) -> u64 {
         let hash = self.a.wrapping_add(n.wrapping_mul(self.b | 1));

@@ -1,7 +1,7 @@
 //! The elements of a listpack: what a stream's blocks are made of.
 //!
-//! Streams use the peers' own format instead of this crate's [`packed`](crate::packed) one: the size
-//! of a block decides where the next one begins, which clients can see (approximate trimming removes
+//! Streams use Redis' own format instead of this crate's [`packed`](crate::packed) one: the size of
+//! a block decides where the next one begins, which clients can see (approximate trimming removes
 //! whole blocks), and RDB files hold the blocks as they are.
 //!
 //! ```text
@@ -88,7 +88,8 @@ fn push_str(out: &mut Vec<u8>, bytes: &[u8]) {
     push_backlen(out, out.len() - start);
 }
 
-/// Bytes of the backlen of an element of `len` bytes. The steps are the peers', one below the powers.
+/// Bytes of the backlen of an element of `len` bytes. As in Redis, the thresholds are one below the
+/// powers of two.
 fn backlen_bytes(len: usize) -> usize {
     match len {
         0..=127 => 1,
@@ -152,7 +153,7 @@ pub(super) fn read_int(buf: &[u8], at: usize) -> Option<(i64, usize)> {
     }
 }
 
-/// Where the element begins that ends before `at`; none at the start or in broken bytes.
+/// Offset of the element that ends at `at`; `None` at the start or on corrupt input.
 pub(super) fn before(buf: &[u8], at: usize) -> Option<usize> {
     let mut len = 0_usize;
     let mut end = at;
@@ -187,7 +188,7 @@ pub(super) fn frame(parts: &[&[u8]], count: usize) -> Vec<u8> {
     out
 }
 
-/// The elements of a listpack, without header and terminator; none when the frame is broken.
+/// The elements of a listpack, without header and terminator; `None` when the frame is broken.
 pub(super) fn unframe(bytes: &[u8]) -> Option<&[u8]> {
     let (header, rest) = bytes.split_at_checked(6)?;
     let said = u32::from_le_bytes([header[0], header[1], header[2], header[3]]) as usize;

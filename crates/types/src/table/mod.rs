@@ -38,7 +38,7 @@ use segment::{BUCKETS, Place, Segment};
 
 /// Bits of the home bucket.
 const HOME_BITS: u32 = 6;
-/// Steps of a scan that are fetched together: about 90 values.
+/// Steps of a scan that are prefetched together: about 90 values.
 const STEPS_AHEAD: usize = 10;
 /// A directory is at most this deep: the prefix has 32 bits, and 2^24 segments hold 10^10 values.
 const DEPTH_MAX: u8 = 24;
@@ -55,7 +55,8 @@ fn home_of(hash: u64) -> usize {
     (hash >> 20) as usize & (BUCKETS - 1)
 }
 
-/// The phase map: see the module's head.
+/// Maps a hash to its segment prefix, skewed so that segments do not all split at once (the phase
+/// map).
 #[inline]
 fn prefix_of(hash: u64) -> u32 {
     let x = hash >> 32;
@@ -70,14 +71,14 @@ fn phased(x: u32) -> u32 {
     prefix_of(u64::from(x) << 32)
 }
 
-/// Where the order of [`Table::scan`] has a value with this hash: a scan that stands at a cursor has
-/// emitted every value at a lower position, and none at another that was not emitted before.
+/// The position of a hash in the order of [`Table::scan`]: a scan at a cursor has emitted every
+/// value at a lower position, and none at another that was not emitted before.
 #[inline]
 pub fn position(hash: u64) -> u64 {
     (home_of(hash) as u64) << 32 | u64::from(prefix_of(hash))
 }
 
-/// What a table must know of its values to move them.
+/// Callbacks that a table needs to relocate its values.
 pub trait Keyed {
     /// The hash of the key that `value` stands for: the one it was inserted with.
     fn hash(&self, value: u32) -> u64;
@@ -88,7 +89,7 @@ pub trait Keyed {
         false
     }
 
-    /// Fetches what [`Keyed::hash`] will look at.
+    /// Prefetches the memory that [`Keyed::hash`] reads.
     #[inline]
     fn prefetch(&self, _value: u32) {}
 }
@@ -116,7 +117,7 @@ impl Slot {
     }
 }
 
-/// The table. See the module's head.
+/// An extendible hash table of 32-bit values that grows one segment at a time.
 #[derive(Default)]
 pub struct Table {
     directory: Vec<u32>,
@@ -149,13 +150,13 @@ impl Table {
         self.len
     }
 
-    /// Whether there is none.
+    /// Whether the collection is empty.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Fetches into the cache what [`Table::len`] looks at.
+    /// Prefetches the field that [`Table::len`] reads.
     #[inline]
     pub fn fetch_len(&self) {
         prefetch(&self.len);
@@ -182,7 +183,7 @@ impl Table {
         Some(Slot { segment: segment as u32, place, hash })
     }
 
-    /// Notes the home bucket of `hash`, to be fetched.
+    /// Adds the home bucket of `hash` to the lines to prefetch.
     #[inline]
     pub fn note_bucket(&self, hash: u64, lines: &mut Lines) {
         if self.len != 0 {
@@ -191,7 +192,7 @@ impl Table {
         }
     }
 
-    /// Calls `visit` with the values that a look-up of `hash` will compare.
+    /// Calls `visit` with the values that a lookup of `hash` will compare.
     #[inline]
     pub fn candidates(&self, hash: u64, visit: impl FnMut(u32)) {
         if self.len != 0 {
@@ -284,7 +285,7 @@ impl Table {
         self.point(prefix, depth, self.segments.len() - 1);
     }
 
-    /// Lets the directory entries of a segment name it.
+    /// Points a segment's directory entries at it.
     fn point(&mut self, prefix: u32, depth: u8, index: usize) {
         let shift = 32 - u32::from(self.depth);
         let first = if self.depth == 0 { 0 } else { (prefix >> shift) as usize };
@@ -327,7 +328,7 @@ impl Table {
             return;
         }
         let (keep, gone) = if prefix < other.prefix { (index, buddy) } else { (buddy, index) };
-        // Draining forgets the count, which is that of the values: none of them changes its deadline here.
+        // Draining resets the deadline count, so save it: merging changes no deadline.
         let (deadlines, earliest) = (self.segments[gone].deadlines, self.segments[gone].earliest);
         let values = self.segments[gone].drain(keyed);
         let kept = &mut self.segments[keep];
@@ -384,8 +385,8 @@ impl Table {
         self.segments.iter().flat_map(Segment::iter)
     }
 
-    /// The values whose hashes have upper 32 bits from `first` to `last`, and others that lie in the same segments.
-    /// O(values given).
+    /// The values whose hashes have upper 32 bits from `first` to `last`, and others that are in
+    /// the same segments. O(values given).
     pub fn between(&self, first: u32, last: u32) -> impl Iterator<Item = u32> + '_ {
         let entry = |prefix: u32| match self.depth {
             0 => 0,
@@ -398,8 +399,8 @@ impl Table {
         segments.flat_map(|same| self.segments[same[0] as usize].iter())
     }
 
-    /// One step of a scan: emits about ten values and gives the cursor to go on with; 0 starts a
-    /// scan, and 0 comes back when it is complete. Cursors are below 2^39.
+    /// One step of a scan: emits about ten values and returns the next cursor; 0 starts a scan, and
+    /// 0 is returned when it is complete. Cursors are below 2^39.
     pub fn scan(&self, cursor: u64, keyed: impl Keyed, emit: impl FnMut(u32)) -> u64 {
         if self.len == 0 {
             return 0;
@@ -417,8 +418,8 @@ impl Table {
         if next_home >= BUCKETS { 0 } else { (next_home as u64) << 32 | u64::from(next_prefix) }
     }
 
-    /// Fetches what the next steps of a scan will look at: their buckets, and then the values there, which
-    /// `fetch` knows to fetch. A scan of a large table waits for memory otherwise, value by value.
+    /// Prefetches the buckets of the next scan steps, then calls `fetch` to prefetch their values.
+    /// Avoids one cache miss per value.
     pub fn fetch_ahead(&self, cursor: u64, mut fetch: impl FnMut(u32)) {
         if self.len == 0 {
             return;
@@ -446,7 +447,7 @@ impl Table {
         if self.len == 0 {
             return None;
         }
-        // Every segment has the same number of positions but for spilled values, so a uniform
+        // Every segment has the same number of positions except for spilled values, so a uniform
         // position, rejected when free, is a uniform value. Merging keeps a segment 1/8 full on
         // average; after many misses (a table just emptied) the nearest value has to do.
         let longest = self.segments.iter().take(1).map(Segment::capacity).sum::<usize>() as u64;
@@ -465,7 +466,7 @@ impl Table {
         early.iter().chain(late).flat_map(Segment::iter).next()
     }
 
-    /// Segments now; indices below are valid for [`Table::segment_values`].
+    /// Number of segments; indices below are valid for [`Table::segment_values`].
     pub fn segments(&self) -> usize {
         self.segments.len()
     }
@@ -482,7 +483,7 @@ impl Table {
         }
     }
 
-    /// Notes that the value at `slot`, which had no deadline, has one now.
+    /// Records that the value at `slot`, which had no deadline, has one now.
     #[inline]
     pub fn add_deadline(&mut self, slot: Slot, at: u64) {
         let segment = &mut self.segments[slot.segment as usize];
@@ -491,14 +492,14 @@ impl Table {
         self.deadlines += 1;
     }
 
-    /// Notes that the deadline of the value at `slot` is now `at`.
+    /// Records that the deadline of the value at `slot` is now `at`.
     #[inline]
     pub fn move_deadline(&mut self, slot: Slot, at: u64) {
         let segment = &mut self.segments[slot.segment as usize];
         segment.earliest = segment.earliest.min(at);
     }
 
-    /// Notes that the value at `slot` has no deadline any more; call it before a removal too.
+    /// Records that the value at `slot` has no deadline any more; call it before a removal too.
     #[inline]
     pub fn drop_deadline(&mut self, slot: Slot) {
         let segment = &mut self.segments[slot.segment as usize];
@@ -515,8 +516,8 @@ impl Table {
         self.deadlines
     }
 
-    /// A time before which no deadline falls; none when there is no deadline, which is known at once.
-    /// O(segments).
+    /// A time before which no deadline falls; `None` when there is no deadline, which is known at
+    /// once. O(segments).
     pub fn earliest(&self) -> Option<u64> {
         if self.deadlines == 0 {
             return None;
@@ -531,7 +532,7 @@ impl Table {
         rest.iter().position(|s| s.deadlines > 0 && s.earliest <= now).map(|at| from + at)
     }
 
-    /// Sets the lower bound of a segment's deadlines, after its owner has looked at all of them.
+    /// Sets the lower bound of a segment's deadlines, after its owner has examined all of them.
     pub fn set_earliest(&mut self, index: usize, earliest: u64) {
         if let Some(segment) = self.segments.get_mut(index) {
             segment.earliest = if segment.deadlines == 0 { u64::MAX } else { earliest };

@@ -55,7 +55,7 @@ impl<const L: usize, const F: usize> Inner<L, F> {
         index.counts[i] += 1;
     }
 
-    /// Removes up to `max` slots from `rank` on, all of one leaf, and says how many.
+    /// Removes up to `max` slots from `rank` on, all of one leaf, and returns the count.
     fn remove_run(&mut self, rank: usize, max: usize, gone: &mut impl FnMut(Slot)) -> usize {
         let Self { index, kids } = self;
         let (i, rank) = index.child_at(rank);
@@ -125,8 +125,8 @@ fn rewrite_leaf<const L: usize>(
     }
 }
 
-/// Where a leaf of its own opens for a slot that belongs beyond the full leaf `i` at an end of the
-/// whole tree; none when the slot belongs elsewhere.
+/// The index for a new leaf if the slot belongs beyond the full leaf `i` at an edge of the tree;
+/// otherwise `None`.
 fn new_leaf_at<const L: usize>(
     leaf: &Leaf<L>,
     i: usize,
@@ -260,7 +260,7 @@ impl<const L: usize, const F: usize> BpTree<L, F> {
     }
 
     /// Removes up to `max` slots from `rank` on, as many as one leaf holds (one at least, when the
-    /// rank is within the tree), shows each to `gone`, and says how many.
+    /// rank is within the tree), shows each to `gone`, and returns the count.
     pub(super) fn remove_run(
         &mut self,
         rank: usize,

@@ -15,7 +15,7 @@ use super::range::{LexRange, ScoreRange};
 use crate::packed::grow;
 use std::ops::Range;
 
-/// Where entries begin.
+/// Offset of the first entry.
 pub(super) const HEAD: usize = 2;
 
 /// The count that stands for "too many for 16 bits".
@@ -79,7 +79,7 @@ fn set_len(bytes: &mut Vec<u8>, len: usize) {
     bytes[..HEAD].copy_from_slice(&count.to_le_bytes());
 }
 
-/// Where `member` is.
+/// Finds `member`.
 #[inline]
 pub(super) fn find(bytes: &[u8], member: &[u8]) -> Option<Found> {
     Walk::new(bytes)
@@ -160,7 +160,7 @@ pub(super) fn remove(bytes: &mut Vec<u8>, at: usize) {
     set_len(bytes, count - 1);
 }
 
-/// Removes the entries of the ranks in `span`, which lies within the set.
+/// Removes the entries of the ranks in `span`, which is within the set.
 pub(super) fn remove_span(bytes: &mut Vec<u8>, span: Range<usize>) {
     if span.is_empty() {
         return;

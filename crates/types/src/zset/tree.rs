@@ -42,26 +42,26 @@ pub struct ZsetTree<const L: usize = LEAF, const F: usize = FANOUT> {
     capture: Capture<FromTop<L, F>>,
 }
 
-/// The capture of a sorted set: from the highest entry down, so that a reader of the file that keeps a
-/// list adds each at its head. An entry that is not kept was given exactly when it lies above the cursor
-/// now: whatever moves it over the cursor keeps it.
+/// The capture of a sorted set: from the highest entry down, so that a reader of the file that
+/// keeps a list adds each at its head. An entry without a pre-image has been emitted exactly if it
+/// is above the cursor, because any move across the cursor saves one.
 #[derive(Debug)]
 struct FromTop<const L: usize, const F: usize> {
-    /// The lowest entry that was given.
+    /// The lowest entry emitted so far.
     cursor: Option<(f64, Vec<u8>)>,
     kept: Kept,
-    /// The set as it was when all of it was removed at once; what came after is not of the capture.
+    /// The old set, if it was cleared during the capture. Later members are not captured.
     removed: Option<Box<ZsetTree<L, F>>>,
 }
 
 impl<const L: usize, const F: usize> FromTop<L, F> {
-    /// Whether an entry lies where the walk is still to come.
+    /// Whether the scan has yet to reach an entry.
     fn is_ahead(&self, entry: Entry<'_>) -> bool {
         let Some((score, member)) = &self.cursor else { return true };
         entry.order(&Entry { member, score: *score }).is_lt()
     }
 
-    /// Before an entry changes, comes or goes.
+    /// Saves an entry's pre-image before it is changed, added or removed.
     #[cold]
     fn keep(&mut self, hash: u64, member: &[u8], old: Option<f64>, new: Option<f64>) {
         if self.removed.is_some() || self.kept.contains(hash, member) {
@@ -71,7 +71,7 @@ impl<const L: usize, const F: usize> FromTop<L, F> {
         if let Some(score) = old.filter(is_ahead) {
             self.kept.keep(hash, member, Some([&score.to_le_bytes(), &[]]));
         } else if new.as_ref().is_some_and(is_ahead) {
-            // It was not there, or was given: the walk must not take it for another.
+            // The entry is new or already emitted, so the scan must skip it.
             self.kept.keep(hash, member, None);
         }
     }
@@ -136,7 +136,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         self.members.find(hash, |raw| entry::member(self.arena.bytes(Ref::from_raw(raw))) == member)
     }
 
-    /// Notes what a look-up of `member` will touch; see [`Stage`].
+    /// Collects the cache lines to prefetch for a lookup of `member`; see [`Stage`].
     pub fn note(&self, member: &[u8], stage: Stage, lines: &mut Lines) {
         stage.note(&self.members, &self.arena, hash(member), lines);
     }
@@ -307,7 +307,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         at
     }
 
-    /// Removes the member, and gives the score that it had. O(log n).
+    /// Removes the member, and returns the score that it had. O(log n).
     pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
         let hash = hash(member);
         let place = self.find(hash, member)?;
@@ -322,8 +322,8 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         Some(score)
     }
 
-    /// Removes the entries of the ranks in `span`, cut to the set, and says how many.
-    /// O(m + m/100 log n).
+    /// Removes the entries of the ranks in `span`, cut to the set, and returns the count. O(m +
+    /// m/100 log n).
     pub fn remove_span(&mut self, span: Range<usize>) -> usize {
         let span = cut(span, self.len());
         if span.len() == self.len() {
@@ -356,7 +356,8 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         }
     }
 
-    /// Removes all members. O(1) while the set is captured, which then goes on with what was removed.
+    /// Removes all members. O(1) while the set is captured, which then continues with what was
+    /// removed.
     fn remove_all(&mut self) {
         let capture = std::mem::take(&mut self.capture);
         let removed = std::mem::replace(self, Self { capture, ..Self::new() });
@@ -367,7 +368,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         }
     }
 
-    /// Before an entry changes, comes or goes: keeps it for the capture that is under way.
+    /// Saves an entry's pre-image for a running capture.
     #[inline]
     fn keep(&mut self, hash: u64, member: &[u8], old: Option<f64>, new: Option<f64>) {
         if let Some(capture) = &mut self.capture.0 {
@@ -375,14 +376,14 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         }
     }
 
-    /// See [`Value::begin_capture`](crate::value::Value::begin_capture).
+    /// Starts a capture: see [`Value::begin_capture`](crate::value::Value::begin_capture).
     pub(crate) fn begin_capture(&mut self) -> Head {
         let capture = FromTop { cursor: None, kept: Kept::default(), removed: None };
         self.capture = Capture(Some(Box::new(capture)));
         Head::Zset(self.len())
     }
 
-    /// See [`Value::capture_step`](crate::value::Value::capture_step).
+    /// Captures the next part: see [`Value::capture_step`](crate::value::Value::capture_step).
     pub(crate) fn capture_step(&mut self) -> Step {
         let Some(mut capture) = self.capture.0.take() else {
             return Step { is_last: true, ..Step::default() };
@@ -421,7 +422,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         step
     }
 
-    /// See [`Value::end_capture`](crate::value::Value::end_capture).
+    /// Aborts a capture: see [`Value::end_capture`](crate::value::Value::end_capture).
     pub(crate) fn end_capture(&mut self) -> Option<Remains> {
         self.capture.end()
     }
@@ -431,16 +432,15 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         self.at_rank(rng.below(self.len() as u64) as usize)
     }
 
-    /// One step of a scan: emits about ten entries and gives the cursor to go on with; 0 starts,
-    /// 0 returned is the end. A member present throughout is emitted at least once.
+    /// One step of a scan: emits about ten entries and returns the next cursor; 0 starts, 0
+    /// returned is the end. A member present throughout is emitted at least once.
     pub fn scan(&self, cursor: u64, mut emit: impl FnMut(Entry<'_>)) -> u64 {
         self.members.scan(cursor, hash_of(&self.arena), |raw| {
             emit(entry::read(self.arena.bytes(Ref::from_raw(raw))).0);
         })
     }
 
-    /// Gives memory back that removals left scattered, if an eighth or more of the blocks' memory can
-    /// come back; otherwise costs nothing to speak of. O(n).
+    /// Compacts the arena if that frees at least an eighth of it; otherwise nearly free. O(n).
     pub fn compact(&mut self) {
         if !self.arena.begin_compaction() {
             return;
@@ -476,7 +476,7 @@ impl<const L: usize, const F: usize> Default for BpTree<L, F> {
     }
 }
 
-/// `span` without what lies beyond `len`.
+/// Clamps `span` to `len`.
 #[inline]
 pub(super) fn cut(span: Range<usize>, len: usize) -> Range<usize> {
     let start = span.start.min(len);

@@ -19,7 +19,7 @@ use crate::limits::Limits;
 use ochre_base::rng::Rng;
 use std::ops::Range;
 
-/// What a write did to one member.
+/// The effect of a write on one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// The member was absent and is in the set now.
@@ -33,14 +33,14 @@ pub enum Change {
 /// The logical encoding, as OBJECT ENCODING names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ZsetEncoding {
-    /// Within the thresholds since it was made.
+    /// The set has never exceeded the thresholds.
     Listpack,
-    /// Beyond them at some time; the name only, no skip list is involved.
+    /// The set has exceeded the thresholds. This is only a name: no skip list is used.
     Skiplist,
 }
 
 impl ZsetEncoding {
-    /// The peers' name of the encoding.
+    /// Redis' name of the encoding.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Listpack => "listpack",
@@ -144,8 +144,8 @@ impl<'a> ZsetRef<'a> {
         }
     }
 
-    /// The entries of the ranks in `span`, from its start up or from its end down. What lies beyond
-    /// the set is left out. O(log n + m).
+    /// The entries of the ranks in `span`, from its start up or from its end down. What is beyond
+    /// the set is omitted. O(log n + m).
     pub fn iter_span(self, span: Range<usize>, order: Order) -> Iter<'a> {
         match self {
             Self::Packed(bytes, _) => Iter::packed(bytes, cut(span, packed::len(bytes)), order),
@@ -223,7 +223,7 @@ impl<'a> ZsetRef<'a> {
         }
     }
 
-    /// A set of its own with the same entries and the same form. O(n).
+    /// An owned copy in the same form. O(n).
     pub fn duplicate(self) -> Zset {
         match self {
             Self::Packed(bytes, named) => Zset::Packed(bytes.to_vec(), named),
@@ -265,8 +265,7 @@ fn distinct_ranks(count: usize, len: usize, rng: &mut Rng) -> Vec<usize> {
 /// A sorted set that owns its form. Read it through [`Zset::view`].
 #[derive(Debug)]
 pub enum Zset {
-    /// A small set: the bytes that `packed` draws, none at all when empty, and the encoding that is
-    /// reported.
+    /// A small set: its packed bytes (empty for an empty set) and the reported encoding.
     Packed(Vec<u8>, Named),
     /// A large set.
     Tree(Box<ZsetTree>),
@@ -419,7 +418,7 @@ impl Zset {
         self.put_with(member, |_| Some(score), limits)
     }
 
-    /// Removes the member, and gives the score that it had. O(log n).
+    /// Removes the member, and returns the score that it had. O(log n).
     pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
         match self {
             Self::Packed(bytes, _) => {
@@ -431,8 +430,8 @@ impl Zset {
         }
     }
 
-    /// Removes the entries of the ranks in `span`, and says how many. What lies beyond the set
-    /// counts for nothing. O(log n + m).
+    /// Removes the entries of the ranks in `span`, and returns the count. Ranks past the end are
+    /// ignored. O(log n + m).
     pub fn remove_span(&mut self, span: Range<usize>) -> usize {
         match self {
             Self::Packed(bytes, _) => {
@@ -451,7 +450,7 @@ impl Zset {
     }
 
     /// Removes up to `count` entries from the low end ([`Order::Ascending`]) or the high end,
-    /// showing each to `emit` in that order before it goes, and says how many.
+    /// showing each to `emit` in that order before it goes, and returns the count.
     pub fn pop(&mut self, count: usize, order: Order, emit: impl FnMut(Entry<'_>)) -> usize {
         self.view().iter_from(0, count, order).for_each(emit);
         let len = self.len();
@@ -522,8 +521,8 @@ impl Zset {
     }
 }
 
-/// The score as a packed set stores it: what is called a listpack forgets the sign of zero, as with
-/// the peers, and a skiplist keeps it.
+/// The score as a packed set stores it: what is called a listpack forgets the sign of zero, as in
+/// Redis and Valkey, and a skiplist keeps it.
 #[inline]
 fn signed(score: f64, named: Named) -> f64 {
     if named == Named::Small { score + 0.0 } else { score }
