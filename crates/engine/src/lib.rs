@@ -23,7 +23,7 @@ pub mod maintenance;
 pub mod request;
 pub mod session;
 pub mod state;
-#[cfg(all(test, not(feature = "shuttle")))]
-mod testing;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 pub mod version;
 pub mod worker;

@@ -6,16 +6,21 @@
 //! than a lease, and the server of the locks as well. At the end the number has to be that of the accepted writes: had
 //! two holders worked side by side, one would have overwritten the other.
 //!
-//! `cargo run -p ochre-kit --example chaos [SECONDS] [URL OF THE LOCKS' SERVER]`: 15 s, and a server of its own
-//! if nothing is said. A server that is named is left alone.
+//! `cargo run -p ochre-kit --example chaos [SECONDS [PROGRAM single|sentinel|cluster]]`. The default
+//! is 15 s with an embedded server. PROGRAM is `ochre-server`, `redis-server` or `valkey-server`.
 
-use std::net::TcpListener;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use ochre_kit::{BoxError, Error, Kit};
 use ochre_server::Ochre;
+use ochre_testkit::Folder;
+use ochre_testkit::server::free_port;
+use redis::ConnectionAddr;
 use redis::aio::MultiplexedConnection;
+use redis::cluster::ClusterClientBuilder;
+use redis::sentinel::{SentinelClientBuilder, SentinelServerType};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -41,24 +46,63 @@ return 1";
 async fn main() -> Result<(), BoxError> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match &*arguments.iter().map(String::as_str).collect::<Vec<_>>() {
-        ["worker", locks, database] => worker(locks, database).await,
-        ["server", port, folder] => serve(port, folder),
-        [] => conduct(15, None).await,
-        [seconds] => conduct(seconds.parse()?, None).await,
-        [seconds, url] => conduct(seconds.parse()?, Some((*url).to_owned())).await,
-        _ => Err("usage: chaos [SECONDS] [URL]".into()),
+        ["worker", topology, port, database] => worker(topology, port.parse()?, database).await,
+        [file] if file.ends_with(".conf") => serve(file),
+        [] => conduct(15, &std::env::current_exe()?, "single").await,
+        [seconds] => conduct(seconds.parse()?, &std::env::current_exe()?, "single").await,
+        [seconds, program, topology @ ("single" | "sentinel" | "cluster")] => {
+            conduct(seconds.parse()?, Path::new(program), topology).await
+        }
+        _ => Err("usage: chaos [SECONDS [PROGRAM single|sentinel|cluster]]".into()),
     }
 }
 
-async fn worker(locks: &str, database: &str) -> Result<(), BoxError> {
-    let kit = Kit::connect(locks).await?;
-    let database = redis::Client::open(database)?.get_multiplexed_async_connection().await?;
+fn url(port: u16) -> String {
+    format!("redis://127.0.0.1:{port}")
+}
+
+/// Retries for half a minute, because the server may be starting or paused.
+async fn retry<T, E>(attempt: impl AsyncFn() -> Result<T, E>) -> Result<T, E> {
+    let end = Instant::now() + Duration::from_secs(30);
+    loop {
+        match attempt().await {
+            Err(_) if Instant::now() < end => sleep(Duration::from_millis(50)).await,
+            result => return result,
+        }
+    }
+}
+
+async fn open(topology: &str, port: u16) -> Result<Kit, Error> {
+    retry(async || match topology {
+        "cluster" => Kit::open(ClusterClientBuilder::new([url(port)])).await,
+        "sentinel" => {
+            let address = ConnectionAddr::Tcp("127.0.0.1".into(), port);
+            Kit::open(SentinelClientBuilder::new([address], "locks", SentinelServerType::Master)?)
+                .await
+        }
+        _ => Kit::connect(&url(port)).await,
+    })
+    .await
+}
+
+async fn connect(url: &str) -> redis::RedisResult<MultiplexedConnection> {
+    retry(async || redis::Client::open(url)?.get_multiplexed_async_connection().await).await
+}
+
+async fn ask<T: redis::FromRedisValue>(url: &str, line: &str) -> redis::RedisResult<T> {
+    let args: Vec<&str> = line.split(' ').collect();
+    retry(async || redis::Cmd::new().arg(&args).query_async(&mut connect(url).await?).await).await
+}
+
+async fn worker(topology: &str, port: u16, database: &str) -> Result<(), BoxError> {
+    let (kit, database) = (open(topology, port).await?, connect(database).await?);
     let mut tasks = JoinSet::new();
-    for _ in 0..TASKS {
+    for task in 0..TASKS {
         let (kit, database) = (kit.clone(), database.clone());
+        let name = format!("{}:{task}", std::process::id());
         tasks.spawn(async move {
             loop {
-                count_up(&kit, database.clone()).await?;
+                count_up(&kit, database.clone(), &name).await?;
             }
         });
     }
@@ -69,7 +113,11 @@ async fn worker(locks: &str, database: &str) -> Result<(), BoxError> {
     }
 }
 
-async fn count_up(kit: &Kit, mut database: MultiplexedConnection) -> Result<(), BoxError> {
+async fn count_up(
+    kit: &Kit,
+    mut database: MultiplexedConnection,
+    task: &str,
+) -> Result<(), BoxError> {
     let started = Instant::now();
     let guard =
         match kit.fair_lock("counter").lease(LEASE).wait(Duration::from_secs(60)).acquire().await {
@@ -89,6 +137,7 @@ async fn count_up(kit: &Kit, mut database: MultiplexedConnection) -> Result<(), 
         let mut write = redis::cmd("EVAL");
         write.arg(WRITE).arg(0).arg(number + 1).arg(token);
         write.exec_async(&mut database).await?;
+        redis::cmd("SADD").arg("served").arg(task).exec_async(&mut database).await?;
         redis::cmd("LPUSH").arg("waits").arg(waited).exec_async(&mut database).await
     });
     match work.await {
@@ -103,28 +152,25 @@ async fn count_up(kit: &Kit, mut database: MultiplexedConnection) -> Result<(), 
     Ok(())
 }
 
-/// Keeps its data in `folder`, so that a kill loses nothing.
-fn serve(port: &str, folder: &str) -> Result<(), BoxError> {
-    let _server = Ochre::with(&["--port", port, "--dir", folder, "--appendonly", "yes"])?;
+/// Acts as the server program, with this configuration file.
+fn serve(file: &str) -> Result<(), BoxError> {
+    let _server = Ochre::with(&[file])?;
     loop {
         std::thread::park();
     }
 }
 
-/// A process of this program, with the arguments of its role.
+/// A server or worker process.
 struct Player {
-    role: Vec<String>,
+    command: Command,
     process: Child,
 }
 
 impl Player {
-    fn start<const N: usize>(role: [&str; N]) -> std::io::Result<Player> {
-        let role: Vec<String> = role.map(str::to_owned).into();
-        Ok(Player { process: Player::spawn(&role)?, role })
-    }
-
-    fn spawn(role: &[String]) -> std::io::Result<Child> {
-        Command::new(std::env::current_exe()?).args(role).stdin(Stdio::null()).spawn()
+    fn start(program: &Path, args: &[&str]) -> std::io::Result<Player> {
+        let mut command = Command::new(program);
+        command.args(args).stdin(Stdio::null()).stdout(Stdio::null());
+        Ok(Player { process: command.spawn()?, command })
     }
 
     fn kill(&mut self) -> std::io::Result<()> {
@@ -134,7 +180,7 @@ impl Player {
 
     fn restart(&mut self) -> std::io::Result<()> {
         self.kill()?;
-        self.process = Player::spawn(&self.role)?;
+        self.process = self.command.spawn()?;
         Ok(())
     }
 
@@ -162,26 +208,53 @@ impl Drop for Player {
     }
 }
 
-async fn conduct(seconds: u64, url: Option<String>) -> Result<(), BoxError> {
-    let database = Ochre::start()?;
-    let folder = std::env::temp_dir().join(format!("ochre-chaos-{}", std::process::id()));
-    std::fs::create_dir_all(&folder)?;
-    let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port().to_string();
-    let mut players = Vec::new();
-    let url = match url {
-        Some(url) => url,
-        None => {
-            players.push(Player::start(["server", &port, &folder.display().to_string()])?);
-            format!("redis://127.0.0.1:{port}")
+/// Starts the servers of the locks. Returns them with their ports; clients connect to the last.
+async fn start_servers(
+    program: &Path,
+    topology: &str,
+    folder: &Path,
+) -> Result<(Vec<Player>, Vec<u16>), BoxError> {
+    let (mut players, mut ports) = (Vec::new(), Vec::new());
+    for index in 0..if topology == "single" { 1 } else { 3 } {
+        let (port, bus) = (free_port()?, free_port()?);
+        ports.push(port);
+        let first = ports[0];
+        let role = match (topology, index) {
+            ("cluster", _) => format!("appendonly yes\ncluster-enabled yes\ncluster-port {bus}"),
+            ("sentinel", 1) => format!("appendonly yes\nreplicaof 127.0.0.1 {first}"),
+            ("sentinel", 2) => format!(
+                "sentinel monitor locks 127.0.0.1 {first} 1\n\
+                 sentinel down-after-milliseconds locks 1000\nsentinel failover-timeout locks 3000"
+            ),
+            _ => "appendonly yes".to_owned(),
+        };
+        let dir = format!("{}/{index}", folder.display());
+        let file = format!("{dir}/server.conf");
+        std::fs::create_dir(&dir)?;
+        std::fs::write(&file, format!("bind 127.0.0.1\nport {port}\ndir {dir}\n{role}\n"))?;
+        let args: &[&str] =
+            if role.starts_with("sentinel") { &[&file, "--sentinel"] } else { &[&file] };
+        players.push(Player::start(program, args)?);
+        ask::<()>(&url(port), "PING").await?;
+        if topology == "cluster" {
+            let slots = ["0 5460", "5461 10922", "10923 16383"][index];
+            ask::<()>(&url(port), &format!("CLUSTER ADDSLOTSRANGE {slots}")).await?;
+            ask::<()>(&url(first), &format!("CLUSTER MEET 127.0.0.1 {port} {bus}")).await?;
         }
-    };
-    while redis::Client::open(&*url)?.get_connection().is_err() {
-        sleep(Duration::from_millis(20)).await;
     }
-    for _ in 0..PROCESSES {
-        players.push(Player::start(["worker", &url, database.url()])?);
-    }
+    // The servers find each other before the first one is killed.
+    sleep(Duration::from_secs(if topology == "single" { 0 } else { 7 })).await;
+    Ok((players, ports))
+}
 
+async fn conduct(seconds: u64, program: &Path, topology: &str) -> Result<(), BoxError> {
+    let (database, folder) = (Ochre::start()?, Folder::new("chaos"));
+    let (mut players, ports) = start_servers(program, topology, folder.path()).await?;
+    let port = ports[ports.len() - 1];
+    for _ in 0..PROCESSES {
+        let args = ["worker", topology, &port.to_string(), database.url()];
+        players.push(Player::start(&std::env::current_exe()?, &args)?);
+    }
     let (mut kills, mut pauses) = (0, 0);
     let end = Instant::now() + Duration::from_secs(seconds);
     while Instant::now() < end {
@@ -189,7 +262,7 @@ async fn conduct(seconds: u64, url: Option<String>) -> Result<(), BoxError> {
         let player = fastrand::usize(..players.len());
         let player = &mut players[player];
         if let Some(status) = player.process.try_wait()? {
-            return Err(format!("{:?} ended by itself: {status}", player.role).into());
+            return Err(format!("{:?} ended by itself: {status}", player.command).into());
         }
         if fastrand::bool() {
             player.restart()?;
@@ -199,47 +272,48 @@ async fn conduct(seconds: u64, url: Option<String>) -> Result<(), BoxError> {
             pauses += 1;
         }
     }
-    for player in players.iter_mut().filter(|player| player.role[0] == "worker") {
-        player.kill()?;
-    }
     println!("{kills} processes killed, {pauses} paused for two leases");
-    check_writes(&database).await?;
-    check_locks(&url).await?;
-    drop(players);
-    Ok(std::fs::remove_dir_all(folder)?)
+    check_waiters(database.url()).await?;
+    players.truncate(ports.len());
+    check_writes(database.url()).await?;
+    check_locks(
+        &open(topology, port).await?,
+        &ports[..ports.len() - usize::from(topology == "sentinel")],
+    )
+    .await
 }
 
-async fn check_writes(database: &Ochre) -> Result<(), BoxError> {
-    let mut database =
-        redis::Client::open(database.url())?.get_multiplexed_async_connection().await?;
-    let mut field = async |name: &str| -> redis::RedisResult<u64> {
-        let value: Option<u64> =
-            redis::cmd("HGET").arg("counter").arg(name).query_async(&mut database).await?;
-        Ok(value.unwrap_or(0))
-    };
-    let (number, accepted, refused) =
-        (field("number").await?, field("accepted").await?, field("refused").await?);
-    let waits: Vec<u64> =
-        redis::cmd("LRANGE").arg("waits").arg(0).arg(-1).query_async(&mut database).await?;
-    let longest = waits.iter().max().copied().unwrap_or(0);
+/// Once the faults end, every task gets the lock again.
+async fn check_waiters(database: &str) -> Result<(), BoxError> {
+    let started = Instant::now();
+    ask::<()>(database, "DEL served").await?;
+    retry(async || match PROCESSES * TASKS - ask::<usize>(database, "SCARD served").await? {
+        0 => Ok(()),
+        stuck => Err(BoxError::from(format!("{stuck} tasks are stuck"))),
+    })
+    .await?;
+    println!("all tasks had the lock within {} ms after the faults", started.elapsed().as_millis());
+    Ok(())
+}
+
+async fn check_writes(database: &str) -> Result<(), BoxError> {
+    let fields: [Option<u64>; 3] = ask(database, "HMGET counter number accepted refused").await?;
+    let [number, accepted, refused] = fields.map(Option::unwrap_or_default);
+    let waits: Vec<u64> = ask(database, "LRANGE waits 0 -1").await?;
     println!("{accepted} writes accepted, {refused} late ones refused, the number is {number}");
-    println!("longest wait for the lock: {longest} ms");
+    println!("longest wait for the lock: {} ms", waits.iter().max().unwrap_or(&0));
     if number == accepted && accepted > 0 { Ok(()) } else { Err("a write was lost".into()) }
 }
 
-/// The lock is free, and nothing stays on its server for ever.
-async fn check_locks(url: &str) -> Result<(), BoxError> {
-    let kit = Kit::connect(url).await?;
+/// The lock is free after its holders died, and every remaining key has a TTL.
+async fn check_locks(kit: &Kit, ports: &[u16]) -> Result<(), BoxError> {
     let free = kit.fair_lock("counter").wait(LEASE + Duration::from_secs(5)).acquire().await;
-    let guard =
-        free.map_err(|error| format!("the lock is not free after its holders died: {error}"))?;
-    guard.release().await?;
-    let mut server = redis::Client::open(url)?.get_multiplexed_async_connection().await?;
-    let keys: Vec<String> = redis::cmd("KEYS").arg("*{counter}*").query_async(&mut server).await?;
-    for key in keys {
-        let left_ms: i64 = redis::cmd("PTTL").arg(&key).query_async(&mut server).await?;
-        if left_ms == -1 {
-            return Err(format!("{key} stays for ever").into());
+    free.map_err(|error| format!("the lock is not free: {error}"))?.release().await?;
+    for server in ports.iter().copied().map(url) {
+        for key in ask::<Vec<String>>(&server, "KEYS *").await? {
+            if ask::<i64>(&server, &format!("PTTL {key}")).await? == -1 {
+                return Err(format!("{key} never expires").into());
+            }
         }
     }
     Ok(())

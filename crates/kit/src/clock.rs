@@ -5,7 +5,9 @@
 //! the safe mistake.
 #![expect(clippy::disallowed_methods, reason = "the only file of the crate that reads a clock")]
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
+
+use tokio::time::Instant;
 
 /// A moment by both clocks of this machine.
 #[derive(Debug, Clone, Copy)]

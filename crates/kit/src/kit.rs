@@ -64,7 +64,10 @@ impl Kit {
     ///
     /// Logs a warning if the server may evict keys: locks and queues need `maxmemory-policy noeviction`.
     pub async fn open(server: impl Into<Target>) -> Result<Kit> {
-        let dialer = Dialer::new(server.into())?;
+        Kit::dial(Dialer::new(server.into())?).await
+    }
+
+    pub(crate) async fn dial(dialer: Dialer) -> Result<Kit> {
         let hub: Arc<Hub> = Arc::default();
         let stripes: Arc<Stripes> = Arc::default();
         let receiver = hub.clone();

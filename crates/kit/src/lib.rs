@@ -18,6 +18,8 @@ mod metrics;
 mod queue;
 mod script;
 mod shard;
+#[cfg(test)]
+mod simulation;
 mod wake;
 
 pub use cache::{Cache, CacheBuilder, CacheStats, Format, Key, Value, Warmed};

@@ -18,6 +18,8 @@ macro_rules! took {
     ($name:literal, $time:expr) => {
         #[cfg(feature = "metrics")]
         ::metrics::histogram!($name).record($time.as_secs_f64());
+        #[cfg(not(feature = "metrics"))]
+        let _ = || $time;
     };
 }
 

@@ -4,25 +4,24 @@
 //! messages and runs all pending input, so a test never sleeps and never races. Clients are
 //! assigned to the loops in turn. Keys expire only when a command looks them up.
 //!
-//! Most tests are scripts in `tests/scenarios` ([`ochre_testkit::scenario`]). The conformance
+//! Most tests are scripts in `tests/scenarios` (`ochre_testkit::scenario`). The conformance
 //! tests run the same files against the real binary and against redis-server.
 
+#![cfg_attr(not(test), expect(clippy::unwrap_used, reason = "a failure here is a failed test"))]
+
 mod host;
+#[cfg(all(test, not(feature = "shuttle")))]
 mod tests;
 
 use std::collections::BTreeMap;
-use std::io::{ErrorKind, IoSlice};
+use std::io::IoSlice;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ochre_base::clock::Now;
 use ochre_config::{Config, Settings, Surroundings};
 use ochre_keyspace::lazyfree::Bin;
-use ochre_resp::parse::{ReplyParser, Value};
-use ochre_resp::{Output, Parser, push_command};
-use ochre_testkit::line::{show, words};
-use ochre_testkit::scenario::Target;
+use ochre_resp::{Output, Parser};
 
 use self::host::NoProcess;
 use crate::actions::acl;
@@ -40,6 +39,7 @@ use crate::worker::LoopState;
 /// Unix time at which every test starts.
 const START: Duration = Duration::from_secs(1_800_000_000);
 
+#[derive(Debug)]
 struct Client {
     session: Box<Session>,
     parser: Parser,
@@ -49,8 +49,9 @@ struct Client {
 }
 
 /// An engine with its event loops and clients.
-pub(crate) struct Bench {
-    pub(crate) engine: &'static Engine,
+#[derive(Debug)]
+pub struct Bench {
+    engine: &'static Engine,
     loops: BTreeMap<u16, Box<LoopState>>,
     clients: BTreeMap<u64, Client>,
     ids: BTreeMap<String, u64>,
@@ -59,7 +60,7 @@ pub(crate) struct Bench {
 
 impl Bench {
     /// Starts an engine with the default configuration and `loops` event loops.
-    pub(crate) fn new(loops: u16) -> Self {
+    pub fn new(loops: u16) -> Self {
         let config = Config::new(&Surroundings { cores: loops.into(), folder: ".".into() });
         let live = Live::of(Settings::of(&config));
         let mailboxes = (0..loops).map(|_| Mailbox::new(Box::new(NoProcess))).collect();
@@ -74,16 +75,48 @@ impl Bench {
         Self { engine, loops, clients: BTreeMap::new(), ids: BTreeMap::new(), unix_time: START }
     }
 
-    /// Sends commands in one write. Returns all replies that are ready, as text.
-    pub(crate) fn pipeline(&mut self, client: &str, commands: &[&str]) -> Vec<String> {
-        for command in commands {
-            push_command(&mut self.client(client).input, &words(command));
-        }
+    /// Sends bytes from a client, which connects when its name is first used.
+    pub fn write(&mut self, client: &str, bytes: &[u8]) {
+        self.client(client).input.extend_from_slice(bytes);
         self.settle();
-        std::iter::from_fn(|| self.receive(client).ok()).map(|reply| show(&reply)).collect()
     }
 
-    pub(crate) fn now(&self) -> Now {
+    /// Takes the bytes that the server has for a client.
+    pub fn read(&mut self, client: &str) -> Vec<u8> {
+        let bytes = self.peek(client);
+        self.client(client).output.advance(bytes.len());
+        bytes
+    }
+
+    fn peek(&mut self, client: &str) -> Vec<u8> {
+        let mut slices = [IoSlice::new(&[]); 64];
+        let count = self.client(client).output.gather(&mut slices);
+        slices[..count].iter().flat_map(|slice| slice.iter().copied()).collect()
+    }
+
+    /// Disconnects a client.
+    pub fn close(&mut self, client: &str) {
+        if let Some(id) = self.ids.remove(client) {
+            self.disconnect(id);
+        }
+    }
+
+    /// Moves the clock forward, and ends the waits and pauses that time out.
+    pub fn advance(&mut self, time: Duration) {
+        self.unix_time += time;
+        let now_ms = self.now().unix_ms;
+        for id in self.clients.keys().copied().collect::<Vec<_>>() {
+            self.with(id, |turn| {
+                let deadline = turn.session.blocked.as_ref().and_then(|blocked| blocked.deadline);
+                if deadline.is_some_and(|at| at <= now_ms) && turn.session.info.claim_wait() {
+                    delivery::unblock(turn, Unblocked::TimedOut);
+                }
+            });
+        }
+        self.settle();
+    }
+
+    fn now(&self) -> Now {
         let unix_us = self.unix_time.as_micros() as u64;
         Now { unix_ms: (unix_us / 1000) as i64, unix_us, mono_us: unix_us }
     }
@@ -193,49 +226,5 @@ impl Bench {
             delivery::disconnect(turn.engine, turn.session, turn.lp.now.unix_ms / 1000);
         });
         self.clients.get_mut(&id).unwrap().is_closed = true;
-    }
-}
-
-impl Target for Bench {
-    fn send(&mut self, client: &str, args: &[Vec<u8>]) {
-        push_command(&mut self.client(client).input, args);
-        self.settle();
-    }
-
-    fn receive(&mut self, client: &str) -> Result<Value, ErrorKind> {
-        let Client { output, is_closed, .. } = self.client(client);
-        let mut slices = [IoSlice::new(&[]); 64];
-        let count = output.gather(&mut slices);
-        let bytes: Vec<u8> = slices[..count].iter().flat_map(|slice| slice.to_vec()).collect();
-        let (length, reply) = ReplyParser::new(Default::default()).next(&bytes).unwrap();
-        output.advance(length);
-        reply.ok_or(if *is_closed { ErrorKind::UnexpectedEof } else { ErrorKind::WouldBlock })
-    }
-
-    fn close(&mut self, client: &str) {
-        let id = self.ids.remove(client).unwrap();
-        self.disconnect(id);
-    }
-
-    fn advance(&mut self, time: Duration) {
-        self.unix_time += time;
-        let now_ms = self.now().unix_ms;
-        for id in self.clients.keys().copied().collect::<Vec<_>>() {
-            self.with(id, |turn| {
-                let deadline = turn.session.blocked.as_ref().and_then(|blocked| blocked.deadline);
-                if deadline.is_some_and(|at| at <= now_ms) && turn.session.info.claim_wait() {
-                    delivery::unblock(turn, Unblocked::TimedOut);
-                }
-            });
-        }
-        self.settle();
-    }
-
-    fn await_blocked(&mut self, count: u64) {
-        assert_eq!(
-            u64::from(self.engine.blocked.load(Ordering::Relaxed)),
-            count,
-            "blocked clients"
-        );
     }
 }

@@ -1,10 +1,57 @@
 //! Tests on the bench: the scenario files, and cases that need exact time or pipelining.
 
+use std::io::ErrorKind;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ochre_resp::parse::{ReplyParser, Value};
+use ochre_resp::push_command;
+use ochre_testkit::line::{show, words};
 use ochre_testkit::scenario::{self, Target};
 
 use super::Bench;
+
+impl Bench {
+    /// Sends commands in one write. Returns all replies that are ready, as text.
+    fn pipeline(&mut self, client: &str, commands: &[&str]) -> Vec<String> {
+        for command in commands {
+            push_command(&mut self.client(client).input, &words(command));
+        }
+        self.settle();
+        std::iter::from_fn(|| self.receive(client).ok()).map(|reply| show(&reply)).collect()
+    }
+}
+
+impl Target for Bench {
+    fn send(&mut self, client: &str, args: &[Vec<u8>]) {
+        push_command(&mut self.client(client).input, args);
+        self.settle();
+    }
+
+    fn receive(&mut self, client: &str) -> Result<Value, ErrorKind> {
+        let (length, reply) =
+            ReplyParser::new(Default::default()).next(&self.peek(client)).unwrap();
+        let client = self.client(client);
+        client.output.advance(length);
+        reply.ok_or(if client.is_closed { ErrorKind::UnexpectedEof } else { ErrorKind::WouldBlock })
+    }
+
+    fn close(&mut self, client: &str) {
+        Bench::close(self, client);
+    }
+
+    fn advance(&mut self, time: Duration) {
+        Bench::advance(self, time);
+    }
+
+    fn await_blocked(&mut self, count: u64) {
+        assert_eq!(
+            u64::from(self.engine.blocked.load(Ordering::Relaxed)),
+            count,
+            "blocked clients"
+        );
+    }
+}
 
 fn run(script: &str) {
     for loops in [1, 3] {
@@ -90,5 +137,15 @@ fn pipelined_commands_get_the_replies_of_single_ones() {
         let single = commands.map(|command| bench.pipeline("a", &[command])).concat();
         assert!(!single.contains(&"(int) 2".to_owned()), "{change}: {single:?}");
         assert_eq!(Bench::new(1).pipeline("a", &commands), single, "{change}");
+    }
+}
+
+#[test]
+fn output_before_login_is_limited_for_any_command() {
+    for command in ["PING", "GET", "NOSUCH"] {
+        let mut bench = Bench::new(1);
+        bench.pipeline("admin", &["CONFIG SET requirepass pw"]);
+        bench.write("a", format!("{command}\r\n").repeat(10_000).as_bytes());
+        assert!(bench.read("a").len() < 70_000 && bench.client("a").is_closed, "{command}");
     }
 }

@@ -8,11 +8,12 @@
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use redis::{Value as Reply, from_redis_value};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use tokio::time::{interval_at, sleep, timeout};
 
 use super::entry::decode;

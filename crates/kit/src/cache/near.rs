@@ -7,9 +7,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use redis::{PushInfo, PushKind, Value as Reply};
+use tokio::time::Instant;
 
 use super::Key;
 use crate::clock::steady_now;

@@ -70,6 +70,8 @@ pub(crate) enum Dialer {
     Server(Box<Client>),
     Sentinel(Arc<tokio::sync::Mutex<SentinelClient>>),
     Cluster(Box<ClusterClient>),
+    #[cfg(test)]
+    Simulated(crate::simulation::Network),
 }
 
 impl Dialer {
@@ -101,6 +103,8 @@ impl Dialer {
     pub(crate) fn address(&self) -> String {
         match self {
             Dialer::Server(client) => client.get_connection_info().addr().to_string(),
+            #[cfg(test)]
+            Dialer::Simulated(_) => "simulated".into(),
             Dialer::Sentinel(_) => "sentinel".into(),
             Dialer::Cluster(_) => "cluster".into(),
         }
@@ -111,6 +115,8 @@ impl Dialer {
         let source = match self {
             Dialer::Server(client) => primary::Source::Server(client.clone()),
             Dialer::Sentinel(client) => primary::Source::Sentinel(client.clone()),
+            #[cfg(test)]
+            Dialer::Simulated(network) => primary::Source::Simulated(network.clone()),
             Dialer::Cluster(client) => {
                 let (sender, cuts) = watch::channel(0);
                 let config = ClusterConfig::new().set_push_sender(move |push: PushInfo| {

@@ -29,6 +29,20 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 pub(crate) enum Source {
     Server(Box<Client>),
     Sentinel(Arc<tokio::sync::Mutex<SentinelClient>>),
+    #[cfg(test)]
+    Simulated(crate::simulation::Network),
+}
+
+impl Source {
+    async fn connect(&self, config: AsyncConnectionConfig) -> RedisResult<MultiplexedConnection> {
+        let client = match self {
+            Source::Server(client) => Client::clone(client),
+            Source::Sentinel(sentinel) => sentinel.lock().await.async_get_client().await?,
+            #[cfg(test)]
+            Source::Simulated(network) => return network.connect(config).await,
+        };
+        client.get_multiplexed_async_connection_with_config(&config).await
+    }
 }
 
 /// See the module's head.
@@ -95,9 +109,10 @@ impl Primary {
 
     pub(crate) async fn command(&self, command: &Cmd, patience: Duration) -> RedisResult<Value> {
         let mut live = self.connection(patience).await?;
-        let reply = live.connection.req_packed_command(command).await;
+        let reply =
+            live.connection.req_packed_command(command).await.and_then(Value::extract_error);
         self.look_at(reply.as_ref().err(), live.number);
-        reply.and_then(Value::extract_error)
+        reply
     }
 
     pub(crate) async fn pipeline(
@@ -140,10 +155,6 @@ struct Keeper {
 
 impl Keeper {
     async fn dial(&self, number: u64) -> RedisResult<MultiplexedConnection> {
-        let client = match &self.source {
-            Source::Server(client) => Client::clone(client),
-            Source::Sentinel(sentinel) => sentinel.lock().await.async_get_client().await?,
-        };
         let (pushes, cuts) = (self.pushes.clone(), self.cuts.clone());
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(CONNECT_MAX))
@@ -155,7 +166,7 @@ impl Keeper {
                 pushes(push);
                 Ok::<(), std::convert::Infallible>(())
             });
-        let mut connection = client.get_multiplexed_async_connection_with_config(&config).await?;
+        let mut connection = self.source.connect(config).await?;
         if self.tracked {
             let mut command = redis::cmd("CLIENT");
             command.arg("TRACKING").arg("ON").arg("OPTIN");

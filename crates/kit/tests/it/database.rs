@@ -19,7 +19,7 @@ const INSERT: &str = "INSERT INTO users VALUES (1, 'Ann 0')";
 
 /// A table of users in a real database, which counts its queries.
 #[derive(Clone)]
-struct Users {
+pub(crate) struct Users {
     database: Database,
     queries: Arc<AtomicU64>,
 }
@@ -35,7 +35,7 @@ impl Users {
         Users { database, queries: Arc::default() }
     }
 
-    fn sqlite() -> Users {
+    pub(crate) fn sqlite() -> Users {
         let connection = rusqlite::Connection::open_in_memory().unwrap();
         connection.execute(TABLE, []).unwrap();
         connection.execute(INSERT, []).unwrap();
@@ -73,14 +73,13 @@ impl Users {
 
     fn cache(&self, kit: &Kit) -> Cache<i64, String> {
         let users = self.clone();
-        kit.cache("user", move |id: i64| users.clone().name(id)).build()
+        kit.cache("row", move |id: i64| users.clone().name(id)).build()
     }
 }
 
 /// A cold key, and then writes among readers of two processes.
-async fn check(users: Users) {
-    let (server, kit) = start().await;
-    let caches = [users.cache(&kit), users.cache(&connect(&server).await)];
+pub(crate) async fn check(users: Users, kits: [Kit; 2]) {
+    let caches = kits.map(|kit| users.cache(&kit));
     let mut readers = JoinSet::new();
     for reader in 0..10_000 {
         let cache = caches[reader % 2].clone();
@@ -105,7 +104,8 @@ async fn check(users: Users) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cache_before_sqlite() {
-    check(Users::sqlite()).await;
+    let (server, kit) = start().await;
+    check(Users::sqlite(), [kit, connect(&server).await]).await;
 }
 
 /// A PostgreSQL server of its own, ended when dropped.
@@ -182,5 +182,6 @@ async fn a_cache_before_postgresql() {
     let postgres = Postgres::start();
     let client = postgres.connect().await;
     client.batch_execute(&format!("{TABLE}; {INSERT}")).await.unwrap();
-    check(Users::new(Database::Postgres(Arc::new(client)))).await;
+    let (server, kit) = start().await;
+    check(Users::new(Database::Postgres(Arc::new(client))), [kit, connect(&server).await]).await;
 }

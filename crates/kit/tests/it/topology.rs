@@ -15,6 +15,7 @@ use redis::cluster::ClusterClientBuilder;
 use redis::sentinel::{SentinelClientBuilder, SentinelServerType};
 use tokio::time::sleep;
 
+use crate::database::{self, Users};
 use crate::server::program;
 use crate::{PATIENCE, soon};
 
@@ -64,7 +65,7 @@ impl ClusterInfo for Client {
 async fn everything_works_on_a_cluster() {
     let nodes = cluster().await;
     let urls = nodes.iter().map(|node| format!("redis://127.0.0.1:{}", node.port()));
-    let kit = soon(Kit::open(ClusterClientBuilder::new(urls))).await.unwrap();
+    let kit = soon(Kit::open(ClusterClientBuilder::new(urls.clone()))).await.unwrap();
     for name in 0..6 {
         for lock in [kit.lock(format!("plain:{name}")), kit.fair_lock(format!("fair:{name}"))] {
             let guard = lock.acquire().await.unwrap();
@@ -104,6 +105,8 @@ async fn everything_works_on_a_cluster() {
     cache.update(&3, || async { Ok::<_, io::Error>(()) }).await.unwrap();
     soon(cache.get(&3)).await.unwrap();
     assert_eq!(loads.load(Ordering::SeqCst), 11);
+    let other = soon(Kit::open(ClusterClientBuilder::new(urls))).await.unwrap();
+    database::check(Users::sqlite(), [kit, other]).await;
 }
 
 /// A sentinel process, ended when dropped.
@@ -159,9 +162,12 @@ async fn the_kit_follows_a_fail_over() {
     };
     soon(knows_the_replica).await;
     let address = ConnectionAddr::Tcp("127.0.0.1".into(), sentinel.port);
-    let builder =
-        SentinelClientBuilder::new([address], "shop", SentinelServerType::Master).unwrap();
-    let kit = soon(Kit::open(builder)).await.unwrap();
+    let builder = || {
+        SentinelClientBuilder::new([address.clone()], "shop", SentinelServerType::Master).unwrap()
+    };
+    let kit = soon(Kit::open(builder())).await.unwrap();
+    let other = soon(Kit::open(builder())).await.unwrap();
+    database::check(Users::sqlite(), [kit.clone(), other]).await;
     kit.lock("before").acquire().await.unwrap().release().await.unwrap();
 
     soon(async {
