@@ -133,7 +133,8 @@ impl Drop for Sentinel {
     }
 }
 
-fn eventually(what: &str, mut is_so: impl FnMut() -> bool) -> Result<()> {
+/// Polls until a condition holds, for at most [`PATIENCE`].
+pub(crate) fn eventually(what: &str, mut is_so: impl FnMut() -> bool) -> Result<()> {
     let deadline = Instant::now() + PATIENCE;
     while !is_so() {
         ensure!(Instant::now() < deadline, "waited in vain until {what}");

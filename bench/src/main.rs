@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo run --release -p ochre-bench -- [speed] [families] [loops] [memory] [engine] [growth] [expiry]
-//!     [eviction] [persistence] [failover] [replication] [slow] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]
+//!     [eviction] [persistence] [failover] [replication] [slow] [cluster] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]
 //! ```
 //!
 //! * `speed`: requests/s and CPU time a request for each workload, in two regimes ([`speed`]);
@@ -17,7 +17,8 @@
 //! * `persistence`: saves, loads, a full sync, and the price of the log ([`persistence`]);
 //! * `failover`: how long nobody takes writes when a primary dies ([`failover`]);
 //! * `replication`: what a replica costs its primary, and how far it lags ([`replication`]);
-//! * `slow`: what other clients notice of a slow command ([`slow`]).
+//! * `slow`: what other clients notice of a slow command ([`slow`]);
+//! * `cluster`: failover, slot migration, and the cost of cluster mode ([`cluster`]).
 //!
 //! Without a name all of them run. Each writes a Markdown table and an SVG chart into
 //! `bench/results/`. Absolute numbers of a virtual machine mean little: runs are interleaved A B,
@@ -26,6 +27,7 @@
 #![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
 mod chart;
+mod cluster;
 mod collections;
 mod driver;
 mod engine;
@@ -66,6 +68,7 @@ fn main() -> Result<()> {
             options::Part::Failover => failover::run(&options)?,
             options::Part::Replication => replication::run(&options)?,
             options::Part::Slow => slow::run(&options)?,
+            options::Part::Cluster => cluster::run(&options)?,
         }
     }
     Ok(())

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const USAGE: &str = "usage: ochre-bench [speed] [families] [loops] [memory] [engine] [growth] [expiry] [eviction] \
-    [persistence] [failover] [replication] [slow] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]";
+    [persistence] [failover] [replication] [slow] [cluster] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]";
 
 /// One part of the benchmark.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -25,10 +25,11 @@ pub(crate) enum Part {
     Failover,
     Replication,
     Slow,
+    Cluster,
 }
 
 /// All parts, by the names that they are asked for with.
-const PARTS: [(&str, Part); 12] = [
+const PARTS: [(&str, Part); 13] = [
     ("speed", Part::Speed),
     ("families", Part::Families),
     ("loops", Part::Loops),
@@ -41,6 +42,7 @@ const PARTS: [(&str, Part); 12] = [
     ("failover", Part::Failover),
     ("replication", Part::Replication),
     ("slow", Part::Slow),
+    ("cluster", Part::Cluster),
 ];
 
 /// All settings of a run.

@@ -69,6 +69,7 @@ pub(crate) fn soak() -> Result<()> {
         let mut tests = cargo_command();
         tests.args(TESTS).args(["--lib", "--test", "cluster", "--test", "corpus", "--quiet"]);
         tests.env("PROPTEST_CASES", "20000").env("OCHRE_SIM_SEEDS", "10000");
+        tests.env("OCHRE_SIM_NODES", "1000");
         succeed(tests.current_dir(root()))
     })?;
     stage("random comparison with the peers", || {

@@ -46,8 +46,6 @@ pub enum Request {
     },
     /// No write can run any more: see [`Server::pause_writes`].
     WritesPaused,
-    /// Messages of the type with this number are to be ignored: see [`Input::Ignore`](crate::Input::Ignore).
-    Ignore(Option<u16>),
 }
 
 impl fmt::Debug for Request {
@@ -57,7 +55,6 @@ impl fmt::Debug for Request {
             Self::Replicated { .. } => "Replicated",
             Self::Publish { .. } => "Publish",
             Self::WritesPaused => "WritesPaused",
-            Self::Ignore(_) => "Ignore",
         })
     }
 }
@@ -150,11 +147,6 @@ impl Handle {
     /// Reports that no write can run any more, as [`Server::pause_writes`] asked for.
     pub fn writes_paused(&self) {
         self.push(Request::WritesPaused, 0);
-    }
-
-    /// Has the node ignore messages of the type with this number, or of no type: for tests.
-    pub fn ignore(&self, number: Option<u16>) {
-        self.push(Request::Ignore(number), 0);
     }
 
     fn push(&self, request: Request, bytes: usize) -> bool {

@@ -70,8 +70,6 @@ pub enum Input<'a> {
     /// No write can run any more, as [`PauseWrites`](crate::Output::PauseWrites) asked for, and [`Facts::offset`] is
     /// final.
     WritesPaused,
-    /// Messages of the type with this number are to be ignored from now on; none: no type. For tests.
-    Ignore(Option<u16>),
     /// Answer to [`Resolve`](crate::Output::Resolve).
     Resolved {
         /// The name that was asked for.

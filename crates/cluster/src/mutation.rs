@@ -21,4 +21,6 @@ pub enum Mutation {
     ServeInMinority,
     /// Takes slots from an owner with a newer claim.
     TrustOldClaims,
+    /// A primary does not ping voters that gossip reports as alive.
+    SkipLeasePings,
 }

@@ -209,6 +209,8 @@ impl<'a> Data<'a> {
         if self.env.keeps_expired {
             return;
         }
+        let listener = self.env.listener;
+        let names = names.iter().filter(|name| !listener.is_importing(name));
         if self.locked.holds_all() {
             for name in names {
                 // Looking deletes, and nothing is found.

@@ -69,7 +69,7 @@ impl Extent {
             | "zrangestore" | "copy" | "dump" | "lpos" | "lrem" | "ltrim" | "linsert" | "lcs"
             | "bitcount" | "bitpos" | "bitop" | "georadius" | "georadiusbymember" | "geosearch"
             | "geosearchstore" | "zremrangebyrank" | "zremrangebyscore" | "zremrangebylex"
-            | "xtrim" | "sort" | "sort_ro" => Self::Whole,
+            | "xtrim" | "sort" | "sort_ro" | "restore" | "restore-asking" => Self::Whole,
             "lrange" | "zrange" | "zrevrange" => Self::Ranks,
             "zrangebyscore" | "zrangebylex" | "zrevrangebyscore" | "zrevrangebylex" | "xrange"
             | "xrevrange" => Self::Bounds,
@@ -124,6 +124,7 @@ fn has_much_to_do(
     }
     args.len() > ARGS
         || turn.lp.all_are_slow
+        || args.iter().any(|arg| arg.len() > LARGE)
         || (row.extent.may_be_much(args) && keys.iter().any(is_large))
 }
 

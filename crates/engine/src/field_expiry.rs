@@ -36,7 +36,10 @@ pub fn run(
                 while due.len() < HASHES
                     && let Some(name) = db.take_due_hash(now)
                 {
-                    due.push((index, name));
+                    match engine.cluster.imports_key(&name) {
+                        true => db.postpone_hash(&name, now),
+                        false => due.push((index, name)),
+                    }
                 }
             }
         });

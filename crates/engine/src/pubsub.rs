@@ -185,6 +185,10 @@ impl Listener for Engine {
         self.host.log(text);
     }
 
+    fn is_importing(&self, name: &[u8]) -> bool {
+        self.cluster.imports_key(name)
+    }
+
     fn skips_checksums(&self) -> bool {
         self.skips_checksums.load(Ordering::Relaxed)
     }

@@ -33,6 +33,8 @@ pub struct Order {
     pub now: bool,
     /// The server goes although its data could not be saved.
     pub force: bool,
+    /// A cluster primary asks a replica to take over.
+    pub failover: bool,
 }
 
 /// What came of it.
@@ -92,7 +94,9 @@ impl Shutdown {
         }
         let timeout_s = engine.live().0.settings.shutdown_timeout_s;
         let end = engine.log.end();
-        let is_ready = engine.replicas.all().iter().all(|replica| is_level(replica, end));
+        // Before a failover, writes must stop first: a replica could fall behind again.
+        let is_ready =
+            engine.replicas.all().iter().all(|one| !order.failover && is_level(one, end));
         if order.now || timeout_s == 0 || is_ready {
             drop(stage);
             return if finish(engine, order) { Begun::Ends } else { Begun::Failed };
@@ -201,6 +205,9 @@ fn finish(engine: &'static Engine, order: Order) -> bool {
         engine.hold_writes_at_end(false);
         engine.tell_all(|| Message::LookAround);
         return false;
+    }
+    if order.failover && engine.cluster.owns_slots() {
+        crate::cluster::promote_replica(engine, end);
     }
     engine.stopping.store(true, Ordering::Relaxed);
     engine.tell_all(|| Message::LookAround);

@@ -139,7 +139,8 @@ impl LoopState {
     /// The moment by which keys are past their time, for the commands that run here.
     #[inline]
     pub fn expiry_now(&self) -> i64 {
-        let sees_all = self.must_obey() || (self.imports && self.live.settings.import_mode);
+        let may_import = || self.live.settings.import_mode || self.live.settings.cluster.enabled;
+        let sees_all = self.must_obey() || (self.imports && may_import());
         if sees_all { 0 } else { self.now.unix_ms }
     }
 

@@ -194,7 +194,7 @@ impl Evictor {
         // Most rounds end at once; a pool full of keys that have gone meanwhile takes a few more,
         // and nearly empty shards make sampling miss.
         for attempt in 0..3 {
-            self.fill(shards, order, attempt);
+            self.fill(shards, order, attempt, listener);
             while let Some(candidate) = self.pool.pop() {
                 let name = &candidate.name;
                 let key = Key::new(name);
@@ -202,7 +202,9 @@ impl Evictor {
                 let data = locked.db(candidate.db, key);
                 let Some(slot) = data.find(key) else { continue };
                 let entry = data.entry(slot);
-                if order.policy.is_volatile() && entry.expiry.is_none() {
+                if order.policy.is_volatile() && entry.expiry.is_none()
+                    || listener.is_importing(name)
+                {
                     continue;
                 }
                 // Accessed since it was sampled: it no longer is what it was chosen for.
@@ -227,7 +229,7 @@ impl Evictor {
 
     /// Samples keys into the pool. A first attempt looks at one shard, later ones at all, so that a
     /// single key left anywhere is found.
-    fn fill(&mut self, shards: &Shards, order: &Order, attempt: u32) {
+    fn fill(&mut self, shards: &Shards, order: &Order, attempt: u32, listener: &dyn Listener) {
         let start = self.rng.below(shards.count() as u64) as usize;
         let mut seen = 0;
         for step in 0..shards.count() {
@@ -239,7 +241,7 @@ impl Evictor {
                 let first = rng.below(u64::from(count)) as DbIndex;
                 for turn in 0..count {
                     let db = (first + turn) % count;
-                    seen += sample(shard.db(db), db, order, pool, rng);
+                    seen += sample(shard.db(db), db, order, pool, rng, listener);
                 }
             }
             if seen >= order.samples && attempt < 2 {
@@ -256,13 +258,14 @@ fn sample(
     order: &Order,
     pool: &mut Vec<Candidate>,
     rng: &mut Rng,
+    listener: &dyn Listener,
 ) -> usize {
     let wanted = if order.policy.is_random() { 1 } else { order.samples };
     if !order.policy.is_volatile() {
         let mut seen = 0;
         for _ in 0..wanted.min(data.len()) {
             if let Some(value) = data.table().sample(|| rng.next_u64()) {
-                consider(pool, order, db, &data.entry_of(value));
+                consider(pool, order, db, &data.entry_of(value), listener);
                 seen += 1;
             }
         }
@@ -285,7 +288,7 @@ fn sample(
         .collect();
     for _ in 0..wanted.min(expiring.len()) {
         let value = expiring[rng.below(expiring.len() as u64) as usize];
-        consider(pool, order, db, &data.entry_of(value));
+        consider(pool, order, db, &data.entry_of(value), listener);
     }
     expiring.len()
 }
@@ -308,12 +311,20 @@ fn expiry_rank(expiry: Option<Millis>) -> u64 {
 }
 
 /// Keeps the pool sorted by score, best last, without repeats.
-fn consider(pool: &mut Vec<Candidate>, order: &Order, db: DbIndex, entry: &Entry<'_>) {
+fn consider(
+    pool: &mut Vec<Candidate>,
+    order: &Order,
+    db: DbIndex,
+    entry: &Entry<'_>,
+    listener: &dyn Listener,
+) {
     let score = score(order, entry);
     if pool.len() == POOL && score <= pool[0].score {
         return;
     }
-    if pool.iter().any(|held| held.db == db && *held.name == *entry.key) {
+    if pool.iter().any(|held| held.db == db && *held.name == *entry.key)
+        || listener.is_importing(entry.key)
+    {
         return;
     }
     if pool.len() == POOL {

@@ -104,8 +104,14 @@ impl ExpireCycle {
             };
             self.due.clear();
             let all = shard.db_mut(self.db).due_in_segment(segment, now, BATCH, &mut self.due);
-            self.segment = if all { segment + 1 } else { segment };
-            if self.due.is_empty() {
+            let found = self.due.len();
+            self.due.retain(|name| !listener.is_importing(name));
+            let has_kept = self.due.len() < found;
+            if has_kept {
+                shard.db_mut(self.db).keep_segment_due(segment, now);
+            }
+            self.segment = if all || has_kept { segment + 1 } else { segment };
+            if found == 0 {
                 continue;
             }
             self.effects.clear();

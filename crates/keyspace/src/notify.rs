@@ -121,6 +121,11 @@ pub trait Listener: Sync {
     fn skips_checksums(&self) -> bool {
         false
     }
+
+    /// Whether a key belongs to a running slot import. Expiry and eviction skip such a key.
+    fn is_importing(&self, _name: &[u8]) -> bool {
+        false
+    }
 }
 
 /// Nobody listens: for tests.

@@ -100,6 +100,8 @@ pub struct Shard {
     pub(crate) changes: Option<Changes>,
     /// Cluster slots that are being sent to another node, and which of their keys have changed since.
     exports: Option<Box<Exports>>,
+    /// Times that a database was flushed or exchanged.
+    flushes: Cell<u64>,
 }
 
 /// See [`Shard::begin_export`].
@@ -107,7 +109,6 @@ pub struct Shard {
 struct Exports {
     slots: Vec<u16>,
     changed: RefCell<BTreeSet<(DbIndex, Box<[u8]>)>>,
-    was_flushed: Cell<bool>,
 }
 
 static EMPTY: std::sync::LazyLock<Db> = std::sync::LazyLock::new(Db::default);
@@ -398,9 +399,7 @@ impl Shard {
     /// Tells the watchers of a database that it was flushed or exchanged; `other` is what takes its
     /// place. A key that is in neither has not changed.
     pub fn mark_db_changed(&self, db: DbIndex, other: Option<&Db>, now: Millis) {
-        if let Some(exports) = &self.exports {
-            exports.was_flushed.set(true);
-        }
+        self.flushes.set(self.flushes.get() + 1);
         for ((watched, key), flags) in &self.watches {
             if *watched != db {
                 continue;
@@ -432,14 +431,15 @@ impl Shard {
         }
     }
 
-    /// Takes the names of keys that have changed, of slots that are `wanted`. None: a database was flushed or exchanged.
-    pub fn take_exported(&mut self, wanted: impl Fn(u16) -> bool) -> Option<Changed> {
-        let Some(exports) = &mut self.exports else { return Some(Changed::new()) };
-        if exports.was_flushed.get() {
-            return None;
-        }
-        let changed = exports.changed.get_mut();
-        Some(changed.extract_if(.., |(_, name)| wanted(slot_of(name))).collect())
+    /// Takes the names of keys that have changed, of slots that are `wanted`.
+    pub fn take_exported(&mut self, wanted: impl Fn(u16) -> bool) -> Changed {
+        let Some(exports) = &mut self.exports else { return Changed::new() };
+        exports.changed.get_mut().extract_if(.., |(_, name)| wanted(slot_of(name))).collect()
+    }
+
+    /// Times that a database was flushed or exchanged.
+    pub fn flushes(&self) -> u64 {
+        self.flushes.get()
     }
 
     /// Notes a change of a key of a slot that is being sent.

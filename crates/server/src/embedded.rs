@@ -240,7 +240,8 @@ fn stop(running: Running, instance: &Instance) {
         std::thread::sleep(STEP);
     }
     if !engine.stopping.load(Ordering::Relaxed) {
-        let order = Order { save: LastSave::AsConfigured, now: false, force: true };
+        let order =
+            Order { save: LastSave::AsConfigured, now: false, force: true, failover: false };
         engine.shutdown.begin(engine, order, shared.clock.now().unix_ms);
     }
     // Its failure has no reader: the server's files are as the failure left them.

@@ -53,7 +53,8 @@ fn stop(engine: &'static Engine, clock: &Clock, interrupted: bool) {
     } else {
         crate::log::warning(&format!("Received {name} scheduling shutdown..."));
     }
-    let order = Order { save: last_save(flags), now: flags.now(), force: flags.force() };
+    let order =
+        Order { save: last_save(flags), now: flags.now(), force: flags.force(), failover: false };
     // Whether it ends, waits or stays is in the log.
     engine.shutdown.begin(engine, order, clock.now().unix_ms);
 }

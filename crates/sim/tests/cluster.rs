@@ -9,8 +9,8 @@ use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use ochre_cluster::Mutation;
-use ochre_sim::cluster::{Outcome, run};
+use ochre_cluster::{Config, Mutation};
+use ochre_sim::cluster::{Outcome, run, scale};
 
 /// Number of histories by default.
 const SEEDS: u64 = 50;
@@ -104,4 +104,22 @@ fn planted_bugs_are_found() {
         println!("{mutation:?}: seed {seed}, {violation:?}");
         assert!(rules.contains(&violation.rule), "{mutation:?}: {violation:?}");
     }
+}
+
+/// `OCHRE_SIM_NODES` is the number of nodes.
+#[test]
+fn a_large_cluster_stays_up_and_fails_over() {
+    let nodes = variable("OCHRE_SIM_NODES").unwrap_or(100) as usize;
+    let figures = scale::run(nodes, &Config::default(), None).unwrap();
+    println!("{nodes} nodes: {figures:?}");
+    assert!(figures.agreement_ms <= 16_000);
+}
+
+#[test]
+fn gossip_alone_does_not_renew_a_lease() {
+    // This much gossip saves as large a share of the PINGs as the default does in a larger cluster.
+    let config = Config { gossip_percent: 100, ..Config::default() };
+    scale::run(80, &config, None).unwrap();
+    let violation = scale::run(80, &config, Some(Mutation::SkipLeasePings)).unwrap_err();
+    assert!(violation.contains("a healthy cluster is down"), "{violation}");
 }

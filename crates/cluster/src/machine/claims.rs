@@ -174,6 +174,9 @@ impl Machine {
                     "My last slot was migrated. I am now an empty primary".into(),
                 );
             }
+            let first = lost.iter().next().unwrap_or_default();
+            let text = format!("Deleting keys in dirty slot {first} and {} more", lost.len() - 1);
+            self.log(Level::Notice, text);
             self.out.push(Output::DropSlots(lost.ranges()));
         }
     }
@@ -200,7 +203,8 @@ impl Machine {
 
     fn can_serve(&mut self) -> bool {
         if self.lease() < self.now && !self.has(Mutation::ServeInMinority) {
-            if self.is_ok {
+            let was_in_majority = self.minority_at.is_none_or(|at| self.now - at > REJOIN_MIN);
+            if self.is_ok || (was_in_majority && self.now - self.started_at >= WARM_UP) {
                 self.log(Level::Notice, "I am part of a minority partition.".into());
             }
             // A node that has just started waits for `WARM_UP` instead. If it meets nobody in that time it has to wait
@@ -215,7 +219,12 @@ impl Machine {
             return true;
         }
         let serving = self.nodes.iter().filter(|(_, node)| node.votes() && !node.is_failed());
-        serving.map(|(_, node)| node.slots.len()).sum::<usize>() == SLOTS
+        let is_covered = serving.map(|(_, node)| node.slots.len()).sum::<usize>() == SLOTS;
+        if self.is_ok && !is_covered {
+            let text = "At least one hash slot is not served by any available node.";
+            self.log(Level::Warning, text.into());
+        }
+        is_covered
     }
 
     /// Time until which this node may serve if no further message comes, in milliseconds of the monotonic clock.
@@ -228,6 +237,10 @@ impl Machine {
         let patience = self.config.node_timeout.max(REJOIN_MIN);
         let good_until = |key: Key, node: &Node| match node.heard_at {
             _ if key == self.me => Millis::MAX,
+            // A replica accepts no writes, so a PONG that gossip reports is good enough.
+            Some(at) if node.is_up() && self.my().facts.is_replica => {
+                at.max(node.pong_at.unwrap_or(at)) + patience
+            }
             Some(at) if node.is_up() => at + patience,
             _ => Millis::MIN,
         };

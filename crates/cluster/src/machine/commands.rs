@@ -10,6 +10,7 @@ use super::{Key, Machine, Unsaved};
 use crate::id::NodeId;
 use crate::input::Order;
 use crate::output::{Answer, Level, Output};
+use crate::view::Stats;
 use crate::{SLOTS, SlotSet};
 
 /// Outcome of a command: an error goes to the client with the code `ERR`.
@@ -76,6 +77,10 @@ impl Machine {
                 Some(epoch) => Answer::Status(format!("BUMPED {epoch}")),
                 None => Answer::Status(format!("STILL {}", self.my().facts.config_epoch)),
             }),
+            (b"resetstat", []) => {
+                (self.stats, self.is_view_stale) = (Stats::default(), true);
+                Ok(Answer::Ok)
+            }
             (b"saveconfig", []) => {
                 self.changed();
                 Ok(Answer::Ok)
@@ -85,6 +90,7 @@ impl Machine {
                 self.drop_old_reports(key);
                 Ok(Answer::Integer(self.nodes[key].reports.len() as i64))
             }
+            (lower, args) if let Some(outcome) = self.inject(lower, args) => outcome,
             _ => Err(format!(
                 "unknown subcommand or wrong number of arguments for '{}'. Try CLUSTER HELP.",
                 shown(name)

@@ -3,6 +3,7 @@
 use ochre_base::clock::Millis;
 
 use super::{Key, Machine};
+use crate::mutation::Mutation;
 use crate::wire::{Heartbeat, flags};
 
 /// Period of the PING to the node that was silent longest among some random ones, in milliseconds.
@@ -26,7 +27,7 @@ impl Machine {
                 self.keep_link(key);
             }
         }
-        if now - self.random_ping_at >= RANDOM_PING_PERIOD {
+        if now - self.random_ping_at >= RANDOM_PING_PERIOD && !self.faults.no_random_ping {
             self.random_ping_at = now;
             self.ping_a_random_node();
         }
@@ -34,8 +35,8 @@ impl Machine {
             if key != self.me && !self.nodes[key].facts.in_handshake {
                 self.watch(key);
             }
-            self.watch_orphan(key);
         }
+        self.watch_orphans();
         if self.my().facts.is_replica {
             self.run_election();
             self.consider_migration();
@@ -54,7 +55,11 @@ impl Machine {
         }
         let retry = (self.config.node_timeout / 16).clamp(RETRY_MIN, RETRY_MAX);
         let is_due = node.tried_at.is_none_or(|at| self.now - at >= retry);
-        if node.link.is_none() && !node.facts.ip.is_empty() && is_due {
+        if node.link.is_none()
+            && !node.facts.ip.is_empty()
+            && is_due
+            && !self.faults.no_reconnection
+        {
             self.connect(key);
         }
     }
@@ -95,7 +100,13 @@ impl Machine {
             interval => interval,
         };
         let node = &self.nodes[key];
-        if node.ping_sent.is_none() && node.pong_at.is_none_or(|at| now - at > interval) {
+        let is_due = node.pong_at.is_none_or(|at| now - at > interval);
+        // Gossip refreshes `pong_at`, but a primary's lease needs direct messages from voters.
+        let renews_lease = node.votes()
+            && !self.my().facts.is_replica
+            && silence > interval
+            && !self.has(Mutation::SkipLeasePings);
+        if node.ping_sent.is_none() && (is_due || renews_lease) {
             self.ping(key);
         }
         self.meet_again_if_unheard(key);

@@ -98,10 +98,15 @@ impl Machine {
         (self.config.node_timeout / 30).min(DELAY_MAX)
     }
 
+    /// Whether no other replica, of any shard, should ask for votes before this one.
+    fn is_best(&self, primary: Key) -> bool {
+        let ranks = (self.rank(primary), self.primary_rank(primary));
+        ranks == (0, 0) && self.facts.offset != 0 && self.all_agree(primary)
+    }
+
     fn plan_election(&mut self, primary: Key, is_manual: bool) {
         let (rank, primary_rank) = (self.rank(primary), self.primary_rank(primary));
-        let is_best =
-            rank == 0 && primary_rank == 0 && self.facts.offset != 0 && self.all_agree(primary);
+        let is_best = self.is_best(primary);
         let unit = self.delay_unit();
         let mut delay = unit + self.rng.below(unit.max(0) as u64 + 1) as Millis;
         delay += rank as Millis * 2 * unit + primary_rank as Millis * unit;
@@ -131,9 +136,15 @@ impl Machine {
         self.announce_to(others.into_iter().filter(|key| *key != self.me).collect());
     }
 
-    /// Waits longer if another replica turned out to have more data. Gives the time of the request.
+    /// Adapts the delay to news from the other replicas. Gives the time of the request.
     fn replan(&mut self, primary: Key, at: Millis) -> Millis {
         let rank = self.rank(primary);
+        if self.now < at && self.is_best(primary) {
+            let text = "Myself become the best ranked replica, initiate the election immediately";
+            self.log(Level::Notice, text.into());
+            (self.election.at, self.election.is_forced) = (Some(self.now), true);
+            return self.now;
+        }
         if rank <= self.election.rank {
             return at;
         }
@@ -215,6 +226,11 @@ impl Machine {
         let Some(old) = self.my_primary() else { return };
         let epoch = self.my().facts.config_epoch;
         self.make_primary(self.me);
+        // The replica's lease carries over: after TAKEOVER no voter has just answered.
+        for key in self.nodes.keys() {
+            let node = &mut self.nodes[key];
+            node.heard_at = node.heard_at.and(node.heard_at.max(node.pong_at));
+        }
         self.nodes[self.me].facts.config_epoch = epoch;
         for slot in self.nodes[old].slots.clone().iter() {
             self.nodes.set_owner(slot, Some(self.me));

@@ -95,7 +95,7 @@ impl Machine {
                 self.nodes[sender].shown(),
                 self.nodes[key].shown()
             );
-            self.log(Level::Verbose, text);
+            self.log(Level::Notice, text);
         }
         self.judge_failure(key);
     }

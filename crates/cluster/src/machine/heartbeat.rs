@@ -79,7 +79,6 @@ impl Machine {
     /// The first message on a connection that this node opened.
     pub(super) fn greet(&mut self, link: LinkId, to: Key) {
         let kind = if self.nodes[to].needs_meet { Heartbeat::Meet } else { Heartbeat::Ping };
-        self.nodes[to].needs_meet = false;
         self.heartbeat(kind, link, Some(to));
     }
 

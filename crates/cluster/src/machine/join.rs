@@ -99,7 +99,7 @@ impl Machine {
         self.log(Level::Debug, text);
         self.nodes.rename(key, header.sender);
         let node = &mut self.nodes[key];
-        node.facts.in_handshake = false;
+        (node.facts.in_handshake, node.needs_meet) = (false, false);
         node.facts.shard = header.sender;
         let mut facts = node.facts.clone();
         self.set_ports(&mut facts, (header.port, header.other_port));
@@ -168,14 +168,14 @@ impl Machine {
         }
     }
 
-    /// Learns the own address from the connection that a MEET came on, or any PING if none is known.
-    pub(super) fn learn_own_address(&mut self, link: LinkId, kind: Heartbeat) {
-        if !self.config.announced.ip.is_empty()
-            || (kind != Heartbeat::Meet && !self.my().facts.ip.is_empty())
-        {
+    /// Learns the own address from a MEET, or from the first PING of a member since the start.
+    pub(super) fn learn_own_address(&mut self, link: LinkId, kind: Heartbeat, is_member: bool) {
+        let is_unsure = self.my().facts.ip.is_empty() || (is_member && !self.knows_address);
+        if !self.config.announced.ip.is_empty() || (kind != Heartbeat::Meet && !is_unsure) {
             return;
         }
         let Some(local) = self.links.get(&link).and_then(|link| link.local) else { return };
+        self.knows_address = true;
         let local = local.to_string();
         if self.my().facts.ip != local {
             self.log(Level::Notice, format!("IP address for this node updated to {local}"));

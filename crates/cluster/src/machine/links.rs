@@ -81,9 +81,8 @@ impl Machine {
     pub(super) fn link_opened(&mut self, id: LinkId, local: IpAddr, peer: IpAddr) {
         if id.is_multiple_of(2) {
             self.links.insert(id, Link::new(None, self.now));
-            if self.links.values().filter(|link| link.node.is_none()).count()
-                > STRANGERS_MAX + self.nodes.len()
-            {
+            let (most, links) = (STRANGERS_MAX + self.nodes.len(), self.links.values());
+            if links.len() > most && links.filter(|link| link.node.is_none()).count() > most {
                 self.log(
                     Level::Verbose,
                     "Closing a connection to the cluster bus: too many are open".into(),
@@ -178,7 +177,7 @@ impl Machine {
                     let (message, behind) = rest.split_at(length);
                     rest = behind;
                     match Message::parse(message) {
-                        Ok(message) => self.message(id, message),
+                        Ok(message) => self.message(id, message, length),
                         Err(error) => self.log(
                             Level::Verbose,
                             format!("Ignoring an invalid message on the cluster bus: {error}"),
@@ -196,7 +195,8 @@ impl Machine {
                 }
             }
         }
-        let rest = rest.to_vec();
+        // Copying an unfinished message at every read would take quadratic time.
+        let rest = if rest.len() == input.len() { input } else { rest.to_vec() };
         if let Some(link) = self.links.get_mut(&id) {
             link.input = rest;
         }
@@ -212,6 +212,7 @@ impl Machine {
         }
         if let Some(count) = self.stats.sent.get_mut(usize::from(number)) {
             *count += 1;
+            self.stats.bytes_sent[usize::from(number)] += bytes.len() as u64;
         }
         debug_assert!(usize::from(number) < MESSAGE_TYPES.len());
         self.out.push(Output::Send { link: id, bytes: Arc::clone(bytes) });

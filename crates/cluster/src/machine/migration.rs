@@ -10,15 +10,16 @@ const ORPHAN_DELAY: Millis = 5000;
 
 impl Machine {
     /// Notes since when a primary with slots has no working replica.
-    pub(super) fn watch_orphan(&mut self, key: Key) {
-        let node = &self.nodes[key];
-        let is_orphan = node.votes()
-            && node.is_up()
-            && node.wants_replicas
-            && self.nodes.working_replicas(&node.facts.id) == 0;
-        let now = self.now;
-        let since = &mut self.nodes[key].orphaned_at;
-        *since = if is_orphan { Some(since.unwrap_or(now)) } else { None };
+    pub(super) fn watch_orphans(&mut self) {
+        let working = self.nodes.working_replicas();
+        for key in self.nodes.keys() {
+            let node = &mut self.nodes[key];
+            let is_orphan = working[usize::from(key)] == 0
+                && node.wants_replicas
+                && node.votes()
+                && node.is_up();
+            node.orphaned_at = is_orphan.then(|| node.orphaned_at.unwrap_or(self.now));
+        }
     }
 
     /// Follows an orphaned primary, if this replica is the one that has to go.
@@ -30,7 +31,8 @@ impl Machine {
         if !self.is_ok || !self.config.allow_replica_migration {
             return;
         }
-        let replicas = |key: Key| self.nodes.working_replicas(&self.nodes[key].facts.id);
+        let working = self.nodes.working_replicas();
+        let replicas = |key: Key| working[usize::from(key)];
         let keys = self.nodes.keys();
         let most = keys.iter().map(|key| replicas(*key)).max().unwrap_or(0);
         if most < 2 || replicas(mine) < most || most <= self.config.migration_barrier as usize {
@@ -42,7 +44,7 @@ impl Machine {
             self.nodes[*key].is_up() && primary.is_some_and(|primary| replicas(primary) == most)
         };
         if keys.into_iter().find(is_candidate) == Some(self.me) {
-            let text = format!("Migrating to orphaned master {}", self.nodes[orphan].shown());
+            let text = format!("Migrating to orphaned primary {}", self.nodes[orphan].shown());
             self.log(Level::Notice, text);
             self.follow(orphan);
         }

@@ -19,6 +19,7 @@ mod cron;
 mod election;
 mod epochs;
 mod failure;
+mod faults;
 mod gossip;
 mod heartbeat;
 mod join;
@@ -96,8 +97,9 @@ pub struct Machine {
     random_ping_at: Millis,
     election: Election,
     manual: Option<Manual>,
-    /// Type of messages that are ignored, for tests.
-    ignored: Option<u16>,
+    faults: faults::Faults,
+    /// Whether the own address was learned since the start. The one in nodes.conf may be stale.
+    knows_address: bool,
     /// Writes are to run again once the map is published.
     resumes_writes: bool,
     unsaved: Unsaved,
@@ -174,7 +176,8 @@ impl Machine {
             random_ping_at: now_ms,
             election: Election::default(),
             manual: None,
-            ignored: None,
+            faults: faults::Faults::default(),
+            knows_address: false,
             resumes_writes: false,
             unsaved: Unsaved::Promise,
             is_view_stale: true,
@@ -242,7 +245,6 @@ impl Machine {
             Input::Replicated { words } => self.obey_primary(&words),
             Input::Publish { kind, channel, message } => self.forward(kind, channel, message),
             Input::WritesPaused => self.writes_paused(),
-            Input::Ignore(number) => self.ignored = number,
             Input::Resolved { host, addresses } => self.resolved(&host, &addresses),
         }
         self.settle(least);

@@ -101,9 +101,14 @@ impl Node {
         self.facts.health == view::Health::Up
     }
 
-    /// Name for log lines: `<id> (<node name>)`.
+    /// Name for log lines: `<id> (<node name or address>)`.
     pub(crate) fn shown(&self) -> String {
-        format!("{} ({})", self.facts.id, self.facts.nodename)
+        let view::Node { id, nodename, ip, port, .. } = &self.facts;
+        match (nodename.is_empty(), ip.contains(':')) {
+            (false, _) => format!("{id} ({nodename})"),
+            (true, false) => format!("{id} ({ip}:{port})"),
+            (true, true) => format!("{id} ([{ip}]:{port})"),
+        }
     }
 }
 
@@ -227,9 +232,14 @@ impl Nodes {
         self.iter().filter(follows).map(|(key, _)| key).collect()
     }
 
-    /// Number of a node's replicas that are not known to be down.
-    pub(crate) fn working_replicas(&self, id: &NodeId) -> usize {
-        self.replicas(id).into_iter().filter(|key| self[*key].is_up()).count()
+    /// For each key, the number of that node's replicas that are not known to be down.
+    pub(crate) fn working_replicas(&self) -> Vec<usize> {
+        let mut counts = vec![0; self.slab.len()];
+        let up = self.slab.iter().flatten().filter(|node| node.is_up());
+        for primary in up.filter_map(|node| self.find(node.facts.primary.as_ref()?)) {
+            counts[usize::from(primary)] += 1;
+        }
+        counts
     }
 
     /// Owner of each slot as an index into the nodes in the order of their ids.

@@ -32,6 +32,7 @@ pub(super) fn first_view(nodes: &Nodes, config: &Config) -> View {
         compat: config.compat,
         links: Vec::new(),
         stats: Stats::default(),
+        cache: view::ReplyCache::default(),
     }
 }
 
@@ -63,6 +64,7 @@ impl Machine {
             compat: self.config.compat,
             links: self.shown_links(),
             stats: self.stats,
+            cache: view::ReplyCache::default(),
         };
         self.put_view(view);
     }

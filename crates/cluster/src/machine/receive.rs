@@ -10,12 +10,16 @@ const CAPABILITIES: u16 =
     flags::EXTENSIONS | flags::LIGHT_PUBLISH | flags::LIGHT_MODULE | flags::PRIMARY_FAILED;
 
 impl Machine {
-    pub(super) fn message(&mut self, link: LinkId, message: Message) {
+    pub(super) fn message(&mut self, link: LinkId, message: Message, length: usize) {
         let number = usize::from(message.body.number());
         if let Some(count) = self.stats.received.get_mut(number) {
             *count += 1;
+            self.stats.bytes_received[number] += length as u64;
         }
-        if self.ignored == Some(message.body.number()) {
+        if self.faults.drops(message.body.number()) {
+            if self.faults.closes_on_drop {
+                self.cut(link);
+            }
             return;
         }
         let Some(header) = message.header else {
@@ -71,11 +75,7 @@ impl Machine {
         if header.message_flags & message_flags::EXTENSIONS != 0 {
             node.capabilities |= flags::EXTENSIONS;
         }
-        if node.facts.offset != header.offset {
-            // A replica without data is not offered to clients.
-            self.is_view_stale |= (node.facts.offset == 0) != (header.offset == 0);
-            node.facts.offset = header.offset;
-        }
+        node.facts.offset = header.offset;
         let no_failover = header.flags & flags::NO_FAILOVER != 0;
         if node.facts.no_failover != no_failover {
             node.facts.no_failover = no_failover;
@@ -101,7 +101,7 @@ impl Machine {
             link.understands_extensions = true;
         }
         if kind != Heartbeat::Pong {
-            self.learn_own_address(link, kind);
+            self.learn_own_address(link, kind, known.is_some());
             if kind == Heartbeat::Meet {
                 self.invited(link, known, header);
             }

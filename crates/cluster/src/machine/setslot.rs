@@ -5,6 +5,8 @@
 //! 3. The keys move.
 //! 4. `NODE` at the target, which takes a new epoch for its claim, then at the source and the others.
 
+use ochre_base::num::parse_i64;
+
 use super::commands::{Outcome, shown, slot};
 use super::{Key, Machine};
 use crate::output::{Answer, Level};
@@ -47,6 +49,18 @@ impl Machine {
         }
         let slot = slot(word)?;
         let Some((name, args)) = action.split_first() else { return Err(USAGE.into()) };
+        // Valkey's TIMEOUT bounds the wait for replicas. SETSLOT does not wait for them here.
+        let args = match args {
+            [.., word] if word.eq_ignore_ascii_case(b"timeout") => {
+                return Err("Missing timeout value".into());
+            }
+            [args @ .., word, ms] if word.eq_ignore_ascii_case(b"timeout") => match parse_i64(ms) {
+                Some(0..) => args,
+                Some(_) => return Err("timeout is negative".into()),
+                None => return Err("timeout is not an integer or out of range".into()),
+            },
+            args => args,
+        };
         match (name.to_ascii_lowercase().as_slice(), args) {
             (b"migrating", [id]) => {
                 if self.nodes.owner(slot) != Some(self.me) {

@@ -5,6 +5,7 @@
 //!
 //! `text` and `replies` write the replies of the reading CLUSTER subcommands, `endpoint` the addresses for clients.
 
+mod cache;
 mod endpoint;
 mod replies;
 mod text;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use ochre_base::clock::Millis;
 use ochre_base::compat::Compat;
 
+pub use cache::{Listing, ReplyCache};
 pub use endpoint::Client;
 pub(crate) use text::{push_flags, push_ranges};
 
@@ -163,6 +165,10 @@ pub struct Stats {
     pub sent: [u64; MESSAGE_TYPES.len()],
     /// Messages received, by type.
     pub received: [u64; MESSAGE_TYPES.len()],
+    /// Bytes sent, by message type.
+    pub bytes_sent: [u64; MESSAGE_TYPES.len()],
+    /// Bytes received, by message type.
+    pub bytes_received: [u64; MESSAGE_TYPES.len()],
     /// Connections closed because too many bytes waited.
     pub links_over_limit: u64,
 }
@@ -199,6 +205,8 @@ pub struct View {
     pub links: Vec<Link>,
     /// Counters.
     pub stats: Stats,
+    /// Encoded replies.
+    pub cache: ReplyCache,
 }
 
 impl View {

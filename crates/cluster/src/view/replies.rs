@@ -1,5 +1,7 @@
 //! CLUSTER SLOTS, SHARDS, LINKS and REPLICAS.
 
+use std::iter::once;
+
 use ochre_base::compat::Compat;
 use ochre_resp::Reply;
 
@@ -53,8 +55,14 @@ impl View {
     /// The reply of CLUSTER SHARDS: a map for each primary with its replicas.
     pub fn shards_reply(&self, client: Client, reply: &mut Reply<'_>) {
         let is_primary = |node: &&Node| !node.is_replica && !node.in_handshake;
-        let primaries = self.nodes.iter().filter(is_primary);
-        reply.array(primaries.clone().count());
+        // A failed primary stays in the shard of its successor.
+        let is_replaced = |old: &&Node| {
+            let succeeds = |node: &Node| node.shard == old.shard && !node.ranges.is_empty();
+            old.ranges.is_empty() && self.nodes.iter().any(succeeds)
+        };
+        let (replaced, primaries): (Vec<_>, Vec<_>) =
+            self.nodes.iter().filter(is_primary).partition(is_replaced);
+        reply.array(primaries.len());
         for primary in primaries {
             let has_id = self.compat == Compat::Valkey9;
             reply.map(if has_id { 3 } else { 2 });
@@ -65,10 +73,13 @@ impl View {
                 reply.integer((*last).into());
             }
             reply.bulk("nodes");
-            reply.array(1 + self.replicas(&primary.id).count());
-            self.push_member(primary, client, reply);
-            for replica in self.replicas(&primary.id) {
-                self.push_member(replica, client, reply);
+            let former = replaced.iter().copied().filter(|old| old.shard == primary.shard);
+            let members = once(primary).chain(former);
+            let members: Vec<&Node> =
+                members.flat_map(|node| once(node).chain(self.replicas(&node.id))).collect();
+            reply.array(members.len());
+            for member in members {
+                self.push_member(member, client, reply);
             }
             if has_id {
                 reply.bulk("id");

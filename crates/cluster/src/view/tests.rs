@@ -46,6 +46,7 @@ pub(crate) fn sample() -> View {
         nodes: vec![node("78fa5d0412d8d52c0374d989ad7794e58015eaf1", 22_003), me, replica],
         owners: Arc::new(owners),
         elsewhere: SlotSet::default(),
+        cache: ReplyCache::default(),
         migrating: BTreeMap::new(),
         importing: BTreeMap::new(),
         size: 1,

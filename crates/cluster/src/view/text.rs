@@ -114,6 +114,18 @@ impl View {
             let total: u64 = counts.iter().sum();
             line(&format!("cluster_stats_messages_{direction}"), &total);
         }
+        if self.compat == Compat::Valkey9 {
+            let stats = &self.stats;
+            for (class, prefix) in [("", ""), ("pubsub_", "publish"), ("module_", "module")] {
+                for (bytes, way) in [(stats.bytes_sent, "sent"), (stats.bytes_received, "received")]
+                {
+                    let types = MESSAGE_TYPES.iter().zip(bytes);
+                    let counted = types.filter(|(name, _)| name.starts_with(prefix));
+                    let total: u64 = counted.map(|(_, bytes)| bytes).sum();
+                    line(&format!("cluster_stats_{class}bytes_{way}"), &total);
+                }
+            }
+        }
         line("total_cluster_links_buffer_limit_exceeded", &self.stats.links_over_limit);
         out
     }

@@ -84,6 +84,8 @@ pub struct ClusterSettings {
     pub moves_remembered: usize,
     /// `slot-migration-max-failover-repl-bytes`; below 0: any lag.
     pub move_lag: i64,
+    /// `cluster-slot-migration-rate-limit`, bytes per second; 0 for none.
+    pub move_rate: u64,
     /// `cluster-preferred-endpoint-type`
     pub endpoint_type: EndpointType,
     /// `cluster-ping-interval`, milliseconds; 0 for half the node time-out.
@@ -124,6 +126,7 @@ impl View<'_> {
             allow_cross_slot: config.boolean(const { id("cluster-allow-cross-slot") }),
             moves_remembered: self.number(const { id("cluster-slot-migration-log-max-len") })
                 as usize,
+            move_rate: config.bytes(const { id("cluster-slot-migration-rate-limit") }),
             move_lag: config.int(const { id("slot-migration-max-failover-repl-bytes") }),
             endpoint_type: match config.int(const { id("cluster-preferred-endpoint-type") }) {
                 1 => EndpointType::Hostname,

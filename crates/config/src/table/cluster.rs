@@ -3,9 +3,6 @@
 use super::{INT_MAX, bytes, count, number};
 use crate::directive::{Directive, Kind, row};
 
-/// What the directives of atomic slot migration and of slot statistics say.
-const LATER: &str = "the feature that it belongs to is not there yet";
-
 pub(super) const ROWS: &[Directive] = &[
     row("cluster-enabled", Kind::Bool, "no", "Run as a node of a cluster.").immutable(),
     row(
@@ -138,6 +135,12 @@ pub(super) const ROWS: &[Directive] = &[
         "Past slot migrations remembered.",
     ),
     row(
+        "cluster-slot-migration-rate-limit",
+        bytes(0),
+        "0",
+        "Bytes per second at which an atomic migration copies its keys; 0 for no limit.",
+    ),
+    row(
         "slot-migration-max-failover-repl-bytes",
         count(-1, i64::MAX, "bytes"),
         "0",
@@ -149,7 +152,7 @@ pub(super) const ROWS: &[Directive] = &[
         "0",
         "Share of commands checked for use in a cluster.",
     )
-    .inert(LATER),
+    .inert("commands of a single server are not sampled"),
     row(
         "cluster-ping-interval",
         count(0, i64::MAX, "ms"),

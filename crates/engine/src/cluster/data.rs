@@ -10,13 +10,14 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use ochre_base::clock::{Millis, Now};
-use ochre_base::slot::{hash_key, stretch};
+use ochre_base::slot::stretch;
 use ochre_cluster::output::PubSub;
 use ochre_cluster::{Facts, Handle, Server, View};
 use ochre_keyspace::expire::delete;
 use ochre_keyspace::lazyfree::Bin;
 use ochre_keyspace::log::Effects;
 use ochre_keyspace::notify::Class;
+use ochre_keyspace::shard::Shard;
 
 use crate::apply;
 use crate::engine::Engine;
@@ -161,23 +162,21 @@ impl Server for NodeData {
     }
 }
 
-impl Engine {
-    /// Number of keys in a cluster slot, in all databases.
-    pub fn keys_in_slot(&self, slot: u16) -> u64 {
-        let Some(stretch) = stretch(slot) else { return 0 };
-        self.shards.visit(self.shards.of(stretch.hash), |shard| {
-            shard.dbs().map(|(_, db)| db.slot_len(slot) as u64).sum()
-        })
-    }
-}
-
 /// Deletes some keys of slots that other nodes own now; true if more are left. Called by event loop 0.
 pub fn drop_some(engine: &'static Engine, lp: &LoopState) -> bool {
     let Some(handle) = engine.cluster.handle() else { return false };
     let Some(slot) = engine.cluster.leaving().front().copied() else { return false };
     let Ok(_whole) = engine.shards.try_whole() else { return true };
     // The slot may have come back, and a replica gets the deletions from its primary.
-    let is_over = lp.follows || handle.view().is_mine(slot) || drop_keys(engine, lp, slot);
+    let is_over = lp.follows
+        || visit_slot(engine, slot, |shard| {
+            // An import ends after its view is published, so the view is read second.
+            let is_back = engine.cluster.imports_slot(slot) || {
+                let view = handle.view();
+                view.is_mine(slot) || view.importing.contains_key(&slot)
+            };
+            is_back || drop_keys(engine, lp, shard, slot)
+        });
     let mut leaving = engine.cluster.leaving();
     if is_over && leaving.front() == Some(&slot) {
         leaving.pop_front();
@@ -185,25 +184,31 @@ pub fn drop_some(engine: &'static Engine, lp: &LoopState) -> bool {
     !leaving.is_empty()
 }
 
+/// Runs `step` under the lock of a slot's shard.
+fn visit_slot(engine: &Engine, slot: u16, step: impl FnOnce(&mut Shard) -> bool) -> bool {
+    stretch(slot).is_none_or(|at| engine.shards.visit(engine.shards.of(at.hash), step))
+}
+
+/// Deletes all keys of a slot now. The caller holds no shard lock.
+pub(crate) fn purge(engine: &'static Engine, lp: &LoopState, slot: u16) {
+    while !visit_slot(engine, slot, |shard| drop_keys(engine, lp, shard, slot)) {}
+}
+
 /// Deletes some keys of a slot, in all databases; true if none is left.
-pub(crate) fn drop_keys(engine: &'static Engine, lp: &LoopState, slot: u16) -> bool {
-    let Some(stretch) = stretch(slot) else { return true };
-    engine.shards.visit(engine.shards.of(stretch.hash), |shard| {
-        let mut effects = Effects::default();
-        let mut left = STEP;
-        for index in shard.numbers() {
-            let entries = shard.db(index).slot_entries(slot);
-            let names: Vec<Vec<u8>> = entries.take(left).map(|e| e.key.to_vec()).collect();
-            left -= names.len();
-            for name in names {
-                debug_assert_eq!(engine.shards.of(hash_key(&name)), engine.shards.of(stretch.hash));
-                let why = (Class::Generic, "del");
-                delete(shard, index, &name, why, &engine.log, &mut effects, &lp.bin, engine);
-            }
+fn drop_keys(engine: &'static Engine, lp: &LoopState, shard: &mut Shard, slot: u16) -> bool {
+    let mut effects = Effects::default();
+    let mut left = STEP;
+    for index in shard.numbers() {
+        let entries = shard.db(index).slot_entries(slot);
+        let names: Vec<Vec<u8>> = entries.take(left).map(|e| e.key.to_vec()).collect();
+        left -= names.len();
+        for name in names {
+            let why = (Class::Generic, "del");
+            delete(shard, index, &name, why, &engine.log, &mut effects, &lp.bin, engine);
         }
-        if !effects.is_empty() {
-            engine.log.append(&effects);
-        }
-        left > 0
-    })
+    }
+    if !effects.is_empty() {
+        engine.log.append(&effects);
+    }
+    left > 0
 }

@@ -7,21 +7,23 @@
 //! away, and no read misses a key that MIGRATE has just taken.
 
 pub mod data;
+pub mod export;
 pub mod moves;
 pub mod route;
 pub(crate) mod usage;
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use ochre_base::clock::Millis;
 use ochre_cluster::view::Client;
-use ochre_cluster::{Handle, SlotSet, View};
+use ochre_cluster::{Handle, Order, SlotSet, View};
 use ochre_command::ReplyError;
 
-use crate::cluster::moves::Move;
+use crate::cluster::moves::Moves;
 use crate::cluster::usage::Usage;
 use crate::engine::Engine;
 use crate::session::{FLAG_TLS, Session};
@@ -41,7 +43,13 @@ pub struct Cluster {
     /// Slots whose keys are to be deleted, because other nodes own them.
     leaving: Mutex<VecDeque<u16>>,
     /// Atomic migrations of slots, those that have ended too.
-    moves: Mutex<Vec<Arc<Move>>>,
+    moves: Mutex<Moves>,
+    /// False only if no migration runs.
+    may_have_moves: AtomicBool,
+    /// DEBUG SLOTMIGRATION PREVENT-PAUSE: exports stop before they hold writes back.
+    pub prevents_pause: AtomicBool,
+    /// DEBUG SLOTMIGRATION PREVENT-FAILOVER: imports stop before they claim their slots.
+    pub(crate) prevents_failover: AtomicBool,
     /// What the slots take of this node.
     pub(crate) usage: Usage,
 }
@@ -83,10 +91,31 @@ impl Cluster {
 
     /// Waits until the thread of the bus goes by the present directives, so that the next command sees their effect.
     pub(crate) fn take_settings(&self) {
+        self.run_on_bus(Vec::new());
+    }
+
+    /// Resets the counters of CLUSTER INFO and SLOT-STATS.
+    pub(crate) fn reset_stats(&self) {
+        self.usage.reset();
+        self.run_on_bus(vec![Order { words: vec![b"RESETSTAT".to_vec()], keys: 0 }]);
+    }
+
+    /// Whether this server is a cluster primary with slots.
+    pub(crate) fn owns_slots(&self) -> bool {
+        self.handle().is_some_and(|handle| !handle.view().me().ranges.is_empty())
+    }
+
+    /// Number of open bus links, and the bytes queued on them.
+    pub(crate) fn links(&self) -> (usize, u64) {
+        let Some(view) = self.handle().map(|handle| handle.view()) else { return (0, 0) };
+        (view.links.len(), view.links.iter().map(|link| link.queued_bytes).sum())
+    }
+
+    fn run_on_bus(&self, orders: Vec<Order>) {
         let Some(handle) = self.handle() else { return };
         let (done, is_done) = channel();
         handle.command(
-            Vec::new(),
+            orders,
             Box::new(move |_| {
                 done.send(()).ok();
             }),
@@ -103,15 +132,9 @@ impl Cluster {
 impl LoopState {
     /// The map by which commands are routed now.
     #[inline]
-    pub(crate) fn cluster_view(&mut self, handle: &Handle) -> Arc<View> {
-        match &self.cluster_view {
-            Some(view) if view.version == handle.version() => Arc::clone(view),
-            _ => {
-                let view = handle.view();
-                self.cluster_view = Some(Arc::clone(&view));
-                view
-            }
-        }
+    pub(crate) fn cluster_view(&mut self, handle: &Handle) -> &Arc<View> {
+        self.cluster_view.take_if(|view| view.version != handle.version());
+        self.cluster_view.get_or_insert_with(|| handle.view())
     }
 
     /// Slots whose keys are not shown to clients that look at the whole keyspace: see [`View::elsewhere`].
@@ -124,4 +147,26 @@ impl LoopState {
 pub(crate) fn client_of(session: &Session) -> Client {
     let is_ipv6 = session.info.addr.starts_with('[');
     Client { has_tls: session.info.has_flag(FLAG_TLS), is_ipv6 }
+}
+
+/// SHUTDOWN FAILOVER: asks a replica that has the log up to `end` to start an election at once.
+pub(crate) fn promote_replica(engine: &'static Engine, end: u64) {
+    let Some(view) = engine.cluster.handle().map(|handle| handle.view()) else { return };
+    let linked = engine.replicas.all();
+    for node in view.replicas(&view.me().id).filter(|node| !node.no_failover) {
+        let is_level = linked.iter().any(|replica| {
+            replica.ip == node.ip
+                && [node.port, node.tls_port].contains(&replica.port.load(Ordering::Relaxed))
+                && replica.acknowledged.load(Ordering::Relaxed) >= end
+        });
+        if is_level {
+            match engine.host.ask_node(engine, &node.id, &["CLUSTER", "FAILOVER", "FORCE"]) {
+                Ok(_) => return,
+                Err(why) => {
+                    engine.host.log(&format!("Replica {} cannot take over: {why}", node.id));
+                }
+            }
+        }
+    }
+    engine.host.log("Unable to find a replica to perform the auto failover on shutdown.");
 }

@@ -14,40 +14,86 @@
 //! writes go on, elsewhere
 //! ```
 //!
-//! The source needs no snapshot and no log. While slots are sent, their shards note which of their keys change
-//! ([`Shard::begin_export`](ochre_keyspace::shard::Shard::begin_export)); such a key is sent again, whole. Each key replaces what the
-//! target had of it, so that a change may be sent twice. A key that is large and changes all the time makes the last pause
-//! longer.
+//! This file has the state that both ends keep. [`super::export`] produces the source's stream.
+//!
+//! The target deletes old keys of the slots before the stream begins. Until the import ends, the
+//! imported keys do not expire and are not evicted, because later commands may change them.
 //!
 //! Failure: whatever goes wrong before the target has taken the slots ends the move, and the target deletes what it got.
 //!
 //! Source of the protocol: behaviour of valkey-server 9.1.2.
 
-use std::cell::Cell;
-use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use ochre_base::clock::Now;
-use ochre_base::slot::stretch;
-use ochre_cluster::NodeId;
-use ochre_command::Key;
-use ochre_command::data::Data;
-use ochre_families::dump::{Form, payload};
-use ochre_keyspace::lazyfree::Bin;
-use ochre_keyspace::shard::DbIndex;
+use ochre_base::slot::slot_of;
+use ochre_cluster::{NodeId, SlotSet};
 use ochre_resp::{Reply, push_command};
 
 use crate::cluster::Cluster;
-use crate::detach::lock_patiently;
 use crate::engine::Engine;
-use crate::execute::conclude;
-use crate::lockplan::Plan;
-use crate::turn::{LoopState, env};
 
-/// Keys taken under one hold of their locks, and bytes after which it is enough.
-const BATCH_KEYS: usize = 64;
-const BATCH_BYTES: usize = 1 << 20;
+/// Failure message of a migration whose other end is silent for `repl-timeout`.
+pub const SILENT: &str = "Timed out after too long with no interaction";
+/// Failure message of a migration during which either end was flushed.
+pub(crate) const FLUSHED: &str = "Data was flushed";
+
+/// A step of a migration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    /// The source connects to the target.
+    Connecting,
+    /// The source waits for the reply to ESTABLISH.
+    Establishing,
+    /// The source sends each key for the first time.
+    Snapshotting,
+    /// The source sends the keys that changed meanwhile.
+    Replicating,
+    /// The source sends changes until few enough are left.
+    WaitingToPause,
+    /// The source holds writes back.
+    Paused,
+    /// The target waits for the first ACK.
+    WaitingForAck,
+    /// The target waits for SNAPSHOT-EOF.
+    Receiving,
+    /// The target waits for PAUSED.
+    WaitingForPaused,
+    /// The target waits for FAILOVER-GRANTED.
+    Requested,
+    /// The target may claim the slots.
+    Granted,
+    /// The target's bus thread claims the slots. Only that thread can still fail the import.
+    Claiming,
+    /// The target owns the slots.
+    Success,
+    /// An administrator ended the export.
+    Cancelled,
+    /// An error ended the migration.
+    Failed,
+}
+
+impl State {
+    /// The name in CLUSTER GETSLOTMIGRATIONS.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Connecting => "connecting",
+            Self::Establishing => "reading-establish-response",
+            Self::Snapshotting => "snapshotting",
+            Self::Replicating => "replicating",
+            Self::WaitingToPause => "waiting-to-pause",
+            Self::Paused => "failover-paused",
+            Self::WaitingForAck => "waiting-for-ack",
+            Self::Receiving => "receiving-snapshot",
+            Self::WaitingForPaused => "waiting-for-paused",
+            Self::Requested => "failover-requested",
+            Self::Granted | Self::Claiming => "failover-granted",
+            Self::Success => "success",
+            Self::Cancelled => "cancelled",
+            Self::Failed => "failed",
+        }
+    }
+}
 
 /// Which end of a move this node is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,6 +117,10 @@ pub struct Move {
     pub source: NodeId,
     /// The node that gets them.
     pub target: NodeId,
+    /// The slots of `ranges`.
+    set: SlotSet,
+    /// The node's count of flushes at the start.
+    flushes: u64,
     began_s: i64,
     progress: Mutex<Progress>,
     is_cancelled: AtomicBool,
@@ -79,26 +129,57 @@ pub struct Move {
 /// How far a move is, for CLUSTER GETSLOTMIGRATIONS.
 #[derive(Debug, Clone)]
 struct Progress {
-    state: &'static str,
+    state: State,
     /// Why it failed.
     message: String,
     changed_s: i64,
     heard_s: i64,
+    slots_sent: usize,
+    bytes_sent: usize,
 }
 
 impl Move {
     pub(crate) fn new(
+        engine: &Engine,
         name: NodeId,
         side: Side,
         ranges: Vec<(u16, u16)>,
         (source, target): (NodeId, NodeId),
         now_s: i64,
     ) -> Self {
-        let state = if side == Side::Export { "connecting" } else { "waiting-for-ack" };
-        let progress = Progress { state, message: String::new(), changed_s: now_s, heard_s: now_s };
-        let progress = Mutex::new(progress);
-        let is_cancelled = AtomicBool::new(false);
-        Self { name, side, ranges, source, target, began_s: now_s, progress, is_cancelled }
+        let progress = Mutex::new(Progress {
+            state: if side == Side::Export { State::Connecting } else { State::WaitingForAck },
+            message: String::new(),
+            changed_s: now_s,
+            heard_s: now_s,
+            slots_sent: 0,
+            bytes_sent: 0,
+        });
+        let set = ranges.iter().flat_map(|(first, last)| *first..=*last).collect();
+        let (flushes, began_s, is_cancelled) = (flushes(engine), now_s, AtomicBool::new(false));
+        Self { name, side, ranges, source, target, set, flushes, began_s, progress, is_cancelled }
+    }
+
+    /// Whether a database was flushed or replaced since the start. Takes shard locks.
+    pub(crate) fn was_flushed(&self, engine: &Engine) -> bool {
+        flushes(engine) != self.flushes
+    }
+
+    /// The current step.
+    pub(crate) fn state(&self) -> State {
+        self.progress().state
+    }
+
+    /// Start of the current step, in Unix seconds.
+    pub(crate) fn changed_s(&self) -> i64 {
+        self.progress().changed_s
+    }
+
+    /// Adds to the progress of an export.
+    pub fn count_sent(&self, slots: usize, bytes: usize) {
+        let mut progress = self.progress();
+        progress.slots_sent += slots;
+        progress.bytes_sent += bytes;
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
@@ -107,7 +188,7 @@ impl Move {
 
     /// Whether a slot is one of those that move.
     pub fn has(&self, slot: u16) -> bool {
-        self.ranges.iter().any(|(first, last)| (*first..=*last).contains(&slot))
+        self.set.contains(slot)
     }
 
     /// The slots.
@@ -116,7 +197,7 @@ impl Move {
     }
 
     /// Goes on to another state, unless it has ended.
-    pub fn set(&self, state: &'static str, now_s: i64) {
+    pub fn set(&self, state: State, now_s: i64) {
         let mut progress = self.progress();
         if !is_end(progress.state) {
             (progress.state, progress.changed_s) = (state, now_s);
@@ -125,7 +206,7 @@ impl Move {
 
     /// Ends it for this reason, unless it has ended.
     pub fn fail(&self, why: &str, now_s: i64) {
-        let state = if self.is_cancelled() { "cancelled" } else { "failed" };
+        let state = if self.is_cancelled() { State::Cancelled } else { State::Failed };
         let mut progress = self.progress();
         if !is_end(progress.state) {
             (progress.state, progress.changed_s) = (state, now_s);
@@ -141,11 +222,6 @@ impl Move {
     /// The other node has said something.
     pub fn hear(&self, now_s: i64) {
         self.progress().heard_s = now_s;
-    }
-
-    /// When the other node last said something, in Unix seconds.
-    pub fn heard_s(&self) -> i64 {
-        self.progress().heard_s
     }
 
     /// Asks the thread that carries it out to give it up.
@@ -176,7 +252,7 @@ impl Move {
             ("last_update_time", progress.changed_s),
             ("last_ack_time", progress.heard_s),
         ];
-        reply.map(12);
+        reply.map(14);
         for (name, text) in texts {
             reply.bulk(name);
             reply.bulk(text);
@@ -185,49 +261,112 @@ impl Move {
             reply.bulk(name);
             reply.integer(time);
         }
-        for (name, text) in [("state", progress.state), ("message", &progress.message)] {
+        for (name, text) in [("state", progress.state.name()), ("message", &progress.message)] {
             reply.bulk(name);
             reply.bulk(text);
         }
         // There is no child process, and no buffer of changes: they are names in the shards.
-        for name in ["cow_size", "remaining_repl_size"] {
+        let sizes = [
+            ("cow_size", 0),
+            ("remaining_repl_size", 0),
+            ("slots_sent", progress.slots_sent),
+            ("bytes_sent", progress.bytes_sent),
+        ];
+        for (name, size) in sizes {
             reply.bulk(name);
-            reply.integer(0);
+            reply.integer(size as i64);
         }
     }
 }
 
-fn is_end(state: &str) -> bool {
-    matches!(state, "success" | "cancelled" | "failed")
+fn is_end(state: State) -> bool {
+    matches!(state, State::Success | State::Cancelled | State::Failed)
 }
 
-impl Cluster {
-    /// All moves that are known, the oldest first.
-    pub(crate) fn moves(&self) -> MutexGuard<'_, Vec<Arc<Move>>> {
-        self.moves.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+/// A number that grows with each flush that deletes keys.
+fn flushes(engine: &Engine) -> u64 {
+    let shards = &engine.shards;
+    (0..shards.count()).map(|id| shards.visit(id as u16, |shard| shard.flushes())).sum()
+}
 
-    /// Takes up a move. Of those that have ended, the last `remembered` stay known.
-    pub(crate) fn begin_move(&self, new: Move, remembered: usize) -> Arc<Move> {
-        let new = Arc::new(new);
-        let mut moves = self.moves();
-        let over = moves.iter().filter(|old| old.is_over()).count();
-        let mut excess = over.saturating_sub(remembered);
-        moves.retain(|old| {
+/// The migrations of a node, the oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Moves {
+    /// Running and remembered migrations.
+    all: Vec<Arc<Move>>,
+    running: Vec<Arc<Move>>,
+}
+
+impl Moves {
+    /// Forgets all finished migrations but the last `remembered`.
+    fn trim(&mut self, remembered: usize) {
+        let mut excess = (self.all.len() - self.running.len()).saturating_sub(remembered);
+        self.all.retain(|old| {
             let goes = excess > 0 && old.is_over();
             excess -= usize::from(goes);
             !goes
         });
-        moves.push(Arc::clone(&new));
-        new
     }
 }
 
-/// The connection of an import has gone: what came is deleted, unless the slots are this node's by now.
+impl Cluster {
+    fn moves(&self) -> MutexGuard<'_, Moves> {
+        let mut moves = self.moves.lock().unwrap_or_else(PoisonError::into_inner);
+        moves.running.retain(|job| !job.is_over());
+        self.may_have_moves.store(!moves.running.is_empty(), Ordering::Release);
+        moves
+    }
+
+    /// The running migrations and the last `remembered` finished ones, the oldest first.
+    pub(crate) fn known_moves(&self, remembered: usize) -> Vec<Arc<Move>> {
+        let mut moves = self.moves();
+        moves.trim(remembered);
+        moves.all.clone()
+    }
+
+    /// The running exports or imports.
+    pub fn running(&self, side: Side) -> Vec<Arc<Move>> {
+        self.moves().running.iter().filter(|job| job.side == side).cloned().collect()
+    }
+
+    /// Whether a running import has this slot.
+    pub(crate) fn imports_slot(&self, slot: u16) -> bool {
+        self.moves().running.iter().any(|job| job.side == Side::Import && job.has(slot))
+    }
+
+    /// Whether a running import has this key's slot. One atomic load if no migration runs.
+    pub(crate) fn imports_key(&self, name: &[u8]) -> bool {
+        self.may_have_moves.load(Ordering::Acquire) && self.imports_slot(slot_of(name))
+    }
+
+    /// Registers migrations, all or none. The error is a slot that already moves in that direction.
+    pub(crate) fn begin_moves(&self, new: &[Arc<Move>], remembered: usize) -> Result<(), u16> {
+        let mut moves = self.moves();
+        for job in new {
+            let mut others = moves.running.iter().filter(|other| other.side == job.side);
+            if let Some(slot) = others.find_map(|other| job.slots().find(|slot| other.has(*slot))) {
+                return Err(slot);
+            }
+        }
+        moves.trim(remembered);
+        moves.all.extend_from_slice(new);
+        moves.running.extend_from_slice(new);
+        self.may_have_moves.store(true, Ordering::Release);
+        Ok(())
+    }
+}
+
+/// Aborts an import whose connection has closed.
 pub fn abandon(engine: &'static Engine, import: &Move, now_s: i64) {
-    if !import.is_over() {
-        import.fail("The connection to the source was lost", now_s);
-        engine.host.log(&format!("Slot migration {} failed: the source has gone", import.name));
+    abort(engine, import, "Connection lost to source", now_s);
+}
+
+/// Fails an import and schedules the deletion of its keys, unless its slots are being claimed.
+pub fn abort(engine: &Engine, import: &Move, why: &str, now_s: i64) {
+    let state = import.state();
+    if !is_end(state) && state != State::Claiming {
+        import.fail(why, now_s);
+        engine.host.log(&format!("Slot migration {} failed: {why}", import.name));
         engine.cluster.leaving().extend(import.slots());
     }
 }
@@ -235,121 +374,4 @@ pub fn abandon(engine: &'static Engine, import: &Move, now_s: i64) {
 /// Appends a command of the protocol, for either end.
 pub fn say(out: &mut Vec<u8>, words: &[&str]) {
     push_command(out, &[&["CLUSTER", "SYNCSLOTS"], words].concat());
-}
-
-/// The keys of the slots that leave, as commands for the target.
-#[derive(Debug)]
-pub struct Exporter {
-    engine: &'static Engine,
-    lp: Box<LoopState>,
-    job: Arc<Move>,
-    slots: VecDeque<u16>,
-    /// Keys to be sent, with their databases.
-    names: VecDeque<(DbIndex, Box<[u8]>)>,
-    /// The database that the target has selected.
-    selected: Option<DbIndex>,
-}
-
-impl Exporter {
-    /// Nothing is sent yet.
-    pub fn new(engine: &'static Engine, job: Arc<Move>) -> Self {
-        let lp = LoopState::new(engine, 0, Bin::inline(), 0);
-        let slots = job.slots().collect();
-        Self { engine, lp, job, slots, names: VecDeque::new(), selected: None }
-    }
-
-    /// Commands for some more of the keys; none when the target has had all.
-    pub fn next(&mut self, now: Now) -> Option<Vec<u8>> {
-        while self.names.is_empty() {
-            let slot = self.slots.pop_front()?;
-            let Some(stretch) = stretch(slot) else { continue };
-            let shards = &self.engine.shards;
-            // No key of the slot is detached while its names are taken.
-            let _whole = shards.whole();
-            self.names = shards.visit(shards.of(stretch.hash), |shard| {
-                shard.begin_export(slot);
-                let dbs = shard.dbs();
-                let names = dbs.flat_map(|(index, db)| {
-                    db.slot_entries(slot).map(move |entry| (index, Box::from(entry.key)))
-                });
-                names.collect()
-            });
-        }
-        Some(self.batch(now))
-    }
-
-    /// Commands for keys that have changed since they were sent. An error: a database was flushed or exchanged.
-    pub fn changes(&mut self, now: Now) -> Result<Vec<u8>, &'static str> {
-        let (shards, job) = (&self.engine.shards, &self.job);
-        for id in 0..shards.count() {
-            let changed =
-                shards.visit(id as u16, |shard| shard.take_exported(|slot| job.has(slot)));
-            self.names.extend(changed.ok_or("Data was flushed")?);
-        }
-        let mut out = Vec::new();
-        while !self.names.is_empty() {
-            out.append(&mut self.batch(now));
-        }
-        Ok(out)
-    }
-
-    /// Commands for the next of the names.
-    fn batch(&mut self, now: Now) -> Vec<u8> {
-        let (engine, lp) = (self.engine, &mut self.lp);
-        lp.begin_turn(engine, now);
-        let few = self.names.len().min(BATCH_KEYS);
-        let names: Vec<(DbIndex, Box<[u8]>)> = self.names.drain(..few).collect();
-        let keys: Vec<Key<'_>> = names.iter().map(|(_, name)| Key::new(name)).collect();
-        let mut plan = Plan::none();
-        plan.add_keys(&engine.shards, &keys);
-        let mut locked = lock_patiently(&engine.shards, &plan, &keys);
-        lp.work.writes = false;
-        let env = env!(engine, lp, true);
-        let mut data = Data {
-            locked: &mut locked,
-            db: 0,
-            env: &env,
-            work: &mut lp.work,
-            keys: &[],
-            next: Cell::new(0),
-            request: &[],
-        };
-        let mut out = Vec::new();
-        let mut sent = 0;
-        for ((db, _), key) in names.iter().zip(&keys) {
-            if out.len() >= BATCH_BYTES {
-                break;
-            }
-            sent += 1;
-            data.db = *db;
-            if self.selected.replace(*db) != Some(*db) {
-                push_command(&mut out, &["SELECT".to_owned(), db.to_string()]);
-            }
-            let Some(slot) = data.find(*key) else {
-                push_command(&mut out, &[b"DEL", key.name]);
-                continue;
-            };
-            let until = data.expiry_at(*key, slot).unwrap_or(0).to_string();
-            let db = data.db_of(*key);
-            let payload = payload(&db.stored(&db.entry(slot)), data.env, Form::Own);
-            let words: [&[u8]; 6] =
-                [b"RESTORE", key.name, until.as_bytes(), &payload, b"REPLACE", b"ABSTTL"];
-            push_command(&mut out, &words);
-        }
-        conclude(engine, &mut data);
-        drop(locked);
-        for name in names.into_iter().skip(sent).rev() {
-            self.names.push_front(name);
-        }
-        out
-    }
-}
-
-impl Drop for Exporter {
-    fn drop(&mut self) {
-        let shards = &self.engine.shards;
-        for id in 0..shards.count() {
-            shards.visit(id as u16, |shard| shard.end_export(|slot| self.job.has(slot)));
-        }
-    }
 }

@@ -19,6 +19,7 @@
 
 use std::sync::Arc;
 
+use ochre_base::num::parse_i64;
 use ochre_base::slot::slot_of;
 use ochre_cluster::{Handle, View};
 use ochre_command::keys::each_key;
@@ -45,8 +46,13 @@ const READS_ONLY: ReplyError =
     ReplyError::fixed("CLUSTERDOWN The cluster is down and only accepts read commands");
 const TRY_AGAIN: ReplyError =
     ReplyError::fixed("TRYAGAIN Multiple keys request during rehashing of slot");
-const NOT_LOCAL: ReplyError =
+pub(crate) const NOT_LOCAL: ReplyError =
     ReplyError::fixed("ERR Script attempted to access a non local key in a cluster node");
+const SCRIPT_WHILE_DOWN: ReplyError =
+    ReplyError::fixed("ERR Script attempted to access a key while the cluster is down");
+const SCRIPT_WRITES_WHILE_DOWN: ReplyError = ReplyError::fixed(
+    "ERR Script attempted to execute a write command while the cluster is down and readonly",
+);
 
 const BY_ELSEWHERE: ReplyError = ReplyError::fixed(
     "ERR BY option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots.",
@@ -77,7 +83,8 @@ fn collect<'a>(row: &Row, args: &[&'a [u8]], found: &mut Slots<'a>) -> Result<()
         let (name, slot) = (args[at], slot_of(args[at]));
         let are_channels = flags.contains(KeyFlags::NOT_KEY);
         match found.iter_mut().find(|keys| keys.slot == slot) {
-            Some(keys) if keys.names.contains(&name) => {}
+            // Only "one key or several" matters, so other repetitions may stay.
+            Some(keys) if keys.names[0] == name => {}
             Some(keys) => keys.names.push(name),
             None => found.push(Keys { slot, names: smallvec![name], are_channels }),
         }
@@ -121,15 +128,27 @@ fn stays_in(slot: u16, pattern: &[u8]) -> bool {
     is_fixed && slot_of(pattern) == slot
 }
 
+/// Whether this node owns a key's slot, and no other rule can apply to it.
+// HOT PATH: no allocation and no write to shared memory.
+#[inline]
+fn is_served(lp: &mut LoopState, handle: &Handle, key: &[u8]) -> bool {
+    let has_lease = handle.has_lease((lp.now.mono_us / 1000) as i64);
+    let view = lp.cluster_view(handle);
+    has_lease && view.is_ok && view.migrating.is_empty() && view.is_mine(slot_of(key))
+}
+
 /// Why a command does not run on this node; none if it does. `turn` belongs to a node of a cluster.
 pub(crate) fn refusal(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) -> Option<ReplyError> {
     let handle = turn.engine.cluster.handle()?;
+    if row.one_key && row.spec.group != Group::Generic && is_served(turn.lp, handle, args[1]) {
+        return None;
+    }
     if let Some(text) = refused_in_cluster(turn, row, args) {
         return Some(ReplyError::fixed(text));
     }
     let is_exec = row.spec.name == "exec";
     // What walks over all keys needs the map, too: it passes over those of other nodes.
-    let view = turn.lp.cluster_view(handle);
+    let view = Arc::clone(turn.lp.cluster_view(handle));
     if !is_exec && row.spec.keys.is_empty() {
         return None;
     }
@@ -195,7 +214,7 @@ fn decide(
     let settings = &turn.lp.live.settings.cluster;
     let writes = || says_it_writes(turn, row, args);
     // The source of an atomic migration sends what is not this node's yet.
-    if turn.session.import.as_ref().is_some_and(|import| import.has(slot)) {
+    if turn.session.import.as_ref().is_some_and(|import| import.has(slot) && !import.is_over()) {
         return Ok(());
     }
     if view.owner(slot).is_none() {
@@ -219,6 +238,10 @@ fn decide(
     if row.spec.name == "migrate" && (is_importing || is_migrating) {
         return Ok(());
     }
+    // A manager moves one database after the other, and would miss a key that changes databases.
+    if (is_importing && turn.session.asking || is_migrating) && changes_database(turn, row, args) {
+        return Err(TRY_AGAIN);
+    }
     let is_queueing = turn.session.multi.is_some() && row.spec.name != "exec";
     let may_read = || keys.are_channels || turn.session.info.has_flag(FLAG_READONLY) && !writes();
     if view.is_mine(slot) || view.is_my_primarys(slot) && may_read() {
@@ -237,6 +260,14 @@ fn decide(
         return if is_whole { Ok(()) } else { Err(TRY_AGAIN) };
     }
     Err(view.moved(slot, client_of(turn.session)).map_or(NOT_SERVED, ReplyError::new))
+}
+
+/// Whether a command writes a key into another database than the selected one.
+fn changes_database(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> bool {
+    let is_other = |pair: &[&[u8]]| {
+        pair[0].eq_ignore_ascii_case(b"db") && parse_i64(pair[1]) != Some(turn.session.db.into())
+    };
+    row.spec.name == "move" || row.spec.name == "copy" && args[3..].windows(2).any(is_other)
 }
 
 /// How many of the keys are not in the client's database. One past its time is not there.
@@ -311,7 +342,8 @@ pub(crate) fn refusal_in_script(
     args: &[&[u8]],
 ) -> Option<ReplyError> {
     let handle = turn.engine.cluster.handle()?;
-    let view = turn.lp.cluster_view(handle);
+    // The view of the script's start: a newer one could stop the script halfway.
+    let view = Arc::clone(turn.lp.cluster_view.get_or_insert_with(|| handle.view()));
     let mut is_local = true;
     let mut first = None;
     each_key(&row.spec, args, |at, flags| {
@@ -326,6 +358,15 @@ pub(crate) fn refusal_in_script(
         is_local &= is_here;
     });
     let slot = first?;
+    // A script without declared keys has passed the gate whatever the cluster's state is.
+    if !view.is_ok || !handle.has_lease((turn.lp.now.mono_us / 1000) as i64) {
+        if !turn.lp.live.settings.cluster.reads_when_down {
+            return Some(SCRIPT_WHILE_DOWN);
+        }
+        if row.spec.flags.contains(Flags::WRITE) {
+            return Some(SCRIPT_WRITES_WHILE_DOWN);
+        }
+    }
     if !is_local {
         return Some(NOT_LOCAL);
     }

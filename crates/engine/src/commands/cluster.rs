@@ -8,11 +8,13 @@
 //! them, and users' access rules name them.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 use std::time::Duration;
 
 use ochre_base::num::parse_i64;
 use ochre_base::slot::{SLOTS, slot_of, stretch};
+use ochre_cluster::view::Listing;
 use ochre_cluster::{Answer, Handle, Order};
 use ochre_command::args::is;
 use ochre_command::outcome::{SYNTAX, wrong_arity};
@@ -30,7 +32,8 @@ mod stats;
 
 use super::help;
 use crate::blocking;
-use crate::cluster::data::drop_keys;
+use crate::cluster::data::purge;
+use crate::cluster::moves::{FLUSHED, Side, abort};
 use crate::cluster::{DISABLED, client_of};
 use crate::mailbox::Message;
 use crate::registry::{Row, SessionRow};
@@ -39,6 +42,8 @@ use crate::turn::{SessionFn, Turn};
 
 /// How long a transaction waits for a change of the cluster to be on disk.
 const PATIENCE: Duration = Duration::from_secs(10);
+
+const BAD_SLOT: ReplyError = ReplyError::fixed("ERR Invalid or out of range slot");
 
 const MANAGES: Flags =
     Flags::ADMIN.union(Flags::STALE).union(Flags::NO_ASYNC_LOADING).union(Flags::WALKS_SHARDS);
@@ -312,14 +317,24 @@ fn run(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
         "keyslot" => turn.reply().integer(slot_of(args[2]).into()),
         "myid" => turn.reply().bulk(view.me().id.as_str()),
         "myshardid" => turn.reply().bulk(view.me().shard.as_str()),
-        "nodes" => turn.reply().verbatim(*b"txt", view.nodes_text(client)),
         "info" => turn.reply().verbatim(*b"txt", view.info_text()),
-        "slots" => view.slots_reply(client, &mut turn.reply()),
-        "shards" => view.shards_reply(client, &mut turn.reply()),
+        "nodes" => view.listing_reply(Listing::Nodes, client, &mut turn.reply()),
+        "slots" => view.listing_reply(Listing::Slots, client, &mut turn.reply()),
+        "shards" => view.listing_reply(Listing::Shards, client, &mut turn.reply()),
         "links" => view.links_reply(&mut turn.reply()),
         "replicas" | "slaves" => view.replicas_reply(args[2], client, &mut turn.reply()),
         "countkeysinslot" => return count_keys(turn, args),
         "getkeysinslot" => return name_keys(turn, args),
+        // These take shard locks, which a transaction or a script may hold already.
+        "flushslot" | "migrateslots" | "syncslots"
+            if turn.held.is_some() && (row.spec.name != "syncslots" || !turn.lp.must_obey()) =>
+        {
+            return Err(ReplyError::fixed("ERR Command not allowed inside a transaction"));
+        }
+        "setslot" if !turn.lp.must_obey() && !view.me().is_replica => {
+            moves::before_set_slot(turn, args, &view)?;
+            return order(turn, args, row, handle);
+        }
         "flushslot" => return flush_slot(turn, args),
         "migrateslots" => return moves::migrate(turn, args, &view),
         "cancelslotmigrations" => return moves::cancel(turn),
@@ -329,6 +344,23 @@ fn run(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
         "slot-stats" => return stats::slot_stats(turn, args, &view),
         _ => return order(turn, args, row, handle),
     }
+    Ok(())
+}
+
+/// The subcommands of DEBUG that inject faults into the cluster.
+pub(crate) fn debug(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
+    let cluster = &turn.engine.cluster;
+    let handle = cluster.handle().ok_or(DISABLED)?;
+    if row.spec.name != "slotmigration" {
+        return order(turn, args, row, handle);
+    }
+    let switch = match args[2] {
+        word if is(word, "prevent-pause") => &cluster.prevents_pause,
+        word if is(word, "prevent-failover") => &cluster.prevents_failover,
+        _ => return Err(SYNTAX),
+    };
+    switch.store(args[3] != b"0", Ordering::Relaxed);
+    turn.reply().ok();
     Ok(())
 }
 
@@ -360,7 +392,7 @@ fn name_keys(turn: &mut Turn<'_>, args: &[&[u8]]) -> Result {
 }
 
 fn flush_slot(turn: &mut Turn<'_>, args: &[&[u8]]) -> Result {
-    let slot = parse_slot(args[2]).ok_or(ReplyError::fixed("ERR Invalid or out of range slot"))?;
+    let slot = parse_slot(args[2]).ok_or(BAD_SLOT)?;
     let is_known = |word: &[u8]| is(word, "async") || is(word, "sync");
     if args.len() > 4 || args.get(3).is_some_and(|word| !is_known(word)) {
         return Err(SYNTAX);
@@ -368,7 +400,10 @@ fn flush_slot(turn: &mut Turn<'_>, args: &[&[u8]]) -> Result {
     if turn.lp.is_read_only() {
         return Err(ReplyError::fixed("READONLY You can't write against a read only replica."));
     }
-    while !drop_keys(turn.engine, turn.lp, slot) {}
+    for import in turn.engine.cluster.running(Side::Import).iter().filter(|job| job.has(slot)) {
+        abort(turn.engine, import, FLUSHED, turn.lp.now.unix_ms / 1000);
+    }
+    purge(turn.engine, turn.lp, slot);
     turn.reply().ok();
     Ok(())
 }

@@ -122,7 +122,7 @@ fn text(error: &SetError) -> ReplyError {
 
 fn resetstat(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     turn.engine.reset_stats();
-    turn.engine.cluster.usage.reset();
+    turn.engine.cluster.reset_stats();
     ochre_base::memory::reset_peak();
     ochre_base::lock_waits::FOR_OTHERS.reset();
     ochre_base::lock_waits::FOR_WALKER.reset();

@@ -77,10 +77,50 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
         sub(
             "drop-cluster-packet-filter",
             3,
-            NONE,
-            ignore_packets,
-            "Ignores messages of the cluster bus of one type; -1 ends that.",
+            WALK,
+            super::cluster::debug,
+            "Ignores messages of the cluster bus of one type; -2 ignores all, -1 none.",
             "packet-type",
+        ),
+        sub(
+            "close-cluster-link-on-packet-drop",
+            3,
+            WALK,
+            super::cluster::debug,
+            "Closes a bus link when a message on it is ignored.",
+            "on",
+        ),
+        sub(
+            "disable-cluster-random-ping",
+            3,
+            WALK,
+            super::cluster::debug,
+            "Stops the PING that a random node gets every second.",
+            "on",
+        ),
+        sub(
+            "disable-cluster-reconnection",
+            3,
+            WALK,
+            super::cluster::debug,
+            "Stops opening bus links.",
+            "on",
+        ),
+        sub(
+            "clusterlink",
+            5,
+            WALK,
+            super::cluster::debug,
+            "Closes the bus links with a node.",
+            "KILL TO|FROM|ALL node-id",
+        ),
+        sub(
+            "slotmigration",
+            4,
+            WALK,
+            super::cluster::debug,
+            "Stops atomic slot migrations before a step.",
+            "PREVENT-PAUSE|PREVENT-FAILOVER on",
         ),
         sub("error", 3, NONE, error, "Answers with an error.", "message"),
         help::row("5.0.0", Group::Server),
@@ -231,14 +271,6 @@ fn holds_anything(turn: &mut Turn<'_>) -> bool {
         keys += shard.dbs().map(|(_, db)| db.len()).sum::<usize>();
     });
     keys > 0 || !turn.engine.scripts.sources().is_empty()
-}
-
-fn ignore_packets(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let number = ochre_command::args::int(args[2])?;
-    let handle = turn.engine.cluster.handle().ok_or(crate::cluster::DISABLED)?;
-    handle.ignore(u16::try_from(number).ok());
-    turn.reply().ok();
-    Ok(())
 }
 
 fn change_history(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {

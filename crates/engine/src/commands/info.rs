@@ -272,6 +272,7 @@ fn clients(numbers: &Numbers<'_>, out: &mut String) {
     let timed = all.iter().filter(|info| info.has_flag(crate::session::FLAG_BLOCKED)).count();
     let now = numbers.turn.lp.now.unix_ms;
     let (kind, reason) = match engine.pause(now) {
+        Pause::Off if engine.migrations.hold_slots() => ("write", "slot_migration_in_progress"),
         Pause::Off => ("none", "none"),
         Pause::Write => ("write", "client_pause"),
         Pause::All => ("all", "client_pause"),
@@ -280,7 +281,7 @@ fn clients(numbers: &Numbers<'_>, out: &mut String) {
     out.push_str("# Clients\r\n");
     fields!(out,
         "connected_clients": all.len().saturating_sub(engine.replicas.count()),
-        "cluster_connections": 0,
+        "cluster_connections": engine.cluster.links().0,
         "maxclients": numbers.turn.live().settings.maxclients,
         "client_recent_max_input_buffer": largest(|i| i.query_bytes.load(Ordering::Relaxed)),
         "client_recent_max_output_buffer": largest(|i| i.output_bytes.load(Ordering::Relaxed)),
@@ -377,7 +378,7 @@ fn memory(numbers: &Numbers<'_>, out: &mut String) {
         "mem_total_replication_buffers": backlog,
         "mem_clients_slaves": replicas,
         "mem_clients_normal": clients.saturating_sub(replicas),
-        "mem_cluster_links": 0,
+        "mem_cluster_links": numbers.turn.engine.cluster.links().1,
         "mem_aof_buffer": 0,
         "mem_overhead_db_hashtable_rehashing": 0,
         "mem_allocator": "jemalloc-5.3.0",

@@ -96,6 +96,7 @@ fn monitor(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 fn shutdown(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
     let (mut save, mut nosave, mut abort) = (false, false, false);
     let (mut force, mut now, mut others) = (false, false, false);
+    let (mut safe, mut failover) = (false, false);
     for word in &args[1..] {
         if is(word, "save") {
             save = true;
@@ -107,9 +108,10 @@ fn shutdown(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
             force = true;
         } else if is(word, "now") {
             (now, others) = (true, true);
-        } else if ["safe", "failover"].iter().any(|known| is(word, known)) {
-            // They speak of slots, of which there are none.
-            others = true;
+        } else if is(word, "safe") {
+            (safe, others) = (true, true);
+        } else if is(word, "failover") {
+            (failover, others) = (true, true);
         } else {
             return Err(SYNTAX);
         }
@@ -125,6 +127,10 @@ fn shutdown(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
         return Ok(());
     }
     turn.engine.host.log("User requested shutdown...");
+    if safe && !force && turn.engine.cluster.owns_slots() {
+        turn.engine.host.log("SHUTDOWN SAFE refused: this node owns slots. Fail over first.");
+        return Err(shutdown::FAILED);
+    }
     let save = match (save, nosave) {
         (true, _) => LastSave::Always,
         (_, true) => LastSave::Never,
@@ -132,7 +138,7 @@ fn shutdown(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
     };
     // A script that runs too long may keep the log from coming to rest: replicas are not waited for then.
     let now = now || turn.engine.scripts.busy().is_some();
-    let order = Order { save, now, force };
+    let order = Order { save, now, force, failover };
     match turn.engine.shutdown.begin(turn.engine, order, turn.lp.now.unix_ms) {
         Begun::Ends => turn.session.close_after_reply = true,
         Begun::Failed => return Err(shutdown::FAILED),

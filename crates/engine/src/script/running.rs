@@ -429,6 +429,16 @@ impl Running {
         keeps
     }
 
+    /// Whether an undeclared key is missing from a slot that moves key by key. Its lock is held.
+    fn may_have_migrated(&self, key: Key<'_>) -> bool {
+        let (Some(view), Some(locked)) = (&self.lp.cluster_view, &self.locked) else {
+            return false;
+        };
+        view.migrating.contains_key(&slot_of(key.name))
+            && locked.db(self.session.db, key).find(key).is_none()
+            && self.declared_keys().all(|name| name != key.name)
+    }
+
     fn declared_keys(&self) -> impl Iterator<Item = &[u8]> {
         let (names, ends) = &self.declared;
         let starts = std::iter::once(0).chain(ends.iter().copied());
@@ -510,6 +520,9 @@ impl Running {
             }
         });
         self.reach(row, &keys)?;
+        if keys.iter().any(|key| self.may_have_migrated(*key)) {
+            return Err(cluster::route::NOT_LOCAL);
+        }
         let engine = self.engine;
         let locked = self.locked.as_mut().ok_or(NO_LOCKS)?;
         let lp = &mut self.lp;

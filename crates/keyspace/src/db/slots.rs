@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use ochre_base::clock::Millis;
 use ochre_base::slot;
 use ochre_base::slot_set::SlotSet;
 
@@ -29,6 +30,16 @@ impl SlotCounts {
 }
 
 impl Db {
+    /// Makes active expiry visit a segment again: it holds expired keys of a running import.
+    pub(crate) fn keep_segment_due(&mut self, segment: usize, now: Millis) {
+        self.table.set_earliest(segment, super::deadline(now));
+    }
+
+    /// Makes active expiry visit a hash of a running import again in a second.
+    pub fn postpone_hash(&mut self, name: &[u8], now: Millis) {
+        self.field_expiries.note(name, now.max(0) as u64 + 1000);
+    }
+
     /// Number of keys in a cluster slot of this shard, expired ones that are still there included. O(1).
     pub fn slot_len(&self, slot: u16) -> usize {
         let place = slot::stretch(slot).and_then(|at| slot::place_in_shard(at.hash));

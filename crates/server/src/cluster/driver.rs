@@ -228,7 +228,6 @@ impl Driver {
                 Request::Publish { kind, channel, message } => {
                     self.pass(Input::Publish { kind, channel: &channel, message: &message });
                 }
-                Request::Ignore(number) => self.pass(Input::Ignore(number)),
                 Request::WritesPaused => {
                     self.report_facts();
                     self.pass(Input::WritesPaused);

@@ -171,7 +171,9 @@ impl EventLoop {
                 && !import.is_over()
             {
                 // The source gives up without it, and so does this node.
-                if now - import.heard_s() > self.lp.live.settings.repl_timeout_ms / 1000 {
+                let seen = connection.session.info.last_seen.load(Ordering::Relaxed);
+                if now - seen > self.lp.live.settings.repl_timeout_ms / 1000 {
+                    moves::abort(self.engine, import, moves::SILENT, now);
                     self.close(index);
                     continue;
                 }

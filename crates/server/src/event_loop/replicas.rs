@@ -13,6 +13,7 @@ use std::io::Read;
 use std::sync::atomic::Ordering;
 
 use ochre_config::special::CLASS_REPLICA;
+use ochre_engine::cluster::moves::Side;
 use ochre_engine::engine::Engine;
 use ochre_engine::mailbox::{Form, Snapshot};
 use ochre_engine::replicas::Replica;
@@ -241,12 +242,13 @@ impl EventLoop {
 pub(super) fn keep_log(engine: &Engine, shared: &Shared, lp: &LoopState) {
     let alone_ms = engine.replicas.alone_for(lp.now.unix_ms);
     let ttl_ms = lp.live.settings.backlog_ttl_ms;
-    let wanted = ttl_ms == 0 || alone_ms <= ttl_ms || lp.follows;
+    let exports = || !engine.cluster.running(Side::Export).is_empty();
+    let wanted = ttl_ms == 0 || alone_ms <= ttl_ms || lp.follows || exports();
     if wanted || shared.aof.is_on() || !engine.log.is_on() {
         return;
     }
     let _all = engine.shards.lock_all();
-    if engine.replicas.count() == 0 && !shared.aof.is_on() {
+    if engine.replicas.count() == 0 && !shared.aof.is_on() && !exports() {
         log::notice("Replication backlog freed: no replica came for repl-backlog-ttl");
         engine.stop_log();
     }

@@ -5,9 +5,12 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ochre_engine::cluster::moves::{Exporter, Move, say};
+use ochre_cluster::View;
+use ochre_engine::cluster::export::Exporter;
+use ochre_engine::cluster::moves::{Move, SILENT, State, say};
 use ochre_engine::engine::Engine;
 use ochre_resp::parse::Value;
 
@@ -18,8 +21,12 @@ use crate::{instance, log};
 
 /// Bytes of changes after which writes are held back, unless the configuration says otherwise.
 const LAG: usize = 64 << 10;
-/// Rounds of changes after which writes are held back in any case.
-const ROUNDS: usize = 100;
+/// Rounds of changes that do not shrink, after which the export goes on in any case.
+const STALLED_ROUNDS: usize = 3;
+/// Longest wait for a message of the target before more changes are sent.
+const POLL: Duration = Duration::from_millis(2);
+/// Time between two checks whether the target has claimed the slots.
+const CLAIM_POLL: Duration = Duration::from_micros(200);
 
 /// Starts the thread of a move.
 pub(crate) fn start(
@@ -33,7 +40,7 @@ pub(crate) fn start(
         let now_s = clock.now().unix_ms / 1000;
         match result {
             Ok(()) => {
-                job.set("success", now_s);
+                job.set(State::Success, now_s);
                 log::notice(&format!("Slot migration {} succeeded", job.name));
             }
             Err(why) => {
@@ -50,8 +57,14 @@ struct Export {
     job: Arc<Move>,
     exporter: Exporter,
     target: NodeClient,
-    /// When a sign of life was last sent, in Unix milliseconds.
+    /// When a sign of life was last sent, by [`Export::now_ms`].
     told_ms: i64,
+    /// Time of the target's last message, by [`Export::now_ms`].
+    heard_ms: i64,
+    /// The target's last request.
+    request: Vec<u8>,
+    /// Version of the last view in which this node owned all of the slots.
+    owned_in: u64,
 }
 
 impl Export {
@@ -69,8 +82,11 @@ impl Export {
             exporter: Exporter::new(engine, Arc::clone(job)),
             target: NodeClient::connect(engine, tls, &job.target)?,
             told_ms: 0,
+            heard_ms: 0,
+            request: Vec::new(),
+            owned_in: 0,
         };
-        export.set("sending-establish-command");
+        export.set(State::Establishing);
         let ranges: Vec<String> =
             job.ranges.iter().flat_map(|(first, last)| [first, last]).map(u16::to_string).collect();
         let mut words = vec![
@@ -85,19 +101,25 @@ impl Export {
         let mut out = Vec::new();
         say(&mut out, &words);
         export.target.ask(&out, export.patience())?;
+        export.heard_ms = export.now_ms();
         export.say("ACK")?;
         Ok(export)
     }
 
+    /// The monotonic clock, in milliseconds.
     fn now_ms(&self) -> i64 {
-        self.clock.now().unix_ms
+        (self.clock.now().mono_us / 1000) as i64
     }
 
-    fn set(&self, state: &'static str) {
-        self.job.set(state, self.now_ms() / 1000);
+    fn set(&self, state: State) {
+        self.job.set(state, self.clock.now().unix_ms / 1000);
     }
 
     fn send(&mut self, bytes: &[u8]) -> Result<(), String> {
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        self.job.count_sent(0, bytes.len());
         self.target.send(bytes, self.patience())
     }
 
@@ -117,120 +139,171 @@ impl Export {
         Duration::from_millis(self.timeout_ms().unsigned_abs())
     }
 
-    /// The next thing that the target says, if it comes soon.
-    fn hear(&mut self) -> Result<Option<Value>, String> {
-        let said = self.target.hear()?;
-        if said.is_some() {
-            self.job.hear(self.now_ms() / 1000);
-        }
-        Ok(said)
+    fn view(&self) -> Result<Arc<View>, String> {
+        Ok(self.engine.cluster.handle().ok_or("There is no cluster")?.view())
     }
 
-    /// Whether to go on; sends a sign of life when it is time.
-    fn look(&mut self) -> Result<(), String> {
+    /// Reads the target's messages until a request comes, or none for [`POLL`].
+    fn listen(&mut self) -> Result<(), String> {
+        while let Some(message) = self.target.hear(POLL)? {
+            self.heard_ms = self.now_ms();
+            self.job.hear(self.clock.now().unix_ms / 1000);
+            if let Value::Error(text) = &message {
+                return Err(format!("The target refuses: {}", String::from_utf8_lossy(text)));
+            }
+            let word = message.items().and_then(<[Value]>::last).and_then(Value::bytes);
+            if let Some(word) = word.filter(|word| !word.eq_ignore_ascii_case(b"ACK")) {
+                self.request = word.to_ascii_uppercase();
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Exchanges ACKs with the target once a second.
+    fn keep_alive(&mut self) -> Result<(), String> {
+        if self.now_ms() - self.told_ms < 1000 {
+            return Ok(());
+        }
+        self.say("ACK")?;
+        self.listen()?;
+        if self.now_ms() - self.heard_ms > self.timeout_ms() { Err(SILENT.into()) } else { Ok(()) }
+    }
+
+    /// Fails if the export must not go on.
+    fn check(&mut self) -> Result<(), String> {
         if self.job.is_cancelled() {
             return Err("Cancelled by an administrator".into());
         }
-        if self.engine.stopping.load(std::sync::atomic::Ordering::Relaxed) {
+        if self.engine.stopping.load(Ordering::Relaxed) {
             return Err("The server is shutting down".into());
         }
-        let now_ms = self.now_ms();
-        if now_ms - self.job.heard_s() * 1000 > self.timeout_ms() {
-            return Err("The target says nothing".into());
+        let view = self.view()?;
+        if view.version != self.owned_in && !self.job.slots().all(|slot| view.is_mine(slot)) {
+            return Err("Slots are no longer owned by myself".into());
         }
-        if now_ms - self.told_ms >= 1000 {
-            self.say("ACK")?;
-        }
-        let view = self.engine.cluster.handle().ok_or("There is no cluster")?.view();
-        match self.job.slots().all(|slot| view.is_mine(slot)) {
-            true => Ok(()),
-            false => Err("The slots have another owner".into()),
-        }
+        self.owned_in = view.version;
+        self.keep_alive()
     }
 
-    /// Waits until the target says `word`. `meanwhile` runs between two looks.
-    fn await_word(
-        &mut self,
-        word: &str,
-        mut meanwhile: impl FnMut(&mut Self) -> Result<(), String>,
-    ) -> Result<(), String> {
-        loop {
-            self.look()?;
-            meanwhile(self)?;
-            let Some(said) = self.hear()? else { continue };
-            if let Value::Error(text) = &said {
-                return Err(format!("The target refuses: {}", String::from_utf8_lossy(text)));
-            }
-            let last = said.items().and_then(<[Value]>::last).and_then(Value::bytes);
-            if last.is_some_and(|last| last.eq_ignore_ascii_case(word.as_bytes())) {
-                return Ok(());
-            }
-        }
+    /// Sends the new commands of large keys, and returns their size in bytes.
+    fn send_logged(&mut self) -> Result<usize, String> {
+        self.check()?;
+        let commands = self.exporter.logged()?;
+        self.send(&commands).map(|()| commands.len())
     }
 
-    /// Sends what has changed; how many bytes there were.
+    /// Sends each key once, no faster than `cluster-slot-migration-rate-limit`.
+    fn send_snapshot(&mut self) -> Result<(), String> {
+        let (mut debt, mut paid_ms) = (0u64, self.now_ms());
+        while let Some(batch) = self.exporter.next(self.clock.now()) {
+            self.send(&batch)?;
+            debt += batch.len() as u64;
+            loop {
+                self.send_logged()?;
+                let (rate, now_ms) =
+                    (self.engine.live().0.settings.cluster.move_rate, self.now_ms());
+                let earned = match rate {
+                    0 => u64::MAX,
+                    rate => rate.saturating_mul(now_ms.abs_diff(paid_ms)) / 1000,
+                };
+                if earned > 0 {
+                    (debt, paid_ms) = (debt.saturating_sub(earned), now_ms);
+                }
+                // A burst of 20 ms makes up for sleeps that last too long.
+                if debt <= rate / 50 {
+                    break;
+                }
+                std::thread::sleep(POLL);
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends all changes so far, and returns their size in bytes.
     fn send_changes(&mut self) -> Result<usize, String> {
-        let changes = self.exporter.changes(self.clock.now())?;
-        if !changes.is_empty() {
-            self.send(&changes)?;
+        self.exporter.queue_changes()?;
+        let mut bytes = self.send_logged()?;
+        self.exporter.queue_stale();
+        while let Some(batch) = self.exporter.next(self.clock.now()) {
+            self.send(&batch)?;
+            bytes += batch.len() + self.send_logged()?;
         }
-        Ok(changes.len())
+        Ok(bytes)
     }
 
-    fn carry_out(mut self) -> Result<(), String> {
-        self.set("snapshotting");
-        while let Some(bytes) = self.exporter.next(self.clock.now()) {
-            self.send(&bytes)?;
-            self.look()?;
-        }
-        self.set("replicating");
-        self.say("SNAPSHOT-EOF")?;
-        self.await_word("REQUEST-PAUSE", |export| export.send_changes().map(drop))?;
+    /// Sends rounds of changes until a round is small, or the rounds stop shrinking.
+    fn catch_up(&mut self) -> Result<(), String> {
         let lag = match self.engine.live().0.settings.cluster.move_lag {
             0 => LAG,
             lag => usize::try_from(lag).unwrap_or(usize::MAX),
         };
-        for _ in 0..ROUNDS {
-            self.look()?;
-            if self.send_changes()? <= lag {
-                break;
-            }
+        let (mut smallest, mut stalled) = (usize::MAX, 0);
+        while smallest > lag && stalled < STALLED_ROUNDS {
+            let bytes = self.send_changes()?;
+            stalled += usize::from(bytes > smallest - smallest / 10);
+            smallest = smallest.min(bytes);
         }
-        self.set("waiting-to-pause");
-        let (engine, job) = (self.engine, Arc::clone(&self.job));
+        Ok(())
+    }
+
+    fn carry_out(mut self) -> Result<(), String> {
+        self.set(State::Snapshotting);
+        self.send_snapshot()?;
+        self.set(State::Replicating);
+        // Catching up first makes REQUEST-PAUSE prove that the target has little left to apply.
+        self.catch_up()?;
+        self.say("SNAPSHOT-EOF")?;
+        while self.request != b"REQUEST-PAUSE" {
+            self.send_changes()?;
+            self.listen()?;
+        }
+        self.set(State::WaitingToPause);
+        while self.engine.cluster.prevents_pause.load(Ordering::Relaxed) {
+            self.send_changes()?;
+            self.listen()?;
+        }
+        self.catch_up()?;
+        let (engine, job, began_us) =
+            (self.engine, Arc::clone(&self.job), self.clock.now().mono_us);
         engine.hold_slots(job.slots());
         let result = self.hand_over();
         engine.release_slots(job.slots());
+        let held_us = self.clock.now().mono_us - began_us;
+        log::notice(&format!("Slot migration {} held writes for {held_us} microseconds", job.name));
         result
     }
 
     /// The end of the move, while nothing writes to the slots.
     fn hand_over(&mut self) -> Result<(), String> {
+        const UNPAUSED: &str = "Unpaused before migration completed";
         let patience_ms = 2 * self.engine.live().0.settings.cluster.manual_failover_timeout_ms;
         let until_ms = self.now_ms() + patience_ms;
         self.send_changes()?;
-        self.set("failover-paused");
+        self.set(State::Paused);
         self.say("PAUSED")?;
-        self.await_word("REQUEST-FAILOVER", |export| match export.now_ms() > until_ms {
-            true => Err("The target does not take the slots".into()),
-            false => Ok(()),
-        })?;
-        self.set("failover-granted");
+        while self.request != b"REQUEST-FAILOVER" {
+            self.listen()?;
+            self.check()?;
+            if self.now_ms() > until_ms {
+                return Err(format!("{UNPAUSED}: the target did not ask for the slots"));
+            }
+        }
+        self.engine.hold_reads(self.job.slots());
+        self.set(State::Granted);
         self.say("FAILOVER-GRANTED")?;
-        let handle = self.engine.cluster.handle().ok_or("There is no cluster")?;
-        let (job, target) = (Arc::clone(&self.job), self.job.target);
+        // The target accepts a grant for up to two seconds, however short the time-out is.
+        let until_ms = self.now_ms() + patience_ms.max(2000);
         while self.now_ms() <= until_ms {
-            let view = handle.view();
-            if job.slots().all(|slot| view.owner(slot).is_some_and(|owner| owner.id == target)) {
+            let (view, target) = (self.view()?, self.job.target);
+            if self.job.slots().all(|slot| view.owner(slot).is_some_and(|node| node.id == target)) {
                 return Ok(());
             }
-            // Whether it closes the connection or not: from here on only its claim counts.
-            drop(self.hear());
-            std::thread::sleep(Duration::from_millis(1));
+            // The target may close the connection now. Only its claim on the bus counts.
+            drop(self.keep_alive());
+            std::thread::sleep(CLAIM_POLL);
         }
-        Err("The target was to take the slots, and has not said so in time. Writes may be lost if it has \
-             taken them"
-            .into())
+        Err(format!("{UNPAUSED}: writes may be lost if the target has claimed the slots"))
     }
 }
 

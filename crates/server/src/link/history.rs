@@ -55,6 +55,14 @@ pub(crate) fn take_primary(engine: &'static Engine) {
         let host = String::from_utf8_lossy(&host).into_owned();
         engine.following.follow(Primary { host, port });
     }
+    // A cluster replica must load its file as a replica, or it needs a full synchronization.
+    let view = engine.cluster.handle().map(|handle| handle.view());
+    if let Some(node) = view.as_ref().and_then(|view| view.my_primary()) {
+        let port = if engine.live().0.settings.tls.replication { node.tls_port } else { node.port };
+        if !node.ip.is_empty() && port != 0 {
+            engine.following.follow(Primary { host: node.ip.clone(), port });
+        }
+    }
 }
 
 /// At the start, after a file was loaded and before anything changes: goes on with its history.

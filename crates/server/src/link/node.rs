@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::time::Duration;
 
 use ochre_cluster::NodeId;
+use ochre_engine::cluster::moves::SILENT;
 use ochre_engine::engine::Engine;
 use ochre_resp::parse::{ReplyLimits, ReplyParser, Value};
 use ochre_resp::push_command;
@@ -17,6 +18,8 @@ use crate::tls::Tls;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Longest wait for a reply before the caller looks at the rest.
 const LOOK: Duration = Duration::from_millis(20);
+
+const LOST: &str = "Connection lost to target";
 
 /// Sends a command to a node and waits for the answer.
 pub(crate) fn ask(
@@ -49,7 +52,8 @@ impl NodeClient {
         let settings = engine.live().0.settings.clone();
         let has_tls = settings.tls.cluster && node.tls_port > 0;
         let port = if has_tls { node.tls_port } else { node.port };
-        let stream = dial(engine, has_tls.then_some(tls), (&node.ip, port), PATIENCE)?;
+        let stream = dial(engine, has_tls.then_some(tls), (&node.ip, port), PATIENCE)
+            .map_err(|why| format!("Unable to connect to target node: {why}"))?;
         let parser = ReplyParser::new(ReplyLimits::default());
         let mut client = Self { stream, parser, input: Vec::new() };
         let (user, password) = (&settings.replica.user, &settings.replica.password);
@@ -57,7 +61,9 @@ impl NodeClient {
             let user = if user.is_empty() { &b"default"[..] } else { user };
             let mut login = Vec::new();
             push_command(&mut login, &[&b"AUTH"[..], user, password]);
-            client.ask(&login, PATIENCE)?;
+            client
+                .ask(&login, PATIENCE)
+                .map_err(|why| format!("Failed to AUTH to target node: {why}"))?;
         }
         Ok(client)
     }
@@ -65,11 +71,11 @@ impl NodeClient {
     /// Sends bytes. The node may be busy with what it has got.
     pub(super) fn send(&mut self, bytes: &[u8], patience: Duration) -> Result<(), String> {
         self.stream.tcp().set_write_timeout(Some(patience)).map_err(|error| reason(&error))?;
-        self.stream.write_all(bytes).map_err(|error| format!("Sending failed: {}", reason(&error)))
+        self.stream.write_all(bytes).map_err(|error| format!("{LOST}: {}", reason(&error)))
     }
 
-    /// The next reply, if it comes soon.
-    pub(super) fn hear(&mut self) -> Result<Option<Value>, String> {
+    /// The next reply, if it comes within `wait`.
+    pub(super) fn hear(&mut self, wait: Duration) -> Result<Option<Value>, String> {
         loop {
             let (taken, value) =
                 self.parser.next(&self.input).map_err(|error| format!("The node says {error}"))?;
@@ -77,13 +83,13 @@ impl NodeClient {
             if value.is_some() {
                 return Ok(value);
             }
-            self.stream.tcp().set_read_timeout(Some(LOOK)).map_err(|error| reason(&error))?;
+            self.stream.tcp().set_read_timeout(Some(wait)).map_err(|error| reason(&error))?;
             let mut room = [0; 4096];
             match self.stream.read(&mut room) {
-                Ok(0) => return Err("The node has closed the connection".into()),
+                Ok(0) => return Err(LOST.into()),
                 Ok(count) => self.input.extend_from_slice(&room[..count]),
                 Err(error) if is_silence(&error) => return Ok(None),
-                Err(error) => return Err(reason(&error)),
+                Err(error) => return Err(format!("{LOST}: {}", reason(&error))),
             }
         }
     }
@@ -92,11 +98,11 @@ impl NodeClient {
     pub(super) fn ask(&mut self, command: &[u8], patience: Duration) -> Result<Value, String> {
         self.send(command, patience)?;
         for _ in 0..patience.as_millis() / LOOK.as_millis() {
-            if let Some(value) = self.hear()? {
+            if let Some(value) = self.hear(LOOK)? {
                 let refusal = value.error().map(|text| String::from_utf8_lossy(text).into_owned());
                 return refusal.map_or(Ok(value), |text| Err(format!("The node refuses: {text}")));
             }
         }
-        Err("The node does not answer".into())
+        Err(SILENT.into())
     }
 }

@@ -7,6 +7,7 @@
 //! data: numbered writes to some slots, which replicas copy from their primary.
 
 pub mod invariants;
+pub mod scale;
 mod scenario;
 mod world;
 

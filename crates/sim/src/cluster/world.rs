@@ -9,6 +9,7 @@ mod chaos;
 mod data;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
 
 use ochre_base::clock::Now;
 use ochre_base::rng::Rng;
@@ -21,6 +22,7 @@ use crate::faults::Fault;
 use crate::net::{ConnId, End, Net, Weather};
 use crate::queue::Queue;
 use crate::{NodeId, Time};
+pub(super) use chaos::first_files;
 use data::Data;
 
 /// Time after the last fault in which all have to agree.
@@ -96,17 +98,24 @@ fn now_ms(time: Time) -> Time {
     1_000_000 + time
 }
 
-fn now_of(time: Time) -> Now {
+pub(super) fn now_of(time: Time) -> Now {
     let ms = now_ms(time);
     Now { unix_ms: ms, unix_us: ms as u64 * 1000, mono_us: ms as u64 * 1000 }
 }
 
-fn ip_of(node: NodeId) -> String {
-    format!("10.0.0.{}", node + 1)
+/// Address of node 0, as a number.
+const FIRST_IP: u32 = Ipv4Addr::new(10, 0, 0, 1).to_bits();
+
+pub(super) fn address_of(node: NodeId) -> IpAddr {
+    Ipv4Addr::from_bits(FIRST_IP + node as u32).into()
 }
 
-fn node_at(ip: &str) -> Option<NodeId> {
-    ip.strip_prefix("10.0.0.")?.parse::<usize>().ok()?.checked_sub(1)
+fn ip_of(node: NodeId) -> String {
+    address_of(node).to_string()
+}
+
+pub(super) fn node_at(ip: &str) -> Option<NodeId> {
+    Some(ip.parse::<Ipv4Addr>().ok()?.to_bits().checked_sub(FIRST_IP)? as NodeId)
 }
 
 fn config() -> Config {

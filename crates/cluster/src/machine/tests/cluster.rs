@@ -38,14 +38,12 @@ fn a_replica_takes_the_place_of_its_failed_primary() {
 fn a_minority_stops_serving_and_the_rest_does_not() {
     let mut net = Net::cluster(1);
     net.kill(1);
-    net.pass(2500);
+    // The time-out, and half of it for the next heartbeat to carry the report.
+    net.pass(3300);
     assert!(!net.view(0).is_ok, "a slot is not covered");
     net.kill(2);
     net.pass(2200);
-    assert!(
-        !net.view(0).is_ok && net.hosts[0].log.iter().any(|line| line.contains("minority"))
-            || !net.view(0).is_ok
-    );
+    assert!(net.hosts[0].log.iter().any(|line| line.contains("minority")));
     net.start(1);
     net.start(2);
     net.pass(8000);
@@ -94,6 +92,7 @@ fn all_addresses_may_change_at_once() {
     net.agree();
     for (at, host) in net.hosts.iter().enumerate() {
         assert_eq!(net.view((at + 1) % 6).node(&net.id(at)).unwrap().ip, host.ip);
+        assert_eq!(net.view(at).me().ip, host.ip, "clients are told the new address");
     }
 }
 

@@ -7,21 +7,32 @@ use super::load::{Sure, TAGS, under_load};
 use super::nodes::{Cluster, text};
 use crate::sentinel::watch::eventually;
 
-/// The newest migration that a node knows of: its state and why it failed.
-fn newest(cluster: &Cluster, node: usize) -> (String, String) {
+/// A field of the newest migration that a node knows of.
+pub(super) fn field(cluster: &Cluster, node: usize, name: &str) -> Value {
     let reply = cluster.0[node].client().line("CLUSTER GETSLOTMIGRATIONS");
-    let fields = reply.items().unwrap()[0].items().unwrap().to_vec();
-    let field = |name: &str| {
-        let at = fields.chunks(2).find(|pair| text(&pair[0]) == name).unwrap();
-        text(&at[1])
-    };
-    (field("state"), field("message"))
+    let fields = reply.items().unwrap()[0].items().unwrap();
+    fields.chunks(2).find(|pair| text(&pair[0]) == name).unwrap()[1].clone()
+}
+
+/// The newest migration that a node knows of: its state and why it failed.
+pub(super) fn newest(cluster: &Cluster, node: usize) -> (String, String) {
+    (text(&field(cluster, node, "state")), text(&field(cluster, node, "message")))
+}
+
+/// Starts a migration.
+pub(super) fn begin(cluster: &Cluster, ranges: &str, from: usize, to: usize) {
+    let target = cluster.0[to].id();
+    cluster.0[from].ok(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {ranges} NODE {target}"));
 }
 
 /// Moves ranges of slots, and waits until both nodes say that it succeeded.
-fn migrate(cluster: &Cluster, ranges: &str, from: usize, to: usize) {
-    let command = format!("CLUSTER MIGRATESLOTS SLOTSRANGE {ranges} NODE {}", cluster.0[to].id());
-    assert_eq!(cluster.0[from].client().shown(&command), "OK", "{command}");
+pub(super) fn migrate(cluster: &Cluster, ranges: &str, from: usize, to: usize) {
+    begin(cluster, ranges, from, to);
+    finish(cluster, from, to);
+}
+
+/// Waits until the newest migration has succeeded at both ends.
+pub(super) fn finish(cluster: &Cluster, from: usize, to: usize) {
     for node in [from, to] {
         eventually("the slots have moved", || {
             let (state, message) = newest(cluster, node);
@@ -72,9 +83,10 @@ fn goes_round(programs: &[&Program; 3]) {
             wait();
         }
     });
-    for node in 0..3 {
-        let other = cluster.0[(node + 1) % 3].client().line("CLUSTER COUNTKEYSINSLOT 866");
-        assert!(node == 2 || other == Value::Integer(0), "what has moved is deleted");
+    for node in &cluster.0[1..] {
+        eventually("moved keys are deleted", || {
+            node.client().integer("CLUSTER COUNTKEYSINSLOT 866") == 0
+        });
     }
 }
 
@@ -110,7 +122,7 @@ fn refusals_and_cancellation() {
         ("SLOTSRANGE 1 2 NODE xyz", "ERR Invalid node name: xyz"),
         ("SLOTSRANGE 1 2 NODE <me>", "ERR Target node can not be this node."),
         ("SLOTSRANGE a 2 NODE <other>", "ERR No slot ranges specified"),
-        ("SLOTSRANGE 1 2 3 NODE <other>", "ERR No end slot for final slot range"),
+        ("SLOTSRANGE 1 2 3 NODE <other>", "ERR Invalid or out of range slot"),
     ] {
         let words = words.replace("<other>", &other).replace("<me>", &me);
         let shown = client.shown(&format!("CLUSTER MIGRATESLOTS {words}"));

@@ -1,7 +1,7 @@
 //! Ochre and redis-server 7.0.15 in one cluster: R7.2, R7.3, R7.6.
 
 use ochre_base::slot::slot_of;
-use ochre_testkit::Program::{Ochre, Redis7};
+use ochre_testkit::Program::{self, Ochre, Redis7};
 use ochre_testkit::Value;
 use ochre_testkit::line::show;
 
@@ -13,7 +13,21 @@ use crate::tls::setup::Setup;
 /// Primaries: Ochre, Redis, Ochre. Replicas of the first two: Redis and Ochre.
 #[test]
 fn both_kinds_form_one_cluster() {
-    let mut cluster = Cluster::start(&[&Ochre, &Redis7, &Ochre, &Redis7, &Ochre], 3);
+    mix_with(&Redis7);
+}
+
+#[test]
+fn newer_peers_form_one_cluster_with_ochre() {
+    for peer in [Program::Valkey9, Program::Redis8] {
+        match peer.find() {
+            Some(_) => mix_with(&peer),
+            None => println!("not tried: {} is not installed", peer.name()),
+        }
+    }
+}
+
+fn mix_with(peer: &Program) {
+    let mut cluster = Cluster::start(&[&Ochre, peer, &Ochre, peer, &Ochre], 3);
     messages_reach_all(&cluster);
     slots_move_both_ways(&cluster);
     // Each kind takes over from the other, and follows the other when it comes back.
@@ -115,11 +129,13 @@ fn a_cluster_speaks_tls() {
         path("server.key"),
         path("ca.crt")
     );
-    let programs = [&Ochre, &Redis7, &Redis7, &Ochre];
-    let cluster = Cluster::start_with(&programs, 2, &extra);
+    let programs = [&Ochre, &Redis7, &Ochre, &Redis7, &Ochre];
+    let cluster = Cluster::start_with(&programs, 3, &extra);
     let mut client = cluster.0[0].client();
     assert_eq!(client.shown("SET {hello}a 1"), "OK");
     assert_eq!(client.shown("WAIT 1 10000"), "(int) 1", "the replica has it");
-    cluster.move_slot(866, 0, 1);
+    super::atomic::migrate(&cluster, "866 866", 0, 2);
+    cluster.settle();
+    cluster.move_slot(866, 2, 1);
     assert_eq!(cluster.0[1].client().shown("GET {hello}a"), "\"1\"");
 }

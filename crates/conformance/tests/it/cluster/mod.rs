@@ -7,6 +7,8 @@
 
 mod atomic;
 mod clients;
+mod faults;
+mod import;
 mod load;
 mod manager;
 mod mixed;

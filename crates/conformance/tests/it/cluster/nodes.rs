@@ -101,6 +101,17 @@ impl Node {
         eventually("the ports are free again", || self.resume());
     }
 
+    /// Sends a signal to the process, such as `-STOP`.
+    pub(crate) fn signal(&self, signal: &str) {
+        let pid = self.child.as_ref().unwrap().id().to_string();
+        assert!(Command::new("kill").args([signal, &pid]).status().unwrap().success());
+    }
+
+    /// Runs a command that must reply OK.
+    pub(crate) fn ok(&self, command: &str) {
+        assert_eq!(self.client().shown(command), "OK", "{command}");
+    }
+
     pub(crate) fn is_up(&self) -> bool {
         self.child.is_some()
     }

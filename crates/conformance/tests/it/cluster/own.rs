@@ -54,10 +54,8 @@ fn keys_that_arrive_are_not_shown() {
     for number in 0..50 {
         let key = format!("{{hello}}{number}");
         import.send(&[b"RESTORE", key.as_bytes(), b"0", payload]);
-        // Between the replies there are signs of life, which have the form of commands.
-        while import.reply() != Value::Status(b"OK".to_vec()) {}
     }
-    assert_eq!(client.shown("CLUSTER COUNTKEYSINSLOT 866"), "(int) 50", "they are there");
+    eventually("the keys are there", || client.integer("CLUSTER COUNTKEYSINSLOT 866") == 50);
     assert_eq!(client.shown("DBSIZE"), "(int) 1");
     assert_eq!(client.shown("KEYS *"), r#"["{foo}mine"]"#);
     assert_eq!(client.shown("SCAN 0 COUNT 1000"), r#"["0", ["{foo}mine"]]"#);

@@ -2,28 +2,27 @@
 //! [`crate::cluster::moves`].
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use ochre_base::num::parse_i64;
 use ochre_cluster::{NodeId, Order, View};
 use ochre_command::args::is;
 use ochre_command::outcome::SYNTAX;
 use ochre_command::{ReplyError, Result};
 
-use super::parse_slot;
-use crate::cluster::moves::{Move, Side, say};
+use super::{BAD_SLOT, parse_slot};
+use crate::cluster::data::purge;
+use crate::cluster::moves::{FLUSHED, Move, Side, State, abort, say};
 use crate::turn::Turn;
 
-/// Words from `at` on that are ranges of slots, in order; and how many words these are.
+/// Parses the ranges of slots at the start of `words`, and counts the words that they take.
 fn parse_ranges(words: &[&[u8]]) -> Result<(Vec<(u16, u16)>, usize)> {
-    let numbers: Vec<u16> = words.iter().map_while(|word| parse_slot(word)).collect();
-    if numbers.is_empty() {
-        return Err(ReplyError::fixed("ERR No slot ranges specified"));
-    }
-    if numbers.len() % 2 == 1 {
-        return Err(ReplyError::fixed("ERR No end slot for final slot range"));
-    }
     let mut ranges: Vec<(u16, u16)> = Vec::new();
-    for pair in numbers.chunks_exact(2) {
-        let (first, last) = (pair[0], pair[1]);
+    for pair in words.chunks(2).take_while(|pair| parse_i64(pair[0]).is_some()) {
+        let [first, last] = pair else {
+            return Err(ReplyError::fixed("ERR No end slot for final slot range"));
+        };
+        let (first, last) = parse_slot(first).zip(parse_slot(last)).ok_or(BAD_SLOT)?;
         if first > last {
             return Err(ReplyError::new(format!(
                 "ERR Start slot number {first} is greater than end slot number {last}."
@@ -36,11 +35,48 @@ fn parse_ranges(words: &[&[u8]]) -> Result<(Vec<(u16, u16)>, usize)> {
         }
         ranges.push((first, last));
     }
-    Ok((ranges, numbers.len()))
+    match ranges.len() {
+        0 => Err(ReplyError::fixed("ERR No slot ranges specified")),
+        count => Ok((ranges, 2 * count)),
+    }
+}
+
+/// Checks that this node can take part in an atomic migration.
+fn check_node(view: &View) -> Result {
+    if view.me().is_replica {
+        return Err(ReplyError::fixed("ERR Slot migration can only be used on primary nodes."));
+    }
+    if !view.importing.is_empty() {
+        return Err(ReplyError::fixed("ERR Slots are being manually imported"));
+    }
+    if !view.migrating.is_empty() {
+        return Err(ReplyError::fixed("ERR Slots are being manually migrated"));
+    }
+    Ok(())
+}
+
+/// Refuses SETSLOT during an atomic migration, and deletes the old keys of a slot that comes back.
+pub(super) fn before_set_slot(turn: &Turn<'_>, args: &[&[u8]], view: &View) -> Result {
+    let cluster = &turn.engine.cluster;
+    if !cluster.running(Side::Import).is_empty() {
+        return Err(ReplyError::fixed("ERR Slot import in progress."));
+    }
+    if !cluster.running(Side::Export).is_empty() {
+        return Err(ReplyError::fixed("ERR Slot export in progress."));
+    }
+    let is_stale = |slot: &u16| view.elsewhere.contains(*slot) && cluster.leaving().contains(slot);
+    if let Some(slot) = parse_slot(args[2]).filter(is_stale) {
+        if turn.held.is_some() {
+            return Err(ReplyError::fixed("TRYAGAIN The slot's old keys are still being deleted"));
+        }
+        purge(turn.engine, turn.lp, slot);
+        cluster.leaving().retain(|other| *other != slot);
+    }
+    Ok(())
 }
 
 /// Why this node cannot send these slots.
-fn refusal(turn: &Turn<'_>, view: &View, ranges: &[(u16, u16)]) -> Option<ReplyError> {
+fn refusal(view: &View, ranges: &[(u16, u16)]) -> Option<ReplyError> {
     let slots = || ranges.iter().flat_map(|(first, last)| *first..=*last);
     if let Some(slot) = slots().find(|slot| view.owner(*slot).is_none()) {
         return Some(ReplyError::new(format!("ERR Slot {slot} has no node served.")));
@@ -49,25 +85,12 @@ fn refusal(turn: &Turn<'_>, view: &View, ranges: &[(u16, u16)]) -> Option<ReplyE
     if mine == 0 {
         return Some(ReplyError::fixed("ERR Slots are not served by this node."));
     }
-    if mine < slots().count() {
-        return Some(ReplyError::fixed("ERR Requested slots span multiple shards"));
-    }
-    if !view.migrating.is_empty() {
-        return Some(ReplyError::fixed("ERR Slots are being manually migrated"));
-    }
-    if !view.importing.is_empty() {
-        return Some(ReplyError::fixed("ERR Slots are being manually imported"));
-    }
-    let moves = turn.engine.cluster.moves();
-    let mut running = moves.iter().filter(|job| !job.is_over() && job.side == Side::Export);
-    let slot = running.find_map(|job| slots().find(|slot| job.has(*slot)))?;
-    Some(ReplyError::new(format!("ERR I am already migrating slot {slot}.")))
+    (mine < slots().count())
+        .then_some(ReplyError::fixed("ERR Requested slots span multiple shards"))
 }
 
 pub(super) fn migrate(turn: &mut Turn<'_>, args: &[&[u8]], view: &View) -> Result {
-    if view.me().is_replica {
-        return Err(ReplyError::fixed("ERR Slot migration can only be used on primary nodes."));
-    }
+    check_node(view)?;
     let mut jobs: Vec<(Vec<(u16, u16)>, NodeId)> = Vec::new();
     let mut rest = &args[2..];
     while let [word, words @ ..] = rest {
@@ -75,6 +98,9 @@ pub(super) fn migrate(turn: &mut Turn<'_>, args: &[&[u8]], view: &View) -> Resul
             return Err(SYNTAX);
         }
         let (ranges, count) = parse_ranges(words)?;
+        if let Some(error) = refusal(view, &ranges) {
+            return Err(error);
+        }
         let [word, id, after @ ..] = &words[count..] else { return Err(SYNTAX) };
         if !is(word, "node") {
             return Err(SYNTAX);
@@ -97,20 +123,21 @@ pub(super) fn migrate(turn: &mut Turn<'_>, args: &[&[u8]], view: &View) -> Resul
         if ranges.iter().any(overlaps) {
             return Err(ReplyError::fixed("ERR Slot ranges in migrations overlap"));
         }
-        if let Some(error) = refusal(turn, view, &ranges) {
-            return Err(error);
-        }
         jobs.push((ranges, target));
         rest = after;
     }
     let (engine, now_s) = (turn.engine, turn.lp.now.unix_ms / 1000);
     let remembered = turn.lp.live.settings.cluster.moves_remembered;
-    for (ranges, target) in jobs {
+    let new = |(ranges, target)| {
         let name = NodeId::random(&mut turn.lp.work.rng);
-        let job = Move::new(name, Side::Export, ranges, (view.me().id, target), now_s);
-        let job = engine.cluster.begin_move(job, remembered);
-        if let Err(error) = engine.host.export_slots(engine, Arc::clone(&job)) {
-            job.fail(&error.to_string(), now_s);
+        Arc::new(Move::new(engine, name, Side::Export, ranges, (view.me().id, target), now_s))
+    };
+    let jobs: Vec<Arc<Move>> = jobs.into_iter().map(new).collect();
+    let begun = engine.cluster.begin_moves(&jobs, remembered);
+    begun.map_err(|slot| ReplyError::new(format!("ERR I am already migrating slot {slot}.")))?;
+    for (at, job) in jobs.iter().enumerate() {
+        if let Err(error) = engine.host.export_slots(engine, Arc::clone(job)) {
+            jobs[at..].iter().for_each(|job| job.fail(&error.to_string(), now_s));
             return Err(ReplyError::new(format!("ERR The migration could not begin: {error}")));
         }
     }
@@ -119,19 +146,17 @@ pub(super) fn migrate(turn: &mut Turn<'_>, args: &[&[u8]], view: &View) -> Resul
 }
 
 pub(super) fn cancel(turn: &mut Turn<'_>) -> Result {
-    let moves = turn.engine.cluster.moves();
-    let running = moves.iter().filter(|job| job.side == Side::Export && !job.is_over());
-    let count = running.inspect(|job| job.cancel()).count();
-    drop(moves);
-    if count == 0 {
+    let running = turn.engine.cluster.running(Side::Export);
+    if running.is_empty() {
         return Err(ReplyError::fixed("ERR No migrations ongoing"));
     }
+    running.iter().for_each(|job| job.cancel());
     turn.reply().ok();
     Ok(())
 }
 
 pub(super) fn list(turn: &mut Turn<'_>) {
-    let moves = turn.engine.cluster.moves().clone();
+    let moves = turn.engine.cluster.known_moves(turn.lp.live.settings.cluster.moves_remembered);
     let mut reply = turn.reply();
     reply.array(moves.len());
     moves.iter().rev().for_each(|job| job.write(&mut reply));
@@ -145,34 +170,68 @@ pub(super) fn sync(turn: &mut Turn<'_>, args: &[&[u8]], view: &View) -> Result {
         turn.reply().ok();
         return Ok(());
     }
-    if is(args[2], "establish") {
-        return establish(turn, &args[3..], view);
-    }
     let word = String::from_utf8_lossy(args[2]).to_ascii_uppercase();
-    if !matches!(word.as_str(), "ACK" | "CAPA" | "SNAPSHOT-EOF" | "PAUSED" | "FAILOVER-GRANTED") {
-        return Err(SYNTAX);
-    }
     let Some(import) = turn.session.import.clone() else {
-        return Err(ReplyError::new(format!(
-            "ERR CLUSTER SYNCSLOTS {word} should only be used by slot migration clients"
-        )));
+        return match word.as_str() {
+            "ESTABLISH" => establish(turn, &args[3..], view),
+            "ACK" | "CAPA" | "SNAPSHOT-EOF" | "PAUSED" | "FAILOVER-GRANTED" | "REQUEST-PAUSE"
+            | "REQUEST-FAILOVER" => Err(ReplyError::new(format!(
+                "ERR CLUSTER SYNCSLOTS {word} should only be used by slot migration clients"
+            ))),
+            _ => Err(SYNTAX),
+        };
     };
     import.hear(now_s);
-    match word.as_str() {
-        "ACK" => import.set("receiving-snapshot", now_s),
-        "SNAPSHOT-EOF" => {
-            import.set("waiting-for-paused", now_s);
+    if let Err(why) = advance(turn, &import, &word, view) {
+        abort(turn.engine, &import, why, now_s);
+        turn.session.close_after_reply = true;
+    }
+    Ok(())
+}
+
+/// Handles a message of the source. An error ends the import.
+fn advance(
+    turn: &mut Turn<'_>,
+    import: &Arc<Move>,
+    word: &str,
+    view: &View,
+) -> std::result::Result<(), &'static str> {
+    let (state, now_s) = (import.state(), turn.lp.now.unix_ms / 1000);
+    if matches!(state, State::Claiming | State::Success) {
+        return Ok(());
+    }
+    if view.me().is_replica {
+        return Err("A failover occurred during slot import");
+    }
+    if !import.slots().all(|slot| view.owner(slot).is_some_and(|node| node.id == import.source)) {
+        return Err("Slots are no longer owned by source node");
+    }
+    if import.was_flushed(turn.engine) {
+        return Err(FLUSHED);
+    }
+    // The source accepts writes again after twice this time. A later claim would lose them.
+    let limit_s = (turn.lp.live.settings.cluster.manual_failover_timeout_ms / 1000).max(1);
+    if matches!(state, State::Requested | State::Granted) && now_s - import.changed_s() > limit_s {
+        return Err("The hand-over took longer than cluster-manual-failover-timeout");
+    }
+    match (word, state) {
+        ("ACK", State::WaitingForAck) => import.set(State::Receiving, now_s),
+        ("ACK" | "CAPA", _) if state != State::Failed => {}
+        ("SNAPSHOT-EOF", State::WaitingForAck | State::Receiving) => {
+            import.set(State::WaitingForPaused, now_s);
             say(turn.out.buffer(), &["REQUEST-PAUSE"]);
         }
-        "PAUSED" => {
-            import.set("failover-requested", now_s);
+        ("PAUSED", State::WaitingForPaused) => {
+            import.set(State::Requested, now_s);
             say(turn.out.buffer(), &["REQUEST-FAILOVER"]);
         }
-        "FAILOVER-GRANTED" => {
-            import.set("failover-granted", now_s);
-            take_slots(turn, &import);
-        }
-        _ => {}
+        ("FAILOVER-GRANTED", State::Requested) => import.set(State::Granted, now_s),
+        _ => return Err("The source sent SYNCSLOTS out of order"),
+    }
+    let is_prevented = turn.engine.cluster.prevents_failover.load(Ordering::Relaxed);
+    if import.state() == State::Granted && !is_prevented {
+        import.set(State::Claiming, now_s);
+        take_slots(turn, import);
     }
     Ok(())
 }
@@ -189,7 +248,7 @@ fn take_slots(turn: &Turn<'_>, import: &Arc<Move>) {
             engine
                 .host
                 .log(&format!("Slot migration {} succeeded: the slots are here", import.name));
-            import.set("success", now_s);
+            import.set(State::Success, now_s);
         }
         _ => import.fail("The slots could not be taken", now_s),
     };
@@ -202,9 +261,9 @@ fn establish(turn: &mut Turn<'_>, words: &[&[u8]], view: &View) -> Result {
     while let [word, value, after @ ..] = rest {
         rest = after;
         match () {
-            () if is(word, "source") => source = NodeId::parse(value),
-            () if is(word, "name") => name = NodeId::parse(value),
-            () if is(word, "slotsrange") => {
+            () if is(word, "source") && source.is_none() => source = NodeId::parse(value),
+            () if is(word, "name") && name.is_none() => name = NodeId::parse(value),
+            () if is(word, "slotsrange") && ranges.is_empty() => {
                 let (parsed, count) = parse_ranges(&words[words.len() - after.len() - 1..])?;
                 ranges = parsed;
                 rest = &after[count - 1..];
@@ -217,9 +276,7 @@ fn establish(turn: &mut Turn<'_>, words: &[&[u8]], view: &View) -> Result {
         return Err(SYNTAX);
     };
     let me = view.me();
-    if me.is_replica {
-        return Err(ReplyError::fixed("ERR Slot migration can only be used on primary nodes."));
-    }
+    check_node(view)?;
     if source == me.id {
         return Err(ReplyError::fixed("ERR Source node is target node itself"));
     }
@@ -232,20 +289,20 @@ fn establish(turn: &mut Turn<'_>, words: &[&[u8]], view: &View) -> Result {
             "ERR Target node does not agree about current slot ownership",
         ));
     }
-    let engine = turn.engine;
-    let is_taken = |job: &Arc<Move>| {
-        let mut slots = ranges.iter().flat_map(|(first, last)| *first..=*last);
-        job.side == Side::Import && !job.is_over() && slots.any(|slot| job.has(slot))
-    };
-    if engine.cluster.moves().iter().any(is_taken) {
+    let (engine, now_s) = (turn.engine, turn.lp.now.unix_ms / 1000);
+    let job = Arc::new(Move::new(engine, name, Side::Import, ranges, (source, me.id), now_s));
+    let remembered = turn.lp.live.settings.cluster.moves_remembered;
+    if engine.cluster.begin_moves(std::slice::from_ref(&job), remembered).is_err() {
         return Err(ReplyError::fixed(
             "ERR Slot is already being imported on the target by a different migration",
         ));
     }
-    let now_s = turn.lp.now.unix_ms / 1000;
-    let job = Move::new(name, Side::Import, ranges, (source, me.id), now_s);
-    let remembered = turn.lp.live.settings.cluster.moves_remembered;
-    turn.session.import = Some(engine.cluster.begin_move(job, remembered));
+    // Keys of an earlier migration may be left, which the source has deleted since.
+    engine.cluster.leaving().retain(|slot| !job.has(*slot));
+    job.slots().for_each(|slot| purge(engine, turn.lp, slot));
+    turn.session.import = Some(job);
+    // The source decides when a key has expired.
+    turn.session.imports = true;
     turn.reply().ok();
     Ok(())
 }

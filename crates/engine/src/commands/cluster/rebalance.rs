@@ -160,7 +160,8 @@ fn numbers_of(answer: &Value, metric: &str) -> Option<Vec<(u16, u64)>> {
             .items()?
             .chunks_exact(2)
             .find(|pair| pair[0].bytes() == Some(metric.as_bytes()))?;
-        Some((slot.integer()?.try_into().ok()?, pair[1].integer()?.try_into().ok()?))
+        let slot = u16::try_from(slot.integer()?).ok().filter(|slot| usize::from(*slot) < SLOTS)?;
+        Some((slot, pair[1].integer()?.try_into().ok()?))
     };
     answer.items()?.iter().map(slot).collect()
 }

@@ -12,10 +12,9 @@ use ochre_command::args::is;
 use ochre_command::outcome::SYNTAX;
 use ochre_command::{ReplyError, Result};
 
-use super::{count_all, parse_slot, sum_over};
+use super::{BAD_SLOT, count_all, parse_slot, sum_over};
 use crate::turn::Turn;
 
-const BAD_SLOT: ReplyError = ReplyError::fixed("ERR Invalid or out of range slot");
 const BAD_METRIC: ReplyError = ReplyError::fixed("ERR Unrecognized sort metric for ORDERBY.");
 
 /// Names of the numbers of a slot, in the order of the reply.

@@ -36,6 +36,8 @@ const HOLD_MS: i64 = 5000;
 #[derive(Debug, Default)]
 struct Held {
     slots: SlotSet,
+    /// Held slots that another node may own already. Reads wait too: they could be stale.
+    granted: SlotSet,
     keys: BTreeMap<Box<[u8]>, HeldKey>,
 }
 
@@ -70,6 +72,11 @@ impl Migrations {
     #[inline]
     pub fn hold_any(&self) -> bool {
         self.holding.load(Ordering::Acquire) > 0
+    }
+
+    /// Whether a hand-over holds any slot.
+    pub(crate) fn hold_slots(&self) -> bool {
+        !self.held().slots.is_empty()
     }
 
     /// Holds keys; none when too many moves are under way.
@@ -127,11 +134,20 @@ impl Engine {
         drop(self.shards.lock_all());
     }
 
+    /// Holds back reads of held slots too.
+    pub fn hold_reads(&self, slots: impl Iterator<Item = u16>) {
+        let mut held = self.migrations.held();
+        for slot in slots {
+            held.granted.insert(slot);
+        }
+    }
+
     /// Lets writes to these slots go on.
     pub fn release_slots(&self, slots: impl Iterator<Item = u16>) {
         let mut held = self.migrations.held();
         slots.for_each(|slot| {
             held.slots.remove(slot);
+            held.granted.remove(slot);
         });
         drop(held);
         self.migrations.holding.fetch_sub(1, Ordering::AcqRel);
@@ -142,18 +158,29 @@ impl Engine {
 /// Whether a command may write what is held: it waits then.
 #[cold]
 pub(crate) fn touches(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> bool {
-    if !may_write(turn, row, args) {
+    let writes = may_write(turn, row, args);
+    if !writes && !turn.engine.cluster.is_on() {
         return false;
     }
     let (held, now_ms) = (turn.engine.migrations.held(), turn.lp.now.unix_ms);
+    let waits = |row: &Row, args: &[&[u8]]| match writes {
+        true => names_held(&held, now_ms, row, args),
+        false => names_granted(&held, row, args),
+    };
     if row.spec.name != "exec" {
-        return names_held(&held, now_ms, row, args);
+        return waits(row, args);
     }
     let queue = turn.session.multi.iter().flat_map(|multi| &multi.queue);
     queue.into_iter().any(|queued| {
         let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
-        names_held(&held, now_ms, turn.engine.registry.row(queued.row), &args)
+        waits(turn.engine.registry.row(queued.row), &args)
     })
+}
+
+fn names_granted(held: &Held, row: &Row, args: &[&[u8]]) -> bool {
+    let mut found = false;
+    each_key(&row.spec, args, |at, _| found |= held.granted.contains(slot_of(args[at])));
+    found
 }
 
 fn names_held(held: &Held, now_ms: i64, row: &Row, args: &[&[u8]]) -> bool {

@@ -30,7 +30,7 @@ pub(super) fn ids(count: usize) -> Vec<Id> {
 }
 
 /// nodes.conf of each node of a cluster in which the slots are shared evenly.
-pub(super) fn first_files(primaries: usize, count: usize) -> Vec<String> {
+pub(crate) fn first_files(primaries: usize, count: usize) -> Vec<String> {
     let ids = ids(count);
     let node = |at: usize| {
         let mut node = Node::new(ids[at]);

@@ -1,0 +1,310 @@
+//! The source's stream of an atomic migration: the keys of the slots, as commands for the target.
+//!
+//! Each key is sent as RESTORE with REPLACE, so sending it twice is harmless. The shards record
+//! the names of the keys that change afterwards, and those keys are sent again. The backlog is
+//! therefore one name per key, however often the key is written.
+//!
+//! Resending a large key after every write would never finish. A large key is sent once, and from
+//! then on it is *followed*: its commands are forwarded from the replication log. A command with
+//! several keys cannot be forwarded, because the target's copies of them differ in age. Such a
+//! command makes the exporter send the large key again.
+//!
+//! Invariant: the target's copy of a followed key, plus the log from the key's offset, equals the
+//! key here.
+//!
+//! Failure: a flush, or a gap in the log while a key is followed.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use ochre_base::clock::Now;
+use ochre_base::num::parse_i64;
+use ochre_base::slot::stretch;
+use ochre_command::Key;
+use ochre_command::data::{Data, Env};
+use ochre_command::keys::each_key;
+use ochre_command::spec::KeyFlags;
+use ochre_families::dump::{Form, payload};
+use ochre_keyspace::db::{Db, Stored};
+use ochre_keyspace::lazyfree::Bin;
+use ochre_keyspace::lock::Locked;
+use ochre_keyspace::shard::DbIndex;
+use ochre_resp::parse::{ReplyLimits, ReplyParser, Value};
+use ochre_resp::push_command;
+
+use crate::cluster::moves::{FLUSHED, Move};
+use crate::detach::lock_patiently;
+use crate::engine::Engine;
+use crate::execute::conclude;
+use crate::lockplan::Plan;
+use crate::turn::{LoopState, env};
+
+/// Most keys that are serialized under one hold of their locks.
+const BATCH_KEYS: usize = 64;
+/// Bytes after which a batch ends early, and bytes copied from the log at once.
+const BATCH_BYTES: usize = 256 << 10;
+/// Memory of a value, in bytes, above which its key is followed.
+const LARGE: usize = 64 << 10;
+
+const LOG_LOST: &str = "The replication log was reset";
+
+/// A key with its database.
+type Name = (DbIndex, Box<[u8]>);
+
+/// Commands for the target.
+#[derive(Debug, Default)]
+struct Stream {
+    bytes: Vec<u8>,
+    /// The database that the target has selected after `bytes`.
+    selected: Option<DbIndex>,
+}
+
+impl Stream {
+    fn push(&mut self, db: DbIndex, command: &[&[u8]]) {
+        if self.selected.replace(db) != Some(db) {
+            push_command(&mut self.bytes, &["SELECT", &db.to_string()]);
+        }
+        push_command(&mut self.bytes, command);
+    }
+
+    /// Appends the command that makes the target's key equal to the one in `db`.
+    fn push_key(&mut self, index: DbIndex, db: &Db, key: Key<'_>, env: &Env<'_>) {
+        let Some(slot) = db.find(key) else { return self.push(index, &[b"DEL", key.name]) };
+        let entry = db.entry(slot);
+        let until = entry.expiry.unwrap_or(0).to_string();
+        let value = payload(&db.stored(&entry), env, Form::Own);
+        self.push(index, &[b"RESTORE", key.name, until.as_bytes(), &value, b"REPLACE", b"ABSTTL"]);
+    }
+}
+
+/// A pinned position in the replication log.
+#[derive(Debug)]
+struct LogReader {
+    engine: &'static Engine,
+    pin: u64,
+    offset: u64,
+    /// The database that is selected at `offset`.
+    db: DbIndex,
+    /// Epoch of the replication history. It changes when the log is turned off or replaced.
+    epoch: u64,
+}
+
+impl LogReader {
+    /// Turns the log on and starts at its end.
+    fn new(engine: &'static Engine, job: &Move) -> Self {
+        // Client ids pin from below. Running exports have no slot in common.
+        let pin = u64::MAX - u64::from(job.slots().next().unwrap_or(0));
+        let _all = engine.shards.lock_all();
+        engine.log.turn_on();
+        let (offset, db) = engine.log.begin_reader();
+        engine.log.pin(pin, offset);
+        Self { engine, pin, offset, db, epoch: engine.replicas.epoch() }
+    }
+
+    /// Visits each command up to the current end of the log, with its database and end offset.
+    fn read(&mut self, mut visit: impl FnMut(DbIndex, u64, &[&[u8]])) -> Result<(), &'static str> {
+        let log = &self.engine.log;
+        let (end, mut copied) = (log.end(), self.offset);
+        let (mut parser, mut input) = (ReplyParser::new(ReplyLimits::default()), Vec::new());
+        while copied < end && self.engine.replicas.epoch() == self.epoch {
+            let most = (end - copied).min(BATCH_BYTES as u64) as usize;
+            copied = log.read(copied, most, &mut input).map_err(|_| LOG_LOST)?;
+            let mut parsed = 0;
+            loop {
+                let (length, command) =
+                    parser.next(&input[parsed..]).map_err(|_| "A logged command is too large")?;
+                parsed += length;
+                let Some(command) = command else { break };
+                let args = command.items().unwrap_or_default().iter().filter_map(Value::bytes);
+                match &args.collect::<Vec<_>>()[..] {
+                    [b"SELECT", db] => self.db = parse_i64(db).ok_or(LOG_LOST)? as DbIndex,
+                    args => visit(self.db, self.offset + parsed as u64, args),
+                }
+            }
+            input.drain(..parsed);
+            self.offset += parsed as u64;
+            log.pin(self.pin, self.offset);
+        }
+        if self.engine.replicas.epoch() == self.epoch { Ok(()) } else { Err(LOG_LOST) }
+    }
+}
+
+impl Drop for LogReader {
+    fn drop(&mut self) {
+        self.engine.log.unpin(self.pin);
+    }
+}
+
+/// Produces the commands that copy the slots of one export.
+#[derive(Debug)]
+pub struct Exporter {
+    engine: &'static Engine,
+    lp: Box<LoopState>,
+    job: Arc<Move>,
+    /// Slots whose keys are not listed yet.
+    slots: VecDeque<u16>,
+    /// Keys to be sent whole.
+    names: VecDeque<Name>,
+    /// Followed keys: for each name and database, the log offset at which the key was sent.
+    followed: BTreeMap<Box<[u8]>, BTreeMap<DbIndex, u64>>,
+    /// Keys that are no longer followed. They wait for the next round, so that each round ends.
+    stale: Vec<Name>,
+    /// Present from the first large key on.
+    reader: Option<LogReader>,
+    out: Stream,
+}
+
+impl Exporter {
+    /// An exporter that has all keys of the job's slots still to send.
+    pub fn new(engine: &'static Engine, job: Arc<Move>) -> Self {
+        let lp = LoopState::new(engine, 0, Bin::inline(), 0);
+        let slots = job.slots().collect();
+        let (names, followed, stale, reader, out) = Default::default();
+        Self { engine, lp, job, slots, names, followed, stale, reader, out }
+    }
+
+    /// Commands for the next batch of queued keys; none when the queue is empty.
+    pub fn next(&mut self, now: Now) -> Option<Vec<u8>> {
+        while self.names.is_empty() {
+            let slot = self.slots.pop_front()?;
+            self.queue_slot(slot);
+        }
+        self.lp.begin_turn(self.engine, now);
+        if let Some(large) = self.push_small_keys() {
+            self.push_large_key(large);
+        }
+        Some(std::mem::take(&mut self.out.bytes))
+    }
+
+    fn queue_slot(&mut self, slot: u16) {
+        let Some(stretch) = stretch(slot) else { return };
+        let shards = &self.engine.shards;
+        // No key of the slot is detached while its names are taken.
+        let _whole = shards.whole();
+        shards.visit(shards.of(stretch.hash), |shard| {
+            shard.begin_export(slot);
+            for (index, db) in shard.dbs() {
+                self.names.extend(db.slot_entries(slot).map(|entry| (index, entry.key.into())));
+            }
+        });
+        self.job.count_sent(1, 0);
+    }
+
+    /// Queues the keys that have changed since they were sent.
+    pub fn queue_changes(&mut self) -> Result<(), &'static str> {
+        let (shards, job) = (&self.engine.shards, &self.job);
+        for id in 0..shards.count() {
+            let changed =
+                shards.visit(id as u16, |shard| shard.take_exported(|slot| job.has(slot)));
+            self.names.extend(changed);
+        }
+        if job.was_flushed(self.engine) { Err(FLUSHED) } else { Ok(()) }
+    }
+
+    /// New commands of the log for followed keys.
+    pub fn logged(&mut self) -> Result<Vec<u8>, &'static str> {
+        let Self { engine, stale, followed, reader: Some(reader), out, .. } = self else {
+            return Ok(Vec::new());
+        };
+        let mut places = Vec::new();
+        reader.read(|db, end, args| {
+            let row = engine.registry.resolve(args).filter(|row| row.spec.accepts(args.len()));
+            let Some(row) = row else { return };
+            places.clear();
+            each_key(&row.spec, args, |at, flags| {
+                if !flags.contains(KeyFlags::NOT_KEY) {
+                    places.push(at);
+                }
+            });
+            // MOVE names one key, but changes it in two databases.
+            let is_alone = places.len() == 1 && row.spec.name != "move";
+            for name in places.iter().map(|at| args[*at]) {
+                let Some(sent) = followed.get_mut(name) else { continue };
+                if !is_alone {
+                    let changed = sent.extract_if(.., |_, offset| end > *offset);
+                    stale.extend(changed.map(|(db, _)| (db, name.into())));
+                } else if sent.get(&db).is_some_and(|offset| end > *offset) {
+                    out.push(db, args);
+                }
+            }
+        })?;
+        Ok(std::mem::take(&mut out.bytes))
+    }
+
+    /// Queues the keys whose commands [`Exporter::logged`] could not forward.
+    pub fn queue_stale(&mut self) {
+        self.names.extend(self.stale.drain(..));
+    }
+
+    /// Serializes a batch of queued keys. Stops at a large key, and returns its name.
+    fn push_small_keys(&mut self) -> Option<Name> {
+        let (engine, lp) = (self.engine, &mut self.lp);
+        let batch = self.names.iter().take(BATCH_KEYS);
+        let keys: Vec<Key<'_>> = batch.clone().map(|(_, name)| Key::new(name)).collect();
+        let mut locked = lock(engine, &keys);
+        lp.work.writes = false;
+        // Compression would multiply the time under the locks.
+        let env = Env { compress: false, ..env!(engine, lp, true) };
+        let mut data = Data {
+            locked: &mut locked,
+            db: 0,
+            env: &env,
+            work: &mut lp.work,
+            keys: &[],
+            next: Cell::new(0),
+            request: &[],
+        };
+        let (mut done, mut is_large) = (0, false);
+        for ((db, name), key) in batch.zip(&keys) {
+            data.db = *db;
+            if !self.followed.get(name).is_some_and(|sent| sent.contains_key(db)) {
+                is_large = data.find(*key).is_some()
+                    && matches!(data.view(*key), Some(Stored::Object(v)) if v.heap_bytes() > LARGE);
+                if is_large || self.out.bytes.len() >= BATCH_BYTES {
+                    break;
+                }
+                self.out.push_key(*db, data.db_of(*key), *key, &env);
+            }
+            done += 1;
+        }
+        conclude(engine, &mut data);
+        drop(locked);
+        self.names.drain(..done);
+        if is_large { self.names.pop_front() } else { None }
+    }
+
+    /// Serializes a large key and follows it from then on.
+    fn push_large_key(&mut self, (db, name): Name) {
+        let (engine, key) = (self.engine, Key::new(&name));
+        self.reader.get_or_insert_with(|| LogReader::new(engine, &self.job));
+        let locked = lock(engine, &[key]);
+        let offset = engine.log.end();
+        let env = env!(engine, self.lp, true);
+        // While the key is detached, only its own clients wait.
+        match locked.detach(&[key], false) {
+            Ok(detached) => {
+                let private = detached.lock();
+                self.out.push_key(db, private.db(db, key), key, &env);
+                drop(detached.attach(private));
+            }
+            Err(locked) => self.out.push_key(db, locked.db(db, key), key, &env),
+        }
+        self.followed.entry(name).or_default().insert(db, offset);
+    }
+}
+
+fn lock(engine: &'static Engine, keys: &[Key<'_>]) -> Locked<'static> {
+    let mut plan = Plan::none();
+    plan.add_keys(&engine.shards, keys);
+    lock_patiently(&engine.shards, &plan, keys)
+}
+
+impl Drop for Exporter {
+    fn drop(&mut self) {
+        let shards = &self.engine.shards;
+        for id in 0..shards.count() {
+            shards.visit(id as u16, |shard| shard.end_export(|slot| self.job.has(slot)));
+        }
+    }
+}
