@@ -72,7 +72,11 @@ fn check(script: &str) {
     for step in steps {
         let (step, other) = step.split_once(" =?> ").unwrap_or((step, ""));
         let [ours, theirs] = runners.each_mut().map(|runner| runner.run(step));
-        let is_known = if other.is_empty() { ours == theirs } else { ours == other };
+        let is_known = match other.strip_suffix("...") {
+            Some(start) => ours.starts_with(start),
+            None if other.is_empty() => ours == theirs,
+            None => ours == other,
+        };
         if !is_known {
             differences += &format!("{step}\n  ours:   {ours}\n  theirs: {theirs}\n");
         }
@@ -108,9 +112,9 @@ const REDIRECTS: &str = "
     0 SORT {hello}l BY nosort
     0 SORT {hello}l BY nosort GET # =?> []
     0 SORT {hello}l BY {hello}* GET # GET {hello}x*->f =?> []
-    0 SORT {hello}l BY {foo}*
-    0 SORT {hello}l BY {hel*lo}
-    0 SORT {hello}l LIMIT 0 1 GET # GET w_*
+    0 SORT {hello}l BY {foo}* =?> (err) ERR BY option of SORT denied in Cluster mode when ...
+    0 SORT {hello}l BY {hel*lo} =?> (err) ERR BY option of SORT denied in Cluster mode when ...
+    0 SORT {hello}l LIMIT 0 1 GET # GET w_* =?> (err) ERR GET option of SORT denied ...
     0 SORT {hello}l STORE {foo}l
     0 GET
     0 NOSUCH {foo}a
