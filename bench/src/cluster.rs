@@ -74,6 +74,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             rss_bytes(server.pid()).map(|bytes| bytes as f64 / 1024.0)
         };
         add("Resident KB (single)", [memory(&servers[0])?, memory(&servers[1])?]);
+        let used = |side: usize| servers[side].client().info("memory", "used_memory").parse();
+        add("used_memory (single)", [used(0)?, used(1)?]);
         let cpu = |side: usize| {
             let (server, keys) = (&servers[side], &keys[..MILLION / 10]);
             let before = cpu_ns(server.pid())?;
