@@ -44,6 +44,8 @@ enum Job {
 pub struct NodeData {
     engine: &'static Engine,
     jobs: Sender<Job>,
+    /// Lost slots. Their deletion waits for the next view: the old one would call it off.
+    lost: Vec<u16>,
     clock: Box<dyn Fn() -> Now + Send>,
 }
 
@@ -58,7 +60,7 @@ impl NodeData {
         std::thread::Builder::new()
             .name("cluster-data".into())
             .spawn(move || work(engine, &handle, &queue))?;
-        Ok(Self { engine, jobs, clock })
+        Ok(Self { engine, jobs, lost: Vec::new(), clock })
     }
 
     fn ask(&self, job: Job) {
@@ -133,7 +135,7 @@ impl Server for NodeData {
 
     fn drop_slots(&mut self, ranges: &[(u16, u16)]) {
         let slots = ranges.iter().flat_map(|(first, last)| *first..=*last);
-        self.engine.cluster.leaving().extend(slots);
+        self.lost.extend(slots);
     }
 
     fn drop_all(&mut self) {
@@ -156,6 +158,7 @@ impl Server for NodeData {
     }
 
     fn view_changed(&mut self, view: &Arc<View>) {
+        self.engine.cluster.leaving().extend(self.lost.drain(..));
         self.engine.cluster.usage.forget(&view.elsewhere);
         self.engine.acl.recheck();
         self.engine.tell_all(|| Message::ClusterChanged);

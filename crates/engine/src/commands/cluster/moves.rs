@@ -216,7 +216,9 @@ fn advance(
     }
     match (word, state) {
         ("ACK", State::WaitingForAck) => import.set(State::Receiving, now_s),
-        ("ACK" | "CAPA", _) if state != State::Failed => {}
+        // The periodic ACK does not reach a connection that is busy all the time.
+        ("ACK", _) if state != State::Failed => say(turn.out.buffer(), &["ACK"]),
+        ("CAPA", _) if state != State::Failed => {}
         ("SNAPSHOT-EOF", State::WaitingForAck | State::Receiving) => {
             import.set(State::WaitingForPaused, now_s);
             say(turn.out.buffer(), &["REQUEST-PAUSE"]);
