@@ -144,6 +144,8 @@ impl Engine {
 
     /// Lets writes to these slots go on.
     pub fn release_slots(&self, slots: impl Iterator<Item = u16>) {
+        // A command routed by the old map may find the hold gone. It must pass the gate again.
+        self.acl.recheck();
         let mut held = self.migrations.held();
         slots.for_each(|slot| {
             held.slots.remove(slot);
