@@ -247,7 +247,8 @@ fn stop(running: Running, instance: &Instance) {
         std::thread::sleep(STEP);
     }
     if !engine.stopping.load(Ordering::Relaxed) {
-        let order = Order { save: LastSave::AsConfigured, now: false, force: true };
+        let order =
+            Order { save: LastSave::AsConfigured, now: false, force: true, failover: false };
         shutdown::begin(engine, order, shared.clock.now().unix_ms);
     }
     // There is no caller to report a failure to. The files stay as they are.

@@ -65,6 +65,9 @@ fn finish(engine: &'static Engine, order: Order) -> bool {
         engine.tell_all(|| Message::LookAround);
         return false;
     }
+    if order.failover && engine.cluster.owns_slots() {
+        crate::cluster::promote_replica(engine, end);
+    }
     engine.stopping.store(true, Ordering::Relaxed);
     engine.tell_all(|| Message::LookAround);
     true
@@ -78,7 +81,9 @@ pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> Begun {
     }
     let timeout_s = engine.live().0.settings.shutdown_timeout_s;
     let end = engine.log.end();
-    let is_ready = engine.replicas.all().iter().all(|replica| is_level(replica, end));
+    // Before a failover, writes must stop first: a replica could fall behind again.
+    let is_ready =
+        engine.replicas.all().iter().all(|replica| !order.failover && is_level(replica, end));
     if order.now || timeout_s == 0 || is_ready {
         drop(stage);
         return if finish(engine, order) { Begun::Ends } else { Begun::Failed };

@@ -13,11 +13,11 @@ use ochre_base::clock::{Millis, Now};
 use ochre_base::slot::stretch;
 use ochre_cluster::output::PubSub;
 use ochre_cluster::{Facts, Handle, Server, View};
-use ochre_keyspace::db::Key;
 use ochre_keyspace::expire::delete;
 use ochre_keyspace::lazyfree::Bin;
 use ochre_keyspace::log::Effects;
 use ochre_keyspace::notify::Class;
+use ochre_keyspace::shard::Shard;
 
 use crate::actions::{pubsub, replication};
 use crate::engine::Engine;
@@ -45,6 +45,8 @@ enum Job {
 pub struct NodeData {
     engine: &'static Engine,
     jobs: Sender<Job>,
+    /// Lost slots. Their deletion waits for the next view: the old one would call it off.
+    lost: Vec<u16>,
     clock: Box<dyn Fn() -> Now + Send>,
 }
 
@@ -59,7 +61,7 @@ impl NodeData {
         std::thread::Builder::new()
             .name("cluster-data".into())
             .spawn(move || work(engine, &handle, &queue))?;
-        Ok(Self { engine, jobs, clock })
+        Ok(Self { engine, jobs, lost: Vec::new(), clock })
     }
 
     fn ask(&self, job: Job) {
@@ -134,7 +136,7 @@ impl Server for NodeData {
 
     fn drop_slots(&mut self, ranges: &[(u16, u16)]) {
         let slots = ranges.iter().flat_map(|(first, last)| *first..=*last);
-        self.engine.cluster.leaving().extend(slots);
+        self.lost.extend(slots);
     }
 
     fn drop_all(&mut self) {
@@ -157,19 +159,10 @@ impl Server for NodeData {
     }
 
     fn view_changed(&mut self, view: &Arc<View>) {
+        self.engine.cluster.leaving().extend(self.lost.drain(..));
         self.engine.cluster.usage.forget(&view.elsewhere);
         self.engine.acl.recheck();
         self.engine.tell_all(|| Message::ClusterChanged);
-    }
-}
-
-impl Engine {
-    /// Number of keys in a cluster slot, in all databases.
-    pub fn keys_in_slot(&self, slot: u16) -> u64 {
-        let Some(stretch) = stretch(slot) else { return 0 };
-        self.shards.visit(self.shards.of(stretch.hash), |shard| {
-            shard.dbs().map(|(_, db)| db.slot_len(slot) as u64).sum()
-        })
     }
 }
 
@@ -179,7 +172,15 @@ pub fn drop_some(engine: &'static Engine, lp: &LoopState) -> bool {
     let Some(slot) = engine.cluster.leaving().front().copied() else { return false };
     let Ok(_whole) = engine.shards.try_whole() else { return true };
     // The slot may have come back, and a replica gets the deletions from its primary.
-    let is_over = lp.follows || handle.view().is_mine(slot) || drop_keys(engine, lp, slot);
+    let is_over = lp.follows
+        || visit_slot(engine, slot, |shard| {
+            // An import ends after its view is published, so the view is read second.
+            let is_back = engine.cluster.imports_slot(slot) || {
+                let view = handle.view();
+                view.is_mine(slot) || view.importing.contains_key(&slot)
+            };
+            is_back || drop_keys(engine, lp, shard, slot)
+        });
     let mut leaving = engine.cluster.leaving();
     if is_over && leaving.front() == Some(&slot) {
         leaving.pop_front();
@@ -187,28 +188,31 @@ pub fn drop_some(engine: &'static Engine, lp: &LoopState) -> bool {
     !leaving.is_empty()
 }
 
+/// Runs `step` under the lock of a slot's shard.
+fn visit_slot(engine: &Engine, slot: u16, step: impl FnOnce(&mut Shard) -> bool) -> bool {
+    stretch(slot).is_none_or(|at| engine.shards.visit(engine.shards.of(at.hash), step))
+}
+
+/// Deletes all keys of a slot now. The caller holds no shard lock.
+pub(crate) fn purge(engine: &'static Engine, lp: &LoopState, slot: u16) {
+    while !visit_slot(engine, slot, |shard| drop_keys(engine, lp, shard, slot)) {}
+}
+
 /// Deletes some keys of a slot, in all databases; true if none is left.
-pub(crate) fn drop_keys(engine: &'static Engine, lp: &LoopState, slot: u16) -> bool {
-    let Some(stretch) = stretch(slot) else { return true };
-    engine.shards.visit(engine.shards.of(stretch.hash), |shard| {
-        let mut effects = Effects::default();
-        let mut left = STEP;
-        for index in shard.numbers() {
-            let entries = shard.db(index).slot_entries(slot);
-            let names: Vec<Vec<u8>> = entries.take(left).map(|e| e.key.to_vec()).collect();
-            left -= names.len();
-            for name in names {
-                debug_assert_eq!(
-                    engine.shards.of(Key::new(&name).hash),
-                    engine.shards.of(stretch.hash)
-                );
-                let why = (Class::Generic, "del");
-                delete(shard, index, &name, why, &engine.log, &mut effects, &lp.bin, engine);
-            }
+fn drop_keys(engine: &'static Engine, lp: &LoopState, shard: &mut Shard, slot: u16) -> bool {
+    let mut effects = Effects::default();
+    let mut left = STEP;
+    for index in shard.numbers() {
+        let entries = shard.db(index).slot_entries(slot);
+        let names: Vec<Vec<u8>> = entries.take(left).map(|e| e.key.to_vec()).collect();
+        left -= names.len();
+        for name in names {
+            let why = (Class::Generic, "del");
+            delete(shard, index, &name, why, &engine.log, &mut effects, &lp.bin, engine);
         }
-        if !effects.is_empty() {
-            engine.log.append(&effects);
-        }
-        left > 0
-    })
+    }
+    if !effects.is_empty() {
+        engine.log.append(&effects);
+    }
+    left > 0
 }

@@ -84,6 +84,7 @@ fn has_much_to_do(
     }
     args.len() > ARGS
         || turn.lp.all_are_slow
+        || args.iter().any(|arg| arg.len() > LARGE)
         || (row.extent.may_be_much(args) && keys.iter().any(is_large))
 }
 

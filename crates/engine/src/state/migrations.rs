@@ -17,6 +17,8 @@ const HOLD_MS: i64 = 5000;
 #[derive(Debug, Default)]
 pub(crate) struct Held {
     pub(crate) slots: SlotSet,
+    /// Held slots that another node may own already. Reads wait too: they could be stale.
+    pub(crate) granted: SlotSet,
     pub(crate) keys: BTreeMap<Box<[u8]>, HeldKey>,
 }
 
@@ -51,6 +53,11 @@ impl Migrations {
     #[inline]
     pub fn hold_any(&self) -> bool {
         self.holding.load(Ordering::Acquire) > 0
+    }
+
+    /// Whether a hand-over holds any slot.
+    pub(crate) fn hold_slots(&self) -> bool {
+        !self.held().slots.is_empty()
     }
 
     /// Holds keys; none when too many moves are under way.

@@ -343,7 +343,7 @@ impl Extent {
             | "zrangestore" | "copy" | "dump" | "lpos" | "lrem" | "ltrim" | "linsert" | "lcs"
             | "bitcount" | "bitpos" | "bitop" | "georadius" | "georadiusbymember" | "geosearch"
             | "geosearchstore" | "zremrangebyrank" | "zremrangebyscore" | "zremrangebylex"
-            | "xtrim" | "sort" | "sort_ro" => Self::Whole,
+            | "xtrim" | "sort" | "sort_ro" | "restore" | "restore-asking" => Self::Whole,
             "lrange" | "zrange" | "zrevrange" => Self::Ranks,
             "zrangebyscore" | "zrangebylex" | "zrevrangebyscore" | "zrevrangebylex" | "xrange"
             | "xrevrange" => Self::Bounds,

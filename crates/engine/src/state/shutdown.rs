@@ -25,6 +25,8 @@ pub struct Order {
     pub now: bool,
     /// The server goes although its data could not be saved.
     pub force: bool,
+    /// A cluster primary asks a replica to take over.
+    pub failover: bool,
 }
 
 #[derive(Debug)]

@@ -35,6 +35,7 @@ use ochre_script::{Function, Host, Tick, shebang, wording};
 use smallvec::SmallVec;
 
 use crate::actions::{acl, monitor, output_limit, tracking};
+use crate::cluster;
 use crate::commands::table;
 use crate::context::{Turn, env};
 use crate::engine::Engine;
@@ -303,6 +304,16 @@ impl Running {
         gate.check_nested(&mut turn, &request).map(|()| row).map_err(|error| (Some(row), error))
     }
 
+    /// Whether an undeclared key is missing from a slot that moves key by key. Its lock is held.
+    fn may_have_migrated(&self, key: Key<'_>) -> bool {
+        let (Some(view), Some(locked)) = (&self.lp.cluster_view, &self.locked) else {
+            return false;
+        };
+        view.migrating.contains_key(&slot_of(key.name))
+            && locked.db(self.session.db, key).find(key).is_none()
+            && self.declared_keys().all(|name| name != key.name)
+    }
+
     fn declared_keys(&self) -> impl Iterator<Item = &[u8]> {
         let (names, ends) = &self.declared;
         let starts = std::iter::once(0).chain(ends.iter().copied());
@@ -384,6 +395,9 @@ impl Running {
             }
         });
         self.reach(row, &keys)?;
+        if keys.iter().any(|key| self.may_have_migrated(*key)) {
+            return Err(cluster::route::NOT_LOCAL);
+        }
         let engine = self.engine;
         let locked = self.locked.as_mut().ok_or(NO_LOCKS)?;
         let lp = &mut self.lp;
