@@ -12,9 +12,9 @@ use ochre_observe::slowlog::CommandLog;
 use ochre_observe::stats::LoopStats;
 use ochre_pubsub::Channels;
 
-use crate::cluster::Cluster;
 use crate::host::Host;
 use crate::state::clients::Clients;
+use crate::state::cluster::Cluster;
 use crate::state::config::Live;
 use crate::state::failover::Failover;
 use crate::state::hotkeys::HotKeys;

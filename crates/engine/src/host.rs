@@ -9,10 +9,10 @@ use ochre_cluster::NodeId;
 use ochre_config::{Id, Settings};
 use ochre_resp::parse::Value;
 
-use crate::cluster::moves::Move;
 use crate::engine::Engine;
 use crate::state::migrate_round::Round;
 use crate::state::shutdown::LastSave;
+use crate::state::slot_migration::Move;
 use crate::state::transfer::SyncRequest;
 
 /// What the process does for the engine: upward calls, implemented by `server`.

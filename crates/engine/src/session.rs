@@ -14,10 +14,10 @@ use ochre_keyspace::shard::{DbIndex, Waiter, WatchFlag};
 use ochre_pubsub::Kind;
 use ochre_resp::Protocol;
 
-use crate::cluster::moves::Move;
 use crate::state::clients::ClientInfo;
 use crate::state::registry::RowId;
 use crate::state::replicas::{AckWait, Replica};
+use crate::state::slot_migration::Move;
 use crate::state::transfer::{SnapshotKind, StreamReader};
 
 /// Commands queued since MULTI.

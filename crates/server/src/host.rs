@@ -11,11 +11,11 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use ochre_cluster::NodeId;
 use ochre_config::{Id, Settings, table};
-use ochre_engine::cluster::moves::Move;
 use ochre_engine::engine::Engine;
 use ochre_engine::host::{Facts, Host};
 use ochre_engine::state::migrate_round::Round;
 use ochre_engine::state::shutdown::LastSave;
+use ochre_engine::state::slot_migration::Move;
 use ochre_engine::state::transfer::SyncRequest;
 use ochre_resp::parse::Value;
 

@@ -66,7 +66,7 @@ fn finish(engine: &'static Engine, order: Order) -> bool {
         return false;
     }
     if order.failover && engine.cluster.owns_slots() {
-        crate::cluster::promote_replica(engine, end);
+        promote_replica(engine, end);
     }
     engine.stopping.store(true, Ordering::Relaxed);
     engine.tell_all(|| Message::LookAround);
@@ -154,4 +154,26 @@ fn go_on(engine: &Engine, stage: &Stage) {
         engine.tell(event_loop, Message::Served { client, reply, time_ns: 0 });
     }
     engine.tell_all(|| Message::LookAround);
+}
+
+/// SHUTDOWN FAILOVER: asks a replica that has the log up to `end` to start an election at once.
+fn promote_replica(engine: &'static Engine, end: u64) {
+    let Some(view) = engine.cluster.handle().map(|handle| handle.view()) else { return };
+    let linked = engine.replicas.all();
+    for node in view.replicas(&view.me().id).filter(|node| !node.no_failover) {
+        let is_level = linked.iter().any(|replica| {
+            replica.ip == node.ip
+                && [node.port, node.tls_port].contains(&replica.port.load(Ordering::Relaxed))
+                && replica.acknowledged.load(Ordering::Relaxed) >= end
+        });
+        if is_level {
+            match engine.host.ask_node(engine, &node.id, &["CLUSTER", "FAILOVER", "FORCE"]) {
+                Ok(_) => return,
+                Err(why) => {
+                    engine.host.log(&format!("Replica {} cannot take over: {why}", node.id));
+                }
+            }
+        }
+    }
+    engine.host.log("Unable to find a replica to perform the auto failover on shutdown.");
 }

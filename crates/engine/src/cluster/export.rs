@@ -32,12 +32,13 @@ use ochre_keyspace::shard::DbIndex;
 use ochre_resp::parse::{ReplyLimits, ReplyParser, Value};
 use ochre_resp::push_command;
 
-use crate::cluster::moves::{FLUSHED, Move};
+use crate::cluster::moves::FLUSHED;
 use crate::context::env;
 use crate::engine::Engine;
 use crate::request::detach::lock_patiently;
 use crate::request::lockplan::Plan;
 use crate::request::run::conclude;
+use crate::state::slot_migration::Move;
 use crate::worker::LoopState;
 
 /// Most keys that are serialized under one hold of their locks.
@@ -199,7 +200,7 @@ impl Exporter {
                 shards.visit(id as u16, |shard| shard.take_exported(|slot| job.has(slot)));
             self.names.extend(changed);
         }
-        if job.was_flushed(self.engine) { Err(FLUSHED) } else { Ok(()) }
+        if job.was_flushed(&self.engine.shards) { Err(FLUSHED) } else { Ok(()) }
     }
 
     /// New commands of the log for followed keys.

@@ -26,7 +26,7 @@ use ochre_resp::Reply;
 
 use super::help;
 use crate::cluster::data::purge;
-use crate::cluster::moves::{FLUSHED, Side, abort};
+use crate::cluster::moves::{FLUSHED, abort};
 use crate::cluster::{DISABLED, client_of};
 use crate::commands::table::SessionRow;
 use crate::context::{SessionFn, Turn};
@@ -34,6 +34,7 @@ use crate::request::blocking;
 use crate::state::clients::{FLAG_CAPA_REDIRECT, FLAG_READONLY};
 use crate::state::mailbox::Message;
 use crate::state::registry::Row;
+use crate::state::slot_migration::Side;
 
 mod moves;
 mod rebalance;

@@ -5,6 +5,7 @@
 
 pub mod acl;
 pub mod clients;
+pub mod cluster;
 pub mod config;
 pub mod failover;
 pub mod hotkeys;
@@ -18,6 +19,8 @@ pub mod registry;
 pub mod replicas;
 pub mod scripts;
 pub mod shutdown;
+pub mod slot_migration;
+pub(crate) mod slot_stats;
 pub mod snapshots;
 pub(crate) mod top_keys;
 pub mod tracking;

@@ -8,12 +8,12 @@ use ochre_cluster::NodeId;
 use ochre_config::{Id, Settings};
 use ochre_resp::parse::Value;
 
-use crate::cluster::moves::Move;
 use crate::engine::Engine;
 use crate::host::{Facts, Host};
 use crate::state::mailbox::Wake;
 use crate::state::migrate_round::Round;
 use crate::state::shutdown::LastSave;
+use crate::state::slot_migration::Move;
 use crate::state::transfer::SyncRequest;
 
 pub(super) struct NoProcess;

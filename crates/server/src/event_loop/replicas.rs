@@ -14,11 +14,11 @@ use std::sync::atomic::Ordering;
 
 use ochre_config::special::CLASS_REPLICA;
 use ochre_engine::actions::replication;
-use ochre_engine::cluster::moves::Side;
 use ochre_engine::engine::Engine;
 use ochre_engine::session::{ReplicaState, Supply};
 use ochre_engine::state::mailbox::{Form, Snapshot};
 use ochre_engine::state::replicas::Replica;
+use ochre_engine::state::slot_migration::Side;
 use ochre_engine::state::transfer::Taken;
 use ochre_engine::worker::LoopState;
 

@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use ochre_cluster::View;
 use ochre_engine::cluster::export::Exporter;
-use ochre_engine::cluster::moves::{Move, SILENT, State, say};
+use ochre_engine::cluster::moves::{SILENT, say};
 use ochre_engine::engine::Engine;
+use ochre_engine::state::slot_migration::{Move, State};
 use ochre_resp::parse::Value;
 
 use super::node::NodeClient;

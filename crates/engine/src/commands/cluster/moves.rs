@@ -12,8 +12,9 @@ use ochre_command::{ReplyError, Result};
 
 use super::{BAD_SLOT, parse_slot};
 use crate::cluster::data::purge;
-use crate::cluster::moves::{FLUSHED, Move, Side, State, abort, say};
+use crate::cluster::moves::{FLUSHED, abort, say};
 use crate::context::Turn;
+use crate::state::slot_migration::{Move, Side, State};
 
 /// Parses the ranges of slots at the start of `words`, and counts the words that they take.
 fn parse_ranges(words: &[&[u8]]) -> Result<(Vec<(u16, u16)>, usize)> {
@@ -130,7 +131,14 @@ pub(super) fn migrate(turn: &mut Turn<'_>, args: &[&[u8]], view: &View) -> Resul
     let remembered = turn.lp.live.settings.cluster.moves_remembered;
     let new = |(ranges, target)| {
         let name = NodeId::random(&mut turn.lp.work.rng);
-        Arc::new(Move::new(engine, name, Side::Export, ranges, (view.me().id, target), now_s))
+        Arc::new(Move::new(
+            &engine.shards,
+            name,
+            Side::Export,
+            ranges,
+            (view.me().id, target),
+            now_s,
+        ))
     };
     let jobs: Vec<Arc<Move>> = jobs.into_iter().map(new).collect();
     let begun = engine.cluster.begin_moves(&jobs, remembered);
@@ -206,7 +214,7 @@ fn advance(
     if !import.slots().all(|slot| view.owner(slot).is_some_and(|node| node.id == import.source)) {
         return Err("Slots are no longer owned by source node");
     }
-    if import.was_flushed(turn.engine) {
+    if import.was_flushed(&turn.engine.shards) {
         return Err(FLUSHED);
     }
     // The source accepts writes again after twice this time. A later claim would lose them.
@@ -292,7 +300,8 @@ fn establish(turn: &mut Turn<'_>, words: &[&[u8]], view: &View) -> Result {
         ));
     }
     let (engine, now_s) = (turn.engine, turn.lp.now.unix_ms / 1000);
-    let job = Arc::new(Move::new(engine, name, Side::Import, ranges, (source, me.id), now_s));
+    let job =
+        Arc::new(Move::new(&engine.shards, name, Side::Import, ranges, (source, me.id), now_s));
     let remembered = turn.lp.live.settings.cluster.moves_remembered;
     if engine.cluster.begin_moves(std::slice::from_ref(&job), remembered).is_err() {
         return Err(ReplyError::fixed(

@@ -1,0 +1,109 @@
+//! A cluster node's shared state: the handle of the bus thread, slot migrations and slot statistics.
+
+use std::collections::VecDeque;
+use std::sync::atomic::AtomicBool;
+use std::sync::mpsc::channel;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use ochre_base::clock::Millis;
+use ochre_cluster::{Handle, Order};
+
+use crate::state::slot_migration::Moves;
+use crate::state::slot_stats::Usage;
+
+/// How long CONFIG SET waits for the thread of the bus.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The cluster, if the server is a node of one.
+#[derive(Debug, Default)]
+pub struct Cluster {
+    pub(crate) handle: OnceLock<Arc<Handle>>,
+    /// Slots whose keys are to be deleted, because other nodes own them.
+    pub(crate) leaving: Mutex<VecDeque<u16>>,
+    /// Atomic migrations of slots, those that have ended too.
+    pub(crate) moves: Mutex<Moves>,
+    /// False only if no migration runs.
+    pub(crate) may_have_moves: AtomicBool,
+    /// DEBUG SLOTMIGRATION PREVENT-PAUSE: exports stop before they hold writes back.
+    pub prevents_pause: AtomicBool,
+    /// DEBUG SLOTMIGRATION PREVENT-FAILOVER: imports stop before they claim their slots.
+    pub(crate) prevents_failover: AtomicBool,
+    /// What the slots take of this node.
+    pub(crate) usage: Usage,
+}
+
+impl Cluster {
+    /// No cluster yet, for so many event loops.
+    pub(crate) fn new(loops: usize) -> Self {
+        Self { usage: Usage::new(loops), ..Self::default() }
+    }
+
+    /// Makes the server a node. Called once, before the event loops start.
+    pub fn join(&self, handle: Arc<Handle>) {
+        // A second call changes nothing: a process has one node.
+        drop(self.handle.set(handle));
+    }
+
+    /// The way to the thread of the bus; none on a single server.
+    #[inline]
+    pub fn handle(&self) -> Option<&Arc<Handle>> {
+        self.handle.get()
+    }
+
+    /// Whether the server is a node of a cluster.
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        self.handle.get().is_some()
+    }
+
+    /// Whether writes that run here are sure to stay: false for a primary that the others may have replaced. `now_ms` is
+    /// of the monotonic clock.
+    pub(crate) fn is_trusted(&self, now_ms: Millis) -> bool {
+        self.handle().is_none_or(|handle| handle.has_lease(now_ms) && handle.view().is_ok)
+    }
+
+    /// What INFO and HELLO call the mode of the server.
+    pub fn mode(&self) -> &'static str {
+        if self.is_on() { "cluster" } else { "standalone" }
+    }
+
+    /// Waits until the thread of the bus goes by the present directives, so that the next command sees their effect.
+    pub(crate) fn take_settings(&self) {
+        self.run_on_bus(Vec::new());
+    }
+
+    /// Resets the counters of CLUSTER INFO and SLOT-STATS.
+    pub(crate) fn reset_stats(&self) {
+        self.usage.reset();
+        self.run_on_bus(vec![Order { words: vec![b"RESETSTAT".to_vec()], keys: 0 }]);
+    }
+
+    /// Whether this server is a cluster primary with slots.
+    pub(crate) fn owns_slots(&self) -> bool {
+        self.handle().is_some_and(|handle| !handle.view().me().ranges.is_empty())
+    }
+
+    /// Number of open bus links, and the bytes queued on them.
+    pub(crate) fn links(&self) -> (usize, u64) {
+        let Some(view) = self.handle().map(|handle| handle.view()) else { return (0, 0) };
+        (view.links.len(), view.links.iter().map(|link| link.queued_bytes).sum())
+    }
+
+    fn run_on_bus(&self, orders: Vec<Order>) {
+        let Some(handle) = self.handle() else { return };
+        let (done, is_done) = channel();
+        handle.command(
+            orders,
+            Box::new(move |_| {
+                done.send(()).ok();
+            }),
+        );
+        // The thread may be held up by a slow disk. Then the effect comes later.
+        is_done.recv_timeout(PATIENCE).ok();
+    }
+
+    pub(crate) fn leaving(&self) -> MutexGuard<'_, VecDeque<u16>> {
+        self.leaving.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,329 @@
+//! The progress of atomic slot migrations, on the source and on the target. `cluster::moves`
+//! describes the protocol.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use ochre_base::slot::slot_of;
+use ochre_cluster::{NodeId, SlotSet};
+use ochre_keyspace::lock::Shards;
+use ochre_resp::Reply;
+
+use crate::state::cluster::Cluster;
+
+/// A step of a migration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    /// The source connects to the target.
+    Connecting,
+    /// The source waits for the reply to ESTABLISH.
+    Establishing,
+    /// The source sends each key for the first time.
+    Snapshotting,
+    /// The source sends the keys that changed meanwhile.
+    Replicating,
+    /// The source sends changes until few enough are left.
+    WaitingToPause,
+    /// The source holds writes back.
+    Paused,
+    /// The target waits for the first ACK.
+    WaitingForAck,
+    /// The target waits for SNAPSHOT-EOF.
+    Receiving,
+    /// The target waits for PAUSED.
+    WaitingForPaused,
+    /// The target waits for FAILOVER-GRANTED.
+    Requested,
+    /// The target may claim the slots.
+    Granted,
+    /// The target's bus thread claims the slots. Only that thread can still fail the import.
+    Claiming,
+    /// The target owns the slots.
+    Success,
+    /// An administrator ended the export.
+    Cancelled,
+    /// An error ended the migration.
+    Failed,
+}
+
+impl State {
+    /// The name in CLUSTER GETSLOTMIGRATIONS.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Connecting => "connecting",
+            Self::Establishing => "reading-establish-response",
+            Self::Snapshotting => "snapshotting",
+            Self::Replicating => "replicating",
+            Self::WaitingToPause => "waiting-to-pause",
+            Self::Paused => "failover-paused",
+            Self::WaitingForAck => "waiting-for-ack",
+            Self::Receiving => "receiving-snapshot",
+            Self::WaitingForPaused => "waiting-for-paused",
+            Self::Requested => "failover-requested",
+            Self::Granted | Self::Claiming => "failover-granted",
+            Self::Success => "success",
+            Self::Cancelled => "cancelled",
+            Self::Failed => "failed",
+        }
+    }
+}
+
+/// Which end of a move this node is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Side {
+    /// The slots leave it.
+    Export,
+    /// They come to it.
+    Import,
+}
+
+/// One move. What ends it is `success`, `cancelled` or `failed`.
+#[derive(Debug)]
+pub struct Move {
+    /// Its name, which both nodes know.
+    pub name: NodeId,
+    /// Which end this node is.
+    pub side: Side,
+    /// First and last of each range of slots.
+    pub ranges: Vec<(u16, u16)>,
+    /// The node that had them.
+    pub source: NodeId,
+    /// The node that gets them.
+    pub target: NodeId,
+    /// The slots of `ranges`.
+    set: SlotSet,
+    /// The node's count of flushes at the start.
+    flushes: u64,
+    began_s: i64,
+    progress: Mutex<Progress>,
+    is_cancelled: AtomicBool,
+}
+
+/// How far a move is, for CLUSTER GETSLOTMIGRATIONS.
+#[derive(Debug, Clone)]
+struct Progress {
+    state: State,
+    /// Why it failed.
+    message: String,
+    changed_s: i64,
+    heard_s: i64,
+    slots_sent: usize,
+    bytes_sent: usize,
+}
+
+impl Move {
+    pub(crate) fn new(
+        shards: &Shards,
+        name: NodeId,
+        side: Side,
+        ranges: Vec<(u16, u16)>,
+        (source, target): (NodeId, NodeId),
+        now_s: i64,
+    ) -> Self {
+        let progress = Mutex::new(Progress {
+            state: if side == Side::Export { State::Connecting } else { State::WaitingForAck },
+            message: String::new(),
+            changed_s: now_s,
+            heard_s: now_s,
+            slots_sent: 0,
+            bytes_sent: 0,
+        });
+        let set = ranges.iter().flat_map(|(first, last)| *first..=*last).collect();
+        let (flushes, began_s, is_cancelled) = (flushes(shards), now_s, AtomicBool::new(false));
+        Self { name, side, ranges, source, target, set, flushes, began_s, progress, is_cancelled }
+    }
+
+    /// Whether a database was flushed or replaced since the start. Takes shard locks.
+    pub(crate) fn was_flushed(&self, shards: &Shards) -> bool {
+        flushes(shards) != self.flushes
+    }
+
+    /// The current step.
+    pub(crate) fn state(&self) -> State {
+        self.progress().state
+    }
+
+    /// Start of the current step, in Unix seconds.
+    pub(crate) fn changed_s(&self) -> i64 {
+        self.progress().changed_s
+    }
+
+    /// Adds to the progress of an export.
+    pub fn count_sent(&self, slots: usize, bytes: usize) {
+        let mut progress = self.progress();
+        progress.slots_sent += slots;
+        progress.bytes_sent += bytes;
+    }
+
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether a slot is one of those that move.
+    pub fn has(&self, slot: u16) -> bool {
+        self.set.contains(slot)
+    }
+
+    /// The slots.
+    pub fn slots(&self) -> impl Iterator<Item = u16> {
+        self.ranges.iter().flat_map(|(first, last)| *first..=*last)
+    }
+
+    /// Goes on to another state, unless it has ended.
+    pub fn set(&self, state: State, now_s: i64) {
+        let mut progress = self.progress();
+        if !is_end(progress.state) {
+            (progress.state, progress.changed_s) = (state, now_s);
+        }
+    }
+
+    /// Ends it for this reason, unless it has ended.
+    pub fn fail(&self, why: &str, now_s: i64) {
+        let state = if self.is_cancelled() { State::Cancelled } else { State::Failed };
+        let mut progress = self.progress();
+        if !is_end(progress.state) {
+            (progress.state, progress.changed_s) = (state, now_s);
+            why.clone_into(&mut progress.message);
+        }
+    }
+
+    /// Whether it has ended, one way or another.
+    pub fn is_over(&self) -> bool {
+        is_end(self.progress().state)
+    }
+
+    /// The other node has said something.
+    pub fn hear(&self, now_s: i64) {
+        self.progress().heard_s = now_s;
+    }
+
+    /// Asks the thread that carries it out to give it up.
+    pub fn cancel(&self) {
+        self.is_cancelled.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether it is to be given up.
+    pub fn is_cancelled(&self) -> bool {
+        self.is_cancelled.load(Ordering::Relaxed)
+    }
+
+    /// Its entry in the answer of CLUSTER GETSLOTMIGRATIONS.
+    pub(crate) fn write(&self, reply: &mut Reply<'_>) {
+        let progress = self.progress().clone();
+        let ranges: Vec<String> =
+            self.ranges.iter().map(|(first, last)| format!("{first}-{last}")).collect();
+        let side = if self.side == Side::Export { "EXPORT" } else { "IMPORT" };
+        let texts = [
+            ("name", self.name.as_str()),
+            ("operation", side),
+            ("slot_ranges", &ranges.join(" ")),
+            ("target_node", self.target.as_str()),
+            ("source_node", self.source.as_str()),
+        ];
+        let times = [
+            ("create_time", self.began_s),
+            ("last_update_time", progress.changed_s),
+            ("last_ack_time", progress.heard_s),
+        ];
+        reply.map(14);
+        for (name, text) in texts {
+            reply.bulk(name);
+            reply.bulk(text);
+        }
+        for (name, time) in times {
+            reply.bulk(name);
+            reply.integer(time);
+        }
+        for (name, text) in [("state", progress.state.name()), ("message", &progress.message)] {
+            reply.bulk(name);
+            reply.bulk(text);
+        }
+        // There is no child process, and no buffer of changes: they are names in the shards.
+        let sizes = [
+            ("cow_size", 0),
+            ("remaining_repl_size", 0),
+            ("slots_sent", progress.slots_sent),
+            ("bytes_sent", progress.bytes_sent),
+        ];
+        for (name, size) in sizes {
+            reply.bulk(name);
+            reply.integer(size as i64);
+        }
+    }
+}
+
+pub(crate) fn is_end(state: State) -> bool {
+    matches!(state, State::Success | State::Cancelled | State::Failed)
+}
+
+/// A number that grows with each flush that deletes keys.
+fn flushes(shards: &Shards) -> u64 {
+    (0..shards.count()).map(|id| shards.visit(id as u16, |shard| shard.flushes())).sum()
+}
+
+/// The migrations of a node, the oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct Moves {
+    /// Running and remembered migrations.
+    pub(crate) all: Vec<Arc<Move>>,
+    pub(crate) running: Vec<Arc<Move>>,
+}
+
+impl Moves {
+    /// Forgets all finished migrations but the last `remembered`.
+    fn trim(&mut self, remembered: usize) {
+        let mut excess = (self.all.len() - self.running.len()).saturating_sub(remembered);
+        self.all.retain(|old| {
+            let goes = excess > 0 && old.is_over();
+            excess -= usize::from(goes);
+            !goes
+        });
+    }
+}
+
+impl Cluster {
+    fn moves(&self) -> MutexGuard<'_, Moves> {
+        let mut moves = self.moves.lock().unwrap_or_else(PoisonError::into_inner);
+        moves.running.retain(|job| !job.is_over());
+        self.may_have_moves.store(!moves.running.is_empty(), Ordering::Release);
+        moves
+    }
+
+    /// The running migrations and the last `remembered` finished ones, the oldest first.
+    pub(crate) fn known_moves(&self, remembered: usize) -> Vec<Arc<Move>> {
+        let mut moves = self.moves();
+        moves.trim(remembered);
+        moves.all.clone()
+    }
+
+    /// The running exports or imports.
+    pub fn running(&self, side: Side) -> Vec<Arc<Move>> {
+        self.moves().running.iter().filter(|job| job.side == side).cloned().collect()
+    }
+
+    /// Whether a running import has this slot.
+    pub(crate) fn imports_slot(&self, slot: u16) -> bool {
+        self.moves().running.iter().any(|job| job.side == Side::Import && job.has(slot))
+    }
+
+    /// Whether a running import has this key's slot. One atomic load if no migration runs.
+    pub(crate) fn imports_key(&self, name: &[u8]) -> bool {
+        self.may_have_moves.load(Ordering::Acquire) && self.imports_slot(slot_of(name))
+    }
+
+    /// Registers migrations, all or none. The error is a slot that already moves in that direction.
+    pub(crate) fn begin_moves(&self, new: &[Arc<Move>], remembered: usize) -> Result<(), u16> {
+        let mut moves = self.moves();
+        for job in new {
+            let mut others = moves.running.iter().filter(|other| other.side == job.side);
+            if let Some(slot) = others.find_map(|other| job.slots().find(|slot| other.has(*slot))) {
+                return Err(slot);
+            }
+        }
+        moves.trim(remembered);
+        moves.all.extend_from_slice(new);
+        moves.running.extend_from_slice(new);
+        self.may_have_moves.store(true, Ordering::Release);
+        Ok(())
+    }
+}

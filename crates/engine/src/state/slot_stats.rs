@@ -1,0 +1,98 @@
+//! CPU time and traffic per cluster slot, for CLUSTER SLOT-STATS. Each event loop has its own counters.
+
+use std::ops::AddAssign;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use ochre_base::slot::SLOTS;
+use ochre_base::slot_set::SlotSet;
+
+/// What one slot has taken.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Use {
+    /// Time of its commands, in nanoseconds.
+    pub(crate) cpu_ns: u64,
+    /// Bytes of their requests.
+    pub(crate) bytes_in: u64,
+    /// Bytes of their replies, and of messages to subscribers of its channels.
+    pub(crate) bytes_out: u64,
+}
+
+impl AddAssign for Use {
+    fn add_assign(&mut self, other: Self) {
+        self.cpu_ns += other.cpu_ns;
+        self.bytes_in += other.bytes_in;
+        self.bytes_out += other.bytes_out;
+    }
+}
+
+/// See the module's head.
+#[derive(Debug, Default)]
+pub(crate) struct Usage {
+    /// Of each loop: what each slot has taken, or nothing yet.
+    parts: Vec<Mutex<Vec<Use>>>,
+}
+
+fn lock(part: &Mutex<Vec<Use>>) -> MutexGuard<'_, Vec<Use>> {
+    part.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Usage {
+    /// Nothing counted, for so many loops.
+    pub(crate) fn new(loops: usize) -> Self {
+        Self { parts: (0..loops).map(|_| Mutex::default()).collect() }
+    }
+
+    /// Adds to what a slot has taken. `event_loop` is the caller's.
+    pub(crate) fn add(&self, event_loop: u16, slot: u16, used: Use) {
+        let Some(part) = self.parts.get(usize::from(event_loop)) else { return };
+        let mut slots = lock(part);
+        slots.resize(SLOTS, Use::default());
+        slots[usize::from(slot)] += used;
+    }
+
+    /// What each slot has taken, in the order of their numbers.
+    pub(crate) fn totals(&self) -> Vec<Use> {
+        let mut totals = vec![Use::default(); SLOTS];
+        for part in &self.parts {
+            totals.iter_mut().zip(lock(part).iter()).for_each(|(sum, used)| *sum += *used);
+        }
+        totals
+    }
+
+    /// Forgets everything.
+    pub(crate) fn reset(&self) {
+        self.parts.iter().for_each(|part| *lock(part) = Vec::new());
+    }
+
+    /// Forgets what these slots have taken: they are another shard's now.
+    pub(crate) fn forget(&self, gone: &SlotSet) {
+        for part in &self.parts {
+            let mut slots = lock(part);
+            gone.iter().for_each(|slot| {
+                if let Some(used) = slots.get_mut(usize::from(slot)) {
+                    *used = Use::default();
+                }
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn loops_add_up_and_slots_are_forgotten() {
+        let usage = Usage::new(2);
+        let used = Use { cpu_ns: 1, bytes_in: 2, bytes_out: 3 };
+        assert_eq!(usage.totals()[7], Use::default());
+        usage.add(0, 7, used);
+        usage.add(1, 7, used);
+        usage.add(1, 16_383, used);
+        assert_eq!(usage.totals()[7], Use { cpu_ns: 2, bytes_in: 4, bytes_out: 6 });
+        usage.forget(&[7, 8].into_iter().collect());
+        assert_eq!((usage.totals()[7], usage.totals()[16_383]), (Use::default(), used));
+        usage.reset();
+        assert_eq!(usage.totals()[16_383], Use::default());
+    }
+}
