@@ -43,6 +43,8 @@ pub enum Kind {
     FileName(&'static str),
     /// An announced host name: up to 255 letters, digits, hyphens and dots.
     HostName,
+    /// Text that is stored unquoted in `nodes.conf`: no spaces, commas or control characters.
+    Label,
     /// A permission mask, in octal, up to 0777.
     Octal,
     /// An amount of memory, or a percentage of `maxmemory`.

@@ -114,6 +114,9 @@ impl Value {
                     "Hostnames may only contain alphanumeric characters, hyphens or dots".into()
                 );
             }
+            Kind::Label if word.iter().any(|byte| matches!(byte, 0..=b' ' | b',' | 0x7F)) => {
+                return Err("invalid character: a space, comma or control character".into());
+            }
             Kind::TitleTemplate if !is_title_template(word) => {
                 return Err("template format is invalid or contains unknown variables".into());
             }
@@ -127,6 +130,7 @@ impl Value {
             Kind::Text
             | Kind::FileName(_)
             | Kind::HostName
+            | Kind::Label
             | Kind::TitleTemplate
             | Kind::Schedule => Value::Text(word.to_vec()),
             Kind::Octal => Value::Int(parse_octal(word)?),

@@ -181,7 +181,7 @@ impl LoopState {
 
     /// Brings what was noted since the last time into the loop's shared statistics.
     pub fn flush_counts(&mut self, engine: &Engine) {
-        if self.calls.is_empty() && self.errors.is_empty() {
+        if self.calls.is_empty() && self.errors.is_empty() && self.work.counts.expired_fields == 0 {
             return;
         }
         self.told = 0;

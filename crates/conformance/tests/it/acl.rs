@@ -645,3 +645,34 @@ fn who_waits_gets_nothing_that_is_forbidden_by_then() {
     assert_eq!(show(&first.reply()), "(err) NOPERM No permissions to access a key");
     assert_eq!(show(&second.reply()), r#"["list", "x"]"#);
 }
+
+#[test]
+fn users_with_quotes_survive_config_rewrite() {
+    let (server, file) = with_file(&Program::Ochre, None, "");
+    let mut client = server.client();
+    for (name, rule) in [("o'hara", "&it's"), ("", "on"), ("\"a", "(~b\"\\* +get)")] {
+        assert_eq!(client.cmd(&["ACL", "SETUSER", name, rule]).error(), None);
+    }
+    assert_eq!(client.shown("CONFIG REWRITE"), "OK");
+    let (again, copy) = with_file(&Program::Ochre, None, &std::fs::read_to_string(&file).unwrap());
+    assert_eq!(again.client().shown("ACL LIST"), client.shown("ACL LIST"));
+    for file in [file, copy] {
+        std::fs::remove_dir_all(file.parent().unwrap()).unwrap();
+    }
+}
+
+#[test]
+fn a_login_ends_subscriptions_that_the_new_user_may_not_have() {
+    let server = Server::ochre(&[]);
+    let (mut admin, mut subscriber) = (server.client(), server.client());
+    assert_eq!(admin.shown("ACL SETUSER bob on nopass resetchannels +@all"), "OK");
+    subscriber.send_raw(b"HELLO 3\r\nSUBSCRIBE news\r\n");
+    let mut await_receivers = |count: i64| {
+        ochre_testkit::raw::wait_until("the number of subscribers", || {
+            (admin.integer("PUBLISH news x") == count).then_some(())
+        });
+    };
+    await_receivers(1);
+    subscriber.send(&["AUTH", "bob", "x"]);
+    await_receivers(0);
+}

@@ -107,3 +107,75 @@ fn output_before_the_login_is_limited() {
     let used: u64 = admin.info("memory", "used_memory").parse().unwrap();
     assert!(used < 20 << 20, "{used} bytes");
 }
+
+#[test]
+fn a_replica_cannot_write_by_script_during_a_pause() {
+    let (server, mut admin) = server();
+    let mut replica = server.client();
+    assert_eq!(admin.shown("CLIENT PAUSE 100000 WRITE"), "OK");
+    replica.send_raw(b"SYNC\r\nEVAL \"redis.call('SET', 'k', 'v')\" 0\r\n");
+    replica.until_closed();
+    assert_eq!(admin.integer("EXISTS k"), 0);
+}
+
+#[test]
+fn values_that_would_break_nodes_conf_are_refused() {
+    let (_server, mut admin) = server();
+    for name in [
+        "availability-zone",
+        "cluster-announce-ip",
+        "cluster-announce-human-nodename",
+        "cluster-announce-client-ipv4",
+        "cluster-announce-client-ipv6",
+    ] {
+        for (value, is_valid) in [("a\nb", false), ("a b", false), ("a,b", false), ("", true)] {
+            let reply = admin.cmd(&["CONFIG", "SET", name, value]);
+            assert_eq!(reply.error().is_none(), is_valid, "{name} {value:?}");
+        }
+    }
+}
+
+#[test]
+fn http_requests_do_not_fill_the_log() {
+    let (server, _admin) = server();
+    for _ in 0..20 {
+        let mut browser = server.client();
+        browser.send_raw(b"POST / HTTP/1.1\r\n");
+        assert_eq!(browser.until_closed(), b"");
+    }
+    let lines = wait_until("the warning", || {
+        Some(server.log().matches("SECURITY ATTACK").count()).filter(|count| *count > 0)
+    });
+    assert!(lines <= 2, "{lines} lines");
+}
+
+/// Without a limit, each of these replies would take 300 MB.
+#[test]
+fn a_reply_stops_growing_at_its_limit() {
+    let (server, mut admin) = server();
+    assert_eq!(admin.shown("CONFIG SET client-output-buffer-limit \"normal 1mb 0 0\""), "OK");
+    assert_eq!(admin.shown("CONFIG SET script-memory-limit 10mb"), "OK");
+    for command in ["SET k", "SADD s", "HSET h f", "ZADD z 1"] {
+        admin.line(&format!("{command} {}", "x".repeat(10_000)));
+    }
+    let script = "local s, t = ('a'):rep(1e4), {} for i = 1, 3e4 do t[i] = s end return t";
+    for request in [
+        "SRANDMEMBER s -30000".to_owned(),
+        "HRANDFIELD h -30000 WITHVALUES".to_owned(),
+        "ZRANDMEMBER z -30000".to_owned(),
+        format!("MGET{}", " k".repeat(30_000)),
+        format!("HMGET h{}", " f".repeat(30_000)),
+        format!("MULTI\r\n{}EXEC", "GET k\r\n".repeat(30_000)),
+        format!("EVAL \"{script}\" 0"),
+    ] {
+        let mut client = server.client();
+        client.send_raw(format!("{request}\r\n").as_bytes());
+        assert!(client.until_closed().len() < 1 << 20);
+    }
+    let reply = admin.shown("EVAL \"return #redis.call('SRANDMEMBER', 's', -30000)\" 0");
+    assert!(reply.contains("not enough memory"), "{reply}");
+    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
+    let peak = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
+    let peak_kb: u64 = peak.unwrap().parse().unwrap();
+    assert!(peak_kb < 250_000, "{peak_kb} kB");
+}

@@ -134,3 +134,57 @@ fn replicas_redirect_clients_that_ask_for_it() {
     ok(&mut client, "READWRITE");
     assert!(is_redirected(&mut client, &["GET", "x"]));
 }
+
+/// Most fields expire on event loops that have no client.
+#[test]
+fn info_counts_fields_that_expire() {
+    let server = Server::ochre(&["--compat", "valkey-9", "--io-threads", "4"]);
+    let mut client = server.client();
+    for n in 0..32 {
+        ok(&mut client, &format!("HSETEX h{n} PX 50 FIELDS 1 f v"));
+    }
+    ok(&mut client, "HSETEX stays EX 5000 FIELDS 1 f v");
+    wait_until("the count", || (client.info("stats", "expired_fields") == "32").then_some(()));
+    assert!(client.info("keyspace", "db0").ends_with("keys_with_volatile_items=1"));
+}
+
+#[test]
+fn valkey_logs_emptied_and_expired_keys_as_unlink() {
+    let server = Server::ochre(&["--compat", "valkey-9", "--appendonly", "yes"]);
+    let mut client = server.client();
+    wait_until("the start", || (client.shown("PING") == "PONG").then_some(()));
+    for line in ["SADD s a", "SPOP s 2", "SET k v PX 1"] {
+        ok(&mut client, line);
+    }
+    let file = server.dir().join("appendonlydir/appendonly.aof.1.incr.aof");
+    wait_until("both deletions", || {
+        (std::fs::read_to_string(&file).ok()?.matches("UNLINK").count() == 2).then_some(())
+    });
+}
+
+#[test]
+fn debug_protocol_push_has_a_reply() {
+    for (compat, push_comes_first) in [("redis-7.0", true), ("valkey-9", false)] {
+        let server = Server::ochre(&["--compat", compat, "--enable-debug-command", "yes"]);
+        let mut client = server.client();
+        assert!(client.shown("DEBUG PROTOCOL push").contains("RESP2 is not supported"));
+        client.send_raw(b"HELLO 3\r\nDEBUG PROTOCOL push\r\nQUIT\r\n");
+        let output = String::from_utf8_lossy(&client.until_closed()).into_owned();
+        let [push, reply] = ["server-cpu", "Some real"].map(|text| output.find(text).unwrap());
+        assert_eq!(push < reply, push_comes_first, "{compat}");
+    }
+}
+
+#[test]
+fn wait_accepts_a_negative_number_of_replicas() {
+    let server = Server::ochre(&[]);
+    assert_eq!(server.client().integer("WAIT -1 1"), 0);
+}
+
+#[test]
+fn the_log_of_a_replica_shows_its_role() {
+    let primary = Server::ochre(&[]);
+    let replica = Server::ochre(&["--replicaof", "127.0.0.1", &primary.port().to_string()]);
+    let prefix = format!("{}:S ", replica.pid());
+    wait_until("a line of the replica", || replica.log().contains(&prefix).then_some(()));
+}

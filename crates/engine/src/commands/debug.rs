@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ochre_base::compat::Compat;
 use ochre_base::num::{parse_f64, parse_i64};
 use ochre_command::args::is;
 use ochre_command::outcome::{NO_SUCH_KEY, NOT_INTEGER, SYNTAX};
@@ -500,6 +501,7 @@ fn stringmatch(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
 
 fn protocol(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let what = args[2];
+    let push_comes_first = turn.live().settings.compat == Compat::Redis70;
     let mut reply = turn.reply();
     if is(what, "string") {
         reply.bulk("Hello World");
@@ -530,10 +532,19 @@ fn protocol(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         }
         reply.bulk("Some real reply following the attribute");
     } else if is(what, "push") {
+        const REPLY: &str = "Some real reply following the push reply";
+        if reply.protocol() == ochre_resp::Protocol::Resp2 {
+            return Err(ReplyError::fixed("ERR RESP2 is not supported by this command"));
+        }
+        if !push_comes_first {
+            reply.bulk(REPLY);
+        }
         reply.push(2);
         reply.bulk("server-cpu-usage");
         reply.integer(42);
-        reply.bulk("Some real reply following the push reply");
+        if push_comes_first {
+            reply.bulk(REPLY);
+        }
     } else if is(what, "verbatim") {
         reply.verbatim(*b"txt", "This is a verbatim\nstring");
     } else if is(what, "true") {

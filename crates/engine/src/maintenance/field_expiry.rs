@@ -45,6 +45,8 @@ pub fn run(
         for (db, name) in due {
             let full = drop_fields(engine, lp, db, &name);
             more |= full;
+            // A loop without clients has no other occasion to publish its counts.
+            lp.flush_counts(engine);
         }
         if out_of_time() {
             return true;

@@ -92,7 +92,7 @@ fn pop_counted(ctx: &mut Ctx<'_>, count: usize) -> Result {
         set.iter().for_each(|entry| write_entry(&mut ctx.reply, entry));
         ctx.data.delete(key);
         collection::changed(&mut ctx.data, key, Left::Nothing, Class::Set, "spop");
-        ctx.data.effect([b"DEL", key.name].iter());
+        ctx.data.effect([ctx.data.env.log.deletion(), key.name].into_iter());
         return Ok(());
     }
 

@@ -10,6 +10,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use ochre_config::parse::words_of;
+use ochre_config::rewrite::quote_user_line;
 use ochre_config::value::word;
 use ochre_sentinel::{Sentinel, rewrite};
 
@@ -22,7 +23,8 @@ pub(super) fn save(
 ) -> io::Result<()> {
     let mut text = fs::read(path)?;
     if let Some(users) = users {
-        text = with_lines(&text, b"user", users);
+        let lines: Vec<_> = users.iter().map(|line| quote_user_line(line)).collect();
+        text = with_lines(&text, b"user", &lines);
     }
     if let Some(level) = level {
         text = with_lines(&text, b"loglevel", &[format!("loglevel {level}").into_bytes()]);

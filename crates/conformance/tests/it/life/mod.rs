@@ -356,6 +356,46 @@ fn unchanged_configuration_files() {
     }
 }
 
+/// Settings in the style of container images, Helm charts and files from Redis 6.2.
+#[test]
+fn configurations_of_images_and_charts() {
+    const IMAGE: &str = "protected-mode no\nsave 60 1\nloglevel warning\n";
+    const CHART: &str = "appendonly yes\nsave \"\"\nrename-command FLUSHDB \"\"\n\
+        rename-command FLUSHALL \"\"\nmasterauth secret\nreplica-announce-ip node-0.headless\n\
+        replica-announce-port 6379\nmaxmemory-policy volatile-lru\nmin-replicas-max-lag 5\n";
+    const OLD_NAMES: &str = "save 900 1\nsave 300 10\nslave-read-only yes\nlua-time-limit 5000\n\
+        hash-max-ziplist-entries 512\nlist-max-ziplist-size -2\nzset-max-ziplist-value 64\n\
+        always-show-logo no\noom-score-adj no\ndisable-thp yes\njemalloc-bg-thread yes\n";
+    let folder = Folder::new("charts");
+    for (name, text, how) in [
+        ("image", IMAGE, End::Terminate),
+        ("chart", CHART, End::Kill),
+        ("old-names", OLD_NAMES, End::Shutdown),
+    ] {
+        let path = folder.join(name);
+        std::fs::write(&path, format!("bind 127.0.0.1\nrequirepass secret\n{text}")).unwrap();
+        let options = [path.to_str().unwrap()];
+        let setup =
+            Setup { name, options: &options, later: &[], login: Some(("default", "secret")) };
+        live(&setup, ("its own files", &[]), how);
+    }
+}
+
+#[test]
+fn a_pause_does_not_stop_the_replay() {
+    let folder = Folder::new("pause");
+    let mut server = folder.server(&["--appendonly", "yes"]);
+    let mut client = server.client();
+    for count in 1..=100 {
+        assert_eq!(client.integer("INCR n"), count);
+    }
+    server.kill();
+    let server = folder.start(&["--appendonly", "yes", "--key-load-delay", "10000"]);
+    let mut client = server.client();
+    assert_eq!(client.shown("CLIENT PAUSE 100000 WRITE"), "OK");
+    wait_until("the data is loaded", || (client.shown("GET n") == "\"100\"").then_some(()));
+}
+
 #[test]
 fn shutdown_under_load() {
     all(End::Shutdown);

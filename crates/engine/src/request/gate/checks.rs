@@ -249,10 +249,11 @@ pub(crate) fn disk_error(turn: &Turn<'_>) -> Option<ReplyError> {
     ))
 }
 
-pub(super) fn sent_by_replica(_: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+/// Scripts count too: a replica is exempt from pauses, so it must have no way to write.
+pub(super) fn sent_by_replica(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
     let uses_data = Flags::WRITE | Flags::READONLY | Flags::MAY_REPLICATE;
     refuse_if(
-        request.row.spec.flags.intersects(uses_data),
+        request.row.spec.flags.intersects(uses_data) || may_write(turn, request.row, request.args),
         "ERR Replica can't interact with the keyspace",
     )
 }

@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_base::compat::Compat;
 use ochre_base::slot::slot_of;
-use ochre_command::data::Data;
+use ochre_command::data::{Data, Env};
 use ochre_command::keys::each_key;
 use ochre_command::spec::{Flags, KeyFlags};
 use ochre_command::{Key, ReplyError, Result};
@@ -388,11 +388,16 @@ impl Running {
         let locked = self.locked.as_mut().ok_or(NO_LOCKS)?;
         let lp = &mut self.lp;
         let kept = (!self.logged).then(|| std::mem::take(&mut lp.work.effects));
+        // The reply is built outside the interpreter, where its memory limit would not see it.
+        let reply_max = match lp.live.settings.script_memory_limit {
+            0 => usize::MAX,
+            limit => usize::try_from(limit).unwrap_or(usize::MAX),
+        };
         let error = {
-            let env = env!(engine, lp, self.session.no_touch);
+            let env = Env { reply_max, ..env!(engine, lp, self.session.no_touch) };
             let mut data =
                 Data { locked, db: self.session.db, env: &env, work: &mut lp.work, keys: &keys };
-            run::call(&mut data, Reply::new(out, protocol), row, args, false).0
+            run::call(&mut data, Reply::new(out, protocol).within(reply_max), row, args, false).0
         };
         if let Some(kept) = kept {
             lp.work.effects = kept;
@@ -400,6 +405,11 @@ impl Running {
         if self.session.tracking.is_some() {
             self.read |= row.spec.flags.contains(Flags::READONLY);
             tracking::remember(engine, &self.session, locked, row, args);
+        }
+        let shared_bytes: usize = lp.work.blobs.iter().map(|(_, blob)| blob.len()).sum();
+        if out.len() + shared_bytes >= reply_max {
+            lp.work.blobs.clear();
+            return Err(ReplyError::fixed("ERR not enough memory for the reply of the command"));
         }
         if !lp.work.blobs.is_empty() {
             for (at, blob) in std::mem::take(&mut lp.work.blobs).into_iter().rev() {
