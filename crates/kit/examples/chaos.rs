@@ -65,7 +65,7 @@ fn url(port: u16) -> String {
 async fn retry<T, E>(attempt: impl AsyncFn() -> Result<T, E>) -> Result<T, E> {
     let end = Instant::now() + Duration::from_secs(30);
     loop {
-        match attempt().await {
+        match Box::pin(attempt()).await {
             Err(_) if Instant::now() < end => sleep(Duration::from_millis(50)).await,
             result => return result,
         }
