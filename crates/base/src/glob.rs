@@ -53,8 +53,13 @@ pub fn matches(pattern: &[u8], text: &[u8], case: Case) -> bool {
     let mut star: Option<Star> = None;
     loop {
         if pattern.get(p) == Some(&b'*') {
-            while pattern.get(p) == Some(&b'*') {
+            // `*?` equals `?*`, so these question marks need not be retried.
+            while let Some(&wildcard @ (b'*' | b'?')) = pattern.get(p) {
                 p += 1;
+                t += usize::from(wildcard == b'?');
+            }
+            if t > text.len() {
+                return false;
             }
             if p == pattern.len() {
                 return true;
@@ -261,6 +266,11 @@ mod tests {
         let pattern = |end: &[u8]| [b"*", &b"a".repeat(200_000)[..], end].concat();
         assert!(!matches(&pattern(b"b"), &text, Case::Sensitive));
         assert!(!matches(&pattern(b"b*"), &text, Case::Sensitive));
+        assert!(!matches(
+            &[b"*", &b"?".repeat(200_000)[..], b"b*"].concat(),
+            &text,
+            Case::Sensitive
+        ));
         assert!(matches(&pattern(b""), &text, Case::Sensitive));
         assert!(matches(&pattern(b"*"), &text, Case::Sensitive));
     }
