@@ -40,6 +40,7 @@ pub(crate) fn run() -> Result<()> {
     stage("miri", || miri(UNSAFE_PARTS))?;
     stage("dependencies", deny)?;
     stage("tests of the whole server", whole_server)?;
+    stage("default user off", || without_default_user(INTERNAL_CLIENTS))?;
     stage("upstream suite", || upstream::run(&[]))?;
     // The feature changes what these crates are made of, so they are built again.
     stage("interleavings", || shuttle(&["base", "keyspace"]))?;
@@ -78,7 +79,18 @@ pub(crate) fn soak() -> Result<()> {
         tests.env("OCHRE_SEED", "random").env("OCHRE_COMMANDS", "100000");
         succeed(tests.current_dir(root()))
     })?;
+    stage("default user off", || without_default_user(&[]))?;
     stage("fuzzing", || crate::fuzz::run(&[]))
+}
+
+/// Conformance modules in which the server runs commands without a client: from files and links.
+const INTERNAL_CLIENTS: &[&str] = &["function::", "persistence::", "recovery::", "replica_roles::"];
+
+/// Runs conformance tests again with the default user disabled. No names select all of them.
+fn without_default_user(names: &[&str]) -> Result<()> {
+    let mut tests = cargo_command();
+    tests.args(TESTS).args(["--test", "it", "--quiet", "--"]).args(names);
+    succeed(tests.env("OCHRE_DEFAULT_USER", "off").current_dir(root()))
 }
 
 fn clippy() -> Result<()> {
