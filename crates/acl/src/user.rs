@@ -157,6 +157,10 @@ impl User {
             [b'(', inner @ .., b')'] => {
                 let mut selector = Selector::new(context.commands, context.all_channels);
                 for rule in inner.split(|byte| *byte == b' ').filter(|rule| !rule.is_empty()) {
+                    // In a saved file, this parenthesis would end the selector.
+                    if rule.ends_with(b")") {
+                        return Err(RuleError::Syntax);
+                    }
                     selector.apply(rule, context)?;
                 }
                 self.selectors.push(selector);

@@ -149,3 +149,9 @@ fn output_before_login_is_limited_for_any_command() {
         assert!(bench.read("a").len() < 70_000 && bench.client("a").is_closed, "{command}");
     }
 }
+
+#[test]
+fn a_selector_that_could_not_be_loaded_again_is_refused() {
+    let replies = Bench::new(1).pipeline("a", &[r#"ACL SETUSER u "(~a) +get)""#]);
+    assert!(replies[0].ends_with("Syntax error"), "{replies:?}");
+}

@@ -75,7 +75,8 @@ const RULES: &[Rule] = &[
 ];
 
 fn is_killed(turn: &Turn<'_>) -> bool {
-    turn.session.info.doomed.load(Ordering::Acquire)
+    // `acl::refresh` sets the first flag if the user was deleted.
+    turn.session.close_after_reply || turn.session.info.doomed.load(Ordering::Acquire)
 }
 
 fn is_paused(turn: &Turn<'_>) -> bool {
