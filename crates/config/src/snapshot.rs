@@ -13,6 +13,7 @@ pub use self::backup::BackupSettings;
 pub use self::cluster::{ClusterAnnounced, ClusterSettings, EndpointType};
 pub use self::replica::{DisklessLoad, ReplicaSettings};
 pub use self::tls::{TlsClients, TlsSettings, TlsUser};
+use crate::defrag::DefragSettings;
 use crate::special::{EventClasses, OutputLimit, SavePoint};
 use crate::store::{Config, mismatch};
 use crate::table::{Id, id};
@@ -382,6 +383,8 @@ pub struct Settings {
     pub allocator_thread: bool,
     /// `huge-pages`
     pub huge_pages: bool,
+    /// `activedefrag`, `active-defrag-*`
+    pub defrag: DefragSettings,
     /// `import-mode`.
     pub import_mode: bool,
     /// `oom-score-adj` and `oom-score-adj-values`
@@ -569,6 +572,7 @@ impl Settings {
             supervised: Supervised::of(config.int(const { id("supervised") })),
             crash_log: config.boolean(const { id("crash-log-enabled") }),
             allocator_thread: config.boolean(const { id("jemalloc-bg-thread") }),
+            defrag: DefragSettings::of(config),
             huge_pages: config.boolean(const { id("huge-pages") }),
             import_mode: config.boolean(const { id("import-mode") }),
             oom_score: view.oom_score(),

@@ -81,6 +81,9 @@ pub trait Host: Send + Sync {
     /// What INFO says of the process.
     fn facts(&self) -> Facts;
 
+    /// Memory figures of the process. Refreshing those of the allocator is slow.
+    fn memory_facts(&self) -> MemoryFacts;
+
     /// Takes a snapshot into the configured file, on the calling thread. The right to do so was claimed
     /// ([`Saves::begin`]), and is given back.
     fn save(&self, engine: &'static Engine) -> Result<(), String>;
@@ -185,6 +188,15 @@ pub struct Facts {
     pub supervised: String,
     /// Memory of the machine in bytes.
     pub system_memory: usize,
+    /// Used memory after the start.
+    pub startup_memory: usize,
+    /// Processor time of the process in the kernel and in user mode, in seconds.
+    pub cpu: (f64, f64),
+}
+
+/// The memory of the process, as the kernel and the allocator report it.
+#[derive(Debug, Clone, Copy)]
+pub struct MemoryFacts {
     /// Resident memory in bytes.
     pub resident: usize,
     /// Bytes that the allocator handed out, holds in active pages, and has resident.
@@ -193,10 +205,6 @@ pub struct Facts {
     pub active: usize,
     /// See `allocated`.
     pub allocator_resident: usize,
-    /// Used memory after the start.
-    pub startup_memory: usize,
-    /// Processor time of the process in the kernel and in user mode, in seconds.
-    pub cpu: (f64, f64),
 }
 
 /// What happened in the last second or so, a second.

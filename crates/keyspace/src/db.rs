@@ -12,6 +12,7 @@
 //! Invariants: an entry of kind `Object` names a live object and no two entries name the same;
 //! collections are never empty; `expires` of an entry agrees with its segment's deadline count.
 
+mod defrag;
 mod slots;
 mod walk;
 
@@ -22,6 +23,7 @@ use ochre_base::num::parse_i64;
 use ochre_base::slot::hash_key;
 use ochre_types::arena::{Arena, Ref};
 use ochre_types::hash::Hash;
+use ochre_types::pool::Pool;
 use ochre_types::table::{Keyed, Lines, Slot, Stage, Table, prefetch, prefetch_many};
 use ochre_types::value::Value;
 
@@ -30,12 +32,15 @@ use crate::field_expiry::FieldExpiries;
 use crate::inline::{from_inline, packed_form};
 use crate::snapshot::{Opens, Ticket, Walk};
 
+pub use defrag::{DbCursor, Defragged};
 use slots::SlotCounts;
 
 /// Longest string that lies in its entry, in bytes.
 pub const INLINE_STRING_MAX: usize = 1536;
-/// Longest packed collection that lies in its entry, in bytes.
+/// Longest packed collection that stays in its entry after an edit, in bytes.
 pub const INLINE_MAX: usize = 512;
+/// Most elements of a list above [`INLINE_MAX`] in its entry, where LLEN has to count them.
+const INLINE_LIST_ELEMENTS_MAX: usize = 64;
 /// Bytes of an entry from which on it is long: three lines.
 const LONG: usize = 192;
 /// Bytes of a line of the cache.
@@ -125,43 +130,12 @@ impl Keyed for Blocks<'_> {
     }
 }
 
-/// The large values of a database, by index.
-#[derive(Default)]
-struct Objects {
-    slots: Vec<Option<Value>>,
-    free: Vec<u32>,
-}
-
-impl Objects {
-    fn add(&mut self, value: Value) -> u32 {
-        match self.free.pop() {
-            Some(index) => {
-                self.slots[index as usize] = Some(value);
-                index
-            }
-            None => {
-                self.slots.push(Some(value));
-                (self.slots.len() - 1) as u32
-            }
-        }
-    }
-
-    fn take(&mut self, index: u32) -> Option<Value> {
-        let value = self.slots.get_mut(index as usize)?.take();
-        self.free.push(index);
-        if self.free.len() == self.slots.len() {
-            *self = Self::default();
-        }
-        value
-    }
-}
-
 /// One database of one shard. See the module's head.
 pub struct Db {
     table: Table,
     slots: SlotCounts,
     arena: Arena,
-    objects: Objects,
+    objects: Pool<Value>,
     /// Lent to edits of small collections.
     scratch: Vec<u8>,
     /// Hashes of which fields expire.
@@ -180,7 +154,7 @@ impl Default for Db {
             table: Table::new(),
             slots: SlotCounts::default(),
             arena: Arena::shared(),
-            objects: Objects::default(),
+            objects: Pool::new(),
             scratch: Vec::new(),
             field_expiries: FieldExpiries::default(),
             mark: false,
@@ -295,7 +269,7 @@ impl Db {
     #[inline]
     pub fn stored<'a>(&'a self, entry: &Entry<'a>) -> Stored<'a> {
         if entry.kind == Kind::Object {
-            let object = &self.objects.slots[entry.object() as usize];
+            let object = self.objects.get(entry.object());
             if let Some(value) = object {
                 return Stored::Object(value);
             }
@@ -380,7 +354,7 @@ impl Db {
     ) -> Option<Value> {
         note_fields(&mut self.field_expiries, key.name, &value);
         let mark = self.mark;
-        match inline_form(&value) {
+        match inline_form(&value, whole_inline_max(&value)) {
             Some((kind, bytes)) => self.write(
                 slot,
                 Parts { kind, access, key: key.name, expiry, value: bytes, mark },
@@ -496,9 +470,9 @@ impl Db {
         self.capture(slot);
         let block = Ref::from_raw(self.table.value(slot));
         let entry = Entry::parse(self.arena.bytes(block));
-        if entry.kind == Kind::Object {
-            let index = entry.object();
-            let value = self.objects.slots[index as usize].get_or_insert_with(Value::default);
+        if entry.kind == Kind::Object
+            && let Some(value) = self.objects.get_mut(entry.object())
+        {
             let result = change(value);
             if value.is_empty() {
                 return (result, Edited::Emptied(self.remove(slot)));
@@ -521,7 +495,7 @@ impl Db {
     }
 
     fn store_back(&mut self, slot: Slot, mut value: Value) {
-        let Some((kind, bytes)) = inline_form(&value) else {
+        let Some((kind, bytes)) = inline_form(&value, INLINE_MAX) else {
             // It takes the scratch buffer with it, which may be much larger.
             value.shrink_to_fit();
             let index = self.objects.add(value).to_le_bytes();
@@ -567,7 +541,7 @@ impl Db {
             return None;
         }
         let index = entry.object();
-        match self.objects.slots[index as usize].as_mut()? {
+        match self.objects.get_mut(index)? {
             // A reply may still hold the old bytes: then they are copied, once.
             Value::Str(blob) => Some(Arc::make_mut(blob)),
             _ => None,
@@ -694,43 +668,6 @@ impl Db {
         self.field_expiries.take_due(now.max(0) as u64)
     }
 
-    /// Moves entries of one segment out of sparse arena chunks, unless a snapshot is to find them where they are.
-    pub fn compact_segment(&mut self, segment: usize) {
-        if self.walk.is_some() {
-            return;
-        }
-        let arena = &mut self.arena;
-        self.table.rewrite_segment(segment, |value| {
-            let from = Ref::from_raw(value);
-            if !arena.should_move(from) {
-                return None;
-            }
-            let size = Entry::parse(arena.bytes(from)).bytes.len();
-            let to = arena.alloc(size);
-            let copy = arena.bytes(from)[..size].to_vec();
-            arena.bytes_mut(to)[..size].copy_from_slice(&copy);
-            arena.free(from, size);
-            Some(to.raw())
-        });
-    }
-
-    /// See [`Arena::begin_compaction`]. An empty database gives everything back at once.
-    pub fn begin_compaction(&mut self) -> bool {
-        if !self.is_empty() {
-            return self.walk.is_none() && self.arena.begin_compaction();
-        }
-        if self.walk.is_none() && self.opens.is_none() && self.arena.held_bytes() > 0 {
-            (self.table, self.arena) = (Table::new(), Arena::shared());
-            (self.objects, self.scratch) = Default::default();
-        }
-        false
-    }
-
-    /// See [`Arena::end_compaction`].
-    pub fn end_compaction(&mut self) {
-        self.arena.end_compaction();
-    }
-
     /// Bytes of the table, and of all that the arena holds.
     pub fn heap_bytes(&self) -> (usize, usize) {
         (self.table.heap_bytes(), self.arena.held_bytes())
@@ -768,14 +705,25 @@ pub(crate) fn deadline(at: Millis) -> u64 {
 }
 
 /// The bytes and kind under which a small value lies in its entry; none when it is large.
-fn inline_form(value: &Value) -> Option<(Kind, &[u8])> {
+fn inline_form(value: &Value, max: usize) -> Option<(Kind, &[u8])> {
     let (kind, bytes) = match value {
         Value::Str(blob) => {
             return (blob.len() <= INLINE_STRING_MAX).then(|| (Kind::RawBytes, blob.as_slice()));
         }
         _ => packed_form(value)?,
     };
-    (bytes.len() <= INLINE_MAX).then_some((kind, bytes))
+    (bytes.len() <= max).then_some((kind, bytes))
+}
+
+/// Longest collection that is stored in its entry when it is written whole. Many are never edited,
+/// and save the cost of an object. The first edit moves one above [`INLINE_MAX`] out.
+fn whole_inline_max(value: &Value) -> usize {
+    match value {
+        Value::List(list) if list.is_quicklist() || list.len() > INLINE_LIST_ELEMENTS_MAX => {
+            INLINE_MAX
+        }
+        _ => INLINE_STRING_MAX,
+    }
 }
 
 /// What an edit left.

@@ -3,6 +3,7 @@
 
 use super::*;
 use ochre_base::rng::Rng;
+use ochre_types::defrag::Defrag;
 use ochre_types::hash::Hash;
 use ochre_types::limits::Limits;
 use ochre_types::set::Set;
@@ -46,6 +47,7 @@ fn strings_follow_the_model() {
         let mut rng = Rng::new(seed);
         let (mut db, mut model) = (Db::default(), Model::new());
         let rounds = 8_000;
+        let mut cursor = DbCursor::default();
         for round in 0..rounds {
             let name = format!("k{}", rng.below(600)).into_bytes();
             let key = Key::new(&name);
@@ -85,13 +87,9 @@ fn strings_follow_the_model() {
             }
             if round % 2000 == 0 {
                 check(&db, &model);
-                if db.begin_compaction() {
-                    for segment in 0..db.table().segments() {
-                        db.compact_segment(segment);
-                    }
-                    db.end_compaction();
-                    check(&db, &model);
-                }
+            }
+            if db.defrag(&mut cursor, &mut Defrag::new(None, &|| true)) == Defragged::Done {
+                cursor = DbCursor::default();
             }
         }
         check(&db, &model);
@@ -100,8 +98,41 @@ fn strings_follow_the_model() {
             db.remove(slot);
         }
         assert_eq!((db.len(), db.arena.live_bytes(), db.table.heap_bytes()), (0, 0, 0));
-        assert!(db.objects.slots.is_empty());
+        assert_eq!(db.objects.heap_bytes(), 0);
     }
+}
+
+#[test]
+fn defragmentation_keeps_keys_deadlines_and_a_running_scan() {
+    let (mut db, mut model, mut rng) = (Db::default(), Model::new(), Rng::new(1));
+    for n in 0..20_000 {
+        let (name, value) = (format!("k{n}").into_bytes(), random_value(&mut rng));
+        let expiry = (n % 3 == 0).then_some(1_600_000_000_000);
+        db.put(Key::new(&name), None, NewValue::Text(&value), expiry, 0);
+        model.insert(name, (value, expiry));
+    }
+    model.retain(|name, _| {
+        let stays = rng.below(5) == 0;
+        if !stays {
+            db.remove(db.find(Key::new(name)).unwrap());
+        }
+        stays
+    });
+    let (free, objects) = (db.free_bytes(), db.objects.heap_bytes());
+    let (mut cursor, mut scan, mut seen) = (DbCursor::default(), Some(0), Vec::new());
+    while db.defrag(&mut cursor, &mut Defrag::new(None, &|| true)) != Defragged::Done {
+        let next = scan.map(|at| db.scan(at, |entry| seen.push(entry.key.to_vec())));
+        scan = next.filter(|&at| at != 0);
+    }
+    check(&db, &model);
+    seen.sort();
+    assert!(seen.iter().eq(model.keys()));
+    assert!(db.free_bytes() < free / 3 && db.objects.heap_bytes() < objects / 3);
+    let mut due = Vec::new();
+    for segment in 0..db.table().segments() {
+        db.due_in_segment(segment, Millis::MAX, usize::MAX, &mut due);
+    }
+    assert_eq!(due.len(), db.expires());
 }
 
 /// A small collection moves out of its entry as it grows, and takes its key with it when emptied.
@@ -133,6 +164,17 @@ fn collections_grow_out_of_their_entry_and_vanish_when_empty() {
     assert_eq!((db.len(), db.expires()), (0, 0));
 }
 
+#[test]
+fn a_medium_collection_stays_in_its_entry_until_it_is_edited() {
+    let (mut db, key, mut set) = (Db::default(), Key::new(b"set"), Set::new());
+    set.add(&Limits::default(), &[b'm'; 1000]);
+    db.put(key, None, NewValue::Whole(Value::Set(set)), None, 0);
+    assert_eq!(db.objects.end(), 0);
+    db.edit(db.find(key).unwrap(), |_| ());
+    assert_eq!(db.objects.end(), 1);
+    assert!(db.stored(&db.entry(db.find(key).unwrap())).set().unwrap().contains(&[b'm'; 1000]));
+}
+
 /// A small hash that reports "hashtable" does so wherever its bytes are moved.
 #[test]
 fn a_small_value_keeps_its_encoding() {
@@ -145,7 +187,7 @@ fn a_small_value_keeps_its_encoding() {
     hash.set(&limits, b"long", &[b'v'; 100], 0);
     hash.set(&limits, b"short", b"v", 0);
     db.put(Key::new(b"a"), None, NewValue::Whole(Value::Hash(hash)), None, 0);
-    assert_eq!((db.objects.slots.len(), encoding(&db, b"a")), (0, "hashtable"));
+    assert_eq!((db.objects.end(), encoding(&db, b"a")), (0, "hashtable"));
     for expires in [false, true] {
         let slot = db.find(Key::new(b"a")).unwrap();
         db.edit(slot, |value| match value {
@@ -198,7 +240,6 @@ fn an_empty_database_gives_everything_back() {
         let slot = db.find(Key::new(name.as_bytes())).unwrap();
         drop(db.remove(slot));
     }
-    assert!(!db.begin_compaction());
     assert_eq!(db.heap_bytes(), (0, 0));
     db.put(Key::new(b"again"), None, NewValue::Raw(b"value"), None, 0);
     assert_eq!(db.len(), 1);

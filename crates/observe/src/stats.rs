@@ -127,6 +127,27 @@ pub struct LoopStats {
     pub dirty: u64,
     /// Time above maxmemory, in milliseconds.
     pub eviction_exceeded_ms: u64,
+    /// Active defragmentation. Only loop 0 runs it, so [`LoopStats::merge`] leaves it out.
+    pub defrag: DefragStats,
+}
+
+/// The work of active defragmentation.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct DefragStats {
+    /// Blocks and allocations moved or trimmed.
+    pub hits: u64,
+    /// Allocations examined and left in place.
+    pub misses: u64,
+    /// Entries moved, and large values of which a part moved.
+    pub key_hits: u64,
+    /// Large values examined and left in place.
+    pub key_misses: u64,
+    /// Share of the loop's time that the current pass may take; 0 without a pass.
+    pub running_percent: u64,
+    /// Duration of the current pass so far, in milliseconds.
+    pub current_ms: u64,
+    /// Duration of all earlier passes, in milliseconds.
+    pub finished_ms: u64,
 }
 
 impl LoopStats {

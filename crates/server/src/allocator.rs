@@ -3,11 +3,30 @@
 //! jemalloc's own statistics lag behind by its thread caches; eviction and the tests of I6 need exact
 //! numbers. Sizes are rounded up as jemalloc's classes are (steps of 16 to 128 bytes, then four classes
 //! to a doubling), so that the count is what the heap really holds.
+//!
+//! Defragmentation asks here which allocations lie in sparse slabs ([`Slabs`]), and replaces them
+//! while the thread cache is bypassed ([`without_thread_cache`]).
 
 use std::alloc::{GlobalAlloc, Layout};
+use std::cell::Cell;
+use std::ffi::c_int;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_base::memory::{self, class};
+use ochre_engine::engine::MemoryFacts;
+use ochre_types::defrag::{Allocation, Heap};
+use tikv_jemalloc_sys as sys;
 use tikv_jemallocator::Jemalloc;
+
+/// A slab is sparse when at least one region in this many is free.
+const SPARSE: usize = 16;
+
+/// Set by the first call that bypasses the cache: [`Allocator`] is the global allocator.
+static IS_GLOBAL: AtomicBool = AtomicBool::new(false);
+
+thread_local! {
+    static BYPASS_CACHE: Cell<bool> = const { Cell::new(false) };
+}
 
 /// The server's allocator: jemalloc, with its bytes counted.
 ///
@@ -16,14 +35,19 @@ use tikv_jemallocator::Jemalloc;
 #[derive(Debug, Clone, Copy)]
 pub struct Allocator;
 
-// SAFETY: every call is passed on to jemalloc unchanged; the counters do not touch the memory, and
-// neither allocate nor panic.
+// SAFETY: every call is passed on to jemalloc with its size and alignment; the counters do not
+// touch the memory, and neither allocate nor panic.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         memory::add(class(layout.size()));
         // SAFETY: the caller's contract is jemalloc's.
-        unsafe { Jemalloc.alloc(layout) }
+        unsafe {
+            match bypass_flags(layout) {
+                None => Jemalloc.alloc(layout),
+                Some(flags) => sys::mallocx(layout.size(), flags).cast(),
+            }
+        }
     }
 
     #[inline]
@@ -37,7 +61,12 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
         memory::sub(class(layout.size()));
         // SAFETY: the caller's contract is jemalloc's.
-        unsafe { Jemalloc.dealloc(at, layout) }
+        unsafe {
+            match bypass_flags(layout) {
+                None => Jemalloc.dealloc(at, layout),
+                Some(flags) => sys::sdallocx(at.cast(), layout.size(), flags),
+            }
+        }
     }
 
     #[inline]
@@ -45,7 +74,99 @@ unsafe impl GlobalAlloc for Allocator {
         memory::sub(class(layout.size()));
         memory::add(class(size));
         // SAFETY: the caller's contract is jemalloc's.
-        unsafe { Jemalloc.realloc(at, layout, size) }
+        unsafe {
+            match bypass_flags(layout) {
+                None => Jemalloc.realloc(at, layout, size),
+                Some(flags) => sys::rallocx(at.cast(), size, flags).cast(),
+            }
+        }
+    }
+}
+
+/// jemalloc's flags for a call within [`without_thread_cache`].
+#[inline]
+fn bypass_flags(layout: Layout) -> Option<c_int> {
+    BYPASS_CACHE.get().then(|| {
+        IS_GLOBAL.store(true, Ordering::Relaxed);
+        sys::MALLOCX_TCACHE_NONE | sys::MALLOCX_ALIGN(layout.align())
+    })
+}
+
+/// Runs `work` with allocations going straight to the slabs. The thread cache would hand out the
+/// regions that were just freed, and so refill the slabs that defragmentation is emptying.
+pub(crate) fn without_thread_cache<R>(work: impl FnOnce() -> R) -> R {
+    BYPASS_CACHE.set(true);
+    let result = work();
+    BYPASS_CACHE.set(false);
+    result
+}
+
+/// The utilization of jemalloc's slabs. A value exists only if jemalloc is the global allocator.
+#[derive(Debug)]
+pub(crate) struct Slabs {
+    /// The numeric name of `experimental.utilization.query`.
+    query: [usize; 3],
+}
+
+/// The result of `experimental.utilization.query`.
+#[derive(Default)]
+#[repr(C)]
+struct Utilization {
+    /// Address of the slab that serves the next allocation of this size.
+    current_slab: usize,
+    free_regions: usize,
+    regions: usize,
+    slab_bytes: usize,
+    of_all_slabs: [usize; 2],
+}
+
+impl Slabs {
+    /// None in an embedded server, where the allocator belongs to the application.
+    pub(crate) fn of_process() -> Option<Self> {
+        without_thread_cache(|| drop(std::hint::black_box(Box::new(0_u8))));
+        if !crate::instance::owns_process() || !IS_GLOBAL.load(Ordering::Relaxed) {
+            return None;
+        }
+        let mut query = [0; 3];
+        tikv_jemalloc_ctl::raw::name_to_mib(b"experimental.utilization.query\0", &mut query)
+            .ok()?;
+        Some(Self { query })
+    }
+}
+
+impl Heap for Slabs {
+    fn should_move(&self, allocation: Allocation<'_>) -> bool {
+        let (mut address, mut slab) = (allocation.as_ptr(), Utilization::default());
+        let mut len = size_of::<Utilization>();
+        // SAFETY: `Allocation` vouches for a live allocation of the global allocator, which is
+        // jemalloc since `self` exists. The control reads one pointer and writes `len` bytes of
+        // integers; it fails without writing if it expects other lengths.
+        let error = unsafe {
+            sys::mallctlbymib(
+                self.query.as_ptr(),
+                self.query.len(),
+                (&raw mut slab).cast(),
+                &raw mut len,
+                (&raw mut address).cast(),
+                size_of::<*const u8>(),
+            )
+        };
+        let is_current = address.addr().wrapping_sub(slab.current_slab) < slab.slab_bytes;
+        error == 0 && !is_current && slab.free_regions * SPARSE >= slab.regions
+    }
+}
+
+/// The current statistics of jemalloc, which are 0 where it has none, and resident memory.
+pub(crate) fn stats() -> MemoryFacts {
+    use tikv_jemalloc_ctl::{epoch, stats};
+    let is_fresh = epoch::advance().is_ok();
+    let read =
+        |value: tikv_jemalloc_ctl::Result<usize>| value.ok().filter(|_| is_fresh).unwrap_or(0);
+    MemoryFacts {
+        resident: crate::host::resident(),
+        allocated: read(stats::allocated::read()),
+        active: read(stats::active::read()),
+        allocator_resident: read(stats::resident::read()),
     }
 }
 
@@ -93,7 +214,8 @@ mod tests {
     use ochre_types::limits::Limits;
     use ochre_types::list::List;
     use ochre_types::set::Set;
-    use ochre_types::stream::{Stream, StreamId};
+    use ochre_types::sketch::{Bloom, Cms, Cuckoo, Sketch, TDigest, TopK, bloom, cuckoo};
+    use ochre_types::stream::{Group, Pending, Stream, StreamId};
     use ochre_types::value::Value;
     use ochre_types::zset::Zset;
 
@@ -108,6 +230,13 @@ mod tests {
         let limits = Limits::default();
         let (mut list, mut hash, mut set) = (List::new(), Hash::new(), Set::new());
         let (mut zset, mut stream) = (Zset::new(), Stream::new());
+        let (mut integers, mut expiring) = (Set::new(), Hash::new());
+        let mut group = Group::default();
+        let owner = Some(group.add_consumer(b"consumer", 0).0);
+        let mut bloom = Bloom::new(bloom::Options::default()).unwrap();
+        let mut cuckoo = Cuckoo::new(cuckoo::Options::default()).unwrap();
+        let (mut cms, mut digest) = (Cms::new(5000, 4).unwrap(), TDigest::new(100).unwrap());
+        let mut top = TopK::new(20, 100, 4, 0.9).unwrap();
         for n in 0..elements {
             let text = format!("{n:0len$}!").into_bytes();
             list.push_back(limits.list_page(), &text);
@@ -116,7 +245,18 @@ mod tests {
             zset.insert_or_update(n as f64, &text, &limits);
             let id = StreamId { ms: n as u64 + 1, seq: 0 };
             stream.append(id, &[b"field", &text], limits.stream_block());
+            group.pend(id, Pending { delivered_ms: 1, deliveries: 1, owner });
+            integers.add(&limits, n.to_string().as_bytes());
+            expiring.set(&limits, &text, b"value", 0);
+            expiring.set_expiry(&text, 1 << 40);
+            bloom.add(&text).unwrap();
+            cuckoo.add(&text).unwrap();
+            cms.add(&text, 1).unwrap();
+            top.add(&text, 1);
+            digest.add(n as f64);
         }
+        let mut consumed = stream.clone();
+        consumed.add_group(b"group", group);
         vec![
             Value::Str(std::sync::Arc::new(vec![b'x'; elements * len])),
             Value::List(list),
@@ -124,23 +264,42 @@ mod tests {
             Value::Set(set),
             Value::Zset(zset),
             Value::Stream(Box::new(stream)),
+            Value::Stream(Box::new(consumed)),
+            Value::Set(integers),
+            Value::Hash(expiring),
+            Value::Sketch(Box::new(Sketch::Bloom(bloom))),
+            Value::Sketch(Box::new(Sketch::Cuckoo(cuckoo))),
+            Value::Sketch(Box::new(Sketch::Cms(cms))),
+            Value::Sketch(Box::new(Sketch::TopK(top))),
+            Value::Sketch(Box::new(Sketch::TDigest(digest))),
         ]
     }
 
     /// What a value says that it holds is what the allocator gave for it, spare room included.
     #[test]
     fn values_know_what_they_hold() {
+        let mut wrong = Vec::new();
         for (elements, len) in [(3, 20), (25, 20), (40, 100), (200, 12), (200, 200), (5000, 150)] {
             for value in values(elements, len) {
                 let (said, with) = (value.heap_bytes() as f64, held());
                 let kind = value.type_of();
                 drop(value);
                 let real = (with - held()) as f64;
-                assert!(
-                    (real * 0.9 - 64.0..=real * 1.05 + 64.0).contains(&said),
-                    "{kind:?} of {elements} x {len} bytes: says {said}, holds {real}"
-                );
+                if !(real * 0.9 - 64.0..=real * 1.05 + 64.0).contains(&said) {
+                    wrong.push(format!("{kind:?} {elements} x {len}: says {said}, holds {real}"));
+                }
             }
+        }
+        assert!(wrong.is_empty(), "{wrong:#?}");
+    }
+
+    /// `used_memory` adds up `class` over all allocations. jemalloc also has a class of 8 bytes.
+    #[test]
+    fn the_count_of_an_allocation_is_jemallocs() {
+        for size in (9..20_000).chain((20_000..9_000_000).step_by(9973)) {
+            let before = held();
+            let buffer = std::hint::black_box(Vec::<u8>::with_capacity(size));
+            assert_eq!(held() - before, super::class(buffer.capacity()) as u64);
         }
     }
 }

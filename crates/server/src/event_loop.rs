@@ -425,7 +425,7 @@ impl EventLoop {
             return Duration::ZERO;
         }
         let maintenance = self.io.maintenance.as_ref();
-        let mut ms = maintenance.map_or(AWAY_MS, |maintenance| maintenance.wait_ms(&self.lp));
+        let mut ms = maintenance.map_or(AWAY_MS, |work| work.wait_ms(&self.lp, &self.shared.clock));
         if !self.io.held_up.is_empty() {
             ms = ms.min(1);
         }
@@ -654,9 +654,7 @@ fn keep_data(maintenance: &mut Maintenance, hands: &mut Hands<'_>) {
     let Hands { engine, shared, lp, .. } = hands;
     // What is being loaded is not the data set yet: nothing of it expires, is evicted or saved.
     let loading = engine.loading.is_on();
-    if !loading {
-        maintenance.turn(engine, lp, &shared.clock);
-    }
+    maintenance.turn(engine, lp, &shared.clock);
     let now_ms = lp.now.unix_ms;
     if lp.index != 0 {
         return;

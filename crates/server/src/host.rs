@@ -13,7 +13,7 @@ use ochre_cluster::NodeId;
 use ochre_config::{Id, Settings, table};
 use ochre_engine::cluster::moves::Move;
 use ochre_engine::commands::migrate::Round;
-use ochre_engine::engine::{Engine, Facts, Host, LastSave};
+use ochre_engine::engine::{Engine, Facts, Host, LastSave, MemoryFacts};
 use ochre_engine::transfer::SyncRequest;
 use ochre_resp::parse::Value;
 
@@ -347,23 +347,17 @@ impl Host for Process {
     }
 
     fn facts(&self) -> Facts {
-        use tikv_jemalloc_ctl::{epoch, stats};
-        // Numbers of the allocator are as of the last epoch; without them they are 0.
-        let fresh = epoch::advance().is_ok();
-        let read = |value: Result<usize, tikv_jemalloc_ctl::Error>| {
-            if fresh { value.unwrap_or(0) } else { 0 }
-        };
         Facts {
             port: self.listening.port(),
             listeners: self.listening.describe(),
-            resident: resident(),
-            allocated: read(stats::allocated::read()),
-            active: read(stats::active::read()),
-            allocator_resident: read(stats::resident::read()),
             startup_memory: self.startup_memory,
             cpu: processor_time(),
             ..self.fixed.clone()
         }
+    }
+
+    fn memory_facts(&self) -> MemoryFacts {
+        crate::allocator::stats()
     }
 
     fn save(&self, engine: &'static Engine) -> Result<(), String> {
@@ -454,7 +448,7 @@ impl Host for Process {
     }
 
     fn allocator_report(&self) -> String {
-        let facts = self.facts();
+        let facts = self.memory_facts();
         format!(
             "jemalloc: allocated {} bytes, active {} bytes, resident {} bytes\n\
              counted as used: {} bytes\n",

@@ -9,6 +9,7 @@ mod clock;
 mod cluster;
 mod connection;
 mod crash;
+mod defrag;
 mod embedded;
 mod event_loop;
 mod fault;

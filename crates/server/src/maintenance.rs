@@ -1,20 +1,16 @@
-//! What a loop does for its share of the shards between turns: active expiry and compaction, in steps.
+//! What a loop does for its share of the shards between turns: active expiry and eviction.
 //!
 //! A loop looks around `hz` times a second. While there are keys due, expiry goes on in steps of [`STEP_NS`], with a
 //! look at the sockets between any two, and takes a bounded part of the loop's time: a client waits for one step at
-//! most. Compaction looks at so many shards at each look that all are seen within about
-//! [`ROUND_LOOKS`] looks, and moves the entries of a sparse one in the same steps. A shard of which next to
-//! nothing came back rests for a while or until it has lost more keys, so that an arena that cannot be packed
-//! better costs nothing.
+//! most. Loop 0 also runs the steps of [`crate::defrag`], which has its own share of time.
 
 use ochre_engine::blocking;
 use ochre_engine::engine::{Engine, Pause};
 use ochre_engine::turn::LoopState;
-use ochre_keyspace::lock::ShardId;
-use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 
 use crate::clock::Clock;
+use crate::defrag::Defragmenter;
 use crate::host::resident;
 use crate::huge_pages::HugePages;
 
@@ -25,14 +21,6 @@ const SLICE_NS: u64 = 500_000;
 const STEP_NS: u64 = 50_000;
 /// At most this part of the loop's time: bounds the share of the processor.
 const SHARE: u64 = 4;
-/// Segments compacted under one hold of a lock: some 20 us each.
-const COMPACT_SEGMENTS: usize = 1;
-/// Looks within which every shard of the loop is looked at: one second at `hz 10`.
-const ROUND_LOOKS: usize = 10;
-/// Part of an arena that a compaction has to bring back; else the shard rests.
-const GAIN: usize = 16;
-/// Rounds for which a shard rests.
-const REST_ROUNDS: u32 = 60;
 
 /// See the module's head.
 #[derive(Debug)]
@@ -48,35 +36,13 @@ pub(crate) struct Maintenance {
     /// The last step of expiry stopped for lack of time.
     more: bool,
     files_at_ms: i64,
-    compaction: Option<Compaction>,
-    next_shard: usize,
-    resting: HashMap<ShardId, Rest>,
+    defrag: Option<Defragmenter>,
     huge_pages: HugePages,
-}
-
-/// Why a shard is not compacted again at once.
-#[derive(Debug)]
-struct Rest {
-    /// Rounds that are left.
-    rounds: u32,
-    /// Keys that the database had.
-    keys: usize,
-    db: u16,
 }
 
 /// Whether eviction has more to do than the commands that came had time for.
 fn over_maxmemory(lp: &LoopState) -> bool {
     lp.live.maxmemory > 0 && ochre_base::memory::used() > lp.live.maxmemory
-}
-
-/// A compaction under way: which part of the table is next.
-#[derive(Debug)]
-struct Compaction {
-    shard: ShardId,
-    db: u16,
-    segment: usize,
-    /// Bytes that the arena held before.
-    held: usize,
 }
 
 impl Maintenance {
@@ -89,9 +55,7 @@ impl Maintenance {
             credit_ns: 0,
             more: false,
             files_at_ms: 0,
-            compaction: None,
-            next_shard: owner,
-            resting: HashMap::new(),
+            defrag: (owner == 0).then(Defragmenter::new),
             huge_pages: HugePages::begin(),
         }
     }
@@ -102,13 +66,17 @@ impl Maintenance {
     }
 
     /// Longest time to wait for events, in milliseconds.
-    pub(crate) fn wait_ms(&self, lp: &LoopState) -> u64 {
-        let has_work = self.more || self.compaction.is_some();
-        match has_work {
+    pub(crate) fn wait_ms(&self, lp: &LoopState, clock: &Clock) -> u64 {
+        let ms = match self.more {
             true if self.credit_ns >= STEP_NS => 0,
             true => 1,
             false => Self::look_ms(lp),
-        }
+        };
+        self.defrag_wait_ns(clock).map_or(ms, |ns| ms.min(ns.div_ceil(1_000_000)))
+    }
+
+    fn defrag_wait_ns(&self, clock: &Clock) -> Option<u64> {
+        self.defrag.as_ref()?.wait_ns(clock)
     }
 
     /// Whether the files are to be looked after, once a second.
@@ -122,8 +90,12 @@ impl Maintenance {
 
     /// Whether there is a step to do.
     pub(crate) fn is_due(&self, lp: &LoopState, clock: &Clock) -> bool {
+        self.is_look_due(lp, clock) || self.defrag_wait_ns(clock) == Some(0)
+    }
+
+    fn is_look_due(&self, lp: &LoopState, clock: &Clock) -> bool {
         let now_ns = clock.ticks_ns();
-        match self.more || self.compaction.is_some() {
+        match self.more {
             true => self.earned_ns(lp, now_ns) >= STEP_NS,
             false => now_ns - self.last_ns >= Self::look_ms(lp) * 1_000_000,
         }
@@ -138,7 +110,11 @@ impl Maintenance {
 
     /// At the end of a turn: a step, when one is due.
     pub(crate) fn turn(&mut self, engine: &'static Engine, lp: &mut LoopState, clock: &Clock) {
-        if !self.is_due(lp, clock) {
+        if let Some(defrag) = &mut self.defrag {
+            defrag.step(engine, &lp.live.settings.defrag, clock);
+        }
+        // Data that is being loaded neither expires nor is evicted.
+        if engine.loading.is_on() || !self.is_look_due(lp, clock) {
             return;
         }
         let now_ns = clock.ticks_ns();
@@ -175,9 +151,6 @@ impl Maintenance {
             && over_maxmemory(lp)
             && ochre_engine::gate::make_room(engine, lp)
             && over_maxmemory(lp);
-        if !self.more {
-            self.compact(engine, clock, now_ns + STEP_NS);
-        }
     }
 
     fn expire(
@@ -217,68 +190,5 @@ impl Maintenance {
         if done.out_of_time {
             stats.expire_time_cap_reached += 1;
         }
-    }
-
-    /// Moves entries out of sparse chunks, a few segments at a time, so that memory goes back.
-    fn compact(&mut self, engine: &'static Engine, clock: &Clock, until_ns: u64) {
-        let shards = engine.shards.count() / self.loops;
-        let mut looks = (shards / ROUND_LOOKS).max(1);
-        while clock.ticks_ns() < until_ns {
-            let Some(compaction) = &mut self.compaction else {
-                if looks == 0 {
-                    return;
-                }
-                looks -= 1;
-                self.begin(engine);
-                continue;
-            };
-            let Compaction { shard, db, segment, held } = compaction;
-            let left = engine.shards.try_lock_one(*shard, |shard| {
-                let data = shard.db_mut(*db);
-                for _ in 0..COMPACT_SEGMENTS {
-                    if *segment >= data.table().segments() {
-                        data.end_compaction();
-                        return Some((data.heap_bytes().1, data.len()));
-                    }
-                    data.compact_segment(*segment);
-                    *segment += 1;
-                }
-                None
-            });
-            // A lock that is held, by a script perhaps that takes long, is not waited for.
-            let Some(left) = left else { return };
-            if let Some((left, keys)) = left {
-                if held.saturating_sub(left) < *held / GAIN {
-                    let rest = Rest { rounds: REST_ROUNDS, keys, db: *db };
-                    self.resting.insert(*shard, rest);
-                }
-                self.compaction = None;
-            }
-        }
-    }
-
-    /// Looks at the next shard of this loop for a database worth compacting.
-    fn begin(&mut self, engine: &'static Engine) {
-        let id = self.next_shard as ShardId;
-        self.next_shard += self.loops;
-        if self.next_shard >= engine.shards.count() {
-            self.next_shard = self.owner;
-        }
-        if let Some(rest) = self.resting.get_mut(&id) {
-            rest.rounds -= 1;
-            let keys = engine.shards.try_lock_one(id, |shard| shard.db(rest.db).len());
-            if rest.rounds > 0 && keys.is_none_or(|keys| keys + keys / GAIN >= rest.keys) {
-                return;
-            }
-            self.resting.remove(&id);
-        }
-        let compaction = engine.shards.try_lock_one(id, |shard| {
-            let (db, data) = shard
-                .dbs_mut()
-                .find_map(|(db, data)| data.begin_compaction().then_some((db, data)))?;
-            let held = data.heap_bytes().1;
-            Some(Compaction { shard: id, db, segment: 0, held })
-        });
-        self.compaction = compaction.flatten();
     }
 }

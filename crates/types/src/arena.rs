@@ -2,7 +2,7 @@
 //!
 //! One owner (a shard's database, a large collection) allocates and frees under its own lock, so
 //! there is no atomic, no per-block header and no cross-thread free. Because only the owner's table
-//! points at a block, blocks can be moved: see [`Arena::begin_compaction`].
+//! points at a block, blocks can be moved: see [`Arena::defrag`].
 //!
 //! ```text
 //! reference (u32)   0 .. 2^31   granule number: byte address / 8 within the arena
@@ -14,11 +14,11 @@
 //! ```
 //!
 //! The small pages of chunk 0 keep a collection of a hundred elements in a dozen sizes from holding
-//! a 4-KB page for each size. Blocks that are too large for them get an allocation of their own until the
-//! arena is large enough for whole pages. The last chunk of an arena below `LARGE_ARENA` gets its memory as it is needed: by
-//! doubling up to a quarter, then by quarters. References survive that, since they are offsets.
+//! a 4-KB page for each size. Blocks that are too large for them are *loose* (each has an
+//! allocation of its own) until there are enough to fill pages. A small arena grows its last chunk
+//! as pages are needed. References survive that, since they are offsets.
 //!
-//! Invariants: every page belongs to one class; a page with a free block and not being evacuated is
+//! Invariants: every page belongs to one class; a page with a free block is
 //! in its class' list; `live` is the sum of the class sizes of live blocks. Costs: O(1) for all but
 //! compaction. Capacity: 16 GiB of small blocks and 2^31 large ones; beyond that `alloc` panics,
 //! which the keyspace prevents by its share of maxmemory per shard.
@@ -26,11 +26,14 @@
 //! There is no unsafe here: a reference that was freed reads stale bytes of this arena, never
 //! memory outside it.
 
+mod compact;
 mod scan;
 
 pub use self::scan::{Blocks, Page};
 
 use ochre_base::memory;
+
+use crate::pool::Pool;
 
 /// Bytes of a granule: the unit of references and of size classes.
 const GRANULE: usize = 8;
@@ -48,17 +51,18 @@ const SMALL_PAGES: u32 = (CHUNK / SMALL_PAGE) as u32;
 const PAGES: u32 = (CHUNK / PAGE) as u32;
 /// Largest class that may use the small pages: at least four blocks to a page.
 const SMALL_PAGE_CLASS_MAX: usize = 128;
-/// Bytes in use from which on an arena has pages of 4 KB, of which each of 16 classes wastes a half on
-/// average: the arena of a single value, and one of the hundreds that hold the keys.
+/// Live bytes from which the arena of a value gives pages to classes above 128 bytes. Each class
+/// leaves half a page empty on average.
 const PAGES_FROM: usize = 256 * 1024;
-const SHARED_PAGES_FROM: usize = 32 * 1024;
+/// Live bytes from which the arena of a value gives pages to classes above 64 bytes.
+const SMALL_PAGES_FROM: usize = 16 * 1024;
+/// Bytes of loose blocks from which a class above 128 bytes gets pages in a small shared arena.
+const LOOSE_BYTES: usize = 16 * 1024;
 /// Blocks above this many bytes get an allocation of their own. Few of them would fill a page, and leave
 /// an eighth of it empty.
 const LARGE_MIN: usize = 512;
 /// Size classes up to [`LARGE_MIN`].
 const CLASSES: usize = class_of(LARGE_MIN) + 1;
-/// A compaction is worth its copies when it brings back this part of an arena.
-const SPARSE: usize = 8;
 /// References from here on are indices of large blocks.
 const LARGE_TAG: u32 = 1 << 31;
 /// "No block" and "no page".
@@ -86,8 +90,6 @@ impl Ref {
 struct PageMeta {
     /// Size class; meaningless while `live` is 0 and the page is in its chunk's free mask.
     class: u8,
-    /// Being emptied by a compaction: never allocated from.
-    evacuating: bool,
     live: u16,
     free_head: u16,
     /// Blocks handed out at least once; `0 <= bump <= blocks of the page`.
@@ -96,15 +98,8 @@ struct PageMeta {
     prev: u32,
 }
 
-const UNUSED_PAGE: PageMeta = PageMeta {
-    class: 0,
-    evacuating: false,
-    live: 0,
-    free_head: NO_BLOCK,
-    bump: 0,
-    next: NO_PAGE,
-    prev: NO_PAGE,
-};
+const UNUSED_PAGE: PageMeta =
+    PageMeta { class: 0, live: 0, free_head: NO_BLOCK, bump: 0, next: NO_PAGE, prev: NO_PAGE };
 
 /// What is known of each page, by its number: those of chunk 0 apart, since a small arena may use few of them, or none.
 #[derive(Default)]
@@ -115,12 +110,6 @@ struct Pages {
 }
 
 impl Pages {
-    /// The numbers of all that there are.
-    fn numbers(&self) -> impl Iterator<Item = u32> + use<> {
-        let others = SMALL_PAGES..SMALL_PAGES + self.others.len() as u32;
-        (0..self.small.len() as u32).chain(others)
-    }
-
     /// What is known of a page, if it was ever used.
     fn get(&self, page: u32) -> Option<&PageMeta> {
         match page.checked_sub(SMALL_PAGES) {
@@ -166,8 +155,9 @@ pub struct Arena {
     partial: Vec<u32>,
     /// Chunks above 0 that may have a free page: a stack with possible stale entries.
     roomy: Vec<u32>,
-    large: Vec<Box<[u8]>>,
-    large_free: Vec<u32>,
+    large: Pool<Box<[u8]>>,
+    /// Loose blocks of each class; counted in shared arenas only.
+    loose: Option<Box<[u16; CLASSES]>>,
     live: usize,
     held: usize,
     /// Many keys share it: its free room is not counted as memory in use.
@@ -263,8 +253,8 @@ impl Arena {
             pages: Pages { small: Vec::new(), others: Vec::new() },
             partial: Vec::new(),
             roomy: Vec::new(),
-            large: Vec::new(),
-            large_free: Vec::new(),
+            large: Pool::new(),
+            loose: None,
             live: 0,
             held: 0,
             is_shared: false,
@@ -337,14 +327,13 @@ impl Arena {
             meta.free_head == NO_BLOCK && usize::from(meta.bump) == page_bytes(page) / bytes;
         meta.free_head = index as u16;
         meta.live -= 1;
-        let (empty, evacuating) = (meta.live == 0, meta.evacuating);
-        if empty {
-            if !was_full && !evacuating {
+        if meta.live == 0 {
+            if !was_full {
                 self.unlink(page, class);
             }
             self.release_page(page);
             self.forget_if_empty();
-        } else if was_full && !evacuating {
+        } else if was_full {
             self.link(page, class);
         }
     }
@@ -353,7 +342,7 @@ impl Arena {
     #[inline]
     pub fn bytes(&self, r: Ref) -> &[u8] {
         if r.0 >= LARGE_TAG {
-            return &self.large[(r.0 - LARGE_TAG) as usize];
+            return self.large.get(r.0 - LARGE_TAG).map_or(&[], |block| block);
         }
         let at = (r.0 & (CHUNK_GRANULES - 1)) as usize * GRANULE;
         &self.chunks[(r.0 >> CHUNK_SHIFT) as usize][at..]
@@ -363,7 +352,7 @@ impl Arena {
     #[inline]
     pub fn bytes_mut(&mut self, r: Ref) -> &mut [u8] {
         if r.0 >= LARGE_TAG {
-            return &mut self.large[(r.0 - LARGE_TAG) as usize];
+            return self.large.get_mut(r.0 - LARGE_TAG).map_or(&mut [], |block| block);
         }
         let at = (r.0 & (CHUNK_GRANULES - 1)) as usize * GRANULE;
         &mut self.chunks[(r.0 >> CHUNK_SHIFT) as usize][at..]
@@ -375,7 +364,7 @@ impl Arena {
             + self.pages.held_bytes()
             + self.chunks.capacity() * (size_of::<Vec<u8>>() + size_of::<u128>())
             + self.partial.capacity() * 4
-            + self.large.capacity() * size_of::<Box<[u8]>>()
+            + self.large.heap_bytes()
     }
 
     /// Bytes of the live blocks, rounded up to their classes.
@@ -384,96 +373,26 @@ impl Arena {
         self.live
     }
 
-    /// Marks the sparsest chunks for emptying, if a part of the held memory (`SPARSE`) would come
-    /// back; true when there is something to do. The owner then passes every block that
-    /// [`Arena::should_move`] names through a fresh `alloc`, copy and `free`, at its own pace, and
-    /// ends with [`Arena::end_compaction`]. Blocks allocated meanwhile never land in marked chunks.
-    pub fn begin_compaction(&mut self) -> bool {
-        let count = self.chunks.len();
-        if count < 3 || self.held < 2 * CHUNK {
-            return false;
-        }
-        let mut live = vec![0usize; count];
-        let mut blocks = [0usize; CLASSES];
-        for page in self.pages.numbers() {
-            let meta = self.pages[page];
-            let class = usize::from(meta.class);
-            live[chunk_of_page(page) as usize] += usize::from(meta.live) * class_size(class);
-            blocks[class] += usize::from(meta.live);
-        }
-        // Full pages of each class; a class may leave one half empty.
-        let pages = |(class, blocks)| usize::div_ceil(blocks, PAGE / class_size(class));
-        let needed = PAGE * blocks.into_iter().enumerate().map(pages).sum::<usize>();
-        let held: usize = self.chunks.iter().map(Vec::len).sum();
-        if held < needed + held / SPARSE + CHUNK {
-            return false;
-        }
-        let mut order: Vec<usize> =
-            (1..count).filter(|&chunk| !self.chunks[chunk].is_empty()).collect();
-        order.sort_unstable_by_key(|&chunk| live[chunk]);
-        // Room for half a page more of each class that will be allocated from meanwhile.
-        let mut keep = held;
-        for chunk in order {
-            if keep < needed + needed / 32 + CHUNK {
-                break;
-            }
-            keep -= self.chunks[chunk].len();
-            self.mark_chunk(chunk as u32);
-        }
-        true
-    }
-
-    /// Whether `r` lies in a chunk that a compaction is emptying.
-    #[inline]
-    pub fn should_move(&self, r: Ref) -> bool {
-        r.0 < LARGE_TAG && self.pages[page_of(r.0).0].evacuating
-    }
-
-    /// Ends a compaction: chunks that are not empty yet go back to normal use.
-    pub fn end_compaction(&mut self) {
-        for page in self.pages.numbers() {
-            if !self.pages[page].evacuating {
-                continue;
-            }
-            self.pages[page].evacuating = false;
-            let meta = self.pages[page];
-            if meta.live == 0 {
-                self.release_page(page);
-                continue;
-            }
-            let class = usize::from(meta.class);
-            let full = meta.free_head == NO_BLOCK
-                && usize::from(meta.bump) == page_bytes(page) / class_size(class);
-            if !full {
-                self.link(page, class);
-            }
-        }
-    }
-
-    fn mark_chunk(&mut self, chunk: u32) {
-        let first = SMALL_PAGES + (chunk - 1) * PAGES;
-        for page in first..first + PAGES {
-            let meta = self.pages[page];
-            self.pages[page].evacuating = true;
-            if meta.live == 0 {
-                continue;
-            }
-            let class = usize::from(meta.class);
-            let full = meta.free_head == NO_BLOCK
-                && usize::from(meta.bump) == page_bytes(page) / class_size(class);
-            if !full {
-                self.unlink(page, class);
-            }
-        }
-        // Its free pages are not to be handed out either.
-        self.free_pages[chunk as usize] = 0;
-    }
-
     /// Whether a page for this class would be mostly empty for long.
     #[cold]
     fn is_too_small_for(&self, class: usize) -> bool {
-        let pages_from = if self.is_shared { SHARED_PAGES_FROM } else { PAGES_FROM };
-        self.live < pages_from && class_size(class) > SMALL_PAGE_CLASS_MAX
+        let size = class_size(class);
+        match (self.is_shared, size > SMALL_PAGE_CLASS_MAX) {
+            (true, true) => self.live < LARGE_ARENA && self.loose_bytes(class) < LOOSE_BYTES,
+            (true, false) => false,
+            (false, true) => self.live < PAGES_FROM,
+            (false, false) => self.live < SMALL_PAGES_FROM && size > SMALL_PAGE_CLASS_MAX / 2,
+        }
+    }
+
+    fn loose_bytes(&self, class: usize) -> usize {
+        self.loose.as_ref().map_or(0, |loose| usize::from(loose[class]) * class_size(class))
+    }
+
+    /// The counter for loose blocks of `size` bytes, if they are counted.
+    fn loose_count(&mut self, size: usize) -> Option<&mut u16> {
+        let is_counted = self.is_shared && size <= LARGE_MIN;
+        is_counted.then(|| &mut self.loose.get_or_insert_default()[class_of(size)])
     }
 
     #[cold]
@@ -481,34 +400,23 @@ impl Arena {
         let block = vec![0u8; size].into_boxed_slice();
         self.live += size;
         self.held += size;
-        let index = match self.large_free.pop() {
-            Some(index) => {
-                self.large[index as usize] = block;
-                index
-            }
-            None => {
-                if self.large.len() == self.large.capacity() {
-                    self.large.reserve_exact(self.large.len() / 8 + 4);
-                }
-                self.large.push(block);
-                (self.large.len() - 1) as u32
-            }
-        };
+        if let Some(count) = self.loose_count(size) {
+            *count += 1;
+        }
+        let index = self.large.add(block);
         assert!(index < LARGE_TAG, "more than 2^31 large blocks in one arena");
         Ref(LARGE_TAG + index)
     }
 
     #[cold]
     fn free_large(&mut self, index: u32) {
-        let block = std::mem::take(&mut self.large[index as usize]);
+        let Some(block) = self.large.take(index) else { return };
         self.live -= block.len();
         self.held -= block.len();
-        self.large_free.push(index);
-        if self.large_free.len() == self.large.len() {
-            self.large = Vec::new();
-            self.large_free = Vec::new();
-            self.forget_if_empty();
+        if let Some(count) = self.loose_count(block.len()) {
+            *count -= 1;
         }
+        self.forget_if_empty();
     }
 
     /// After the last block of all the book-keeping goes too.
@@ -525,9 +433,24 @@ impl Arena {
             self.partial.resize(class + 1, NO_PAGE);
         }
         let page = self.take_page(class_size(class) <= SMALL_PAGE_CLASS_MAX);
+        self.assign_page(page, class);
+        page
+    }
+
+    fn assign_page(&mut self, page: u32, class: usize) {
         self.pages[page] = PageMeta { class: class as u8, ..UNUSED_PAGE };
         self.link(page, class);
-        page
+    }
+
+    /// A chunk above 0 with a free page, left on top of `roomy`.
+    fn roomy_chunk(&mut self) -> Option<u32> {
+        while let Some(&chunk) = self.roomy.last() {
+            if self.free_pages.get(chunk as usize).is_some_and(|&free| free != 0) {
+                return Some(chunk);
+            }
+            self.roomy.pop();
+        }
+        None
     }
 
     fn take_page(&mut self, small_allowed: bool) -> u32 {
@@ -537,11 +460,8 @@ impl Arena {
         if small_allowed && self.free_pages[0] != 0 {
             return self.take_page_of(0);
         }
-        while let Some(&chunk) = self.roomy.last() {
-            if self.free_pages[chunk as usize] != 0 {
-                return self.take_page_of(chunk);
-            }
-            self.roomy.pop();
+        if let Some(chunk) = self.roomy_chunk() {
+            return self.take_page_of(chunk);
         }
         let chunk = match (1..self.chunks.len()).find(|&c| self.is_given_back(c)) {
             Some(chunk) => {
@@ -564,6 +484,11 @@ impl Arena {
     fn add_chunk(&mut self) -> u32 {
         let chunk = self.chunks.len() as u32;
         assert!(chunk < LARGE_TAG >> CHUNK_SHIFT, "an arena holds at most 16 GiB of small blocks");
+        if chunk == 0 {
+            // Most arenas never have a second chunk.
+            self.chunks.reserve_exact(1);
+            self.free_pages.reserve_exact(1);
+        }
         self.chunks.push(Vec::new());
         self.free_pages.push(if chunk == 0 { u128::MAX } else { (1 << PAGES) - 1 });
         if chunk > 0 {
@@ -575,6 +500,10 @@ impl Arena {
     fn take_page_of(&mut self, chunk: u32) -> u32 {
         let bit = self.free_pages[chunk as usize].trailing_zeros();
         self.free_pages[chunk as usize] &= !(1 << bit);
+        if self.free_pages[chunk as usize] == 0 {
+            // `release_page` pushes the chunk again; a stale entry would make the stack grow.
+            self.roomy.pop_if(|top| *top == chunk);
+        }
         let (page, bytes) = if chunk == 0 {
             (bit, SMALL_PAGE)
         } else {
@@ -595,13 +524,10 @@ impl Arena {
         }
         let want = if self.held >= LARGE_ARENA {
             CHUNK
-        } else if bytes > CHUNK / 4 {
+        } else if self.held >= LARGE_ARENA / 4 {
             bytes.next_multiple_of(CHUNK / 4)
-        } else if self.is_shared {
-            bytes.max(2 * have)
         } else {
-            // The spare room of a value counts.
-            bytes.max(have + have / 4).next_multiple_of(SMALL_PAGE)
+            memory::class(bytes)
         };
         let mut fresh = vec![0u8; want];
         fresh[..have].copy_from_slice(&self.chunks[chunk]);
@@ -616,22 +542,14 @@ impl Arena {
     /// chunk's memory back.
     fn release_page(&mut self, page: u32) {
         let chunk = chunk_of_page(page);
-        let evacuating = self.pages[page].evacuating;
-        self.pages[page] = PageMeta { evacuating, ..UNUSED_PAGE };
+        self.pages[page] = UNUSED_PAGE;
         let first = if chunk == 0 { 0 } else { SMALL_PAGES + (chunk - 1) * PAGES };
-        if !evacuating {
-            if self.free_pages[chunk as usize] == 0 && chunk != 0 {
-                self.roomy.push(chunk);
-            }
-            self.free_pages[chunk as usize] |= 1 << (page - first);
+        if self.free_pages[chunk as usize] == 0 && chunk != 0 {
+            self.roomy.push(chunk);
         }
+        self.free_pages[chunk as usize] |= 1 << (page - first);
         let full_mask = if chunk == 0 { u128::MAX } else { (1 << PAGES) - 1 };
-        let empty = if evacuating {
-            (first..first + PAGES).all(|page| self.pages[page].live == 0)
-        } else {
-            self.free_pages[chunk as usize] == full_mask
-        };
-        if empty {
+        if self.free_pages[chunk as usize] == full_mask {
             let bytes = std::mem::take(&mut self.chunks[chunk as usize]).len();
             self.held -= bytes;
             if self.is_shared {
@@ -672,15 +590,15 @@ impl Drop for Arena {
             return;
         }
         // The allocator takes the whole chunks off the count; their free part was off it already.
-        let chunks: usize = self.chunks.iter().map(Vec::len).sum();
-        let large: usize = self.large.iter().map(|block| block.len()).sum();
-        memory::add(chunks - (self.live - large));
+        memory::add(self.free_bytes());
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::defrag::Cursor;
+    use crate::defrag::tests::{finish, shortest_step};
     use ochre_base::rng::Rng;
 
     #[test]
@@ -706,6 +624,7 @@ mod tests {
             let mut blocks: Vec<(Ref, usize, u8)> = Vec::new();
             let rounds = if cfg!(miri) { 160 } else { 40_000 };
             let (mut live, top) = (0, [40, 200, 700, 3000][seed as usize % 4]);
+            let mut cursor = Cursor::default();
             for round in 0..rounds {
                 let grow = (round / (rounds / 8)) % 2 == 0;
                 if blocks.is_empty() || rng.below(10) < if grow { 8 } else { 2 } {
@@ -723,17 +642,12 @@ mod tests {
                     live -= Arena::usable(size);
                 }
                 assert_eq!(arena.live_bytes(), live);
-                if round % 5000 == 4999 && arena.begin_compaction() {
-                    for block in &mut blocks {
-                        if arena.should_move(block.0) && rng.below(20) > 0 {
-                            let to = arena.alloc(block.1);
-                            assert!(!arena.should_move(to));
-                            arena.bytes_mut(to)[..block.1].fill(block.2);
-                            arena.free(block.0, block.1);
-                            block.0 = to;
-                        }
-                    }
-                    arena.end_compaction();
+                let step = &mut shortest_step();
+                let progress = arena.defrag(blocks.len(), &mut cursor, step, |_, from, to| {
+                    blocks.iter_mut().find(|block| block.0 == from).unwrap().0 = to;
+                });
+                if progress.is_ok() {
+                    cursor = Cursor::default();
                 }
             }
             for (r, size, fill) in blocks.drain(..) {
@@ -745,30 +659,35 @@ mod tests {
     }
 
     #[test]
-    fn compaction_gives_sparse_memory_back() {
-        let mut arena = Arena::new();
-        let count = if cfg!(miri) { 8_000 } else { 60_000 };
-        let mut blocks: Vec<Ref> = (0..count).map(|_| arena.alloc(56)).collect();
-        let mut rng = Rng::new(1);
-        blocks.retain(|&r| {
-            let keep = rng.below(10) == 0;
-            if !keep {
-                arena.free(r, 56);
-            }
-            keep
-        });
-        let before = arena.held;
-        assert!(arena.begin_compaction());
-        for r in &mut blocks {
-            if arena.should_move(*r) {
-                let to = arena.alloc(56);
-                arena.free(*r, 56);
-                *r = to;
+    #[cfg_attr(miri, ignore = "too slow")]
+    fn compaction_leaves_little_free_and_then_rests() {
+        for (count, top) in [(2000, 60), (3000, 500), (8000, 128), (60_000, 60), (40_000, 700)] {
+            let (mut arena, mut rng) = (Arena::shared(), Rng::new(count));
+            let sizes: Vec<usize> = (0..count).map(|_| 1 + rng.below(top) as usize).collect();
+            let blocks: Vec<_> = sizes.iter().map(|&size| (arena.alloc(size), size)).collect();
+            let (kept, freed): (Vec<_>, Vec<_>) =
+                blocks.into_iter().partition(|_| rng.below(4) == 0);
+            freed.into_iter().for_each(|(block, size)| arena.free(block, size));
+            for most in [2 * kept.len(), 0] {
+                let mut moves = 0;
+                finish(|cursor, step| arena.defrag(kept.len(), cursor, step, |_, _, _| moves += 1));
+                assert!(moves <= most, "{moves} moves of {count} x {top}");
+                assert!(arena.free_bytes() < arena.live / 7 + PAGE, "{arena:?}");
             }
         }
-        arena.end_compaction();
-        assert!(arena.held <= before / 2, "{} of {before}", arena.held);
-        assert!(arena.held < arena.live_bytes() * 2 + 4 * CHUNK);
+    }
+
+    #[test]
+    fn reusing_the_last_page_of_a_chunk_takes_no_memory() {
+        let mut arena = Arena::new();
+        while arena.free_pages.get(1).is_none_or(|free| free.count_ones() > 1) {
+            arena.alloc(64);
+        }
+        for _ in 0..100 {
+            let block = arena.alloc(8);
+            arena.free(block, 8);
+        }
+        assert_eq!(arena.roomy, [1]);
     }
 
     #[test]

@@ -29,6 +29,7 @@ use smallvec::SmallVec;
 
 pub use self::table::HashTable;
 pub use self::view::{Field, HashRef};
+use crate::defrag::{Cursor, Defrag, Progress, spare};
 use crate::form::{LONG_ELEMENTS_MAX, Named, stays_packed};
 use crate::limits::Limits;
 use crate::packed::{self, Encoded, Entry};
@@ -301,11 +302,23 @@ impl Hash {
         *self = Self::Table(table);
     }
 
-    /// Moves the large form's data together after many removals; see [`HashTable::compact`].
-    pub fn compact(&mut self) {
+    /// See [`Value::defrag`](crate::value::Value::defrag).
+    pub(crate) fn defrag(&mut self, cursor: &mut Cursor, step: &mut Defrag<'_>) -> Progress {
         match self {
-            Self::Packed(buf, _) | Self::PackedEx(buf, _) => buf.shrink_to_fit(),
-            Self::Table(table) => table.compact(),
+            Self::Packed(buf, _) | Self::PackedEx(buf, _) => step.vec(buf),
+            Self::Table(table) => {
+                table.defrag(cursor, step)?;
+                step.boxed(table, |_| Default::default());
+            }
+        }
+        Ok(())
+    }
+
+    /// See [`Value::spare_bytes`](crate::value::Value::spare_bytes).
+    pub(crate) fn spare_bytes(&self) -> usize {
+        match self {
+            Self::Packed(buf, _) | Self::PackedEx(buf, _) => spare(buf.len(), buf.capacity()),
+            Self::Table(table) => table.spare_bytes(),
         }
     }
 

@@ -4,6 +4,7 @@
 //! - [`table`]: the segmented hash table that holds such references;
 //! - [`bitmap`], [`hyperloglog`]: what else a string can be;
 //! - [`form`]: which form a collection has, and which encoding it reports;
+//! - [`defrag`]: releasing the memory that removals leave unused;
 //! - [`geohash`]: places on the globe as scores;
 //! - [`sketch`]: Bloom and cuckoo filters, count-min, top-k, t-digest;
 //! - [`capture`]: giving the content of a large collection part by part while it changes;
@@ -12,6 +13,7 @@
 pub mod arena;
 pub mod bitmap;
 pub mod capture;
+pub mod defrag;
 pub mod form;
 pub mod geohash;
 pub mod hash;
@@ -20,6 +22,7 @@ pub mod limits;
 pub mod list;
 pub mod packed;
 pub mod page;
+pub mod pool;
 pub mod set;
 pub mod sketch;
 pub mod stream;

@@ -34,6 +34,7 @@ use self::node::Node;
 use self::pages::Pages;
 pub use self::view::{ListRef, Range};
 use crate::capture::{Head, Remains, Step};
+use crate::defrag::{Cursor, Defrag, Progress};
 use crate::limits::PageLimit;
 use crate::packed::{self, Encoded, Entry};
 
@@ -151,10 +152,19 @@ impl List {
 
     /// Heap bytes held. Visits every page.
     pub fn heap_bytes(&self) -> usize {
-        let each = size_of::<crate::page::Page<Node>>();
-        let nodes: usize =
-            self.pages.iter().map(|page| page.heap_bytes() + size_of::<Node>()).sum();
-        self.pages.capacity() * each + nodes
+        let buffers: usize = self.pages.iter().map(Node::heap_bytes).sum();
+        self.pages.capacity() * size_of::<Node>() + buffers
+    }
+
+    /// See [`Value::defrag`](crate::value::Value::defrag).
+    pub(crate) fn defrag(&mut self, cursor: &mut Cursor, step: &mut Defrag<'_>) -> Progress {
+        cursor.stage(0, |next| self.pages.defrag(next, step))
+    }
+
+    /// See [`Value::spare_bytes`](crate::value::Value::spare_bytes).
+    pub(crate) fn spare_bytes(&self) -> usize {
+        let middle = self.pages.get(self.pages.len() / 2);
+        middle.map_or(0, Node::spare_bytes) * self.pages.len()
     }
 
     /// The read view.
@@ -430,12 +440,13 @@ impl List {
     fn begin_page(&mut self, limit: PageLimit, end: End, element: &Encoded<'_>) {
         let at = if end == End::Front { 0 } else { self.pages.len() };
         let full = self.pages.end(end).map(|(at, _)| at);
-        let mut node = Node::default();
+        let mut capacity = packed::FIRST_CAPACITY;
         if let Some(full) = full {
             self.pages.seal(full);
-            node = Node::with_capacity(512.min(limit.bytes as usize));
+            capacity = 512.min(limit.bytes as usize);
             self.quick = true;
         }
+        let mut node = Node::with_capacity(capacity);
         node.push(end, element, limit);
         self.pages.insert(at, node);
     }

@@ -43,6 +43,10 @@ const INT64: u8 = 0xC7;
 const SMALL: u8 = 0xC8;
 const SMALL_MAX: i64 = (0xFF - SMALL) as i64;
 
+/// Capacity of a new collection's buffer, so that its first elements cause no reallocations. The
+/// keyspace copies or trims the buffer when it stores the value.
+pub(crate) const FIRST_CAPACITY: usize = 256;
+
 /// Room for the text of any i64.
 pub type IntText = [u8; 20];
 
@@ -550,7 +554,8 @@ pub fn remove(buf: &mut Vec<u8>, at: usize, n: usize) {
 #[inline]
 pub(crate) fn grow(buf: &mut Vec<u8>, extra: usize) {
     if buf.capacity() - buf.len() < extra {
-        buf.reserve_exact(memory::class(buf.len() + extra) - buf.len());
+        let least = if buf.capacity() == 0 { FIRST_CAPACITY } else { 0 };
+        buf.reserve_exact(memory::class(buf.len() + extra).max(least) - buf.len());
     }
 }
 

@@ -1,10 +1,12 @@
 //! A page: one node of a large collection, 1 to 4 KB, on its own allocation.
 //!
-//! Large collections (lists, sorted sets) are made of pages so that growth never copies the whole. A
+//! Large sorted sets are made of pages so that growth never copies the whole. A
 //! page has one owner, and all mutation goes through one method. Snapshots do not share pages: see
 //! [`crate::capture`] for what they do instead.
 
 use std::ops::Deref;
+
+use crate::defrag::Defrag;
 
 /// One node of a large collection.
 #[derive(Debug, Clone)]
@@ -23,10 +25,9 @@ impl<T> Page<T> {
         &mut self.0
     }
 
-    /// The node itself; the page is gone.
-    #[inline]
-    pub fn into_inner(self) -> T {
-        *self.0
+    /// Moves the page out of a sparse slab. `empty` makes a placeholder node.
+    pub(crate) fn defrag(&mut self, step: &mut Defrag<'_>, empty: impl FnOnce(&T) -> T) {
+        step.boxed(&mut self.0, empty);
     }
 }
 

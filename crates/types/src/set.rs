@@ -22,6 +22,7 @@ mod view;
 
 pub use self::table::SetTable;
 pub use self::view::SetRef;
+use crate::defrag::{Cursor, Defrag, Progress, spare};
 use crate::form::{LONG_ELEMENTS_MAX, Named, stays_packed};
 use crate::limits::Limits;
 use crate::packed::{self, Encoded, Entry, below};
@@ -257,11 +258,23 @@ impl Set {
         *self = Self::Table(table);
     }
 
-    /// Moves the large form's data together after many removals; see [`SetTable::compact`].
-    pub fn compact(&mut self) {
+    /// See [`Value::defrag`](crate::value::Value::defrag).
+    pub(crate) fn defrag(&mut self, cursor: &mut Cursor, step: &mut Defrag<'_>) -> Progress {
         match self {
-            Self::Ints(buf) | Self::Packed(buf, _) => buf.shrink_to_fit(),
-            Self::Table(table) => table.compact(),
+            Self::Ints(buf) | Self::Packed(buf, _) => step.vec(buf),
+            Self::Table(table) => {
+                table.defrag(cursor, step)?;
+                step.boxed(table, |_| Default::default());
+            }
+        }
+        Ok(())
+    }
+
+    /// See [`Value::spare_bytes`](crate::value::Value::spare_bytes).
+    pub(crate) fn spare_bytes(&self) -> usize {
+        match self {
+            Self::Ints(buf) | Self::Packed(buf, _) => spare(buf.len(), buf.capacity()),
+            Self::Table(table) => table.spare_bytes(),
         }
     }
 }

@@ -36,6 +36,8 @@ mod trim;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ochre_base::memory::class;
+
 pub use self::block::{Block, BlockLimit, EntryRef, Pairs};
 use self::capture::ById;
 pub use self::group::{Consumer, ConsumerId, Group, Pending};
@@ -44,6 +46,7 @@ pub use self::idempotence::{Idempotence, message_id};
 pub use self::range::{Order, Range};
 pub use self::trim::{Bound, Deleted, References, Trim, Trimmed};
 use crate::capture::Capture;
+use crate::defrag::{Cursor, Defrag, Progress};
 
 /// A stream. See the module's head.
 #[derive(Debug, Clone, Default)]
@@ -290,22 +293,24 @@ impl Stream {
 
     /// Heap bytes held, this structure included.
     pub fn heap_bytes(&self) -> usize {
-        // A leaf of the map has room for eleven blocks; six are left in it when blocks come in order.
-        let leaves = match self.blocks.len() {
-            0 => 0,
-            1..=11 => 1,
-            more => more.div_ceil(6),
-        };
-        let blocks = leaves * 11 * size_of::<(StreamId, Block)>()
+        let blocks = map_bytes::<(StreamId, Block)>(self.blocks.len())
             + self.blocks.values().map(Block::heap_bytes).sum::<usize>();
-        let groups: usize = self
-            .groups
-            .iter()
-            .map(|(name, g)| name.len() + size_of::<Group>() + g.heap_bytes())
-            .sum();
+        let groups = map_bytes::<(Box<[u8]>, Group)>(self.groups.len())
+            + self.groups.iter().map(|(name, g)| class(name.len()) + g.heap_bytes()).sum::<usize>();
         let seen =
             self.idempotence.as_ref().map_or(0, |i| size_of::<Idempotence>() + i.heap_bytes());
         size_of::<Self>() + blocks + groups + seen
+    }
+
+    /// See [`Value::defrag`](crate::value::Value::defrag).
+    pub(crate) fn defrag(&mut self, cursor: &mut Cursor, step: &mut Defrag<'_>) -> Progress {
+        for (id, block) in self.blocks.range_mut(cursor.block..) {
+            block.defrag(step);
+            let Some(next) = id.next() else { break };
+            cursor.block = next;
+            step.check_time()?;
+        }
+        Ok(())
     }
 
     /// About how many allocations dropping it gives back.
@@ -313,6 +318,16 @@ impl Stream {
         let pending: usize = self.groups.values().map(|group| group.pending_count() / 8 + 1).sum();
         self.blocks.len() + pending + 1
     }
+}
+
+/// Heap bytes of a `BTreeMap` or `BTreeSet` with `len` items of type `T`, inserted in order.
+fn map_bytes<T>(len: usize) -> usize {
+    // A node has room for eleven items. A split leaves six in it and moves one to the parent.
+    let leaf = 16 + 11 * size_of::<T>();
+    let inner = leaf + 12 * size_of::<usize>();
+    let leaves = if len == 0 { 0 } else { ((len + 2) / 7).max(1) };
+    let inners = if leaves < 2 { 0 } else { (leaves / 6).max(1) };
+    leaves * class(leaf) + inners * class(inner)
 }
 
 #[cfg(test)]

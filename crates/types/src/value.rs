@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use ochre_base::memory::class;
+
 use crate::hash::Hash;
 use crate::list::List;
 use crate::packed;
@@ -113,7 +115,7 @@ impl Value {
     /// Heap bytes held.
     pub fn heap_bytes(&self) -> usize {
         match self {
-            Self::Str(blob) => size_of::<Vec<u8>>() + 16 + blob.capacity(),
+            Self::Str(blob) => class(size_of::<Vec<u8>>() + 16) + class(blob.capacity()),
             Self::List(list) => list.heap_bytes(),
             Self::Set(set) => set.heap_bytes(),
             Self::Zset(zset) => zset.heap_bytes(),

@@ -243,50 +243,50 @@ pub(super) const ROWS: &[Directive] = &[
         "Let the kernel back the data with huge pages while that costs no memory: less processor time, \
          and pauses of a page's zeroing (0.2 ms and more) while the data grows.",
     ),
-    row("activedefrag", Kind::Bool, "no", "Move values together when memory is fragmented.")
-        .inert("entries live in compact slabs"),
+    row("activedefrag", Kind::Bool, "yes", "Move values together when memory is fragmented.")
+        ,
     row(
         "active-defrag-cycle-min",
         count(1, 99, "percent"),
         "1",
         "Least share of time for defragmentation.",
     )
-    .inert("entries live in compact slabs"),
+    ,
     row(
         "active-defrag-cycle-max",
         count(1, 99, "percent"),
         "25",
         "Largest share of time for defragmentation.",
     )
-    .inert("entries live in compact slabs"),
+    ,
     row(
         "active-defrag-cycle-us",
         count(0, 100_000, "us"),
         "500",
-        "Length of one defragmentation step.",
+        "Longest run of defragmentation steps; clients are served between any two steps.",
     )
-    .inert("entries live in compact slabs"),
+    ,
     row(
         "active-defrag-threshold-lower",
         count(0, 1000, "percent"),
         "10",
         "Fragmentation that starts defragmentation.",
     )
-    .inert("entries live in compact slabs"),
+    ,
     row(
         "active-defrag-threshold-upper",
         count(0, 1000, "percent"),
         "100",
         "Fragmentation that calls for the largest effort.",
     )
-    .inert("entries live in compact slabs"),
-    row("active-defrag-ignore-bytes", bytes(1), "100mb", "Waste below which nothing is done.")
-        .inert("entries live in compact slabs"),
+    ,
+    row("active-defrag-ignore-bytes", bytes(1), "2mb", "Least waste that starts defragmentation.")
+        ,
     row(
         "active-defrag-max-scan-fields",
         number(1, i64::MAX),
         "1000",
         "Elements above which a value is defragmented in steps.",
     )
-    .inert("entries live in compact slabs"),
+    .inert("every value is defragmented in steps"),
 ];

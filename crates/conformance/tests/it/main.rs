@@ -26,6 +26,7 @@ mod command;
 mod config;
 mod connection;
 mod crash;
+mod defrag;
 mod differential;
 mod disk_full;
 mod diskless;

@@ -59,7 +59,12 @@ fn options() {
 }
 
 /// Runs one scan to its end and returns what it gave, in order, with repetitions.
-fn scan(client: &mut Client, command: &str, key: Option<&str>, count: &str) -> Vec<Vec<u8>> {
+pub(crate) fn scan(
+    client: &mut Client,
+    command: &str,
+    key: Option<&str>,
+    count: &str,
+) -> Vec<Vec<u8>> {
     let mut cursor = b"0".to_vec();
     let mut found = Vec::new();
     for _ in 0..1_000_000 {

@@ -17,6 +17,7 @@ use ochre_observe::stats::LoopStats;
 use ochre_pubsub::Kind;
 
 use crate::commands::keysizes::{self, KeySizes};
+use crate::commands::memory::Buffers;
 use crate::commands::module::BUILT_IN;
 use crate::engine::{Facts, Pause};
 use crate::following::{LinkState, Primary};
@@ -55,7 +56,7 @@ const SECTIONS: &[(&str, bool)] = &[
     ("keysizes", false),
 ];
 
-/// Everything that the sections read, taken once.
+/// Everything that the wanted sections read, taken once. The other fields stay zero.
 struct Numbers<'a> {
     facts: Facts,
     stats: LoopStats,
@@ -66,6 +67,8 @@ struct Numbers<'a> {
     /// Keys that clients wait for, and those of which the deletion ends a wait too.
     awaited: (usize, usize),
     overhead: usize,
+    /// Free bytes in the arenas of the databases.
+    arena_free: usize,
     used: usize,
     sizes: KeySizes,
 }
@@ -105,30 +108,50 @@ fn info(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
 fn render(turn: &mut Turn<'_>, wanted: &[&str]) -> String {
     // Before anything is allocated for the answer itself.
     let used = ochre_base::memory::note_peak();
+    let wants = |names: &[&str]| names.iter().any(|name| wanted.contains(name));
+    let (has_keyspace, has_memory) = (wants(&["keyspace"]), wants(&["memory"]));
+    let has_tracked = wants(&["stats"]);
+    // Keys are awaited only while clients are blocked.
+    let has_awaited = wants(&["clients"]) && turn.engine.blocked.load(Ordering::Relaxed) > 0;
     let now = turn.lp.now.unix_ms;
-    let (mut dbs, mut overhead) = (vec![DbNumbers::default(); 16], 0);
+    let (mut dbs, mut overhead, mut arena_free) = (Vec::new(), 0, 0);
     let (mut tracked, mut awaited) = ((0, 0), (0, 0));
-    let has_keyspace = wanted.contains(&"keyspace");
-    let hidden = turn.lp.hidden_slots(turn.engine);
-    turn.each_shard(|shard| {
-        let (keys, items) = shard.tracked();
-        tracked = (tracked.0 + keys, tracked.1 + items);
-        awaited = (awaited.0 + shard.awaited_keys(), awaited.1 + shard.keys_missed());
-        for (index, db) in shard.dbs() {
-            let index = usize::from(index);
-            if index >= dbs.len() {
-                dbs.resize_with(index + 1, DbNumbers::default);
+    if has_keyspace || has_memory || has_tracked || has_awaited {
+        let hidden = turn.lp.hidden_slots(turn.engine);
+        turn.each_shard(|shard| {
+            if has_tracked {
+                let (keys, items) = shard.tracked();
+                tracked = (tracked.0 + keys, tracked.1 + items);
             }
-            let numbers = &mut dbs[index];
-            numbers.keys += db.len_without(hidden.as_ref());
-            numbers.expires += db.expires();
-            if has_keyspace {
-                numbers.volatile_hashes += db.hashes_with_field_expiry();
+            if has_awaited {
+                awaited = (awaited.0 + shard.awaited_keys(), awaited.1 + shard.keys_missed());
             }
-            overhead += db.heap_bytes().0;
-            sample_ttl(db, now, numbers);
-        }
-    });
+            for (index, db) in shard.dbs() {
+                if has_memory {
+                    overhead += db.table().heap_bytes();
+                    arena_free += db.free_bytes();
+                }
+                if has_keyspace && !db.is_empty() {
+                    let index = usize::from(index);
+                    dbs.resize_with(dbs.len().max(index + 1), DbNumbers::default);
+                    let numbers = &mut dbs[index];
+                    numbers.keys += db.len_without(hidden.as_ref());
+                    numbers.expires += db.expires();
+                    numbers.volatile_hashes += db.hashes_with_field_expiry();
+                    sample_ttl(db, now, numbers);
+                }
+            }
+        });
+    }
+    let mut stats = LoopStats::default();
+    if wants(&["commandstats", "latencystats"]) {
+        stats = turn.engine.all_stats();
+    } else if wants(&["stats", "cpu", "errorstats"]) {
+        // A sum without rows skips the histograms of the commands, which are slow to merge.
+        (0..turn.engine.mailboxes.len()).for_each(|at| stats.merge(&turn.engine.stats(at as u16)));
+    }
+    stats.defrag = turn.engine.stats(0).defrag;
+    let has_facts = wants(&["server", "memory", "cpu"]);
     let sizes = match wanted.contains(&"keysizes") {
         true => KeySizes::count(turn),
         false => KeySizes::default(),
@@ -137,8 +160,9 @@ fn render(turn: &mut Turn<'_>, wanted: &[&str]) -> String {
         tracked,
         awaited,
         sizes,
-        facts: turn.engine.host.facts(),
-        stats: turn.engine.all_stats(),
+        facts: if has_facts { turn.engine.host.facts() } else { Facts::default() },
+        stats,
+        arena_free,
         turn,
         dbs,
         overhead,
@@ -156,6 +180,9 @@ fn render(turn: &mut Turn<'_>, wanted: &[&str]) -> String {
 
 /// Looks at a few keys that expire, for the average.
 fn sample_ttl(db: &ochre_keyspace::db::Db, now: i64, numbers: &mut DbNumbers) {
+    if db.expires() == 0 {
+        return;
+    }
     let Some(segment) = db.table().due_segment(0, u64::MAX) else { return };
     let expiries =
         db.table().segment_values(segment).filter_map(|value| db.entry_of(value).expiry).take(4);
@@ -313,16 +340,11 @@ fn memory(numbers: &Numbers<'_>, out: &mut String) {
     let (facts, turn) = (&numbers.facts, numbers.turn);
     let used = numbers.used;
     let peak = ochre_base::memory::peak();
-    let (mut clients, mut replicas) = (0, 0);
-    for info in turn.engine.clients.all() {
-        let bytes = info.memory.load(Ordering::Relaxed);
-        clients += bytes;
-        replicas += if info.has_flag(crate::session::FLAG_REPLICA) { bytes } else { 0 };
-    }
-    let log = &turn.engine.log;
-    let backlog = if log.is_kept() { log.end() - log.start() } else { 0 };
-    let backlog_max = log.limit() as u64;
-    let overhead = facts.startup_memory + numbers.overhead + clients as usize;
+    let mut process = turn.engine.host.memory_facts();
+    // Free room in the arenas is fragmentation, like free room in the slabs.
+    process.allocated = process.allocated.saturating_sub(numbers.arena_free);
+    let buffers = Buffers::of(turn);
+    let overhead = facts.startup_memory + numbers.overhead + buffers.normal + buffers.replicas;
     let dataset = used.saturating_sub(overhead);
     let net = used.saturating_sub(facts.startup_memory).max(1);
     let ratio = |a: usize, b: usize| a as f64 / b.max(1) as f64;
@@ -333,8 +355,8 @@ fn memory(numbers: &Numbers<'_>, out: &mut String) {
     fields!(out,
         "used_memory": used,
         "used_memory_human": human(used),
-        "used_memory_rss": facts.resident,
-        "used_memory_rss_human": human(facts.resident),
+        "used_memory_rss": process.resident,
+        "used_memory_rss_human": human(process.resident),
         "used_memory_peak": peak,
         "used_memory_peak_human": human(peak),
         "used_memory_peak_perc": format!("{:.2}%", 100.0 * ratio(used, peak)),
@@ -342,9 +364,9 @@ fn memory(numbers: &Numbers<'_>, out: &mut String) {
         "used_memory_startup": facts.startup_memory,
         "used_memory_dataset": dataset,
         "used_memory_dataset_perc": format!("{:.2}%", 100.0 * ratio(dataset, net)),
-        "allocator_allocated": facts.allocated,
-        "allocator_active": facts.active,
-        "allocator_resident": facts.allocator_resident,
+        "allocator_allocated": process.allocated,
+        "allocator_active": process.active,
+        "allocator_resident": process.allocator_resident,
         "allocator_muzzy": 0,
         "total_system_memory": facts.system_memory,
         "total_system_memory_human": human(facts.system_memory),
@@ -364,24 +386,24 @@ fn memory(numbers: &Numbers<'_>, out: &mut String) {
         "maxmemory": maxmemory,
         "maxmemory_human": human(maxmemory),
         "maxmemory_policy": policy_name(turn),
-        "allocator_frag_ratio": format!("{:.2}", ratio(facts.active, facts.allocated)),
-        "allocator_frag_bytes": facts.active.saturating_sub(facts.allocated),
-        "allocator_rss_ratio": format!("{:.2}", ratio(facts.allocator_resident, facts.active)),
-        "allocator_rss_bytes": facts.allocator_resident as i64 - facts.active as i64,
-        "rss_overhead_ratio": format!("{:.2}", ratio(facts.resident, facts.allocator_resident)),
-        "rss_overhead_bytes": facts.resident as i64 - facts.allocator_resident as i64,
-        "mem_fragmentation_ratio": format!("{:.2}", ratio(facts.resident, used)),
-        "mem_fragmentation_bytes": facts.resident as i64 - used as i64,
+        "allocator_frag_ratio": format!("{:.2}", ratio(process.active, process.allocated)),
+        "allocator_frag_bytes": process.active.saturating_sub(process.allocated),
+        "allocator_rss_ratio": format!("{:.2}", ratio(process.allocator_resident, process.active)),
+        "allocator_rss_bytes": process.allocator_resident as i64 - process.active as i64,
+        "rss_overhead_ratio": format!("{:.2}", ratio(process.resident, process.allocator_resident)),
+        "rss_overhead_bytes": process.resident as i64 - process.allocator_resident as i64,
+        "mem_fragmentation_ratio": format!("{:.2}", ratio(process.resident, used)),
+        "mem_fragmentation_bytes": process.resident as i64 - used as i64,
         "mem_not_counted_for_evict": 0,
-        "mem_replication_backlog": backlog.min(backlog_max),
-        "mem_total_replication_buffers": backlog,
-        "mem_clients_slaves": replicas,
-        "mem_clients_normal": clients.saturating_sub(replicas),
+        "mem_replication_backlog": buffers.backlog,
+        "mem_total_replication_buffers": buffers.log,
+        "mem_clients_slaves": buffers.replicas,
+        "mem_clients_normal": buffers.normal,
         "mem_cluster_links": 0,
         "mem_aof_buffer": 0,
         "mem_overhead_db_hashtable_rehashing": 0,
         "mem_allocator": "jemalloc-5.3.0",
-        "active_defrag_running": 0,
+        "active_defrag_running": numbers.stats.defrag.running_percent,
         "lazyfree_pending_objects": lazyfree::pending(),
         "lazyfreed_objects": lazyfree::freed(),
     );
@@ -522,12 +544,12 @@ fn stats(numbers: &Numbers<'_>, out: &mut String) {
         "total_forks": 0,
         "migrate_cached_sockets": numbers.turn.engine.host.migrate_connections(),
         "slave_expires_tracked_keys": 0,
-        "active_defrag_hits": 0,
-        "active_defrag_misses": 0,
-        "active_defrag_key_hits": 0,
-        "active_defrag_key_misses": 0,
-        "total_active_defrag_time": 0,
-        "current_active_defrag_time": 0,
+        "active_defrag_hits": stats.defrag.hits,
+        "active_defrag_misses": stats.defrag.misses,
+        "active_defrag_key_hits": stats.defrag.key_hits,
+        "active_defrag_key_misses": stats.defrag.key_misses,
+        "total_active_defrag_time": stats.defrag.finished_ms + stats.defrag.current_ms,
+        "current_active_defrag_time": stats.defrag.current_ms,
         "tracking_total_keys": numbers.tracked.0,
         "tracking_total_items": numbers.tracked.1,
         "tracking_total_prefixes": engine.tracking.prefixes.count(),

@@ -1,5 +1,7 @@
 //! MEMORY DOCTOR, MALLOC-STATS, PURGE, STATS, USAGE.
 
+use std::sync::atomic::Ordering;
+
 use ochre_base::num::parse_i64;
 use ochre_command::args::is;
 use ochre_command::outcome::{NOT_INTEGER, SYNTAX};
@@ -88,7 +90,7 @@ fn malloc_stats(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn doctor(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let facts = turn.engine.host.facts();
+    let facts = turn.engine.host.memory_facts();
     let used = ochre_base::memory::used();
     let maxmemory = turn.live().maxmemory;
     let mut findings = Vec::new();
@@ -113,8 +115,33 @@ fn doctor(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
+/// Bytes held for clients and replication, as INFO and MEMORY STATS report them.
+pub(super) struct Buffers {
+    pub(super) normal: usize,
+    pub(super) replicas: usize,
+    /// The retained log, and the part of it that counts as the backlog.
+    pub(super) log: usize,
+    pub(super) backlog: usize,
+}
+
+impl Buffers {
+    pub(super) fn of(turn: &Turn<'_>) -> Self {
+        let (mut normal, mut replicas) = (0, 0);
+        for info in turn.engine.clients.all() {
+            let is_replica = info.has_flag(crate::session::FLAG_REPLICA);
+            let sum = if is_replica { &mut replicas } else { &mut normal };
+            *sum += info.memory.load(Ordering::Relaxed) as usize;
+        }
+        let log = &turn.engine.log;
+        let kept = if log.is_kept() { log.end().saturating_sub(log.start()) as usize } else { 0 };
+        Self { normal, replicas, log: kept, backlog: kept.min(log.limit()) }
+    }
+}
+
 fn stats(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let facts = turn.engine.host.facts();
+    let startup = turn.engine.host.facts().startup_memory;
+    let buffers = Buffers::of(turn);
+    let mut facts = turn.engine.host.memory_facts();
     let mut dbs: Vec<(usize, usize)> = Vec::new();
     turn.each_shard(|shard| {
         for (index, db) in shard.dbs() {
@@ -124,15 +151,17 @@ fn stats(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
             }
             dbs[index].0 += db.len();
             dbs[index].1 += db.heap_bytes().0;
+            // Free room in the arenas is fragmentation, like free room in the slabs.
+            facts.allocated = facts.allocated.saturating_sub(db.free_bytes());
         }
     });
     let keys: usize = dbs.iter().map(|db| db.0).sum();
     let tables: usize = dbs.iter().map(|db| db.1).sum();
     let used = ochre_base::memory::note_peak();
     let peak = ochre_base::memory::peak();
-    let overhead = facts.startup_memory + tables;
+    let overhead = startup + tables + buffers.normal + buffers.replicas;
     let dataset = used.saturating_sub(overhead);
-    let net = used.saturating_sub(facts.startup_memory).max(1);
+    let net = used.saturating_sub(startup).max(1);
     let shown: Vec<(usize, usize)> = dbs
         .iter()
         .enumerate()
@@ -144,10 +173,10 @@ fn stats(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let integers = [
         ("peak.allocated", peak),
         ("total.allocated", used),
-        ("startup.allocated", facts.startup_memory),
-        ("replication.backlog", 0),
-        ("clients.slaves", 0),
-        ("clients.normal", 0),
+        ("startup.allocated", startup),
+        ("replication.backlog", buffers.backlog),
+        ("clients.slaves", buffers.replicas),
+        ("clients.normal", buffers.normal),
         ("cluster.links", 0),
         ("aof.buffer", 0),
         ("lua.caches", scripts.script_bytes),

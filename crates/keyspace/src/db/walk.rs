@@ -93,9 +93,7 @@ impl Db {
         {
             let entry = Entry::parse(bytes);
             let object = (entry.kind == Kind::Object).then(|| entry.object());
-            let head = object.and_then(|object| {
-                self.objects.slots.get_mut(object as usize)?.as_mut()?.begin_capture()
-            });
+            let head = object.and_then(|object| self.objects.get_mut(object)?.begin_capture());
             if let (Some(object), Some(head)) = (object, head) {
                 let ticket = Ticket::new(&walk.shared, walk.db, &entry, head);
                 self.opens.get_or_insert_default().insert(object, ticket);
@@ -152,8 +150,7 @@ impl Db {
     /// The value that lies at a place with this ticket.
     fn open_value(&mut self, place: Place, ticket: &Arc<Ticket>) -> Option<&mut Value> {
         let is_open = self.opens.as_ref().is_some_and(|opens| opens.has(place.object, ticket));
-        let value = self.objects.slots.get_mut(place.object as usize).filter(|_| is_open)?;
-        value.as_mut()
+        self.objects.get_mut(place.object).filter(|_| is_open)
     }
 
     /// The next part of an open value, if it is still there.

@@ -449,27 +449,27 @@ fn holds_what_a_compaction_would_move() {
     }
     // The first pages have room last, and so are the first to be filled again: behind the walk.
     names.iter().enumerate().rev().filter(|(n, _)| n % 4 != 0).for_each(|(_, name)| remove(name));
-    let segments = shards.visit(0, |shard| {
-        assert!(shard.db_mut(0).begin_compaction());
-        shard.db(0).table().segments()
-    });
+    let mut cursor = crate::db::DbCursor::default();
+    let mut defrag = || {
+        let mut step = ochre_types::defrag::Defrag::new(None, &|| true);
+        for _ in 0..20 {
+            shards.visit(0, |shard| shard.db_mut(0).defrag(&mut cursor, &mut step));
+        }
+        step.counts.hits
+    };
+    assert!(defrag() > 0, "a compaction is in progress at the cut");
     let expected = state(&shards);
     let (taken, walker) = begin(&shards);
     let mut rng = Rng::new(1);
-    let mut segment = 0;
+    let mut blocked = 0;
     walker.walk(&shards, &|| 0, || {
-        shards.visit(0, |shard| {
-            if segment < segments.min(shard.db(0).table().segments()) {
-                shard.db_mut(0).compact_segment(segment);
-                segment += 1;
-            }
-        });
+        blocked += u32::from(defrag() == 0);
         for _ in 0..3 {
             let name = &names[rng.below(names.len() as u64) as usize];
             if rng.below(2) == 0 { remove(name) } else { put(name, rng.below(200) as usize) }
         }
     });
-    assert!(segment > 4, "it went on meanwhile");
+    assert!(blocked > 4, "steps were tried during the walk");
     assert_holds(&taken, &expected, 0);
 }
 

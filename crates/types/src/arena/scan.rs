@@ -78,6 +78,12 @@ impl Page<'_> {
     pub fn block(&self, number: usize) -> Ref {
         Ref(self.start.0 + (number * self.step / GRANULE) as u32)
     }
+
+    /// The references of the live blocks.
+    pub(super) fn blocks(&self) -> impl Iterator<Item = Ref> + use<> {
+        let (start, granules) = (self.start.0, self.step / GRANULE);
+        self.live.iter().map(move |number| Ref(start + (number * granules) as u32))
+    }
 }
 
 impl Arena {
@@ -85,7 +91,10 @@ impl Arena {
     /// module's head.
     pub fn page(&mut self, start: Ref) -> Option<(Page<'_>, Ref)> {
         if let Some(index) = start.0.checked_sub(LARGE_TAG) {
-            let bytes = &mut **self.large.get_mut(index as usize)?;
+            if index as usize >= self.large.end() {
+                return None;
+            }
+            let bytes = self.bytes_mut(start);
             // What was freed has no bytes.
             let live = Blocks::first(usize::from(!bytes.is_empty()));
             let step = bytes.len();

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use ochre_base::rng::Rng;
 
 use super::*;
+use crate::defrag::tests::finish;
 use crate::limits::Limits;
 use crate::list::{End, Side};
 use crate::packed;
@@ -117,7 +118,7 @@ impl Subject for OfHash {
                 hash.take_expired(now, usize::MAX, |_| ());
                 model.retain(|_, (at, _)| *at == 0 || *at >= now);
             }
-            8 if rng.below(50) == 0 => hash.compact(),
+            8 if rng.below(50) == 0 => finish(|cursor, step| hash.defrag(cursor, step)),
             9 if rng.below(100) == 0 => {
                 // Segments of the table merge.
                 for (name, _) in model.extract_if(.., |_, _| rng.below(12) > 0) {
@@ -186,7 +187,7 @@ impl Subject for OfSet {
                 let popped = set.pop(|| rng.next_u64(), |entry| entry.to_vec());
                 popped.map(|member| model.remove(&member));
             }
-            7 if rng.below(50) == 0 => set.compact(),
+            7 if rng.below(50) == 0 => finish(|cursor, step| set.defrag(cursor, step)),
             8 if rng.below(100) == 0 => {
                 for (member, ()) in model.extract_if(.., |_, _| rng.below(12) > 0) {
                     set.remove(&member);
@@ -245,7 +246,7 @@ impl Subject for OfZset {
                 zset.remove_span(0..usize::MAX);
                 model.clear();
             }
-            156 => zset.compact(),
+            156 => finish(|cursor, step| zset.defrag(cursor, step)),
             _ => {
                 zset.remove(&member);
                 model.remove(&member);

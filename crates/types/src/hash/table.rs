@@ -20,6 +20,7 @@ use smallvec::SmallVec;
 use super::{Field, is_expired};
 use crate::arena::{Arena, Ref};
 use crate::capture::{ByHash, Capture, Copied, Head, Remains, Step};
+use crate::defrag::{Cursor, Defrag, Progress};
 use crate::packed::Entry;
 use crate::table::{Keyed, Lines, Slot, Stage, Table, position, prefetch};
 
@@ -384,17 +385,17 @@ impl HashTable {
         due
     }
 
-    /// Moves blocks out of sparse chunks, so that the memory of many removed fields goes back.
-    /// O(n), and nothing when less than an eighth would come back.
-    pub fn compact(&mut self) {
-        if !self.arena.begin_compaction() {
-            return;
-        }
-        let arena = &mut self.arena;
-        for segment in 0..self.table.segments() {
-            self.table.rewrite_segment(segment, |value| move_block(arena, Ref::from_raw(value)));
-        }
-        self.arena.end_compaction();
+    /// See [`Value::defrag`](crate::value::Value::defrag).
+    pub(crate) fn defrag(&mut self, cursor: &mut Cursor, step: &mut Defrag<'_>) -> Progress {
+        self.arena.defrag(self.table.len(), cursor, step, |arena, from, to| {
+            self.table.relink(from, to, Fields(arena));
+        })?;
+        cursor.stage(Arena::STAGES, |next| self.table.defrag(next, step))
+    }
+
+    /// See [`Value::spare_bytes`](crate::value::Value::spare_bytes).
+    pub(crate) fn spare_bytes(&self) -> usize {
+        self.arena.spare_bytes()
     }
 
     /// Before the field `name` changes, comes or goes: keeps it for the capture that is under way.
@@ -464,17 +465,4 @@ impl HashTable {
     pub(crate) fn end_capture(&mut self) -> Option<Remains> {
         self.capture.end()
     }
-}
-
-/// The new reference of a block that a compaction wants moved.
-fn move_block(arena: &mut Arena, at: Ref) -> Option<u32> {
-    if !arena.should_move(at) {
-        return None;
-    }
-    let size = Block::read(arena.bytes(at)).size;
-    let block: SmallVec<[u8; 256]> = SmallVec::from_slice(&arena.bytes(at)[..size]);
-    let fresh = arena.alloc(size);
-    arena.bytes_mut(fresh)[..size].copy_from_slice(&block);
-    arena.free(at, size);
-    Some(fresh.raw())
 }

@@ -6,6 +6,7 @@ use ochre_base::rng::Rng;
 use proptest::prelude::*;
 
 use super::*;
+use crate::defrag::tests::finish;
 
 fn limits(entries: usize) -> Limits {
     Limits { hash_max_listpack_entries: entries, ..Limits::default() }
@@ -149,7 +150,7 @@ fn apply(hash: &mut Hash, model: &mut Model, limits: &Limits, now: &mut u64, ste
                 model.remove(&name);
             }
         }
-        Step::Compact => hash.compact(),
+        Step::Compact => finish(|cursor, step| hash.defrag(cursor, step)),
     }
 }
 
@@ -275,7 +276,7 @@ fn sixteen_and_sixteen_bytes_take_about_48() {
         }
     }
     let before = hash.heap_bytes();
-    hash.compact();
+    finish(|cursor, step| hash.defrag(cursor, step));
     assert!(hash.heap_bytes() < before / 3, "{} of {before}", hash.heap_bytes());
     assert_eq!(hash.len(), 15_000);
     for i in (0..300_000).step_by(20) {

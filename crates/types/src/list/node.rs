@@ -8,6 +8,7 @@
 use ochre_base::memory;
 
 use super::End;
+use crate::defrag::{Defrag, spare};
 use crate::limits::PageLimit;
 use crate::packed::{self, Encoded, Entry};
 
@@ -52,7 +53,7 @@ impl Node {
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        self.buf.capacity()
+        memory::class(self.buf.capacity())
     }
 
     /// Whether one more element stays within the limit.
@@ -220,6 +221,20 @@ impl Node {
         if self.buf.capacity() - len > len / 128 {
             self.refit(len);
         }
+    }
+
+    /// Bytes that [`Node::defrag`] releases.
+    pub(super) fn spare_bytes(&self) -> usize {
+        spare(self.bytes().len(), self.buf.capacity())
+    }
+
+    /// Trims the buffer to its size class, or moves it out of a sparse slab.
+    pub(super) fn defrag(&mut self, step: &mut Defrag<'_>) {
+        if self.spare_bytes() > 0 {
+            self.buf.drain(..self.start as usize);
+            self.start = 0;
+        }
+        step.vec(&mut self.buf);
     }
 
     /// Gives back most room once three quarters of the buffer are unused.

@@ -22,12 +22,12 @@ use std::ops::Range;
 use super::End;
 use super::node::Node;
 use crate::capture::{Capture, Head, Part, Remains, STEP_BYTES, Step};
-use crate::page::Page;
+use crate::defrag::{Defrag, Progress};
 
 /// The pages. See the module's head.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pages {
-    pages: VecDeque<Page<Node>>,
+    pages: VecDeque<Node>,
     capture: Capture<Numbered>,
 }
 
@@ -119,7 +119,7 @@ impl Pages {
 
     #[inline]
     pub(super) fn get(&self, at: usize) -> Option<&Node> {
-        self.pages.get(at).map(|page| &**page)
+        self.pages.get(at)
     }
 
     /// The page at one end, with its number.
@@ -133,7 +133,7 @@ impl Pages {
     }
 
     pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = &Node> + ExactSizeIterator {
-        self.pages.iter().map(|page| &**page)
+        self.pages.iter()
     }
 
     /// A page that is there, to be changed: the only way to one.
@@ -142,13 +142,13 @@ impl Pages {
         if self.capture.is_on() {
             self.keep(at);
         }
-        self.pages[at].edit()
+        &mut self.pages[at]
     }
 
     /// Gives back the room of a page that stays as it is.
     pub(super) fn seal(&mut self, at: usize) {
         if let Some(page) = self.pages.get_mut(at) {
-            page.edit().seal();
+            page.seal();
         }
     }
 
@@ -166,7 +166,7 @@ impl Pages {
         if self.pages.len() == self.pages.capacity() {
             self.pages.reserve_exact(self.pages.len() / 8 + 1);
         }
-        self.pages.insert(at, Page::new(node));
+        self.pages.insert(at, node);
         if let Some(capture) = &mut self.capture.0 {
             capture.inserted(at);
         }
@@ -179,7 +179,7 @@ impl Pages {
             End::Front => self.pages.pop_front(),
             End::Back => self.pages.pop_back(),
         };
-        let node = page?.into_inner();
+        let node = page?;
         let Some(capture) = &mut self.capture.0 else { return Some(node) };
         let was = capture.take_out(at);
         capture.removed(&[at]);
@@ -219,6 +219,13 @@ impl Pages {
         if self.pages.capacity() > 4 * self.pages.len() + 16 {
             self.pages.shrink_to(2 * self.pages.len());
         }
+    }
+
+    /// Trims and moves the pages from number `next` on. A capture is not affected.
+    pub(super) fn defrag(&mut self, next: &mut usize, step: &mut Defrag<'_>) -> Progress {
+        step.each(next, self.pages.len(), |step, at| self.pages[at].defrag(step))?;
+        step.deque(&mut self.pages);
+        Ok(())
     }
 
     /// See [`Value::begin_capture`](crate::value::Value::begin_capture).

@@ -13,10 +13,10 @@
 //! operations but iteration are O(1).
 
 use ochre_base::hash::hash;
-use smallvec::SmallVec;
 
 use crate::arena::{Arena, Ref};
 use crate::capture::{ByHash, Capture, Copied, Head, Remains, Step};
+use crate::defrag::{Cursor, Defrag, Progress};
 use crate::hash::table::{read_varint, varint_width, write_varint};
 use crate::packed::{Entry, below};
 use crate::table::{Lines, Slot, Stage, Table, position, prefetch};
@@ -233,17 +233,18 @@ impl SetTable {
         if next == 0 { 0 } else { next | IN_TEXTS }
     }
 
-    /// Moves blocks out of sparse chunks, so that the memory of many removed members goes back.
-    /// O(n), and nothing when less than an eighth would come back.
-    pub fn compact(&mut self) {
-        if !self.arena.begin_compaction() {
-            return;
-        }
-        let arena = &mut self.arena;
-        for segment in 0..self.texts.segments() {
-            self.texts.rewrite_segment(segment, |value| move_block(arena, Ref::from_raw(value)));
-        }
-        self.arena.end_compaction();
+    /// See [`Value::defrag`](crate::value::Value::defrag).
+    pub(crate) fn defrag(&mut self, cursor: &mut Cursor, step: &mut Defrag<'_>) -> Progress {
+        self.arena.defrag(self.texts.len(), cursor, step, |arena, from, to| {
+            self.texts.relink(from, to, |value| hash(text_of(arena, value)));
+        })?;
+        cursor.stage(Arena::STAGES, |next| self.texts.defrag(next, step))?;
+        cursor.stage(Arena::STAGES + 1, |next| self.integers.defrag(next, step))
+    }
+
+    /// See [`Value::spare_bytes`](crate::value::Value::spare_bytes).
+    pub(crate) fn spare_bytes(&self) -> usize {
+        self.arena.spare_bytes()
     }
 
     /// Before a member comes or goes: keeps for the capture that is under way whether it was there.
@@ -313,17 +314,4 @@ fn position_of(member: Entry<'_>, text_hash: u64) -> u64 {
         Some(value) => position(hash_integer(value)),
         None => position(text_hash) | IN_TEXTS,
     }
-}
-
-/// The new reference of a block that a compaction wants moved.
-fn move_block(arena: &mut Arena, at: Ref) -> Option<u32> {
-    if !arena.should_move(at) {
-        return None;
-    }
-    let (_, size) = read(arena.bytes(at));
-    let block: SmallVec<[u8; 256]> = SmallVec::from_slice(&arena.bytes(at)[..size]);
-    let fresh = arena.alloc(size);
-    arena.bytes_mut(fresh)[..size].copy_from_slice(&block);
-    arena.free(at, size);
-    Some(fresh.raw())
 }

@@ -6,6 +6,7 @@ use ochre_base::rng::Rng;
 use proptest::prelude::*;
 
 use super::*;
+use crate::defrag::tests::finish;
 
 fn limits(ints: usize, members: usize) -> Limits {
     Limits { set_max_intset_entries: ints, set_max_listpack_entries: members, ..Limits::default() }
@@ -154,7 +155,7 @@ fn integers_take_nine_bytes_and_strings_33() {
         assert!(set.remove(format!("member-{i:09}").as_bytes()));
     }
     let before = set.heap_bytes();
-    set.compact();
+    finish(|cursor, step| set.defrag(cursor, step));
     assert!(set.heap_bytes() < before / 3, "{} of {before}", set.heap_bytes());
     let mut rest = (0..300_000).filter(kept);
     assert!(rest.all(|i| set.contains(format!("member-{i:09}").as_bytes())));

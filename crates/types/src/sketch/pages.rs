@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use super::Corrupt;
 
-/// Bytes of a full page: a page of the machine, like those of the other large values.
-pub const PAGE_BYTES: usize = 4096;
+/// Bytes of a full page. With its counters it fills the 4-KB size class of the allocator.
+pub const PAGE_BYTES: usize = 4096 - COUNTERS;
 /// The two counters in front of a counted page.
 const COUNTERS: usize = 16;
 
@@ -111,8 +111,9 @@ impl<T: Cell> Pages<T> {
     /// Heap bytes held, shared pages included. O(1).
     pub fn heap_bytes(&self) -> usize {
         let page = size_of::<Option<Arc<[T]>>>();
-        let filled = self.filled_bytes + self.filled_bytes / PAGE_BYTES * COUNTERS;
-        self.pages.capacity() * page + filled
+        let (full, rest) = (self.filled_bytes / PAGE_BYTES, self.filled_bytes % PAGE_BYTES);
+        let last = if rest == 0 { 0 } else { ochre_base::memory::class(rest + COUNTERS) };
+        self.pages.capacity() * page + full * (PAGE_BYTES + COUNTERS) + last
     }
 
     /// Appends the bytes `from..to` of the cells, both multiples of a cell's size. O(to - from).

@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::id::StreamId;
 use super::listpack::{self, FRAME_BYTES};
+use crate::defrag::Defrag;
 use crate::packed::{self, Entry};
 
 const DELETED: i64 = 1;
@@ -207,7 +208,7 @@ impl Block {
 
     /// Heap bytes held.
     pub fn heap_bytes(&self) -> usize {
-        self.body.capacity()
+        ochre_base::memory::class(self.body.capacity())
     }
 
     /// Whether an entry of so many bytes still goes in.
@@ -218,6 +219,11 @@ impl Block {
     /// Gives back the room that entries would have used.
     pub(super) fn close(&mut self) {
         self.body.shrink_to_fit();
+    }
+
+    /// Trims the buffer to its size class, or moves it out of a sparse slab.
+    pub(super) fn defrag(&mut self, step: &mut Defrag<'_>) {
+        step.vec(&mut self.body);
     }
 
     /// Appends an entry; its id is higher than all before.

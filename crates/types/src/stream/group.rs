@@ -19,6 +19,7 @@ use std::ops::RangeInclusive;
 
 use super::capture::PendingById;
 use super::id::StreamId;
+use super::map_bytes;
 use crate::capture::Capture;
 
 /// A consumer's number within its group.
@@ -245,12 +246,13 @@ impl Group {
         id > self.last_id || self.pending.contains_key(&id)
     }
 
-    /// Heap bytes held, about: tree nodes are taken to be two thirds full.
+    /// An estimate of the heap bytes held. O(consumers).
     pub fn heap_bytes(&self) -> usize {
-        let entry = size_of::<(StreamId, Pending)>() + size_of::<StreamId>();
-        let times = self.by_time.as_ref().map_or(0, |times| times.len() * 24);
-        let names: usize = self.names.keys().map(|name| 2 * name.len() + 24).sum();
-        let slab = self.consumers.capacity() * size_of::<Option<Consumer>>();
-        (self.pending.len() * entry + times) * 3 / 2 + names + slab
+        let owned = |c: &Consumer| 2 * c.name.len() + map_bytes::<StreamId>(c.pending.len());
+        map_bytes::<(StreamId, Pending)>(self.pending.len())
+            + map_bytes::<(i64, StreamId)>(self.by_time.as_ref().map_or(0, BTreeSet::len))
+            + map_bytes::<(Box<[u8]>, ConsumerId)>(self.names.len())
+            + self.consumers.capacity() * size_of::<Option<Consumer>>()
+            + self.consumers.iter().flatten().map(owned).sum::<usize>()
     }
 }

@@ -36,6 +36,9 @@ mod segment;
 pub use prefetch::{Lines, Stage, Stretch, prefetch, prefetch_for_write, prefetch_many};
 use segment::{BUCKETS, Place, Segment};
 
+use crate::arena::Ref;
+use crate::defrag::{Defrag, Progress};
+
 /// Bits of the home bucket.
 const HOME_BITS: u32 = 6;
 /// Steps of a scan that are fetched together: about 90 values.
@@ -475,11 +478,23 @@ impl Table {
         self.segments.get(index).into_iter().flat_map(Segment::iter)
     }
 
-    /// Lets `change` replace values of one segment (by another value of the same key).
-    pub fn rewrite_segment(&mut self, index: usize, change: impl FnMut(u32) -> Option<u32>) {
-        if let Some(segment) = self.segments.get_mut(index) {
-            segment.rewrite(change);
+    /// Replaces the reference of a block that is about to move.
+    pub fn relink(&mut self, from: Ref, to: Ref, keyed: impl Keyed) {
+        let found = self.find(keyed.hash(from.raw()), |value| value == from.raw());
+        debug_assert!(found.is_some(), "the table refers to every live block");
+        if let Some(found) = found {
+            self.replace(found, to.raw());
         }
+    }
+
+    /// Moves the table's allocations out of sparse slabs, from segment `next` on.
+    pub fn defrag(&mut self, next: &mut usize, step: &mut Defrag<'_>) -> Progress {
+        step.each(next, self.segments.len(), |step, at| {
+            step.slice(&mut self.segments[at].buckets)
+        })?;
+        step.vec(&mut self.segments);
+        step.vec(&mut self.directory);
+        Ok(())
     }
 
     /// Notes that the value at `slot`, which had no deadline, has one now.

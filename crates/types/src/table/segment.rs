@@ -255,22 +255,6 @@ impl Segment {
             .chain(self.spill.iter().copied())
     }
 
-    /// Replaces every value for which `change` gives a new one.
-    pub(super) fn rewrite(&mut self, mut change: impl FnMut(u32) -> Option<u32>) {
-        for bucket in &mut self.buckets {
-            for lane in lanes(bucket.used()) {
-                if let Some(value) = change(bucket.value(lane)) {
-                    bucket.set_value(lane, value);
-                }
-            }
-        }
-        for value in &mut self.spill {
-            if let Some(changed) = change(*value) {
-                *value = changed;
-            }
-        }
-    }
-
     /// The value at position `at` of `0..capacity + spilled`, if that position is taken.
     pub(super) fn nth(&self, at: usize) -> Option<u32> {
         if at >= self.capacity() {

@@ -17,7 +17,7 @@
 //! Costs: O(log n) per operation plus copying within one leaf (at most 1 KB).
 
 use super::node::{Child, Edge, Index, Inner, Kids, Leaf, Slot, mend, position, relieve};
-use crate::arena::Ref;
+use crate::defrag::{Defrag, Progress};
 use crate::page::Page;
 use smallvec::SmallVec;
 
@@ -85,21 +85,19 @@ impl<const L: usize, const F: usize> Inner<L, F> {
         }
     }
 
-    fn rewrite(&mut self, change: &mut impl FnMut(Ref) -> Option<Ref>) {
-        let Self { index, kids } = self;
-        match kids {
+    /// Defragments the leaf that holds `rank`, and the inner nodes that begin with that leaf.
+    /// Returns the number of slots from `rank` to the end of the leaf.
+    fn defrag_at(node: &mut Page<Self>, rank: usize, step: &mut Defrag<'_>) -> usize {
+        if rank == 0 {
+            node.defrag(step, Child::empty_beside);
+        }
+        let (i, rank) = node.index.child_at(rank);
+        match &mut node.edit().kids {
             Kids::Leaves(leaves) => {
-                for (i, leaf) in leaves.iter_mut().enumerate() {
-                    rewrite_leaf(leaf, change);
-                    index.seps[i] = leaf.first();
-                }
+                leaves[i].defrag(step, Child::empty_beside);
+                leaves[i].width() - rank
             }
-            Kids::Inners(inners) => {
-                for (i, inner) in inners.iter_mut().enumerate() {
-                    inner.edit().rewrite(change);
-                    index.seps[i] = inner.first();
-                }
-            }
+            Kids::Inners(inners) => Self::defrag_at(&mut inners[i], rank, step),
         }
     }
 
@@ -109,18 +107,6 @@ impl<const L: usize, const F: usize> Inner<L, F> {
             Kids::Inners(inners) => {
                 inners.iter().map(|inner| size_of::<Self>() + inner.heap_bytes()).sum()
             }
-        }
-    }
-}
-
-/// Replaces references of one leaf; a leaf without any to replace is not edited.
-fn rewrite_leaf<const L: usize>(
-    leaf: &mut Page<Leaf<L>>,
-    change: &mut impl FnMut(Ref) -> Option<Ref>,
-) {
-    for i in 0..leaf.width() {
-        if let Some(at) = change(leaf.slots[i].at) {
-            leaf.edit().slots[i].at = at;
         }
     }
 }
@@ -305,13 +291,19 @@ impl<const L: usize, const F: usize> BpTree<L, F> {
         }
     }
 
-    /// Lets `change` replace references, in order, each by one of the same score and member. O(n).
-    pub(super) fn rewrite(&mut self, mut change: impl FnMut(Ref) -> Option<Ref>) {
+    /// Moves nodes out of sparse slabs, from the leaf that holds `rank` on.
+    pub(super) fn defrag(&mut self, rank: &mut usize, step: &mut Defrag<'_>) -> Progress {
         match &mut self.root {
             Root::Empty => {}
-            Root::Leaf(leaf) => rewrite_leaf(leaf, &mut change),
-            Root::Inner(inner) => inner.edit().rewrite(&mut change),
+            Root::Leaf(leaf) => leaf.defrag(step, Child::empty_beside),
+            Root::Inner(inner) => {
+                while *rank < self.len {
+                    *rank += Inner::defrag_at(inner, *rank, step);
+                    step.check_time()?;
+                }
+            }
         }
+        Ok(())
     }
 
     /// The bytes of all nodes. Reads the inner nodes: O(n / 7000).

@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::arena::Ref;
+use crate::defrag::tests::finish;
 use crate::limits::Limits;
 use ochre_base::rng::Rng;
 use proptest::prelude::*;
@@ -506,7 +507,7 @@ fn compaction_gives_memory_back_and_changes_nothing() {
         }
     }
     let before = set.heap_bytes();
-    set.compact();
+    finish(|cursor, step| set.defrag(cursor, step));
     check_tree(&set, &model);
     assert!(set.heap_bytes() * 2 < before);
 }

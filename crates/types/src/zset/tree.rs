@@ -22,6 +22,7 @@ use super::range::{LexRange, Order, ScoreRange};
 use super::value::Change;
 use crate::arena::{Arena, Ref};
 use crate::capture::{Capture, Copied, Head, Kept, Part, Remains, STEP_ELEMENTS, Step};
+use crate::defrag::{Cursor, Defrag, Progress};
 use crate::table::{self, Lines, Stage, Table};
 use ochre_base::hash::hash;
 use ochre_base::rng::Rng;
@@ -439,29 +440,22 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         })
     }
 
-    /// Gives memory back that removals left scattered, if an eighth or more of the blocks' memory can
-    /// come back; otherwise costs nothing to speak of. O(n).
-    pub fn compact(&mut self) {
-        if !self.arena.begin_compaction() {
-            return;
-        }
+    /// See [`Value::defrag`](crate::value::Value::defrag).
+    pub(crate) fn defrag(&mut self, cursor: &mut Cursor, step: &mut Defrag<'_>) -> Progress {
         let Self { tree, members, arena, .. } = self;
-        let mut copy = Vec::new();
-        tree.rewrite(|old| {
-            if !arena.should_move(old) {
-                return None;
-            }
-            let (entry, size) = entry::read(arena.bytes(old));
-            let place = members.find(hash(entry.member), |raw| raw == old.raw())?;
-            copy.clear();
-            copy.extend_from_slice(&arena.bytes(old)[..size]);
-            let new = arena.alloc(size);
-            arena.bytes_mut(new)[..size].copy_from_slice(&copy);
-            arena.free(old, size);
-            members.replace(place, new.raw());
-            Some(new)
-        });
-        arena.end_compaction();
+        arena.defrag(tree.len(), cursor, step, |arena, from, to| {
+            let (entry, _) = entry::read(arena.bytes(from));
+            let rank = tree.rank_of(precedes(arena, entry));
+            tree.set_at(rank, Slot { prefix: entry::prefix(entry.score), at: to });
+            members.relink(from, to, hash_of(arena));
+        })?;
+        cursor.stage(Arena::STAGES, |next| members.defrag(next, step))?;
+        cursor.stage(Arena::STAGES + 1, |rank| tree.defrag(rank, step))
+    }
+
+    /// See [`Value::spare_bytes`](crate::value::Value::spare_bytes).
+    pub(crate) fn spare_bytes(&self) -> usize {
+        self.arena.spare_bytes()
     }
 
     /// Heap bytes of the three structures. O(n / 7000).

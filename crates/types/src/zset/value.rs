@@ -14,6 +14,7 @@ use super::iter::Iter;
 use super::packed::{self, Walk};
 use super::range::{LexRange, Order, ScoreRange};
 use super::tree::{ZsetTree, cut};
+use crate::defrag::{Cursor, Defrag, Progress, spare};
 use crate::form::{LONG_ELEMENTS_MAX, Named, stays_packed};
 use crate::limits::Limits;
 use ochre_base::rng::Rng;
@@ -511,11 +512,23 @@ impl Zset {
         }
     }
 
-    /// Moves the blocks of a tree together after many removals; see [`ZsetTree::compact`].
-    pub fn compact(&mut self) {
+    /// See [`Value::defrag`](crate::value::Value::defrag).
+    pub(crate) fn defrag(&mut self, cursor: &mut Cursor, step: &mut Defrag<'_>) -> Progress {
         match self {
-            Self::Packed(bytes, _) => bytes.shrink_to_fit(),
-            Self::Tree(tree) => tree.compact(),
+            Self::Packed(buf, _) => step.vec(buf),
+            Self::Tree(tree) => {
+                tree.defrag(cursor, step)?;
+                step.boxed(tree, |_| Default::default());
+            }
+        }
+        Ok(())
+    }
+
+    /// See [`Value::spare_bytes`](crate::value::Value::spare_bytes).
+    pub(crate) fn spare_bytes(&self) -> usize {
+        match self {
+            Self::Packed(buf, _) => spare(buf.len(), buf.capacity()),
+            Self::Tree(tree) => tree.spare_bytes(),
         }
     }
 

@@ -1,0 +1,261 @@
+//! Active defragmentation: when it runs, and how much time it takes. See `docs/memory.md`.
+//!
+//! Loop 0 runs the task between its turns. While idle, the task surveys the shards about once a
+//! second and adds up the waste: free room in their arenas, a sample of the spare room in large
+//! values, and free room in the allocator's slabs. Above the thresholds, a pass visits every
+//! database of every shard in steps of [`STEP_NS`].
+//!
+//! Invariants: the task holds one shard lock at a time, for one step, and never waits for a lock.
+//! All its state is here, so a pass can be abandoned at any point.
+//!
+//! Failure cases: a pass waits while a snapshot needs the next database. Waste that a pass did not
+//! reduce starts another one only after [`RETRY_NS`]. An embedded server leaves slabs alone.
+
+use ochre_config::defrag::DefragSettings;
+use ochre_engine::engine::Engine;
+use ochre_keyspace::db::{DbCursor, Defragged};
+use ochre_keyspace::lock::{ShardId, Shards};
+use ochre_keyspace::shard::DbIndex;
+use ochre_types::defrag::{Defrag, Heap};
+
+use crate::allocator::{self, Slabs};
+use crate::clock::Clock;
+
+/// Time after which a step pauses. The unit of work that is in progress still completes.
+const STEP_NS: u64 = 30_000;
+/// Time between two steps of the survey, and between two attempts of a pass that is blocked.
+const IDLE_NS: u64 = 100_000_000;
+/// Steps of one survey.
+const SURVEY_STEPS: usize = 10;
+/// Large values that one survey examines for each database number.
+const SURVEY_SAMPLES: usize = 1024;
+/// Time after which unchanged waste starts another pass.
+const RETRY_NS: u64 = 60_000_000_000;
+
+/// The defragmentation task.
+#[derive(Debug)]
+pub(crate) struct Defragmenter {
+    slabs: Option<Slabs>,
+    survey: Survey,
+    pass: Option<Pass>,
+    last_pass: Option<LastPass>,
+    /// Time of the next step. It lies in the past while a pass has unused time.
+    due_ns: u64,
+}
+
+/// Sums over the shards that the current survey has visited.
+#[derive(Debug, Default)]
+struct Survey {
+    round: usize,
+    next_shard: usize,
+    waste: usize,
+    arenas: usize,
+}
+
+#[derive(Debug, Default)]
+struct Pass {
+    shard: usize,
+    db: DbIndex,
+    cursor: DbCursor,
+    /// Share of the loop's time.
+    percent: u64,
+    /// Waste at the start, in bytes.
+    waste: usize,
+    began_ns: u64,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct LastPass {
+    /// Waste at the start, in bytes.
+    waste: usize,
+    ended_ns: u64,
+}
+
+impl LastPass {
+    /// Whether the pass was recent and has left the waste as it was.
+    fn was_futile(self, waste: usize, now_ns: u64) -> bool {
+        waste.abs_diff(self.waste) < self.waste / 8 && now_ns < self.ended_ns + RETRY_NS
+    }
+}
+
+impl Defragmenter {
+    pub(crate) fn new() -> Self {
+        let slabs = Slabs::of_process();
+        Self { slabs, survey: Survey::default(), pass: None, last_pass: None, due_ns: 0 }
+    }
+
+    /// Time until the next step of a pass; none without a pass. The survey needs no wake-up.
+    pub(crate) fn wait_ns(&self, clock: &Clock) -> Option<u64> {
+        self.pass.as_ref().map(|_| self.due_ns.saturating_sub(clock.ticks_ns()))
+    }
+
+    /// Does one step, if one is due.
+    pub(crate) fn step(&mut self, engine: &Engine, settings: &DefragSettings, clock: &Clock) {
+        let now_ns = clock.ticks_ns();
+        if now_ns < self.due_ns {
+            return;
+        }
+        if !settings.is_on || engine.loading.is_on() {
+            self.end_pass(engine, now_ns);
+            self.last_pass = None;
+        } else if self.pass.is_some() {
+            self.continue_pass(engine, settings, clock, now_ns);
+        } else {
+            // Slightly less, so that a wake-up that comes early does not skip a step.
+            self.due_ns = now_ns + IDLE_NS * 9 / 10;
+            if let Some(survey) = self.survey.step(&engine.shards) {
+                self.consider_pass(&survey, settings, now_ns);
+            }
+        }
+    }
+
+    fn consider_pass(&mut self, survey: &Survey, settings: &DefragSettings, now_ns: u64) {
+        // Without the counting allocator, the arenas are all that is known.
+        let used = ochre_base::memory::used().max(survey.arenas);
+        let mut waste = survey.waste;
+        // The allocator's statistics are slow to refresh; resident memory bounds their result.
+        let most = || survey.waste + crate::host::resident().saturating_sub(used);
+        if self.slabs.is_some() && settings.effort(most(), used).is_some() {
+            let stats = allocator::stats();
+            waste += stats.active.saturating_sub(stats.allocated);
+        }
+        self.last_pass.take_if(|last| !last.was_futile(waste, now_ns));
+        if let Some(percent) = settings.effort(waste, used)
+            && self.last_pass.is_none()
+        {
+            self.pass = Some(Pass { percent, waste, began_ns: now_ns, ..Pass::default() });
+            self.due_ns = now_ns;
+        }
+    }
+
+    fn continue_pass(
+        &mut self,
+        engine: &Engine,
+        settings: &DefragSettings,
+        clock: &Clock,
+        now_ns: u64,
+    ) {
+        let Some(pass) = &mut self.pass else { return };
+        let is_late = || clock.ticks_ns() >= now_ns + STEP_NS;
+        let mut step = Defrag::new(self.slabs.as_ref().map(|slabs| slabs as &dyn Heap), &is_late);
+        let outcome = allocator::without_thread_cache(|| pass.step(&engine.shards, &mut step));
+
+        // A step is paid for by a pause. Unused time accumulates up to one cycle.
+        let percent = settings.bounded(pass.percent);
+        let cycle_ns = (settings.cycle_us * 1000).max(STEP_NS);
+        let took_ns = clock.ticks_ns().saturating_sub(now_ns).min(cycle_ns);
+        let earliest_ns = now_ns.saturating_sub(cycle_ns * 100 / percent);
+        self.due_ns = self.due_ns.max(earliest_ns) + took_ns * 100 / percent;
+
+        let mut stats = engine.stats(0);
+        stats.defrag.hits += step.counts.hits;
+        stats.defrag.misses += step.counts.misses;
+        stats.defrag.key_hits += step.counts.key_hits;
+        stats.defrag.key_misses += step.counts.key_misses;
+        stats.defrag.running_percent = percent;
+        stats.defrag.current_ms = now_ns.saturating_sub(pass.began_ns) / 1_000_000;
+        drop(stats);
+        match outcome {
+            Some(Defragged::Done) => self.end_pass(engine, now_ns),
+            Some(Defragged::Paused) => {}
+            Some(Defragged::Blocked) => self.due_ns = now_ns + IDLE_NS,
+            None => self.due_ns = self.due_ns.max(now_ns + STEP_NS),
+        }
+    }
+
+    fn end_pass(&mut self, engine: &Engine, now_ns: u64) {
+        let Some(pass) = self.pass.take() else { return };
+        self.last_pass = Some(LastPass { waste: pass.waste, ended_ns: now_ns });
+        let stats = &mut engine.stats(0).defrag;
+        stats.finished_ms += std::mem::take(&mut stats.current_ms);
+        stats.running_percent = 0;
+    }
+}
+
+impl Survey {
+    /// Visits the next shards. After the last one, returns the sums and starts anew.
+    fn step(&mut self, shards: &Shards) -> Option<Self> {
+        let count = shards.count();
+        let end = (self.next_shard + count.div_ceil(SURVEY_STEPS)).min(count);
+        for id in self.next_shard..end {
+            // A locked shard is left out of this estimate.
+            shards.try_lock_one(id as ShardId, |shard| {
+                for (_, db) in shard.dbs().filter(|(_, db)| !db.is_empty()) {
+                    self.arenas += db.live_bytes();
+                    self.waste += db.free_bytes();
+                    self.waste += db.spare_bytes(self.round, SURVEY_SAMPLES / count);
+                }
+            });
+        }
+        self.next_shard = end;
+        let next = Self { round: self.round + 1, ..Self::default() };
+        (end == count).then(|| std::mem::replace(self, next))
+    }
+}
+
+impl Pass {
+    /// Works until the step's time is up. Returns none if the next shard is locked.
+    fn step(&mut self, shards: &Shards, step: &mut Defrag<'_>) -> Option<Defragged> {
+        while self.shard < shards.count() {
+            let outcome = shards.try_lock_one(self.shard as ShardId, |shard| {
+                let (index, db) = shard.dbs_mut().find(|(index, _)| *index >= self.db)?;
+                self.db = index;
+                Some(db.defrag(&mut self.cursor, step))
+            })?;
+            match outcome {
+                Some(Defragged::Paused | Defragged::Blocked) => return outcome,
+                Some(Defragged::Done) if self.db < DbIndex::MAX => self.db += 1,
+                _ => (self.shard, self.db) = (self.shard + 1, 0),
+            }
+            self.cursor = DbCursor::default();
+            if step.check_time().is_err() {
+                return Some(Defragged::Paused);
+            }
+        }
+        Some(Defragged::Done)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ochre_keyspace::db::{Key, NewValue};
+
+    use super::*;
+
+    fn waste(shards: &Shards) -> usize {
+        let mut survey = Survey::default();
+        (0..SURVEY_STEPS).find_map(|_| survey.step(shards)).unwrap().waste
+    }
+
+    /// This is the task of an embedded server, which has no slabs to ask about.
+    #[test]
+    fn a_pass_compacts_every_database_and_waits_for_no_lock() {
+        assert!(Slabs::of_process().is_none());
+        let shards = Shards::new(4);
+        for (id, index) in [(0, 0), (0, 7), (3, 2)] {
+            shards.visit(id, |shard| {
+                let db = shard.db_mut(index);
+                let names: Vec<_> = (0..9000).map(|n| format!("key:{n}").into_bytes()).collect();
+                for name in &names {
+                    db.put(Key::new(name), None, NewValue::Raw(&[0; 40]), None, 0);
+                }
+                for name in names.iter().step_by(2) {
+                    db.remove(db.find(Key::new(name)).unwrap());
+                }
+            });
+        }
+        let before = waste(&shards);
+        let (mut pass, mut step) = (Pass::default(), Defrag::new(None, &|| true));
+        shards.visit(0, |_| assert_eq!(pass.step(&shards, &mut step), None));
+        while pass.step(&shards, &mut step) != Some(Defragged::Done) {}
+        assert!(waste(&shards) < before / 8, "{} of {before}", waste(&shards));
+    }
+
+    #[test]
+    fn unchanged_waste_delays_the_next_pass() {
+        let last = LastPass { waste: 1000, ended_ns: 0 };
+        assert!(last.was_futile(950, 1));
+        assert!(!last.was_futile(500, 1) && !last.was_futile(1500, 1));
+        assert!(!last.was_futile(950, RETRY_NS));
+    }
+}
