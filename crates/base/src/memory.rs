@@ -66,7 +66,7 @@ pub fn sub(bytes: usize) {
     change(-(bytes as i64));
 }
 
-/// Bytes that the allocator really hands out for `size`: its next size class. jemalloc has steps of 16
+/// The size class of `size`, to which a buffer grows. jemalloc has steps of 16
 /// bytes up to 128, and then four classes to a doubling. A buffer that grows takes all of its class,
 /// which costs nothing and is still geometric.
 #[inline]
@@ -76,6 +76,12 @@ pub const fn class(size: usize) -> usize {
     }
     let step = (size - 1).ilog2() - 2;
     size.next_multiple_of(1 << step)
+}
+
+/// Bytes that an allocation of `size` occupies. Above 32 KB jemalloc rounds to pages, not classes.
+#[inline]
+pub const fn occupied(size: usize) -> usize {
+    if size > 32 << 10 { size.next_multiple_of(4096) } else { class(size) }
 }
 
 /// Bytes in use, over all threads. O(slots), about 0.1 us.

@@ -2,7 +2,7 @@
 //!
 //! jemalloc's own statistics lag behind by its thread caches; eviction and the tests of I6 need exact
 //! numbers. Sizes are rounded up as jemalloc's classes are (steps of 16 to 128 bytes, then four classes
-//! to a doubling), so that the count is what the heap really holds.
+//! to a doubling, then pages), so that the count is what the heap really holds.
 //!
 //! Defragmentation asks here which allocations lie in sparse slabs ([`Slabs`]), and replaces them
 //! while the thread cache is bypassed ([`without_thread_cache`]).
@@ -12,7 +12,7 @@ use std::cell::Cell;
 use std::ffi::c_int;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ochre_base::memory::{self, class};
+use ochre_base::memory::{self, occupied};
 use ochre_engine::engine::MemoryFacts;
 use ochre_types::defrag::{Allocation, Heap};
 use tikv_jemalloc_sys as sys;
@@ -40,7 +40,7 @@ pub struct Allocator;
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        memory::add(class(layout.size()));
+        memory::add(occupied(layout.size()));
         // SAFETY: the caller's contract is jemalloc's.
         unsafe {
             match bypass_flags(layout) {
@@ -52,14 +52,14 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        memory::add(class(layout.size()));
+        memory::add(occupied(layout.size()));
         // SAFETY: the caller's contract is jemalloc's.
         unsafe { Jemalloc.alloc_zeroed(layout) }
     }
 
     #[inline]
     unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
-        memory::sub(class(layout.size()));
+        memory::sub(occupied(layout.size()));
         // SAFETY: the caller's contract is jemalloc's.
         unsafe {
             match bypass_flags(layout) {
@@ -71,8 +71,8 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn realloc(&self, at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        memory::sub(class(layout.size()));
-        memory::add(class(size));
+        memory::sub(occupied(layout.size()));
+        memory::add(occupied(size));
         // SAFETY: the caller's contract is jemalloc's.
         unsafe {
             match bypass_flags(layout) {
@@ -293,13 +293,13 @@ mod tests {
         assert!(wrong.is_empty(), "{wrong:#?}");
     }
 
-    /// `used_memory` adds up `class` over all allocations. jemalloc also has a class of 8 bytes.
+    /// `used_memory` adds up `occupied` over all allocations. jemalloc also has a class of 8 bytes.
     #[test]
     fn the_count_of_an_allocation_is_jemallocs() {
         for size in (9..20_000).chain((20_000..9_000_000).step_by(9973)) {
             let before = held();
             let buffer = std::hint::black_box(Vec::<u8>::with_capacity(size));
-            assert_eq!(held() - before, super::class(buffer.capacity()) as u64);
+            assert_eq!(held() - before, super::occupied(buffer.capacity()) as u64);
         }
     }
 }

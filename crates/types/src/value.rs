@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ochre_base::memory::class;
+use ochre_base::memory::occupied;
 
 use crate::hash::Hash;
 use crate::list::List;
@@ -115,7 +115,7 @@ impl Value {
     /// Heap bytes held.
     pub fn heap_bytes(&self) -> usize {
         match self {
-            Self::Str(blob) => class(size_of::<Vec<u8>>() + 16) + class(blob.capacity()),
+            Self::Str(blob) => occupied(size_of::<Vec<u8>>() + 16) + occupied(blob.capacity()),
             Self::List(list) => list.heap_bytes(),
             Self::Set(set) => set.heap_bytes(),
             Self::Zset(zset) => zset.heap_bytes(),

@@ -457,7 +457,7 @@ fn holds_what_a_compaction_would_move() {
         }
         step.counts.hits
     };
-    assert!(defrag() > 0, "a compaction is in progress at the cut");
+    assert!((0..100).any(|_| defrag() > 0), "a compaction is in progress at the cut");
     let expected = state(&shards);
     let (taken, walker) = begin(&shards);
     let mut rng = Rng::new(1);

@@ -53,7 +53,7 @@ impl Node {
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        memory::class(self.buf.capacity())
+        memory::occupied(self.buf.capacity())
     }
 
     /// Whether one more element stays within the limit.

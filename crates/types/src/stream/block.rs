@@ -208,7 +208,7 @@ impl Block {
 
     /// Heap bytes held.
     pub fn heap_bytes(&self) -> usize {
-        ochre_base::memory::class(self.body.capacity())
+        ochre_base::memory::occupied(self.body.capacity())
     }
 
     /// Whether an entry of so many bytes still goes in.

@@ -490,7 +490,7 @@ impl Table {
     /// Moves the table's allocations out of sparse slabs, from segment `next` on.
     pub fn defrag(&mut self, next: &mut usize, step: &mut Defrag<'_>) -> Progress {
         step.each(next, self.segments.len(), |step, at| {
-            step.slice(&mut self.segments[at].buckets)
+            step.slice(&mut self.segments[at].buckets);
         })?;
         step.vec(&mut self.segments);
         step.vec(&mut self.directory);

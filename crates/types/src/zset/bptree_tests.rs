@@ -2,6 +2,7 @@
 //! structure checked after each, and the fill that the balancing promises.
 
 use super::*;
+use crate::arena::Ref;
 use ochre_base::rng::Rng;
 use proptest::prelude::*;
 
