@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use ochre_cluster::NodeId;
 use ochre_config::{Id, Settings, table};
 use ochre_engine::engine::Engine;
-use ochre_engine::host::{Facts, Host};
+use ochre_engine::host::{Facts, Host, MemoryFacts};
 use ochre_engine::state::migrate_round::Round;
 use ochre_engine::state::shutdown::LastSave;
 use ochre_engine::state::slot_migration::Move;
@@ -350,23 +350,17 @@ impl Host for Process {
     }
 
     fn facts(&self) -> Facts {
-        use tikv_jemalloc_ctl::{epoch, stats};
-        // jemalloc's statistics refresh when the epoch advances. They read as 0 if that fails.
-        let fresh = epoch::advance().is_ok();
-        let read = |value: Result<usize, tikv_jemalloc_ctl::Error>| {
-            if fresh { value.unwrap_or(0) } else { 0 }
-        };
         Facts {
             port: self.listening.port(),
             listeners: self.listening.describe(),
-            resident: resident(),
-            allocated: read(stats::allocated::read()),
-            active: read(stats::active::read()),
-            allocator_resident: read(stats::resident::read()),
             startup_memory: self.startup_memory,
             cpu: processor_time(),
             ..self.fixed.clone()
         }
+    }
+
+    fn memory_facts(&self) -> MemoryFacts {
+        crate::allocator::stats()
     }
 
     fn save(&self, engine: &'static Engine) -> Result<(), String> {
@@ -457,7 +451,7 @@ impl Host for Process {
     }
 
     fn allocator_report(&self) -> String {
-        let facts = self.facts();
+        let facts = self.memory_facts();
         format!(
             "jemalloc: allocated {} bytes, active {} bytes, resident {} bytes\n\
              counted as used: {} bytes\n",

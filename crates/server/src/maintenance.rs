@@ -1,22 +1,18 @@
-//! Background work on an event loop's share of the shards: incremental active expiry and
-//! compaction.
+//! What a loop does for its share of the shards between turns: active expiry and eviction.
 //!
-//! Maintenance ticks `hz` times a second. While keys are due, expiry runs in steps of [`STEP_NS`]
-//! with a poll between steps, within a bounded share of the loop's time. A client waits for at most
-//! one step. Compaction checks enough shards per tick to cover all of them in about [`ROUND_LOOKS`]
-//! ticks, and moves the entries of a sparse shard in the same steps. A shard whose compaction freed
-//! little is skipped for a while, or until it loses more keys.
+//! A loop looks around `hz` times a second. While there are keys due, expiry goes on in steps of [`STEP_NS`], with a
+//! look at the sockets between any two, and takes a bounded part of the loop's time: a client waits for one step at
+//! most. Loop 0 also runs the steps of [`crate::defrag`], which has its own share of time.
 
-use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 
 use ochre_engine::engine::Engine;
 use ochre_engine::request::blocking;
 use ochre_engine::state::pause::Pause;
 use ochre_engine::worker::LoopState;
-use ochre_keyspace::lock::ShardId;
 
 use crate::clock::Clock;
+use crate::defrag::Defragmenter;
 use crate::host::resident;
 use crate::huge_pages::HugePages;
 
@@ -27,14 +23,6 @@ const SLICE_NS: u64 = 500_000;
 const STEP_NS: u64 = 50_000;
 /// Maintenance uses at most 1/`SHARE` of the event loop's time.
 const SHARE: u64 = 4;
-/// Segments compacted per lock acquisition.
-const COMPACT_SEGMENTS: usize = 1;
-/// Ticks needed to check all of a loop's shards: one second at `hz 10`.
-const ROUND_LOOKS: usize = 10;
-/// A compaction must free 1/`GAIN` of the arena, or the shard backs off.
-const GAIN: usize = 16;
-/// Length of a shard's back-off, in rounds.
-const REST_ROUNDS: u32 = 60;
 
 /// An event loop's active expiry and compaction state.
 #[derive(Debug)]
@@ -50,35 +38,13 @@ pub(crate) struct Maintenance {
     /// The last step of expiry stopped for lack of time.
     more: bool,
     files_at_ms: i64,
-    compaction: Option<Compaction>,
-    next_shard: usize,
-    resting: HashMap<ShardId, Rest>,
+    defrag: Option<Defragmenter>,
     huge_pages: HugePages,
-}
-
-/// Back-off state of a shard whose compaction freed little.
-#[derive(Debug)]
-struct Rest {
-    /// Rounds that are left.
-    rounds: u32,
-    /// The database's key count when the back-off began.
-    keys: usize,
-    db: u16,
 }
 
 /// Whether eviction work remains that commands did not finish.
 fn over_maxmemory(lp: &LoopState) -> bool {
     lp.live.maxmemory > 0 && ochre_base::memory::used() > lp.live.maxmemory
-}
-
-/// Progress of a running compaction.
-#[derive(Debug)]
-struct Compaction {
-    shard: ShardId,
-    db: u16,
-    segment: usize,
-    /// Bytes that the arena held before.
-    held: usize,
 }
 
 impl Maintenance {
@@ -91,9 +57,7 @@ impl Maintenance {
             credit_ns: 0,
             more: false,
             files_at_ms: 0,
-            compaction: None,
-            next_shard: owner,
-            resting: HashMap::new(),
+            defrag: (owner == 0).then(Defragmenter::new),
             huge_pages: HugePages::begin(),
         }
     }
@@ -104,13 +68,17 @@ impl Maintenance {
     }
 
     /// Longest time to wait for events, in milliseconds.
-    pub(crate) fn wait_ms(&self, lp: &LoopState) -> u64 {
-        let has_work = self.more || self.compaction.is_some();
-        match has_work {
+    pub(crate) fn wait_ms(&self, lp: &LoopState, clock: &Clock) -> u64 {
+        let ms = match self.more {
             true if self.credit_ns >= STEP_NS => 0,
             true => 1,
             false => Self::look_ms(lp),
-        }
+        };
+        self.defrag_wait_ns(clock).map_or(ms, |ns| ms.min(ns.div_ceil(1_000_000)))
+    }
+
+    fn defrag_wait_ns(&self, clock: &Clock) -> Option<u64> {
+        self.defrag.as_ref()?.wait_ns(clock)
     }
 
     /// Whether the once-a-second persistence tasks are due.
@@ -124,8 +92,12 @@ impl Maintenance {
 
     /// Whether there is a step to do.
     pub(crate) fn is_due(&self, lp: &LoopState, clock: &Clock) -> bool {
+        self.is_look_due(lp, clock) || self.defrag_wait_ns(clock) == Some(0)
+    }
+
+    fn is_look_due(&self, lp: &LoopState, clock: &Clock) -> bool {
         let now_ns = clock.ticks_ns();
-        match self.more || self.compaction.is_some() {
+        match self.more {
             true => self.earned_ns(lp, now_ns) >= STEP_NS,
             false => now_ns - self.last_ns >= Self::look_ms(lp) * 1_000_000,
         }
@@ -140,7 +112,11 @@ impl Maintenance {
 
     /// Runs one step at the end of an iteration, if due.
     pub(crate) fn turn(&mut self, engine: &'static Engine, lp: &mut LoopState, clock: &Clock) {
-        if !self.is_due(lp, clock) {
+        if let Some(defrag) = &mut self.defrag {
+            defrag.step(engine, &lp.live.settings.defrag, clock);
+        }
+        // Data that is being loaded neither expires nor is evicted.
+        if engine.loading.is_on() || !self.is_look_due(lp, clock) {
             return;
         }
         let now_ns = clock.ticks_ns();
@@ -177,9 +153,6 @@ impl Maintenance {
             && over_maxmemory(lp)
             && ochre_engine::maintenance::eviction::make_room(engine, lp)
             && over_maxmemory(lp);
-        if !self.more {
-            self.compact(engine, clock, now_ns + STEP_NS);
-        }
     }
 
     fn expire(
@@ -221,68 +194,5 @@ impl Maintenance {
         if done.out_of_time {
             stats.expire_time_cap_reached += 1;
         }
-    }
-
-    /// Moves entries out of sparse chunks, a few segments at a time, to free memory.
-    fn compact(&mut self, engine: &'static Engine, clock: &Clock, until_ns: u64) {
-        let shards = engine.shards.count() / self.loops;
-        let mut looks = (shards / ROUND_LOOKS).max(1);
-        while clock.ticks_ns() < until_ns {
-            let Some(compaction) = &mut self.compaction else {
-                if looks == 0 {
-                    return;
-                }
-                looks -= 1;
-                self.begin(engine);
-                continue;
-            };
-            let Compaction { shard, db, segment, held } = compaction;
-            let left = engine.shards.try_lock_one(*shard, |shard| {
-                let data = shard.db_mut(*db);
-                for _ in 0..COMPACT_SEGMENTS {
-                    if *segment >= data.table().segments() {
-                        data.end_compaction();
-                        return Some((data.heap_bytes().1, data.len()));
-                    }
-                    data.compact_segment(*segment);
-                    *segment += 1;
-                }
-                None
-            });
-            // Do not wait for a busy lock: a slow script may hold it.
-            let Some(left) = left else { return };
-            if let Some((left, keys)) = left {
-                if held.saturating_sub(left) < *held / GAIN {
-                    let rest = Rest { rounds: REST_ROUNDS, keys, db: *db };
-                    self.resting.insert(*shard, rest);
-                }
-                self.compaction = None;
-            }
-        }
-    }
-
-    /// Looks at the next shard of this loop for a database worth compacting.
-    fn begin(&mut self, engine: &'static Engine) {
-        let id = self.next_shard as ShardId;
-        self.next_shard += self.loops;
-        if self.next_shard >= engine.shards.count() {
-            self.next_shard = self.owner;
-        }
-        if let Some(rest) = self.resting.get_mut(&id) {
-            rest.rounds -= 1;
-            let keys = engine.shards.try_lock_one(id, |shard| shard.db(rest.db).len());
-            if rest.rounds > 0 && keys.is_none_or(|keys| keys + keys / GAIN >= rest.keys) {
-                return;
-            }
-            self.resting.remove(&id);
-        }
-        let compaction = engine.shards.try_lock_one(id, |shard| {
-            let (db, data) = shard
-                .dbs_mut()
-                .find_map(|(db, data)| data.begin_compaction().then_some((db, data)))?;
-            let held = data.heap_bytes().1;
-            Some(Compaction { shard: id, db, segment: 0, held })
-        });
-        self.compaction = compaction.flatten();
     }
 }

@@ -9,7 +9,7 @@ use ochre_config::{Id, Settings};
 use ochre_resp::parse::Value;
 
 use crate::engine::Engine;
-use crate::host::{Facts, Host};
+use crate::host::{Facts, Host, MemoryFacts};
 use crate::state::mailbox::Wake;
 use crate::state::migrate_round::Round;
 use crate::state::shutdown::LastSave;
@@ -42,6 +42,10 @@ impl Host for NoProcess {
 
     fn read_file(&self, _: &Path) -> io::Result<Vec<u8>> {
         unsupported()
+    }
+
+    fn memory_facts(&self) -> MemoryFacts {
+        MemoryFacts::default()
     }
 
     fn facts(&self) -> Facts {

@@ -23,12 +23,12 @@ use std::ops::Range;
 use super::End;
 use super::node::Node;
 use crate::capture::{Capture, Head, Part, Remains, STEP_BYTES, Step};
-use crate::page::Page;
+use crate::defrag::{Defrag, Progress};
 
 /// A list's pages in order, with their capture state.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pages {
-    pages: VecDeque<Page<Node>>,
+    pages: VecDeque<Node>,
     capture: Capture<Numbered>,
 }
 
@@ -121,7 +121,7 @@ impl Pages {
 
     #[inline]
     pub(super) fn get(&self, at: usize) -> Option<&Node> {
-        self.pages.get(at).map(|page| &**page)
+        self.pages.get(at)
     }
 
     /// The page at one end, with its number.
@@ -135,7 +135,7 @@ impl Pages {
     }
 
     pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = &Node> + ExactSizeIterator {
-        self.pages.iter().map(|page| &**page)
+        self.pages.iter()
     }
 
     /// Mutably borrows an existing page. All page edits go through here.
@@ -144,13 +144,13 @@ impl Pages {
         if self.capture.is_on() {
             self.keep(at);
         }
-        self.pages[at].edit()
+        &mut self.pages[at]
     }
 
     /// Frees a page's spare capacity without changing its content.
     pub(super) fn seal(&mut self, at: usize) {
         if let Some(page) = self.pages.get_mut(at) {
-            page.edit().seal();
+            page.seal();
         }
     }
 
@@ -168,7 +168,7 @@ impl Pages {
         if self.pages.len() == self.pages.capacity() {
             self.pages.reserve_exact(self.pages.len() / 8 + 1);
         }
-        self.pages.insert(at, Page::new(node));
+        self.pages.insert(at, node);
         if let Some(capture) = &mut self.capture.0 {
             capture.inserted(at);
         }
@@ -181,7 +181,7 @@ impl Pages {
             End::Front => self.pages.pop_front(),
             End::Back => self.pages.pop_back(),
         };
-        let node = page?.into_inner();
+        let node = page?;
         let Some(capture) = &mut self.capture.0 else { return Some(node) };
         let was = capture.take_out(at);
         capture.removed(&[at]);
@@ -221,6 +221,13 @@ impl Pages {
         if self.pages.capacity() > 4 * self.pages.len() + 16 {
             self.pages.shrink_to(2 * self.pages.len());
         }
+    }
+
+    /// Trims and moves the pages from number `next` on. A capture is not affected.
+    pub(super) fn defrag(&mut self, next: &mut usize, step: &mut Defrag<'_>) -> Progress {
+        step.each(next, self.pages.len(), |step, at| self.pages[at].defrag(step))?;
+        step.deque(&mut self.pages);
+        Ok(())
     }
 
     /// Starts a capture: see [`Value::begin_capture`](crate::value::Value::begin_capture).
