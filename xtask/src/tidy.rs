@@ -74,7 +74,7 @@ const UNSAFE: &[&str] = &[
 
 /// Directories of the engine, and the words that their code may not contain.
 const ENGINE_LAYERS: &[(&str, &[&str])] = &[
-    ("crates/engine/src/state/", &["Engine", "Session", "LoopState", "Turn"]),
+    ("crates/engine/src/state/", &["Engine", "Session", "Worker"]),
     ("crates/engine/src/actions/", &["request::", "maintenance::", "commands::"]),
 ];
 

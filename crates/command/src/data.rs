@@ -16,14 +16,14 @@ use ochre_keyspace::db::{Db, Edited, Key, NewValue, Stored, Text};
 use ochre_keyspace::entry::Kind;
 use ochre_keyspace::evict::AccessClock;
 use ochre_keyspace::expire::expire;
-use ochre_keyspace::lazyfree::Bin;
+use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::lock::{Locked, ShardId, Shards};
-use ochre_keyspace::log::{Effects, Log};
+use ochre_keyspace::log::{Effects, ReplicationLog};
 pub use ochre_keyspace::notify::Class;
 use ochre_keyspace::notify::{Interest, Listener, Reader};
 use ochre_keyspace::shard::{DbIndex, Shard};
 use ochre_types::limits::Limits;
-use ochre_types::table::Slot;
+use ochre_types::table::EntryRef;
 use ochre_types::value::{Type, Value};
 
 use crate::outcome::{Result, WRONG_TYPE};
@@ -33,9 +33,9 @@ pub struct Env<'a> {
     /// All shards, for commands that walk them one by one without a lock set (SCAN).
     pub shards: &'a Shards,
     /// The replication log.
-    pub log: &'a Log,
+    pub log: &'a ReplicationLog,
     /// The lazy-free queue for large values.
-    pub bin: &'a Bin,
+    pub bin: &'a LazyFree,
     /// Conversion thresholds.
     pub limits: &'a Limits,
     /// The LRU/LFU access clock.
@@ -93,7 +93,7 @@ pub struct Counts {
 
 /// The mutable state that commands of one loop share.
 #[derive(Debug)]
-pub struct Work {
+pub struct PendingEffects {
     /// Effects of the command or transaction that runs.
     pub effects: Effects,
     /// Keys that changed and that clients wait for.
@@ -125,7 +125,7 @@ pub struct Work {
     own_effects: bool,
 }
 
-impl Work {
+impl PendingEffects {
     /// Marks a key as ready for blocked clients. Deduplicates, because a script may change it
     /// millions of times.
     fn note_ready(&mut self, db: DbIndex, name: &[u8]) {
@@ -166,7 +166,7 @@ pub struct Data<'a> {
     /// Context that is constant during the batch.
     pub env: &'a Env<'a>,
     /// Mutable state shared by the event loop's commands.
-    pub work: &'a mut Work,
+    pub work: &'a mut PendingEffects,
     /// The command's keys as they were hashed for its locks, in the order of the arguments.
     pub keys: &'a [Key<'a>],
 }
@@ -263,19 +263,19 @@ impl<'a> Data<'a> {
     /// Finds a live key for writing, and deletes it if expired. Updates neither hit counters nor
     /// the access clock.
     #[inline]
-    pub fn find(&mut self, key: Key<'_>) -> Option<Slot> {
+    pub fn find(&mut self, key: Key<'_>) -> Option<EntryRef> {
         let db = self.locked.db(self.db, key);
-        let slot = db.find(key)?;
+        let entry_ref = db.find(key)?;
         if db.expires() > 0 {
-            return self.expire_if_needed(key, slot);
+            return self.expire_if_needed(key, entry_ref);
         }
-        Some(slot)
+        Some(entry_ref)
     }
 
-    fn expire_if_needed(&mut self, key: Key<'_>, slot: Slot) -> Option<Slot> {
+    fn expire_if_needed(&mut self, key: Key<'_>, entry_ref: EntryRef) -> Option<EntryRef> {
         let (env, work) = (self.env, &mut *self.work);
-        if self.locked.db(self.db, key).entry(slot).is_live(env.expiry_now) {
-            return Some(slot);
+        if self.locked.db(self.db, key).entry(entry_ref).is_live(env.expiry_now) {
+            return Some(entry_ref);
         }
         if !env.keeps_expired || work.writes {
             let (shard, sinks) =
@@ -288,16 +288,16 @@ impl<'a> Data<'a> {
 
     /// Finds a live key for reading. Counts a hit or miss and updates the access clock.
     #[inline]
-    pub fn look(&mut self, key: Key<'_>) -> Option<Slot> {
-        let Some(slot) = self.find(key) else {
+    pub fn look(&mut self, key: Key<'_>) -> Option<EntryRef> {
+        let Some(entry_ref) = self.find(key) else {
             self.missed(key);
             return None;
         };
         self.work.counts.hits += 1;
         if !self.env.no_touch {
-            self.touch(key, slot);
+            self.touch(key, entry_ref);
         }
-        Some(slot)
+        Some(entry_ref)
     }
 
     /// Counts a miss and emits the key-miss event.
@@ -309,63 +309,63 @@ impl<'a> Data<'a> {
     /// Finds a live key and counts a hit or miss, without updating the access clock. For TTL, TYPE,
     /// EXISTS and OBJECT.
     #[inline]
-    pub fn probe(&mut self, key: Key<'_>) -> Option<Slot> {
-        let slot = self.find(key);
-        if slot.is_some() {
+    pub fn probe(&mut self, key: Key<'_>) -> Option<EntryRef> {
+        let entry_ref = self.find(key);
+        if entry_ref.is_some() {
             self.work.counts.hits += 1;
         } else {
             self.missed(key);
         }
-        slot
+        entry_ref
     }
 
-    /// Updates the access clock of the key at `slot`.
+    /// Updates the access clock of the key at `entry_ref`.
     #[inline]
-    pub fn touch(&mut self, key: Key<'_>, slot: Slot) {
+    pub fn touch(&mut self, key: Key<'_>, entry_ref: EntryRef) {
         let db = self.locked.db_mut(self.db, key);
-        let old = db.access(slot);
+        let old = db.access(entry_ref);
         let new = self.env.clock.touched(old, &mut self.work.rng);
         if new != old {
-            db.set_access(slot, new);
+            db.set_access(entry_ref, new);
         }
     }
 
-    /// The type of the key at `slot`.
-    pub fn type_at(&self, key: Key<'_>, slot: Slot) -> Type {
+    /// The type of the key at `entry_ref`.
+    pub fn type_at(&self, key: Key<'_>, entry_ref: EntryRef) -> Type {
         let db = self.db_of(key);
-        type_of(&db.stored(&db.entry(slot)))
+        type_of(&db.stored(&db.entry(entry_ref)))
     }
 
     /// A string, for reading. O(1).
     #[inline]
     pub fn text(&mut self, key: Key<'_>) -> Result<Option<Text<'_>>> {
-        let Some(slot) = self.look(key) else {
+        let Some(entry_ref) = self.look(key) else {
             return Ok(None);
         };
         let db = self.locked.db(self.db, key);
-        db.text(&db.entry(slot)).map(Some).ok_or(WRONG_TYPE)
+        db.text(&db.entry(entry_ref)).map(Some).ok_or(WRONG_TYPE)
     }
 
-    /// The string at `slot`, for read-modify-write commands. Counts no hit.
+    /// The string at `entry_ref`, for read-modify-write commands. Counts no hit.
     #[inline]
-    pub fn text_at(&self, key: Key<'_>, slot: Slot) -> Result<Text<'_>> {
+    pub fn text_at(&self, key: Key<'_>, entry_ref: EntryRef) -> Result<Text<'_>> {
         let db = self.locked.db(self.db, key);
-        db.text(&db.entry(slot)).ok_or(WRONG_TYPE)
+        db.text(&db.entry(entry_ref)).ok_or(WRONG_TYPE)
     }
 
     /// Reads a key's value. Counts a hit or miss and updates the access clock.
     #[inline]
     pub fn stored(&mut self, key: Key<'_>) -> Option<Stored<'_>> {
-        let slot = self.look(key)?;
+        let entry_ref = self.look(key)?;
         let db = self.locked.db(self.db, key);
-        Some(db.stored(&db.entry(slot)))
+        Some(db.stored(&db.entry(entry_ref)))
     }
 
     /// Reads a key's value without updating counters or the access clock.
     pub fn peek(&mut self, key: Key<'_>) -> Option<Stored<'_>> {
-        let slot = self.find(key)?;
+        let entry_ref = self.find(key)?;
         let db = self.locked.db(self.db, key);
-        Some(db.stored(&db.entry(slot)))
+        Some(db.stored(&db.entry(entry_ref)))
     }
 
     /// Reads a key's value through a shared borrow, so that several keys can be read at once. Call
@@ -385,9 +385,9 @@ impl<'a> Data<'a> {
         &mut self,
         key: Key<'_>,
         create: Option<fn() -> Value>,
-        change: impl FnOnce(&mut Value, &Limits, &mut Work) -> Result<R>,
+        change: impl FnOnce(&mut Value, &Limits, &mut PendingEffects) -> Result<R>,
     ) -> Result<Option<(R, Left)>> {
-        let Some(slot) = self.find(key) else {
+        let Some(entry_ref) = self.find(key) else {
             let Some(make) = create else { return Ok(None) };
             let mut value = make();
             let result = change(&mut value, self.env.limits, self.work)?;
@@ -402,14 +402,14 @@ impl<'a> Data<'a> {
         let limits = self.env.limits;
         let work = &mut *self.work;
         let db = self.locked.db_mut(self.db, key);
-        if matches!(db.entry(slot).kind, Kind::Bytes | Kind::RawBytes | Kind::Int) {
+        if matches!(db.entry(entry_ref).kind, Kind::Bytes | Kind::RawBytes | Kind::Int) {
             return Err(WRONG_TYPE);
         }
-        let (result, edited) = db.edit(slot, |value| change(value, limits, work));
+        let (result, edited) = db.edit(entry_ref, |value| change(value, limits, work));
         let result = result?;
         match edited {
             Edited::Kept => {
-                self.touch(key, slot);
+                self.touch(key, entry_ref);
                 Ok(Some((result, Left::Changed)))
             }
             Edited::Emptied(old) => {
@@ -419,47 +419,47 @@ impl<'a> Data<'a> {
         }
     }
 
-    /// Stores a value under `key`, replacing any existing one. `slot` is the result of
+    /// Stores a value under `key`, replacing any existing one. `entry_ref` is the result of
     /// [`Data::find`].
     #[inline]
     pub fn put(
         &mut self,
         key: Key<'_>,
-        slot: Option<Slot>,
+        entry_ref: Option<EntryRef>,
         value: NewValue<'_>,
         expiry: Option<Millis>,
     ) {
         let db = self.locked.db_mut(self.db, key);
-        let access = match slot {
+        let access = match entry_ref {
             // Overwriting a value keeps the key's LFU counter.
-            Some(slot) if self.env.clock.lfu => {
-                self.env.clock.touched(db.access(slot), &mut self.work.rng)
+            Some(entry_ref) if self.env.clock.lfu => {
+                self.env.clock.touched(db.access(entry_ref), &mut self.work.rng)
             }
             _ => self.env.clock.fresh(),
         };
-        let old = db.put(key, slot, value, expiry, access);
+        let old = db.put(key, entry_ref, value, expiry, access);
         if old.is_some() {
             self.env.bin.free(old);
         }
-        if slot.is_none() {
+        if entry_ref.is_none() {
             self.announce(key, Class::New, "new");
         }
     }
 
     /// Deletes a live key. O(1), because large values are freed lazily.
     pub fn delete(&mut self, key: Key<'_>) -> bool {
-        let Some(slot) = self.find(key) else {
+        let Some(entry_ref) = self.find(key) else {
             return false;
         };
-        let old = self.locked.db_mut(self.db, key).remove(slot);
+        let old = self.locked.db_mut(self.db, key).remove(entry_ref);
         self.env.bin.free(old);
         true
     }
 
-    /// The absolute expiry of the key at `slot`.
+    /// The absolute expiry of the key at `entry_ref`.
     #[inline]
-    pub fn expiry_at(&self, key: Key<'_>, slot: Slot) -> Option<Millis> {
-        self.db_of(key).entry(slot).expiry
+    pub fn expiry_at(&self, key: Key<'_>, entry_ref: EntryRef) -> Option<Millis> {
+        self.db_of(key).entry(entry_ref).expiry
     }
 
     /// Reports a change to a key: increments the dirty counter and notifies observers. The command

@@ -12,20 +12,20 @@ use ochre_resp::{Output, Reply};
 use crate::engine::Engine;
 use crate::session::{Session, WaitingCall};
 use crate::state::clients::ClientInfo;
-use crate::state::config::Live;
+use crate::state::config::RuntimeConfig;
 use crate::state::registry::Row;
-use crate::worker::LoopState;
+use crate::worker::Worker;
 
 /// What runs a session command: arguments with the name first, and the row that was resolved.
-pub type SessionFn = fn(&mut Turn<'_>, &[&[u8]], &Row) -> Result;
+pub type SessionFn = fn(&mut Context<'_>, &[&[u8]], &Row) -> Result;
 
 /// One command's surroundings. See the module's head.
 #[derive(Debug)]
-pub struct Turn<'t> {
+pub struct Context<'t> {
     /// The shared engine.
     pub engine: &'static Engine,
     /// The loop's own state.
-    pub lp: &'t mut Box<LoopState>,
+    pub worker: &'t mut Box<Worker>,
     /// The client's session.
     pub session: &'t mut Box<Session>,
     /// Its output.
@@ -34,7 +34,7 @@ pub struct Turn<'t> {
     pub held: Option<Locked<'static>>,
 }
 
-impl Turn<'_> {
+impl Context<'_> {
     /// Runs `visit` on every shard, one after another: under the locks of the transaction under way
     /// when there is one, else under each shard's own.
     pub fn each_shard(&mut self, mut visit: impl FnMut(&mut Shard)) {
@@ -55,17 +55,18 @@ impl Turn<'_> {
     }
 
     /// The configuration.
-    pub fn live(&self) -> &Live {
-        &self.lp.live
+    pub fn runtime(&self) -> &RuntimeConfig {
+        &self.worker.runtime
     }
 
     /// Notes a call that ran, with its time and the bytes of its reply.
     // HOT PATH: a call of which no log wants to know costs three comparisons.
     #[inline]
     pub(crate) fn count_call(&mut self, row: &Row, args: &[&[u8]], time_ns: u64, replied: usize) {
-        self.lp.calls.push((row.counts_as, time_ns));
-        let (live, request) = (&self.lp.live, crate::actions::slowlog::request_bytes(args));
-        if time_ns >= live.notable_ns || request.max(replied) as u64 >= live.notable_bytes {
+        self.worker.calls.push((row.counts_as, time_ns));
+        let (runtime, request) =
+            (&self.worker.runtime, crate::actions::slowlog::request_bytes(args));
+        if time_ns >= runtime.notable_ns || request.max(replied) as u64 >= runtime.notable_bytes {
             self.consider_call(row, args, time_ns, replied);
         }
         if self.engine.hotkeys.is_active() {
@@ -76,7 +77,7 @@ impl Turn<'_> {
     /// Looks at a call that may be of interest to the latency monitor or a log.
     #[cold]
     fn consider_call(&self, row: &Row, args: &[&[u8]], time_ns: u64, replied: usize) {
-        let threshold_ms = self.lp.live.settings.latency_monitor_threshold_ms;
+        let threshold_ms = self.worker.runtime.settings.latency_monitor_threshold_ms;
         if threshold_ms > 0 && time_ns >= threshold_ms.saturating_mul(1_000_000) {
             self.note_latency(row, time_ns);
         }
@@ -85,11 +86,11 @@ impl Turn<'_> {
 
     /// The same for a call that waits now: the command logs get it when the wait is over.
     pub(crate) fn count_waiting(&mut self, row: &Row, args: &[&[u8]], time_ns: u64) {
-        self.lp.calls.push((row.counts_as, time_ns));
+        self.worker.calls.push((row.counts_as, time_ns));
         if self.engine.hotkeys.is_active() {
             crate::commands::hotkeys::note(self, row, args, time_ns, 0);
         }
-        if self.lp.live.notable_bytes < u64::MAX || self.lp.live.slow_ns.is_some() {
+        if self.worker.runtime.notable_bytes < u64::MAX || self.worker.runtime.slow_ns.is_some() {
             let args = args.iter().map(|arg| arg.to_vec()).collect();
             self.session.waiting_call = Some(WaitingCall { args, time_ns });
         }
@@ -100,70 +101,70 @@ impl Turn<'_> {
     fn note_latency(&self, row: &Row, time_ns: u64) {
         let fast = row.spec.flags.contains(Flags::FAST);
         let event = if fast { "fast-command" } else { "command" };
-        let now = self.lp.now.unix_ms / 1000;
+        let now = self.worker.now.unix_ms / 1000;
         self.engine.latency(|monitor| monitor.add(event, now, time_ns / 1_000_000));
     }
 
     /// Notes an error reply.
     #[cold]
     pub(crate) fn count_error(&mut self, row: Option<&Row>, rejected: bool, error: &ReplyError) {
-        self.lp.errors.push((row.map(|row| row.counts_as), rejected, error.code().to_owned()));
+        self.worker.errors.push((row.map(|row| row.counts_as), rejected, error.code().to_owned()));
     }
 
     /// Notes that a call failed for an error that has been noted already: that of a command within a script.
     #[cold]
     pub(crate) fn count_failure(&mut self, row: &Row) {
-        self.lp.errors.push((Some(row.counts_as), false, String::new()));
+        self.worker.errors.push((Some(row.counts_as), false, String::new()));
     }
 
     /// Notes a broken stream.
     #[cold]
     pub(crate) fn count_protocol_error(&mut self) {
-        self.lp.errors.push((None, true, "ERR".to_owned()));
+        self.worker.errors.push((None, true, "ERR".to_owned()));
     }
 
     /// Brings what was noted since the last time into the client's and the loop's shared statistics.
     pub(crate) fn flush_counts(&mut self) {
         self.count_for_client();
-        self.lp.flush_counts(self.engine);
+        self.worker.flush_counts(self.engine);
     }
 
     /// Brings what was noted since the last time into the client's statistics.
     pub(crate) fn count_for_client(&mut self) {
-        let lp = &mut *self.lp;
-        let (info, calls) = (&self.session.info, &lp.calls[lp.told..]);
+        let worker = &mut *self.worker;
+        let (info, calls) = (&self.session.info, &worker.calls[worker.calls_attributed..]);
         if let Some((row, _)) = calls.last() {
             info.last_row.store(row + 1, Ordering::Relaxed);
-            info.last_seen.store(lp.now.unix_ms / 1000, Ordering::Relaxed);
+            info.last_seen.store(worker.now.unix_ms / 1000, Ordering::Relaxed);
             ClientInfo::add(&info.commands, calls.len() as u64);
         }
-        lp.told = lp.calls.len();
+        worker.calls_attributed = worker.calls.len();
     }
 }
 
 /// What does not change for the commands of one batch; a macro because it borrows single fields of the
 /// loop's state while others are lent out for writing.
 macro_rules! env {
-    ($engine:expr, $lp:expr, $session_no_touch:expr) => {
+    ($engine:expr, $worker:expr, $session_no_touch:expr) => {
         ochre_command::data::Env {
             shards: &$engine.shards,
             log: &$engine.log,
-            bin: &$lp.bin,
-            limits: &$lp.live.limits,
-            clock: $lp.access_clock(),
-            now: $lp.now,
-            expiry_now: $lp.expiry_now(),
-            keeps_expired: $lp.keeps_expired($engine),
-            databases: $lp.live.databases,
-            string_max: $lp.string_max(),
+            bin: &$worker.bin,
+            limits: &$worker.runtime.limits,
+            clock: $worker.access_clock(),
+            now: $worker.now,
+            expiry_now: $worker.expiry_now(),
+            keeps_expired: $worker.keeps_expired($engine),
+            databases: $worker.runtime.databases,
+            string_max: $worker.string_max(),
             no_touch: $session_no_touch,
-            lazy_user_del: $lp.live.settings.lazyfree.user_del,
-            lazy_user_flush: $lp.live.settings.lazyfree.user_flush,
-            compat: $lp.live.settings.compat,
+            lazy_user_del: $worker.runtime.settings.lazyfree.user_del,
+            lazy_user_flush: $worker.runtime.settings.lazyfree.user_flush,
+            compat: $worker.runtime.settings.compat,
             reply_max: usize::MAX,
-            compress: $lp.live.settings.rdb_compression,
-            save_format: $lp.live.settings.save_format,
-            hidden: $lp.cluster_view.as_ref().map(|view| &view.elsewhere),
+            compress: $worker.runtime.settings.rdb_compression,
+            save_format: $worker.runtime.settings.save_format,
+            hidden: $worker.cluster_view.as_ref().map(|view| &view.elsewhere),
             interest: ochre_keyspace::notify::Listener::interest($engine),
             listener: $engine,
         }

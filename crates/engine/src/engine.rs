@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ochre_config::{Compat, Config};
 use ochre_keyspace::lock::{ShardId, Shards};
-use ochre_keyspace::log::Log;
+use ochre_keyspace::log::ReplicationLog;
 use ochre_keyspace::notify::Interest;
 use ochre_observe::latency::LatencyMonitor;
 use ochre_observe::slowlog::CommandLog;
@@ -15,18 +15,18 @@ use ochre_pubsub::Channels;
 use crate::host::Host;
 use crate::state::clients::Clients;
 use crate::state::cluster::Cluster;
-use crate::state::config::Live;
+use crate::state::config::RuntimeConfig;
 use crate::state::failover::Failover;
 use crate::state::hotkeys::HotKeys;
 use crate::state::loading::Loading;
 use crate::state::mailbox::{Mailbox, Message};
 use crate::state::migrations::Migrations;
 use crate::state::pause::{Holder, Pause, Pauses};
-use crate::state::primary_link::Following;
+use crate::state::primary_link::PrimaryLink;
 use crate::state::registry::Registry;
 use crate::state::replicas::Replicas;
 use crate::state::shutdown::Shutdown;
-use crate::state::snapshots::Saves;
+use crate::state::snapshots::SnapshotStatus;
 use crate::state::tracking::TrackingTables;
 
 /// The three command logs.
@@ -66,7 +66,7 @@ pub struct Engine {
     /// The data.
     pub shards: Shards,
     /// The log.
-    pub log: Log,
+    pub log: ReplicationLog,
     /// The command table.
     pub registry: &'static Registry,
     /// All clients.
@@ -82,8 +82,8 @@ pub struct Engine {
     /// The latency monitor.
     pub(crate) latency: Mutex<LatencyMonitor>,
     meter: Mutex<Meter>,
-    live: Mutex<Arc<Live>>,
-    live_version: AtomicU64,
+    runtime: Mutex<Arc<RuntimeConfig>>,
+    runtime_version: AtomicU64,
     /// CLIENT PAUSE, and the other reasons for which writes wait.
     pub pauses: Pauses,
     /// Users and what they may do.
@@ -115,13 +115,13 @@ pub struct Engine {
     /// Clients that listen to anything.
     pub pubsub_clients: AtomicU32,
     /// Snapshots.
-    pub saves: Saves,
+    pub saves: SnapshotStatus,
     /// Whether data is being loaded.
     pub loading: Loading,
     /// Replicas.
     pub replicas: Replicas,
     /// Whether this server is one itself.
-    pub following: Following,
+    pub primary_link: PrimaryLink,
     /// FAILOVER.
     pub failover: Failover,
     /// SHUTDOWN, and signals of its kind.
@@ -151,17 +151,19 @@ impl Engine {
     /// An engine for as many loops as there are mailboxes.
     pub fn new(
         mailboxes: Vec<Mailbox>,
-        live: Live,
+        runtime: RuntimeConfig,
         config: Config,
         registry: &'static Registry,
         host: &'static dyn Host,
     ) -> Self {
         let loops = mailboxes.len();
-        let interest = AtomicU32::new(live.settings.notify_events.0);
-        let log = Log::new(usize::try_from(live.settings.backlog_bytes).unwrap_or(usize::MAX));
-        log.set_unlinks(live.settings.compat == Compat::Valkey9);
+        let interest = AtomicU32::new(runtime.settings.notify_events.0);
+        let log = ReplicationLog::new(
+            usize::try_from(runtime.settings.backlog_bytes).unwrap_or(usize::MAX),
+        );
+        log.set_unlinks(runtime.settings.compat == Compat::Valkey9);
         Self {
-            acl: crate::state::acl::Acl::new(registry, &live.settings),
+            acl: crate::state::acl::Acl::new(registry, &runtime.settings),
             shards: Shards::for_loops(loops),
             log,
             clients: Clients::default(),
@@ -173,8 +175,8 @@ impl Engine {
             logs: Default::default(),
             latency: Mutex::default(),
             meter: Mutex::default(),
-            live: Mutex::new(Arc::new(live)),
-            live_version: AtomicU64::new(1),
+            runtime: Mutex::new(Arc::new(runtime)),
+            runtime_version: AtomicU64::new(1),
             pauses: Pauses::default(),
             monitors: AtomicU32::new(0),
             blocked: AtomicU32::new(0),
@@ -188,10 +190,10 @@ impl Engine {
             skips_checksums: AtomicBool::new(false),
             channels: Channels::default(),
             pubsub_clients: AtomicU32::new(0),
-            saves: Saves::default(),
+            saves: SnapshotStatus::default(),
             loading: Loading::default(),
             replicas: Replicas::new(host.facts().run_id),
-            following: Following::new(loops),
+            primary_link: PrimaryLink::new(loops),
             failover: Failover::default(),
             shutdown: Shutdown::default(),
             hotkeys: HotKeys::new(loops),
@@ -204,31 +206,31 @@ impl Engine {
     }
 
     /// The configuration and its version.
-    pub fn live(&self) -> (Arc<Live>, u64) {
-        let live = self.live.lock().unwrap_or_else(PoisonError::into_inner);
-        (Arc::clone(&live), self.live_version.load(Ordering::Acquire))
+    pub fn runtime(&self) -> (Arc<RuntimeConfig>, u64) {
+        let runtime = self.runtime.lock().unwrap_or_else(PoisonError::into_inner);
+        (Arc::clone(&runtime), self.runtime_version.load(Ordering::Acquire))
     }
 
     /// The configuration's version: a cheap look for each turn.
     #[inline]
-    pub fn live_version(&self) -> u64 {
-        self.live_version.load(Ordering::Acquire)
+    pub fn runtime_version(&self) -> u64 {
+        self.runtime_version.load(Ordering::Acquire)
     }
 
     /// Replaces the configuration; loops see it with their next turn.
-    pub fn set_live(&self, new: Live) {
-        let mut live = self.live.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn set_runtime(&self, new: RuntimeConfig) {
+        let mut runtime = self.runtime.lock().unwrap_or_else(PoisonError::into_inner);
         self.log.set_unlinks(new.settings.compat == Compat::Valkey9);
         self.log.set_limit(usize::try_from(new.settings.backlog_bytes).unwrap_or(usize::MAX));
         let events = new.settings.notify_events.0;
         let prefixes = self.interest.load(Ordering::Relaxed) & Interest::PREFIXES;
         self.interest.store(events | prefixes, Ordering::Relaxed);
-        let password = (live.settings.requirepass != new.settings.requirepass)
+        let password = (runtime.settings.requirepass != new.settings.requirepass)
             .then(|| new.settings.requirepass.clone());
         let new = Arc::new(new);
-        *live = Arc::clone(&new);
-        self.live_version.fetch_add(1, Ordering::Release);
-        drop(live);
+        *runtime = Arc::clone(&new);
+        self.runtime_version.fetch_add(1, Ordering::Release);
+        drop(runtime);
         if let Some(password) = password {
             let context = crate::state::acl::context(self.registry, &new.settings);
             self.acl.set_default_password(&password, context);
@@ -357,14 +359,14 @@ impl Engine {
     }
 
     /// Leaves a message for every loop.
-    pub fn tell_all(&self, message: impl Fn() -> Message) {
+    pub fn send_to_all(&self, message: impl Fn() -> Message) {
         for mailbox in &self.mailboxes {
             mailbox.send(message());
         }
     }
 
     /// Leaves a message for the loop that owns a client.
-    pub fn tell(&self, event_loop: u16, message: Message) {
+    pub fn send_to(&self, event_loop: u16, message: Message) {
         if let Some(mailbox) = self.mailboxes.get(usize::from(event_loop)) {
             mailbox.send(message);
         }

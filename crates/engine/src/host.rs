@@ -37,7 +37,7 @@ pub trait Host: Send + Sync {
     fn memory_facts(&self) -> MemoryFacts;
 
     /// Takes a snapshot into the configured file, on the calling thread. The right to do so was claimed
-    /// ([`Saves::begin`]), and is given back.
+    /// ([`SnapshotStatus::begin`]), and is given back.
     fn save(&self, engine: &'static Engine) -> Result<(), String>;
 
     /// The same on a thread of its own. What is there now is what is saved, unless the calling thread
@@ -60,7 +60,7 @@ pub trait Host: Send + Sync {
     fn write_log(&self, engine: &Engine, settings: &Settings, now_s: i64);
 
     /// Rewrites the append-only file, on a thread of its own. The right to do so was claimed
-    /// ([`Saves::begin_rewrite`]).
+    /// ([`SnapshotStatus::begin_rewrite`]).
     fn rewrite_aof(&self, engine: &'static Engine) -> io::Result<()>;
 
     /// Reads the append-only file again: DEBUG LOADAOF.

@@ -6,42 +6,42 @@ use std::sync::atomic::Ordering;
 
 use ochre_base::clock::Now;
 use ochre_cluster::View;
-use ochre_command::data::Work;
+use ochre_command::data::PendingEffects;
 use ochre_keyspace::detach::Obstacle;
 use ochre_keyspace::evict::{AccessClock, Evictor};
 use ochre_keyspace::expire::ExpireCycle;
-use ochre_keyspace::lazyfree::Bin;
+use ochre_keyspace::lazyfree::LazyFree;
 use ochre_resp::request::ArgRange;
 
 use crate::engine::Engine;
 use crate::maintenance::own_keys::OwnKeys;
-use crate::state::config::Live;
+use crate::state::config::RuntimeConfig;
 use crate::state::pause::Pause;
 use crate::state::registry::RowId;
 
 /// One event loop's own state; no other thread touches it.
 #[derive(Debug)]
-pub struct LoopState {
+pub struct Worker {
     /// Number of the loop.
     pub index: u16,
     /// The configuration as this loop sees it.
-    pub live: Arc<Live>,
-    /// Version of `live`.
-    pub live_version: u64,
+    pub runtime: Arc<RuntimeConfig>,
+    /// Version of `runtime`.
+    pub runtime_version: u64,
     /// The moment, as of the last look at the clock.
     pub now: Now,
     /// What commands share: effects, random numbers, counters.
-    pub work: Work,
+    pub work: PendingEffects,
     /// Its sampler for eviction.
     pub evictor: Evictor,
     /// Where its active expiry stands.
     pub expire: ExpireCycle,
     /// Where it sends large values to be freed.
-    pub bin: Bin,
+    pub bin: LazyFree,
     /// Calls that are not yet in the shared statistics: row and nanoseconds.
     pub calls: Vec<(RowId, u64)>,
     /// How many of them are in their clients' own.
-    pub told: usize,
+    pub calls_attributed: usize,
     /// Error replies of the batch under way: the row, and whether it was refused before it ran.
     pub errors: Vec<(Option<RowId>, bool, String)>,
     /// Clients of this loop that were blocked, unblocked or paused by the commands of this turn, for
@@ -113,21 +113,21 @@ pub(crate) enum PutBack {
     InUse(Obstacle),
 }
 
-impl LoopState {
+impl Worker {
     /// The state of loop `index`. Behind a pointer, since a script that begins takes it over, and gives it back.
-    pub fn new(engine: &Engine, index: u16, bin: Bin, seed: u64) -> Box<Self> {
-        let (live, live_version) = engine.live();
+    pub fn new(engine: &Engine, index: u16, bin: LazyFree, seed: u64) -> Box<Self> {
+        let (runtime, runtime_version) = engine.runtime();
         Box::new(Self {
             index,
-            live,
-            live_version,
+            runtime,
+            runtime_version,
             now: Now::default(),
-            work: Work::new(seed),
+            work: PendingEffects::new(seed),
             evictor: Evictor::new(seed ^ 0x5DEE_CE66),
             expire: ExpireCycle::default(),
             bin,
             calls: Vec::new(),
-            told: 0,
+            calls_attributed: 0,
             errors: Vec::new(),
             attention: Vec::new(),
             new_replicas: Vec::new(),
@@ -154,10 +154,10 @@ impl LoopState {
     }
 
     /// At the start of a turn: takes the time, and a new configuration if there is one.
-    pub fn begin_turn(&mut self, engine: &Engine, now: Now) {
+    pub fn begin_iteration(&mut self, engine: &Engine, now: Now) {
         self.now = now;
-        if engine.live_version() != self.live_version {
-            (self.live, self.live_version) = engine.live();
+        if engine.runtime_version() != self.runtime_version {
+            (self.runtime, self.runtime_version) = engine.runtime();
         }
         self.all_are_slow = engine.all_are_slow.load(Ordering::Relaxed);
         self.take_role(engine);
@@ -166,7 +166,8 @@ impl LoopState {
     /// The moment by which keys are past their time, for the commands that run here.
     #[inline]
     pub fn expiry_now(&self) -> i64 {
-        let may_import = || self.live.settings.import_mode || self.live.settings.cluster.enabled;
+        let may_import =
+            || self.runtime.settings.import_mode || self.runtime.settings.cluster.enabled;
         let sees_all = self.must_obey() || (self.imports && may_import());
         if sees_all { 0 } else { self.now.unix_ms }
     }
@@ -176,7 +177,7 @@ impl LoopState {
     #[inline]
     pub fn keeps_expired(&self, engine: &Engine) -> bool {
         self.follows
-            || self.live.settings.import_mode
+            || self.runtime.settings.import_mode
             || engine.pause(self.now.unix_ms) != Pause::Off
     }
 
@@ -185,12 +186,13 @@ impl LoopState {
         if self.calls.is_empty() && self.errors.is_empty() && self.work.counts.expired_fields == 0 {
             return;
         }
-        self.told = 0;
+        self.calls_attributed = 0;
         let mut stats = engine.stats(self.index);
         stats.total_commands += self.calls.len() as u64;
         stats.command_us += self.calls.iter().map(|(_, time_ns)| time_ns).sum::<u64>() / 1000;
         for (row, time_ns) in self.calls.drain(..) {
-            stats.commands[usize::from(row)].record(time_ns, self.live.settings.latency_tracking);
+            stats.commands[usize::from(row)]
+                .record(time_ns, self.runtime.settings.latency_tracking);
         }
         for (row, rejected, code) in self.errors.drain(..) {
             if !code.is_empty() {
@@ -223,20 +225,20 @@ impl LoopState {
     /// How accesses are noted now.
     pub fn access_clock(&self) -> AccessClock {
         AccessClock {
-            lfu: self.live.policy.is_lfu(),
+            lfu: self.runtime.policy.is_lfu(),
             seconds: (self.now.unix_ms / 1000) as u32,
-            log_factor: self.live.settings.lfu_log_factor,
-            decay_minutes: self.live.settings.lfu_decay_minutes,
+            log_factor: self.runtime.settings.lfu_log_factor,
+            decay_minutes: self.runtime.settings.lfu_decay_minutes,
         }
     }
 
     /// At the start of a turn: takes note of a change of role.
     #[inline]
     pub(crate) fn take_role(&mut self, engine: &Engine) {
-        let version = engine.following.version();
+        let version = engine.primary_link.version();
         if version != self.role_version && !self.must_obey() {
             self.role_version = version;
-            self.follows = engine.following.is_on();
+            self.follows = engine.primary_link.is_on();
         }
     }
 
@@ -246,14 +248,14 @@ impl LoopState {
     pub fn confirm_role(&mut self, engine: &Engine) {
         if self.confirmed_role != Some(self.role_version) {
             self.confirmed_role = Some(self.role_version);
-            engine.following.loop_knows(self.index, self.role_version);
+            engine.primary_link.loop_knows(self.index, self.role_version);
         }
     }
 
     /// Whether clients may not write: a replica whose replica-read-only is on.
     #[inline]
     pub(crate) fn is_read_only(&self) -> bool {
-        self.follows && !self.must_obey() && self.live.settings.replica.read_only
+        self.follows && !self.must_obey() && self.runtime.settings.replica.read_only
     }
 
     /// Whether the commands are the primary's or a file's.
@@ -265,6 +267,6 @@ impl LoopState {
     /// The longest value that a command may make, in bytes.
     #[inline]
     pub fn string_max(&self) -> usize {
-        if self.must_obey() { STRING_MAX } else { self.live.string_max }
+        if self.must_obey() { STRING_MAX } else { self.runtime.string_max }
     }
 }

@@ -225,9 +225,9 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
     let mut text = Vec::new();
     ctx.data.put(key, None, new_value(value, &mut text), expiry);
     if let Some(access) = given.access(&ctx.data.env.clock)
-        && let Some(slot) = ctx.data.find(key)
+        && let Some(entry_ref) = ctx.data.find(key)
     {
-        ctx.data.db_mut(key).set_access(slot, access);
+        ctx.data.db_mut(key).set_access(entry_ref, access);
     }
     ctx.data.changed(key, Class::Generic, "restore");
     log_as(ctx, expiry.filter(|_| !given.absolute));

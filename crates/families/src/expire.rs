@@ -150,11 +150,11 @@ fn expire_at(ctx: &mut Ctx<'_>, unit: i64, base: Millis) -> Result {
         .and_then(|ms| ms.checked_add(base))
         .ok_or_else(|| outcome::bad_expiry(ctx.name()))?;
     let key = ctx.key(1);
-    let Some(slot) = ctx.data.find(key) else {
+    let Some(entry_ref) = ctx.data.find(key) else {
         ctx.reply.integer(0);
         return Ok(());
     };
-    if !conditions.meets(ctx.data.expiry_at(key, slot), at) {
+    if !conditions.meets(ctx.data.expiry_at(key, entry_ref), at) {
         ctx.reply.integer(0);
         return Ok(());
     }
@@ -162,8 +162,8 @@ fn expire_at(ctx: &mut Ctx<'_>, unit: i64, base: Millis) -> Result {
         ctx.data.delete(key);
         note_past(&mut ctx.data, key);
     } else {
-        ctx.data.db_mut(key).set_expiry(slot, Some(at));
-        ctx.data.touch(key, slot);
+        ctx.data.db_mut(key).set_expiry(entry_ref, Some(at));
+        ctx.data.touch(key, entry_ref);
         ctx.data.changed(key, Class::Generic, "expire");
         let mut room = [0; I64_TEXT_MAX];
         let at = format_i64(at, &mut room);
@@ -208,7 +208,7 @@ fn reply_expiry(ctx: &mut Ctx<'_>, shown: impl FnOnce(Millis) -> i64) -> Result 
     let key = ctx.key(1);
     let answer = match ctx.data.probe(key) {
         None => -2,
-        Some(slot) => ctx.data.expiry_at(key, slot).map_or(-1, shown),
+        Some(entry_ref) => ctx.data.expiry_at(key, entry_ref).map_or(-1, shown),
     };
     ctx.reply.integer(answer);
     Ok(())
@@ -216,13 +216,14 @@ fn reply_expiry(ctx: &mut Ctx<'_>, shown: impl FnOnce(Millis) -> i64) -> Result 
 
 fn persist(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
-    let slot = ctx.data.find(key).filter(|slot| ctx.data.expiry_at(key, *slot).is_some());
-    if let Some(slot) = slot {
-        ctx.data.db_mut(key).set_expiry(slot, None);
-        ctx.data.touch(key, slot);
+    let entry_ref =
+        ctx.data.find(key).filter(|entry_ref| ctx.data.expiry_at(key, *entry_ref).is_some());
+    if let Some(entry_ref) = entry_ref {
+        ctx.data.db_mut(key).set_expiry(entry_ref, None);
+        ctx.data.touch(key, entry_ref);
         ctx.data.changed(key, Class::Generic, "persist");
     }
-    ctx.reply.integer(i64::from(slot.is_some()));
+    ctx.reply.integer(i64::from(entry_ref.is_some()));
     Ok(())
 }
 

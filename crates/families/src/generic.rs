@@ -110,8 +110,8 @@ fn touch(ctx: &mut Ctx<'_>) -> Result {
     count(ctx, |data, key| {
         let found = data.look(key);
         // TOUCH counts as an access even after CLIENT NO-TOUCH.
-        if let Some(slot) = found.filter(|_| data.env.no_touch) {
-            data.touch(key, slot);
+        if let Some(entry_ref) = found.filter(|_| data.env.no_touch) {
+            data.touch(key, entry_ref);
         }
         found.is_some()
     })
@@ -131,7 +131,7 @@ fn kind(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
     let name = match ctx.data.probe(key) {
         None => "none",
-        Some(slot) => ctx.data.type_at(key, slot).name(),
+        Some(entry_ref) => ctx.data.type_at(key, entry_ref).name(),
     };
     ctx.reply.status(name);
     Ok(())
@@ -186,16 +186,16 @@ struct Taken {
 
 /// Removes a key and returns its value.
 fn take(data: &mut Data<'_>, key: Key<'_>) -> Option<Taken> {
-    let slot = data.find(key)?;
-    let (value, expiry, access) = data.db_mut(key).detach(slot);
+    let entry_ref = data.find(key)?;
+    let (value, expiry, access) = data.db_mut(key).detach(entry_ref);
     Some(Taken { value, expiry, access })
 }
 
 /// Puts a value under a key, over what was there.
 fn give(data: &mut Data<'_>, key: Key<'_>, taken: Taken) {
-    let slot = data.find(key);
+    let entry_ref = data.find(key);
     let value = NewValue::Detached(taken.value);
-    let old = data.db_mut(key).put(key, slot, value, taken.expiry, taken.access);
+    let old = data.db_mut(key).put(key, entry_ref, value, taken.expiry, taken.access);
     data.env.bin.free(old);
 }
 
@@ -241,9 +241,9 @@ fn copy(ctx: &mut Ctx<'_>) -> Result {
 
 /// Copies a value with its expiry over what is under the target.
 fn copy_to(ctx: &mut Ctx<'_>, source: Key<'_>, db: DbIndex, target: Key<'_>) -> bool {
-    let Some(slot) = ctx.data.find(source) else { return false };
-    let value = ctx.data.db_of(source).copy(slot);
-    let expiry = ctx.data.expiry_at(source, slot);
+    let Some(entry_ref) = ctx.data.find(source) else { return false };
+    let value = ctx.data.db_of(source).copy(entry_ref);
+    let expiry = ctx.data.expiry_at(source, entry_ref);
     let access = ctx.data.env.clock.fresh();
     in_db(ctx, db, |data| {
         let taken = Taken { value, expiry, access };

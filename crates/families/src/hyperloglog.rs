@@ -16,7 +16,7 @@ use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Data, Key};
 use ochre_keyspace::db::Text;
 use ochre_types::hyperloglog::{self as sketch, Corrupt, Form, Registers};
-use ochre_types::table::Slot;
+use ochre_types::table::EntryRef;
 
 use crate::bitmap::{lend_bytes, put_raw, text_bytes};
 
@@ -98,34 +98,34 @@ fn checked<'a>(text: Text<'a>, room: &'a mut [u8; I64_TEXT_MAX]) -> Result<(&'a 
     Ok((bytes, form))
 }
 
-/// A copy of the sketch at `slot`.
-fn copy(data: &Data<'_>, key: Key<'_>, slot: Slot) -> Result<Vec<u8>> {
+/// A copy of the sketch at `entry_ref`.
+fn copy(data: &Data<'_>, key: Key<'_>, entry_ref: EntryRef) -> Result<Vec<u8>> {
     let mut room = [0; I64_TEXT_MAX];
-    Ok(checked(data.text_at(key, slot)?, &mut room)?.0.to_vec())
+    Ok(checked(data.text_at(key, entry_ref)?, &mut room)?.0.to_vec())
 }
 
 /// Stores a sketch that was changed.
-fn store(data: &mut Data<'_>, key: Key<'_>, slot: Option<Slot>, mut bytes: Vec<u8>) {
+fn store(data: &mut Data<'_>, key: Key<'_>, entry_ref: Option<EntryRef>, mut bytes: Vec<u8>) {
     sketch::forget_cached(&mut bytes);
-    let expiry = slot.and_then(|slot| data.expiry_at(key, slot));
-    if let Some(slot) = slot {
-        data.touch(key, slot);
+    let expiry = entry_ref.and_then(|entry_ref| data.expiry_at(key, entry_ref));
+    if let Some(entry_ref) = entry_ref {
+        data.touch(key, entry_ref);
     }
-    put_raw(data, key, slot, bytes, expiry);
+    put_raw(data, key, entry_ref, bytes, expiry);
 }
 
 // HOT PATH: a dense sketch is changed in place, without an allocation.
 fn pfadd(ctx: &mut Ctx<'_>) -> Result {
     let (key, elements) = (ctx.key(1), &ctx.args[2..]);
-    let slot = ctx.data.find(key);
-    let raised = match slot {
+    let entry_ref = ctx.data.find(key);
+    let raised = match entry_ref {
         None => {
             let mut bytes = sketch::empty();
             add_all(&mut bytes, elements, ctx.data.env.limits.hll_sparse_max_bytes)?;
             store(&mut ctx.data, key, None, bytes);
             true
         }
-        Some(slot) => add_to(&mut ctx.data, key, slot, elements)?,
+        Some(entry_ref) => add_to(&mut ctx.data, key, entry_ref, elements)?,
     };
     if raised {
         ctx.data.changed(key, Class::String, "pfadd");
@@ -134,12 +134,17 @@ fn pfadd(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-fn add_to(data: &mut Data<'_>, key: Key<'_>, slot: Slot, elements: &[&[u8]]) -> Result<bool> {
+fn add_to(
+    data: &mut Data<'_>,
+    key: Key<'_>,
+    entry_ref: EntryRef,
+    elements: &[&[u8]],
+) -> Result<bool> {
     let mut room = [0; I64_TEXT_MAX];
-    let (bytes, form) = checked(data.text_at(key, slot)?, &mut room)?;
+    let (bytes, form) = checked(data.text_at(key, entry_ref)?, &mut room)?;
     if form == Form::Dense {
         let len = bytes.len();
-        return lend_bytes(data, key, Some(slot), len, |bytes| {
+        return lend_bytes(data, key, Some(entry_ref), len, |bytes| {
             let mut raised = false;
             for element in elements {
                 raised |= sketch::add_dense(bytes, element);
@@ -153,9 +158,9 @@ fn add_to(data: &mut Data<'_>, key: Key<'_>, slot: Slot, elements: &[&[u8]]) -> 
     let mut bytes = bytes.to_vec();
     let raised = add_all(&mut bytes, elements, data.env.limits.hll_sparse_max_bytes)?;
     if raised {
-        store(data, key, Some(slot), bytes);
+        store(data, key, Some(entry_ref), bytes);
     } else {
-        data.touch(key, slot);
+        data.touch(key, entry_ref);
     }
     Ok(raised)
 }
@@ -192,8 +197,8 @@ fn pfcount(ctx: &mut Ctx<'_>) -> Result {
         return Ok(());
     }
     let (count, len) = (sketch::count(bytes).map_err(corrupt)?, bytes.len());
-    let slot = ctx.data.find(key);
-    lend_bytes(&mut ctx.data, key, slot, len, |bytes| sketch::set_cached(bytes, count))?;
+    let entry_ref = ctx.data.find(key);
+    lend_bytes(&mut ctx.data, key, entry_ref, len, |bytes| sketch::set_cached(bytes, count))?;
     ctx.data.changed(key, Class::String, "pfcount");
     ctx.reply.integer(count as i64);
     Ok(())
@@ -218,16 +223,16 @@ fn pfmerge(ctx: &mut Ctx<'_>) -> Result {
         }
     }
     let target = ctx.data.key(ctx.args[1]);
-    let slot = ctx.data.find(target);
-    let mut bytes = match slot {
-        Some(slot) => copy(&ctx.data, target, slot)?,
+    let entry_ref = ctx.data.find(target);
+    let mut bytes = match entry_ref {
+        Some(entry_ref) => copy(&ctx.data, target, entry_ref)?,
         None => sketch::empty(),
     };
     if dense {
         sketch::make_dense(&mut bytes).map_err(corrupt)?;
     }
     all.store(&mut bytes, ctx.data.env.limits.hll_sparse_max_bytes).map_err(corrupt)?;
-    store(&mut ctx.data, target, slot, bytes);
+    store(&mut ctx.data, target, entry_ref, bytes);
     ctx.data.changed(target, Class::String, "pfadd");
     ctx.reply.ok();
     Ok(())
@@ -246,10 +251,10 @@ fn pfdebug(ctx: &mut Ctx<'_>) -> Result {
         return Ok(());
     }
     let key = ctx.key(2);
-    let slot = ctx.data.find(key).ok_or(NO_KEY)?;
-    let bytes = copy(&ctx.data, key, slot)?;
+    let entry_ref = ctx.data.find(key).ok_or(NO_KEY)?;
+    let bytes = copy(&ctx.data, key, entry_ref)?;
     if is(word, "getreg") {
-        to_dense(ctx, key, slot, &bytes)?;
+        to_dense(ctx, key, entry_ref, &bytes)?;
         let mut all = Registers::default();
         all.merge(&bytes).map_err(corrupt)?;
         ctx.reply.array(all.values().len());
@@ -266,7 +271,7 @@ fn pfdebug(ctx: &mut Ctx<'_>) -> Result {
         let dense = sketch::form(&bytes) == Some(Form::Dense);
         ctx.reply.status(if dense { "dense" } else { "sparse" });
     } else if is(word, "todense") {
-        let done = to_dense(ctx, key, slot, &bytes)?;
+        let done = to_dense(ctx, key, entry_ref, &bytes)?;
         ctx.reply.integer(i64::from(done));
     } else {
         let word = String::from_utf8_lossy(word);
@@ -276,14 +281,14 @@ fn pfdebug(ctx: &mut Ctx<'_>) -> Result {
 }
 
 /// Makes a sketch dense; returns whether it was not.
-fn to_dense(ctx: &mut Ctx<'_>, key: Key<'_>, slot: Slot, bytes: &[u8]) -> Result<bool> {
+fn to_dense(ctx: &mut Ctx<'_>, key: Key<'_>, entry_ref: EntryRef, bytes: &[u8]) -> Result<bool> {
     if sketch::form(bytes) == Some(Form::Dense) {
         return Ok(false);
     }
     let mut bytes = bytes.to_vec();
     sketch::make_dense(&mut bytes).map_err(corrupt)?;
-    let expiry = ctx.data.expiry_at(key, slot);
-    put_raw(&mut ctx.data, key, Some(slot), bytes, expiry);
+    let expiry = ctx.data.expiry_at(key, entry_ref);
+    put_raw(&mut ctx.data, key, Some(entry_ref), bytes, expiry);
     ctx.data.changed(key, Class::String, "pfadd");
     Ok(true)
 }

@@ -12,7 +12,7 @@ use ochre_keyspace::entry::Kind;
 use ochre_types::hash::HashRef;
 use ochre_types::list::ListRef;
 use ochre_types::set::SetRef;
-use ochre_types::table::Slot;
+use ochre_types::table::EntryRef;
 use ochre_types::value::Value;
 
 /// Longest string that is reported as `embstr`.
@@ -56,19 +56,19 @@ fn unknown(ctx: &mut Ctx<'_>) -> Result {
 }
 
 /// The place of the key at argument 2; writes null when there is none.
-fn place(ctx: &mut Ctx<'_>) -> Option<Slot> {
+fn place(ctx: &mut Ctx<'_>) -> Option<EntryRef> {
     let key = ctx.key(2);
-    let slot = ctx.data.probe(key);
-    if slot.is_none() {
+    let entry_ref = ctx.data.probe(key);
+    if entry_ref.is_none() {
         ctx.reply.null();
     }
-    slot
+    entry_ref
 }
 
 fn encoding(ctx: &mut Ctx<'_>) -> Result {
-    let Some(slot) = place(ctx) else { return Ok(()) };
+    let Some(entry_ref) = place(ctx) else { return Ok(()) };
     let db = ctx.data.db_of(ctx.key(2));
-    let name = encoding_name(&db.stored(&db.entry(slot)), ctx.data.env.compat);
+    let name = encoding_name(&db.stored(&db.entry(entry_ref)), ctx.data.env.compat);
     ctx.reply.bulk(name);
     Ok(())
 }
@@ -100,12 +100,12 @@ fn freq(ctx: &mut Ctx<'_>) -> Result {
          that when switching between policies at runtime LRU and LFU data will take some time to \
          adjust.",
     );
-    let Some(slot) = place(ctx) else { return Ok(()) };
+    let Some(entry_ref) = place(ctx) else { return Ok(()) };
     let clock = ctx.data.env.clock;
     if !clock.lfu {
         return Err(NOT_LFU);
     }
-    let access = ctx.data.db_of(ctx.key(2)).entry(slot).access;
+    let access = ctx.data.db_of(ctx.key(2)).entry(entry_ref).access;
     ctx.reply.integer(i64::from(clock.frequency(access)));
     Ok(())
 }
@@ -115,12 +115,12 @@ fn idletime(ctx: &mut Ctx<'_>) -> Result {
         "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when \
          switching between policies at runtime LRU and LFU data will take some time to adjust.",
     );
-    let Some(slot) = place(ctx) else { return Ok(()) };
+    let Some(entry_ref) = place(ctx) else { return Ok(()) };
     let clock = ctx.data.env.clock;
     if clock.lfu {
         return Err(LFU);
     }
-    let access = ctx.data.db_of(ctx.key(2)).entry(slot).access;
+    let access = ctx.data.db_of(ctx.key(2)).entry(entry_ref).access;
     ctx.reply.integer(i64::from(clock.idle_seconds(access)));
     Ok(())
 }
@@ -129,8 +129,8 @@ fn idletime(ctx: &mut Ctx<'_>) -> Result {
 /// they are by Redis and Valkey.
 fn refcount(ctx: &mut Ctx<'_>) -> Result {
     const SHARED: std::ops::Range<i64> = 0..10_000;
-    let Some(slot) = place(ctx) else { return Ok(()) };
-    let text = ctx.data.text_at(ctx.key(2), slot);
+    let Some(entry_ref) = place(ctx) else { return Ok(()) };
+    let text = ctx.data.text_at(ctx.key(2), entry_ref);
     let shared = matches!(text, Ok(Text::Int(n)) if SHARED.contains(&n));
     ctx.reply.integer(if shared { i64::from(i32::MAX) } else { 1 });
     Ok(())

@@ -3,21 +3,21 @@
 
 use ochre_base::clock::Now;
 use ochre_command::ctx::Block;
-use ochre_command::data::{Data, Env, Work};
+use ochre_command::data::{Data, Env, PendingEffects};
 use ochre_command::spec::CommandSpec;
 use ochre_command::{Ctx, Reply};
 use ochre_keyspace::evict::AccessClock;
-use ochre_keyspace::lazyfree::Bin;
+use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::lock::Shards;
-use ochre_keyspace::log::Log;
+use ochre_keyspace::log::ReplicationLog;
 use ochre_resp::Protocol;
 use ochre_types::limits::Limits;
 
 /// A keyspace with a clock that a test moves.
 pub(crate) struct Bench {
     shards: &'static Shards,
-    log: Log,
-    work: Work,
+    log: ReplicationLog,
+    work: PendingEffects,
     /// Thresholds, for a test to change.
     pub(crate) limits: Limits,
     /// The time of the next command in Unix milliseconds.
@@ -40,12 +40,12 @@ pub(crate) struct Bench {
 
 impl Bench {
     pub(crate) fn new() -> Self {
-        let log = Log::new(1 << 20);
+        let log = ReplicationLog::new(1 << 20);
         log.turn_on();
         Self {
             shards: Box::leak(Box::new(Shards::new(64))),
             log,
-            work: Work::new(1),
+            work: PendingEffects::new(1),
             limits: Limits::default(),
             now_ms: 1_700_000_000_000,
             protocol: Protocol::Resp2,
@@ -80,7 +80,7 @@ impl Bench {
             let error = ochre_command::outcome::wrong_arity(spec.name);
             return format!("-{error}\r\n").into_bytes();
         }
-        let bin = Bin::inline();
+        let bin = LazyFree::inline();
         let now = Now { unix_ms: self.now_ms, unix_us: self.now_ms as u64 * 1000, mono_us: 0 };
         let env = Env {
             shards: self.shards,

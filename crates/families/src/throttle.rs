@@ -130,7 +130,7 @@ fn throttle(ctx: &mut Ctx<'_>) -> Result {
     let now = ctx.now().unix_ms.checked_mul(NANOS_PER_MILLI).ok_or(TOO_LARGE)?;
     let full_at = match ctx.data.find(key) {
         None => now,
-        Some(slot) => match ctx.data.text_at(key, slot)? {
+        Some(entry_ref) => match ctx.data.text_at(key, entry_ref)? {
             Text::Int(at) => at,
             Text::Bytes(text) => int(text)?,
             Text::Blob(_) => return Err(outcome::NOT_INTEGER),

@@ -24,7 +24,7 @@ use ochre_base::slot::hash_key;
 use ochre_types::arena::{Arena, Ref};
 use ochre_types::hash::Hash;
 use ochre_types::pool::Pool;
-use ochre_types::table::{Keyed, Lines, Slot, Stage, Table, prefetch};
+use ochre_types::table::{EntryRef, Keyed, Lines, Stage, Table, prefetch};
 use ochre_types::value::Value;
 
 use crate::entry::{Entry, Kind, Parts, int_bytes, int_value, replace_value, set_access};
@@ -228,14 +228,14 @@ impl Db {
 
     /// Finds a key's position, even if the key has expired.
     #[inline]
-    pub fn find(&self, key: Key<'_>) -> Option<Slot> {
+    pub fn find(&self, key: Key<'_>) -> Option<EntryRef> {
         let arena = &self.arena;
         self.table.find(key.hash, |v| Entry::has_key(arena.bytes(Ref::from_raw(v)), key.name))
     }
 
     /// The entry at `slot`.
     #[inline]
-    pub fn entry(&self, slot: Slot) -> Entry<'_> {
+    pub fn entry(&self, slot: EntryRef) -> Entry<'_> {
         self.entry_of(self.table.value(slot))
     }
 
@@ -277,7 +277,7 @@ impl Db {
     pub fn put(
         &mut self,
         key: Key<'_>,
-        slot: Option<Slot>,
+        slot: Option<EntryRef>,
         value: NewValue<'_>,
         expiry: Option<Millis>,
         access: u32,
@@ -327,7 +327,7 @@ impl Db {
     fn put_whole(
         &mut self,
         key: Key<'_>,
-        slot: Option<Slot>,
+        slot: Option<EntryRef>,
         mut value: Value,
         expiry: Option<Millis>,
         access: u32,
@@ -351,7 +351,7 @@ impl Db {
     fn write_object(
         &mut self,
         key: Key<'_>,
-        slot: Option<Slot>,
+        slot: Option<EntryRef>,
         object: u32,
         expiry: Option<Millis>,
         access: u32,
@@ -364,7 +364,7 @@ impl Db {
     /// Writes an entry over the one at `slot`, or as a new one. Returns the old large value, unless
     /// the new entry names the same object.
     #[inline]
-    fn write(&mut self, slot: Option<Slot>, parts: Parts<'_>, hash: u64) -> Option<Value> {
+    fn write(&mut self, slot: Option<EntryRef>, parts: Parts<'_>, hash: u64) -> Option<Value> {
         let size = parts.size();
         let Some(slot) = slot else {
             let block = self.arena.alloc(size);
@@ -411,11 +411,11 @@ impl Db {
     }
 
     /// Sets or clears the expiry of the key at `slot`. O(1), or a move of the entry.
-    pub fn set_expiry(&mut self, slot: Slot, expiry: Option<Millis>) {
+    pub fn set_expiry(&mut self, slot: EntryRef, expiry: Option<Millis>) {
         self.rewrite(slot, |parts| parts.expiry = expiry);
     }
 
-    fn rewrite(&mut self, slot: Slot, change: impl FnOnce(&mut Parts<'_>)) {
+    fn rewrite(&mut self, slot: EntryRef, change: impl FnOnce(&mut Parts<'_>)) {
         let mut copy = std::mem::take(&mut self.scratch);
         copy.clear();
         let entry = self.entry(slot);
@@ -433,20 +433,20 @@ impl Db {
 
     /// The access clock of the key at `slot`, without looking at the rest of its entry.
     #[inline]
-    pub fn access(&self, slot: Slot) -> u32 {
+    pub fn access(&self, slot: EntryRef) -> u32 {
         Entry::access_of(self.arena.bytes(Ref::from_raw(self.table.value(slot))))
     }
 
     /// Sets the access clock of the key at `slot`.
     #[inline]
-    pub fn set_access(&mut self, slot: Slot, access: u32) {
+    pub fn set_access(&mut self, slot: EntryRef, access: u32) {
         let block = Ref::from_raw(self.table.value(slot));
         set_access(self.arena.bytes_mut(block), access);
     }
 
     /// Edits the non-string value at `slot` in its general form. Deletes the key if the collection
     /// becomes empty, and reports that in the second result.
-    pub fn edit<R>(&mut self, slot: Slot, change: impl FnOnce(&mut Value) -> R) -> (R, Edited) {
+    pub fn edit<R>(&mut self, slot: EntryRef, change: impl FnOnce(&mut Value) -> R) -> (R, Edited) {
         self.capture(slot);
         let block = Ref::from_raw(self.table.value(slot));
         let entry = Entry::parse(self.arena.bytes(block));
@@ -474,7 +474,7 @@ impl Db {
         (result, Edited::Kept)
     }
 
-    fn store_back(&mut self, slot: Slot, mut value: Value) {
+    fn store_back(&mut self, slot: EntryRef, mut value: Value) {
         let Some((kind, bytes)) = inline_form(&value, INLINE_MAX) else {
             // It takes the scratch buffer with it, which may be much larger.
             value.shrink_to_fit();
@@ -501,7 +501,7 @@ impl Db {
         self.scratch = value.into_buffer();
     }
 
-    fn rewrite_value(&mut self, slot: Slot, kind: Kind, bytes: &[u8]) {
+    fn rewrite_value(&mut self, slot: EntryRef, kind: Kind, bytes: &[u8]) {
         let block = Ref::from_raw(self.table.value(slot));
         let entry = Entry::parse(self.arena.bytes(block));
         let key = entry.key.to_vec();
@@ -514,7 +514,7 @@ impl Db {
     }
 
     /// Mutably borrows a large string; `None` for other values.
-    pub fn blob_mut(&mut self, slot: Slot) -> Option<&mut Vec<u8>> {
+    pub fn blob_mut(&mut self, slot: EntryRef) -> Option<&mut Vec<u8>> {
         self.capture(slot);
         let entry = self.entry(slot);
         if entry.kind != Kind::Object {
@@ -529,7 +529,7 @@ impl Db {
     }
 
     /// A string's inline bytes, for changes that keep the length.
-    pub fn inline_text_mut(&mut self, slot: Slot) -> Option<&mut [u8]> {
+    pub fn inline_text_mut(&mut self, slot: EntryRef) -> Option<&mut [u8]> {
         self.capture(slot);
         let block = Ref::from_raw(self.table.value(slot));
         let entry = Entry::parse(self.arena.bytes(block));
@@ -543,7 +543,7 @@ impl Db {
     }
 
     /// Removes the key at `slot`; returns its large value, for its owner to free. O(1).
-    pub fn remove(&mut self, slot: Slot) -> Option<Value> {
+    pub fn remove(&mut self, slot: EntryRef) -> Option<Value> {
         self.capture(slot);
         let block = Ref::from_raw(self.table.value(slot));
         let entry = Entry::parse(self.arena.bytes(block));
@@ -562,7 +562,7 @@ impl Db {
 
     /// Removes the key at `slot` and returns its value in stored form, its expiry and its access
     /// clock: for RENAME and MOVE. O(1) for large values.
-    pub fn detach(&mut self, slot: Slot) -> (Detached, Option<Millis>, u32) {
+    pub fn detach(&mut self, slot: EntryRef) -> (Detached, Option<Millis>, u32) {
         self.capture(slot);
         let entry = self.entry(slot);
         let (kind, expiry, access) = (entry.kind, entry.expiry, entry.access);
@@ -579,7 +579,7 @@ impl Db {
     }
 
     /// A copy of the value at `slot`: for COPY. O(value).
-    pub fn copy(&self, slot: Slot) -> Detached {
+    pub fn copy(&self, slot: EntryRef) -> Detached {
         let entry = self.entry(slot);
         match self.stored(&entry) {
             Stored::Object(value) => Detached::Object(value.duplicate()),
@@ -655,7 +655,7 @@ impl Db {
     }
 
     /// Bytes that the key at `slot` takes, its value and its place in the table included.
-    pub fn key_bytes(&self, slot: Slot) -> usize {
+    pub fn key_bytes(&self, slot: EntryRef) -> usize {
         self.entry_bytes(&self.entry(slot))
     }
 

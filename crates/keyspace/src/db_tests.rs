@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 type Model = BTreeMap<Vec<u8>, (Vec<u8>, Option<Millis>)>;
 
-fn text_of(db: &Db, slot: Slot) -> Vec<u8> {
+fn text_of(db: &Db, slot: EntryRef) -> Vec<u8> {
     let entry = db.entry(slot);
     match db.text(&entry) {
         Some(Text::Bytes(bytes)) => bytes.to_vec(),

@@ -13,9 +13,9 @@ use ochre_base::rng::Rng;
 use crate::db::{Db, Key};
 use crate::entry::Entry;
 use crate::expire::{Gone, delete};
-use crate::lazyfree::Bin;
+use crate::lazyfree::LazyFree;
 use crate::lock::{ShardId, Shards};
-use crate::log::{Effects, Log};
+use crate::log::{Effects, ReplicationLog};
 use crate::notify::{Class, Listener};
 use crate::shard::DbIndex;
 
@@ -187,8 +187,8 @@ impl Evictor {
         &mut self,
         shards: &Shards,
         order: &Order,
-        log: &Log,
-        bin: &Bin,
+        log: &ReplicationLog,
+        bin: &LazyFree,
         listener: &dyn Listener,
     ) -> bool {
         // Usually one attempt suffices. Retries cover a pool of already deleted keys and sampling
@@ -377,7 +377,13 @@ mod tests {
         let order = Order { policy, samples: 5, clock };
         let mut evictor = Evictor::new(1);
         let gone = Gone::default();
-        while evictor.evict_one(&shards, &order, &Log::new(0), &Bin::inline(), &gone) {}
+        while evictor.evict_one(
+            &shards,
+            &order,
+            &ReplicationLog::new(0),
+            &LazyFree::inline(),
+            &gone,
+        ) {}
         gone.0.into_inner().unwrap()
     }
 

@@ -8,9 +8,9 @@
 use ochre_base::clock::Millis;
 
 use crate::db::Key;
-use crate::lazyfree::Bin;
+use crate::lazyfree::LazyFree;
 use crate::lock::{ShardId, Shards};
-use crate::log::{Effects, Log};
+use crate::log::{Effects, ReplicationLog};
 use crate::notify::{Class, Listener};
 use crate::shard::{DbIndex, Shard};
 
@@ -50,8 +50,8 @@ impl ExpireCycle {
         &mut self,
         shards: &Shards,
         (owner, loops): (usize, usize),
-        log: &Log,
-        bin: &Bin,
+        log: &ReplicationLog,
+        bin: &LazyFree,
         now: Millis,
         mut out_of_time: impl FnMut() -> bool,
         listener: &dyn Listener,
@@ -90,8 +90,8 @@ impl ExpireCycle {
     fn step(
         &mut self,
         shard: &mut Shard,
-        log: &Log,
-        bin: &Bin,
+        log: &ReplicationLog,
+        bin: &LazyFree,
         now: Millis,
         keys: &mut u64,
         listener: &dyn Listener,
@@ -144,7 +144,7 @@ pub fn expire(
     shard: &mut Shard,
     db: DbIndex,
     name: &[u8],
-    (log, bin, listener): (&Log, &Bin, &dyn Listener),
+    (log, bin, listener): (&ReplicationLog, &LazyFree, &dyn Listener),
     effects: &mut Effects,
     gone: &mut Gone,
 ) {
@@ -162,9 +162,9 @@ pub fn delete(
     db: DbIndex,
     name: &[u8],
     (class, event): (Class, &'static str),
-    log: &Log,
+    log: &ReplicationLog,
     effects: &mut Effects,
-    bin: &Bin,
+    bin: &LazyFree,
     listener: &dyn Listener,
 ) {
     let data = shard.db_mut(db);
@@ -197,7 +197,7 @@ mod tests {
     #[test]
     fn deletes_exactly_what_is_due() {
         let shards = Shards::new(64);
-        let log = Log::new(0);
+        let log = ReplicationLog::new(0);
         log.turn_on();
         let count = 5000i64;
         for n in 0..count {
@@ -211,7 +211,7 @@ mod tests {
         let now = 1_600_000_000_000 + count / 2;
         let mut cycles = [ExpireCycle::default(), ExpireCycle::default()];
         for (owner, cycle) in cycles.iter_mut().enumerate() {
-            let bin = Bin::inline();
+            let bin = LazyFree::inline();
             let mut turns = 0;
             // Out of time every few steps: the cycle continues where it stopped.
             for _ in 0..2000 {
@@ -246,7 +246,7 @@ mod tests {
     fn no_key_is_forgotten_while_its_table_shrinks() {
         for stay in (500..8_000).step_by(500) {
             let shards = Shards::new(1);
-            let log = Log::new(0);
+            let log = ReplicationLog::new(0);
             let count = 20_000i64;
             for n in 0..stay + count {
                 let name = n.to_string().into_bytes();
@@ -258,7 +258,8 @@ mod tests {
             let (mut cycle, mut gone) = (ExpireCycle::default(), 0);
             for tick in 1..=20 {
                 let now = 1_600_000_000_000 + 200 * tick;
-                let run = cycle.run(&shards, (0, 1), &log, &Bin::inline(), now, || false, &Silent);
+                let run =
+                    cycle.run(&shards, (0, 1), &log, &LazyFree::inline(), now, || false, &Silent);
                 gone += run.keys;
             }
             let locked = shards.lock_one(0);

@@ -21,7 +21,7 @@ pub enum Garbage {
 
 /// A thread's handle to the lazy-free queue.
 #[derive(Debug, Clone)]
-pub struct Bin {
+pub struct LazyFree {
     queue: Option<Sender<Garbage>>,
 }
 
@@ -29,7 +29,7 @@ pub struct Bin {
 static PENDING: AtomicU64 = AtomicU64::new(0);
 static FREED: AtomicU64 = AtomicU64::new(0);
 
-impl Bin {
+impl LazyFree {
     /// A bin that drops at once, on the caller's thread.
     pub fn inline() -> Self {
         Self { queue: None }

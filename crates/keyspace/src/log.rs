@@ -11,8 +11,8 @@
 //!
 //! **On a replica** the log holds the primary's stream verbatim, so offsets match the primary's for
 //! all readers and sub-replicas. Such a log *follows*: local effects are ignored, and only
-//! [`Log::append_raw`] adds to it. No SELECT can be inserted for a new reader, so
-//! [`Log::begin_reader`] returns the selected database.
+//! [`ReplicationLog::append_raw`] adds to it. No SELECT can be inserted for a new reader, so
+//! [`ReplicationLog::begin_reader`] returns the selected database.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -48,7 +48,7 @@ impl Effects {
     }
 
     /// Adds the deletion of an expired key. Such deletions need no MULTI.
-    pub fn push_expired(&mut self, log: &Log, db: DbIndex, name: &[u8]) {
+    pub fn push_expired(&mut self, log: &ReplicationLog, db: DbIndex, name: &[u8]) {
         self.add(db, [log.deletion(), name].iter());
     }
 
@@ -110,9 +110,9 @@ struct Window {
 
 /// The replication log: a bounded backlog of write commands, read by the AOF and replicas.
 #[derive(Debug)]
-pub struct Log {
+pub struct ReplicationLog {
     on: AtomicBool,
-    /// Server-initiated deletions are logged as UNLINK: see [`Log::deletion`].
+    /// Server-initiated deletions are logged as UNLINK: see [`ReplicationLog::deletion`].
     unlinks: AtomicBool,
     window: Mutex<Window>,
 }
@@ -126,7 +126,7 @@ pub enum ReadError {
     Future,
 }
 
-impl Log {
+impl ReplicationLog {
     /// A log that is off, and will hold at most `limit` bytes (at least 16 KB).
     pub fn new(limit: usize) -> Self {
         Self {
@@ -407,7 +407,7 @@ impl Window {
 mod tests {
     use super::*;
 
-    fn read_all(log: &Log) -> String {
+    fn read_all(log: &ReplicationLog) -> String {
         let mut out = Vec::new();
         log.read(log.start(), usize::MAX, &mut out).unwrap();
         String::from_utf8(out).unwrap()
@@ -415,7 +415,7 @@ mod tests {
 
     #[test]
     fn records_select_their_database_and_wrap_transactions() {
-        let log = Log::new(1 << 20);
+        let log = ReplicationLog::new(1 << 20);
         log.turn_on();
         let mut effects = Effects::default();
         effects.push(0, ["DEL", "a"].iter());
@@ -435,7 +435,7 @@ mod tests {
 
     #[test]
     fn a_log_that_follows_holds_the_primarys_bytes_only() {
-        let log = Log::new(1 << 20);
+        let log = ReplicationLog::new(1 << 20);
         log.turn_on();
         let mut effects = Effects::default();
         effects.push(2, ["DEL", "a"].iter());
@@ -460,7 +460,7 @@ mod tests {
 
     #[test]
     fn the_window_is_bounded_and_says_what_is_lost() {
-        let log = Log::new(0);
+        let log = ReplicationLog::new(0);
         log.turn_on();
         let value = vec![b'v'; 1000];
         let mut effects = Effects::default();
@@ -483,7 +483,7 @@ mod tests {
     /// the backlog limit must get a full resync.
     #[test]
     fn what_a_reader_has_got_is_not_kept() {
-        let log = Log::new(1 << 20);
+        let log = ReplicationLog::new(1 << 20);
         log.turn_on();
         log.pin(1, 0);
         log.set_limit(0);

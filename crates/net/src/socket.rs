@@ -191,7 +191,7 @@ impl Socket {
     }
 
     /// Sends TLS close_notify if that does not block.
-    pub fn say_good_bye(&mut self) {
+    pub fn close_notify(&mut self) {
         if let Self::Tls(stream) = self {
             stream.close();
         }

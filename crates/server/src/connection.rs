@@ -11,7 +11,7 @@ use ochre_engine::engine::Engine;
 use ochre_engine::request::batch::{Processed, process};
 use ochre_engine::session::{Queued, Session, Watch};
 use ochre_engine::state::clients::ClientInfo;
-use ochre_engine::worker::LoopState;
+use ochre_engine::worker::Worker;
 use ochre_net::input::{Got, Input};
 use ochre_net::socket::Socket;
 use ochre_resp::{Output, Parser};
@@ -133,7 +133,7 @@ impl Connection {
 
     /// Reads available input and runs its commands. The output is written later.
     pub(crate) fn on_readable(&mut self, hands: &mut Hands<'_>) -> io::Result<Next> {
-        let Hands { engine, lp, scratch, traffic, .. } = hands;
+        let Hands { engine, worker, scratch, traffic, .. } = hands;
         self.unread = false;
         let mut ahead = self.ahead.take();
         for _ in 0..READS_MAX {
@@ -165,25 +165,25 @@ impl Connection {
             traffic.net_in += bytes as u64;
             let info = &self.session.info;
             ClientInfo::add(&info.net_in, bytes as u64);
-            info.last_seen.store(lp.now.unix_ms / 1000, Ordering::Relaxed);
+            info.last_seen.store(worker.now.unix_ms / 1000, Ordering::Relaxed);
             if let Some(state) = &self.session.replica {
                 // A replica that is loading an RDB sends only newlines.
-                state.replica.acknowledged_ms.store(lp.now.unix_ms, Ordering::Relaxed);
+                state.replica.acknowledged_ms.store(worker.now.unix_ms, Ordering::Relaxed);
             }
             // A command completed by this read may also exceed the limit.
-            if !was_empty && self.over_query_limit(engine, lp) {
+            if !was_empty && self.over_query_limit(engine, worker) {
                 return Ok(Next::Close);
             }
             if was_empty {
-                self.run_slice(engine, lp, &mut scratch[..bytes], traffic)?;
+                self.run_slice(engine, worker, &mut scratch[..bytes], traffic)?;
             } else {
-                self.run_pending(engine, lp, traffic)?;
+                self.run_pending(engine, worker, traffic)?;
             }
-            if self.over_query_limit(engine, lp) {
+            if self.over_query_limit(engine, worker) {
                 return Ok(Next::Close);
             }
             let more = self.socket.may_hold_more(bytes, scratch.len());
-            if (!more && !self.hung_up) || self.over_hard_limit(lp) {
+            if (!more && !self.hung_up) || self.over_hard_limit(worker) {
                 // Either the socket is drained and an event will signal more, or the client is
                 // closing.
                 return Ok(Next::Stay);
@@ -196,11 +196,11 @@ impl Connection {
     fn run_slice(
         &mut self,
         engine: &'static Engine,
-        lp: &mut Box<LoopState>,
+        worker: &mut Box<Worker>,
         bytes: &mut [u8],
         traffic: &mut Traffic,
     ) -> io::Result<()> {
-        let (consumed, wanted) = self.run_windows(engine, lp, bytes, traffic)?;
+        let (consumed, wanted) = self.run_windows(engine, worker, bytes, traffic)?;
         if consumed < bytes.len() {
             self.input.keep_slice(&bytes[consumed..], wanted);
         }
@@ -212,7 +212,7 @@ impl Connection {
     pub(crate) fn run_pending(
         &mut self,
         engine: &'static Engine,
-        lp: &mut Box<LoopState>,
+        worker: &mut Box<Worker>,
         traffic: &mut Traffic,
     ) -> io::Result<()> {
         let mut bytes = self.input.take();
@@ -220,7 +220,7 @@ impl Connection {
         let memory = &self.session.info.memory;
         let counted = memory.load(Ordering::Relaxed);
         memory.store(counted.saturating_sub(bytes.len() as u64), Ordering::Release);
-        let (consumed, wanted) = self.run_windows(engine, lp, &mut bytes, traffic)?;
+        let (consumed, wanted) = self.run_windows(engine, worker, &mut bytes, traffic)?;
         self.input.keep(bytes, consumed, wanted);
         self.show_sizes();
         Ok(())
@@ -231,7 +231,7 @@ impl Connection {
     fn run_windows(
         &mut self,
         engine: &'static Engine,
-        lp: &mut Box<LoopState>,
+        worker: &mut Box<Worker>,
         bytes: &mut [u8],
         traffic: &mut Traffic,
     ) -> io::Result<(usize, usize)> {
@@ -240,8 +240,14 @@ impl Connection {
         loop {
             let end = bytes.len().min(at + window);
             let part = &mut bytes[at..end];
-            let done: Processed =
-                process(engine, lp, &mut self.session, &mut self.parser, part, &mut self.output);
+            let done: Processed = process(
+                engine,
+                worker,
+                &mut self.session,
+                &mut self.parser,
+                part,
+                &mut self.output,
+            );
             at += done.consumed;
             if done.broken {
                 self.session.close_after_reply = true;
@@ -252,10 +258,14 @@ impl Connection {
             if self.output.pending() > WRITE_AT {
                 if !self.stuck {
                     // Write the AOF before sending any reply.
-                    engine.host.write_log(engine, &lp.live.settings, lp.now.unix_ms / 1000);
+                    engine.host.write_log(
+                        engine,
+                        &worker.runtime.settings,
+                        worker.now.unix_ms / 1000,
+                    );
                     self.flush(traffic)?;
                 }
-                if self.over_hard_limit(lp) {
+                if self.over_hard_limit(worker) {
                     return Ok((at, done.wanted));
                 }
             }
@@ -271,16 +281,16 @@ impl Connection {
     }
 
     /// Whether unparsed input plus commands queued by MULTI exceed the query buffer limit.
-    fn over_query_limit(&self, engine: &Engine, lp: &LoopState) -> bool {
+    fn over_query_limit(&self, engine: &Engine, worker: &Worker) -> bool {
         let queued = self.session.multi.as_ref().map_or(0, |multi| multi.bytes);
-        let mut limit = lp.live.settings.query_buffer_limit;
+        let mut limit = worker.runtime.settings.query_buffer_limit;
         if !self.session.authenticated {
             limit = limit.min(UNAUTHENTICATED_MAX);
         }
         if (self.input.len() + queued) as u64 <= limit {
             return false;
         }
-        engine.stats(lp.index).query_limit_disconnections += 1;
+        engine.stats(worker.index).query_limit_disconnections += 1;
         crate::log::warning(&format!(
             "Closing client that reached max query buffer length: {}",
             crate::event_loop::shown(&self.session.info)
@@ -289,8 +299,9 @@ impl Connection {
     }
 
     /// Whether the socket is full and the output exceeds the hard limit.
-    fn over_hard_limit(&self, lp: &LoopState) -> bool {
-        let limit = lp.live.settings.output_limits[ochre_config::special::CLASS_NORMAL].hard_bytes;
+    fn over_hard_limit(&self, worker: &Worker) -> bool {
+        let limit =
+            worker.runtime.settings.output_limits[ochre_config::special::CLASS_NORMAL].hard_bytes;
         self.stuck && limit > 0 && self.output.pending() as u64 >= limit
     }
 

@@ -95,7 +95,7 @@ impl Ochre {
                 return Err(io::Error::other(why));
             }
         };
-        let url = url(&running.engine.live().0.settings);
+        let url = url(&running.engine.runtime().0.settings);
         Ok(Ochre { instance, running: Some(running), url, port: Mutex::new(()), _folder: folder })
     }
 
@@ -115,7 +115,7 @@ impl Ochre {
         if running.engine.stopping.load(Ordering::Relaxed) {
             return Err(ended(self.instance.failure()));
         }
-        let port = running.engine.live().0.settings.port;
+        let port = running.engine.runtime().0.settings.port;
         if port != 0 {
             return Ok(port);
         }
@@ -130,7 +130,7 @@ impl Ochre {
         // A key has expired when its last millisecond is over, which may be the present one.
         std::thread::sleep(MILLISECOND);
         let (told, all_know) = mpsc::channel();
-        running.engine.tell_all(|| Message::DateChanged(told.clone()));
+        running.engine.send_to_all(|| Message::DateChanged(told.clone()));
         drop(told);
         // A stopped event loop never answers.
         while all_know.recv_timeout(STEP) == Err(mpsc::RecvTimeoutError::Timeout)
@@ -254,7 +254,7 @@ fn stop(running: Running, instance: &Instance) {
     // There is no caller to report a failure to. The files stay as they are.
     drop(running.wait());
     host.end();
-    engine.following.interrupt();
+    engine.primary_link.interrupt();
     instance.join();
     running::free(engine, shared);
 }

@@ -35,7 +35,7 @@ use ochre_engine::engine::Engine;
 use ochre_engine::request::delivery::{self, Unblocked};
 use ochre_engine::state::clients::ClientInfo;
 use ochre_engine::state::mailbox::{Mailbox, Message, Wake};
-use ochre_engine::worker::LoopState;
+use ochre_engine::worker::Worker;
 use ochre_net::input::SCRATCH;
 use ochre_resp::request::ArgRange;
 
@@ -142,7 +142,7 @@ pub(crate) fn shown(info: &ClientInfo) -> String {
 pub(crate) struct EventLoop {
     engine: &'static Engine,
     shared: &'static Shared,
-    lp: Box<LoopState>,
+    worker: Box<Worker>,
     /// The event loop's state. Empty while another thread has the loop.
     io: Box<Io>,
     /// Buffer swapped with the event loop's hand-off slot.
@@ -240,10 +240,10 @@ impl EventLoop {
         engine: &'static Engine,
         shared: &'static Shared,
         poll: LoopPoll,
-        lp: Box<LoopState>,
+        worker: Box<Worker>,
     ) -> Self {
-        let maintenance = Maintenance::new(usize::from(lp.index), shared.intakes.len());
-        let mut event_loop = Self::spare(engine, shared, lp);
+        let maintenance = Maintenance::new(usize::from(worker.index), shared.intakes.len());
+        let mut event_loop = Self::spare(engine, shared, worker);
         event_loop.io.maintenance = Some(Box::new(maintenance));
         event_loop.io.poll = Some(poll);
         event_loop
@@ -253,14 +253,14 @@ impl EventLoop {
     pub(crate) fn spare(
         engine: &'static Engine,
         shared: &'static Shared,
-        mut lp: Box<LoopState>,
+        mut worker: Box<Worker>,
     ) -> Self {
-        lp.defers_counts = true;
-        lp.backs_off = true;
+        worker.defers_counts = true;
+        worker.backs_off = true;
         Self {
             engine,
             shared,
-            lp,
+            worker,
             io: Box::default(),
             laid: Laid::default(),
             owner: 0,
@@ -289,7 +289,7 @@ impl EventLoop {
         ];
         let mut events = Events::with_capacity(EVENTS);
         while !self.engine.stopping.load(Ordering::Relaxed) {
-            if self.engine.following.is_halted() {
+            if self.engine.primary_link.is_halted() {
                 self.stand_still();
             }
             let awake = !self.mailbox().may_sleep();
@@ -299,7 +299,7 @@ impl EventLoop {
                 other => other?,
             }
             let began = self.shared.clock.ticks_ns();
-            self.begin_turn();
+            self.begin_iteration();
             self.note(&events);
             for phase in PHASES {
                 phase(self);
@@ -309,17 +309,17 @@ impl EventLoop {
             }
             self.write_log();
             self.pass_on(events.is_empty(), began);
-            self.lp.flush_counts(self.engine);
-            let following = &self.engine.following;
-            self.shared.oom_score.follow_role(following.version(), || following.is_on());
+            self.worker.flush_counts(self.engine);
+            let primary_link = &self.engine.primary_link;
+            self.shared.oom_score.follow_role(primary_link.version(), || primary_link.is_on());
             self.flush_all();
-            self.end_turn(began);
+            self.end_iteration(began);
             self.work_on_data();
             if !self.has_loop() {
                 return Ok(());
             }
         }
-        self.say_farewell();
+        self.drain_replies();
         if !instance::owns_process() {
             // Otherwise the clients would stay registered in shared state.
             for index in 0..self.io.connections.len() {
@@ -383,25 +383,25 @@ impl EventLoop {
     }
 
     fn mailbox(&self) -> &'static Mailbox {
-        &self.engine.mailboxes[usize::from(self.lp.index)]
+        &self.engine.mailboxes[usize::from(self.worker.index)]
     }
 
     /// Writes this iteration's changes to the AOF, before replies are sent.
     fn write_log(&self) {
-        let now_s = self.lp.now.unix_ms / 1000;
-        self.shared.aof.end_turn(self.engine, &self.lp.live.settings, now_s);
+        let now_s = self.worker.now.unix_ms / 1000;
+        self.shared.aof.end_iteration(self.engine, &self.worker.runtime.settings, now_s);
     }
 
-    fn begin_turn(&mut self) {
-        self.lp.begin_turn(self.engine, self.shared.clock.now());
+    fn begin_iteration(&mut self) {
+        self.worker.begin_iteration(self.engine, self.shared.clock.now());
         if self.io.away.is_empty() {
-            self.lp.confirm_role(self.engine);
+            self.worker.confirm_role(self.engine);
         }
     }
 
     /// Flushes pending replies at shutdown, waiting briefly for slow clients.
-    fn say_farewell(&mut self) {
-        if self.lp.index == 0 {
+    fn drain_replies(&mut self) {
+        if self.worker.index == 0 {
             self.shared.listening.close();
         }
         let began = self.shared.clock.ticks_ns();
@@ -429,11 +429,12 @@ impl EventLoop {
             return Duration::ZERO;
         }
         let maintenance = self.io.maintenance.as_ref();
-        let mut ms = maintenance.map_or(AWAY_MS, |work| work.wait_ms(&self.lp, &self.shared.clock));
+        let mut ms =
+            maintenance.map_or(AWAY_MS, |work| work.wait_ms(&self.worker, &self.shared.clock));
         if !self.io.held_up.is_empty() {
             ms = ms.min(1);
         }
-        let now = self.lp.now.unix_ms;
+        let now = self.worker.now.unix_ms;
         if let Some((at, _)) = self.io.timers.first() {
             ms = ms.min((at - now).max(0) as u64);
         }
@@ -451,7 +452,7 @@ impl EventLoop {
         if connection.is_none_or(|connection| connection.is_leaving) || !self.shake_hands(index) {
             return;
         }
-        if let Some(result) = self.lend(index, Connection::on_readable) {
+        if let Some(result) = self.with_connection(index, Connection::on_readable) {
             self.after_run(index, !matches!(result, Ok(Next::Stay)));
         }
     }
@@ -505,7 +506,7 @@ impl EventLoop {
             self.readable(index);
         } else if connection.stuck || connection.socket.has_unsent() {
             connection.stuck = false;
-            let now = self.lp.now.unix_ms / 1000;
+            let now = self.worker.now.unix_ms / 1000;
             connection.session.info.last_seen.store(now, Ordering::Relaxed);
             self.flush(index);
         }
@@ -550,14 +551,14 @@ impl EventLoop {
             return;
         }
         let Some(mut connection) = slot.take() else { return };
-        connection.socket.say_good_bye();
+        connection.socket.close_notify();
         self.io.free.push(index);
         self.io.memory.forget(connection.counted);
         if let Some(at) = connection.handshake_until {
             self.io.timers.remove(&(at, connection.session.id()));
         }
         let session = &mut connection.session;
-        delivery::disconnect(self.engine, session, self.lp.now.unix_ms / 1000);
+        delivery::disconnect(self.engine, session, self.worker.now.unix_ms / 1000);
         self.io.by_id.remove(&session.id());
         self.own_intake().left();
     }
@@ -588,45 +589,45 @@ impl EventLoop {
             Message::Migrated(round) => self.migrated(round),
             Message::Monitor(line) => self.show_monitors(&line),
             Message::ClusterChanged => self.follow_cluster(),
-            Message::DateChanged(_told) => self.lp.now = self.shared.clock.now(),
-            Message::LookAround => self.resume_paused(),
+            Message::DateChanged(_told) => self.worker.now = self.shared.clock.now(),
+            Message::Wake => self.resume_paused(),
         }
     }
 
-    fn end_turn(&mut self, began_ns: u64) {
-        let now_ms = self.lp.now.unix_ms;
+    fn end_iteration(&mut self, began_ns: u64) {
+        let now_ms = self.worker.now.unix_ms;
         let rests = self.engine.cron_paused.load(Ordering::Relaxed);
         if !rests && now_ms - self.io.inspected_ms >= INSPECTION_MS {
             self.io.inspected_ms = now_ms;
             self.inspect_clients();
             self.tend_replicas();
-            if self.lp.index == 0 {
-                self.engine.measure(self.lp.now.mono_us);
-                let tls = &self.lp.live.settings.tls;
+            if self.worker.index == 0 {
+                self.engine.measure(self.worker.now.mono_us);
+                let tls = &self.worker.runtime.settings.tls;
                 self.shared.listening.tls.reload_when_due(tls, now_ms);
                 self.ping_replicas();
             }
         }
         self.watch_memory();
         self.count_traffic();
-        let mut stats = self.engine.stats(self.lp.index);
+        let mut stats = self.engine.stats(self.worker.index);
         stats.cycles += 1;
         stats.cycle_us += (self.shared.clock.ticks_ns() - began_ns) / 1000;
     }
 
     /// Runs keyspace maintenance if it is due.
     fn work_on_data(&mut self) {
-        let (engine, lp) = (self.engine, &self.lp);
+        let (engine, worker) = (self.engine, &self.worker);
         let Some(maintenance) = &self.io.maintenance else { return };
         let ends = engine.failover.is_on() || engine.shutdown.is_on();
-        if maintenance.is_due(lp, &self.shared.clock) || (lp.index == 0 && ends) {
+        if maintenance.is_due(worker, &self.shared.clock) || (worker.index == 0 && ends) {
             self.work_aside(keep_data);
         }
     }
 
     fn count_traffic(&mut self) {
         let traffic = std::mem::take(&mut self.traffic);
-        let mut stats = self.engine.stats(self.lp.index);
+        let mut stats = self.engine.stats(self.worker.index);
         stats.reads += traffic.reads;
         stats.net_in += traffic.net_in;
         stats.writes += traffic.writes;
@@ -636,12 +637,12 @@ impl EventLoop {
 
 /// One step of keyspace maintenance. Loop 0 also runs the server-wide periodic tasks.
 fn keep_data(maintenance: &mut Maintenance, hands: &mut Hands<'_>) {
-    let Hands { engine, shared, lp, .. } = hands;
+    let Hands { engine, shared, worker, .. } = hands;
     // No expiry, eviction or saving while loading.
     let loading = engine.loading.is_on();
-    maintenance.turn(engine, lp, &shared.clock);
-    let now_ms = lp.now.unix_ms;
-    if lp.index != 0 {
+    maintenance.run(engine, worker, &shared.clock);
+    let now_ms = worker.now.unix_ms;
+    if worker.index != 0 {
         return;
     }
     if engine.failover.is_on() {
@@ -654,31 +655,31 @@ fn keep_data(maintenance: &mut Maintenance, hands: &mut Hands<'_>) {
         return;
     }
     if !loading {
-        keep_aof(engine, shared, lp);
+        keep_aof(engine, shared, worker);
     }
-    replicas::keep_log(engine, shared, lp);
+    replicas::keep_log(engine, shared, worker);
     if !loading && save::when_due(engine, now_ms / 1000) {
         // A failure is logged, shown in INFO and retried later.
         drop(engine.host.save_in_background(engine, false));
     }
-    let max = lp.live.settings.tracking_table_max_keys;
+    let max = worker.runtime.settings.tracking_table_max_keys;
     if max > 0 {
         tracking::trim(engine, max, TRACKED_KEYS);
     }
 }
 
 /// About once a second: switches the append-only file on or off as configured, and rewrites it when that is due.
-fn keep_aof(engine: &'static Engine, shared: &Shared, lp: &LoopState) {
-    let (settings, aof) = (&lp.live.settings, &shared.aof);
+fn keep_aof(engine: &'static Engine, shared: &Shared, worker: &Worker) {
+    let (settings, aof) = (&worker.runtime.settings, &shared.aof);
     if aof.is_on() && !settings.append_only {
-        aof.finish(engine, lp.now.unix_ms / 1000);
+        aof.finish(engine, worker.now.unix_ms / 1000);
         aof.switch_off(engine);
         return;
     }
     let wanted = (settings.append_only && !aof.is_on())
         || engine.saves.state().rewrite_scheduled
         || aof.is_rewrite_due(settings);
-    if wanted && engine.saves.begin_rewrite(lp.now.unix_ms / 1000) {
+    if wanted && engine.saves.begin_rewrite(worker.now.unix_ms / 1000) {
         // A failure is logged, shown in INFO and retried later.
         drop(engine.host.rewrite_aof(engine));
     }

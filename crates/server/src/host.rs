@@ -131,8 +131,8 @@ impl Process {
         if let Some(instance) = instance::current() {
             instance.attach(engine);
         }
-        let rule = engine.live().0.settings.oom_score;
-        if let Err(error) = self.oom_score.change(rule, engine.following.is_on()) {
+        let rule = engine.runtime().0.settings.oom_score;
+        if let Err(error) = self.oom_score.change(rule, engine.primary_link.is_on()) {
             log::warning(&format!("Unable to write oom_score_adj: {error}"));
         }
     }
@@ -243,7 +243,7 @@ impl Process {
         }
         let (oom, oom_values) =
             const { (table::id("oom-score-adj"), table::id("oom-score-adj-values")) };
-        let is_replica = self.engine.get().is_some_and(|engine| engine.following.is_on());
+        let is_replica = self.engine.get().is_some_and(|engine| engine.primary_link.is_on());
         let mut oom_before = None;
         if let Some(id) = changed.iter().copied().find(|id| [oom, oom_values].contains(id)) {
             match self.oom_score.change(settings.oom_score, is_replica) {
@@ -380,7 +380,7 @@ impl Host for Process {
         }
         let saves = match how {
             LastSave::Never => false,
-            LastSave::AsConfigured => !engine.live().0.settings.save_points.is_empty(),
+            LastSave::AsConfigured => !engine.runtime().0.settings.save_points.is_empty(),
             LastSave::Always => true,
         };
         let _busy = saves.then(|| self.manager.busy("Saving data before shutdown"));
@@ -388,7 +388,7 @@ impl Host for Process {
     }
 
     fn reload(&self, engine: &'static Engine) -> Result<(), String> {
-        let path = engine.live().0.settings.dbfilename.clone();
+        let path = engine.runtime().0.settings.dbfilename.clone();
         let now = self.clock.now();
         let size = load::size_at_start(engine);
         let _loading = engine.loading.begin(now.unix_ms / 1000, size);
@@ -402,11 +402,11 @@ impl Host for Process {
     }
 
     fn write_log(&self, engine: &Engine, settings: &Settings, now_s: i64) {
-        self.aof.end_turn(engine, settings, now_s);
+        self.aof.end_iteration(engine, settings, now_s);
     }
 
     fn rewrite_aof(&self, engine: &'static Engine) -> io::Result<()> {
-        let is_wanted = engine.live().0.settings.append_only;
+        let is_wanted = engine.runtime().0.settings.append_only;
         self.start_rewrite(engine, if is_wanted { After::Written } else { After::Off })
     }
 

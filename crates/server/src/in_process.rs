@@ -21,8 +21,8 @@ use ochre_engine::engine::Engine;
 use ochre_engine::request::batch::process;
 use ochre_engine::session::Session;
 use ochre_engine::state::clients::ClientInfo;
-use ochre_engine::worker::LoopState;
-use ochre_keyspace::lazyfree::Bin;
+use ochre_engine::worker::Worker;
+use ochre_keyspace::lazyfree::LazyFree;
 use ochre_resp::{Output, Parser, push_command};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -99,7 +99,7 @@ fn engine(threads: usize) -> anyhow::Result<Parts> {
 struct Driver {
     engine: &'static Engine,
     shared: &'static Shared,
-    lp: Box<LoopState>,
+    worker: Box<Worker>,
     session: Box<Session>,
     parser: Parser,
     out: Output,
@@ -108,12 +108,12 @@ struct Driver {
 
 impl Driver {
     fn new(parts: &Parts, index: usize) -> Self {
-        let bin = Bin::inline();
+        let bin = LazyFree::inline();
         Self {
             engine: parts.engine,
             shared: parts.shared,
-            lp: LoopState::new(parts.engine, index as u16, bin, parts.seed ^ index as u64),
-            session: Session::new(ClientInfo::nobody().into(), true),
+            worker: Worker::new(parts.engine, index as u16, bin, parts.seed ^ index as u64),
+            session: Session::new(ClientInfo::internal().into(), true),
             parser: Parser::new(),
             out: Output::default(),
             input: Vec::new(),
@@ -125,17 +125,17 @@ impl Driver {
     fn run(&mut self, requests: &[u8]) {
         self.input.clear();
         self.input.extend_from_slice(requests);
-        let (lp, session) = (&mut self.lp, &mut self.session);
-        process(self.engine, lp, session, &mut self.parser, &mut self.input, &mut self.out);
-        self.lp.attention.clear();
+        let (worker, session) = (&mut self.worker, &mut self.session);
+        process(self.engine, worker, session, &mut self.parser, &mut self.input, &mut self.out);
+        self.worker.attention.clear();
         let replies = self.out.plain().unwrap_or_default();
         assert!(!replies.starts_with(b"-"), "{}", String::from_utf8_lossy(replies));
         let pending = self.out.pending();
         self.out.advance(pending);
     }
 
-    fn begin_turn(&mut self) {
-        self.lp.begin_turn(self.engine, self.shared.clock.now());
+    fn begin_iteration(&mut self) {
+        self.worker.begin_iteration(self.engine, self.shared.clock.now());
     }
 }
 
@@ -152,7 +152,7 @@ fn measure(name: &str, threads: &str, seconds: &str) -> anyhow::Result<String> {
     anyhow::ensure!((1..=64).contains(&threads), "1 to 64 threads");
     let parts = engine(threads)?;
     let mut filler = Driver::new(&parts, 0);
-    filler.begin_turn();
+    filler.begin_iteration();
     let value = [b'x'; VALUE];
     for key in 0..KEYS {
         filler.run(&request(&[b"SET", &key_name(key), &value]));
@@ -195,12 +195,12 @@ fn drive(
     let mut rng = Rng::new(parts.seed ^ (index as u64 + 1));
     let batches: Vec<Vec<u8>> = (0..BATCHES).map(|_| batch(workload, &mut rng)).collect();
     let mut driver = Driver::new(parts, index);
-    driver.begin_turn();
+    driver.begin_iteration();
     ready.wait();
     let (mut commands, began) = (0, thread_ns());
     'work: loop {
         for round in batches.chunks(ROUND) {
-            driver.begin_turn();
+            driver.begin_iteration();
             for requests in round {
                 driver.run(requests);
             }
@@ -266,7 +266,7 @@ fn grow(keys: u64) -> anyhow::Result<String> {
     for key in 0..keys {
         let one = request(&[b"SET", &key_name(key), &value]);
         if key.is_multiple_of(1024) {
-            driver.begin_turn();
+            driver.begin_iteration();
             peak = peak.max(ochre_base::memory::used());
         }
         let began = thread_ns();

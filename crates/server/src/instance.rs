@@ -129,7 +129,7 @@ impl Instance {
         drop(failure);
         if let Some(engine) = self.engine.get() {
             engine.stopping.store(true, Ordering::Relaxed);
-            engine.tell_all(|| Message::LookAround);
+            engine.send_to_all(|| Message::Wake);
         }
     }
 

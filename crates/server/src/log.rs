@@ -100,7 +100,7 @@ pub(crate) fn written_by(writer: Writer) {
 fn role(writer: Option<&Writer>) -> (char, &'static str) {
     match writer {
         Some(Writer::Sentinel) => ('X', "sentinel"),
-        Some(Writer::Server(engine)) if engine.following.is_on() => ('S', "replica"),
+        Some(Writer::Server(engine)) if engine.primary_link.is_on() => ('S', "replica"),
         _ => ('M', "primary"),
     }
 }

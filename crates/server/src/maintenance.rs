@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use ochre_engine::engine::Engine;
 use ochre_engine::request::blocking;
 use ochre_engine::state::pause::Pause;
-use ochre_engine::worker::LoopState;
+use ochre_engine::worker::Worker;
 
 use crate::clock::Clock;
 use crate::defrag::Defragmenter;
@@ -43,8 +43,8 @@ pub(crate) struct Maintenance {
 }
 
 /// Whether eviction work remains that commands did not finish.
-fn over_maxmemory(lp: &LoopState) -> bool {
-    lp.live.maxmemory > 0 && ochre_base::memory::used() > lp.live.maxmemory
+fn over_maxmemory(worker: &Worker) -> bool {
+    worker.runtime.maxmemory > 0 && ochre_base::memory::used() > worker.runtime.maxmemory
 }
 
 impl Maintenance {
@@ -63,16 +63,16 @@ impl Maintenance {
     }
 
     /// Tick interval when no work is due, in milliseconds.
-    fn look_ms(lp: &LoopState) -> u64 {
-        1000 / u64::from(lp.live.settings.hz.max(1))
+    fn look_ms(worker: &Worker) -> u64 {
+        1000 / u64::from(worker.runtime.settings.hz.max(1))
     }
 
     /// Longest time to wait for events, in milliseconds.
-    pub(crate) fn wait_ms(&self, lp: &LoopState, clock: &Clock) -> u64 {
+    pub(crate) fn wait_ms(&self, worker: &Worker, clock: &Clock) -> u64 {
         let ms = match self.more {
             true if self.credit_ns >= STEP_NS => 0,
             true => 1,
-            false => Self::look_ms(lp),
+            false => Self::look_ms(worker),
         };
         self.defrag_wait_ns(clock).map_or(ms, |ns| ms.min(ns.div_ceil(1_000_000)))
     }
@@ -91,104 +91,107 @@ impl Maintenance {
     }
 
     /// Whether there is a step to do.
-    pub(crate) fn is_due(&self, lp: &LoopState, clock: &Clock) -> bool {
-        self.is_look_due(lp, clock) || self.defrag_wait_ns(clock) == Some(0)
+    pub(crate) fn is_due(&self, worker: &Worker, clock: &Clock) -> bool {
+        self.is_look_due(worker, clock) || self.defrag_wait_ns(clock) == Some(0)
     }
 
-    fn is_look_due(&self, lp: &LoopState, clock: &Clock) -> bool {
+    fn is_look_due(&self, worker: &Worker, clock: &Clock) -> bool {
         let now_ns = clock.ticks_ns();
         match self.more {
-            true => self.earned_ns(lp, now_ns) >= STEP_NS,
-            false => now_ns - self.last_ns >= Self::look_ms(lp) * 1_000_000,
+            true => self.earned_ns(worker, now_ns) >= STEP_NS,
+            false => now_ns - self.last_ns >= Self::look_ms(worker) * 1_000_000,
         }
     }
 
     /// The current time budget, in nanoseconds.
-    fn earned_ns(&self, lp: &LoopState, now_ns: u64) -> u64 {
-        let effort = u64::from(lp.live.settings.active_expire_effort.max(1));
+    fn earned_ns(&self, worker: &Worker, now_ns: u64) -> u64 {
+        let effort = u64::from(worker.runtime.settings.active_expire_effort.max(1));
         let slice = SLICE_NS + SLICE_NS / 2 * (effort - 1);
         self.credit_ns.saturating_add((now_ns - self.last_ns) / SHARE).min(slice)
     }
 
     /// Runs one step at the end of an iteration, if due.
-    pub(crate) fn turn(&mut self, engine: &'static Engine, lp: &mut LoopState, clock: &Clock) {
+    pub(crate) fn run(&mut self, engine: &'static Engine, worker: &mut Worker, clock: &Clock) {
         if let Some(defrag) = &mut self.defrag {
-            defrag.step(engine, &lp.live.settings.defrag, clock);
+            defrag.step(engine, &worker.runtime.settings.defrag, clock);
         }
         // Data that is being loaded neither expires nor is evicted.
-        if engine.loading.is_on() || !self.is_look_due(lp, clock) {
+        if engine.loading.is_on() || !self.is_look_due(worker, clock) {
             return;
         }
         let now_ns = clock.ticks_ns();
-        let earned = self.earned_ns(lp, now_ns);
+        let earned = self.earned_ns(worker, now_ns);
         self.last_ns = now_ns;
-        self.look(engine, lp, clock, now_ns);
+        self.look(engine, worker, clock, now_ns);
         self.credit_ns = earned.saturating_sub(clock.ticks_ns() - now_ns);
     }
 
     /// One step of each kind of work.
-    fn look(&mut self, engine: &'static Engine, lp: &mut LoopState, clock: &Clock, now_ns: u64) {
+    fn look(&mut self, engine: &'static Engine, worker: &mut Worker, clock: &Clock, now_ns: u64) {
         ochre_base::memory::note_peak();
         // Steps run back to back; query the kernel only once per tick.
-        let is_time = now_ns - self.asked_ns >= Self::look_ms(lp) * 1_000_000;
+        let is_time = now_ns - self.asked_ns >= Self::look_ms(worker) * 1_000_000;
         if self.owner == 0 && is_time {
             self.asked_ns = now_ns;
             let (used, resident) = (ochre_base::memory::used() as u64, resident() as u64);
-            self.huge_pages.look(lp.live.settings.huge_pages, used, resident);
+            self.huge_pages.look(worker.runtime.settings.huge_pages, used, resident);
         }
         // A replica leaves expiry to its primary, and the log must not grow during a failover.
-        let paused = engine.pause(lp.now.unix_ms) != Pause::Off;
-        let rests = lp.follows || engine.failover.is_on() || paused || lp.live.settings.import_mode;
+        let paused = engine.pause(worker.now.unix_ms) != Pause::Off;
+        let rests = worker.follows
+            || engine.failover.is_on()
+            || paused
+            || worker.runtime.settings.import_mode;
         if engine.active_expire.load(Ordering::Relaxed) && !rests {
-            self.expire(engine, lp, clock, now_ns, STEP_NS);
+            self.expire(engine, worker, clock, now_ns, STEP_NS);
         }
         if self.owner == 0 && !paused && engine.cluster.is_on() {
-            self.more |= ochre_engine::cluster::data::drop_some(engine, lp);
+            self.more |= ochre_engine::cluster::data::drop_some(engine, worker);
         }
-        if lp.follows && engine.active_expire.load(Ordering::Relaxed) && !paused {
-            let keys = ochre_engine::maintenance::own_keys::expire(engine, lp);
-            engine.stats(lp.index).expired_keys += keys;
+        if worker.follows && engine.active_expire.load(Ordering::Relaxed) && !paused {
+            let keys = ochre_engine::maintenance::own_keys::expire(engine, worker);
+            engine.stats(worker.index).expired_keys += keys;
         }
         self.more |= !paused
-            && over_maxmemory(lp)
-            && ochre_engine::maintenance::eviction::make_room(engine, lp)
-            && over_maxmemory(lp);
+            && over_maxmemory(worker)
+            && ochre_engine::maintenance::eviction::make_room(engine, worker)
+            && over_maxmemory(worker);
     }
 
     fn expire(
         &mut self,
         engine: &'static Engine,
-        lp: &mut LoopState,
+        worker: &mut Worker,
         clock: &Clock,
         began_ns: u64,
         step_ns: u64,
     ) {
-        let done = lp.expire.run(
+        let done = worker.expire.run(
             &engine.shards,
             (self.owner, self.loops),
             &engine.log,
-            &lp.bin,
-            lp.now.unix_ms,
+            &worker.bin,
+            worker.now.unix_ms,
             || clock.ticks_ns() - began_ns >= step_ns,
             engine,
         );
-        let mut gone = std::mem::take(&mut lp.expire.gone);
-        blocking::tell_of_gone(engine, lp, &mut gone);
-        lp.expire.gone = gone;
+        let mut gone = std::mem::take(&mut worker.expire.gone);
+        blocking::serve_deleted_keys(engine, worker, &mut gone);
+        worker.expire.gone = gone;
         let fields_left = ochre_engine::maintenance::field_expiry::run(
             engine,
-            lp,
+            worker,
             (self.owner, self.loops),
             || clock.ticks_ns() - began_ns >= step_ns,
         );
         let elapsed_ms = (clock.ticks_ns() - began_ns) / 1_000_000;
-        let threshold_ms = lp.live.settings.latency_monitor_threshold_ms;
+        let threshold_ms = worker.runtime.settings.latency_monitor_threshold_ms;
         if threshold_ms > 0 && elapsed_ms >= threshold_ms {
-            let now_s = lp.now.unix_ms / 1000;
+            let now_s = worker.now.unix_ms / 1000;
             engine.latency(|monitor| monitor.add("expire-cycle", now_s, elapsed_ms));
         }
         self.more = done.out_of_time || fields_left;
-        let mut stats = engine.stats(lp.index);
+        let mut stats = engine.stats(worker.index);
         stats.expired_keys += done.keys;
         stats.expire_cycle_us += (clock.ticks_ns() - began_ns) / 1000;
         if done.out_of_time {

@@ -13,10 +13,10 @@ use ochre_engine::actions::acl;
 use ochre_engine::cluster::data::NodeData;
 use ochre_engine::commands;
 use ochre_engine::engine::Engine;
-use ochre_engine::state::config::Live;
+use ochre_engine::state::config::RuntimeConfig;
 use ochre_engine::state::mailbox::{Mailbox, Message};
-use ochre_engine::worker::LoopState;
-use ochre_keyspace::lazyfree::{self, Bin};
+use ochre_engine::worker::Worker;
+use ochre_keyspace::lazyfree::{self, LazyFree};
 
 use crate::clock::Clock;
 use crate::cluster::driver::Driver;
@@ -85,8 +85,8 @@ pub(crate) fn assemble(
             Box::leak(Box::new(renamed.map_err(|(_, why)| anyhow::anyhow!(why))?))
         }
     };
-    let live = Live::of(settings.clone());
-    let engine = Engine::new(mailboxes, live, config, registry, host);
+    let runtime = RuntimeConfig::of(settings.clone());
+    let engine = Engine::new(mailboxes, runtime, config, registry, host);
     let engine: &'static Engine = Box::leak(Box::new(engine));
     host.attach(engine);
     let slots = settings.cluster.enabled.then(|| engine.shards.count());
@@ -182,7 +182,7 @@ impl Running {
 
     fn stop_loops(&self) {
         self.engine.stopping.store(true, Ordering::Relaxed);
-        self.engine.tell_all(|| Message::LookAround);
+        self.engine.send_to_all(|| Message::Wake);
         self.shared.crew.join();
     }
 
@@ -273,15 +273,16 @@ impl Running {
 
     fn start_loops(&self, polls: Vec<LoopPoll>, seed: u64) -> io::Result<()> {
         let (engine, shared) = (self.engine, self.shared);
-        let (bin, queue) = Bin::with_thread();
+        let (bin, queue) = LazyFree::with_thread();
         instance::spawn("lazy-free", move || lazyfree::drain(&queue))?;
         for (index, poll) in polls.into_iter().enumerate() {
-            let lp = LoopState::new(engine, index as u16, bin.clone(), seed ^ (index as u64) << 32);
-            EventLoop::new(engine, shared, poll, lp).start()?;
+            let worker =
+                Worker::new(engine, index as u16, bin.clone(), seed ^ (index as u64) << 32);
+            EventLoop::new(engine, shared, poll, worker).start()?;
         }
         // The first watchdog.
-        let lp = LoopState::new(engine, 0, bin, seed ^ u64::from(u32::MAX));
-        EventLoop::spare(engine, shared, lp).start()
+        let worker = Worker::new(engine, 0, bin, seed ^ u64::from(u32::MAX));
+        EventLoop::spare(engine, shared, worker).start()
     }
 }
 
@@ -296,10 +297,10 @@ fn join_cluster(
         clock: &shared.clock,
         tls: &shared.listening.tls,
         settings: Box::new(|| {
-            let (live, version) = engine.live();
-            (version, live.settings.clone())
+            let (runtime, version) = engine.runtime();
+            (version, runtime.settings.clone())
         }),
-        stands_still: Box::new(|| engine.following.is_halted()),
+        stands_still: Box::new(|| engine.primary_link.is_halted()),
         seed,
     };
     let driver = Driver::new(parts).map_err(anyhow::Error::msg)?;

@@ -43,11 +43,11 @@ pub(crate) fn watch(engine: &'static Engine, clock: &'static Clock) -> io::Resul
 }
 
 fn stop(engine: &'static Engine, clock: &Clock, interrupted: bool) {
-    let (live, _) = engine.live();
+    let (runtime, _) = engine.runtime();
     let (name, flags) = if interrupted {
-        ("SIGINT", live.settings.shutdown_on_sigint)
+        ("SIGINT", runtime.settings.shutdown_on_sigint)
     } else {
-        ("SIGTERM", live.settings.shutdown_on_sigterm)
+        ("SIGTERM", runtime.settings.shutdown_on_sigterm)
     };
     if engine.loading.is_on() {
         crate::log::warning("Received shutdown signal during loading, exiting now.");

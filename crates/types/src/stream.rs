@@ -39,7 +39,7 @@ use std::sync::Arc;
 
 use ochre_base::memory::class;
 
-pub use self::block::{Block, BlockLimit, EntryRef, Pairs};
+pub use self::block::{Block, BlockLimit, Pairs, StreamEntry};
 use self::capture::ById;
 pub use self::group::{Consumer, ConsumerId, Group, Pending};
 pub use self::id::{IdText, StreamId};
@@ -155,7 +155,7 @@ impl Stream {
     }
 
     /// The entry with an id.
-    pub fn entry(&self, id: StreamId) -> Option<EntryRef<'_>> {
+    pub fn entry(&self, id: StreamId) -> Option<StreamEntry<'_>> {
         let (_, block) = self.blocks.range(..=id).next_back()?;
         let place = block.find(id)?;
         (!place.deleted).then(|| block.entry(&place))
@@ -177,12 +177,12 @@ impl Stream {
     }
 
     /// The first entry.
-    pub fn first(&self) -> Option<EntryRef<'_>> {
+    pub fn first(&self) -> Option<StreamEntry<'_>> {
         self.iter().next()
     }
 
     /// The last entry.
-    pub fn last(&self) -> Option<EntryRef<'_>> {
+    pub fn last(&self) -> Option<StreamEntry<'_>> {
         Range::all(&self.blocks, Order::Descending).next()
     }
 

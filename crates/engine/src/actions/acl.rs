@@ -25,14 +25,14 @@ use ochre_pubsub::Kind;
 use crate::actions::client_filter::describe;
 use crate::actions::pubsub;
 use crate::actions::slowlog::{NAME_BYTES, shortened};
-use crate::context::Turn;
+use crate::context::Context;
 use crate::engine::Engine;
 use crate::session::{Access, Session};
 use crate::state::acl::{context, outer};
 use crate::state::clients::{ClientInfo, FLAG_PRIMARY, FLAG_UNAUTHENTICATED};
 use crate::state::mailbox::Message;
 use crate::state::registry::Row;
-use crate::worker::LoopState;
+use crate::worker::Worker;
 
 /// The answer to a log-in that fails, whatever the reason.
 pub(crate) const WRONG_PASSWORD: ReplyError =
@@ -79,39 +79,39 @@ fn renew(engine: &Engine, session: &mut Session) -> bool {
 
 /// Updates the session's permissions. If its user was deleted, the connection is closed.
 #[cold]
-pub(crate) fn refresh(turn: &mut Turn<'_>) {
-    if !renew(turn.engine, turn.session) {
-        turn.session.close_after_reply = true;
+pub(crate) fn refresh(cx: &mut Context<'_>) {
+    if !renew(cx.engine, cx.session) {
+        cx.session.close_after_reply = true;
     }
 }
 
 /// AUTH and HELLO AUTH. `word` is the command's name as it was sent.
-pub(crate) fn log_in(turn: &mut Turn<'_>, name: &[u8], password: &[u8], word: &[u8]) -> Result {
+pub(crate) fn log_in(cx: &mut Context<'_>, name: &[u8], password: &[u8], word: &[u8]) -> Result {
     // Taken for users that are not there, too, so that time does not tell who is.
     let digest = Digest::of(password);
     let user = {
-        let users = turn.engine.acl.users();
+        let users = cx.engine.acl.users();
         users.find(name).filter(|user| user.accepts(&digest)).cloned()
     };
     let Some(user) = user else {
-        let context = source(turn);
-        note(turn, Reason::Auth, context, word, name);
+        let context = source(cx);
+        note(cx, Reason::Auth, context, word, name);
         return Err(WRONG_PASSWORD);
     };
-    become_user(turn.session, user);
-    end_forbidden_subscriptions(turn);
+    become_user(cx.session, user);
+    end_forbidden_subscriptions(cx);
     Ok(())
 }
 
 /// Ends the subscriptions that a session made as another user and may not have as this one. Else they would outlive
 /// the rights of both: only the present user's rights are looked at.
-fn end_forbidden_subscriptions(turn: &mut Turn<'_>) {
-    let Some(user) = turn.session.access.user.clone() else { return };
+fn end_forbidden_subscriptions(cx: &mut Context<'_>) {
+    let Some(user) = cx.session.access.user.clone() else { return };
     for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
-        let names = turn.session.subscriptions.as_ref().map(|held| held.names(kind));
+        let names = cx.session.subscriptions.as_ref().map(|held| held.names(kind));
         for name in names.unwrap_or_default() {
             if !user.may_listen(&name, kind == Kind::Pattern) {
-                pubsub::unsubscribe(turn.engine, turn.session, kind, &name);
+                pubsub::unsubscribe(cx.engine, cx.session, kind, &name);
             }
         }
     }
@@ -141,7 +141,7 @@ pub fn admit_certified(
     engine: &Engine,
     session: &mut Session,
     names: &[Vec<u8>],
-    lp: &LoopState,
+    worker: &Worker,
 ) -> Option<Vec<u8>> {
     let user = {
         let users = engine.acl.users();
@@ -154,24 +154,24 @@ pub fn admit_certified(
         return Some(name);
     }
     let name = names.first().map_or(&b""[..], Vec::as_slice);
-    note_of(engine, session, lp, (Reason::TlsCert, "toplevel"), b"", name);
+    note_of(engine, session, worker, (Reason::TlsCert, "toplevel"), b"", name);
     None
 }
 
 /// Where a refused command came from, for the log.
-fn source(turn: &Turn<'_>) -> &'static str {
-    if turn.session.multi.is_some() { "multi" } else { "toplevel" }
+fn source(cx: &Context<'_>) -> &'static str {
+    if cx.session.multi.is_some() { "multi" } else { "toplevel" }
 }
 
 /// Whether the session's user may run a command.
-fn verdict(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> std::result::Result<(), Denied> {
-    let Some(user) = turn.session.access.user() else { return Err(Denied::Command) };
-    user.check(&request(turn, row, args))
+fn verdict(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> std::result::Result<(), Denied> {
+    let Some(user) = cx.session.access.user() else { return Err(Denied::Command) };
+    user.check(&request(cx, row, args))
 }
 
-fn request<'a>(turn: &Turn<'_>, row: &'a Row, args: &'a [&'a [u8]]) -> Request<'a> {
-    let outer = outer(turn.engine.registry, row);
-    Request { row: outer.id, spec: &row.spec, args, db: u32::from(turn.session.db) }
+fn request<'a>(cx: &Context<'_>, row: &'a Row, args: &'a [&'a [u8]]) -> Request<'a> {
+    let outer = outer(cx.engine.registry, row);
+    Request { row: outer.id, spec: &row.spec, args, db: u32::from(cx.session.db) }
 }
 
 fn reason(denied: Denied) -> Reason {
@@ -192,20 +192,20 @@ fn object<'a>(denied: Denied, row: &'a Row, args: &[&'a [u8]]) -> &'a [u8] {
 
 /// Notes a refusal of the session's user.
 #[cold]
-fn note_denied(turn: &Turn<'_>, denied: Denied, row: &Row, args: &[&[u8]], context: &'static str) {
-    turn.session.info.last_row.store(row.id + 1, Ordering::Relaxed);
-    let name = turn.session.access.name();
-    let row = outer(turn.engine.registry, row);
+fn note_denied(cx: &Context<'_>, denied: Denied, row: &Row, args: &[&[u8]], context: &'static str) {
+    cx.session.info.last_row.store(row.id + 1, Ordering::Relaxed);
+    let name = cx.session.access.name();
+    let row = outer(cx.engine.registry, row);
     let object = match denied {
         Denied::Database(0) => row.full_name.as_bytes(),
         _ => object(denied, row, args),
     };
-    note(turn, reason(denied), context, object, &name);
+    note(cx, reason(denied), context, object, &name);
 }
 
 #[cold]
-fn note(turn: &Turn<'_>, reason: Reason, context: &'static str, object: &[u8], username: &[u8]) {
-    note_of(turn.engine, turn.session, turn.lp, (reason, context), object, username);
+fn note(cx: &Context<'_>, reason: Reason, context: &'static str, object: &[u8], username: &[u8]) {
+    note_of(cx.engine, cx.session, cx.worker, (reason, context), object, username);
 }
 
 /// Counts and notes a refusal.
@@ -213,14 +213,14 @@ fn note(turn: &Turn<'_>, reason: Reason, context: &'static str, object: &[u8], u
 fn note_of(
     engine: &Engine,
     session: &Session,
-    lp: &LoopState,
+    worker: &Worker,
     (reason, context): (Reason, &'static str),
     object: &[u8],
     username: &[u8],
 ) {
     let acl = &engine.acl;
     acl.denied[reason as usize].fetch_add(1, Ordering::Relaxed);
-    let now = lp.now.unix_ms;
+    let now = worker.now.unix_ms;
     let mut client = String::new();
     describe(engine, &session.info, now / 1000, &mut client);
     let entry = Entry {
@@ -234,20 +234,20 @@ fn note_of(
         created_ms: now,
         updated_ms: now,
     };
-    acl.log().note(entry, lp.live.settings.acl_log_max);
+    acl.log().note(entry, worker.runtime.settings.acl_log_max);
 }
 
 /// The gate's question about a command of a user with restrictions.
 #[cold]
-pub(crate) fn check(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) -> Result {
-    if let Err(denied) = verdict(turn, row, args) {
-        let context = source(turn);
-        note_denied(turn, denied, row, args, context);
-        let text = words_for(turn, denied, row);
+pub(crate) fn check(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Result {
+    if let Err(denied) = verdict(cx, row, args) {
+        let context = source(cx);
+        note_denied(cx, denied, row, args, context);
+        let text = words_for(cx, denied, row);
         return Err(ReplyError::new(format!("NOPERM {text}")));
     }
     // In a transaction this is an error of the command that runs, not of its queueing.
-    if turn.session.multi.is_none() { check_sort(turn, row, args) } else { Ok(()) }
+    if cx.session.multi.is_none() { check_sort(cx, row, args) } else { Ok(()) }
 }
 
 /// Whether a client that waits may have what it waits for, although users have changed since it began to: the
@@ -271,9 +271,9 @@ pub(crate) fn still_allows(
 }
 
 /// A refusal of the session's user, without the code.
-fn words_for(turn: &Turn<'_>, denied: Denied, row: &Row) -> String {
-    let row = outer(turn.engine.registry, row);
-    words(turn.live().settings.compat, &turn.session.access.name(), denied, row)
+fn words_for(cx: &Context<'_>, denied: Denied, row: &Row) -> String {
+    let row = outer(cx.engine.registry, row);
+    words(cx.runtime().settings.compat, &cx.session.access.name(), denied, row)
 }
 
 /// A refusal of the user `name` in the words of the family that is followed, without the code.
@@ -302,9 +302,9 @@ fn words(compat: Compat, name: &[u8], denied: Denied, row: &Row) -> String {
 
 /// EXEC's question about a queued command: rules may have changed since.
 #[cold]
-pub(crate) fn check_again(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) -> Result {
-    let Err(denied) = verdict(turn, row, args) else { return check_sort(turn, row, args) };
-    note_denied(turn, denied, row, args, "multi");
+pub(crate) fn check_again(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Result {
+    let Err(denied) = verdict(cx, row, args) else { return check_sort(cx, row, args) };
+    note_denied(cx, denied, row, args, "multi");
     let reason = match denied {
         Denied::Command => "no permission to execute the command or subcommand",
         Denied::Key(_) => "no permission to touch the specified keys",
@@ -319,11 +319,11 @@ pub(crate) fn check_again(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) -> Res
 
 /// A script's question about a command.
 #[cold]
-pub(crate) fn check_in_script(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) -> Result {
-    let Err(denied) = verdict(turn, row, args) else { return check_sort(turn, row, args) };
-    note_denied(turn, denied, row, args, "lua");
-    if turn.live().settings.compat != Compat::Redis70 {
-        let text = words_for(turn, denied, row);
+pub(crate) fn check_in_script(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Result {
+    let Err(denied) = verdict(cx, row, args) else { return check_sort(cx, row, args) };
+    note_denied(cx, denied, row, args, "lua");
+    if cx.runtime().settings.compat != Compat::Redis70 {
+        let text = words_for(cx, denied, row);
         return Err(ReplyError::new(format!("ERR ACL failure in script: {text}")));
     }
     Err(ReplyError::fixed(match denied {
@@ -340,18 +340,18 @@ pub(crate) fn check_in_script(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) ->
 }
 
 /// Whether the session's user may run a command, without a note: for acl_check_cmd of scripts.
-pub(crate) fn may_run(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> bool {
-    turn.session.access.unrestricted || verdict(turn, row, args).is_ok()
+pub(crate) fn may_run(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> bool {
+    cx.session.access.unrestricted || verdict(cx, row, args).is_ok()
 }
 
 /// What ACL DRYRUN says of a command of `user`; none when it may run.
-pub(crate) fn dry_run(turn: &Turn<'_>, user: &User, row: &Row, args: &[&[u8]]) -> Option<Vec<u8>> {
-    let denied = user.check(&request(turn, row, args)).err()?;
-    let who = match turn.live().settings.compat {
+pub(crate) fn dry_run(cx: &Context<'_>, user: &User, row: &Row, args: &[&[u8]]) -> Option<Vec<u8>> {
+    let denied = user.check(&request(cx, row, args)).err()?;
+    let who = match cx.runtime().settings.compat {
         Compat::Redis70 => "This user".to_owned(),
         _ => format!("User {}", String::from_utf8_lossy(&user.name)),
     };
-    let object = object(denied, outer(turn.engine.registry, row), args);
+    let object = object(denied, outer(cx.engine.registry, row), args);
     let object = String::from_utf8_lossy(object);
     let text = match denied {
         Denied::Command => format!("run the '{object}' command"),
@@ -363,7 +363,7 @@ pub(crate) fn dry_run(turn: &Turn<'_>, user: &User, row: &Row, args: &[&[u8]]) -
 }
 
 /// BY and GET of SORT reach keys that no specification names: they need the right to read all.
-fn check_sort(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> Result {
+fn check_sort(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> Result {
     if !matches!(row.full_name.as_str(), "sort" | "sort_ro") {
         return Ok(());
     }
@@ -379,8 +379,8 @@ fn check_sort(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> Result {
                 continue;
             }
         };
-        let user = turn.session.access.user();
-        if user.is_some_and(|user| user.reads_everything(&request(turn, row, args))) {
+        let user = cx.session.access.user();
+        if user.is_some_and(|user| user.reads_everything(&request(cx, row, args))) {
             return Ok(());
         }
         return Err(ReplyError::new(format!(
@@ -392,41 +392,41 @@ fn check_sort(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> Result {
 
 /// Ends clients, the calling one after its reply. When this returns, none of the others runs another command or
 /// takes an element that it waited for. Their loops close the connections soon afterwards.
-pub(crate) fn kill(turn: &mut Turn<'_>, victims: impl IntoIterator<Item = Arc<ClientInfo>>) {
+pub(crate) fn kill(cx: &mut Context<'_>, victims: impl IntoIterator<Item = Arc<ClientInfo>>) {
     for victim in victims {
-        if victim.id == turn.session.id() {
-            turn.session.close_after_reply = true;
+        if victim.id == cx.session.id() {
+            cx.session.close_after_reply = true;
             continue;
         }
-        victim.doomed.store(true, Ordering::Release);
+        victim.is_killed.store(true, Ordering::Release);
         victim.claim_wait();
-        // No loop knows the link to the primary; its thread looks at `doomed` now and then.
+        // No loop knows the link to the primary; its thread looks at `is_killed` now and then.
         if !victim.has_flag(FLAG_PRIMARY) {
-            turn.engine.tell(victim.event_loop, Message::Kill { client: victim.id });
+            cx.engine.send_to(victim.event_loop, Message::Kill { client: victim.id });
         }
     }
-    turn.engine.acl.recheck();
+    cx.engine.acl.recheck();
 }
 
 /// Closes the clients whose user's name is chosen.
-pub(crate) fn close_clients_of(turn: &mut Turn<'_>, chosen: impl Fn(&[u8]) -> bool) {
-    let all = turn.engine.clients.all().into_iter();
-    kill(turn, all.filter(|info| chosen(&info.user())));
+pub(crate) fn close_clients_of(cx: &mut Context<'_>, chosen: impl Fn(&[u8]) -> bool) {
+    let all = cx.engine.clients.all().into_iter();
+    kill(cx, all.filter(|info| chosen(&info.user())));
 }
 
 /// Closes the clients of a user that listen to what it may not hear any more.
-pub(crate) fn close_listeners_of(turn: &mut Turn<'_>, user: &User) {
+pub(crate) fn close_listeners_of(cx: &mut Context<'_>, user: &User) {
     let mut suspects = BTreeSet::new();
     for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
-        turn.engine.channels.each(kind, |name, subscribers| {
+        cx.engine.channels.each(kind, |name, subscribers| {
             if !user.may_listen(name, kind == Kind::Pattern) {
                 suspects.extend(subscribers.iter().map(|subscriber| subscriber.client));
             }
         });
     }
-    let clients = &turn.engine.clients;
+    let clients = &cx.engine.clients;
     let listeners = suspects.into_iter().filter_map(|client| clients.by_id(client));
-    kill(turn, listeners.filter(|info| *info.user() == *user.name));
+    kill(cx, listeners.filter(|info| *info.user() == *user.name));
 }
 
 /// Takes the users of the configuration, or of the file: at the start. Failure: what to tell the

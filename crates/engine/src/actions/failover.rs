@@ -20,7 +20,7 @@ use ochre_config::{Value, table};
 
 use crate::actions::replication;
 use crate::engine::Engine;
-use crate::state::failover::{Stage, Wish};
+use crate::state::failover::{FailoverRequest, Stage};
 use crate::state::mailbox::Message;
 use crate::state::pause::Holder;
 use crate::state::primary_link::Primary;
@@ -40,7 +40,7 @@ pub(crate) fn show_primary(engine: &Engine, primary: Option<&Primary>) {
 }
 
 /// Begins one; false when one is under way.
-pub(crate) fn begin(engine: &Engine, wish: Wish) -> bool {
+pub(crate) fn begin(engine: &Engine, wish: FailoverRequest) -> bool {
     let mut stage = engine.failover.lock();
     if stage.is_some() {
         return false;
@@ -60,7 +60,7 @@ pub fn end(engine: &Engine, how: &str) -> bool {
     if was.is_some() {
         engine.host.log(how);
         engine.hold_writes(Holder::Failover, false);
-        engine.tell_all(|| Message::LookAround);
+        engine.send_to_all(|| Message::Wake);
     }
     was.is_some()
 }
@@ -119,6 +119,6 @@ pub fn tick(engine: &'static Engine, now_ms: i64) {
     }
     engine.host.log(&format!("Failover target is {}:{}", target.host, target.port));
     show_primary(engine, Some(&target));
-    engine.following.follow(target);
-    engine.tell_all(|| Message::LookAround);
+    engine.primary_link.follow(target);
+    engine.send_to_all(|| Message::Wake);
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use ochre_command::spec::{Flags, Group};
 
 use crate::actions::slowlog;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::engine::Engine;
 use crate::state::mailbox::Message;
 use crate::state::registry::{Row, Run};
@@ -25,26 +25,26 @@ pub(crate) fn is_shown_late(row: &Row) -> bool {
 
 /// Sends the line of a command.
 #[cold]
-pub(crate) fn feed(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) {
+pub(crate) fn feed(cx: &Context<'_>, row: &Row, args: &[&[u8]]) {
     if is_hidden(row) {
         return;
     }
     let hidden = slowlog::redacted(row, args);
     let args = hidden.as_deref().unwrap_or(args);
-    let info = &turn.session.info;
+    let info = &cx.session.info;
     let source = if info.is_unix {
         format!("unix:{}", info.laddr.trim_end_matches(":0"))
     } else {
         info.addr.clone()
     };
-    send(turn, args, &source);
+    send(cx, args, &source);
 }
 
 /// Sends the line of a command that a script runs.
 #[cold]
-pub(crate) fn feed_script(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) {
+pub(crate) fn feed_script(cx: &Context<'_>, row: &Row, args: &[&[u8]]) {
     if !is_hidden(row) {
-        send(turn, args, "lua");
+        send(cx, args, "lua");
     }
 }
 
@@ -56,12 +56,12 @@ fn is_hidden(row: &Row) -> bool {
     skipped || flags.contains(Flags::ADMIN)
 }
 
-fn send(turn: &Turn<'_>, args: &[&[u8]], source: &str) {
-    let us = turn.lp.now.unix_us;
+fn send(cx: &Context<'_>, args: &[&[u8]], source: &str) {
+    let us = cx.worker.now.unix_us;
     let mut line = String::new();
     // Writing to a string cannot fail.
     let _ =
-        write!(line, "+{}.{:06} [{} {}]", us / 1_000_000, us % 1_000_000, turn.session.db, source);
+        write!(line, "+{}.{:06} [{} {}]", us / 1_000_000, us % 1_000_000, cx.session.db, source);
     let mut line = line.into_bytes();
     for arg in args {
         line.push(b' ');
@@ -69,7 +69,7 @@ fn send(turn: &Turn<'_>, args: &[&[u8]], source: &str) {
     }
     line.extend_from_slice(b"\r\n");
     let line: Arc<[u8]> = line.into();
-    turn.engine.tell_all(|| Message::Monitor(Arc::clone(&line)));
+    cx.engine.send_to_all(|| Message::Monitor(Arc::clone(&line)));
 }
 
 /// Appends `bytes` in double quotes, with what is not printable escaped.

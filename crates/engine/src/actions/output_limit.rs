@@ -9,10 +9,10 @@
 
 use ochre_resp::{Output, Protocol, Reply};
 
-use crate::context::Turn;
+use crate::context::Context;
 use crate::session::Session;
 use crate::state::clients::FLAG_PUBSUB;
-use crate::worker::LoopState;
+use crate::worker::Worker;
 
 /// The reply of the command at hand. It takes no more strings once the client has reached its limit: whatever makes
 /// a reply, it stays close to the limit.
@@ -27,21 +27,21 @@ pub(crate) fn reply<'o>(out: &'o mut Output, protocol: Protocol, reply_max: usiz
 
 /// Whether the limit of usual clients is this one's.
 #[cold]
-pub(crate) fn applies(lp: &LoopState, session: &Session) -> bool {
-    !lp.must_obey() && session.replica.is_none() && !session.info.has_flag(FLAG_PUBSUB)
+pub(crate) fn applies(worker: &Worker, session: &Session) -> bool {
+    !worker.must_obey() && session.replica.is_none() && !session.info.has_flag(FLAG_PUBSUB)
 }
 
 /// Drops the output of a client that has reached the limit, and has it closed.
 #[cold]
-pub(crate) fn consider(turn: &mut Turn<'_>) {
-    if !applies(turn.lp, turn.session) {
+pub(crate) fn consider(cx: &mut Context<'_>) {
+    if !applies(cx.worker, cx.session) {
         return;
     }
-    *turn.out = Output::default();
-    turn.session.close_after_reply = true;
-    turn.engine.stats(turn.lp.index).output_limit_disconnections += 1;
-    let info = &turn.session.info;
-    turn.engine.host.log(&format!(
+    *cx.out = Output::default();
+    cx.session.close_after_reply = true;
+    cx.engine.stats(cx.worker.index).output_limit_disconnections += 1;
+    let info = &cx.session.info;
+    cx.engine.host.log(&format!(
         "Client id={} addr={} closed for overcoming of output buffer limits.",
         info.id, info.addr
     ));

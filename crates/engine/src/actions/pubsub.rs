@@ -131,7 +131,7 @@ fn post(engine: &Engine, subscribers: &Subscribers, bytes: &Arc<[u8]>) {
             clients.push(next.client);
         }
         let bytes = Arc::clone(bytes);
-        engine.tell(first.event_loop, Message::Push { clients, bytes });
+        engine.send_to(first.event_loop, Message::Push { clients, bytes });
     }
 }
 
@@ -148,7 +148,7 @@ impl Listener for Engine {
     fn flushed_all(&self) {
         // What a snapshot would save is of no use any more; the file is to say so soon.
         self.saves.cancel_background();
-        if !self.loading.is_on() && !self.live().0.settings.save_points.is_empty() {
+        if !self.loading.is_on() && !self.runtime().0.settings.save_points.is_empty() {
             self.saves.change(|state| state.scheduled = true);
         }
     }

@@ -13,8 +13,8 @@ use crate::state::replicas::{AckWait, Replica};
 /// REPLICAOF NO ONE: from here on this server's data is a history of its own, whose beginning is its
 /// primary's. The caller holds no lock.
 pub fn promote(engine: &'static Engine) {
-    engine.following.set(None);
-    let _batch = engine.following.applying.lock().unwrap_or_else(PoisonError::into_inner);
+    engine.primary_link.set(None);
+    let _batch = engine.primary_link.applying.lock().unwrap_or_else(PoisonError::into_inner);
     let _all = engine.shards.lock_all();
     if engine.log.follows() {
         engine.replicas.begin_history(engine.log.lead());
@@ -37,7 +37,7 @@ pub fn wake_loops(engine: &Engine, but: Option<u16>) {
     loops.sort_unstable();
     loops.dedup();
     for event_loop in loops.into_iter().filter(|event_loop| Some(*event_loop) != but) {
-        engine.tell(event_loop, Message::LookAround);
+        engine.send_to(event_loop, Message::Wake);
     }
 }
 
@@ -74,7 +74,7 @@ pub fn serve_waiting(engine: &Engine) {
             };
             let mut reply = Vec::new();
             wait.write(engine, &mut Reply::new(&mut reply, protocol));
-            engine.tell(
+            engine.send_to(
                 waiter.event_loop,
                 Message::Served { client: waiter.client, reply, time_ns: 0 },
             );

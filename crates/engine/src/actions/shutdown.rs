@@ -62,14 +62,14 @@ fn finish(engine: &'static Engine, order: Order) -> bool {
     if !engine.host.save_before_end(engine, order.save) && !order.force {
         engine.host.log("Error trying to save the DB, can't exit.");
         engine.hold_writes(Holder::Shutdown, false);
-        engine.tell_all(|| Message::LookAround);
+        engine.send_to_all(|| Message::Wake);
         return false;
     }
     if order.failover && engine.cluster.owns_slots() {
         promote_replica(engine, end);
     }
     engine.stopping.store(true, Ordering::Relaxed);
-    engine.tell_all(|| Message::LookAround);
+    engine.send_to_all(|| Message::Wake);
     true
 }
 
@@ -79,7 +79,7 @@ pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> Begun {
     if stage.is_some() {
         return Begun::Waits;
     }
-    let timeout_s = engine.live().0.settings.shutdown_timeout_s;
+    let timeout_s = engine.runtime().0.settings.shutdown_timeout_s;
     let end = engine.log.end();
     // Before a failover, writes must stop first: a replica could fall behind again.
     let is_ready =
@@ -97,7 +97,7 @@ pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> Begun {
     // Replicas say how far they are.
     engine.log.append_control(&[b"REPLCONF", b"GETACK", b"*"]);
     drop(stage);
-    engine.tell_all(|| Message::LookAround);
+    engine.send_to_all(|| Message::Wake);
     Begun::Waits
 }
 
@@ -151,9 +151,9 @@ fn go_on(engine: &Engine, stage: &Stage) {
     for waiter in stage.waiting.iter().filter(|waiter| waiter.claim()) {
         let (event_loop, client) = (waiter.event_loop, waiter.client);
         let reply = format!("-{FAILED_TEXT}\r\n").into_bytes();
-        engine.tell(event_loop, Message::Served { client, reply, time_ns: 0 });
+        engine.send_to(event_loop, Message::Served { client, reply, time_ns: 0 });
     }
-    engine.tell_all(|| Message::LookAround);
+    engine.send_to_all(|| Message::Wake);
 }
 
 /// SHUTDOWN FAILOVER: asks a replica that has the log up to `end` to start an election at once.

@@ -7,7 +7,7 @@ use ochre_command::spec::Flags;
 use ochre_config::snapshot::CommandLog as Rule;
 use ochre_observe::slowlog::CommandLog;
 
-use crate::context::Turn;
+use crate::context::Context;
 use crate::engine::LogKind;
 use crate::state::registry::Row;
 
@@ -22,26 +22,26 @@ pub(crate) fn request_bytes(args: &[&[u8]]) -> usize {
 /// Looks at a command that ran: notes it in each log whose threshold it reaches.
 #[inline]
 pub(crate) fn consider(
-    turn: &Turn<'_>,
+    cx: &Context<'_>,
     row: &Row,
     args: &[&[u8]],
     time_ns: u64,
     reply_bytes: usize,
 ) {
-    let settings = &turn.lp.live.settings;
+    let settings = &cx.worker.runtime.settings;
     let large_request =
         settings.large_requests.threshold.is_some_and(|limit| request_bytes(args) as u64 >= limit);
     let large_reply =
         settings.large_replies.threshold.is_some_and(|limit| reply_bytes as u64 >= limit);
-    let slow = turn.lp.live.slow_ns.is_some_and(|limit| time_ns >= limit);
+    let slow = cx.worker.runtime.slow_ns.is_some_and(|limit| time_ns >= limit);
     if slow || large_request || large_reply {
-        note(turn, row, args, [slow, large_request, large_reply], time_ns, reply_bytes);
+        note(cx, row, args, [slow, large_request, large_reply], time_ns, reply_bytes);
     }
 }
 
 #[cold]
 fn note(
-    turn: &Turn<'_>,
+    cx: &Context<'_>,
     row: &Row,
     args: &[&[u8]],
     [slow, large_request, large_reply]: [bool; 3],
@@ -51,15 +51,15 @@ fn note(
     if row.spec.flags.contains(Flags::SKIP_SLOWLOG) {
         return;
     }
-    let settings = &turn.lp.live.settings;
+    let settings = &cx.worker.runtime.settings;
     let hidden = redacted(row, args);
     let shown = hidden.as_deref().unwrap_or(args);
     if slow {
-        push(turn, LogKind::Slow, &settings.slowlog, shown, time_ns / 1000);
+        push(cx, LogKind::Slow, &settings.slowlog, shown, time_ns / 1000);
     }
     if large_request {
         push(
-            turn,
+            cx,
             LogKind::LargeRequest,
             &settings.large_requests,
             shown,
@@ -67,7 +67,7 @@ fn note(
         );
     }
     if large_reply {
-        push(turn, LogKind::LargeReply, &settings.large_replies, shown, reply_bytes as u64);
+        push(cx, LogKind::LargeReply, &settings.large_replies, shown, reply_bytes as u64);
     }
 }
 
@@ -120,12 +120,12 @@ pub(crate) fn shortened(text: &str, most: usize) -> &str {
     &text[..text.floor_char_boundary(most)]
 }
 
-fn push(turn: &Turn<'_>, kind: LogKind, rule: &Rule, args: &[&[u8]], value: u64) {
-    let names = turn.session.info.names();
-    let at = turn.lp.now.unix_ms / 1000;
-    let source = (turn.session.info.addr.as_str(), shortened(&names.name, NAME_BYTES));
+fn push(cx: &Context<'_>, kind: LogKind, rule: &Rule, args: &[&[u8]], value: u64) {
+    let names = cx.session.info.names();
+    let at = cx.worker.now.unix_ms / 1000;
+    let source = (cx.session.info.addr.as_str(), shortened(&names.name, NAME_BYTES));
     let max = usize::try_from(rule.entries_max).unwrap_or(usize::MAX);
-    turn.engine.command_log(kind, |log: &mut CommandLog| {
+    cx.engine.command_log(kind, |log: &mut CommandLog| {
         log.push((at, value), args, source, max);
     });
 }

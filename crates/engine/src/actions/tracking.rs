@@ -17,7 +17,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ochre_command::data::Work;
+use ochre_command::data::PendingEffects;
 use ochre_command::keys::each_key;
 use ochre_command::spec::{Flags, KeyFlags};
 use ochre_keyspace::db::Key;
@@ -26,7 +26,7 @@ use ochre_keyspace::notify::{Interest, Reader};
 use ochre_pubsub::Target;
 use ochre_resp::{Protocol, Reply};
 
-use crate::context::Turn;
+use crate::context::Context;
 use crate::engine::Engine;
 use crate::session::{Session, Tracking};
 use crate::state::clients::{FLAG_TRACKING, FLAG_TRACKING_BCAST, FLAG_TRACKING_BROKEN};
@@ -128,10 +128,10 @@ pub(crate) fn remember_keys(
 
 /// After a command or transaction: CLIENT CACHING is used up.
 #[cold]
-pub(crate) fn after_command(turn: &mut Turn<'_>, row: &Row) {
-    if let Some(tracking) = &mut turn.session.tracking
+pub(crate) fn after_command(cx: &mut Context<'_>, row: &Row) {
+    if let Some(tracking) = &mut cx.session.tracking
         && tracking.caching.is_some()
-        && turn.session.multi.is_none()
+        && cx.session.multi.is_none()
         && row.full_name != "client|caching"
     {
         tracking.caching = None;
@@ -163,19 +163,18 @@ pub fn trim(engine: &Engine, max: u64, mut left: usize) {
 /// Before a command of a tracking session runs: full tables are trimmed, and what was evicted to make
 /// room comes before the command's reply, as from the peers.
 #[cold]
-pub(crate) fn deliver_own(turn: &mut Turn<'_>) {
-    let max = turn.lp.live.settings.tracking_table_max_keys;
+pub(crate) fn deliver_own(cx: &mut Context<'_>) {
+    let max = cx.worker.runtime.settings.tracking_table_max_keys;
     if max > 0 {
-        trim(turn.engine, max, TRIM);
+        trim(cx.engine, max, TRIM);
     }
-    let Some(tracking) = &turn.session.tracking else { return };
+    let Some(tracking) = &cx.session.tracking else { return };
     if tracking.redirect != 0 {
         return;
     }
-    let own =
-        turn.engine.mailboxes[usize::from(turn.lp.index)].take_invalidations(turn.session.id());
+    let own = cx.engine.mailboxes[usize::from(cx.worker.index)].take_invalidations(cx.session.id());
     for (names, _) in own {
-        write_invalidation(turn.session, &names, false, turn.out.buffer());
+        write_invalidation(cx.session, &names, false, cx.out.buffer());
     }
 }
 
@@ -204,7 +203,7 @@ pub fn write_invalidation(session: &Session, names: &Names, redirected: bool, ou
 
 /// Before the locks of a command are let go: tells the clients whose cached keys it changed.
 #[cold]
-pub(crate) fn send(engine: &Engine, work: &mut Work) {
+pub(crate) fn send(engine: &Engine, work: &mut PendingEffects) {
     for (name, readers) in work.stale.drain(..) {
         invalidate(engine, &name, &readers, work.writer);
     }
@@ -253,6 +252,6 @@ fn post(engine: &Engine, mut targets: Vec<(u16, u64)>, names: &Names, cause: Cau
     for part in targets.chunk_by(|a, b| a.0 == b.0) {
         let clients = part.iter().map(|(_, client)| *client).collect();
         let names = names.clone();
-        engine.tell(part[0].0, Message::Invalidate { clients, names, cause });
+        engine.send_to(part[0].0, Message::Invalidate { clients, names, cause });
     }
 }

@@ -14,7 +14,7 @@ use ochre_base::slot::stretch;
 use ochre_cluster::output::PubSub;
 use ochre_cluster::{Facts, Handle, Server, View};
 use ochre_keyspace::expire::delete;
-use ochre_keyspace::lazyfree::Bin;
+use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::log::Effects;
 use ochre_keyspace::notify::Class;
 use ochre_keyspace::shard::Shard;
@@ -25,7 +25,7 @@ use crate::request::apply;
 use crate::state::mailbox::Message;
 use crate::state::pause::Holder;
 use crate::state::primary_link::{LinkState, Primary};
-use crate::worker::LoopState;
+use crate::worker::Worker;
 
 /// Keys that are deleted under one hold of a shard's lock.
 const STEP: usize = 64;
@@ -80,18 +80,18 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
         };
         match job {
             Job::Follow(primary) => {
-                if engine.following.primary().as_ref() != Some(&primary) {
-                    engine.following.follow(primary);
-                    engine.tell_all(|| Message::LookAround);
+                if engine.primary_link.primary().as_ref() != Some(&primary) {
+                    engine.primary_link.follow(primary);
+                    engine.send_to_all(|| Message::Wake);
                 }
             }
             Job::Lead => {
-                if engine.following.is_on() {
+                if engine.primary_link.is_on() {
                     replication::promote(engine);
-                    engine.tell_all(|| Message::LookAround);
+                    engine.send_to_all(|| Message::Wake);
                 }
             }
-            Job::DropAll(now) => apply::empty(engine, &Bin::inline(), now, false),
+            Job::DropAll(now) => apply::empty(engine, &LazyFree::inline(), now, false),
             Job::Pause(limit) => {
                 engine.hold_writes(Holder::ClusterFailover, true);
                 engine.settled_end();
@@ -100,7 +100,7 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
             }
             Job::Resume => {
                 engine.hold_writes(Holder::ClusterFailover, false);
-                engine.tell_all(|| Message::LookAround);
+                engine.send_to_all(|| Message::Wake);
                 patience = IDLE;
             }
         }
@@ -109,12 +109,12 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
 
 impl Server for NodeData {
     fn facts(&self) -> Facts {
-        let following = &self.engine.following;
-        if !following.is_on() {
+        let primary_link = &self.engine.primary_link;
+        if !primary_link.is_on() {
             return Facts { offset: self.engine.log.end(), ..Facts::default() };
         }
-        let (view, now) = (following.view(), (self.clock)().unix_ms);
-        let link_is_up = following.is_linked();
+        let (view, now) = (primary_link.view(), (self.clock)().unix_ms);
+        let link_is_up = primary_link.is_linked();
         let since = if link_is_up { view.last_io_ms } else { view.down_since_ms };
         // While a snapshot comes there is no data: clients are not sent here.
         let has_data = view.state != LinkState::Sync;
@@ -162,24 +162,24 @@ impl Server for NodeData {
         self.engine.cluster.leaving().extend(self.lost.drain(..));
         self.engine.cluster.usage.forget(&view.elsewhere);
         self.engine.acl.recheck();
-        self.engine.tell_all(|| Message::ClusterChanged);
+        self.engine.send_to_all(|| Message::ClusterChanged);
     }
 }
 
 /// Deletes some keys of slots that other nodes own now; true if more are left. Called by event loop 0.
-pub fn drop_some(engine: &'static Engine, lp: &LoopState) -> bool {
+pub fn drop_some(engine: &'static Engine, worker: &Worker) -> bool {
     let Some(handle) = engine.cluster.handle() else { return false };
     let Some(slot) = engine.cluster.leaving().front().copied() else { return false };
     let Ok(_whole) = engine.shards.try_whole() else { return true };
     // The slot may have come back, and a replica gets the deletions from its primary.
-    let is_over = lp.follows
+    let is_over = worker.follows
         || visit_slot(engine, slot, |shard| {
             // An import ends after its view is published, so the view is read second.
             let is_back = engine.cluster.imports_slot(slot) || {
                 let view = handle.view();
                 view.is_mine(slot) || view.importing.contains_key(&slot)
             };
-            is_back || drop_keys(engine, lp, shard, slot)
+            is_back || drop_keys(engine, worker, shard, slot)
         });
     let mut leaving = engine.cluster.leaving();
     if is_over && leaving.front() == Some(&slot) {
@@ -194,12 +194,12 @@ fn visit_slot(engine: &Engine, slot: u16, step: impl FnOnce(&mut Shard) -> bool)
 }
 
 /// Deletes all keys of a slot now. The caller holds no shard lock.
-pub(crate) fn purge(engine: &'static Engine, lp: &LoopState, slot: u16) {
-    while !visit_slot(engine, slot, |shard| drop_keys(engine, lp, shard, slot)) {}
+pub(crate) fn purge(engine: &'static Engine, worker: &Worker, slot: u16) {
+    while !visit_slot(engine, slot, |shard| drop_keys(engine, worker, shard, slot)) {}
 }
 
 /// Deletes some keys of a slot, in all databases; true if none is left.
-fn drop_keys(engine: &'static Engine, lp: &LoopState, shard: &mut Shard, slot: u16) -> bool {
+fn drop_keys(engine: &'static Engine, worker: &Worker, shard: &mut Shard, slot: u16) -> bool {
     let mut effects = Effects::default();
     let mut left = STEP;
     for index in shard.numbers() {
@@ -208,7 +208,7 @@ fn drop_keys(engine: &'static Engine, lp: &LoopState, shard: &mut Shard, slot: u
         left -= names.len();
         for name in names {
             let why = (Class::Generic, "del");
-            delete(shard, index, &name, why, &engine.log, &mut effects, &lp.bin, engine);
+            delete(shard, index, &name, why, &engine.log, &mut effects, &worker.bin, engine);
         }
     }
     if !effects.is_empty() {

@@ -26,7 +26,7 @@ use ochre_command::keys::each_key;
 use ochre_command::spec::KeyFlags;
 use ochre_families::dump::{Form, payload};
 use ochre_keyspace::db::{Db, Stored};
-use ochre_keyspace::lazyfree::Bin;
+use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::lock::Locked;
 use ochre_keyspace::shard::DbIndex;
 use ochre_resp::parse::{ReplyLimits, ReplyParser, Value};
@@ -39,7 +39,7 @@ use crate::request::detach::lock_patiently;
 use crate::request::lockplan::Plan;
 use crate::request::run::conclude;
 use crate::state::slot_migration::Move;
-use crate::worker::LoopState;
+use crate::worker::Worker;
 
 /// Most keys that are serialized under one hold of their locks.
 const BATCH_KEYS: usize = 64;
@@ -141,7 +141,7 @@ impl Drop for LogReader {
 #[derive(Debug)]
 pub struct Exporter {
     engine: &'static Engine,
-    lp: Box<LoopState>,
+    worker: Box<Worker>,
     job: Arc<Move>,
     /// Slots whose keys are not listed yet.
     slots: VecDeque<u16>,
@@ -159,10 +159,10 @@ pub struct Exporter {
 impl Exporter {
     /// An exporter that has all keys of the job's slots still to send.
     pub fn new(engine: &'static Engine, job: Arc<Move>) -> Self {
-        let lp = LoopState::new(engine, 0, Bin::inline(), 0);
+        let worker = Worker::new(engine, 0, LazyFree::inline(), 0);
         let slots = job.slots().collect();
         let (names, followed, stale, reader, out) = Default::default();
-        Self { engine, lp, job, slots, names, followed, stale, reader, out }
+        Self { engine, worker, job, slots, names, followed, stale, reader, out }
     }
 
     /// Commands for the next batch of queued keys; none when the queue is empty.
@@ -171,7 +171,7 @@ impl Exporter {
             let slot = self.slots.pop_front()?;
             self.queue_slot(slot);
         }
-        self.lp.begin_turn(self.engine, now);
+        self.worker.begin_iteration(self.engine, now);
         if let Some(large) = self.push_small_keys() {
             self.push_large_key(large);
         }
@@ -240,15 +240,15 @@ impl Exporter {
 
     /// Serializes a batch of queued keys. Stops at a large key, and returns its name.
     fn push_small_keys(&mut self) -> Option<Name> {
-        let (engine, lp) = (self.engine, &mut self.lp);
+        let (engine, worker) = (self.engine, &mut self.worker);
         let batch = self.names.iter().take(BATCH_KEYS);
         let keys: Vec<Key<'_>> = batch.clone().map(|(_, name)| Key::new(name)).collect();
         let mut locked = lock(engine, &keys);
-        lp.work.writes = false;
+        worker.work.writes = false;
         // Compression would multiply the time under the locks.
-        let env = Env { compress: false, ..env!(engine, lp, true) };
+        let env = Env { compress: false, ..env!(engine, worker, true) };
         let mut data =
-            Data { locked: &mut locked, db: 0, env: &env, work: &mut lp.work, keys: &[] };
+            Data { locked: &mut locked, db: 0, env: &env, work: &mut worker.work, keys: &[] };
         let (mut done, mut is_large) = (0, false);
         for ((db, name), key) in batch.zip(&keys) {
             data.db = *db;
@@ -274,7 +274,7 @@ impl Exporter {
         self.reader.get_or_insert_with(|| LogReader::new(engine, &self.job));
         let locked = lock(engine, &[key]);
         let offset = engine.log.end();
-        let env = env!(engine, self.lp, true);
+        let env = env!(engine, self.worker, true);
         // While the key is detached, only its own clients wait.
         match locked.detach(&[key], false) {
             Ok(detached) => {

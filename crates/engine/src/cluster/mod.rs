@@ -21,13 +21,13 @@ use ochre_command::ReplyError;
 use crate::engine::Engine;
 use crate::session::Session;
 use crate::state::clients::FLAG_TLS;
-use crate::worker::LoopState;
+use crate::worker::Worker;
 
 /// What a server answers to the cluster's commands if it is not part of one.
 pub(crate) const DISABLED: ReplyError =
     ReplyError::fixed("ERR This instance has cluster support disabled");
 
-impl LoopState {
+impl Worker {
     /// The map by which commands are routed now.
     #[inline]
     pub(crate) fn cluster_view(&mut self, handle: &Handle) -> &Arc<View> {

@@ -32,13 +32,13 @@ use smallvec::{SmallVec, smallvec};
 
 use super::client_of;
 use crate::actions::pubsub;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::gate::says_it_writes;
 use crate::session::Session;
 use crate::state::clients::FLAG_READONLY;
 use crate::state::registry::Row;
-use crate::worker::LoopState;
+use crate::worker::Worker;
 
 const CROSS_SLOT: ReplyError =
     ReplyError::fixed("CROSSSLOT Keys in request don't hash to the same slot");
@@ -133,32 +133,32 @@ fn stays_in(slot: u16, pattern: &[u8]) -> bool {
 /// Whether this node owns a key's slot, and no other rule can apply to it.
 // HOT PATH: no allocation and no write to shared memory.
 #[inline]
-fn is_served(lp: &mut LoopState, handle: &Handle, key: &[u8]) -> bool {
-    let has_lease = handle.has_lease((lp.now.mono_us / 1000) as i64);
-    let view = lp.cluster_view(handle);
+fn is_served(worker: &mut Worker, handle: &Handle, key: &[u8]) -> bool {
+    let has_lease = handle.has_lease((worker.now.mono_us / 1000) as i64);
+    let view = worker.cluster_view(handle);
     has_lease && view.is_ok && view.migrating.is_empty() && view.is_mine(slot_of(key))
 }
 
-/// Why a command does not run on this node; none if it does. `turn` belongs to a node of a cluster.
-pub(crate) fn refusal(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) -> Option<ReplyError> {
-    let handle = turn.engine.cluster.handle()?;
-    if row.one_key && row.spec.group != Group::Generic && is_served(turn.lp, handle, args[1]) {
+/// Why a command does not run on this node; none if it does. `cx` belongs to a node of a cluster.
+pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option<ReplyError> {
+    let handle = cx.engine.cluster.handle()?;
+    if row.one_key && row.spec.group != Group::Generic && is_served(cx.worker, handle, args[1]) {
         return None;
     }
-    if let Some(text) = refused_in_cluster(turn, row, args) {
+    if let Some(text) = refused_in_cluster(cx, row, args) {
         return Some(ReplyError::fixed(text));
     }
     let is_exec = row.spec.name == "exec";
     // What walks over all keys needs the map, too: it passes over those of other nodes.
-    let view = Arc::clone(turn.lp.cluster_view(handle));
+    let view = Arc::clone(cx.worker.cluster_view(handle));
     if !is_exec && row.spec.keys.is_empty() {
         return None;
     }
     let mut slots = Slots::new();
-    let collected = match (is_exec, &turn.session.multi) {
+    let collected = match (is_exec, &cx.session.multi) {
         (true, Some(multi)) => multi.queue.iter().try_for_each(|queued| {
             let args: SmallVec<[&[u8]; 8]> = queued.args.iter().map(Vec::as_slice).collect();
-            collect(turn.engine.registry.row(queued.row), &args, &mut slots)
+            collect(cx.engine.registry.row(queued.row), &args, &mut slots)
         }),
         _ => collect(row, args, &mut slots),
     };
@@ -169,26 +169,26 @@ pub(crate) fn refusal(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) -> Option<
     let owner = |keys: &Keys<'_>| view.owners[usize::from(keys.slot)];
     // A client that waits for keys could write to a slot that has begun to move.
     let may_cross = || {
-        turn.lp.live.settings.cluster.allow_cross_slot
+        cx.worker.runtime.settings.cluster.allow_cross_slot
             && !row.spec.flags.contains(Flags::BLOCKING)
             && slots.windows(2).all(|pair| owner(&pair[0]) == owner(&pair[1]))
     };
     if slots.len() > 1 && !may_cross() {
         return Some(CROSS_SLOT);
     }
-    slots.iter().find_map(|keys| decide(turn, row, args, &view, keys, is_only).err())
+    slots.iter().find_map(|keys| decide(cx, row, args, &view, keys, is_only).err())
 }
 
 /// Whether this server still follows a primary, or does so already, while the cluster's map has it as a primary.
-pub(crate) fn awaits_role(turn: &mut Turn<'_>) -> bool {
-    let Some(handle) = turn.engine.cluster.handle() else { return false };
-    !turn.lp.cluster_view(handle).me().is_replica
+pub(crate) fn awaits_role(cx: &mut Context<'_>) -> bool {
+    let Some(handle) = cx.engine.cluster.handle() else { return false };
+    !cx.worker.cluster_view(handle).me().is_replica
 }
 
 /// Commands for which a node of a cluster has others, or no use.
-fn refused_in_cluster(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> Option<&'static str> {
+fn refused_in_cluster(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> Option<&'static str> {
     let has_one_database =
-        turn.lp.live.databases == 1 && turn.lp.live.settings.compat != Compat::Valkey9;
+        cx.worker.runtime.databases == 1 && cx.worker.runtime.settings.compat != Compat::Valkey9;
     match row.spec.name {
         "select" if has_one_database && args.get(1).is_some_and(|db| *db != b"0") => {
             Some("ERR SELECT is not allowed in cluster mode")
@@ -205,7 +205,7 @@ fn refused_in_cluster(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> Option<&'st
 
 /// Whether a command runs here, as far as its keys of one slot decide. `is_only` says that it has no others.
 fn decide(
-    turn: &Turn<'_>,
+    cx: &Context<'_>,
     row: &Row,
     args: &[&[u8]],
     view: &View,
@@ -213,17 +213,17 @@ fn decide(
     is_only: bool,
 ) -> Result<(), ReplyError> {
     let slot = keys.slot;
-    let settings = &turn.lp.live.settings.cluster;
-    let writes = || says_it_writes(turn, row, args);
+    let settings = &cx.worker.runtime.settings.cluster;
+    let writes = || says_it_writes(cx, row, args);
     // The source of an atomic migration sends what is not this node's yet.
-    if turn.session.import.as_ref().is_some_and(|import| import.has(slot) && !import.is_over()) {
+    if cx.session.import.as_ref().is_some_and(|import| import.has(slot) && !import.is_over()) {
         return Ok(());
     }
     if view.owner(slot).is_none() {
         return Err(NOT_SERVED);
     }
-    let has_lease = |handle: &Arc<Handle>| handle.has_lease((turn.lp.now.mono_us / 1000) as i64);
-    if !view.is_ok || !turn.engine.cluster.handle().is_some_and(has_lease) {
+    let has_lease = |handle: &Arc<Handle>| handle.has_lease((cx.worker.now.mono_us / 1000) as i64);
+    if !view.is_ok || !cx.engine.cluster.handle().is_some_and(has_lease) {
         let is_served = match keys.are_channels {
             true => settings.shard_channels_when_down,
             false => settings.reads_when_down,
@@ -241,40 +241,40 @@ fn decide(
         return Ok(());
     }
     // A manager moves one database after the other, and would miss a key that changes databases.
-    if (is_importing && turn.session.asking || is_migrating) && changes_database(turn, row, args) {
+    if (is_importing && cx.session.asking || is_migrating) && changes_database(cx, row, args) {
         return Err(TRY_AGAIN);
     }
-    let is_queueing = turn.session.multi.is_some() && row.spec.name != "exec";
-    let may_read = || keys.are_channels || turn.session.info.has_flag(FLAG_READONLY) && !writes();
+    let is_queueing = cx.session.multi.is_some() && row.spec.name != "exec";
+    let may_read = || keys.are_channels || cx.session.info.has_flag(FLAG_READONLY) && !writes();
     if view.is_mine(slot) || view.is_my_primarys(slot) && may_read() {
         if !is_migrating || keys.are_channels || is_queueing {
             return Ok(());
         }
-        return match missing(turn, &keys.names) {
+        return match missing(cx, &keys.names) {
             0 => Ok(()),
             // The target of the slot has no keys of other slots.
             count if count < keys.names.len() || !is_only => Err(TRY_AGAIN),
-            _ => Err(view.ask(slot, client_of(turn.session)).map_or(NOT_SERVED, ReplyError::new)),
+            _ => Err(view.ask(slot, client_of(cx.session)).map_or(NOT_SERVED, ReplyError::new)),
         };
     }
-    if is_importing && (turn.session.asking || row.spec.flags.contains(Flags::ASKING)) {
-        let is_whole = is_queueing || keys.names.len() < 2 || missing(turn, &keys.names) == 0;
+    if is_importing && (cx.session.asking || row.spec.flags.contains(Flags::ASKING)) {
+        let is_whole = is_queueing || keys.names.len() < 2 || missing(cx, &keys.names) == 0;
         return if is_whole { Ok(()) } else { Err(TRY_AGAIN) };
     }
-    Err(view.moved(slot, client_of(turn.session)).map_or(NOT_SERVED, ReplyError::new))
+    Err(view.moved(slot, client_of(cx.session)).map_or(NOT_SERVED, ReplyError::new))
 }
 
 /// Whether a command writes a key into another database than the selected one.
-fn changes_database(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> bool {
+fn changes_database(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> bool {
     let is_other = |pair: &[&[u8]]| {
-        pair[0].eq_ignore_ascii_case(b"db") && parse_i64(pair[1]) != Some(turn.session.db.into())
+        pair[0].eq_ignore_ascii_case(b"db") && parse_i64(pair[1]) != Some(cx.session.db.into())
     };
     row.spec.name == "move" || row.spec.name == "copy" && args[3..].windows(2).any(is_other)
 }
 
 /// How many of the keys are not in the client's database. One past its time is not there.
-fn missing(turn: &Turn<'_>, names: &[&[u8]]) -> usize {
-    let (shards, now, db) = (&turn.engine.shards, turn.lp.now.unix_ms, turn.session.db);
+fn missing(cx: &Context<'_>, names: &[&[u8]]) -> usize {
+    let (shards, now, db) = (&cx.engine.shards, cx.worker.now.unix_ms, cx.session.db);
     let is_missing = |name: &&&[u8]| {
         let key = Key::new(name);
         let mut is_there = false;
@@ -291,10 +291,10 @@ fn missing(turn: &Turn<'_>, names: &[&[u8]]) -> usize {
 /// Why a client does not wait here any longer for keys that moved; none if it does.
 pub fn refusal_of_wait(
     engine: &Engine,
-    lp: &mut LoopState,
+    worker: &mut Worker,
     session: &Session,
 ) -> Option<ReplyError> {
-    let view = lp.cluster_view(engine.cluster.handle()?);
+    let view = worker.cluster_view(engine.cluster.handle()?);
     let waiter = session.blocked.as_ref()?.waiter.as_ref()?;
     let slot = slot_of(waiter.command.keys.first()?);
     if view.owner(slot).is_none() {
@@ -311,12 +311,12 @@ pub fn refusal_of_wait(
 /// Ends a client's subscriptions to the shard channels that other nodes serve, and tells it; false if there are none.
 pub fn end_subscriptions(
     engine: &Engine,
-    lp: &mut LoopState,
+    worker: &mut Worker,
     session: &mut Session,
     output: &mut Vec<u8>,
 ) -> bool {
     let Some(handle) = engine.cluster.handle() else { return false };
-    let view = lp.cluster_view(handle);
+    let view = worker.cluster_view(handle);
     let names = session.subscriptions.as_ref().map(|held| held.names(Kind::Shard));
     let is_elsewhere = |name: &[u8]| {
         let slot = slot_of(name);
@@ -338,13 +338,13 @@ pub fn end_subscriptions(
 /// Why a script's command does not run on this node. A script's declared keys have decided where it runs; what it calls
 /// may touch other slots only if this node has them.
 pub(crate) fn refusal_in_script(
-    turn: &mut Turn<'_>,
+    cx: &mut Context<'_>,
     row: &Row,
     args: &[&[u8]],
 ) -> Option<ReplyError> {
-    let handle = turn.engine.cluster.handle()?;
+    let handle = cx.engine.cluster.handle()?;
     // The view of the script's start: a newer one could stop the script halfway.
-    let view = Arc::clone(turn.lp.cluster_view.get_or_insert_with(|| handle.view()));
+    let view = Arc::clone(cx.worker.cluster_view.get_or_insert_with(|| handle.view()));
     let mut is_local = true;
     let mut first = None;
     each_key(&row.spec, args, |at, flags| {
@@ -355,13 +355,13 @@ pub(crate) fn refusal_in_script(
         first.get_or_insert(slot);
         let is_here = view.is_mine(slot)
             || view.is_my_primarys(slot)
-            || view.importing.contains_key(&slot) && turn.session.asking;
+            || view.importing.contains_key(&slot) && cx.session.asking;
         is_local &= is_here;
     });
     let slot = first?;
     // A script without declared keys has passed the gate whatever the cluster's state is.
-    if !view.is_ok || !handle.has_lease((turn.lp.now.mono_us / 1000) as i64) {
-        if !turn.lp.live.settings.cluster.reads_when_down {
+    if !view.is_ok || !handle.has_lease((cx.worker.now.mono_us / 1000) as i64) {
+        if !cx.worker.runtime.settings.cluster.reads_when_down {
             return Some(SCRIPT_WHILE_DOWN);
         }
         if row.spec.flags.contains(Flags::WRITE) {
@@ -376,15 +376,15 @@ pub(crate) fn refusal_in_script(
     }
     // A replica sends writers to its primary, as it does outside of scripts.
     let is_away = row.spec.flags.contains(Flags::WRITE) && view.me().is_replica;
-    is_away.then(|| view.moved(slot, client_of(turn.session)).map_or(NOT_SERVED, ReplyError::new))
+    is_away.then(|| view.moved(slot, client_of(cx.session)).map_or(NOT_SERVED, ReplyError::new))
 }
 
 /// After a command: what ASKING allowed is over, unless a transaction goes on.
 #[cold]
-pub(crate) fn end_asking(turn: &mut Turn<'_>, row: &Row) {
+pub(crate) fn end_asking(cx: &mut Context<'_>, row: &Row) {
     let begins = row.spec.name == "asking" && row.spec.group == Group::Cluster;
-    if !begins && turn.session.multi.is_none() {
-        turn.session.asking = false;
+    if !begins && cx.session.multi.is_none() {
+        cx.session.asking = false;
     }
 }
 

@@ -14,29 +14,29 @@ use ochre_base::slot::slot_of;
 use ochre_command::keys::each_key;
 
 use crate::commands::hotkeys::request_bytes;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::state::registry::Row;
 use crate::state::slot_stats::Use;
 
-impl Turn<'_> {
+impl Context<'_> {
     /// Adds a call to what its slot has taken, if that is measured.
     // HOT PATH: one test while it is not.
     #[inline]
     pub(crate) fn count_for_slot(&self, row: &Row, args: &[&[u8]], time_ns: u64, replied: usize) {
-        if self.lp.live.settings.cluster.slot_stats {
+        if self.worker.runtime.settings.cluster.slot_stats {
             add_call(self, row, args, time_ns, replied);
         }
     }
 }
 
 #[cold]
-fn add_call(turn: &Turn<'_>, row: &Row, args: &[&[u8]], time_ns: u64, replied: usize) {
+fn add_call(cx: &Context<'_>, row: &Row, args: &[&[u8]], time_ns: u64, replied: usize) {
     let mut slot = None;
     each_key(&row.spec, args, |at, _| {
         slot.get_or_insert_with(|| slot_of(args[at]));
     });
-    let Some(slot) = slot.filter(|_| turn.engine.cluster.is_on()) else { return };
+    let Some(slot) = slot.filter(|_| cx.engine.cluster.is_on()) else { return };
     let used =
         Use { cpu_ns: time_ns, bytes_in: request_bytes(args) as u64, bytes_out: replied as u64 };
-    turn.engine.cluster.usage.add(turn.lp.index, slot, used);
+    cx.engine.cluster.usage.add(cx.worker.index, slot, used);
 }

@@ -13,7 +13,7 @@ use ochre_config::Compat;
 use crate::actions::acl;
 use crate::commands::help;
 use crate::commands::table::SessionRow;
-use crate::context::{SessionFn, Turn};
+use crate::context::{Context, SessionFn};
 use crate::state::acl::is_inner;
 use crate::state::registry::Row;
 
@@ -114,8 +114,8 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     ],
 )];
 
-fn context(turn: &Turn<'_>) -> ochre_acl::Context<'static> {
-    crate::state::acl::context(turn.engine.registry, &turn.live().settings)
+fn context(cx: &Context<'_>) -> ochre_acl::Context<'static> {
+    crate::state::acl::context(cx.engine.registry, &cx.runtime().settings)
 }
 
 /// Too many arguments for a subcommand whose number of arguments is open.
@@ -126,11 +126,11 @@ fn too_many(args: &[&[u8]]) -> ReplyError {
     ))
 }
 
-fn cat(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let registry = turn.engine.registry;
+fn cat(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let registry = cx.engine.registry;
     match args[2..] {
         [] => {
-            let mut reply = turn.reply();
+            let mut reply = cx.reply();
             reply.array(CATEGORIES.len());
             CATEGORIES.iter().for_each(|(_, name)| reply.bulk(name));
         }
@@ -144,7 +144,7 @@ fn cat(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
                 .filter(|row| !is_inner(registry, row))
                 .filter(|row| registry.categories(row.id).intersects(wanted))
                 .collect();
-            let mut reply = turn.reply();
+            let mut reply = cx.reply();
             reply.array(rows.len());
             rows.iter().for_each(|row| reply.bulk(&row.full_name));
         }
@@ -153,7 +153,7 @@ fn cat(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-fn setuser(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn setuser(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let name = args[2];
     if !is_valid_name(name) {
         return Err(ReplyError::fixed("ERR Usernames can't contain spaces or null characters"));
@@ -163,8 +163,8 @@ fn setuser(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         let word = shown(words[at]);
         ReplyError::new(format!("ERR Unmatched parenthesis in acl selector starting at '{word}'."))
     })?;
-    let context = context(turn);
-    let (old, new) = turn.engine.acl.change(|users| -> Result<_> {
+    let context = context(cx);
+    let (old, new) = cx.engine.acl.change(|users| -> Result<_> {
         let old = users.find(name).cloned();
         let mut user = users.draft(name, context);
         for rule in &rules {
@@ -176,9 +176,9 @@ fn setuser(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         Ok((old, users.put(user)))
     })?;
     if old.is_some_and(|old| !new.keeps_channels_of(&old)) {
-        acl::close_listeners_of(turn, &new);
+        acl::close_listeners_of(cx, &new);
     }
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }
 
@@ -188,48 +188,45 @@ fn shown(rule: &[u8]) -> String {
     String::from_utf8_lossy(rule).into_owned()
 }
 
-fn deluser(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn deluser(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let names = &args[2..];
     if names.contains(&&b"default"[..]) {
         return Err(ReplyError::fixed("ERR The 'default' user cannot be removed"));
     }
-    let removed: Vec<_> = turn
-        .engine
-        .acl
-        .change(|users| names.iter().filter_map(|name| users.remove(name)).collect());
-    acl::close_clients_of(turn, |name| removed.iter().any(|user| *user.name == *name));
-    turn.reply().integer(removed.len() as i64);
+    let removed: Vec<_> =
+        cx.engine.acl.change(|users| names.iter().filter_map(|name| users.remove(name)).collect());
+    acl::close_clients_of(cx, |name| removed.iter().any(|user| *user.name == *name));
+    cx.reply().integer(removed.len() as i64);
     Ok(())
 }
 
-fn list(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let compat = turn.live().settings.compat;
-    let lines = turn.engine.acl.users().lines(compat);
-    let mut reply = turn.reply();
+fn list(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let compat = cx.runtime().settings.compat;
+    let lines = cx.engine.acl.users().lines(compat);
+    let mut reply = cx.reply();
     reply.array(lines.len());
     lines.iter().for_each(|line| reply.bulk(line));
     Ok(())
 }
 
-fn users(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let names: Vec<Vec<u8>> =
-        turn.engine.acl.users().iter().map(|user| user.name.to_vec()).collect();
-    let mut reply = turn.reply();
+fn users(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let names: Vec<Vec<u8>> = cx.engine.acl.users().iter().map(|user| user.name.to_vec()).collect();
+    let mut reply = cx.reply();
     reply.array(names.len());
     names.iter().for_each(|name| reply.bulk(name));
     Ok(())
 }
 
-fn whoami(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let name = turn.session.access.name();
-    turn.reply().bulk(name);
+fn whoami(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let name = cx.session.access.name();
+    cx.reply().bulk(name);
     Ok(())
 }
 
-fn getuser(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let user = turn.engine.acl.users().find(args[2]).cloned();
-    let compat = turn.live().settings.compat;
-    let mut reply = turn.reply();
+fn getuser(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let user = cx.engine.acl.users().find(args[2]).cloned();
+    let compat = cx.runtime().settings.compat;
+    let mut reply = cx.reply();
     match user {
         Some(user) => describe(&user, compat, &mut reply),
         None => reply.null(),
@@ -271,15 +268,15 @@ fn describe_selector(selector: &Selector, databases: bool, reply: &mut Reply<'_>
     }
 }
 
-fn dryrun(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn dryrun(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let missing = |what: &str, name: &[u8]| {
         let name = String::from_utf8_lossy(name);
         ReplyError::new(format!("ERR {what} '{name}' not found"))
     };
-    let user = turn.engine.acl.users().find(args[2]).cloned();
+    let user = cx.engine.acl.users().find(args[2]).cloned();
     let user = user.ok_or_else(|| missing("User", args[2]))?;
     let command = &args[3..];
-    let row = turn.engine.registry.resolve(command).filter(|row| {
+    let row = cx.engine.registry.resolve(command).filter(|row| {
         let names_none = !row.subcommands.is_empty() && command.len() > 1 && row.spec.arity != -1;
         !names_none
     });
@@ -287,14 +284,14 @@ fn dryrun(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if !row.spec.accepts(command.len()) {
         return Err(wrong_arity(&row.full_name));
     }
-    match acl::dry_run(turn, &user, row, command) {
-        None => turn.reply().ok(),
-        Some(text) => turn.reply().bulk(text),
+    match acl::dry_run(cx, &user, row, command) {
+        None => cx.reply().ok(),
+        Some(text) => cx.reply().bulk(text),
     }
     Ok(())
 }
 
-fn genpass(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn genpass(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     const MOST: usize = 4096;
     let bits = match args[2..] {
         [] => 256,
@@ -312,25 +309,25 @@ fn genpass(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let mut random = [0; MOST / 8];
     getrandom::fill(&mut random)
         .map_err(|_| ReplyError::fixed("ERR the system has no random numbers"))?;
-    turn.reply().bulk(password::digits(&random, bits));
+    cx.reply().bulk(password::digits(&random, bits));
     Ok(())
 }
 
-fn log(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn log(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let most = match args[2..] {
         [] => 10,
         [word] if is(word, "reset") => {
-            turn.engine.acl.log().clear();
-            turn.reply().ok();
+            cx.engine.acl.log().clear();
+            cx.reply().ok();
             return Ok(());
         }
         [count] => parse_i64(count).ok_or(NOT_INTEGER)?,
         _ => return Err(too_many(args)),
     };
-    let entries = turn.engine.acl.log().newest(usize::try_from(most).unwrap_or(0));
-    let now = turn.lp.now.unix_ms;
-    let numbered = turn.live().settings.compat != Compat::Redis70;
-    let mut reply = turn.reply();
+    let entries = cx.engine.acl.log().newest(usize::try_from(most).unwrap_or(0));
+    let now = cx.worker.now.unix_ms;
+    let numbered = cx.runtime().settings.compat != Compat::Redis70;
+    let mut reply = cx.reply();
     reply.array(entries.len());
     for entry in entries {
         reply.map(if numbered { 10 } else { 7 });
@@ -361,8 +358,8 @@ fn log(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 /// The answer of LOAD and SAVE without a file.
-fn no_file(turn: &Turn<'_>) -> ReplyError {
-    ReplyError::fixed(match turn.live().settings.compat {
+fn no_file(cx: &Context<'_>) -> ReplyError {
+    ReplyError::fixed(match cx.runtime().settings.compat {
         Compat::Valkey9 => {
             "ERR This instance is not configured to use an ACL file. You may want to specify users \
              via the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a \
@@ -376,16 +373,16 @@ fn no_file(turn: &Turn<'_>) -> ReplyError {
     })
 }
 
-fn load(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let Some(path) = turn.live().settings.aclfile.clone() else { return Err(no_file(turn)) };
+fn load(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let Some(path) = cx.runtime().settings.aclfile.clone() else { return Err(no_file(cx)) };
     let shown = path.display().to_string();
-    let text = turn.engine.host.read_file(&path).map_err(|error| {
+    let text = cx.engine.host.read_file(&path).map_err(|error| {
         let reason = error.to_string();
         let reason = reason.split(" (os error").next().unwrap_or_default();
         ReplyError::new(format!("ERR Error loading ACLs, opening file '{shown}': {reason}"))
     })?;
-    let context = context(turn);
-    let old = turn.engine.acl.change(|users| {
+    let context = context(cx);
+    let old = cx.engine.acl.change(|users| {
         let new = Users::parse_file(&text, &shown, users, context)?;
         Ok(std::mem::replace(users, new))
     });
@@ -395,33 +392,33 @@ fn load(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
              was performed"
         ))
     })?;
-    if turn.live().settings.compat <= Compat::Redis72 {
+    if cx.runtime().settings.compat <= Compat::Redis72 {
         // Redis up to 7.2 closes all clients that are not the default user's.
-        acl::close_clients_of(turn, |name| name != b"default");
+        acl::close_clients_of(cx, |name| name != b"default");
     } else {
-        let now: Vec<_> = turn.engine.acl.users().iter().cloned().collect();
-        acl::close_clients_of(turn, |name| !now.iter().any(|user| *user.name == *name));
+        let now: Vec<_> = cx.engine.acl.users().iter().cloned().collect();
+        acl::close_clients_of(cx, |name| !now.iter().any(|user| *user.name == *name));
         for user in now {
             if old.find(&user.name).is_some_and(|old| !user.keeps_channels_of(old)) {
-                acl::close_listeners_of(turn, &user);
+                acl::close_listeners_of(cx, &user);
             }
         }
     }
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }
 
-fn save(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let settings = &turn.live().settings;
-    let Some(path) = settings.aclfile.clone() else { return Err(no_file(turn)) };
-    let text = turn.engine.acl.users().file_text(settings.compat);
-    if let Err(error) = turn.engine.host.rewrite_file(&path, &|_| text.clone()) {
-        turn.engine.host.log(&format!("Writing the ACL file '{}': {error}", path.display()));
+fn save(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let settings = &cx.runtime().settings;
+    let Some(path) = settings.aclfile.clone() else { return Err(no_file(cx)) };
+    let text = cx.engine.acl.users().file_text(settings.compat);
+    if let Err(error) = cx.engine.host.rewrite_file(&path, &|_| text.clone()) {
+        cx.engine.host.log(&format!("Writing the ACL file '{}': {error}", path.display()));
         return Err(ReplyError::fixed(
             "ERR There was an error trying to save the ACLs. Please check the server logs for more \
              information",
         ));
     }
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }

@@ -15,7 +15,7 @@ use crate::actions::client_filter::{Filter, describe};
 use crate::commands::connection::valid_name;
 use crate::commands::help;
 use crate::commands::table::SessionRow;
-use crate::context::{SessionFn, Turn};
+use crate::context::{Context, SessionFn};
 use crate::session::ReplyMode;
 use crate::state::clients::{
     ClientInfo, FLAG_CAPA_REDIRECT, FLAG_IMPORTS, FLAG_NO_EVICT, FLAG_NO_TOUCH,
@@ -158,41 +158,41 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub("unpause", 2, ADMIN, unpause, ("6.2.0", "Ends CLIENT PAUSE.", "")),
 ];
 
-fn capa(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn capa(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     for word in &args[2..] {
         // Unknown capabilities are ignored, so that newer clients can name theirs.
         if is(word, "redirect") {
-            turn.session.info.set_flag(FLAG_CAPA_REDIRECT, true);
+            cx.session.info.set_flag(FLAG_CAPA_REDIRECT, true);
         }
     }
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }
 
-fn id(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let id = turn.session.id() as i64;
-    turn.reply().integer(id);
+fn id(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let id = cx.session.id() as i64;
+    cx.reply().integer(id);
     Ok(())
 }
 
-fn getname(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let name = turn.session.info.names().name;
+fn getname(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let name = cx.session.info.names().name;
     if name.is_empty() {
-        turn.reply().null();
+        cx.reply().null();
     } else {
-        turn.reply().bulk(name);
+        cx.reply().bulk(name);
     }
     Ok(())
 }
 
-fn setname(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn setname(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let name = valid_name(args[2])?;
-    turn.session.info.change_names(|names| names.name = name);
-    turn.reply().ok();
+    cx.session.info.change_names(|names| names.name = name);
+    cx.reply().ok();
     Ok(())
 }
 
-fn setinfo(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn setinfo(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let what = args[2];
     let clean = |what: &str| {
         valid_name(args[3]).map_err(|_| {
@@ -203,75 +203,75 @@ fn setinfo(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     };
     if is(what, "lib-name") {
         let value = clean("lib-name")?;
-        turn.session.info.change_names(|names| names.lib_name = value);
+        cx.session.info.change_names(|names| names.lib_name = value);
     } else if is(what, "lib-ver") {
         let value = clean("lib-ver")?;
-        turn.session.info.change_names(|names| names.lib_ver = value);
+        cx.session.info.change_names(|names| names.lib_ver = value);
     } else {
         let what = String::from_utf8_lossy(what);
         return Err(ReplyError::new(format!("ERR Unrecognized option '{what}'")));
     }
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }
 
 /// Brings what CLIENT LIST shows of the calling client up to date.
-fn refresh(turn: &mut Turn<'_>, row: &Row) {
-    let info = &turn.session.info;
+fn refresh(cx: &mut Context<'_>, row: &Row) {
+    let info = &cx.session.info;
     info.last_row.store(row.id + 1, Ordering::Relaxed);
-    info.last_seen.store(turn.lp.now.unix_ms / 1000, Ordering::Relaxed);
-    info.output_bytes.store(turn.out.pending() as u64, Ordering::Relaxed);
-    if turn.lp.live.settings.compat == Compat::Valkey9 {
+    info.last_seen.store(cx.worker.now.unix_ms / 1000, Ordering::Relaxed);
+    info.output_bytes.store(cx.out.pending() as u64, Ordering::Relaxed);
+    if cx.worker.runtime.settings.compat == Compat::Valkey9 {
         // Valkey takes a command out of the buffer before it runs.
         info.query_bytes.store(0, Ordering::Relaxed);
     }
 }
 
-fn info(turn: &mut Turn<'_>, _args: &[&[u8]], row: &Row) -> Result {
-    refresh(turn, row);
+fn info(cx: &mut Context<'_>, _args: &[&[u8]], row: &Row) -> Result {
+    refresh(cx, row);
     let mut text = String::new();
-    describe(turn.engine, &turn.session.info, turn.lp.now.unix_ms / 1000, &mut text);
-    turn.reply().verbatim(*b"txt", text);
+    describe(cx.engine, &cx.session.info, cx.worker.now.unix_ms / 1000, &mut text);
+    cx.reply().verbatim(*b"txt", text);
     Ok(())
 }
 
-fn list(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
-    refresh(turn, row);
-    let (me, compat) = (turn.session.id(), turn.live().settings.compat);
-    let filter = Filter::parse(&args[2..], me, compat, &|name| is_user(turn, name))?;
-    let now = turn.lp.now.unix_ms / 1000;
+fn list(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
+    refresh(cx, row);
+    let (me, compat) = (cx.session.id(), cx.runtime().settings.compat);
+    let filter = Filter::parse(&args[2..], me, compat, &|name| is_user(cx, name))?;
+    let now = cx.worker.now.unix_ms / 1000;
     let mut text = String::new();
-    for info in turn.engine.clients.all() {
+    for info in cx.engine.clients.all() {
         if filter.accepts(&info, now) {
-            describe(turn.engine, &info, now, &mut text);
+            describe(cx.engine, &info, now, &mut text);
         }
     }
-    turn.reply().verbatim(*b"txt", text);
+    cx.reply().verbatim(*b"txt", text);
     Ok(())
 }
 
-fn is_user(turn: &Turn<'_>, name: &[u8]) -> bool {
-    turn.engine.acl.users().find(name).is_some()
+fn is_user(cx: &Context<'_>, name: &[u8]) -> bool {
+    cx.engine.acl.users().find(name).is_some()
 }
 
-fn kill(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
-    refresh(turn, row);
+fn kill(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
+    refresh(cx, row);
     let old_form = args.len() == 3;
-    let (me, compat) = (turn.session.id(), turn.live().settings.compat);
+    let (me, compat) = (cx.session.id(), cx.runtime().settings.compat);
     let filter = if old_form {
         Filter::by_address(args[2])
     } else {
-        Filter::parse_kill(&args[2..], me, compat, &|name| is_user(turn, name))?
+        Filter::parse_kill(&args[2..], me, compat, &|name| is_user(cx, name))?
     };
-    let now = turn.lp.now.unix_ms / 1000;
+    let now = cx.worker.now.unix_ms / 1000;
     let victims: Vec<Arc<ClientInfo>> =
-        turn.engine.clients.all().into_iter().filter(|info| filter.accepts(info, now)).collect();
+        cx.engine.clients.all().into_iter().filter(|info| filter.accepts(info, now)).collect();
     let count = victims.len();
-    acl::kill(turn, victims);
+    acl::kill(cx, victims);
     match (old_form, count) {
         (true, 0) => return Err(ReplyError::fixed("ERR No such client")),
-        (true, _) => turn.reply().ok(),
-        (false, count) => turn.reply().integer(count as i64),
+        (true, _) => cx.reply().ok(),
+        (false, count) => cx.reply().integer(count as i64),
     }
     Ok(())
 }
@@ -286,40 +286,40 @@ fn on_off(arg: &[u8]) -> Result<bool> {
     }
 }
 
-fn no_evict(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn no_evict(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let on = on_off(args[2])?;
-    turn.session.info.set_flag(FLAG_NO_EVICT, on);
-    turn.reply().ok();
+    cx.session.info.set_flag(FLAG_NO_EVICT, on);
+    cx.reply().ok();
     Ok(())
 }
 
-fn no_touch(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    turn.session.no_touch = on_off(args[2])?;
-    turn.session.info.set_flag(FLAG_NO_TOUCH, turn.session.no_touch);
-    turn.reply().ok();
+fn no_touch(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    cx.session.no_touch = on_off(args[2])?;
+    cx.session.info.set_flag(FLAG_NO_TOUCH, cx.session.no_touch);
+    cx.reply().ok();
     Ok(())
 }
 
-fn import_source(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn import_source(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let imports = on_off(args[2])?;
-    if imports && !turn.live().settings.import_mode {
+    if imports && !cx.runtime().settings.import_mode {
         return Err(ReplyError::fixed("ERR Server is not in import mode"));
     }
-    turn.session.imports = imports;
-    turn.session.info.set_flag(FLAG_IMPORTS, turn.session.imports);
-    turn.reply().ok();
+    cx.session.imports = imports;
+    cx.session.info.set_flag(FLAG_IMPORTS, cx.session.imports);
+    cx.reply().ok();
     Ok(())
 }
 
-fn reply(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn reply(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if is(args[2], "on") {
-        turn.session.reply_mode = ReplyMode::On;
-        turn.reply().ok();
+        cx.session.reply_mode = ReplyMode::On;
+        cx.reply().ok();
     } else if is(args[2], "off") {
-        turn.session.reply_mode = ReplyMode::Off;
+        cx.session.reply_mode = ReplyMode::Off;
     } else if is(args[2], "skip") {
-        if turn.session.reply_mode == ReplyMode::On {
-            turn.session.reply_mode = ReplyMode::SkipNext;
+        if cx.session.reply_mode == ReplyMode::On {
+            cx.session.reply_mode = ReplyMode::SkipNext;
         }
     } else {
         return Err(SYNTAX);
@@ -327,7 +327,7 @@ fn reply(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-fn pause(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
+fn pause(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let mode = match args[3..] {
         [] => Pause::All,
         [word] if is(word, "all") => Pause::All,
@@ -342,28 +342,25 @@ fn pause(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
     if ms < 0 {
         return Err(ReplyError::fixed("ERR timeout is negative"));
     }
-    let now = turn.lp.now.unix_ms;
+    let now = cx.worker.now.unix_ms;
     let until = now.checked_add(ms).ok_or(ReplyError::fixed("ERR timeout is out of range"))?;
     // A pause under way is never weakened by a later one: the longer end and the stricter kind stay.
-    let stricter = if turn.engine.pause(now) == Pause::All { Pause::All } else { mode };
-    let until = until.max(if turn.engine.pause(now) == Pause::Off {
-        0
-    } else {
-        turn.engine.pauses.until_ms()
-    });
-    turn.engine.set_pause(stricter, until);
-    turn.reply().ok();
+    let stricter = if cx.engine.pause(now) == Pause::All { Pause::All } else { mode };
+    let until =
+        until.max(if cx.engine.pause(now) == Pause::Off { 0 } else { cx.engine.pauses.until_ms() });
+    cx.engine.set_pause(stricter, until);
+    cx.reply().ok();
     Ok(())
 }
 
-fn unpause(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    turn.engine.set_pause(Pause::Off, 0);
-    turn.engine.tell_all(|| Message::LookAround);
-    turn.reply().ok();
+fn unpause(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    cx.engine.set_pause(Pause::Off, 0);
+    cx.engine.send_to_all(|| Message::Wake);
+    cx.reply().ok();
     Ok(())
 }
 
-fn unblock(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
+fn unblock(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let error = match args[3..] {
         [] => false,
         [word] if is(word, "timeout") => false,
@@ -376,11 +373,11 @@ fn unblock(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
     let id = parse_i64(args[2]).ok_or(NOT_INTEGER)?;
     let blocked = u64::try_from(id)
         .ok()
-        .and_then(|id| turn.engine.clients.by_id(id))
+        .and_then(|id| cx.engine.clients.by_id(id))
         .filter(|info| info.claim_wait());
     if let Some(info) = &blocked {
-        turn.engine.tell(info.event_loop, Message::Unblock { client: info.id, error });
+        cx.engine.send_to(info.event_loop, Message::Unblock { client: info.id, error });
     }
-    turn.reply().integer(i64::from(blocked.is_some()));
+    cx.reply().integer(i64::from(blocked.is_some()));
     Ok(())
 }

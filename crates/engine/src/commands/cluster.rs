@@ -29,7 +29,7 @@ use crate::cluster::data::purge;
 use crate::cluster::moves::{FLUSHED, abort};
 use crate::cluster::{DISABLED, client_of};
 use crate::commands::table::SessionRow;
-use crate::context::{SessionFn, Turn};
+use crate::context::{Context, SessionFn};
 use crate::request::blocking;
 use crate::state::clients::{FLAG_CAPA_REDIRECT, FLAG_READONLY};
 use crate::state::mailbox::Message;
@@ -280,80 +280,80 @@ const SUBCOMMANDS: &[SessionRow] = &[
         .deprecated("7.0.0", "`CLUSTER SHARDS`"),
 ];
 
-fn asking(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    if !turn.engine.cluster.is_on() {
+fn asking(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    if !cx.engine.cluster.is_on() {
         return Err(DISABLED);
     }
-    turn.session.asking = true;
-    turn.reply().ok();
+    cx.session.asking = true;
+    cx.reply().ok();
     Ok(())
 }
 
-fn readonly(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    read_from_replica(turn, true)
+fn readonly(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    read_from_replica(cx, true)
 }
 
-fn readwrite(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    read_from_replica(turn, false)
+fn readwrite(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    read_from_replica(cx, false)
 }
 
 /// Without a cluster only Valkey has a use for it: clients that follow redirections.
-fn read_from_replica(turn: &mut Turn<'_>, on: bool) -> Result {
-    let redirects = turn.session.info.has_flag(FLAG_CAPA_REDIRECT);
-    let has_use = redirects || turn.live().settings.compat == Compat::Valkey9;
-    if !has_use && !turn.engine.cluster.is_on() {
+fn read_from_replica(cx: &mut Context<'_>, on: bool) -> Result {
+    let redirects = cx.session.info.has_flag(FLAG_CAPA_REDIRECT);
+    let has_use = redirects || cx.runtime().settings.compat == Compat::Valkey9;
+    if !has_use && !cx.engine.cluster.is_on() {
         return Err(DISABLED);
     }
-    turn.session.info.set_flag(FLAG_READONLY, on);
-    turn.reply().ok();
+    cx.session.info.set_flag(FLAG_READONLY, on);
+    cx.reply().ok();
     Ok(())
 }
 
 /// A subcommand of CLUSTER.
-fn run(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
-    let Some(handle) = turn.engine.cluster.handle() else { return Err(DISABLED) };
-    let (view, client) = (handle.view(), client_of(turn.session));
+fn run(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
+    let Some(handle) = cx.engine.cluster.handle() else { return Err(DISABLED) };
+    let (view, client) = (handle.view(), client_of(cx.session));
     match row.spec.name {
-        "help" => return help::run(turn, args, row),
-        "keyslot" => turn.reply().integer(slot_of(args[2]).into()),
-        "myid" => turn.reply().bulk(view.me().id.as_str()),
-        "myshardid" => turn.reply().bulk(view.me().shard.as_str()),
-        "info" => turn.reply().verbatim(*b"txt", view.info_text()),
-        "nodes" => view.listing_reply(Listing::Nodes, client, &mut turn.reply()),
-        "slots" => view.listing_reply(Listing::Slots, client, &mut turn.reply()),
-        "shards" => view.listing_reply(Listing::Shards, client, &mut turn.reply()),
-        "links" => view.links_reply(&mut turn.reply()),
-        "replicas" | "slaves" => view.replicas_reply(args[2], client, &mut turn.reply()),
-        "countkeysinslot" => return count_keys(turn, args),
-        "getkeysinslot" => return name_keys(turn, args),
+        "help" => return help::run(cx, args, row),
+        "keyslot" => cx.reply().integer(slot_of(args[2]).into()),
+        "myid" => cx.reply().bulk(view.me().id.as_str()),
+        "myshardid" => cx.reply().bulk(view.me().shard.as_str()),
+        "info" => cx.reply().verbatim(*b"txt", view.info_text()),
+        "nodes" => view.listing_reply(Listing::Nodes, client, &mut cx.reply()),
+        "slots" => view.listing_reply(Listing::Slots, client, &mut cx.reply()),
+        "shards" => view.listing_reply(Listing::Shards, client, &mut cx.reply()),
+        "links" => view.links_reply(&mut cx.reply()),
+        "replicas" | "slaves" => view.replicas_reply(args[2], client, &mut cx.reply()),
+        "countkeysinslot" => return count_keys(cx, args),
+        "getkeysinslot" => return name_keys(cx, args),
         // These take shard locks, which a transaction or a script may hold already.
         "flushslot" | "migrateslots" | "syncslots"
-            if turn.held.is_some() && (row.spec.name != "syncslots" || !turn.lp.must_obey()) =>
+            if cx.held.is_some() && (row.spec.name != "syncslots" || !cx.worker.must_obey()) =>
         {
             return Err(ReplyError::fixed("ERR Command not allowed inside a transaction"));
         }
-        "setslot" if !turn.lp.must_obey() && !view.me().is_replica => {
-            moves::before_set_slot(turn, args, &view)?;
-            return order(turn, args, row, handle);
+        "setslot" if !cx.worker.must_obey() && !view.me().is_replica => {
+            moves::before_set_slot(cx, args, &view)?;
+            return order(cx, args, row, handle);
         }
-        "flushslot" => return flush_slot(turn, args),
-        "migrateslots" => return moves::migrate(turn, args, &view),
-        "cancelslotmigrations" => return moves::cancel(turn),
-        "getslotmigrations" => moves::list(turn),
-        "syncslots" => return moves::sync(turn, args, &view),
-        "rebalance" => return rebalance::rebalance(turn, args, row, view),
-        "slot-stats" => return stats::slot_stats(turn, args, &view),
-        _ => return order(turn, args, row, handle),
+        "flushslot" => return flush_slot(cx, args),
+        "migrateslots" => return moves::migrate(cx, args, &view),
+        "cancelslotmigrations" => return moves::cancel(cx),
+        "getslotmigrations" => moves::list(cx),
+        "syncslots" => return moves::sync(cx, args, &view),
+        "rebalance" => return rebalance::rebalance(cx, args, row, view),
+        "slot-stats" => return stats::slot_stats(cx, args, &view),
+        _ => return order(cx, args, row, handle),
     }
     Ok(())
 }
 
 /// The subcommands of DEBUG that inject faults into the cluster.
-pub(crate) fn debug(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
-    let cluster = &turn.engine.cluster;
+pub(crate) fn debug(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
+    let cluster = &cx.engine.cluster;
     let handle = cluster.handle().ok_or(DISABLED)?;
     if row.spec.name != "slotmigration" {
-        return order(turn, args, row, handle);
+        return order(cx, args, row, handle);
     }
     let switch = match args[2] {
         word if is(word, "prevent-pause") => &cluster.prevents_pause,
@@ -361,7 +361,7 @@ pub(crate) fn debug(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
         _ => return Err(SYNTAX),
     };
     switch.store(args[3] != b"0", Ordering::Relaxed);
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }
 
@@ -370,50 +370,50 @@ fn parse_slot(arg: &[u8]) -> Option<u16> {
     slot.filter(|slot| usize::from(*slot) < SLOTS)
 }
 
-fn count_keys(turn: &mut Turn<'_>, args: &[&[u8]]) -> Result {
+fn count_keys(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
     let slot = parse_slot(args[2]).ok_or(ReplyError::fixed("ERR Invalid slot"))?;
     let mut count = 0;
-    visit_slot(turn, slot, |db| count = db.slot_len(slot));
-    turn.reply().integer(count as i64);
+    visit_slot(cx, slot, |db| count = db.slot_len(slot));
+    cx.reply().integer(count as i64);
     Ok(())
 }
 
-fn name_keys(turn: &mut Turn<'_>, args: &[&[u8]]) -> Result {
+fn name_keys(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
     const INVALID: ReplyError = ReplyError::fixed("ERR Invalid slot or number of keys");
     let slot = parse_slot(args[2]).ok_or(INVALID)?;
     let most = parse_i64(args[3]).and_then(|most| usize::try_from(most).ok()).ok_or(INVALID)?;
     let mut names = Vec::new();
-    visit_slot(turn, slot, |db| {
+    visit_slot(cx, slot, |db| {
         names.extend(db.slot_entries(slot).take(most).map(|entry| entry.key.to_vec()));
     });
-    let mut reply = turn.reply();
+    let mut reply = cx.reply();
     reply.array(names.len());
     names.iter().for_each(|name| reply.bulk(name));
     Ok(())
 }
 
-fn flush_slot(turn: &mut Turn<'_>, args: &[&[u8]]) -> Result {
+fn flush_slot(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
     let slot = parse_slot(args[2]).ok_or(BAD_SLOT)?;
     let is_known = |word: &[u8]| is(word, "async") || is(word, "sync");
     if args.len() > 4 || args.get(3).is_some_and(|word| !is_known(word)) {
         return Err(SYNTAX);
     }
-    if turn.lp.is_read_only() {
+    if cx.worker.is_read_only() {
         return Err(ReplyError::fixed("READONLY You can't write against a read only replica."));
     }
-    for import in turn.engine.cluster.running(Side::Import).iter().filter(|job| job.has(slot)) {
-        abort(turn.engine, import, FLUSHED, turn.lp.now.unix_ms / 1000);
+    for import in cx.engine.cluster.running(Side::Import).iter().filter(|job| job.has(slot)) {
+        abort(cx.engine, import, FLUSHED, cx.worker.now.unix_ms / 1000);
     }
-    purge(turn.engine, turn.lp, slot);
-    turn.reply().ok();
+    purge(cx.engine, cx.worker, slot);
+    cx.reply().ok();
     Ok(())
 }
 
 /// Looks at the selected database in the shard of a slot, under the locks of the transaction if there is one.
-fn visit_slot(turn: &mut Turn<'_>, slot: u16, visit: impl FnOnce(&Db)) {
-    let (shards, db) = (&turn.engine.shards, turn.session.db);
+fn visit_slot(cx: &mut Context<'_>, slot: u16, visit: impl FnOnce(&Db)) {
+    let (shards, db) = (&cx.engine.shards, cx.session.db);
     let Some(stretch) = stretch(slot) else { return };
-    match &turn.held {
+    match &cx.held {
         Some(held) if held.holds(stretch.hash) => visit(held.shard(stretch.hash).db(db)),
         Some(_) => {}
         None => shards.visit(shards.of(stretch.hash), |shard| visit(shard.db(db))),
@@ -421,40 +421,40 @@ fn visit_slot(turn: &mut Turn<'_>, slot: u16, visit: impl FnOnce(&Db)) {
 }
 
 /// A subcommand that the thread of the bus carries out.
-fn order(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row, handle: &Arc<Handle>) -> Result {
+fn order(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, handle: &Arc<Handle>) -> Result {
     if row.spec.name.ends_with("slotsrange") && args.len() % 2 == 1 {
         return Err(wrong_arity(&row.full_name));
     }
     let words: Vec<Vec<u8>> = args[1..].iter().map(|word| word.to_vec()).collect();
-    if turn.lp.must_obey() {
+    if cx.worker.must_obey() {
         // A primary of Valkey 9 replicates SETSLOT.
         handle.replicated(words);
-        turn.reply().ok();
+        cx.reply().ok();
         return Ok(());
     }
     let keys = match Order::slot(&words) {
-        Some(slot) => count_all(turn, slot),
+        Some(slot) => count_all(cx, slot),
         None => {
             let mut keys = 0;
-            turn.each_shard(|shard| {
+            cx.each_shard(|shard| {
                 keys += shard.dbs().map(|(_, db)| db.len() as u64).sum::<u64>();
             });
             keys
         }
     };
     let orders = vec![Order { words, keys }];
-    if turn.held.is_some() {
+    if cx.held.is_some() {
         let (answer, answered) = mpsc::channel();
         handle.command(orders, Box::new(move |answers| drop(answer.send(answers))));
         let answers = answered.recv_timeout(PATIENCE).map_err(|_| {
             ReplyError::fixed("ERR The cluster's state could not be written in time")
         })?;
-        write(&answers, &mut turn.reply());
+        write(&answers, &mut cx.reply());
         return Ok(());
     }
-    let waiter = blocking::waiter(turn);
-    blocking::begin(turn, row, Some(Arc::clone(&waiter)));
-    let (engine, protocol) = (turn.engine, turn.session.protocol);
+    let waiter = blocking::waiter(cx);
+    blocking::begin(cx, row, Some(Arc::clone(&waiter)));
+    let (engine, protocol) = (cx.engine, cx.session.protocol);
     handle.command(
         orders,
         Box::new(move |answers| {
@@ -462,7 +462,7 @@ fn order(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row, handle: &Arc<Handle>) -
                 let mut reply = Vec::new();
                 write(&answers, &mut Reply::new(&mut reply, protocol));
                 let client = waiter.client;
-                engine.tell(waiter.event_loop, Message::Served { client, reply, time_ns: 0 });
+                engine.send_to(waiter.event_loop, Message::Served { client, reply, time_ns: 0 });
             }
         }),
     );
@@ -470,15 +470,15 @@ fn order(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row, handle: &Arc<Handle>) -
 }
 
 /// Keys of a slot in all databases.
-fn count_all(turn: &Turn<'_>, slot: u16) -> u64 {
-    sum_over(turn, slot, |db| db.slot_len(slot) as u64)
+fn count_all(cx: &Context<'_>, slot: u16) -> u64 {
+    sum_over(cx, slot, |db| db.slot_len(slot) as u64)
 }
 
 /// Sum of a number over the databases that a slot's keys are in, under the locks of the transaction if there is one.
-fn sum_over(turn: &Turn<'_>, slot: u16, of: impl Fn(&Db) -> u64) -> u64 {
+fn sum_over(cx: &Context<'_>, slot: u16, of: impl Fn(&Db) -> u64) -> u64 {
     let sum = |shard: &Shard| shard.dbs().map(|(_, db)| of(db)).sum();
-    let (shards, Some(stretch)) = (&turn.engine.shards, stretch(slot)) else { return 0 };
-    match &turn.held {
+    let (shards, Some(stretch)) = (&cx.engine.shards, stretch(slot)) else { return 0 };
+    match &cx.held {
         Some(held) if held.holds(stretch.hash) => sum(held.shard(stretch.hash)),
         Some(_) => 0,
         None => shards.visit(shards.of(stretch.hash), |shard| sum(shard)),

@@ -10,7 +10,7 @@ use ochre_command::{Reply, ReplyError, Result};
 
 use crate::commands::help;
 use crate::commands::table::SessionRow;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::docs;
 use crate::state::registry::{Registry, Row};
 
@@ -76,12 +76,12 @@ fn tops(registry: &Registry) -> impl Iterator<Item = &Row> {
     registry.rows().iter().filter(|row| row.parent.is_none() && registry.is_callable(row))
 }
 
-fn all(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
+fn all(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     if args.len() > 1 {
         return Err(ochre_command::outcome::unknown_subcommand(row.spec.name, args[1]));
     }
-    let (registry, compat) = (turn.engine.registry, turn.live().settings.compat);
-    let mut reply = turn.reply();
+    let (registry, compat) = (cx.engine.registry, cx.runtime().settings.compat);
+    let mut reply = cx.reply();
     reply.array(tops(registry).count());
     for row in tops(registry) {
         describe(registry, compat, row, &mut reply);
@@ -89,18 +89,18 @@ fn all(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
     Ok(())
 }
 
-fn count(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let count = tops(turn.engine.registry).count();
-    turn.reply().integer(count as i64);
+fn count(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let count = tops(cx.engine.registry).count();
+    cx.reply().integer(count as i64);
     Ok(())
 }
 
-fn info(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
+fn info(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     if args.len() == 2 {
-        return all(turn, &args[..1], row);
+        return all(cx, &args[..1], row);
     }
-    let (registry, compat) = (turn.engine.registry, turn.live().settings.compat);
-    let mut reply = turn.reply();
+    let (registry, compat) = (cx.engine.registry, cx.runtime().settings.compat);
+    let mut reply = cx.reply();
     reply.array(args.len() - 2);
     for name in &args[2..] {
         match registry.by_called_name(name) {
@@ -351,8 +351,8 @@ fn describe_keys(keys: &KeySpec, reply: &mut Reply<'_>) {
     }
 }
 
-fn list(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let registry = turn.engine.registry;
+fn list(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let registry = cx.engine.registry;
     let rows = registry.rows().iter().filter(|row| registry.is_callable(row));
     let chosen: Vec<&Row> = match args[2..] {
         [] => rows.collect(),
@@ -374,7 +374,7 @@ fn list(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         }
         _ => return Err(SYNTAX),
     };
-    let mut reply = turn.reply();
+    let mut reply = cx.reply();
     reply.array(chosen.len());
     for row in chosen {
         reply.bulk(&row.full_name);
@@ -383,8 +383,8 @@ fn list(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 /// Positions and flags of the keys in a command that is given as arguments.
-fn find_keys(turn: &Turn<'_>, args: &[&[u8]]) -> Result<Vec<(usize, KeyFlags)>> {
-    let row = turn
+fn find_keys(cx: &Context<'_>, args: &[&[u8]]) -> Result<Vec<(usize, KeyFlags)>> {
+    let row = cx
         .engine
         .registry
         .resolve_called(args)
@@ -411,9 +411,9 @@ fn find_keys(turn: &Turn<'_>, args: &[&[u8]]) -> Result<Vec<(usize, KeyFlags)>> 
     Ok(found)
 }
 
-fn getkeys(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let found = find_keys(turn, &args[2..])?;
-    let mut reply = turn.reply();
+fn getkeys(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let found = find_keys(cx, &args[2..])?;
+    let mut reply = cx.reply();
     reply.array(found.len());
     for (at, _) in found {
         reply.bulk(args[2 + at]);
@@ -421,9 +421,9 @@ fn getkeys(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-fn getkeysandflags(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let found = find_keys(turn, &args[2..])?;
-    let mut reply = turn.reply();
+fn getkeysandflags(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let found = find_keys(cx, &args[2..])?;
+    let mut reply = cx.reply();
     reply.array(found.len());
     for (at, flags) in found {
         reply.array(2);
@@ -433,14 +433,14 @@ fn getkeysandflags(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-fn command_docs(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let registry = turn.engine.registry;
+fn command_docs(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let registry = cx.engine.registry;
     let chosen: Vec<&Row> = if args.len() == 2 {
         tops(registry).collect()
     } else {
         args[2..].iter().filter_map(|name| registry.by_called_name(name)).collect()
     };
-    let mut reply = turn.reply();
+    let mut reply = cx.reply();
     reply.map(chosen.len());
     for row in chosen {
         docs::write(registry, row, &mut reply);

@@ -10,10 +10,10 @@ use ochre_config::{Id, Settings, Value, table};
 
 use crate::commands::help;
 use crate::commands::table::SessionRow;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::gate::loading_error;
-use crate::state::config::Live;
+use crate::state::config::RuntimeConfig;
 use crate::state::mailbox::Message;
 use crate::state::registry::Row;
 
@@ -54,12 +54,12 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     ],
 )];
 
-fn get(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn get(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let pairs = {
-        let config = turn.engine.config.lock().unwrap_or_else(PoisonError::into_inner);
+        let config = cx.engine.config.lock().unwrap_or_else(PoisonError::into_inner);
         config.get(&args[2..])
     };
-    let mut reply = turn.reply();
+    let mut reply = cx.reply();
     reply.map(pairs.len());
     for (name, value) in pairs {
         reply.bulk(name);
@@ -68,17 +68,17 @@ fn get(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-fn set(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
+fn set(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     if !args.len().is_multiple_of(2) {
         return Err(wrong_arity(&row.full_name));
     }
-    let info = &turn.session.info;
+    let info = &cx.session.info;
     let local = info.is_unix || info.addr.starts_with("127.") || info.addr.starts_with("[::1]");
-    let loading = turn.engine.loading.is_on() || turn.engine.loading.is_aside();
+    let loading = cx.engine.loading.is_on() || cx.engine.loading.is_aside();
     let context = SetContext { local_client: local, loading };
-    change(turn.engine, &args[2..], context)?;
-    (turn.lp.live, turn.lp.live_version) = turn.engine.live();
-    turn.reply().ok();
+    change(cx.engine, &args[2..], context)?;
+    (cx.worker.runtime, cx.worker.runtime_version) = cx.engine.runtime();
+    cx.reply().ok();
     Ok(())
 }
 
@@ -89,7 +89,7 @@ pub fn change(engine: &'static Engine, pairs: &[&[u8]], context: SetContext) -> 
     let mut config = engine.config.lock().unwrap_or_else(PoisonError::into_inner);
     let folder = Settings::of(&config).dir;
     let change = config.set(pairs, context).map_err(|error| match error {
-        SetError::Loading => loading_error(engine.live().0.settings.compat),
+        SetError::Loading => loading_error(engine.runtime().0.settings.compat),
         other => text(&other),
     })?;
     if change.changed.contains(&DIR) {
@@ -105,13 +105,13 @@ pub fn change(engine: &'static Engine, pairs: &[&[u8]], context: SetContext) -> 
     for notice in &change.notices {
         engine.host.log(&notice.to_string());
     }
-    let concerns_cluster = engine.live().0.settings.cluster != settings.cluster;
-    engine.set_live(Live::of(settings));
+    let concerns_cluster = engine.runtime().0.settings.cluster != settings.cluster;
+    engine.set_runtime(RuntimeConfig::of(settings));
     drop(config);
     if concerns_cluster {
         engine.cluster.take_settings();
     }
-    engine.tell_all(|| Message::LookAround);
+    engine.send_to_all(|| Message::Wake);
     Ok(())
 }
 
@@ -121,45 +121,45 @@ fn text(error: &SetError) -> ReplyError {
     ReplyError::new(String::from_utf8_lossy(&text).into_owned())
 }
 
-fn resetstat(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    turn.engine.reset_stats();
-    turn.engine.cluster.reset_stats();
+fn resetstat(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    cx.engine.reset_stats();
+    cx.engine.cluster.reset_stats();
     ochre_base::memory::reset_peak();
     ochre_base::lock_waits::FOR_OTHERS.reset();
     ochre_base::lock_waits::FOR_WALKER.reset();
     ochre_keyspace::lazyfree::reset_freed();
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }
 
 /// The lines of users for the configuration file: none of them when there is a file of users, and no
 /// say in them when there is nothing to say.
-fn user_lines(turn: &Turn<'_>) -> Option<Vec<Vec<u8>>> {
-    let settings = &turn.live().settings;
+fn user_lines(cx: &Context<'_>) -> Option<Vec<Vec<u8>>> {
+    let settings = &cx.runtime().settings;
     if settings.aclfile.is_some() {
         return Some(Vec::new());
     }
-    let users = turn.engine.acl.users();
-    let context = crate::state::acl::context(turn.engine.registry, settings);
+    let users = cx.engine.acl.users();
+    let context = crate::state::acl::context(cx.engine.registry, settings);
     // requirepass says as much of the default user.
     let said = users.are_default(&settings.requirepass, context);
     (!said).then(|| users.lines(settings.compat))
 }
 
-fn rewrite(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn rewrite(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if args.len() != 2 {
         return Err(SYNTAX);
     }
-    let config = turn.engine.config.lock().unwrap_or_else(PoisonError::into_inner);
+    let config = cx.engine.config.lock().unwrap_or_else(PoisonError::into_inner);
     let Some(path) = config.file() else {
         return Err(ReplyError::fixed("ERR The server is running without a config file"));
     };
-    let users = user_lines(turn);
+    let users = user_lines(cx);
     let written =
-        turn.engine.host.rewrite_file(path, &|old| config.rewritten_with(old, users.as_deref()));
+        cx.engine.host.rewrite_file(path, &|old| config.rewritten_with(old, users.as_deref()));
     drop(config);
     match written {
-        Ok(()) => turn.reply().ok(),
+        Ok(()) => cx.reply().ok(),
         Err(error) => return Err(ReplyError::new(format!("ERR Rewriting config file: {error}"))),
     }
     Ok(())

@@ -10,7 +10,7 @@ use ochre_resp::Protocol;
 use crate::actions::acl;
 use crate::commands::table::SessionRow;
 use crate::commands::{module, transaction};
-use crate::context::{SessionFn, Turn};
+use crate::context::{Context, SessionFn};
 use crate::session::ReplyMode;
 use crate::state::clients::{
     FLAG_DEBUGS, FLAG_IMPORTS, FLAG_MONITOR, FLAG_NO_EVICT, FLAG_NO_TOUCH, FLAG_READONLY,
@@ -90,31 +90,31 @@ pub const COMMANDS: &[SessionRow] = &[
     ),
 ];
 
-fn ping(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
-    if turn.session.only_listens() && args.len() <= 2 {
-        let mut reply = turn.reply();
+fn ping(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
+    if cx.session.only_listens() && args.len() <= 2 {
+        let mut reply = cx.reply();
         reply.array(2);
         reply.bulk("pong");
         reply.bulk(args.get(1).unwrap_or(&&b""[..]));
         return Ok(());
     }
     match args {
-        [_] => turn.reply().pong(),
-        [_, message] => turn.reply().bulk(message),
+        [_] => cx.reply().pong(),
+        [_, message] => cx.reply().bulk(message),
         _ => return Err(ochre_command::outcome::wrong_arity(row.spec.name)),
     }
     Ok(())
 }
 
-fn echo(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    turn.reply().bulk(args[1]);
+fn echo(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    cx.reply().bulk(args[1]);
     Ok(())
 }
 
-fn auth(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn auth(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let (user, password): (&[u8], &[u8]) = match args {
         [_, password] => {
-            let users = turn.engine.acl.users();
+            let users = cx.engine.acl.users();
             if users.find(b"default").is_some_and(|user| user.needs_no_password()) {
                 return Err(ReplyError::fixed(
                     "ERR AUTH <password> called without any password configured for the default \
@@ -126,13 +126,13 @@ fn auth(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         [_, user, password] => (user, password),
         _ => return Err(SYNTAX),
     };
-    acl::log_in(turn, user, password, args[0])?;
-    turn.reply().ok();
+    acl::log_in(cx, user, password, args[0])?;
+    cx.reply().ok();
     Ok(())
 }
 
-fn hello(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let mut protocol = turn.session.protocol;
+fn hello(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let mut protocol = cx.session.protocol;
     let mut at = 1;
     if let Some(version) = args.get(1) {
         protocol = match ochre_base::num::parse_i64(version) {
@@ -162,11 +162,11 @@ fn hello(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         }
     }
     if let Some((user, password)) = credentials {
-        acl::log_in(turn, user, password, args[0])?;
+        acl::log_in(cx, user, password, args[0])?;
     }
-    if !turn.session.access.authenticated {
+    if !cx.session.access.authenticated {
         // Redis 7.0 shows the form without a version.
-        let form = match turn.live().settings.compat {
+        let form = match cx.runtime().settings.compat {
             Compat::Redis70 => "HELLO",
             _ => "HELLO <proto>",
         };
@@ -177,16 +177,16 @@ fn hello(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         )));
     }
     if let Some(name) = name {
-        turn.session.info.change_names(|names| names.name = name);
+        cx.session.info.change_names(|names| names.name = name);
     }
-    turn.session.set_protocol(protocol);
-    let id = turn.session.id() as i64;
-    let compat = turn.live().settings.compat;
-    let follows = turn.engine.following.is_on();
-    let zone = Some(turn.live().settings.availability_zone.clone());
+    cx.session.set_protocol(protocol);
+    let id = cx.session.id() as i64;
+    let compat = cx.runtime().settings.compat;
+    let follows = cx.engine.primary_link.is_on();
+    let zone = Some(cx.runtime().settings.availability_zone.clone());
     let zone = zone.filter(|zone| !zone.is_empty());
-    let mode = turn.engine.cluster.mode();
-    let mut reply = turn.reply();
+    let mode = cx.engine.cluster.mode();
+    let mut reply = cx.reply();
     reply.map(7 + usize::from(zone.is_some()));
     reply.bulk("server");
     reply.bulk(compat.server_name());
@@ -219,31 +219,31 @@ pub(crate) fn valid_name(name: &[u8]) -> Result<String> {
     }
 }
 
-fn select(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn select(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let index = ochre_command::args::int(args[1])?;
-    if !(0..i64::from(turn.live().databases)).contains(&index) {
+    if !(0..i64::from(cx.runtime().databases)).contains(&index) {
         return Err(DB_OUT_OF_RANGE);
     }
-    turn.session.select(index as u16);
-    turn.reply().ok();
+    cx.session.select(index as u16);
+    cx.reply().ok();
     Ok(())
 }
 
-fn quit(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    turn.reply().ok();
-    turn.session.close_after_reply = true;
+fn quit(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    cx.reply().ok();
+    cx.session.close_after_reply = true;
     Ok(())
 }
 
-fn reset(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    transaction::end(turn);
-    if turn.session.monitor {
-        turn.session.monitor = false;
-        turn.engine.monitors.fetch_sub(1, std::sync::atomic::Ordering::Relaxed);
+fn reset(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    transaction::end(cx);
+    if cx.session.monitor {
+        cx.session.monitor = false;
+        cx.engine.monitors.fetch_sub(1, std::sync::atomic::Ordering::Relaxed);
     }
-    crate::actions::tracking::stop(turn.engine, turn.session);
-    crate::actions::pubsub::unsubscribe_all(turn.engine, turn.session);
-    let session = &mut *turn.session;
+    crate::actions::tracking::stop(cx.engine, cx.session);
+    crate::actions::pubsub::unsubscribe_all(cx.engine, cx.session);
+    let session = &mut *cx.session;
     session.select(0);
     session.set_protocol(Protocol::Resp2);
     session.reply_mode = ReplyMode::On;
@@ -253,7 +253,7 @@ fn reset(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
         FLAG_MONITOR | FLAG_NO_EVICT | FLAG_NO_TOUCH | FLAG_IMPORTS | FLAG_DEBUGS | FLAG_READONLY;
     session.info.set_flag(flags, false);
     session.info.change_names(|names| names.name.clear());
-    acl::admit(turn.engine, turn.session);
-    turn.reply().status("RESET");
+    acl::admit(cx.engine, cx.session);
+    cx.reply().status("RESET");
     Ok(())
 }

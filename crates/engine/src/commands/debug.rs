@@ -14,7 +14,7 @@ use ochre_keyspace::lock::Locked;
 use crate::actions::digest;
 use crate::commands::help;
 use crate::commands::table::SessionRow;
-use crate::context::{SessionFn, Turn};
+use crate::context::{Context, SessionFn};
 use crate::state::registry::Row;
 
 const FLAGS: Flags = Flags::ADMIN
@@ -221,12 +221,12 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
 )];
 
 /// A switch for internals that Ochre does not have.
-fn accepted(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    turn.reply().ok();
+fn accepted(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    cx.reply().ok();
     Ok(())
 }
 
-fn reload(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     const FAILED: ReplyError =
         ReplyError::fixed("ERR Error trying to load the RDB dump, check server logs.");
     let (mut save, mut flush, mut merge) = (true, true, false);
@@ -243,53 +243,53 @@ fn reload(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
             ));
         }
     }
-    if turn.held.is_some() {
+    if cx.held.is_some() {
         return Err(ReplyError::fixed("ERR DEBUG RELOAD is not possible inside a transaction"));
     }
-    let engine = turn.engine;
+    let engine = cx.engine;
     if save {
-        if !engine.saves.begin(turn.lp.now.unix_ms / 1000) {
+        if !engine.saves.begin(cx.worker.now.unix_ms / 1000) {
             return Err(ReplyError::fixed("ERR Background save already in progress"));
         }
         engine.host.save(engine).map_err(|_| ReplyError::fixed("ERR"))?;
     }
     if flush {
-        flush_all(turn);
-    } else if !merge && holds_anything(turn) {
+        flush_all(cx);
+    } else if !merge && holds_anything(cx) {
         engine
             .host
             .log("DEBUG RELOAD NOFLUSH: what is there already is only loaded over with MERGE");
         return Err(FAILED);
     }
     engine.host.reload(engine).map_err(|_| FAILED)?;
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }
 
 /// Whether there is a key or a library.
-fn holds_anything(turn: &mut Turn<'_>) -> bool {
+fn holds_anything(cx: &mut Context<'_>) -> bool {
     let mut keys = 0;
-    turn.each_shard(|shard| {
+    cx.each_shard(|shard| {
         keys += shard.dbs().map(|(_, db)| db.len()).sum::<usize>();
     });
-    keys > 0 || !turn.engine.scripts.sources().is_empty()
+    keys > 0 || !cx.engine.scripts.sources().is_empty()
 }
 
-fn change_history(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    turn.engine.host.log("Changing replication IDs after receiving change-repl-id");
-    turn.engine.replicas.forget_history();
-    turn.reply().ok();
+fn change_history(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    cx.engine.host.log("Changing replication IDs after receiving change-repl-id");
+    cx.engine.replicas.forget_history();
+    cx.reply().ok();
     Ok(())
 }
 
-fn flush_all(turn: &mut Turn<'_>) {
-    let engine = turn.engine;
+fn flush_all(cx: &mut Context<'_>) {
+    let engine = cx.engine;
     {
         let _whole = engine.shards.whole();
         for id in 0..engine.shards.count() {
             engine.shards.visit(id as ochre_keyspace::lock::ShardId, |shard| {
                 for index in shard.numbers() {
-                    turn.lp.bin.free_db(shard.take_db(index).0);
+                    cx.worker.bin.free_db(shard.take_db(index).0);
                 }
             });
         }
@@ -300,132 +300,132 @@ fn flush_all(turn: &mut Turn<'_>) {
 /// Times that DEBUG LOADAOF waits 10 ms for a snapshot under way.
 const LOADAOF_TRIES: usize = 500;
 
-fn loadaof(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+fn loadaof(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     const FAILED: ReplyError =
         ReplyError::fixed("ERR Error trying to load the AOF files, check server logs.");
-    if turn.held.is_some() {
+    if cx.held.is_some() {
         return Err(FAILED);
     }
     // A rewrite that has just begun ends soon; this command is for tests.
-    let now_s = turn.lp.now.unix_ms / 1000;
+    let now_s = cx.worker.now.unix_ms / 1000;
     if !(0..LOADAOF_TRIES).any(|_| {
-        let begun = turn.engine.saves.begin(now_s);
+        let begun = cx.engine.saves.begin(now_s);
         if !begun {
-            turn.engine.host.sleep(0.01);
+            cx.engine.host.sleep(0.01);
         }
         begun
     }) {
         return Err(FAILED);
     }
-    let engine = turn.engine;
-    flush_all(turn);
+    let engine = cx.engine;
+    flush_all(cx);
     let result = engine.host.reload_aof(engine);
     engine.saves.end(0, None, false);
     result.map_err(|_| FAILED)?;
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }
 
-fn disable_deny_scripts(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn disable_deny_scripts(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let on = parse_i64(args[2]).ok_or(NOT_INTEGER)? != 0;
-    turn.engine.scripts_run_all.store(on, Ordering::Relaxed);
-    turn.reply().ok();
+    cx.engine.scripts_run_all.store(on, Ordering::Relaxed);
+    cx.reply().ok();
     Ok(())
 }
 
-fn pause_cron(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn pause_cron(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let paused = ochre_command::args::int(args[2])? != 0;
-    turn.engine.cron_paused.store(paused, Ordering::Relaxed);
-    turn.reply().ok();
+    cx.engine.cron_paused.store(paused, Ordering::Relaxed);
+    cx.reply().ok();
     Ok(())
 }
 
-fn skip_checksums(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn skip_checksums(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let on = parse_i64(args[2]).ok_or(NOT_INTEGER)? != 0;
-    turn.engine.skips_checksums.store(on, Ordering::Relaxed);
-    turn.reply().ok();
+    cx.engine.skips_checksums.store(on, Ordering::Relaxed);
+    cx.reply().ok();
     Ok(())
 }
 
-fn set_active_expire(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn set_active_expire(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let on = parse_i64(args[2]).ok_or(NOT_INTEGER)? != 0;
-    turn.engine.active_expire.store(on, Ordering::Relaxed);
-    turn.reply().ok();
+    cx.engine.active_expire.store(on, Ordering::Relaxed);
+    cx.reply().ok();
     Ok(())
 }
 
-fn aof_flush_sleep(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn aof_flush_sleep(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let us = parse_i64(args[2]).and_then(|us| u64::try_from(us).ok()).ok_or(NOT_INTEGER)?;
-    turn.engine.aof_flush_sleep_us.store(us.min(AOF_SLEEP_MAX_US), Ordering::Relaxed);
-    turn.reply().ok();
+    cx.engine.aof_flush_sleep_us.store(us.min(AOF_SLEEP_MAX_US), Ordering::Relaxed);
+    cx.reply().ok();
     Ok(())
 }
 
-fn replicate(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    crate::request::script::running::log_command(turn, &args[2..]);
-    turn.reply().ok();
+fn replicate(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    crate::request::script::running::log_command(cx, &args[2..]);
+    cx.reply().ok();
     Ok(())
 }
 
-fn slow_commands(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn slow_commands(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let on = ochre_command::args::int(args[2])? != 0;
-    turn.engine.all_are_slow.store(on, Ordering::Relaxed);
-    turn.reply().ok();
+    cx.engine.all_are_slow.store(on, Ordering::Relaxed);
+    cx.reply().ok();
     Ok(())
 }
 
-fn sleep(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn sleep(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let seconds = parse_f64(args[2]).filter(|s| (0.0..1e6).contains(s)).ok_or(SYNTAX)?;
-    let began_ns = turn.engine.host.ticks_ns();
+    let began_ns = cx.engine.host.ticks_ns();
     // The peers' link stands still, too.
-    turn.engine.following.halt(true);
-    turn.engine.host.sleep(seconds);
-    turn.engine.following.halt(false);
+    cx.engine.primary_link.halt(true);
+    cx.engine.host.sleep(seconds);
+    cx.engine.primary_link.halt(false);
     // What follows in a transaction or a pipeline happens after it, and keys are past their time by then.
-    let slept_us = turn.engine.host.ticks_ns().saturating_sub(began_ns) / 1000;
-    turn.lp.now.unix_us += slept_us;
-    turn.lp.now.unix_ms = (turn.lp.now.unix_us / 1000) as i64;
-    turn.lp.now.mono_us += slept_us;
-    turn.reply().ok();
+    let slept_us = cx.engine.host.ticks_ns().saturating_sub(began_ns) / 1000;
+    cx.worker.now.unix_us += slept_us;
+    cx.worker.now.unix_ms = (cx.worker.now.unix_us / 1000) as i64;
+    cx.worker.now.mono_us += slept_us;
+    cx.reply().ok();
     Ok(())
 }
 
-fn error(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    turn.reply().error(args[2]);
+fn error(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    cx.reply().error(args[2]);
     Ok(())
 }
 
-fn log(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    turn.engine.host.log(&format!("DEBUG LOG: {}", String::from_utf8_lossy(args[2])));
-    turn.reply().ok();
+fn log(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    cx.engine.host.log(&format!("DEBUG LOG: {}", String::from_utf8_lossy(args[2])));
+    cx.reply().ok();
     Ok(())
 }
 
 /// Runs `with` under all locks: those of the transaction under way, or fresh ones.
-fn under_all_locks<R>(turn: &mut Turn<'_>, with: impl FnOnce(&mut Locked<'static>) -> R) -> R {
-    match &mut turn.held {
+fn under_all_locks<R>(cx: &mut Context<'_>, with: impl FnOnce(&mut Locked<'static>) -> R) -> R {
+    match &mut cx.held {
         Some(locked) => with(locked),
-        None => with(&mut turn.engine.shards.lock_all()),
+        None => with(&mut cx.engine.shards.lock_all()),
     }
 }
 
-fn all_digest(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let now = turn.lp.now.unix_ms;
-    let hidden = turn.lp.hidden_slots(turn.engine);
-    let sum = under_all_locks(turn, |locked| digest::whole(locked, hidden.as_ref(), now));
-    turn.reply().status(digest::hex(&sum));
+fn all_digest(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let now = cx.worker.now.unix_ms;
+    let hidden = cx.worker.hidden_slots(cx.engine);
+    let sum = under_all_locks(cx, |locked| digest::whole(locked, hidden.as_ref(), now));
+    cx.reply().status(digest::hex(&sum));
     Ok(())
 }
 
-fn value_digest(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let (index, now) = (turn.session.db, turn.lp.now.unix_ms);
-    let sums: Vec<String> = under_all_locks(turn, |locked| {
+fn value_digest(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let (index, now) = (cx.session.db, cx.worker.now.unix_ms);
+    let sums: Vec<String> = under_all_locks(cx, |locked| {
         args[2..]
             .iter()
             .map(|name| digest::hex(&digest::of_key(locked, index, name, now)))
             .collect()
     });
-    let mut reply = turn.reply();
+    let mut reply = cx.reply();
     reply.array(sums.len());
     for sum in sums {
         reply.status(sum);
@@ -433,13 +433,13 @@ fn value_digest(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-fn htstats(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn htstats(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let index = parse_i64(args[2])
         .and_then(|n| u16::try_from(n).ok())
-        .filter(|n| *n < turn.live().databases)
+        .filter(|n| *n < cx.runtime().databases)
         .ok_or(ReplyError::fixed("ERR Out of range database"))?;
     let (mut keys, mut capacity, mut segments, mut bytes) = (0, 0, 0, 0);
-    turn.each_shard(|shard| {
+    cx.each_shard(|shard| {
         let table = shard.db(index).table();
         keys += table.len();
         capacity += table.capacity();
@@ -450,14 +450,14 @@ fn htstats(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         "[Dictionary HT]\nHash table 0 stats (main hash table):\n table size: {capacity}\n \
          number of elements: {keys}\n segments: {segments}\n bytes: {bytes}\n[Expires HT]\nExpiries lie in the entries.\n"
     );
-    turn.reply().verbatim(*b"txt", text);
+    cx.reply().verbatim(*b"txt", text);
     Ok(())
 }
 
-fn object(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let (index, clock) = (turn.session.db, turn.lp.access_clock());
-    let compat = turn.live().settings.compat;
-    let text = under_all_locks(turn, |locked| {
+fn object(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let (index, clock) = (cx.session.db, cx.worker.access_clock());
+    let compat = cx.runtime().settings.compat;
+    let text = under_all_locks(cx, |locked| {
         let key = Key::new(args[2]);
         let db = locked.db(index, key);
         let entry = db.entry(db.find(key)?);
@@ -470,11 +470,11 @@ fn object(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
             entry.access
         ))
     });
-    turn.reply().status(text.ok_or(NO_SUCH_KEY)?);
+    cx.reply().status(text.ok_or(NO_SUCH_KEY)?);
     Ok(())
 }
 
-fn populate(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn populate(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let count = parse_i64(args[2]).filter(|n| *n >= 0).ok_or(NOT_INTEGER)?;
     let prefix = args.get(3).copied().unwrap_or(b"key");
     let size = match args.get(4) {
@@ -484,8 +484,8 @@ fn populate(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if args.len() > 5 {
         return Err(SYNTAX);
     }
-    let (index, access) = (turn.session.db, turn.lp.access_clock().fresh());
-    let string_max = turn.live().string_max;
+    let (index, access) = (cx.session.db, cx.worker.access_clock().fresh());
+    let string_max = cx.runtime().string_max;
     for n in 0..count {
         let mut name = prefix.to_vec();
         name.push(b':');
@@ -502,16 +502,16 @@ fn populate(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
                 shard.mark_changed(index, key.name);
             }
         };
-        match &mut turn.held {
+        match &mut cx.held {
             Some(locked) => put(locked.shard_mut(key.hash)),
-            None => turn.engine.shards.visit(turn.engine.shards.of(key.hash), put),
+            None => cx.engine.shards.visit(cx.engine.shards.of(key.hash), put),
         }
     }
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }
 
-fn structsize(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+fn structsize(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let text = format!(
         "bits:{} value:{} session:{} table:{}",
         usize::BITS,
@@ -519,22 +519,22 @@ fn structsize(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
         size_of::<crate::session::Session>(),
         size_of::<ochre_types::table::Table>()
     );
-    turn.reply().status(text);
+    cx.reply().status(text);
     Ok(())
 }
 
-fn stringmatch(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn stringmatch(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let length = parse_i64(args[2]).filter(|n| (0..1 << 20).contains(n)).ok_or(NOT_INTEGER)?;
     let text = vec![b'a'; length as usize];
     let hit = ochre_base::glob::matches(args[3], &text, ochre_base::glob::Case::Sensitive);
-    turn.reply().integer(i64::from(hit));
+    cx.reply().integer(i64::from(hit));
     Ok(())
 }
 
-fn protocol(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn protocol(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let what = args[2];
-    let push_comes_first = turn.live().settings.compat == Compat::Redis70;
-    let mut reply = turn.reply();
+    let push_comes_first = cx.runtime().settings.compat == Compat::Redis70;
+    let mut reply = cx.reply();
     if is(what, "string") {
         reply.bulk("Hello World");
     } else if is(what, "integer") {

@@ -18,7 +18,7 @@ use ochre_script::{dump, shebang};
 use crate::commands::help;
 use crate::commands::scripting::{ANY_KEYS, ANY_KEYS_RO, RUNS, RUNS_RO, split_keys};
 use crate::commands::table::SessionRow;
-use crate::context::{SessionFn, Turn};
+use crate::context::{Context, SessionFn};
 use crate::request::script::local::{self, Local};
 use crate::request::script::running::{self, Call};
 use crate::state::registry::Row;
@@ -140,8 +140,8 @@ const FUNCTION: &[SessionRow] = &[
     .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]),
 ];
 
-fn fcall(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
-    local::with(turn, |local, turn| {
+fn fcall(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
+    local::with(cx, |local, cx| {
         let callable = local.function(args[1]);
         let callable = callable.ok_or(ReplyError::fixed("ERR Function not found"))?;
         let bad_number = ReplyError::fixed("ERR Bad number of keys provided");
@@ -151,14 +151,14 @@ fn fcall(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
             kind: Kind::Function,
             name: facts.name.as_bytes(),
             function: &callable.function,
-            script: running::admit(turn, row, args, Some(facts.flags))?,
+            script: running::admit(cx, row, args, Some(facts.flags))?,
             confined: false,
             widened: &facts.widened,
             keys,
             args: rest,
             command: args,
         };
-        running::run(local, turn, row, &call);
+        running::run(local, cx, row, &call);
         Ok(())
     })
 }
@@ -181,7 +181,7 @@ fn build(local: &Local, source: &[u8]) -> Result<Library> {
     Ok(Library { name, code: source.to_vec(), functions })
 }
 
-fn load(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn load(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let Some((&source, options)) = args[2..].split_last() else {
         return Err(ReplyError::fixed("ERR Function code is missing"));
     };
@@ -194,31 +194,31 @@ fn load(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         replace = true;
     }
     let (name, _) = shebang::library(source).map_err(ReplyError::new)?;
-    let exists = turn.engine.scripts.libraries().iter().any(|library| library.name == name);
+    let exists = cx.engine.scripts.libraries().iter().any(|library| library.name == name);
     if exists && !replace {
         return Err(ReplyError::new(format!("ERR Library '{name}' already exists")));
     }
-    let library = local::with(turn, |local, _| build(local, source))?;
-    let scripts = &turn.engine.scripts;
+    let library = local::with(cx, |local, _| build(local, source))?;
+    let scripts = &cx.engine.scripts;
     scripts
         .change_libraries(|libraries| libraries.add(library, replace))
         .map_err(ReplyError::new)?;
-    running::log_command(turn, args);
-    turn.reply().bulk(name);
+    running::log_command(cx, args);
+    cx.reply().bulk(name);
     Ok(())
 }
 
-fn delete(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn delete(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let name = String::from_utf8_lossy(args[2]);
-    if !turn.engine.scripts.change_libraries(|libraries| libraries.remove(&name)) {
+    if !cx.engine.scripts.change_libraries(|libraries| libraries.remove(&name)) {
         return Err(ReplyError::fixed("ERR Library not found"));
     }
-    running::log_command(turn, args);
-    turn.reply().ok();
+    running::log_command(cx, args);
+    cx.reply().ok();
     Ok(())
 }
 
-fn flush(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn flush(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     match args[2..] {
         [] => {}
         [mode] if is(mode, "sync") || is(mode, "async") => {}
@@ -230,13 +230,13 @@ fn flush(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         }
         _ => return Err(ReplyError::fixed("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")),
     }
-    turn.engine.scripts.change_libraries(|libraries| libraries.clear());
-    running::log_command(turn, args);
-    turn.reply().ok();
+    cx.engine.scripts.change_libraries(|libraries| libraries.clear());
+    running::log_command(cx, args);
+    cx.reply().ok();
     Ok(())
 }
 
-fn list(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn list(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let (mut pattern, mut with_code) = (None, false);
     let mut words = args[2..].iter();
     while let Some(word) = words.next() {
@@ -256,8 +256,8 @@ fn list(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         })
     };
     let libraries: Vec<Arc<Library>> =
-        turn.engine.scripts.libraries().iter().filter(wanted).cloned().collect();
-    let mut reply = turn.reply();
+        cx.engine.scripts.libraries().iter().filter(wanted).cloned().collect();
+    let mut reply = cx.reply();
     reply.array(libraries.len());
     for library in libraries {
         reply.map(if with_code { 4 } else { 3 });
@@ -290,8 +290,8 @@ fn list(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-fn stats(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let scripts = &turn.engine.scripts;
+fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let scripts = &cx.engine.scripts;
     let slow = scripts.slow().first().cloned();
     if slow.as_ref().is_some_and(|slow| slow.kind == Kind::Script)
         && let Some(busy) = scripts.busy()
@@ -299,8 +299,8 @@ fn stats(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
         return Err(busy);
     }
     let (libraries, functions) = scripts.libraries().counts();
-    let now = turn.engine.host.ticks_ns();
-    let mut reply = turn.reply();
+    let now = cx.engine.host.ticks_ns();
+    let mut reply = cx.reply();
     reply.map(2);
     reply.bulk("running_script");
     match slow {
@@ -329,18 +329,18 @@ fn stats(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-fn kill(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    turn.engine.scripts.kill(Kind::Function)?;
-    turn.reply().ok();
+fn kill(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    cx.engine.scripts.kill(Kind::Function)?;
+    cx.reply().ok();
     Ok(())
 }
 
-fn dump_all(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+fn dump_all(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let payload = {
-        let libraries = turn.engine.scripts.libraries();
+        let libraries = cx.engine.scripts.libraries();
         dump::encode(libraries.iter().map(|library| library.code.as_slice()))
     };
-    turn.reply().bulk(payload);
+    cx.reply().bulk(payload);
     Ok(())
 }
 
@@ -352,7 +352,7 @@ enum Policy {
     Flush,
 }
 
-fn restore(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn restore(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let policy = match args[3..] {
         [] => Policy::Append,
         [word] if is(word, "append") => Policy::Append,
@@ -376,11 +376,11 @@ fn restore(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         }
         dump::Error::Content => ReplyError::fixed("ERR failed loading functions payload"),
     })?;
-    let new: Vec<Library> = local::with(turn, |local, _| {
+    let new: Vec<Library> = local::with(cx, |local, _| {
         codes.iter().map(|code| build(local, code)).collect::<Result<_>>()
     })?;
     // All or nothing: what can be refused is tried on a copy of the names first.
-    turn.engine.scripts.change_libraries(|libraries| {
+    cx.engine.scripts.change_libraries(|libraries| {
         let mut trial = ochre_script::store::Libraries::default();
         if policy != Policy::Flush {
             for library in libraries.iter() {
@@ -394,8 +394,8 @@ fn restore(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         *libraries = trial;
         Ok(())
     })?;
-    running::log_command(turn, args);
-    turn.reply().ok();
+    running::log_command(cx, args);
+    cx.reply().ok();
     Ok(())
 }
 

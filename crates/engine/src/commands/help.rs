@@ -4,7 +4,7 @@ use ochre_command::Result;
 use ochre_command::spec::{Flags, Group};
 
 use crate::commands::table::SessionRow;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::state::registry::Row;
 
 /// The row of a container's HELP.
@@ -17,8 +17,8 @@ pub(crate) const fn row(since: &'static str, group: Group) -> SessionRow {
     )
 }
 
-pub(super) fn run(turn: &mut Turn<'_>, _args: &[&[u8]], row: &Row) -> Result {
-    let registry = turn.engine.registry;
+pub(super) fn run(cx: &mut Context<'_>, _args: &[&[u8]], row: &Row) -> Result {
+    let registry = cx.engine.registry;
     let container = row.parent.map_or(row, |id| registry.row(id));
     let mut lines = vec![format!(
         "{} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -29,7 +29,7 @@ pub(super) fn run(turn: &mut Turn<'_>, _args: &[&[u8]], row: &Row) -> Result {
         lines.push(format!("{} {}", spec.name.to_uppercase(), spec.syntax).trim_end().to_owned());
         lines.push(format!("    {}", spec.summary));
     }
-    let mut reply = turn.reply();
+    let mut reply = cx.reply();
     reply.array(lines.len());
     for line in lines {
         reply.status(line);

@@ -27,7 +27,7 @@ use smallvec::SmallVec;
 
 use crate::commands::help;
 use crate::commands::table::SessionRow;
-use crate::context::{SessionFn, Turn};
+use crate::context::{Context, SessionFn};
 use crate::engine::Engine;
 use crate::state::hotkeys::{Moment, Tracking, Wanted};
 use crate::state::registry::Row;
@@ -150,18 +150,18 @@ impl Moment {
 
 /// Looks at a command that ran.
 #[cold]
-pub(crate) fn note(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]], time_ns: u64, replied: usize) {
+pub(crate) fn note(cx: &mut Context<'_>, row: &Row, args: &[&[u8]], time_ns: u64, replied: usize) {
     if row.spec.name == "exec" || row.spec.group == Group::Scripting {
         return;
     }
-    let hot = &turn.engine.hotkeys;
-    if turn.lp.now.unix_ms >= hot.until_ms.load(Ordering::Relaxed) {
-        end_when_due(turn.engine, turn.lp.now.unix_ms);
+    let hot = &cx.engine.hotkeys;
+    if cx.worker.now.unix_ms >= hot.until_ms.load(Ordering::Relaxed) {
+        end_when_due(cx.engine, cx.worker.now.unix_ms);
         return;
     }
     let bytes = (request_bytes(args) + replied) as u64;
     let ratio = hot.ratio.load(Ordering::Relaxed);
-    let taken = ratio <= 1 || turn.lp.work.rng.below(ratio) == 0;
+    let taken = ratio <= 1 || cx.worker.work.rng.below(ratio) == 0;
     let mut keys: SmallVec<[&[u8]; 4]> = SmallVec::new();
     if taken {
         each_key(&row.spec, args, |at, flags| {
@@ -170,7 +170,7 @@ pub(crate) fn note(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]], time_ns: u64,
             }
         });
     }
-    let Some(mut part) = hot.part(usize::from(turn.lp.index)) else { return };
+    let Some(mut part) = hot.part(usize::from(cx.worker.index)) else { return };
     part.time_ns += time_ns;
     part.bytes += bytes;
     let count = keys.len().max(1) as u64;
@@ -191,9 +191,9 @@ pub(crate) fn request_bytes(args: &[&[u8]]) -> usize {
     head(args.len()) + args.iter().map(|arg| head(arg.len()) + arg.len() + 2).sum::<usize>()
 }
 
-fn start(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn start(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let wanted = Wanted::parse(args)?;
-    let (engine, now_ms) = (turn.engine, turn.lp.now.unix_ms);
+    let (engine, now_ms) = (cx.engine, cx.worker.now.unix_ms);
     let hot = &engine.hotkeys;
     end_when_due(engine, now_ms);
     let mut tracking = hot.tracking();
@@ -207,23 +207,23 @@ fn start(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     *tracking = Some(Tracking { wanted, began: Moment::take(engine, now_ms), ended: None });
     drop(tracking);
     hot.active.store(true, Ordering::Relaxed);
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }
 
-fn stop(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let now_ms = turn.lp.now.unix_ms;
-    end_when_due(turn.engine, now_ms);
-    if !end(turn.engine, now_ms) {
+fn stop(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let now_ms = cx.worker.now.unix_ms;
+    end_when_due(cx.engine, now_ms);
+    if !end(cx.engine, now_ms) {
         return Err(ReplyError::fixed("ERR no hotkey tracking session is in progress"));
     }
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }
 
-fn reset(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let hot = &turn.engine.hotkeys;
-    end_when_due(turn.engine, turn.lp.now.unix_ms);
+fn reset(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let hot = &cx.engine.hotkeys;
+    end_when_due(cx.engine, cx.worker.now.unix_ms);
     let mut tracking = hot.tracking();
     if tracking.as_ref().is_some_and(|tracking| tracking.ended.is_none()) {
         return Err(ReplyError::fixed(
@@ -233,7 +233,7 @@ fn reset(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     *tracking = None;
     hot.clear(None);
     drop(tracking);
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }
 
@@ -245,17 +245,17 @@ enum Field {
     Keys(Vec<(Vec<u8>, u64)>),
 }
 
-fn get(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let engine = turn.engine;
-    let now_ms = turn.lp.now.unix_ms;
+fn get(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let engine = cx.engine;
+    let now_ms = cx.worker.now.unix_ms;
     end_when_due(engine, now_ms);
     let Some(tracking) = *engine.hotkeys.tracking() else {
-        turn.reply().null();
+        cx.reply().null();
         return Ok(());
     };
     let fields = report(engine, &tracking, now_ms);
-    let protocol = turn.session.protocol;
-    let mut reply = turn.reply();
+    let protocol = cx.session.protocol;
+    let mut reply = cx.reply();
     reply.array(1);
     match protocol {
         Protocol::Resp3 => reply.map(fields.len()),

@@ -20,7 +20,7 @@ use crate::commands::keysizes::{self, KeySizes};
 use crate::commands::memory::Buffers;
 use crate::commands::module::BUILT_IN;
 use crate::commands::table::SessionRow;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::host::Facts;
 use crate::request::gate;
 use crate::state::pause::Pause;
@@ -62,7 +62,7 @@ const SECTIONS: &[(&str, bool)] = &[
 struct Numbers<'a> {
     facts: Facts,
     stats: LoopStats,
-    turn: &'a Turn<'a>,
+    cx: &'a Context<'a>,
     dbs: Vec<DbNumbers>,
     /// Keys that clients cache, and the sum of the clients of each.
     tracked: (usize, usize),
@@ -85,7 +85,7 @@ struct DbNumbers {
     ttl_samples: i64,
 }
 
-fn info(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let mut wanted: Vec<&str> = SECTIONS
         .iter()
         .filter(|(name, by_default)| {
@@ -97,30 +97,30 @@ fn info(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         })
         .map(|(name, _)| *name)
         .collect();
-    turn.flush_counts();
+    cx.flush_counts();
     let by_name = args[1..].iter().any(|word| is(word, "keysizes"));
-    if !by_name && wanted.last() == Some(&"keysizes") && !keysizes::is_cheap(turn) {
+    if !by_name && wanted.last() == Some(&"keysizes") && !keysizes::is_cheap(cx) {
         wanted.pop();
     }
-    let text = render(turn, &wanted);
-    turn.reply().verbatim(*b"txt", text);
+    let text = render(cx, &wanted);
+    cx.reply().verbatim(*b"txt", text);
     Ok(())
 }
 
-fn render(turn: &mut Turn<'_>, wanted: &[&str]) -> String {
+fn render(cx: &mut Context<'_>, wanted: &[&str]) -> String {
     // Before anything is allocated for the answer itself.
     let used = ochre_base::memory::note_peak();
     let wants = |names: &[&str]| names.iter().any(|name| wanted.contains(name));
     let (has_keyspace, has_memory) = (wants(&["keyspace"]), wants(&["memory"]));
     let has_tracked = wants(&["stats"]);
     // Keys are awaited only while clients are blocked.
-    let has_awaited = wants(&["clients"]) && turn.engine.blocked.load(Ordering::Relaxed) > 0;
-    let now = turn.lp.now.unix_ms;
+    let has_awaited = wants(&["clients"]) && cx.engine.blocked.load(Ordering::Relaxed) > 0;
+    let now = cx.worker.now.unix_ms;
     let (mut dbs, mut overhead, mut arena_free) = (Vec::new(), 0, 0);
     let (mut tracked, mut awaited) = ((0, 0), (0, 0));
     if has_keyspace || has_memory || has_tracked || has_awaited {
-        let hidden = turn.lp.hidden_slots(turn.engine);
-        turn.each_shard(|shard| {
+        let hidden = cx.worker.hidden_slots(cx.engine);
+        cx.each_shard(|shard| {
             if has_tracked {
                 let (keys, items) = shard.tracked();
                 tracked = (tracked.0 + keys, tracked.1 + items);
@@ -147,25 +147,25 @@ fn render(turn: &mut Turn<'_>, wanted: &[&str]) -> String {
     }
     let mut stats = LoopStats::default();
     if wants(&["commandstats", "latencystats"]) {
-        stats = turn.engine.all_stats();
+        stats = cx.engine.all_stats();
     } else if wants(&["stats", "cpu", "errorstats"]) {
         // A sum without rows skips the histograms of the commands, which are slow to merge.
-        (0..turn.engine.mailboxes.len()).for_each(|at| stats.merge(&turn.engine.stats(at as u16)));
+        (0..cx.engine.mailboxes.len()).for_each(|at| stats.merge(&cx.engine.stats(at as u16)));
     }
-    stats.defrag = turn.engine.stats(0).defrag;
+    stats.defrag = cx.engine.stats(0).defrag;
     let has_facts = wants(&["server", "memory", "cpu"]);
     let sizes = match wanted.contains(&"keysizes") {
-        true => KeySizes::count(turn),
+        true => KeySizes::count(cx),
         false => KeySizes::default(),
     };
     let numbers = Numbers {
         tracked,
         awaited,
         sizes,
-        facts: if has_facts { turn.engine.host.facts() } else { Facts::default() },
+        facts: if has_facts { cx.engine.host.facts() } else { Facts::default() },
         stats,
         arena_free,
-        turn,
+        cx,
         dbs,
         overhead,
         used,
@@ -217,7 +217,7 @@ fn section(numbers: &Numbers<'_>, name: &str, out: &mut String) {
         "errorstats" => errorstats(numbers, out),
         "latencystats" => latencystats(numbers, out),
         "cluster" => {
-            let is_on = u8::from(numbers.turn.engine.cluster.is_on());
+            let is_on = u8::from(numbers.cx.engine.cluster.is_on());
             let _ = write!(out, "# Cluster\r\ncluster_enabled:{is_on}\r\n");
         }
         "keysizes" => numbers.sizes.write(out),
@@ -237,16 +237,16 @@ fn modules(out: &mut String) {
 }
 
 fn server(numbers: &Numbers<'_>, out: &mut String) {
-    let (facts, turn) = (&numbers.facts, numbers.turn);
-    let now_us = turn.lp.now.unix_us;
-    let uptime = turn.lp.now.unix_ms / 1000 - facts.started_s;
-    let config = turn.engine.config.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let (facts, cx) = (&numbers.facts, numbers.cx);
+    let now_us = cx.worker.now.unix_us;
+    let uptime = cx.worker.now.unix_ms / 1000 - facts.started_s;
+    let config = cx.engine.config.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let file = config.file().map(|p| p.display().to_string()).unwrap_or_default();
     drop(config);
-    let compat = turn.live().settings.compat;
+    let compat = cx.runtime().settings.compat;
     out.push_str("# Server\r\n");
     if compat == Compat::Valkey9 {
-        let zone = &turn.live().settings.availability_zone;
+        let zone = &cx.runtime().settings.availability_zone;
         fields!(out,
             "valkey_version": VALKEY,
             "valkey_release_stage": "ga",
@@ -258,10 +258,10 @@ fn server(numbers: &Numbers<'_>, out: &mut String) {
         "redis_git_sha1": "00000000",
         "redis_git_dirty": 0,
         "redis_build_id": "0",
-        "redis_mode": turn.engine.cluster.mode(),
+        "redis_mode": cx.engine.cluster.mode(),
         "ochre_version": crate::version::OCHRE,
         "server_name": if compat == Compat::Valkey9 { "valkey" } else { "ochre" },
-        "server_mode": turn.engine.cluster.mode(),
+        "server_mode": cx.engine.cluster.mode(),
         "os": facts.os,
         "arch_bits": usize::BITS,
         "monotonic_clock": "processor counter",
@@ -275,15 +275,15 @@ fn server(numbers: &Numbers<'_>, out: &mut String) {
         "server_time_usec": now_us,
         "uptime_in_seconds": uptime,
         "uptime_in_days": uptime / 86_400,
-        "hz": turn.live().settings.hz,
-        "configured_hz": turn.live().settings.hz,
+        "hz": cx.runtime().settings.hz,
+        "configured_hz": cx.runtime().settings.hz,
         "clients_hz": 1,
-        "lru_clock": turn.lp.access_clock().seconds & 0xFF_FFFF,
+        "lru_clock": cx.worker.access_clock().seconds & 0xFF_FFFF,
         "executable": facts.executable,
         "config_file": file,
-        "io_threads_active": u8::from(turn.engine.mailboxes.len() > 1),
+        "io_threads_active": u8::from(cx.engine.mailboxes.len() > 1),
     );
-    if let Some(left_ms) = turn.engine.shutdown.left_ms(turn.lp.now.unix_ms) {
+    if let Some(left_ms) = cx.engine.shutdown.left_ms(cx.worker.now.unix_ms) {
         fields!(out, "shutdown_in_milliseconds": left_ms,);
     }
     for (at, listener) in facts.listeners.iter().enumerate() {
@@ -292,7 +292,7 @@ fn server(numbers: &Numbers<'_>, out: &mut String) {
 }
 
 fn clients(numbers: &Numbers<'_>, out: &mut String) {
-    let engine = numbers.turn.engine;
+    let engine = numbers.cx.engine;
     let all = engine.clients.all();
     let largest = |pick: fn(&crate::state::clients::ClientInfo) -> u64| {
         all.iter().map(|info| pick(info)).max().unwrap_or(0)
@@ -300,7 +300,7 @@ fn clients(numbers: &Numbers<'_>, out: &mut String) {
     let watching = all.iter().filter(|info| info.watching.load(Ordering::Relaxed) > 0).count();
     let timed =
         all.iter().filter(|info| info.has_flag(crate::state::clients::FLAG_BLOCKED)).count();
-    let now = numbers.turn.lp.now.unix_ms;
+    let now = numbers.cx.worker.now.unix_ms;
     let (kind, reason) = match engine.pause(now) {
         Pause::Off if engine.migrations.hold_slots() => ("write", "slot_migration_in_progress"),
         Pause::Off => ("none", "none"),
@@ -312,7 +312,7 @@ fn clients(numbers: &Numbers<'_>, out: &mut String) {
     fields!(out,
         "connected_clients": all.len().saturating_sub(engine.replicas.count()),
         "cluster_connections": engine.cluster.links().0,
-        "maxclients": numbers.turn.live().settings.maxclients,
+        "maxclients": numbers.cx.runtime().settings.maxclients,
         "client_recent_max_input_buffer": largest(|i| i.query_bytes.load(Ordering::Relaxed)),
         "client_recent_max_output_buffer": largest(|i| i.output_bytes.load(Ordering::Relaxed)),
         "blocked_clients": engine.blocked.load(Ordering::Relaxed),
@@ -341,19 +341,19 @@ pub(crate) fn human(bytes: usize) -> String {
 }
 
 fn memory(numbers: &Numbers<'_>, out: &mut String) {
-    let (facts, turn) = (&numbers.facts, numbers.turn);
+    let (facts, cx) = (&numbers.facts, numbers.cx);
     let used = numbers.used;
     let peak = ochre_base::memory::peak();
-    let mut process = turn.engine.host.memory_facts();
+    let mut process = cx.engine.host.memory_facts();
     // Free room in the arenas is fragmentation, like free room in the slabs.
     process.allocated = process.allocated.saturating_sub(numbers.arena_free);
-    let buffers = Buffers::of(turn);
+    let buffers = Buffers::of(cx);
     let overhead = facts.startup_memory + numbers.overhead + buffers.normal + buffers.replicas;
     let dataset = used.saturating_sub(overhead);
     let net = used.saturating_sub(facts.startup_memory).max(1);
     let ratio = |a: usize, b: usize| a as f64 / b.max(1) as f64;
-    let maxmemory = turn.live().maxmemory;
-    let scripts = turn.engine.scripts.facts();
+    let maxmemory = cx.runtime().maxmemory;
+    let scripts = cx.engine.scripts.facts();
     let script_bytes = scripts.script_bytes + scripts.library_bytes;
     out.push_str("# Memory\r\n");
     fields!(out,
@@ -389,7 +389,7 @@ fn memory(numbers: &Numbers<'_>, out: &mut String) {
         "used_memory_scripts_human": human(script_bytes),
         "maxmemory": maxmemory,
         "maxmemory_human": human(maxmemory),
-        "maxmemory_policy": policy_name(turn),
+        "maxmemory_policy": policy_name(cx),
         "allocator_frag_ratio": format!("{:.2}", ratio(process.active, process.allocated)),
         "allocator_frag_bytes": process.active.saturating_sub(process.allocated),
         "allocator_rss_ratio": format!("{:.2}", ratio(process.allocator_resident, process.active)),
@@ -403,7 +403,7 @@ fn memory(numbers: &Numbers<'_>, out: &mut String) {
         "mem_total_replication_buffers": buffers.log,
         "mem_clients_slaves": buffers.replicas,
         "mem_clients_normal": buffers.normal,
-        "mem_cluster_links": turn.engine.cluster.links().1,
+        "mem_cluster_links": cx.engine.cluster.links().1,
         "mem_aof_buffer": 0,
         "mem_overhead_db_hashtable_rehashing": 0,
         "mem_allocator": "jemalloc-5.3.0",
@@ -413,16 +413,16 @@ fn memory(numbers: &Numbers<'_>, out: &mut String) {
     );
 }
 
-fn policy_name(turn: &Turn<'_>) -> String {
-    let config = turn.engine.config.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+fn policy_name(cx: &Context<'_>) -> String {
+    let config = cx.engine.config.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let shown = config.show(ochre_config::table::id("maxmemory-policy"));
     String::from_utf8_lossy(&shown).into_owned()
 }
 
 fn persistence(numbers: &Numbers<'_>, out: &mut String) {
-    let engine = numbers.turn.engine;
+    let engine = numbers.cx.engine;
     let (saves, under_way) = (engine.saves.state(), engine.saves.is_under_way());
-    let now_s = numbers.turn.lp.now.unix_ms / 1000;
+    let now_s = numbers.cx.worker.now.unix_ms / 1000;
     let (aof_on, aof_bytes, aof_base_bytes) = engine.host.aof_facts();
     let under_way = under_way && !saves.is_rewrite;
     out.push_str("# Persistence\r\n");
@@ -493,7 +493,7 @@ fn persistence(numbers: &Numbers<'_>, out: &mut String) {
 
 fn threads(numbers: &Numbers<'_>, out: &mut String) {
     out.push_str("# Threads\r\n");
-    let engine = numbers.turn.engine;
+    let engine = numbers.cx.engine;
     let clients = engine.clients.all();
     for index in 0..engine.mailboxes.len() as u16 {
         let own = clients.iter().filter(|info| info.event_loop == index).count();
@@ -507,7 +507,7 @@ fn threads(numbers: &Numbers<'_>, out: &mut String) {
 
 fn stats(numbers: &Numbers<'_>, out: &mut String) {
     let stats = &numbers.stats;
-    let engine = numbers.turn.engine;
+    let engine = numbers.cx.engine;
     let rates = engine.rates();
     let denied = |reason| engine.acl.denied(reason);
     out.push_str("# Stats\r\n");
@@ -536,7 +536,7 @@ fn stats(numbers: &Numbers<'_>, out: &mut String) {
         "expire_cycle_cpu_milliseconds": stats.expire_cycle_us / 1000,
         "evicted_keys": stats.evicted_keys,
         "evicted_clients": stats.evicted_clients,
-        "evicted_scripts": numbers.turn.engine.scripts.facts().evicted,
+        "evicted_scripts": numbers.cx.engine.scripts.facts().evicted,
         "total_eviction_exceeded_time": stats.eviction_exceeded_ms,
         "current_eviction_exceeded_time": 0,
         "keyspace_hits": stats.keyspace_hits,
@@ -546,7 +546,7 @@ fn stats(numbers: &Numbers<'_>, out: &mut String) {
         "pubsubshard_channels": engine.channels.count(Kind::Shard),
         "latest_fork_usec": 0,
         "total_forks": 0,
-        "migrate_cached_sockets": numbers.turn.engine.host.migrate_connections(),
+        "migrate_cached_sockets": numbers.cx.engine.host.migrate_connections(),
         "slave_expires_tracked_keys": 0,
         "active_defrag_hits": stats.defrag.hits,
         "active_defrag_misses": stats.defrag.misses,
@@ -589,17 +589,17 @@ fn stats(numbers: &Numbers<'_>, out: &mut String) {
 }
 
 fn replication(numbers: &Numbers<'_>, out: &mut String) {
-    let engine = numbers.turn.engine;
+    let engine = numbers.cx.engine;
     let replicas = engine.replicas.all();
     let (start, end) = (engine.log.start(), engine.log.end());
-    let now_ms = numbers.turn.lp.now.unix_ms;
+    let now_ms = numbers.cx.worker.now.unix_ms;
     out.push_str("# Replication\r\n");
-    match engine.following.primary() {
-        Some(primary) => following(numbers, &primary, out),
+    match engine.primary_link.primary() {
+        Some(primary) => primary_link(numbers, &primary, out),
         None => out.push_str("role:master\r\n"),
     }
     fields!(out, "connected_slaves": replicas.len(),);
-    let settings = &numbers.turn.live().settings;
+    let settings = &numbers.cx.runtime().settings;
     if settings.min_replicas > 0 {
         let since = now_ms - settings.min_replicas_lag_ms;
         let good = replicas.iter().filter(|replica| replica.is_good(since)).count();
@@ -642,10 +642,10 @@ fn replication(numbers: &Numbers<'_>, out: &mut String) {
 }
 
 /// The link of a replica.
-fn following(numbers: &Numbers<'_>, primary: &Primary, out: &mut String) {
-    let engine = numbers.turn.engine;
-    let now_ms = numbers.turn.lp.now.unix_ms;
-    let (view, replica) = (engine.following.view(), &numbers.turn.live().settings.replica);
+fn primary_link(numbers: &Numbers<'_>, primary: &Primary, out: &mut String) {
+    let engine = numbers.cx.engine;
+    let now_ms = numbers.cx.worker.now.unix_ms;
+    let (view, replica) = (engine.primary_link.view(), &numbers.cx.runtime().settings.replica);
     let up = view.state == LinkState::Connected;
     let received = if up { view.received } else { engine.log.end() };
     fields!(out,
@@ -673,7 +673,7 @@ fn following(numbers: &Numbers<'_>, primary: &Primary, out: &mut String) {
         let since = if view.down_since_ms > 0 { (now_ms - view.down_since_ms) / 1000 } else { -1 };
         fields!(out, "master_link_down_since_seconds": since,);
     }
-    if gate::disk_error(numbers.turn).is_some() {
+    if gate::disk_error(numbers.cx).is_some() {
         // What is refused on a primary goes on here, and the copy on disk grows old.
         let why = engine.saves.aof_error().unwrap_or("the last snapshot failed".to_owned());
         fields!(out, "replica_disk_error": why,);
@@ -701,7 +701,7 @@ fn cpu(numbers: &Numbers<'_>, out: &mut String) {
 
 fn commandstats(numbers: &Numbers<'_>, out: &mut String) {
     out.push_str("# Commandstats\r\n");
-    for row in numbers.turn.engine.registry.rows() {
+    for row in numbers.cx.engine.registry.rows() {
         let stats = &numbers.stats.commands[usize::from(row.id)];
         if stats.calls == 0 && stats.rejected == 0 {
             continue;
@@ -729,12 +729,12 @@ fn errorstats(numbers: &Numbers<'_>, out: &mut String) {
 
 fn latencystats(numbers: &Numbers<'_>, out: &mut String) {
     out.push_str("# Latencystats\r\n");
-    for row in numbers.turn.engine.registry.rows() {
+    for row in numbers.cx.engine.registry.rows() {
         let stats = &numbers.stats.commands[usize::from(row.id)];
         let Some(latency) = &stats.latency else { continue };
         let percentiles: Vec<String> = numbers
-            .turn
-            .live()
+            .cx
+            .runtime()
             .settings
             .latency_percentiles
             .iter()
@@ -747,7 +747,7 @@ fn latencystats(numbers: &Numbers<'_>, out: &mut String) {
 
 fn keyspace(numbers: &Numbers<'_>, out: &mut String) {
     out.push_str("# Keyspace\r\n");
-    let volatile = match numbers.turn.live().settings.compat {
+    let volatile = match numbers.cx.runtime().settings.compat {
         Compat::Valkey9 => "keys_with_volatile_items",
         _ => "subexpiry",
     };

@@ -23,7 +23,7 @@ use ochre_keyspace::entry::Entry;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
 
-use crate::context::Turn;
+use crate::context::Context;
 
 /// Keys beyond which INFO of all sections does without this one: some 5 ms.
 const KEYS_MAX: usize = 100_000;
@@ -45,10 +45,10 @@ pub(super) struct KeySizes(Vec<Counts>);
 
 impl KeySizes {
     /// Walks over all keys.
-    pub(super) fn count(turn: &mut Turn<'_>) -> Self {
+    pub(super) fn count(cx: &mut Context<'_>) -> Self {
         let mut sizes = Self::default();
-        let shards = &turn.engine.shards;
-        match &mut turn.held {
+        let shards = &cx.engine.shards;
+        match &mut cx.held {
             Some(locked) if locked.holds_all() => {
                 locked.each().for_each(|shard| {
                     for db in shard.numbers() {
@@ -114,9 +114,9 @@ impl KeySizes {
 }
 
 /// Whether there are so few keys that a walk is not noticed.
-pub(super) fn is_cheap(turn: &mut Turn<'_>) -> bool {
+pub(super) fn is_cheap(cx: &mut Context<'_>) -> bool {
     let mut keys = 0;
-    turn.each_shard(|shard| keys += shard.dbs().map(|(_, db)| db.len()).sum::<usize>());
+    cx.each_shard(|shard| keys += shard.dbs().map(|(_, db)| db.len()).sum::<usize>());
     keys <= KEYS_MAX
 }
 

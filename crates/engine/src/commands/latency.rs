@@ -8,7 +8,7 @@ use ochre_observe::latency::{LatencyMonitor, graph};
 
 use crate::commands::help;
 use crate::commands::table::SessionRow;
-use crate::context::{SessionFn, Turn};
+use crate::context::{Context, SessionFn};
 use crate::state::registry::Row;
 
 const FLAGS: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
@@ -58,12 +58,12 @@ impl crate::engine::Engine {
     }
 }
 
-fn history(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let samples: Vec<(i64, u64)> = turn.engine.latency(|monitor| {
+fn history(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let samples: Vec<(i64, u64)> = cx.engine.latency(|monitor| {
         let history = monitor.history(args[2]);
         history.into_iter().flat_map(|h| h.samples().map(|s| (s.unix_s, s.ms))).collect()
     });
-    let mut reply = turn.reply();
+    let mut reply = cx.reply();
     reply.array(samples.len());
     for (at, ms) in samples {
         reply.array(2);
@@ -73,14 +73,14 @@ fn history(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-fn latest(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let events: Vec<(&str, i64, u64, u64)> = turn.engine.latency(|monitor| {
+fn latest(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let events: Vec<(&str, i64, u64, u64)> = cx.engine.latency(|monitor| {
         monitor
             .events()
             .filter_map(|(name, h)| h.latest().map(|s| (name, s.unix_s, s.ms, h.max_ms)))
             .collect()
     });
-    let mut reply = turn.reply();
+    let mut reply = cx.reply();
     reply.array(events.len());
     for (name, at, ms, max) in events {
         reply.array(4);
@@ -92,29 +92,29 @@ fn latest(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-fn reset(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let gone = turn.engine.latency(|monitor| {
+fn reset(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let gone = cx.engine.latency(|monitor| {
         monitor.reset(|name| args.len() == 2 || args[2..].contains(&name.as_bytes()))
     });
-    turn.reply().integer(gone as i64);
+    cx.reply().integer(gone as i64);
     Ok(())
 }
 
-fn latency_graph(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let now = turn.lp.now.unix_ms / 1000;
+fn latency_graph(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let now = cx.worker.now.unix_ms / 1000;
     let name = String::from_utf8_lossy(args[2]).into_owned();
-    let drawn = turn
+    let drawn = cx
         .engine
         .latency(|monitor| monitor.history(args[2]).map(|history| graph(&name, history, now)));
     let drawn = drawn
         .ok_or_else(|| ReplyError::new(format!("ERR No samples available for event '{name}'")))?;
-    turn.reply().verbatim(*b"txt", drawn);
+    cx.reply().verbatim(*b"txt", drawn);
     Ok(())
 }
 
-fn doctor(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let threshold = turn.live().settings.latency_monitor_threshold_ms;
-    let lines: Vec<String> = turn.engine.latency(|monitor| {
+fn doctor(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let threshold = cx.runtime().settings.latency_monitor_threshold_ms;
+    let lines: Vec<String> = cx.engine.latency(|monitor| {
         monitor
             .events()
             .map(|(name, history)| {
@@ -137,7 +137,7 @@ fn doctor(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     } else {
         format!("Slower than {threshold} ms:\n\n{}\n", lines.join("\n"))
     };
-    turn.reply().verbatim(*b"txt", text);
+    cx.reply().verbatim(*b"txt", text);
     Ok(())
 }
 
@@ -151,10 +151,10 @@ fn advice(event: &str) -> &'static str {
     }
 }
 
-fn histogram(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    turn.flush_counts();
-    let stats = turn.engine.all_stats();
-    let registry = turn.engine.registry;
+fn histogram(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    cx.flush_counts();
+    let stats = cx.engine.all_stats();
+    let registry = cx.engine.registry;
     let asked = |row: &Row| {
         args.len() == 2
             || args[2..].iter().any(|name| {
@@ -168,7 +168,7 @@ fn histogram(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         .map(|row| (row, &stats.commands[usize::from(row.id)]))
         .filter(|(row, stats)| stats.calls > 0 && stats.latency.is_some() && asked(row))
         .collect();
-    let mut reply = turn.reply();
+    let mut reply = cx.reply();
     reply.map(rows.len());
     for (row, stats) in rows {
         reply.bulk(&row.full_name);

@@ -9,7 +9,7 @@ use ochre_observe::slowlog::Entry;
 
 use crate::commands::help;
 use crate::commands::table::SessionRow;
-use crate::context::{SessionFn, Turn};
+use crate::context::{Context, SessionFn};
 use crate::engine::LogKind;
 use crate::state::registry::Row;
 
@@ -76,7 +76,7 @@ fn kind(arg: &[u8]) -> Result<LogKind> {
 
 const BAD_COUNT: ReplyError = ReplyError::fixed("ERR count should be greater than or equal to -1");
 
-fn slow_get(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
+fn slow_get(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let count = match args[2..] {
         [] => 10,
         [count] => parse_i64(count).ok_or(BAD_COUNT)?,
@@ -85,20 +85,20 @@ fn slow_get(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
     if count < -1 {
         return Err(BAD_COUNT);
     }
-    write(turn, LogKind::Slow, count)
+    write(cx, LogKind::Slow, count)
 }
 
-fn get(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn get(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let kind = kind(args[3])?;
     let count = parse_i64(args[2]).filter(|count| *count >= -1).ok_or(BAD_COUNT)?;
-    write(turn, kind, count)
+    write(cx, kind, count)
 }
 
-fn write(turn: &mut Turn<'_>, kind: LogKind, count: i64) -> Result {
+fn write(cx: &mut Context<'_>, kind: LogKind, count: i64) -> Result {
     let count = usize::try_from(count).unwrap_or(usize::MAX);
     let entries: Vec<Entry> =
-        turn.engine.command_log(kind, |log| log.latest(count).cloned().collect());
-    let mut reply = turn.reply();
+        cx.engine.command_log(kind, |log| log.latest(count).cloned().collect());
+    let mut reply = cx.reply();
     reply.array(entries.len());
     for entry in entries {
         reply.array(6);
@@ -115,26 +115,26 @@ fn write(turn: &mut Turn<'_>, kind: LogKind, count: i64) -> Result {
     Ok(())
 }
 
-fn slow_len(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let len = turn.engine.command_log(LogKind::Slow, |log| log.len());
-    turn.reply().integer(len as i64);
+fn slow_len(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let len = cx.engine.command_log(LogKind::Slow, |log| log.len());
+    cx.reply().integer(len as i64);
     Ok(())
 }
 
-fn len(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let len = turn.engine.command_log(kind(args[2])?, |log| log.len());
-    turn.reply().integer(len as i64);
+fn len(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let len = cx.engine.command_log(kind(args[2])?, |log| log.len());
+    cx.reply().integer(len as i64);
     Ok(())
 }
 
-fn slow_reset(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    turn.engine.command_log(LogKind::Slow, |log| log.reset());
-    turn.reply().ok();
+fn slow_reset(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    cx.engine.command_log(LogKind::Slow, |log| log.reset());
+    cx.reply().ok();
     Ok(())
 }
 
-fn reset(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    turn.engine.command_log(kind(args[2])?, |log| log.reset());
-    turn.reply().ok();
+fn reset(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    cx.engine.command_log(kind(args[2])?, |log| log.reset());
+    cx.reply().ok();
     Ok(())
 }

@@ -10,7 +10,7 @@ use ochre_command::{Key, Result};
 
 use crate::commands::help;
 use crate::commands::table::SessionRow;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::request::detach;
 use crate::request::lockplan::Plan;
 use crate::state::registry::Row;
@@ -44,7 +44,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
 const TIPS: &[&str] =
     &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"];
 
-fn usage(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn usage(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     match args[3..] {
         [] => {}
         [word, count] if is(word, "samples") => {
@@ -55,45 +55,45 @@ fn usage(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         }
         _ => return Err(SYNTAX),
     }
-    let (key, index, now) = (Key::new(args[2]), turn.session.db, turn.lp.now.unix_ms);
+    let (key, index, now) = (Key::new(args[2]), cx.session.db, cx.worker.now.unix_ms);
     let measure = |shard: &mut ochre_keyspace::shard::Shard| {
         let db = shard.db(index);
         let slot = db.find(key)?;
-        let live = db.entry(slot).is_live(now);
-        live.then(|| db.key_bytes(slot))
+        let is_live = db.entry(slot).is_live(now);
+        is_live.then(|| db.key_bytes(slot))
     };
     let mut plan = Plan::none();
-    plan.add_hash(&turn.engine.shards, key.hash);
-    let bytes = match &mut turn.held {
+    plan.add_hash(&cx.engine.shards, key.hash);
+    let bytes = match &mut cx.held {
         Some(locked) => measure(locked.shard_mut(key.hash)),
-        None => match detach::lock(turn, &plan, |locked| locked.missing(&[key])) {
+        None => match detach::lock(cx, &plan, |locked| locked.missing(&[key])) {
             Some(mut locked) => measure(locked.shard_mut(key.hash)),
             None => return Ok(()),
         },
     };
     match bytes {
-        Some(bytes) => turn.reply().integer(bytes as i64),
-        None => turn.reply().null(),
+        Some(bytes) => cx.reply().integer(bytes as i64),
+        None => cx.reply().null(),
     }
     Ok(())
 }
 
-fn purge(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    turn.engine.host.purge_memory();
-    turn.reply().ok();
+fn purge(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    cx.engine.host.purge_memory();
+    cx.reply().ok();
     Ok(())
 }
 
-fn malloc_stats(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let report = turn.engine.host.allocator_report();
-    turn.reply().verbatim(*b"txt", report);
+fn malloc_stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let report = cx.engine.host.allocator_report();
+    cx.reply().verbatim(*b"txt", report);
     Ok(())
 }
 
-fn doctor(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let facts = turn.engine.host.memory_facts();
+fn doctor(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let facts = cx.engine.host.memory_facts();
     let used = ochre_base::memory::used();
-    let maxmemory = turn.live().maxmemory;
+    let maxmemory = cx.runtime().maxmemory;
     let mut findings = Vec::new();
     if facts.resident > used + used / 2 && facts.resident > 64 << 20 {
         findings.push(
@@ -112,7 +112,7 @@ fn doctor(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     } else {
         findings.iter().map(|line| format!("* {line}\n")).collect()
     };
-    turn.reply().verbatim(*b"txt", text);
+    cx.reply().verbatim(*b"txt", text);
     Ok(())
 }
 
@@ -126,25 +126,25 @@ pub(super) struct Buffers {
 }
 
 impl Buffers {
-    pub(super) fn of(turn: &Turn<'_>) -> Self {
+    pub(super) fn of(cx: &Context<'_>) -> Self {
         let (mut normal, mut replicas) = (0, 0);
-        for info in turn.engine.clients.all() {
+        for info in cx.engine.clients.all() {
             let is_replica = info.has_flag(crate::state::clients::FLAG_REPLICA);
             let sum = if is_replica { &mut replicas } else { &mut normal };
             *sum += info.memory.load(Ordering::Relaxed) as usize;
         }
-        let log = &turn.engine.log;
+        let log = &cx.engine.log;
         let kept = if log.is_kept() { log.end().saturating_sub(log.start()) as usize } else { 0 };
         Self { normal, replicas, log: kept, backlog: kept.min(log.limit()) }
     }
 }
 
-fn stats(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let startup = turn.engine.host.facts().startup_memory;
-    let buffers = Buffers::of(turn);
-    let mut facts = turn.engine.host.memory_facts();
+fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let startup = cx.engine.host.facts().startup_memory;
+    let buffers = Buffers::of(cx);
+    let mut facts = cx.engine.host.memory_facts();
     let mut dbs: Vec<(usize, usize)> = Vec::new();
-    turn.each_shard(|shard| {
+    cx.each_shard(|shard| {
         for (index, db) in shard.dbs() {
             let index = usize::from(index);
             if index >= dbs.len() {
@@ -170,7 +170,7 @@ fn stats(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
         .map(|(index, db)| (index, db.1))
         .collect();
     let ratio = |a: usize, b: usize| a as f64 / b.max(1) as f64;
-    let scripts = turn.engine.scripts.facts();
+    let scripts = cx.engine.scripts.facts();
     let integers = [
         ("peak.allocated", peak),
         ("total.allocated", used),
@@ -206,7 +206,7 @@ fn stats(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
         ("rss-overhead.bytes", facts.resident as i64 - facts.allocator_resident as i64),
         ("fragmentation.bytes", facts.resident as i64 - used as i64),
     ];
-    let mut reply = turn.reply();
+    let mut reply = cx.reply();
     reply.map(integers.len() + shown.len() + after.len() + doubles.len() + tail.len());
     for (name, value) in integers {
         reply.bulk(name);

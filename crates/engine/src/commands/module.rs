@@ -10,7 +10,7 @@ use ochre_command::{Reply, ReplyError, Result};
 
 use crate::commands::help;
 use crate::commands::table::SessionRow;
-use crate::context::{SessionFn, Turn};
+use crate::context::{Context, SessionFn};
 use crate::state::registry::Row;
 
 const LISTS: Flags = Flags::ADMIN.union(Flags::NOSCRIPT);
@@ -55,8 +55,8 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
 /// Modules whose commands are built in: name, and version as the module numbers it.
 pub(crate) const BUILT_IN: &[(&str, i64)] = &[("bf", 20_807)];
 
-fn list(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    write_list(&mut turn.reply());
+fn list(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    write_list(&mut cx.reply());
     Ok(())
 }
 
@@ -76,12 +76,12 @@ pub(crate) fn write_list(reply: &mut Reply<'_>) {
     }
 }
 
-fn load(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn load(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let path = String::from_utf8_lossy(args[2]);
-    turn.engine.host.log(&format!("Module {path} failed to load: modules are not supported"));
+    cx.engine.host.log(&format!("Module {path} failed to load: modules are not supported"));
     Err(ReplyError::fixed("ERR Error loading the extension. Please check the server logs."))
 }
 
-fn unload(_turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+fn unload(_turn: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     Err(ReplyError::fixed("ERR Error unloading module: no such module with that name"))
 }

@@ -6,7 +6,7 @@ use ochre_command::spec::{Flags, Group};
 use ochre_command::{ReplyError, Result};
 
 use crate::commands::table::SessionRow;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::state::registry::Row;
 
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::NO_ASYNC_LOADING);
@@ -45,18 +45,18 @@ pub const COMMANDS: &[SessionRow] = &[
 
 const UNDER_WAY: ReplyError = ReplyError::fixed("ERR Background save already in progress");
 
-fn save(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    if !turn.engine.saves.begin(turn.lp.now.unix_ms / 1000) {
+fn save(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    if !cx.engine.saves.begin(cx.worker.now.unix_ms / 1000) {
         return Err(UNDER_WAY);
     }
     // The reason of a failure is in the log, as with the peers.
-    turn.engine.host.save(turn.engine).map_err(|_| ReplyError::fixed("ERR"))?;
-    turn.reply().ok();
+    cx.engine.host.save(cx.engine).map_err(|_| ReplyError::fixed("ERR"))?;
+    cx.reply().ok();
     Ok(())
 }
 
-fn bgsave(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let saves = &turn.engine.saves;
+fn bgsave(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let saves = &cx.engine.saves;
     let mut schedule = false;
     match args[1..] {
         [] => {}
@@ -66,9 +66,9 @@ fn bgsave(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
             saves.change(|state| state.scheduled = false);
             if saves.is_under_way() {
                 saves.cancel();
-                turn.reply().status("Background saving cancelled");
+                cx.reply().status("Background saving cancelled");
             } else if scheduled {
-                turn.reply().status("Scheduled background saving cancelled");
+                cx.reply().status("Scheduled background saving cancelled");
             } else {
                 return Err(ReplyError::fixed(
                     "ERR Background saving is currently not in progress or scheduled",
@@ -78,47 +78,47 @@ fn bgsave(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         }
         _ => return Err(SYNTAX),
     }
-    if !saves.begin(turn.lp.now.unix_ms / 1000) {
+    if !saves.begin(cx.worker.now.unix_ms / 1000) {
         if !schedule {
             return Err(UNDER_WAY);
         }
         saves.change(|state| state.scheduled = true);
-        turn.reply().status("Background saving scheduled");
+        cx.reply().status("Background saving scheduled");
         return Ok(());
     }
-    let holds_locks = turn.held.is_some();
-    if turn.engine.host.save_in_background(turn.engine, holds_locks).is_err() {
+    let holds_locks = cx.held.is_some();
+    if cx.engine.host.save_in_background(cx.engine, holds_locks).is_err() {
         return Err(ReplyError::fixed("ERR"));
     }
-    turn.reply().status("Background saving started");
+    cx.reply().status("Background saving started");
     Ok(())
 }
 
-fn bgrewriteaof(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let saves = &turn.engine.saves;
+fn bgrewriteaof(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let saves = &cx.engine.saves;
     // In a transaction it waits, as in the peers: its cut is to be behind the whole of it.
-    let in_transaction = turn.held.is_some();
-    if !in_transaction && saves.begin_rewrite(turn.lp.now.unix_ms / 1000) {
-        if turn.engine.host.rewrite_aof(turn.engine).is_err() {
+    let in_transaction = cx.held.is_some();
+    if !in_transaction && saves.begin_rewrite(cx.worker.now.unix_ms / 1000) {
+        if cx.engine.host.rewrite_aof(cx.engine).is_err() {
             return Err(ReplyError::fixed(
                 "ERR Can't execute an AOF background rewriting. Please check the server logs for \
                  more information.",
             ));
         }
-        turn.reply().status("Background append only file rewriting started");
+        cx.reply().status("Background append only file rewriting started");
     } else if saves.is_under_way() && saves.state().is_rewrite {
         return Err(ReplyError::fixed(
             "ERR Background append only file rewriting already in progress",
         ));
     } else {
         saves.change(|state| state.rewrite_scheduled = true);
-        turn.reply().status("Background append only file rewriting scheduled");
+        cx.reply().status("Background append only file rewriting scheduled");
     }
     Ok(())
 }
 
-fn lastsave(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let at = turn.engine.saves.state().last_s;
-    turn.reply().integer(at);
+fn lastsave(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let at = cx.engine.saves.state().last_s;
+    cx.reply().integer(at);
     Ok(())
 }

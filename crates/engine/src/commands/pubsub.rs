@@ -8,7 +8,7 @@ use ochre_pubsub::Kind;
 use crate::actions::pubsub;
 use crate::commands::help;
 use crate::commands::table::SessionRow;
-use crate::context::{SessionFn, Turn};
+use crate::context::{Context, SessionFn};
 use crate::request::script::running;
 use crate::state::registry::Row;
 
@@ -197,61 +197,61 @@ const SUBCOMMANDS: &[SessionRow] = &[
     ),
 ];
 
-fn subscribe(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    listen(turn, args, Kind::Channel, "subscribe")
+fn subscribe(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    listen(cx, args, Kind::Channel, "subscribe")
 }
 
-fn psubscribe(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    listen(turn, args, Kind::Pattern, "psubscribe")
+fn psubscribe(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    listen(cx, args, Kind::Pattern, "psubscribe")
 }
 
-fn ssubscribe(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    listen(turn, args, Kind::Shard, "ssubscribe")
+fn ssubscribe(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    listen(cx, args, Kind::Shard, "ssubscribe")
 }
 
-fn unsubscribe(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    leave(turn, args, Kind::Channel, "unsubscribe")
+fn unsubscribe(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    leave(cx, args, Kind::Channel, "unsubscribe")
 }
 
-fn punsubscribe(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    leave(turn, args, Kind::Pattern, "punsubscribe")
+fn punsubscribe(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    leave(cx, args, Kind::Pattern, "punsubscribe")
 }
 
-fn sunsubscribe(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    leave(turn, args, Kind::Shard, "sunsubscribe")
+fn sunsubscribe(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    leave(cx, args, Kind::Shard, "sunsubscribe")
 }
 
-fn listen(turn: &mut Turn<'_>, args: &[&[u8]], kind: Kind, word: &str) -> Result {
+fn listen(cx: &mut Context<'_>, args: &[&[u8]], kind: Kind, word: &str) -> Result {
     for name in &args[1..] {
-        let count = pubsub::subscribe(turn.engine, turn.session, kind, name);
-        confirm(turn, word, Some(name), count);
+        let count = pubsub::subscribe(cx.engine, cx.session, kind, name);
+        confirm(cx, word, Some(name), count);
     }
     Ok(())
 }
 
-fn leave(turn: &mut Turn<'_>, args: &[&[u8]], kind: Kind, word: &str) -> Result {
+fn leave(cx: &mut Context<'_>, args: &[&[u8]], kind: Kind, word: &str) -> Result {
     if args.len() > 1 {
         for name in &args[1..] {
-            let count = pubsub::unsubscribe(turn.engine, turn.session, kind, name);
-            confirm(turn, word, Some(name), count);
+            let count = pubsub::unsubscribe(cx.engine, cx.session, kind, name);
+            confirm(cx, word, Some(name), count);
         }
         return Ok(());
     }
-    let names = turn.session.subscriptions.as_ref().map(|held| held.names(kind));
+    let names = cx.session.subscriptions.as_ref().map(|held| held.names(kind));
     let names = names.unwrap_or_default();
     for name in &names {
-        let count = pubsub::unsubscribe(turn.engine, turn.session, kind, name);
-        confirm(turn, word, Some(name), count);
+        let count = pubsub::unsubscribe(cx.engine, cx.session, kind, name);
+        confirm(cx, word, Some(name), count);
     }
     if names.is_empty() {
-        let count = pubsub::count(turn.session, kind);
-        confirm(turn, word, None, count);
+        let count = pubsub::count(cx.session, kind);
+        confirm(cx, word, None, count);
     }
     Ok(())
 }
 
-fn confirm(turn: &mut Turn<'_>, word: &str, name: Option<&[u8]>, count: usize) {
-    let mut reply = turn.reply();
+fn confirm(cx: &mut Context<'_>, word: &str, name: Option<&[u8]>, count: usize) {
+    let mut reply = cx.reply();
     reply.push(3);
     reply.bulk(word);
     match name {
@@ -263,68 +263,68 @@ fn confirm(turn: &mut Turn<'_>, word: &str, name: Option<&[u8]>, count: usize) {
 
 /// Listeners on other servers hear of it by the bus of the cluster, or on replicas by the stream, which is otherwise for
 /// changes of data.
-fn tell_others(turn: &mut Turn<'_>, kind: PubSub, args: &[&[u8]]) {
-    if let Some(handle) = turn.engine.cluster.handle() {
+fn tell_others(cx: &mut Context<'_>, kind: PubSub, args: &[&[u8]]) {
+    if let Some(handle) = cx.engine.cluster.handle() {
         // What does not fit into the queue is lost, as on a broken link.
         handle.publish(kind, args[1], args[2]);
-    } else if turn.engine.replicas.count() > 0 {
-        running::log_command(turn, args);
+    } else if cx.engine.replicas.count() > 0 {
+        running::log_command(cx, args);
     }
 }
 
-fn publish(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let receivers = pubsub::publish(turn.engine, args[1], args[2]);
-    tell_others(turn, PubSub::Everywhere, args);
-    turn.reply().integer(receivers as i64);
+fn publish(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let receivers = pubsub::publish(cx.engine, args[1], args[2]);
+    tell_others(cx, PubSub::Everywhere, args);
+    cx.reply().integer(receivers as i64);
     Ok(())
 }
 
-fn spublish(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let receivers = pubsub::publish_shard(turn.engine, args[1], args[2]);
-    tell_others(turn, PubSub::Shard, args);
-    turn.reply().integer(receivers as i64);
+fn spublish(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let receivers = pubsub::publish_shard(cx.engine, args[1], args[2]);
+    tell_others(cx, PubSub::Shard, args);
+    cx.reply().integer(receivers as i64);
     Ok(())
 }
 
-fn channels(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    names(turn, args, Kind::Channel)
+fn channels(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    names(cx, args, Kind::Channel)
 }
 
-fn shardchannels(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    names(turn, args, Kind::Shard)
+fn shardchannels(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    names(cx, args, Kind::Shard)
 }
 
-fn names(turn: &mut Turn<'_>, args: &[&[u8]], kind: Kind) -> Result {
+fn names(cx: &mut Context<'_>, args: &[&[u8]], kind: Kind) -> Result {
     if args.len() > 3 {
         let given = String::from_utf8_lossy(args[1]);
         return Err(ReplyError::new(format!(
             "ERR unknown subcommand or wrong number of arguments for '{given}'. Try PUBSUB HELP."
         )));
     }
-    let names = turn.engine.channels.names(kind, args.get(2).copied());
-    let mut reply = turn.reply();
+    let names = cx.engine.channels.names(kind, args.get(2).copied());
+    let mut reply = cx.reply();
     reply.array(names.len());
     names.iter().for_each(|name| reply.bulk(name));
     Ok(())
 }
 
-fn numpat(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let count = turn.engine.channels.count(Kind::Pattern);
-    turn.reply().integer(count as i64);
+fn numpat(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let count = cx.engine.channels.count(Kind::Pattern);
+    cx.reply().integer(count as i64);
     Ok(())
 }
 
-fn numsub(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    listeners(turn, args, Kind::Channel)
+fn numsub(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    listeners(cx, args, Kind::Channel)
 }
 
-fn shardnumsub(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    listeners(turn, args, Kind::Shard)
+fn shardnumsub(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    listeners(cx, args, Kind::Shard)
 }
 
-fn listeners(turn: &mut Turn<'_>, args: &[&[u8]], kind: Kind) -> Result {
-    let engine = turn.engine;
-    let mut reply = turn.reply();
+fn listeners(cx: &mut Context<'_>, args: &[&[u8]], kind: Kind) -> Result {
+    let engine = cx.engine;
+    let mut reply = cx.reply();
     reply.array(2 * (args.len() - 2));
     for name in &args[2..] {
         reply.bulk(name);

@@ -16,7 +16,7 @@ use ochre_script::store::Sha;
 
 use crate::commands::help;
 use crate::commands::table::SessionRow;
-use crate::context::{SessionFn, Turn};
+use crate::context::{Context, SessionFn};
 use crate::request::script::local::{self, Chunk, Local};
 use crate::request::script::running::{self, Call};
 use crate::state::clients::FLAG_DEBUGS;
@@ -210,27 +210,27 @@ const NO_DEBUGGER: ReplyError = ReplyError::fixed(
     "ERR Scripts cannot be debugged here, and this one was not run. SCRIPT DEBUG NO lets scripts run again",
 );
 
-fn refuse_debugging(turn: &Turn<'_>) -> Result {
-    if turn.session.info.has_flag(FLAG_DEBUGS) { Err(NO_DEBUGGER) } else { Ok(()) }
+fn refuse_debugging(cx: &Context<'_>) -> Result {
+    if cx.session.info.has_flag(FLAG_DEBUGS) { Err(NO_DEBUGGER) } else { Ok(()) }
 }
 
-fn eval(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
-    refuse_debugging(turn)?;
+fn eval(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
+    refuse_debugging(cx)?;
     let (keys, rest) = split_keys(args, NOT_INTEGER)?;
-    local::with(turn, |local, turn| {
+    local::with(cx, |local, cx| {
         let chunk = local.add(args[1], false)?;
-        run(local, turn, row, &chunk, (keys, rest, args))
+        run(local, cx, row, &chunk, (keys, rest, args))
     })
 }
 
-fn evalsha(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
-    refuse_debugging(turn)?;
+fn evalsha(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
+    refuse_debugging(cx)?;
     let sha = sha_of(args[1]);
     let (keys, rest) = split_keys(args, NOT_INTEGER)?;
     let sha = sha.ok_or(NO_SCRIPT)?;
-    local::with(turn, |local, turn| {
+    local::with(cx, |local, cx| {
         let chunk = local.find(&sha)?.ok_or(NO_SCRIPT)?;
-        run(local, turn, row, &chunk, (keys, rest, args))
+        run(local, cx, row, &chunk, (keys, rest, args))
     })
 }
 
@@ -243,41 +243,41 @@ fn sha_of(text: &[u8]) -> Option<Sha> {
 
 fn run(
     local: &mut Local,
-    turn: &mut Turn<'_>,
+    cx: &mut Context<'_>,
     row: &Row,
     chunk: &Chunk,
     (keys, args, command): (Words<'_>, Words<'_>, Words<'_>),
 ) -> Result {
     let script = &chunk.script;
-    script.used.store(turn.lp.now.unix_us, Ordering::Relaxed);
+    script.used.store(cx.worker.now.unix_us, Ordering::Relaxed);
     let call = Call {
         kind: Kind::Script,
         name: &script.sha,
         function: &chunk.function,
-        script: running::admit(turn, row, command, script.flags)?,
+        script: running::admit(cx, row, command, script.flags)?,
         confined: script.proven,
         widened: &script.widened,
         keys,
         args,
         command,
     };
-    running::run(local, turn, row, &call);
+    running::run(local, cx, row, &call);
     Ok(())
 }
 
-fn load(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let chunk = local::with(turn, |local, _| local.add(args[2], true))?;
-    turn.reply().bulk(chunk.script.sha);
+fn load(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let chunk = local::with(cx, |local, _| local.add(args[2], true))?;
+    cx.reply().bulk(chunk.script.sha);
     Ok(())
 }
 
-fn exists(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn exists(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let known: Vec<bool> = {
-        let scripts = turn.engine.scripts.scripts();
+        let scripts = cx.engine.scripts.scripts();
         let is_known = |name: &&[u8]| sha_of(name).is_some_and(|sha| scripts.find(&sha).is_some());
         args[2..].iter().map(is_known).collect()
     };
-    let mut reply = turn.reply();
+    let mut reply = cx.reply();
     reply.array(known.len());
     for known in known {
         reply.integer(i64::from(known));
@@ -285,31 +285,31 @@ fn exists(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-fn flush(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn flush(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     match args[2..] {
         [] => {}
         [mode] if is(mode, "sync") || is(mode, "async") => {}
         _ => return Err(ReplyError::fixed("ERR SCRIPT FLUSH only support SYNC|ASYNC option")),
     }
-    turn.engine.scripts.flush();
-    turn.reply().ok();
+    cx.engine.scripts.flush();
+    cx.reply().ok();
     Ok(())
 }
 
-fn kill(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    turn.engine.scripts.kill(Kind::Script)?;
-    turn.reply().ok();
+fn kill(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    cx.engine.scripts.kill(Kind::Script)?;
+    cx.reply().ok();
     Ok(())
 }
 
-fn debug(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn debug(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if is(args[2], "no") {
-        turn.session.info.set_flag(FLAG_DEBUGS, false);
-        turn.reply().ok();
+        cx.session.info.set_flag(FLAG_DEBUGS, false);
+        cx.reply().ok();
         return Ok(());
     }
     if is(args[2], "yes") || is(args[2], "sync") {
-        turn.session.info.set_flag(FLAG_DEBUGS, true);
+        cx.session.info.set_flag(FLAG_DEBUGS, true);
         return Err(ReplyError::fixed(
             "ERR The Lua debugger is not available. This connection's scripts are refused until SCRIPT DEBUG NO",
         ));
@@ -317,9 +317,9 @@ fn debug(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Err(ReplyError::fixed("ERR Use SCRIPT DEBUG YES/SYNC/NO"))
 }
 
-fn show(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let script = sha_of(args[2]).and_then(|sha| turn.engine.scripts.scripts().find(&sha));
+fn show(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let script = sha_of(args[2]).and_then(|sha| cx.engine.scripts.scripts().find(&sha));
     let script = script.ok_or(ReplyError::fixed("NOSCRIPT No matching script."))?;
-    turn.reply().bulk(&script.source);
+    cx.reply().bulk(&script.source);
     Ok(())
 }

@@ -10,7 +10,7 @@ use ochre_command::{ReplyError, Result};
 
 use crate::actions::shutdown::{self, Begun};
 use crate::commands::table::SessionRow;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::request::blocking;
 use crate::state::clients::FLAG_MONITOR;
 use crate::state::registry::Row;
@@ -48,9 +48,9 @@ pub const COMMANDS: &[SessionRow] =
         ),
     ];
 
-fn time(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let us = turn.lp.now.unix_us;
-    let mut reply = turn.reply();
+fn time(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let us = cx.worker.now.unix_us;
+    let mut reply = cx.reply();
     reply.array(2);
     reply.bulk_i64((us / 1_000_000) as i64);
     reply.bulk_i64((us % 1_000_000) as i64);
@@ -58,14 +58,14 @@ fn time(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 }
 
 /// Layers of earth in different colours: what ochre is.
-fn lolwut(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+fn lolwut(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if let [_, word, version] = args[..]
         && is(word, "version")
     {
         ochre_base::num::parse_i64(version).ok_or(NOT_INTEGER)?;
     }
     let mut drawing = String::new();
-    let rng = &mut turn.lp.work.rng;
+    let rng = &mut cx.worker.work.rng;
     for depth in 0..8usize {
         for _ in 0..48 {
             let grain = (depth as u64 + rng.below(3)) as usize;
@@ -75,26 +75,26 @@ fn lolwut(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     }
     drawing.push_str(&format!(
         "\nRedis ver. {} (Ochre)\n",
-        turn.live().settings.compat.redis_version()
+        cx.runtime().settings.compat.redis_version()
     ));
-    turn.reply().verbatim(*b"txt", drawing);
+    cx.reply().verbatim(*b"txt", drawing);
     Ok(())
 }
 
-fn monitor(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    if turn.session.multi.is_some() || turn.held.is_some() {
+fn monitor(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    if cx.session.multi.is_some() || cx.held.is_some() {
         return Err(ReplyError::fixed("ERR MONITOR isn't allowed for DENY BLOCKING client"));
     }
-    if !turn.session.monitor {
-        turn.session.monitor = true;
-        turn.session.info.set_flag(FLAG_MONITOR, true);
-        turn.engine.monitors.fetch_add(1, Ordering::Relaxed);
+    if !cx.session.monitor {
+        cx.session.monitor = true;
+        cx.session.info.set_flag(FLAG_MONITOR, true);
+        cx.engine.monitors.fetch_add(1, Ordering::Relaxed);
     }
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }
 
-fn shutdown(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
+fn shutdown(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let (mut save, mut nosave, mut abort) = (false, false, false);
     let (mut force, mut now, mut others) = (false, false, false);
     let (mut safe, mut failover) = (false, false);
@@ -121,15 +121,15 @@ fn shutdown(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
         return Err(SYNTAX);
     }
     if abort {
-        if !shutdown::abort(turn.engine) {
+        if !shutdown::abort(cx.engine) {
             return Err(ReplyError::fixed("ERR No shutdown in progress."));
         }
-        turn.reply().ok();
+        cx.reply().ok();
         return Ok(());
     }
-    turn.engine.host.log("User requested shutdown...");
-    if safe && !force && turn.engine.cluster.owns_slots() {
-        turn.engine.host.log("SHUTDOWN SAFE refused: this node owns slots. Fail over first.");
+    cx.engine.host.log("User requested shutdown...");
+    if safe && !force && cx.engine.cluster.owns_slots() {
+        cx.engine.host.log("SHUTDOWN SAFE refused: this node owns slots. Fail over first.");
         return Err(shutdown::FAILED);
     }
     let save = match (save, nosave) {
@@ -138,22 +138,22 @@ fn shutdown(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
         _ => LastSave::AsConfigured,
     };
     // A script that runs too long may keep the log from coming to rest: replicas are not waited for then.
-    let now = now || turn.engine.scripts.busy().is_some();
+    let now = now || cx.engine.scripts.busy().is_some();
     let order = Order { save, now, force, failover };
-    match shutdown::begin(turn.engine, order, turn.lp.now.unix_ms) {
-        Begun::Ends => turn.session.close_after_reply = true,
+    match shutdown::begin(cx.engine, order, cx.worker.now.unix_ms) {
+        Begun::Ends => cx.session.close_after_reply = true,
         Begun::Failed => return Err(shutdown::FAILED),
-        Begun::Waits => return wait_for_end(turn, row),
+        Begun::Waits => return wait_for_end(cx, row),
     }
     Ok(())
 }
 
 /// The client of a SHUTDOWN that waits for replicas waits with it.
-fn wait_for_end(turn: &mut Turn<'_>, row: &Row) -> Result {
-    let waiter = blocking::waiter(turn);
-    if !turn.engine.shutdown.wait(Arc::clone(&waiter)) {
+fn wait_for_end(cx: &mut Context<'_>, row: &Row) -> Result {
+    let waiter = blocking::waiter(cx);
+    if !cx.engine.shutdown.wait(Arc::clone(&waiter)) {
         return Err(shutdown::FAILED);
     }
-    blocking::begin(turn, row, Some(waiter));
+    blocking::begin(cx, row, Some(waiter));
     Ok(())
 }

@@ -88,7 +88,7 @@ impl SessionRow {
 
 /// A container called with a word that is no subcommand: the gate has refused it already.
 fn names_no_subcommand(
-    _: &mut crate::context::Turn<'_>,
+    _: &mut crate::context::Context<'_>,
     args: &[&[u8]],
     row: &Row,
 ) -> ochre_command::Result {

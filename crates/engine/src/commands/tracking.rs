@@ -5,26 +5,26 @@ use ochre_command::outcome::SYNTAX;
 use ochre_command::{ReplyError, Result};
 
 use crate::actions::tracking;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::session::Tracking;
 use crate::state::registry::Row;
 
-pub(super) fn tracking(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let asked = parse(turn, args)?;
+pub(super) fn tracking(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let asked = parse(cx, args)?;
     if is(args[2], "off") {
-        tracking::stop(turn.engine, turn.session);
+        tracking::stop(cx.engine, cx.session);
     } else if is(args[2], "on") {
-        let wanted = combine(turn.session.tracking.as_deref(), asked)?;
-        tracking::start(turn.engine, turn.session, wanted);
+        let wanted = combine(cx.session.tracking.as_deref(), asked)?;
+        tracking::start(cx.engine, cx.session, wanted);
     } else {
         return Err(SYNTAX);
     }
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }
 
 /// The options, whatever the present mode.
-fn parse(turn: &Turn<'_>, args: &[&[u8]]) -> Result<Tracking> {
+fn parse(cx: &Context<'_>, args: &[&[u8]]) -> Result<Tracking> {
     let mut asked = Tracking::default();
     let mut options = Cursor::new(args, 3);
     while options.left() > 0 {
@@ -36,7 +36,7 @@ fn parse(turn: &Turn<'_>, args: &[&[u8]]) -> Result<Tracking> {
             }
             let id = options.need_int()?;
             asked.redirect = u64::try_from(id).unwrap_or(0);
-            if turn.engine.clients.by_id(asked.redirect).is_none() {
+            if cx.engine.clients.by_id(asked.redirect).is_none() {
                 return Err(ReplyError::fixed(
                     "ERR The client ID you want redirect to does not exist",
                 ));
@@ -117,7 +117,7 @@ fn check_overlap(had: &[Vec<u8>], new: &[Vec<u8>]) -> Result {
     Ok(())
 }
 
-pub(super) fn caching(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+pub(super) fn caching(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     const NOT_NOW: ReplyError = ReplyError::fixed(
         "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or \
          OPTOUT mode enabled",
@@ -128,7 +128,7 @@ pub(super) fn caching(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result
     const NOT_OPTOUT: ReplyError = ReplyError::fixed(
         "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.",
     );
-    let tracking = turn.session.tracking.as_mut().ok_or(NOT_NOW)?;
+    let tracking = cx.session.tracking.as_mut().ok_or(NOT_NOW)?;
     if is(args[2], "yes") {
         if !tracking.optin {
             return Err(NOT_OPTIN);
@@ -142,18 +142,18 @@ pub(super) fn caching(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result
     } else {
         return Err(SYNTAX);
     }
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }
 
-pub(super) fn getredir(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let id = turn.session.tracking.as_ref().map_or(-1, |tracking| tracking.redirect as i64);
-    turn.reply().integer(id);
+pub(super) fn getredir(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let id = cx.session.tracking.as_ref().map_or(-1, |tracking| tracking.redirect as i64);
+    cx.reply().integer(id);
     Ok(())
 }
 
-pub(super) fn trackinginfo(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let tracking = turn.session.tracking.clone();
+pub(super) fn trackinginfo(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let tracking = cx.session.tracking.clone();
     let mut flags = Vec::new();
     match &tracking {
         None => flags.push("off"),
@@ -174,7 +174,7 @@ pub(super) fn trackinginfo(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> 
             }
         }
     }
-    let mut reply = turn.reply();
+    let mut reply = cx.reply();
     reply.map(3);
     reply.bulk("flags");
     reply.set(flags.len());

@@ -17,7 +17,7 @@ use ochre_keyspace::lock::Locked;
 
 use crate::actions::monitor;
 use crate::commands::table::{self, SessionRow};
-use crate::context::{Turn, env};
+use crate::context::{Context, env};
 use crate::engine::Engine;
 use crate::request::gate::{self, Gate, Request};
 use crate::request::lockplan::Plan;
@@ -68,20 +68,20 @@ pub const COMMANDS: &[SessionRow] = &[
     ),
 ];
 
-fn multi(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    if turn.session.multi.is_some() {
-        return Err(nested(turn, "multi", "ERR MULTI calls can not be nested"));
+fn multi(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    if cx.session.multi.is_some() {
+        return Err(nested(cx, "multi", "ERR MULTI calls can not be nested"));
     }
-    turn.session.multi = Some(Multi::default());
-    show_multi(turn);
-    turn.reply().ok();
+    cx.session.multi = Some(Multi::default());
+    show_multi(cx);
+    cx.reply().ok();
     Ok(())
 }
 
 /// The error for a command that has no place in a transaction. With Valkey it ends in nothing.
-fn nested(turn: &mut Turn<'_>, name: &str, text: &'static str) -> ReplyError {
-    match &mut turn.session.multi {
-        Some(multi) if turn.lp.live.settings.compat == Compat::Valkey9 => {
+fn nested(cx: &mut Context<'_>, name: &str, text: &'static str) -> ReplyError {
+    match &mut cx.session.multi {
+        Some(multi) if cx.worker.runtime.settings.compat == Compat::Valkey9 => {
             multi.aborted = true;
             ReplyError::new(format!("ERR Command '{name}' not allowed inside a transaction"))
         }
@@ -89,33 +89,38 @@ fn nested(turn: &mut Turn<'_>, name: &str, text: &'static str) -> ReplyError {
     }
 }
 
-fn discard(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    if turn.session.multi.is_none() {
+fn discard(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    if cx.session.multi.is_none() {
         return Err(ReplyError::fixed("ERR DISCARD without MULTI"));
     }
-    end(turn);
-    turn.reply().ok();
+    end(cx);
+    cx.reply().ok();
     Ok(())
 }
 
-fn watch(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    if turn.session.multi.is_some() {
-        return Err(nested(turn, "watch", "ERR WATCH inside MULTI is not allowed"));
+fn watch(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    if cx.session.multi.is_some() {
+        return Err(nested(cx, "watch", "ERR WATCH inside MULTI is not allowed"));
     }
-    let engine = turn.engine;
+    let engine = cx.engine;
     for name in &args[1..] {
         let key = Key::new(name);
         let mut plan = Plan::none();
         plan.add_hash(&engine.shards, key.hash);
-        let Some(locked) = detach::lock(turn, &plan, |locked| locked.missing(&[key])) else {
+        let Some(locked) = detach::lock(cx, &plan, |locked| locked.missing(&[key])) else {
             return Ok(());
         };
         let mut locked = blocking::with_destinations(engine, locked);
-        let (lp, session) = (&mut *turn.lp, &mut *turn.session);
-        lp.work.writes = false;
-        let env = env!(engine, lp, true);
-        let mut data =
-            Data { locked: &mut locked, db: session.db, env: &env, work: &mut lp.work, keys: &[] };
+        let (worker, session) = (&mut *cx.worker, &mut *cx.session);
+        worker.work.writes = false;
+        let env = env!(engine, worker, true);
+        let mut data = Data {
+            locked: &mut locked,
+            db: session.db,
+            env: &env,
+            work: &mut worker.work,
+            keys: &[],
+        };
         // A key past its time is absent, and its deletion later would be a change. So it is deleted first.
         let was_live = data.find(key).is_some();
         run::conclude(engine, &mut data);
@@ -124,15 +129,15 @@ fn watch(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         }
         session.watches.push(Watch { db: session.db, name: name.to_vec(), was_live });
     }
-    let session = &turn.session;
+    let session = &cx.session;
     session.info.watching.store(session.watches.len() as u32, Ordering::Relaxed);
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }
 
-fn unwatch(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    drop_watches(turn.engine, turn.session);
-    turn.reply().ok();
+fn unwatch(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    drop_watches(cx.engine, cx.session);
+    cx.reply().ok();
     Ok(())
 }
 
@@ -153,35 +158,35 @@ fn forget_watches(session: &mut Session) {
 }
 
 /// Ends a transaction without running it.
-pub(crate) fn end(turn: &mut Turn<'_>) {
-    turn.session.multi = None;
-    show_multi(turn);
-    drop_watches(turn.engine, turn.session);
+pub(crate) fn end(cx: &mut Context<'_>) {
+    cx.session.multi = None;
+    show_multi(cx);
+    drop_watches(cx.engine, cx.session);
 }
 
-fn exec(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let Some(multi) = turn.session.multi.take() else {
+fn exec(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let Some(multi) = cx.session.multi.take() else {
         return Err(ReplyError::fixed("ERR EXEC without MULTI"));
     };
-    show_multi(turn);
+    show_multi(cx);
     if multi.aborted {
-        drop_watches(turn.engine, turn.session);
+        drop_watches(cx.engine, cx.session);
         return Err(ReplyError::fixed(
             "EXECABORT Transaction discarded because of previous errors.",
         ));
     }
-    let engine = turn.engine;
-    let plan = plan(turn, &multi.queue);
-    let watches = std::mem::take(&mut turn.session.watches);
-    let locked = detach::lock(turn, &plan, |locked| {
+    let engine = cx.engine;
+    let plan = plan(cx, &multi.queue);
+    let watches = std::mem::take(&mut cx.session.watches);
+    let locked = detach::lock(cx, &plan, |locked| {
         let watched = watches.iter().map(|watch| Key::new(&watch.name));
         let keys: Vec<Key<'_>> = watched.chain(keys_of(engine, &multi.queue)).collect();
         locked.missing(&keys)
     });
-    turn.session.watches = watches;
+    cx.session.watches = watches;
     let Some(mut locked) = locked else {
-        turn.session.multi = Some(multi);
-        show_multi(turn);
+        cx.session.multi = Some(multi);
+        show_multi(cx);
         return Ok(());
     };
     let writes =
@@ -189,27 +194,27 @@ fn exec(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     if multi.queue.iter().any(writes) {
         locked = blocking::with_destinations(engine, locked);
     }
-    if gate::is_outdated(turn) {
-        turn.lp.put_back = Some(PutBack::Outdated);
-        turn.session.multi = Some(multi);
-        show_multi(turn);
+    if gate::is_outdated(cx) {
+        cx.worker.put_back = Some(PutBack::Outdated);
+        cx.session.multi = Some(multi);
+        show_multi(cx);
         return Ok(());
     }
-    let dirty = is_dirty(turn, &locked);
+    let dirty = is_dirty(cx, &locked);
     // Before the queue runs, as the peers do, and under the locks that are held: an UNWATCH in the
     // queue finds nothing to take a lock for.
-    for Watch { db, name, .. } in turn.session.watches.drain(..) {
-        locked.shard_mut(Key::new(&name).hash).unwatch(db, &name, &turn.session.watch_flag);
+    for Watch { db, name, .. } in cx.session.watches.drain(..) {
+        locked.shard_mut(Key::new(&name).hash).unwatch(db, &name, &cx.session.watch_flag);
     }
-    forget_watches(turn.session);
+    forget_watches(cx.session);
     if dirty {
-        turn.reply().null_array();
+        cx.reply().null_array();
         return Ok(());
     }
     let mut detached = None;
-    if is_long(turn, &locked, &multi.queue) {
+    if is_long(cx, &locked, &multi.queue) {
         let keys: Vec<Key<'_>> = keys_of(engine, &multi.queue).collect();
-        locked = match detach::let_go(turn, locked, &keys) {
+        locked = match detach::detach_keys(cx, locked, &keys) {
             Ok((keys_out, private)) => {
                 detached = Some(keys_out);
                 private
@@ -217,14 +222,14 @@ fn exec(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
             Err(held) => held,
         };
     }
-    turn.reply().array(multi.queue.len());
+    cx.reply().array(multi.queue.len());
     for queued in &multi.queue {
         let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
-        locked = run_one(turn, locked, engine.registry.row(queued.row), &args);
+        locked = run_one(cx, locked, engine.registry.row(queued.row), &args);
     }
     match detached {
-        Some(detached) => drop(detach::come_back(turn, detached, locked)),
-        None => run::conclude_transaction(turn, &mut locked),
+        Some(detached) => drop(detach::reattach(cx, detached, locked)),
+        None => run::conclude_transaction(cx, &mut locked),
     }
     Ok(())
 }
@@ -247,28 +252,28 @@ fn keys_of<'q>(
 }
 
 /// Whether the queue is likely to take long, and needs nothing but its keys.
-fn is_long(turn: &Turn<'_>, locked: &Locked<'static>, queue: &[Queued]) -> bool {
-    let registry = turn.engine.registry;
+fn is_long(cx: &Context<'_>, locked: &Locked<'static>, queue: &[Queued]) -> bool {
+    let registry = cx.engine.registry;
     let is_data = |queued: &Queued| matches!(registry.row(queued.row).run, Run::Data);
     let mut long = queue.iter().filter(|queued| {
         let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
-        let keys: Vec<Key<'_>> = keys_of(turn.engine, std::slice::from_ref(queued)).collect();
-        detach::is_long(turn, locked, registry.row(queued.row), &args, &keys)
+        let keys: Vec<Key<'_>> = keys_of(cx.engine, std::slice::from_ref(queued)).collect();
+        detach::is_long(cx, locked, registry.row(queued.row), &args, &keys)
     });
     // What a caching client reads is noted with the keys' shards.
-    let is_plain = !locked.holds_all() && turn.session.tracking.is_none();
+    let is_plain = !locked.holds_all() && cx.session.tracking.is_none();
     is_plain && long.next().is_some() && queue.iter().all(is_data)
 }
 
 /// The locks of all queued commands and of the watched keys.
-fn plan(turn: &Turn<'_>, queue: &[Queued]) -> Plan {
-    let shards = &turn.engine.shards;
+fn plan(cx: &Context<'_>, queue: &[Queued]) -> Plan {
+    let shards = &cx.engine.shards;
     let mut plan = Plan::none();
-    for watch in &turn.session.watches {
+    for watch in &cx.session.watches {
         plan.add_hash(shards, Key::new(&watch.name).hash);
     }
     for queued in queue {
-        let row = turn.engine.registry.row(queued.row);
+        let row = cx.engine.registry.row(queued.row);
         if row.spec.flags.intersects(Flags::WALKS_SHARDS.union(Flags::ALL_KEYS)) {
             return Plan::All;
         }
@@ -279,10 +284,10 @@ fn plan(turn: &Turn<'_>, queue: &[Queued]) -> Plan {
 }
 
 /// Whether a watched key changed or expired since WATCH. All their shards are locked.
-fn is_dirty(turn: &Turn<'_>, locked: &Locked<'static>) -> bool {
-    let now = turn.lp.now.unix_ms;
-    turn.session.watch_flag.load(Ordering::Acquire)
-        || turn.session.watches.iter().filter(|watch| watch.was_live).any(|watch| {
+fn is_dirty(cx: &Context<'_>, locked: &Locked<'static>) -> bool {
+    let now = cx.worker.now.unix_ms;
+    cx.session.watch_flag.load(Ordering::Acquire)
+        || cx.session.watches.iter().filter(|watch| watch.was_live).any(|watch| {
             let key = Key::new(&watch.name);
             let db = locked.db(watch.db, key);
             db.find(key).is_some_and(|slot| !db.entry(slot).is_live(now))
@@ -291,42 +296,42 @@ fn is_dirty(turn: &Turn<'_>, locked: &Locked<'static>) -> bool {
 
 /// Runs one queued command. A session command is lent the locks by way of the turn.
 fn run_one(
-    turn: &mut Turn<'_>,
+    cx: &mut Context<'_>,
     mut locked: Locked<'static>,
     row: &'static Row,
     args: &[&[u8]],
 ) -> Locked<'static> {
-    let clock = turn.engine.host.ticks_ns();
-    let before = turn.out.pending();
+    let clock = cx.engine.host.ticks_ns();
+    let before = cx.out.pending();
     let is_late = monitor::is_shown_late(row);
-    if !is_late && monitor::is_on(turn.engine) {
-        monitor::feed(turn, row, args);
+    if !is_late && monitor::is_on(cx.engine) {
+        monitor::feed(cx, row, args);
     }
     let request = Request { row, args, script: None };
-    if let Err(error) = Gate::arm(turn, gate::EXEC).check_nested(turn, &request) {
-        run::fail(turn, row, &error);
+    if let Err(error) = Gate::arm(cx, gate::EXEC).check_nested(cx, &request) {
+        run::fail(cx, row, &error);
         return locked;
     }
     match row.run {
-        Run::Data => run::run_in_transaction(turn, &mut locked, row, args),
+        Run::Data => run::run_in_transaction(cx, &mut locked, row, args),
         Run::Server => {
-            let start = turn.out.buffer().len();
-            turn.held = Some(locked);
-            let result = table::handler(turn.engine.registry, row)(turn, args, row);
+            let start = cx.out.buffer().len();
+            cx.held = Some(locked);
+            let result = table::handler(cx.engine.registry, row)(cx, args, row);
             // Nobody but this function takes the locks back.
-            locked = turn.held.take().unwrap_or_else(|| turn.engine.shards.lock_none());
+            locked = cx.held.take().unwrap_or_else(|| cx.engine.shards.lock_none());
             if let Err(error) = result {
-                turn.out.buffer().truncate(start);
-                run::fail(turn, row, &error);
+                cx.out.buffer().truncate(start);
+                run::fail(cx, row, &error);
             }
         }
     }
-    if is_late && monitor::is_on(turn.engine) {
-        monitor::feed(turn, row, args);
+    if is_late && monitor::is_on(cx.engine) {
+        monitor::feed(cx, row, args);
     }
-    let time = turn.engine.host.ticks_ns().saturating_sub(clock);
-    let replied = turn.out.pending().saturating_sub(before);
-    turn.count_for_slot(row, args, time, replied);
-    turn.count_call(row, args, time, replied);
+    let time = cx.engine.host.ticks_ns().saturating_sub(clock);
+    let replied = cx.out.pending().saturating_sub(before);
+    cx.count_for_slot(row, args, time, replied);
+    cx.count_call(row, args, time, replied);
     locked
 }

@@ -5,35 +5,35 @@ use ochre_keyspace::evict::Order;
 use crate::engine::Engine;
 use crate::request::blocking;
 use crate::state::pause::Pause;
-use crate::worker::LoopState;
+use crate::worker::Worker;
 
 /// Evicts until memory is below maxmemory, or for as long as the tenacity allows; false when it stays
 /// above and nothing more can go.
 #[cold]
-pub fn make_room(engine: &'static Engine, lp: &mut LoopState) -> bool {
-    let limit = lp.live.maxmemory;
-    if lp.follows && lp.live.settings.replica.ignore_maxmemory {
+pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> bool {
+    let limit = worker.runtime.maxmemory;
+    if worker.follows && worker.runtime.settings.replica.ignore_maxmemory {
         // What goes, goes by the primary's word.
         return true;
     }
-    if ochre_base::memory::used() <= limit || engine.pause(lp.now.unix_ms) != Pause::Off {
+    if ochre_base::memory::used() <= limit || engine.pause(worker.now.unix_ms) != Pause::Off {
         // CLIENT PAUSE promises that the data stays as it is.
         return true;
     }
-    let evicts = lp.live.policy != ochre_keyspace::evict::Policy::NoEviction;
-    if !evicts || lp.live.settings.import_mode {
+    let evicts = worker.runtime.policy != ochre_keyspace::evict::Policy::NoEviction;
+    if !evicts || worker.runtime.settings.import_mode {
         return false;
     }
     let order = Order {
-        policy: lp.live.policy,
-        samples: lp.live.settings.maxmemory_samples as usize,
-        clock: lp.access_clock(),
+        policy: worker.runtime.policy,
+        samples: worker.runtime.settings.maxmemory_samples as usize,
+        clock: worker.access_clock(),
     };
     let start = engine.host.ticks_ns();
-    let patience = patience_ns(lp.live.settings.eviction_tenacity);
+    let patience = patience_ns(worker.runtime.settings.eviction_tenacity);
     let mut evicted = 0u64;
     let fits = loop {
-        if !lp.evictor.evict_one(&engine.shards, &order, &engine.log, &lp.bin, engine) {
+        if !worker.evictor.evict_one(&engine.shards, &order, &engine.log, &worker.bin, engine) {
             break ochre_base::memory::used() <= limit;
         }
         evicted += 1;
@@ -46,10 +46,10 @@ pub fn make_room(engine: &'static Engine, lp: &mut LoopState) -> bool {
             break true;
         }
     };
-    engine.stats(lp.index).evicted_keys += evicted;
-    if !lp.evictor.gone.is_empty() {
-        let mut gone = std::mem::take(&mut lp.evictor.gone);
-        blocking::tell_of_gone(engine, lp, &mut gone);
+    engine.stats(worker.index).evicted_keys += evicted;
+    if !worker.evictor.gone.is_empty() {
+        let mut gone = std::mem::take(&mut worker.evictor.gone);
+        blocking::serve_deleted_keys(engine, worker, &mut gone);
     }
     fits
 }

@@ -13,7 +13,7 @@ use ochre_keyspace::lock::ShardId;
 use crate::context::env;
 use crate::engine::Engine;
 use crate::request::run::conclude;
-use crate::worker::LoopState;
+use crate::worker::Worker;
 
 /// Hashes taken from one shard in one run.
 const HASHES: usize = 64;
@@ -24,14 +24,14 @@ const FIELDS: usize = 64;
 /// `out_of_time` says so; true when there is more to do.
 pub fn run(
     engine: &'static Engine,
-    lp: &mut LoopState,
+    worker: &mut Worker,
     (owner, loops): (usize, usize),
     mut out_of_time: impl FnMut() -> bool,
 ) -> bool {
     let mut more = false;
     for id in (owner..engine.shards.count()).step_by(loops) {
         let mut due: Vec<(u16, Arc<[u8]>)> = Vec::new();
-        let now = lp.now.unix_ms;
+        let now = worker.now.unix_ms;
         engine.shards.try_lock_one(id as ShardId, |shard| {
             for (index, db) in shard.dbs_mut() {
                 while due.len() < HASHES
@@ -46,10 +46,10 @@ pub fn run(
         });
         more |= due.len() == HASHES;
         for (db, name) in due {
-            let full = drop_fields(engine, lp, db, &name);
+            let full = drop_fields(engine, worker, db, &name);
             more |= full;
             // A loop without clients has no other occasion to publish its counts.
-            lp.flush_counts(engine);
+            worker.flush_counts(engine);
         }
         if out_of_time() {
             return true;
@@ -60,11 +60,11 @@ pub fn run(
 
 /// Handles one hash; the edit puts it back into the index when fields remain that expire. True when it
 /// stopped at its limit.
-fn drop_fields(engine: &'static Engine, lp: &mut LoopState, db: u16, name: &[u8]) -> bool {
+fn drop_fields(engine: &'static Engine, worker: &mut Worker, db: u16, name: &[u8]) -> bool {
     let key = Key::new(name);
     let mut locked = engine.shards.lock_one(engine.shards.of(key.hash));
-    let env = env!(engine, lp, true);
-    let mut data = Data { locked: &mut locked, db, env: &env, work: &mut lp.work, keys: &[] };
+    let env = env!(engine, worker, true);
+    let mut data = Data { locked: &mut locked, db, env: &env, work: &mut worker.work, keys: &[] };
     let dropped = drop_expired_fields(&mut data, key, FIELDS);
     conclude(engine, &mut data);
     dropped == FIELDS

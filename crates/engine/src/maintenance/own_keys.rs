@@ -21,7 +21,7 @@ use ochre_keyspace::shard::DbIndex;
 
 use crate::engine::Engine;
 use crate::request::blocking;
-use crate::worker::LoopState;
+use crate::worker::Worker;
 
 /// Most names that a loop remembers.
 const OWN_MAX: usize = 100_000;
@@ -82,17 +82,17 @@ impl OwnKeys {
 }
 
 /// Deletes some of what is past its time; how many keys there were. Called now and then by each loop of a replica.
-pub fn expire(engine: &'static Engine, lp: &mut LoopState) -> u64 {
-    if lp.own_keys.names.is_empty() {
+pub fn expire(engine: &'static Engine, worker: &mut Worker) -> u64 {
+    if worker.own_keys.names.is_empty() {
         return 0;
     }
-    if lp.own_keys.role_version != lp.role_version {
-        lp.own_keys = OwnKeys::default();
+    if worker.own_keys.role_version != worker.role_version {
+        worker.own_keys = OwnKeys::default();
         return 0;
     }
-    let (mut deleted, now) = (0, lp.now.unix_ms);
+    let (mut deleted, now) = (0, worker.now.unix_ms);
     let mut gone = Gone::new();
-    for (db, name) in lp.own_keys.next_step() {
+    for (db, name) in worker.own_keys.next_step() {
         let key = Key::new(&name);
         let is_known = engine.shards.visit(engine.shards.of(key.hash), |shard| {
             let data = shard.db(db);
@@ -106,7 +106,7 @@ pub fn expire(engine: &'static Engine, lp: &mut LoopState) -> u64 {
                     shard,
                     db,
                     &name,
-                    (&engine.log, &lp.bin, engine),
+                    (&engine.log, &worker.bin, engine),
                     &mut effects,
                     &mut gone,
                 );
@@ -115,10 +115,10 @@ pub fn expire(engine: &'static Engine, lp: &mut LoopState) -> u64 {
             (expiry.is_some() && !is_due) || shard.misses(key.hash)
         });
         if !is_known {
-            lp.own_keys.names.remove(&(db, name));
+            worker.own_keys.names.remove(&(db, name));
         }
     }
-    blocking::tell_of_gone(engine, lp, &mut gone);
+    blocking::serve_deleted_keys(engine, worker, &mut gone);
     deleted
 }
 

@@ -2,7 +2,7 @@
 //! as they came.
 //!
 //! **Log and data stay together.** The log of a replica holds the primary's bytes ([`ochre_keyspace::log`]), so
-//! effects are not collected while it follows. The bytes of the command at hand are kept in `Work::raw` instead,
+//! effects are not collected while it follows. The bytes of the command at hand are kept in `PendingEffects::raw` instead,
 //! and where a command's effects would be appended, under its locks, these bytes are (`commit`). A snapshot cut
 //! holds all locks, so it finds a command's effects and its bytes both or neither. A transaction's bytes are kept
 //! from MULTI to EXEC and appended as one piece, under the locks of EXEC; an offset is therefore never within one.
@@ -18,9 +18,9 @@
 use std::sync::Arc;
 
 use ochre_base::clock::Now;
-use ochre_command::data::Work;
+use ochre_command::data::PendingEffects;
 use ochre_keyspace::db::Db;
-use ochre_keyspace::lazyfree::Bin;
+use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::shard::DbIndex;
 use ochre_resp::{Output, Parser};
 
@@ -30,13 +30,13 @@ use crate::request::batch::{Processed, process};
 use crate::request::obey::allow_all;
 use crate::session::Session;
 use crate::state::clients::{ClientInfo, FLAG_PRIMARY};
-use crate::worker::{LoopState, Source};
+use crate::worker::{Source, Worker};
 
 /// Runs a primary's commands. See the module's head.
 #[derive(Debug)]
 pub struct Applier {
     engine: &'static Engine,
-    lp: Box<LoopState>,
+    worker: Box<Worker>,
     session: Box<Session>,
     parser: Parser,
     out: Output,
@@ -44,23 +44,23 @@ pub struct Applier {
 
 impl Applier {
     /// For the pseudo-client `info`, from where `db` is selected.
-    pub fn new(engine: &'static Engine, bin: Bin, info: Arc<ClientInfo>, db: DbIndex) -> Self {
-        let mut lp = LoopState::new(engine, 0, bin, info.id);
-        (lp.source, lp.follows) = (Source::Primary, true);
+    pub fn new(engine: &'static Engine, bin: LazyFree, info: Arc<ClientInfo>, db: DbIndex) -> Self {
+        let mut worker = Worker::new(engine, 0, bin, info.id);
+        (worker.source, worker.follows) = (Source::Primary, true);
         info.set_flag(FLAG_PRIMARY, true);
         let mut session = Session::new(info, true);
         allow_all(&mut session);
         session.select(db);
-        Self { engine, lp, session, parser: Parser::new(), out: Output::default() }
+        Self { engine, worker, session, parser: Parser::new(), out: Output::default() }
     }
 
     /// Runs the complete commands at the start of `bytes`; the caller has the right to apply
-    /// ([`crate::state::primary_link::Following::begin_batch`]).
+    /// ([`crate::state::primary_link::PrimaryLink::begin_batch`]).
     pub fn run(&mut self, bytes: &mut [u8], now: Now) -> Processed {
-        self.lp.begin_turn(self.engine, now);
+        self.worker.begin_iteration(self.engine, now);
         let done = process(
             self.engine,
-            &mut self.lp,
+            &mut self.worker,
             &mut self.session,
             &mut self.parser,
             bytes,
@@ -68,7 +68,7 @@ impl Applier {
         );
         // Nobody waits for a reply or for a turn of this loop.
         self.out.retract(0);
-        self.lp.attention.clear();
+        self.worker.attention.clear();
         done
     }
 }
@@ -82,7 +82,7 @@ impl Applier {
 
 /// Removes all data and functions: before another server's are loaded. The history ends here. The old tables
 /// are freed on the calling thread, or behind it (`lazy`).
-pub fn empty(engine: &'static Engine, bin: &Bin, now: Now, lazy: bool) {
+pub fn empty(engine: &'static Engine, bin: &LazyFree, now: Now, lazy: bool) {
     let mut tables = Vec::new();
     {
         let mut locked = engine.shards.lock_all();
@@ -108,7 +108,7 @@ pub fn empty(engine: &'static Engine, bin: &Bin, now: Now, lazy: bool) {
 /// it (`lazy`).
 pub fn exchange(
     engine: &'static Engine,
-    (bin, lazy): (&Bin, bool),
+    (bin, lazy): (&LazyFree, bool),
     now: Now,
     fresh: Vec<Vec<Db>>,
     (id, offset, db): (String, u64, DbIndex),
@@ -138,7 +138,7 @@ pub fn exchange(
 }
 
 /// Appends the bytes at hand to the log. `db` is selected after them.
-pub(crate) fn commit(engine: &Engine, work: &mut Work, db: DbIndex) {
+pub(crate) fn commit(engine: &Engine, work: &mut PendingEffects, db: DbIndex) {
     work.effects.clear();
     if !work.raw.is_empty() {
         engine.log.append_raw(&work.raw, db);

@@ -15,14 +15,14 @@ use ochre_resp::{Limits, Output, Parsed, Parser, ProtocolError};
 use smallvec::SmallVec;
 
 use crate::actions::output_limit;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::obey;
 use crate::request::prefetch::{Elements, element, fetch_elements, fetch_keys};
 use crate::request::run::{Step, execute};
 use crate::session::Session;
 use crate::state::registry::{Row, Run};
-use crate::worker::{LoopState, Source};
+use crate::worker::{Source, Worker};
 
 /// Commands per batch: enough memory accesses in flight for one core.
 const BATCH: usize = 16;
@@ -75,41 +75,41 @@ enum Rest {
 /// early if the client has to wait or will be disconnected.
 pub fn process(
     engine: &'static Engine,
-    lp: &mut Box<LoopState>,
+    worker: &mut Box<Worker>,
     session: &mut Box<Session>,
     parser: &mut Parser,
     input: &mut [u8],
     out: &mut Output,
 ) -> Processed {
-    lp.work.writer = session.id();
-    let turn = &mut Turn { engine, lp, session, out, held: None };
+    worker.work.writer = session.id();
+    let cx = &mut Context { engine, worker, session, out, held: None };
     let mut result = Processed::default();
     loop {
         let input = &mut input[result.consumed..];
         let mut commands = Commands::new();
-        let (parsed, rest) = parse(turn, parser, input, &mut commands);
+        let (parsed, rest) = parse(cx, parser, input, &mut commands);
         let mut operands = Operands { args: SmallVec::new(), keys: SmallVec::new() };
-        operands.args.extend(turn.lp.arg_ranges.iter().map(|range| range.of(input)));
-        look_up(turn, &mut commands, &mut operands);
-        result.consumed += run_all(turn, &input[..parsed], &commands, &operands);
+        operands.args.extend(cx.worker.arg_ranges.iter().map(|range| range.of(input)));
+        look_up(cx, &mut commands, &mut operands);
+        result.consumed += run_all(cx, &input[..parsed], &commands, &operands);
         match rest {
-            _ if must_stop(turn.session) => *parser = Parser::new(),
+            _ if must_stop(cx.session) => *parser = Parser::new(),
             Rest::Unparsed => continue,
             Rest::Incomplete(wanted) => result.wanted = wanted,
             Rest::Broken(error) => {
                 let mut text = b"ERR ".to_vec();
                 error.append_text(&mut text);
-                turn.reply().error(&text);
-                turn.count_protocol_error();
+                cx.reply().error(&text);
+                cx.count_protocol_error();
                 result.broken = true;
             }
         }
         break;
     }
-    if turn.lp.defers_counts && turn.lp.calls.len() < CALLS_KEPT {
-        turn.count_for_client();
+    if cx.worker.defers_counts && cx.worker.calls.len() < CALLS_KEPT {
+        cx.count_for_client();
     } else {
-        turn.flush_counts();
+        cx.flush_counts();
     }
     result
 }
@@ -121,16 +121,16 @@ fn must_stop(session: &Session) -> bool {
 
 /// Parses one batch into `commands` and the loop's `arg_ranges`. Returns its length in bytes.
 fn parse(
-    turn: &mut Turn<'_>,
+    cx: &mut Context<'_>,
     parser: &mut Parser,
     input: &mut [u8],
     commands: &mut Commands,
 ) -> (usize, Rest) {
-    let authenticated = turn.session.authenticated;
-    let limits = Limits { max_bulk_len: turn.lp.string_max() as u64, authenticated };
+    let authenticated = cx.session.authenticated;
+    let limits = Limits { max_bulk_len: cx.worker.string_max() as u64, authenticated };
     // AUTH raises the limits, so commands before the login are parsed one at a time.
     let most = if authenticated { BATCH } else { 1 };
-    let ranges = &mut turn.lp.arg_ranges;
+    let ranges = &mut cx.worker.arg_ranges;
     ranges.clear();
     let mut args = Args::new();
     let mut end = 0;
@@ -162,8 +162,8 @@ fn parse(
 }
 
 /// Finds each command in the command table and hashes its keys.
-fn look_up(turn: &Turn<'_>, commands: &mut [Command], operands: &mut Operands<'_>) {
-    let registry = turn.engine.registry;
+fn look_up(cx: &Context<'_>, commands: &mut [Command], operands: &mut Operands<'_>) {
+    let registry = cx.engine.registry;
     let (all_args, keys) = (&mut operands.args[..], &mut operands.keys);
     // Pipelines often repeat one command, so the last lookup is cached.
     let mut last: Option<(&[u8], &'static Row)> = None;
@@ -172,7 +172,7 @@ fn look_up(turn: &Turn<'_>, commands: &mut [Command], operands: &mut Operands<'_
         command.row = match last {
             Some((name, row)) if name == args[0] => Some(row),
             // The primary and files use the original names of renamed commands.
-            _ if turn.lp.must_obey()
+            _ if cx.worker.must_obey()
                 && let Some(row) = registry.resolve(args) =>
             {
                 Some(row)
@@ -202,12 +202,12 @@ fn look_up(turn: &Turn<'_>, commands: &mut [Command], operands: &mut Operands<'_
 }
 
 /// Prefetches for the first commands, up to [`KEYS_AHEAD`] keys. Returns their number, at least 1.
-fn prefetch(turn: &Turn<'_>, commands: &[Command], args: &[&[u8]], keys: &[Key<'_>]) -> usize {
+fn prefetch(cx: &Context<'_>, commands: &[Command], args: &[&[u8]], keys: &[Key<'_>]) -> usize {
     let first_key = commands[0].keys.start;
     let count =
         commands.partition_point(|command| command.keys.end - first_key <= KEYS_AHEAD).max(1);
     let ahead = &keys[first_key..commands[count - 1].keys.end];
-    let (shards, db) = (&turn.engine.shards, turn.session.db);
+    let (shards, db) = (&cx.engine.shards, cx.session.db);
     // Prefetching a single key gains nothing, and would add contention on a hot key's lock.
     if ahead.iter().any(|key| key.hash != ahead[0].hash) {
         fetch_keys(shards, db, ahead.iter().map(|key| key.hash));
@@ -230,87 +230,87 @@ fn prefetch(turn: &Turn<'_>, commands: &[Command], args: &[&[u8]], keys: &[Key<'
 
 /// Runs the commands of a batch until the client must stop. Returns the consumed bytes of `input`.
 fn run_all(
-    turn: &mut Turn<'_>,
+    cx: &mut Context<'_>,
     input: &[u8],
     commands: &[Command],
     operands: &Operands<'_>,
 ) -> usize {
     let (all_args, all_keys) = (&operands.args[..], &operands.keys[..]);
-    let (engine, obeys) = (turn.engine, turn.lp.must_obey());
+    let (engine, obeys) = (cx.engine, cx.worker.must_obey());
     let (mut gate, mut consumed, mut prefetched) = (None, 0, 0);
     let mut start_ns = engine.host.ticks_ns();
     for (at, command) in commands.iter().enumerate() {
         if at == prefetched && all_keys.len() > 1 {
-            prefetched += prefetch(turn, &commands[at..], all_args, all_keys);
+            prefetched += prefetch(cx, &commands[at..], all_args, all_keys);
         }
         let (args, keys) = (&all_args[command.args.clone()], &all_keys[command.keys.clone()]);
-        let (reply_start, pending) = (turn.out.buffer().len(), turn.out.pending());
+        let (reply_start, pending) = (cx.out.buffer().len(), cx.out.pending());
         if obeys {
-            obey::begin(turn, command.row, &input[consumed..command.end]);
+            obey::begin(cx, command.row, &input[consumed..command.end]);
         }
-        let step = execute(turn, &mut gate, command.row, args, keys);
+        let step = execute(cx, &mut gate, command.row, args, keys);
         if obeys {
-            obey::end(turn, reply_start);
+            obey::end(cx, reply_start);
         }
-        debug_assert!(turn.lp.work.ready.is_empty(), "{:?} left blocked clients", command.row);
-        if turn.lp.work.logged_to > 0 {
-            turn.session.written_to = std::mem::take(&mut turn.lp.work.logged_to);
+        debug_assert!(cx.worker.work.ready.is_empty(), "{:?} left blocked clients", command.row);
+        if cx.worker.work.logged_to > 0 {
+            cx.session.written_to = std::mem::take(&mut cx.worker.work.logged_to);
         }
         if step == Step::Wait {
-            suspend(turn);
+            suspend(cx);
             return consumed;
         }
         consumed = command.end;
         // One clock reading ends this command and starts the next.
         let end_ns = engine.host.ticks_ns();
         if let Some(row) = command.row.filter(|_| step == Step::Done) {
-            let replied = turn.out.pending().saturating_sub(pending);
-            turn.count_for_slot(row, args, end_ns - start_ns, replied);
-            match turn.session.blocked {
-                Some(_) => turn.count_waiting(row, args, end_ns - start_ns),
-                None => turn.count_call(row, args, end_ns - start_ns, replied),
+            let replied = cx.out.pending().saturating_sub(pending);
+            cx.count_for_slot(row, args, end_ns - start_ns, replied);
+            match cx.session.blocked {
+                Some(_) => cx.count_waiting(row, args, end_ns - start_ns),
+                None => cx.count_call(row, args, end_ns - start_ns, replied),
             }
         }
         start_ns = end_ns;
-        if turn.out.pending() >= turn.lp.live.reply_max {
-            output_limit::consider(turn);
+        if cx.out.pending() >= cx.worker.runtime.reply_max {
+            output_limit::consider(cx);
         }
-        if turn.lp.work.flushed_all {
-            save_flushed(turn);
+        if cx.worker.work.flushed_all {
+            save_flushed(cx);
         }
-        if must_stop(turn.session) {
+        if must_stop(cx.session) {
             return consumed;
         }
     }
-    if turn.lp.source == Source::Primary && consumed < input.len() {
+    if cx.worker.source == Source::Primary && consumed < input.len() {
         // Empty lines are not commands, but they count for the replication offset.
-        obey::begin(turn, None, &input[consumed..]);
-        obey::end(turn, usize::MAX);
+        obey::begin(cx, None, &input[consumed..]);
+        obey::end(cx, usize::MAX);
     }
     input.len()
 }
 
 /// Hands a client whose command has to wait to its event loop, which resumes it later.
 #[cold]
-fn suspend(turn: &mut Turn<'_>) {
-    if turn.session.held_up.is_none() {
-        turn.session.paused = true;
-        turn.engine.blocked.fetch_add(1, Ordering::Relaxed);
+fn suspend(cx: &mut Context<'_>) {
+    if cx.session.held_up.is_none() {
+        cx.session.paused = true;
+        cx.engine.blocked.fetch_add(1, Ordering::Relaxed);
     }
-    turn.lp.attention.push(turn.session.id());
+    cx.worker.attention.push(cx.session.id());
 }
 
 /// Saves the empty data set before FLUSHALL replies, if there are save points. If another save is
 /// running, this one stays scheduled.
 #[cold]
-fn save_flushed(turn: &mut Turn<'_>) {
-    turn.lp.work.flushed_all = false;
-    let engine = turn.engine;
+fn save_flushed(cx: &mut Context<'_>) {
+    cx.worker.work.flushed_all = false;
+    let engine = cx.engine;
     if !engine.saves.state().scheduled || engine.loading.is_on() {
         return;
     }
-    turn.flush_counts();
-    if engine.saves.begin(turn.lp.now.unix_ms / 1000) {
+    cx.flush_counts();
+    if engine.saves.begin(cx.worker.now.unix_ms / 1000) {
         engine.saves.change(|state| state.scheduled = false);
         // A failure is in the log and in INFO; the changes count as not saved.
         drop(engine.host.save(engine));

@@ -32,14 +32,14 @@ use ochre_resp::{Protocol, Reply};
 use ochre_types::value::Type;
 
 use crate::actions::acl;
-use crate::context::{Turn, env};
+use crate::context::{Context, env};
 use crate::engine::Engine;
 use crate::request::run::{call, conclude, log_effects};
 use crate::session::{Blocked, Session};
 use crate::state::clients::FLAG_BLOCKED;
 use crate::state::mailbox::Message;
 use crate::state::registry::Row;
-use crate::worker::LoopState;
+use crate::worker::Worker;
 
 /// Widens the locks of a writer to what serving the waiters of its shards may write.
 #[inline]
@@ -66,8 +66,8 @@ pub(crate) fn destinations_held(locked: &Locked<'static>) -> bool {
 }
 
 /// Puts the client into its keys' queues, under the locks its command holds.
-pub(crate) fn enqueue(turn: &mut Turn<'_>, locked: &mut Locked<'static>, row: &Row, block: Block) {
-    let session = &mut *turn.session;
+pub(crate) fn enqueue(cx: &mut Context<'_>, locked: &mut Locked<'static>, row: &Row, block: Block) {
+    let session = &mut *cx.session;
     let command = BlockedCommand {
         keys: block.keys,
         args: block.serve,
@@ -78,7 +78,7 @@ pub(crate) fn enqueue(turn: &mut Turn<'_>, locked: &mut Locked<'static>, row: &R
         also: block.also.iter().map(|name| Key::new(name).hash).collect(),
         allowed_by: session.access.version,
     };
-    let waiter = Arc::new(Waiter::new(turn.lp.index, session.id(), command));
+    let waiter = Arc::new(Waiter::new(cx.worker.index, session.id(), command));
     for name in &waiter.command.keys {
         locked.shard_mut(Key::new(name).hash).wait(session.db, name, Arc::clone(&waiter));
     }
@@ -88,17 +88,17 @@ pub(crate) fn enqueue(turn: &mut Turn<'_>, locked: &mut Locked<'static>, row: &R
         deadline: block.deadline,
         on_timeout: block.on_timeout,
         acks: None,
-        since_ns: turn.engine.host.ticks_ns(),
+        since_ns: cx.engine.host.ticks_ns(),
         row: row.id,
     });
     session.info.set_flag(FLAG_BLOCKED, true);
-    turn.engine.blocked.fetch_add(1, Ordering::Relaxed);
-    turn.lp.attention.push(session.id());
+    cx.engine.blocked.fetch_add(1, Ordering::Relaxed);
+    cx.worker.attention.push(session.id());
 }
 
 /// A waiter for something else than keys.
-pub(crate) fn waiter(turn: &Turn<'_>) -> Arc<Waiter> {
-    let session = &turn.session;
+pub(crate) fn waiter(cx: &Context<'_>) -> Arc<Waiter> {
+    let session = &cx.session;
     let command = BlockedCommand {
         keys: Vec::new(),
         args: Vec::new(),
@@ -109,23 +109,23 @@ pub(crate) fn waiter(turn: &Turn<'_>) -> Arc<Waiter> {
         also: Vec::new(),
         allowed_by: 0,
     };
-    Arc::new(Waiter::new(turn.lp.index, session.id(), command))
+    Arc::new(Waiter::new(cx.worker.index, session.id(), command))
 }
 
 /// Has the client wait for something else than keys, without a time-out. Without a waiter only the loop can end the wait.
-pub(crate) fn begin(turn: &mut Turn<'_>, row: &Row, waiter: Option<Arc<Waiter>>) {
-    let session = &mut *turn.session;
+pub(crate) fn begin(cx: &mut Context<'_>, row: &Row, waiter: Option<Arc<Waiter>>) {
+    let session = &mut *cx.session;
     session.blocked = Some(Blocked {
         waiter,
         deadline: None,
         on_timeout: OnTimeout::Null,
         acks: None,
-        since_ns: turn.engine.host.ticks_ns(),
+        since_ns: cx.engine.host.ticks_ns(),
         row: row.id,
     });
     session.info.set_flag(FLAG_BLOCKED, true);
-    turn.engine.blocked.fetch_add(1, Ordering::Relaxed);
-    turn.lp.attention.push(session.id());
+    cx.engine.blocked.fetch_add(1, Ordering::Relaxed);
+    cx.worker.attention.push(session.id());
 }
 
 /// Serves the waiters of all keys that became ready, until none can be served.
@@ -208,7 +208,7 @@ fn serve_one(engine: &'static Engine, data: &mut Data<'_>, args: &[&[u8]], waite
     {
         Reply::new(&mut out, protocol).error(error.0.as_bytes());
         let message = Message::Served { client: waiter.client, reply: out, time_ns: 0 };
-        engine.tell(waiter.event_loop, message);
+        engine.send_to(waiter.event_loop, message);
         return;
     }
     let kept = std::mem::take(&mut data.work.blobs);
@@ -225,18 +225,19 @@ fn serve_one(engine: &'static Engine, data: &mut Data<'_>, args: &[&[u8]], waite
     log_effects(engine, data);
     let time_ns = engine.host.ticks_ns().saturating_sub(began_ns);
     let client = waiter.client;
-    engine.tell(waiter.event_loop, Message::Served { client, reply: out, time_ns });
+    engine.send_to(waiter.event_loop, Message::Served { client, reply: out, time_ns });
 }
 
 /// Tells those who read a stream in a consumer group that its key went behind their backs: it expired, or was
 /// evicted. No lock is held.
-pub fn tell_of_gone(engine: &'static Engine, lp: &mut LoopState, gone: &mut Gone) {
+pub fn serve_deleted_keys(engine: &'static Engine, worker: &mut Worker, gone: &mut Gone) {
     for (db, name) in gone.drain(..) {
         let locked = engine.shards.lock_one(engine.shards.of(Key::new(&name).hash));
         let mut locked = with_destinations(engine, locked);
-        lp.work.ready.push((db, name));
-        let env = env!(engine, lp, true);
-        let mut data = Data { locked: &mut locked, db, env: &env, work: &mut lp.work, keys: &[] };
+        worker.work.ready.push((db, name));
+        let env = env!(engine, worker, true);
+        let mut data =
+            Data { locked: &mut locked, db, env: &env, work: &mut worker.work, keys: &[] };
         conclude(engine, &mut data);
     }
 }

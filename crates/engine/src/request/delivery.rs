@@ -10,7 +10,7 @@ use ochre_resp::{Protocol, Reply};
 use crate::actions::{pubsub, slowlog, tracking};
 use crate::cluster::moves;
 use crate::commands::transaction;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::blocking;
 use crate::session::Session;
@@ -45,29 +45,27 @@ impl Unblocked<'_> {
 }
 
 /// Ends a wait that was claimed, and writes the reply. Returns false if the client is not blocked.
-pub fn unblock(turn: &mut Turn<'_>, result: Unblocked<'_>) -> bool {
-    let engine = turn.engine;
-    let Some(blocked) = blocking::release(engine, turn.session) else { return false };
-    let start = turn.out.buffer().len();
+pub fn unblock(cx: &mut Context<'_>, result: Unblocked<'_>) -> bool {
+    let engine = cx.engine;
+    let Some(blocked) = blocking::release(engine, cx.session) else { return false };
+    let start = cx.out.buffer().len();
     let mut served_ns = 0;
     match (result, blocked.acks) {
         (Unblocked::Served { reply, time_ns }, _) => {
-            turn.out.buffer().extend_from_slice(reply);
+            cx.out.buffer().extend_from_slice(reply);
             served_ns = time_ns;
         }
-        (Unblocked::Error(text), _) => turn.reply().error(text),
-        (Unblocked::TimedOut, Some(acks)) => acks.write(engine, &mut turn.reply()),
-        (Unblocked::TimedOut, None) => {
-            blocking::write_timeout(&mut turn.reply(), blocked.on_timeout)
-        }
+        (Unblocked::Error(text), _) => cx.reply().error(text),
+        (Unblocked::TimedOut, Some(acks)) => acks.write(engine, &mut cx.reply()),
+        (Unblocked::TimedOut, None) => blocking::write_timeout(&mut cx.reply(), blocked.on_timeout),
     }
-    let reply = &turn.out.buffer()[start..];
+    let reply = &cx.out.buffer()[start..];
     let reply_bytes = reply.len();
-    turn.lp.count_served(blocked.row, reply);
-    if let Some(call) = turn.session.waiting_call.take() {
+    cx.worker.count_served(blocked.row, reply);
+    if let Some(call) = cx.session.waiting_call.take() {
         let args: Vec<&[u8]> = call.args.iter().map(Vec::as_slice).collect();
         let row = engine.registry.row(blocked.row);
-        slowlog::consider(turn, row, &args, call.time_ns + served_ns, reply_bytes);
+        slowlog::consider(cx, row, &args, call.time_ns + served_ns, reply_bytes);
     }
     true
 }
@@ -107,7 +105,7 @@ pub fn invalidate(
             None => report_broken_redirect(session, redirect, out),
             Some(target) => {
                 let (clients, names, cause) = (vec![redirect], names.clone(), Cause::Redirect);
-                engine.tell(target.event_loop, Message::Invalidate { clients, names, cause });
+                engine.send_to(target.event_loop, Message::Invalidate { clients, names, cause });
             }
         },
     }

@@ -19,13 +19,13 @@ use ochre_keyspace::lock::{Locked, Shards};
 use ochre_keyspace::shard::DbIndex;
 
 use crate::actions::{output_limit, tracking};
-use crate::context::{Turn, env};
+use crate::context::{Context, env};
 use crate::engine::Engine;
 use crate::request::blocking::destinations_held;
 use crate::request::lockplan::Plan;
 use crate::request::run::{call, conclude_transaction, fail, reply_max, splice_blobs};
 use crate::state::registry::{Extent, Row};
-use crate::worker::{LoopState, PutBack};
+use crate::worker::{PutBack, Worker};
 
 /// Bytes of a value that takes about a millisecond to walk.
 const LARGE: usize = 512 << 10;
@@ -55,25 +55,25 @@ impl Extent {
 /// Whether a command is likely to take longer than a millisecond. Its locks are held.
 #[inline]
 pub(crate) fn is_long(
-    turn: &Turn<'_>,
+    cx: &Context<'_>,
     locked: &Locked<'static>,
     row: &Row,
     args: &[&[u8]],
     keys: &[Key<'_>],
 ) -> bool {
-    let may_be = row.extent != Extent::Part || args.len() > ARGS || turn.lp.all_are_slow;
-    may_be && (1..=KEYS).contains(&keys.len()) && has_much_to_do(turn, locked, row, args, keys)
+    let may_be = row.extent != Extent::Part || args.len() > ARGS || cx.worker.all_are_slow;
+    may_be && (1..=KEYS).contains(&keys.len()) && has_much_to_do(cx, locked, row, args, keys)
 }
 
 fn has_much_to_do(
-    turn: &Turn<'_>,
+    cx: &Context<'_>,
     locked: &Locked<'static>,
     row: &Row,
     args: &[&[u8]],
     keys: &[Key<'_>],
 ) -> bool {
     let is_large = |key: &Key<'_>| {
-        let db = locked.db(turn.session.db, *key);
+        let db = locked.db(cx.session.db, *key);
         let Some(slot) = db.find(*key) else { return false };
         matches!(db.stored(&db.entry(slot)), Stored::Object(value) if value.heap_bytes() > LARGE)
     };
@@ -83,20 +83,20 @@ fn has_much_to_do(
         return false;
     }
     args.len() > ARGS
-        || turn.lp.all_are_slow
+        || cx.worker.all_are_slow
         || args.iter().any(|arg| arg.len() > LARGE)
         || (row.extent.may_be_much(args) && keys.iter().any(is_large))
 }
 
 /// The locks of a plan with the keys that `is_missing` looks for in their places. None: the command was put back.
 pub(crate) fn lock(
-    turn: &mut Turn<'_>,
+    cx: &mut Context<'_>,
     plan: &Plan,
     is_missing: impl Fn(&Locked<'static>) -> Option<Obstacle>,
 ) -> Option<Locked<'static>> {
-    let shards = &turn.engine.shards;
+    let shards = &cx.engine.shards;
     loop {
-        let locked = match turn.lp.backs_off {
+        let locked = match cx.worker.backs_off {
             true => plan.lock_soon(shards),
             false => Ok(plan.lock(shards)),
         };
@@ -108,8 +108,8 @@ pub(crate) fn lock(
             },
             Err(obstacle) => obstacle,
         };
-        if turn.lp.backs_off {
-            turn.lp.put_back = Some(PutBack::InUse(obstacle));
+        if cx.worker.backs_off {
+            cx.worker.put_back = Some(PutBack::InUse(obstacle));
             return None;
         }
         shards.wait_for(obstacle);
@@ -135,13 +135,13 @@ pub(crate) fn lock_patiently(
 }
 
 /// Moves the keys of a command out of their shards; gives what it is to run on. An error: the locks, when that cannot be now.
-pub(crate) fn let_go(
-    turn: &Turn<'_>,
+pub(crate) fn detach_keys(
+    cx: &Context<'_>,
     locked: Locked<'static>,
     keys: &[Key<'_>],
 ) -> Result<(Detached<'static>, Locked<'static>), Locked<'static>> {
     let detached = locked.detach(keys, false)?;
-    turn.engine.host.takes_long(turn.lp.index);
+    cx.engine.host.takes_long(cx.worker.index);
     let private = detached.lock();
     Ok((detached, private))
 }
@@ -149,15 +149,16 @@ pub(crate) fn let_go(
 /// Moves the keys back under their locks, and tells who watches, caches or waits for those that have changed.
 pub(crate) fn put_keys_back(
     engine: &'static Engine,
-    lp: &mut LoopState,
+    worker: &mut Worker,
     db: DbIndex,
     detached: Detached<'static>,
     private: Locked<'static>,
 ) -> Locked<'static> {
     let (mut locked, changes) = detached.attach(private);
     if !changes.is_empty() {
-        let env = env!(engine, lp, true);
-        let mut data = Data { locked: &mut locked, db, env: &env, work: &mut lp.work, keys: &[] };
+        let env = env!(engine, worker, true);
+        let mut data =
+            Data { locked: &mut locked, db, env: &env, work: &mut worker.work, keys: &[] };
         for (db, name) in &changes {
             data.db = *db;
             data.tell_observers(Key::new(name));
@@ -167,53 +168,58 @@ pub(crate) fn put_keys_back(
 }
 
 /// Moves the keys back, tells who watches, caches or waits for those that have changed, and logs the effects.
-pub(crate) fn come_back(
-    turn: &mut Turn<'_>,
+pub(crate) fn reattach(
+    cx: &mut Context<'_>,
     detached: Detached<'static>,
     private: Locked<'static>,
 ) -> Locked<'static> {
-    let engine = turn.engine;
-    let mut locked = put_keys_back(engine, turn.lp, turn.session.db, detached, private);
-    if !turn.lp.work.ready.is_empty() && !destinations_held(&locked) {
+    let engine = cx.engine;
+    let mut locked = put_keys_back(engine, cx.worker, cx.session.db, detached, private);
+    if !cx.worker.work.ready.is_empty() && !destinations_held(&locked) {
         // Clients wait that will write other keys. The effects are logged first, since others may change the keys next.
-        let ready = std::mem::take(&mut turn.lp.work.ready);
-        conclude_transaction(turn, &mut locked);
+        let ready = std::mem::take(&mut cx.worker.work.ready);
+        conclude_transaction(cx, &mut locked);
         drop(locked);
         locked = engine.shards.lock_all();
-        turn.lp.work.ready = ready;
+        cx.worker.work.ready = ready;
     }
-    conclude_transaction(turn, &mut locked);
+    conclude_transaction(cx, &mut locked);
     locked
 }
 
 /// Runs a data command on keys that are detached, and moves them back.
 pub(crate) fn run<'a>(
-    turn: &mut Turn<'_>,
+    cx: &mut Context<'_>,
     row: &'static Row,
     args: &'a [&'a [u8]],
     keys: &'a [Key<'a>],
     (detached, mut private): (Detached<'static>, Locked<'static>),
 ) {
-    let engine = turn.engine;
+    let engine = cx.engine;
     let error = {
-        let lp = &mut *turn.lp;
+        let worker = &mut *cx.worker;
         let env = ochre_command::data::Env {
-            reply_max: reply_max(lp, turn.session),
-            ..env!(engine, lp, turn.session.no_touch)
+            reply_max: reply_max(worker, cx.session),
+            ..env!(engine, worker, cx.session.no_touch)
         };
-        let mut data =
-            Data { locked: &mut private, db: turn.session.db, env: &env, work: &mut lp.work, keys };
-        let reply = output_limit::reply(turn.out, turn.session.protocol, env.reply_max);
+        let mut data = Data {
+            locked: &mut private,
+            db: cx.session.db,
+            env: &env,
+            work: &mut worker.work,
+            keys,
+        };
+        let reply = output_limit::reply(cx.out, cx.session.protocol, env.reply_max);
         call(&mut data, reply, row, args, false).0
     };
-    let mut locked = come_back(turn, detached, private);
-    if turn.session.tracking.is_some() {
-        tracking::remember(engine, turn.session, &mut locked, row, args);
+    let mut locked = reattach(cx, detached, private);
+    if cx.session.tracking.is_some() {
+        tracking::remember(engine, cx.session, &mut locked, row, args);
     }
     drop(locked);
-    splice_blobs(turn);
+    splice_blobs(cx);
     if let Some(error) = error {
-        fail(turn, row, &error);
+        fail(cx, row, &error);
     }
 }
 

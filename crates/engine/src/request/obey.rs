@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use ochre_command::ReplyError;
 use ochre_command::spec::Flags;
 
-use crate::context::Turn;
+use crate::context::Context;
 use crate::request::{apply, gate};
 use crate::session::Session;
 use crate::state::registry::Row;
@@ -33,12 +33,11 @@ pub(crate) fn allow_all(session: &mut Session) {
 /// Logs every ten seconds that this replica's own copy on disk is out of date. The replica goes on: if one full
 /// disk ended all replicas, the primary would be alone.
 #[cold]
-fn warn_of_disk(turn: &Turn<'_>) {
-    if gate::disk_error(turn).is_some()
-        && turn.engine.saves.is_time_to_complain(turn.lp.now.unix_ms)
+fn warn_of_disk(cx: &Context<'_>) {
+    if gate::disk_error(cx).is_some() && cx.engine.saves.is_time_to_complain(cx.worker.now.unix_ms)
     {
         let text = "Replica is applying a command even though it is unable to write to disk.";
-        turn.engine.host.log(text);
+        cx.engine.host.log(text);
     }
 }
 
@@ -50,19 +49,19 @@ fn stops(row: Option<&Row>, refused: bool) -> bool {
 
 /// Notes the error of an obeyed command. `refused`: the command did not run.
 #[cold]
-pub(crate) fn note(turn: &mut Turn<'_>, row: Option<&Row>, refused: bool, error: &ReplyError) {
+pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error: &ReplyError) {
     let text = shown(&error.0);
-    if turn.lp.source == Source::File && stops(row, refused) {
-        turn.lp.obeyed.refusal.get_or_insert_with(|| text.clone());
-    } else if turn.engine.replicas.stream_errors.fetch_add(1, Ordering::Relaxed) < ERRORS_SHOWN {
-        let source = match turn.lp.source {
+    if cx.worker.source == Source::File && stops(row, refused) {
+        cx.worker.obeyed.refusal.get_or_insert_with(|| text.clone());
+    } else if cx.engine.replicas.stream_errors.fetch_add(1, Ordering::Relaxed) < ERRORS_SHOWN {
+        let source = match cx.worker.source {
             Source::Primary => "the replication stream",
             _ => "the append-only file",
         };
         let name = row.map_or("?", |row| &row.full_name);
-        turn.engine.host.log(&format!("Command '{name}' of {source} failed: {text}"));
+        cx.engine.host.log(&format!("Command '{name}' of {source} failed: {text}"));
     }
-    turn.lp.obeyed.error = Some(text);
+    cx.worker.obeyed.error = Some(text);
 }
 
 fn shown(text: &str) -> String {
@@ -72,23 +71,23 @@ fn shown(text: &str) -> String {
 }
 
 /// Before an obeyed command runs: `raw` are its bytes.
-pub(crate) fn begin(turn: &mut Turn<'_>, row: Option<&Row>, raw: &[u8]) {
-    if turn.lp.source == Source::Primary {
-        if turn.engine.saves.has_trouble()
+pub(crate) fn begin(cx: &mut Context<'_>, row: Option<&Row>, raw: &[u8]) {
+    if cx.worker.source == Source::Primary {
+        if cx.engine.saves.has_trouble()
             && row.is_some_and(|row| row.spec.flags.contains(Flags::WRITE))
         {
-            warn_of_disk(turn);
+            warn_of_disk(cx);
         }
-        turn.lp.work.raw.extend_from_slice(raw);
+        cx.worker.work.raw.extend_from_slice(raw);
     }
 }
 
 /// After an obeyed command: drops its reply, which began at `reply_start`.
-pub(crate) fn end(turn: &mut Turn<'_>, reply_start: usize) {
-    turn.out.retract(reply_start);
-    turn.lp.obeyed.count += 1;
-    turn.session.close_after_reply = turn.lp.obeyed.refusal.is_some();
-    if turn.lp.source == Source::Primary && turn.session.multi.is_none() {
-        apply::commit(turn.engine, &mut turn.lp.work, turn.session.db);
+pub(crate) fn end(cx: &mut Context<'_>, reply_start: usize) {
+    cx.out.retract(reply_start);
+    cx.worker.obeyed.count += 1;
+    cx.session.close_after_reply = cx.worker.obeyed.refusal.is_some();
+    if cx.worker.source == Source::Primary && cx.session.multi.is_none() {
+        apply::commit(cx.engine, &mut cx.worker.work, cx.session.db);
     }
 }

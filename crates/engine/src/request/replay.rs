@@ -2,7 +2,7 @@
 //! same path as those of clients, and must be obeyed ([`crate::request::obey`]).
 
 use ochre_base::clock::Now;
-use ochre_keyspace::lazyfree::Bin;
+use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::shard::DbIndex;
 use ochre_resp::{Output, Parser, push_command};
 
@@ -11,13 +11,13 @@ use crate::request::batch::process;
 use crate::request::obey::allow_all;
 use crate::session::Session;
 use crate::state::clients::ClientInfo;
-use crate::worker::{LoopState, Source};
+use crate::worker::{Source, Worker};
 
 /// Runs commands of a file.
 #[derive(Debug)]
 pub struct Replay {
     engine: &'static Engine,
-    lp: Box<LoopState>,
+    worker: Box<Worker>,
     session: Box<Session>,
     parser: Parser,
     out: Output,
@@ -34,35 +34,35 @@ pub struct Refusal {
 
 impl Replay {
     /// A replay whose commands see the time `now`.
-    pub fn new(engine: &'static Engine, bin: Bin, now: Now) -> Self {
+    pub fn new(engine: &'static Engine, bin: LazyFree, now: Now) -> Self {
         Self::counted_by(engine, 0, bin, now)
     }
 
     /// One of several replays that run at the same time. Its commands are counted as those of event loop `index`,
     /// modulo the number of loops.
-    pub fn counted_by(engine: &'static Engine, index: usize, bin: Bin, now: Now) -> Self {
+    pub fn counted_by(engine: &'static Engine, index: usize, bin: LazyFree, now: Now) -> Self {
         let index = index % engine.mailboxes.len().max(1);
-        let mut lp = LoopState::new(engine, index as u16, bin, 0);
-        (lp.now, lp.source) = (now, Source::File);
-        let mut session = Session::new(ClientInfo::nobody().into(), true);
+        let mut worker = Worker::new(engine, index as u16, bin, 0);
+        (worker.now, worker.source) = (now, Source::File);
+        let mut session = Session::new(ClientInfo::internal().into(), true);
         allow_all(&mut session);
-        Self { engine, lp, session, parser: Parser::new(), out: Output::default() }
+        Self { engine, worker, session, parser: Parser::new(), out: Output::default() }
     }
 
     /// Runs complete commands, encoded as a client sends them, up to the first that is refused.
     pub fn run(&mut self, bytes: &mut [u8]) -> Result<(), Refusal> {
-        self.lp.obeyed = Default::default();
+        self.worker.obeyed = Default::default();
         let done = process(
             self.engine,
-            &mut self.lp,
+            &mut self.worker,
             &mut self.session,
             &mut self.parser,
             bytes,
             &mut self.out,
         );
-        self.lp.attention.clear();
-        let at = self.lp.obeyed.count;
-        if let Some(reason) = self.lp.obeyed.refusal.take() {
+        self.worker.attention.clear();
+        let at = self.worker.obeyed.count;
+        if let Some(reason) = self.worker.obeyed.refusal.take() {
             return Err(Refusal { at: at - 1, reason });
         }
         if done.broken || done.consumed != bytes.len() {
@@ -76,7 +76,7 @@ impl Replay {
         let mut request = Vec::new();
         push_command(&mut request, args);
         self.run(&mut request).map_err(|refusal| refusal.reason)?;
-        self.lp.obeyed.error.take().map_or(Ok(()), Err)
+        self.worker.obeyed.error.take().map_or(Ok(()), Err)
     }
 
     /// The database that is selected.

@@ -124,7 +124,7 @@ pub struct ClientInfo {
     /// Bits: see the `FLAG_` constants.
     pub flags: AtomicU32,
     /// Something has asked to close it; its loop will.
-    pub doomed: AtomicBool,
+    pub is_killed: AtomicBool,
     /// Names it gave itself.
     pub names: Mutex<Names>,
     /// What it waits with, for CLIENT UNBLOCK to claim.
@@ -206,7 +206,7 @@ impl ClientInfo {
     }
 
     /// The client in whose name files are replayed: it has no id and no address, and no loop knows it.
-    pub fn nobody() -> Self {
+    pub fn internal() -> Self {
         Self {
             id: 0,
             event_loop: 0,
@@ -232,7 +232,7 @@ impl ClientInfo {
             net_out: AtomicU64::new(0),
             commands: AtomicU64::new(0),
             flags: AtomicU32::new(0),
-            doomed: AtomicBool::new(false),
+            is_killed: AtomicBool::new(false),
             names: Mutex::default(),
             waiting: Mutex::default(),
         }

@@ -1,6 +1,6 @@
 //! The configuration as the loops read it: immutable, replaced whole when a directive changes.
 //!
-//! [`Live`] adds to the typed settings what a command would otherwise convert each time.
+//! [`RuntimeConfig`] adds to the typed settings what a command would otherwise convert each time.
 
 use ochre_config::snapshot::EvictionPolicy;
 use ochre_config::special::CLASS_NORMAL;
@@ -11,7 +11,7 @@ use ochre_types::limits::Limits;
 
 /// See the module's head.
 #[derive(Debug, Clone)]
-pub struct Live {
+pub struct RuntimeConfig {
     /// All settings.
     pub settings: Settings,
     /// Conversion thresholds of the collections.
@@ -37,7 +37,7 @@ pub struct Live {
     pub notable_bytes: u64,
 }
 
-impl Live {
+impl RuntimeConfig {
     /// Converts the settings.
     pub fn of(settings: Settings) -> Self {
         let encodings = &settings.encodings;

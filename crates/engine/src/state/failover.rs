@@ -7,7 +7,7 @@ use crate::state::primary_link::Primary;
 
 /// What was asked for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Wish {
+pub(crate) struct FailoverRequest {
     /// To which replica; none: to whichever is level first.
     pub(crate) target: Option<Primary>,
     /// The target takes over when the time is up, level or not.
@@ -18,7 +18,7 @@ pub(crate) struct Wish {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Stage {
-    Waiting(Wish),
+    Waiting(FailoverRequest),
     InProgress,
 }
 

@@ -73,7 +73,7 @@ pub enum Message {
     /// The date has jumped. What is dropped with this says that the loop goes by the new one.
     DateChanged(Sender<()>),
     /// Paused clients may go on, or the configuration changed: look around.
-    LookAround,
+    Wake,
 }
 
 /// How a snapshot is sent.
@@ -209,15 +209,15 @@ mod tests {
     fn only_a_sleeping_loop_is_woken_and_once() {
         let wakes = Arc::new(AtomicUsize::new(0));
         let mailbox = Mailbox::new(Box::new(Count(Arc::clone(&wakes))));
-        mailbox.send(Message::LookAround);
+        mailbox.send(Message::Wake);
         assert_eq!(wakes.load(Ordering::Relaxed), 0);
         assert!(!mailbox.may_sleep(), "there is a message");
         let mut taken = Vec::new();
         mailbox.take(&mut taken);
         assert_eq!(taken.len(), 1);
         assert!(mailbox.may_sleep());
-        mailbox.send(Message::LookAround);
-        mailbox.send(Message::LookAround);
+        mailbox.send(Message::Wake);
+        mailbox.send(Message::Wake);
         assert_eq!(wakes.load(Ordering::Relaxed), 1);
     }
 }

@@ -2,8 +2,8 @@
 //! thread acts on, and the gate, INFO and ROLE look at.
 //!
 //! **Becoming a replica** takes two steps, because a loop may be in the middle of a command that the gate has let
-//! through already. First the new role is shown ([`Following::follow`]): each loop takes note of it at the start
-//! of its next turn, from which on its gate refuses writes, and says so ([`Following::loop_knows`]). Only when all
+//! through already. First the new role is shown ([`PrimaryLink::follow`]): each loop takes note of it at the start
+//! of its next turn, from which on its gate refuses writes, and says so ([`PrimaryLink::loop_knows`]). Only when all
 //! of them have done so does the link's thread turn the log over to the primary's bytes. Until then effects are
 //! logged as before, so that no write is missing from the offset that the link begins with.
 //!
@@ -69,7 +69,7 @@ pub struct LinkView {
 
 /// See the module's head.
 #[derive(Debug)]
-pub struct Following {
+pub struct PrimaryLink {
     version: AtomicU64,
     follows: AtomicBool,
     /// The link's state is [`LinkState::Connected`].
@@ -85,7 +85,7 @@ pub struct Following {
     view: Mutex<LinkView>,
 }
 
-impl Following {
+impl PrimaryLink {
     /// No primary, with so many loops.
     pub fn new(loops: usize) -> Self {
         Self {
@@ -154,7 +154,7 @@ impl Following {
         (waited.0.clone(), self.version())
     }
 
-    /// Ends the wait of the link's thread ([`Following::await_change`]), since the server has ended.
+    /// Ends the wait of the link's thread ([`PrimaryLink::await_change`]), since the server has ended.
     pub fn interrupt(&self) {
         let _current = self.lock_primary();
         self.version.fetch_add(1, Ordering::AcqRel);
@@ -216,22 +216,22 @@ mod tests {
 
     #[test]
     fn what_is_done_for_an_older_primary_is_void() {
-        let following = Following::new(2);
-        assert!(!following.is_on() && following.primary().is_none());
-        following.follow(Primary { host: "a".into(), port: 1 });
-        let version = following.version();
-        assert!(following.is_on() && !following.is_linked());
-        assert!(!following.all_loops_know(version));
-        following.loop_knows(0, version);
-        following.loop_knows(1, version);
-        assert!(following.all_loops_know(version));
-        following.show(version, |view| view.state = LinkState::Connected);
-        assert!(following.is_linked() && following.begin_batch(version).is_some());
-        following.follow(Primary { host: "b".into(), port: 2 });
-        assert!(!following.is_linked() && following.begin_batch(version).is_none());
-        following.show(version, |view| view.state = LinkState::Connected);
-        assert!(!following.is_linked());
-        let (primary, later) = following.await_change(version, Duration::ZERO);
+        let primary_link = PrimaryLink::new(2);
+        assert!(!primary_link.is_on() && primary_link.primary().is_none());
+        primary_link.follow(Primary { host: "a".into(), port: 1 });
+        let version = primary_link.version();
+        assert!(primary_link.is_on() && !primary_link.is_linked());
+        assert!(!primary_link.all_loops_know(version));
+        primary_link.loop_knows(0, version);
+        primary_link.loop_knows(1, version);
+        assert!(primary_link.all_loops_know(version));
+        primary_link.show(version, |view| view.state = LinkState::Connected);
+        assert!(primary_link.is_linked() && primary_link.begin_batch(version).is_some());
+        primary_link.follow(Primary { host: "b".into(), port: 2 });
+        assert!(!primary_link.is_linked() && primary_link.begin_batch(version).is_none());
+        primary_link.show(version, |view| view.state = LinkState::Connected);
+        assert!(!primary_link.is_linked());
+        let (primary, later) = primary_link.await_change(version, Duration::ZERO);
         assert_eq!(primary.map(|primary| primary.port), Some(2));
         assert!(later > version);
     }

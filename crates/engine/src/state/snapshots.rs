@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// See the module's head.
 #[derive(Debug, Default)]
-pub struct Saves {
+pub struct SnapshotStatus {
     state: Mutex<State>,
     /// One is under way: whoever sets it takes it.
     under_way: AtomicBool,
@@ -22,7 +22,7 @@ pub struct Saves {
     complained_ms: AtomicI64,
 }
 
-/// See [`Saves::state`].
+/// See [`SnapshotStatus::state`].
 #[derive(Debug, Clone, Default)]
 pub struct State {
     /// When the last good one ended, in Unix seconds.
@@ -80,7 +80,7 @@ pub struct Backup {
     pub next_s: i64,
 }
 
-impl Saves {
+impl SnapshotStatus {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -20,21 +20,21 @@ use std::time::Duration;
 
 use ochre_base::clock::Now;
 use ochre_config::{Config, Settings, Surroundings};
-use ochre_keyspace::lazyfree::Bin;
+use ochre_keyspace::lazyfree::LazyFree;
 use ochre_resp::{Output, Parser};
 
 use self::host::NoProcess;
 use crate::actions::acl;
 use crate::commands::table;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::batch::process;
 use crate::request::delivery::{self, Unblocked};
 use crate::session::Session;
 use crate::state::clients::ClientInfo;
-use crate::state::config::Live;
+use crate::state::config::RuntimeConfig;
 use crate::state::mailbox::{Mailbox, Message};
-use crate::worker::LoopState;
+use crate::worker::Worker;
 
 /// Unix time at which every test starts.
 const START: Duration = Duration::from_secs(1_800_000_000);
@@ -52,7 +52,7 @@ struct Client {
 #[derive(Debug)]
 pub struct Bench {
     engine: &'static Engine,
-    loops: BTreeMap<u16, Box<LoopState>>,
+    loops: BTreeMap<u16, Box<Worker>>,
     clients: BTreeMap<u64, Client>,
     ids: BTreeMap<String, u64>,
     unix_time: Duration,
@@ -62,16 +62,17 @@ impl Bench {
     /// Starts an engine with the default configuration and `loops` event loops.
     pub fn new(loops: u16) -> Self {
         let config = Config::new(&Surroundings { cores: loops.into(), folder: ".".into() });
-        let live = Live::of(Settings::of(&config));
+        let runtime = RuntimeConfig::of(Settings::of(&config));
         let mailboxes = (0..loops).map(|_| Mailbox::new(Box::new(NoProcess))).collect();
         let engine = Box::leak(Box::new(Engine::new(
             mailboxes,
-            live,
+            runtime,
             config,
             table::standard(),
             &NoProcess,
         )));
-        let loops = (0..loops).map(|n| (n, LoopState::new(engine, n, Bin::inline(), 1))).collect();
+        let loops =
+            (0..loops).map(|n| (n, Worker::new(engine, n, LazyFree::inline(), 1))).collect();
         Self { engine, loops, clients: BTreeMap::new(), ids: BTreeMap::new(), unix_time: START }
     }
 
@@ -106,10 +107,10 @@ impl Bench {
         self.unix_time += time;
         let now_ms = self.now().unix_ms;
         for id in self.clients.keys().copied().collect::<Vec<_>>() {
-            self.with(id, |turn| {
-                let deadline = turn.session.blocked.as_ref().and_then(|blocked| blocked.deadline);
-                if deadline.is_some_and(|at| at <= now_ms) && turn.session.info.claim_wait() {
-                    delivery::unblock(turn, Unblocked::TimedOut);
+            self.with(id, |cx| {
+                let deadline = cx.session.blocked.as_ref().and_then(|blocked| blocked.deadline);
+                if deadline.is_some_and(|at| at <= now_ms) && cx.session.info.claim_wait() {
+                    delivery::unblock(cx, Unblocked::TimedOut);
                 }
             });
         }
@@ -127,7 +128,7 @@ impl Bench {
         self.clients.entry(id).or_insert_with(|| {
             let event_loop = (id % self.loops.len() as u64) as u16;
             let addr = format!("127.0.0.1:{id}");
-            let info = Arc::new(ClientInfo { id, event_loop, addr, ..ClientInfo::nobody() });
+            let info = Arc::new(ClientInfo { id, event_loop, addr, ..ClientInfo::internal() });
             assert!(engine.clients.add(Arc::clone(&info), usize::MAX));
             let mut session = Session::new(info, false);
             acl::admit(engine, &mut session);
@@ -142,11 +143,11 @@ impl Bench {
     }
 
     /// Calls `act` with a client's context, unless the client has disconnected.
-    fn with<R>(&mut self, id: u64, act: impl FnOnce(&mut Turn<'_>) -> R) {
+    fn with<R>(&mut self, id: u64, act: impl FnOnce(&mut Context<'_>) -> R) {
         let Client { session, output: out, is_closed, .. } = self.clients.get_mut(&id).unwrap();
-        let lp = self.loops.get_mut(&session.info.event_loop).unwrap();
+        let worker = self.loops.get_mut(&session.info.event_loop).unwrap();
         if !*is_closed {
-            act(&mut Turn { engine: self.engine, lp, session, out, held: None });
+            act(&mut Context { engine: self.engine, worker, session, out, held: None });
         }
     }
 
@@ -171,15 +172,15 @@ impl Bench {
         let (engine, now) = (self.engine, self.now());
         let Client { session, parser, input, output, is_closed } =
             self.clients.get_mut(&id).unwrap();
-        let lp = self.loops.get_mut(&session.info.event_loop).unwrap();
-        lp.begin_turn(engine, now);
+        let worker = self.loops.get_mut(&session.info.event_loop).unwrap();
+        worker.begin_iteration(engine, now);
         delivery::unpause(engine, session);
         if *is_closed || session.is_waiting() {
             return false;
         }
-        let done = process(engine, lp, session, parser, input, output);
+        let done = process(engine, worker, session, parser, input, output);
         input.drain(..done.consumed);
-        lp.attention.clear();
+        worker.attention.clear();
         if done.broken || session.close_after_reply {
             self.disconnect(id);
         }
@@ -189,41 +190,35 @@ impl Bench {
     fn deliver(&mut self, message: Message) {
         match message {
             Message::Served { client, reply, time_ns } => {
-                self.with(client, |turn| {
-                    delivery::unblock(turn, Unblocked::Served { reply: &reply, time_ns })
+                self.with(client, |cx| {
+                    delivery::unblock(cx, Unblocked::Served { reply: &reply, time_ns })
                 });
             }
             Message::Unblock { client, error } => {
-                self.with(client, |turn| delivery::unblock(turn, Unblocked::by_command(error)));
+                self.with(client, |cx| delivery::unblock(cx, Unblocked::by_command(error)));
             }
             Message::Kill { client } => self.disconnect(client),
             Message::Push { clients, bytes } => {
                 for id in clients {
-                    self.with(id, |turn| delivery::push(turn.session, &bytes, turn.out.buffer()));
+                    self.with(id, |cx| delivery::push(cx.session, &bytes, cx.out.buffer()));
                 }
             }
             Message::Invalidate { clients, names, cause } => {
                 for id in clients {
-                    self.with(id, |turn| {
-                        delivery::invalidate(
-                            turn.engine,
-                            turn.session,
-                            &names,
-                            cause,
-                            turn.out.buffer(),
-                        );
+                    self.with(id, |cx| {
+                        delivery::invalidate(cx.engine, cx.session, &names, cause, cx.out.buffer());
                     });
                 }
             }
-            Message::LookAround => {}
+            Message::Wake => {}
             other => panic!("the test bench does not handle {other:?}"),
         }
     }
 
     fn disconnect(&mut self, id: u64) {
-        self.with(id, |turn| {
-            delivery::leave_shards(turn.engine, turn.session);
-            delivery::disconnect(turn.engine, turn.session, turn.lp.now.unix_ms / 1000);
+        self.with(id, |cx| {
+            delivery::leave_shards(cx.engine, cx.session);
+            delivery::disconnect(cx.engine, cx.session, cx.worker.now.unix_ms / 1000);
         });
         self.clients.get_mut(&id).unwrap().is_closed = true;
     }

@@ -56,13 +56,15 @@ fn setbit(ctx: &mut Ctx<'_>) -> Result {
         _ => return Err(BAD_BIT),
     };
     let key = ctx.key(1);
-    let slot = ctx.data.find(key);
-    let old_len = match slot {
-        Some(slot) => text_bytes(ctx.data.text_at(key, slot)?, &mut [0; I64_TEXT_MAX]).len(),
+    let entry_ref = ctx.data.find(key);
+    let old_len = match entry_ref {
+        Some(entry_ref) => {
+            text_bytes(ctx.data.text_at(key, entry_ref)?, &mut [0; I64_TEXT_MAX]).len()
+        }
         None => 0,
     };
     let len = (at / 8) as usize + 1;
-    let was = lend_bytes(&mut ctx.data, key, slot, len, |text| bitmap::set_bit(text, at, on))?;
+    let was = lend_bytes(&mut ctx.data, key, entry_ref, len, |text| bitmap::set_bit(text, at, on))?;
     if was != on || old_len < len {
         ctx.data.changed(key, Class::String, "setbit");
     }

@@ -67,8 +67,8 @@ fn bitop(ctx: &mut Ctx<'_>) -> Result {
     let result = combine(&ctx.data, operation, &sources)?;
     let len = result.len();
     if len > 0 {
-        let slot = ctx.data.find(target);
-        put_raw(&mut ctx.data, target, slot, result, None);
+        let entry_ref = ctx.data.find(target);
+        put_raw(&mut ctx.data, target, entry_ref, result, None);
         ctx.data.changed(target, Class::String, "set");
     } else if ctx.data.delete(target) {
         ctx.data.changed(target, Class::Generic, "del");
@@ -80,8 +80,8 @@ fn bitop(ctx: &mut Ctx<'_>) -> Result {
 fn combine(data: &Data<'_>, operation: Operation, sources: &[Key<'_>]) -> Result<Vec<u8>> {
     let mut texts: SmallVec<[Option<Text<'_>>; 8]> = SmallVec::new();
     for source in sources {
-        let slot = data.db_of(*source).find(*source);
-        texts.push(slot.map(|slot| data.text_at(*source, slot)).transpose()?);
+        let entry_ref = data.db_of(*source).find(*source);
+        texts.push(entry_ref.map(|entry_ref| data.text_at(*source, entry_ref)).transpose()?);
     }
     let mut rooms: SmallVec<[[u8; I64_TEXT_MAX]; 8]> = SmallVec::new();
     rooms.resize(texts.len(), [0; I64_TEXT_MAX]);

@@ -167,15 +167,17 @@ fn read(ctx: &mut Ctx<'_>, operations: &[Operation]) -> Result {
 
 fn write(ctx: &mut Ctx<'_>, operations: &[Operation], reach: usize) -> Result {
     let key = ctx.key(1);
-    let slot = ctx.data.find(key);
-    let old_len = match slot {
-        Some(slot) => text_bytes(ctx.data.text_at(key, slot)?, &mut [0; I64_TEXT_MAX]).len(),
+    let entry_ref = ctx.data.find(key);
+    let old_len = match entry_ref {
+        Some(entry_ref) => {
+            text_bytes(ctx.data.text_at(key, entry_ref)?, &mut [0; I64_TEXT_MAX]).len()
+        }
         None => 0,
     };
     ctx.reply.array(operations.len());
     let reply = &mut ctx.reply;
     let mut changed = old_len < reach;
-    lend_bytes(&mut ctx.data, key, slot, reach, |bytes| {
+    lend_bytes(&mut ctx.data, key, entry_ref, reach, |bytes| {
         for operation in operations {
             let (answer, differs) = operation.run(bytes);
             changed |= differs;

@@ -15,7 +15,7 @@ use ochre_base::num::{I64_TEXT_MAX, format_i64, parse_i64};
 use ochre_command::outcome::{ReplyError, Result};
 use ochre_command::{Ctx, Data, Key};
 use ochre_keyspace::db::{INLINE_STRING_MAX, NewValue, Text};
-use ochre_types::table::Slot;
+use ochre_types::table::EntryRef;
 use ochre_types::value::Value;
 use smallvec::SmallVec;
 
@@ -58,16 +58,16 @@ fn scaled_offset(ctx: &Ctx<'_>, arg: &[u8], scale: u64) -> Result<u64> {
 pub(crate) fn lend_bytes<R>(
     data: &mut Data<'_>,
     key: Key<'_>,
-    slot: Option<Slot>,
+    entry_ref: Option<EntryRef>,
     len: usize,
     change: impl FnOnce(&mut [u8]) -> R,
 ) -> Result<R> {
-    let Some(slot) = slot else {
+    let Some(entry_ref) = entry_ref else {
         return Ok(make(data, key, None, &[], len, change));
     };
-    data.touch(key, slot);
+    data.touch(key, entry_ref);
     let db = data.db_mut(key);
-    if let Some(large) = db.blob_mut(slot) {
+    if let Some(large) = db.blob_mut(entry_ref) {
         if large.capacity() < len {
             let spare = (len / SPARE_PART).min(SPARE_MAX);
             large.reserve_exact(memory::class(len + spare) - large.len());
@@ -77,22 +77,22 @@ pub(crate) fn lend_bytes<R>(
         }
         return Ok(change(large));
     }
-    if let Some(small) = db.inline_text_mut(slot)
+    if let Some(small) = db.inline_text_mut(entry_ref)
         && small.len() >= len
     {
         return Ok(change(small));
     }
     let mut room = [0; I64_TEXT_MAX];
-    let old = text_bytes(data.text_at(key, slot)?, &mut room);
+    let old = text_bytes(data.text_at(key, entry_ref)?, &mut room);
     let old: SmallVec<[u8; INLINE_STRING_MAX]> = SmallVec::from_slice(old);
-    Ok(make(data, key, Some(slot), &old, len, change))
+    Ok(make(data, key, Some(entry_ref), &old, len, change))
 }
 
 /// Stores a string put together from an old one.
 fn make<R>(
     data: &mut Data<'_>,
     key: Key<'_>,
-    slot: Option<Slot>,
+    entry_ref: Option<EntryRef>,
     old: &[u8],
     len: usize,
     change: impl FnOnce(&mut [u8]) -> R,
@@ -102,15 +102,15 @@ fn make<R>(
         let mut text: SmallVec<[u8; INLINE_STRING_MAX]> = SmallVec::from_slice(old);
         text.resize(len, 0);
         let result = change(&mut text);
-        let expiry = slot.and_then(|slot| data.expiry_at(key, slot));
-        data.put(key, slot, NewValue::Raw(&text), expiry);
+        let expiry = entry_ref.and_then(|entry_ref| data.expiry_at(key, entry_ref));
+        data.put(key, entry_ref, NewValue::Raw(&text), expiry);
         return result;
     }
     let mut text = vec![0; len];
     text[..old.len()].copy_from_slice(old);
     let result = change(&mut text);
-    let expiry = slot.and_then(|slot| data.expiry_at(key, slot));
-    put_raw(data, key, slot, text, expiry);
+    let expiry = entry_ref.and_then(|entry_ref| data.expiry_at(key, entry_ref));
+    put_raw(data, key, entry_ref, text, expiry);
     result
 }
 
@@ -118,13 +118,13 @@ fn make<R>(
 pub(crate) fn put_raw(
     data: &mut Data<'_>,
     key: Key<'_>,
-    slot: Option<Slot>,
+    entry_ref: Option<EntryRef>,
     text: Vec<u8>,
     expiry: Option<Millis>,
 ) {
     if text.len() <= INLINE_STRING_MAX {
-        data.put(key, slot, NewValue::Raw(&text), expiry);
+        data.put(key, entry_ref, NewValue::Raw(&text), expiry);
     } else {
-        data.put(key, slot, NewValue::Whole(Value::Str(Arc::new(text))), expiry);
+        data.put(key, entry_ref, NewValue::Whole(Value::Str(Arc::new(text))), expiry);
     }
 }

@@ -480,8 +480,8 @@ fn run(ctx: &mut Ctx<'_>, form: Form) -> Result {
     let event = if form == Form::Store { "geosearchstore" } else { "georadiusstore" };
     let len = result.len();
     if len > 0 {
-        let slot = ctx.data.find(target);
-        ctx.data.put(target, slot, NewValue::Whole(Value::Zset(result)), None);
+        let entry_ref = ctx.data.find(target);
+        ctx.data.put(target, entry_ref, NewValue::Whole(Value::Zset(result)), None);
         ctx.data.changed(target, Class::Zset, event);
     } else if ctx.data.delete(target) {
         ctx.data.changed(target, Class::Generic, "del");

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use ochre_base::clock::Now;
 use ochre_command::Key;
-use ochre_command::data::{Data, Env, Work};
+use ochre_command::data::{Data, Env, PendingEffects};
 use ochre_keyspace::evict::AccessClock;
-use ochre_keyspace::lazyfree::Bin;
+use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::lock::Shards;
-use ochre_keyspace::log::Log;
+use ochre_keyspace::log::ReplicationLog;
 use ochre_resp::Protocol;
 use ochre_types::limits::Limits;
 
@@ -573,15 +573,15 @@ fn a_cursor_may_be_anything() {
 #[test]
 fn expired_fields_are_dropped_in_portions() {
     for entries in [512, 0] {
-        let log = Log::new(1 << 20);
+        let log = ReplicationLog::new(1 << 20);
         log.turn_on();
         let shards: &'static Shards = Box::leak(Box::new(Shards::new(64)));
-        let (mut work, mut locked) = (Work::new(1), shards.lock_all());
+        let (mut work, mut locked) = (PendingEffects::new(1), shards.lock_all());
         let limits = Limits { hash_max_listpack_entries: entries, ..Limits::default() };
         let env = Env {
             shards,
             log: &log,
-            bin: &Bin::inline(),
+            bin: &LazyFree::inline(),
             limits: &limits,
             clock: AccessClock::default(),
             now: Now { unix_ms: 1000, ..Now::default() },

@@ -276,9 +276,9 @@ fn store(ctx: &mut Ctx<'_>, operation: Operation) -> Result {
 
     let len = result.len();
     if len > 0 {
-        let slot = ctx.data.find(target);
+        let entry_ref = ctx.data.find(target);
         let value = NewValue::Whole(Value::Set(result));
-        ctx.data.put(target, slot, value, None);
+        ctx.data.put(target, entry_ref, value, None);
         ctx.data.changed(target, Class::Set, operation.event());
     } else if ctx.data.delete(target) {
         ctx.data.changed(target, Class::Generic, "del");

@@ -125,10 +125,10 @@ fn edit<K: Kind, R>(
 
 /// Stores a sketch under a key, keeping its TTL, and reports the change.
 fn put<K: Kind>(data: &mut Data<'_>, key: Key<'_>, sketch: K, event: &'static str) {
-    let slot = data.find(key);
-    let expiry = slot.and_then(|slot| data.expiry_at(key, slot));
+    let entry_ref = data.find(key);
+    let expiry = entry_ref.and_then(|entry_ref| data.expiry_at(key, entry_ref));
     let value = Value::Sketch(Box::new(sketch.whole()));
-    data.put(key, slot, NewValue::Whole(value), expiry);
+    data.put(key, entry_ref, NewValue::Whole(value), expiry);
     data.changed(key, Class::Module, event);
 }
 

@@ -264,10 +264,10 @@ fn store(ctx: &mut Ctx<'_>, query: &Query<'_>, elements: &Elements, chosen: &[u3
         }
     }
     let (target, len) = (Key::new(target), list.len());
-    let slot = ctx.data.find(target);
+    let entry_ref = ctx.data.find(target);
     if len > 0 {
-        log(ctx, target, slot.is_some(), &list);
-        ctx.data.put(target, slot, NewValue::Whole(Value::List(list)), None);
+        log(ctx, target, entry_ref.is_some(), &list);
+        ctx.data.put(target, entry_ref, NewValue::Whole(Value::List(list)), None);
         ctx.data.changed(target, Class::List, "sortstore");
     } else if ctx.data.delete(target) {
         ctx.data.changed(target, Class::Generic, "del");

@@ -7,7 +7,7 @@ use ochre_command::args::{int, is};
 use ochre_command::outcome::{self, NO_SUCH_KEY, Result};
 use ochre_command::spec::{CommandSpec, Flags, Group as Family, KeySpec};
 use ochre_command::{Ctx, Reply};
-use ochre_types::stream::{Consumer, EntryRef, Group, Stream, StreamId};
+use ochre_types::stream::{Consumer, Group, Stream, StreamEntry, StreamId};
 
 use super::{
     READS, bad_subcommand, no_group_for_key, owner_name, read, write_entry, write_help, write_id,
@@ -117,7 +117,7 @@ fn counters(reply: &mut Reply<'_>, stream: &Stream) {
 
 fn brief(reply: &mut Reply<'_>, stream: &Stream) {
     number(reply, "groups", stream.groups().len() as i64);
-    let mut end = |name: &str, entry: Option<EntryRef<'_>>| {
+    let mut end = |name: &str, entry: Option<StreamEntry<'_>>| {
         reply.bulk(name);
         match entry {
             Some(entry) => write_entry(reply, &entry),

@@ -9,14 +9,14 @@
 //! edges by comparison with redis-server 7.0.15.
 
 use ochre_command::args::{Cursor, int_or, is};
-use ochre_command::data::{Left, Work};
+use ochre_command::data::{Left, PendingEffects};
 use ochre_command::outcome::{ReplyError, Result, WRONG_TYPE};
 use ochre_command::spec::{KeyFlags, KeySpec};
 use ochre_command::{Data, Key, Reply};
 use ochre_keyspace::db::Stored;
 use ochre_types::limits::Limits;
 use ochre_types::packed::Entry;
-use ochre_types::stream::{ConsumerId, EntryRef, Group, Stream, StreamId};
+use ochre_types::stream::{ConsumerId, Group, Stream, StreamEntry, StreamId};
 use ochre_types::value::Value;
 
 pub mod acknowledge;
@@ -74,7 +74,7 @@ fn edit<R>(
     data: &mut Data<'_>,
     key: Key<'_>,
     absent: Absent,
-    change: impl FnOnce(&mut Stream, &Limits, &mut Work) -> Result<R>,
+    change: impl FnOnce(&mut Stream, &Limits, &mut PendingEffects) -> Result<R>,
 ) -> Result<Option<(R, Left)>> {
     fn empty() -> Value {
         Value::Stream(Box::default())
@@ -131,7 +131,7 @@ fn write_text(reply: &mut Reply<'_>, text: Entry<'_>) {
     reply.bulk(text.text(&mut [0; 20]));
 }
 
-fn write_fields(reply: &mut Reply<'_>, entry: &EntryRef<'_>) {
+fn write_fields(reply: &mut Reply<'_>, entry: &StreamEntry<'_>) {
     reply.array(2 * entry.len());
     for (field, value) in entry.pairs() {
         write_text(reply, field);
@@ -139,7 +139,7 @@ fn write_fields(reply: &mut Reply<'_>, entry: &EntryRef<'_>) {
     }
 }
 
-fn write_entry(reply: &mut Reply<'_>, entry: &EntryRef<'_>) {
+fn write_entry(reply: &mut Reply<'_>, entry: &StreamEntry<'_>) {
     reply.array(2);
     write_id(reply, entry.id);
     write_fields(reply, entry);

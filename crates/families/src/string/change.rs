@@ -13,7 +13,7 @@ use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Key};
 use ochre_keyspace::db::{INLINE_STRING_MAX, NewValue};
-use ochre_types::table::Slot;
+use ochre_types::table::EntryRef;
 use ochre_types::value::Value;
 use smallvec::SmallVec;
 
@@ -56,10 +56,10 @@ fn append(ctx: &mut Ctx<'_>) -> Result {
             ctx.data.put(key, None, NewValue::Text(tail), None);
             tail.len()
         }
-        Some(slot) => {
-            let len = length(ctx.data.text_at(key, slot)?);
+        Some(entry_ref) => {
+            let len = length(ctx.data.text_at(key, entry_ref)?);
             let end = within_limit(ctx, len, tail.len())?;
-            overwrite(ctx, key, slot, len, tail)?;
+            overwrite(ctx, key, entry_ref, len, tail)?;
             end
         }
     };
@@ -73,18 +73,18 @@ fn setrange(ctx: &mut Ctx<'_>) -> Result {
     let offset = int(ctx.args[2])?;
     let offset = usize::try_from(offset).map_err(|_| BAD_OFFSET)?;
     let (key, part) = (ctx.key(1), ctx.args[3]);
-    let slot = ctx.data.find(key);
-    let len = match slot {
+    let entry_ref = ctx.data.find(key);
+    let len = match entry_ref {
         None => 0,
-        Some(slot) => length(ctx.data.text_at(key, slot)?),
+        Some(entry_ref) => length(ctx.data.text_at(key, entry_ref)?),
     };
     if part.is_empty() {
         ctx.reply.integer(len as i64);
         return Ok(());
     }
     let end = within_limit(ctx, offset, part.len())?;
-    match slot {
-        Some(slot) => overwrite(ctx, key, slot, offset, part)?,
+    match entry_ref {
+        Some(entry_ref) => overwrite(ctx, key, entry_ref, offset, part)?,
         None => {
             let mut text = vec![0; end];
             text[offset..].copy_from_slice(part);
@@ -103,12 +103,18 @@ fn within_limit(ctx: &Ctx<'_>, at: usize, len: usize) -> Result<usize> {
         .ok_or(outcome::STRING_TOO_LONG)
 }
 
-/// Writes `part` at `offset` of the string at `slot`, which grows as far as it must.
-fn overwrite(ctx: &mut Ctx<'_>, key: Key<'_>, slot: Slot, offset: usize, part: &[u8]) -> Result {
+/// Writes `part` at `offset` of the string at `entry_ref`, which grows as far as it must.
+fn overwrite(
+    ctx: &mut Ctx<'_>,
+    key: Key<'_>,
+    entry_ref: EntryRef,
+    offset: usize,
+    part: &[u8],
+) -> Result {
     let end = offset + part.len();
-    ctx.data.touch(key, slot);
+    ctx.data.touch(key, entry_ref);
     let db = ctx.data.db_mut(key);
-    if let Some(large) = db.blob_mut(slot) {
+    if let Some(large) = db.blob_mut(entry_ref) {
         if large.capacity() < end {
             let spare = (end / SPARE_PART).min(SPARE_MAX);
             large.reserve_exact(memory::class(end + spare) - large.len());
@@ -119,34 +125,34 @@ fn overwrite(ctx: &mut Ctx<'_>, key: Key<'_>, slot: Slot, offset: usize, part: &
         large[offset..end].copy_from_slice(part);
         return Ok(());
     }
-    if let Some(small) = db.inline_text_mut(slot).and_then(|text| text.get_mut(offset..end)) {
+    if let Some(small) = db.inline_text_mut(entry_ref).and_then(|text| text.get_mut(offset..end)) {
         small.copy_from_slice(part);
         return Ok(());
     }
     let mut room = [0; I64_TEXT_MAX];
-    let old = bytes(ctx.data.text_at(key, slot)?, &mut room);
+    let old = bytes(ctx.data.text_at(key, entry_ref)?, &mut room);
     let len = old.len().max(end);
     if len <= INLINE_STRING_MAX {
         let mut text: SmallVec<[u8; INLINE_STRING_MAX]> = SmallVec::from_slice(old);
         text.resize(len, 0);
         text[offset..end].copy_from_slice(part);
-        let expiry = ctx.data.expiry_at(key, slot);
-        ctx.data.put(key, Some(slot), NewValue::Raw(&text), expiry);
+        let expiry = ctx.data.expiry_at(key, entry_ref);
+        ctx.data.put(key, Some(entry_ref), NewValue::Raw(&text), expiry);
     } else {
         let mut text = Vec::with_capacity(len);
         text.extend_from_slice(old);
         text.resize(len, 0);
         text[offset..end].copy_from_slice(part);
-        put_raw(ctx, key, Some(slot), text);
+        put_raw(ctx, key, Some(entry_ref), text);
     }
     Ok(())
 }
 
 /// Stores a string that is reported as `raw`, without a copy if it is large.
-fn put_raw(ctx: &mut Ctx<'_>, key: Key<'_>, slot: Option<Slot>, text: Vec<u8>) {
-    let expiry = slot.and_then(|slot| ctx.data.expiry_at(key, slot));
+fn put_raw(ctx: &mut Ctx<'_>, key: Key<'_>, entry_ref: Option<EntryRef>, text: Vec<u8>) {
+    let expiry = entry_ref.and_then(|entry_ref| ctx.data.expiry_at(key, entry_ref));
     let value = NewValue::Whole(Value::Str(Arc::new(text)));
-    ctx.data.put(key, slot, value, expiry);
+    ctx.data.put(key, entry_ref, value, expiry);
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Key};
 use ochre_keyspace::db::NewValue;
-use ochre_types::table::Slot;
+use ochre_types::table::EntryRef;
 
 use super::bytes;
 use super::options::{Expiry, Unit};
@@ -130,13 +130,12 @@ fn by_int(ctx: &mut Ctx<'_>, options: &Options<'_>, step: i64, expiry: Option<Mi
         return Err(CROSSED);
     }
     let key = ctx.key(1);
-    let slot = ctx.data.find(key);
+    let entry_ref = ctx.data.find(key);
     let mut room = [0; I64_TEXT_MAX];
-    let old = match slot {
+    let old = match entry_ref {
         None => 0,
-        Some(slot) => {
-            parse_i64(bytes(ctx.data.text_at(key, slot)?, &mut room)).ok_or(outcome::NOT_INTEGER)?
-        }
+        Some(entry_ref) => parse_i64(bytes(ctx.data.text_at(key, entry_ref)?, &mut room))
+            .ok_or(outcome::NOT_INTEGER)?,
     };
     // The sum of two 64-bit integers, and what of it is within the bounds, which is one again.
     let sum = i128::from(old) + i128::from(step);
@@ -147,7 +146,7 @@ fn by_int(ctx: &mut Ctx<'_>, options: &Options<'_>, step: i64, expiry: Option<Mi
         false => (old, 0),
     };
     if applies {
-        let change = Change { key, slot, event: "incrby", options, expiry };
+        let change = Change { key, entry_ref, event: "incrby", options, expiry };
         change.store(ctx, NewValue::Int(new), format_i64(new, &mut room));
     }
     ctx.reply.array(2);
@@ -170,10 +169,12 @@ fn by_float(
         return Err(CROSSED);
     }
     let key = ctx.key(1);
-    let slot = ctx.data.find(key);
-    let old = match slot {
+    let entry_ref = ctx.data.find(key);
+    let old = match entry_ref {
         None => Number::parse(b"0"),
-        Some(slot) => Number::parse(bytes(ctx.data.text_at(key, slot)?, &mut [0; I64_TEXT_MAX])),
+        Some(entry_ref) => {
+            Number::parse(bytes(ctx.data.text_at(key, entry_ref)?, &mut [0; I64_TEXT_MAX]))
+        }
     };
     let old = old.ok_or(outcome::NOT_FLOAT)?;
     let step = Number::parse(step).ok_or(outcome::NOT_FLOAT)?;
@@ -200,7 +201,7 @@ fn by_float(
         None => (text_of(old.value), b"0".to_vec()),
     };
     if sum.is_some() || options.saturate {
-        let change = Change { key, slot, event: "incrbyfloat", options, expiry };
+        let change = Change { key, entry_ref, event: "incrbyfloat", options, expiry };
         change.store(ctx, NewValue::Text(&new), &new);
     }
     ctx.reply.array(2);
@@ -219,7 +220,7 @@ fn by_float(
 /// The key and expiry of a pending write.
 struct Change<'c, 'a> {
     key: Key<'c>,
-    slot: Option<Slot>,
+    entry_ref: Option<EntryRef>,
     event: &'static str,
     options: &'c Options<'a>,
     /// The expiry that was given.
@@ -230,7 +231,7 @@ impl Change<'_, '_> {
     /// Stores a value and logs its SET. An expiry in the past deletes the key.
     fn store(&self, ctx: &mut Ctx<'_>, value: NewValue<'_>, text: &[u8]) {
         let key = self.key;
-        let had = self.slot.and_then(|slot| ctx.data.expiry_at(key, slot));
+        let had = self.entry_ref.and_then(|entry_ref| ctx.data.expiry_at(key, entry_ref));
         let given = self.expiry.filter(|_| !(self.options.only_new && had.is_some()));
         if given.is_some_and(|at| at <= ctx.expiry_now()) {
             if ctx.data.delete(key) {
@@ -240,7 +241,7 @@ impl Change<'_, '_> {
         }
         let persists = self.options.expiry == Expiry::Persist;
         let kept = had.filter(|_| !persists);
-        ctx.data.put(key, self.slot, value, given.or(kept));
+        ctx.data.put(key, self.entry_ref, value, given.or(kept));
         ctx.data.changed(key, Class::String, self.event);
         if let Some(at) = given {
             ctx.data.tell(key, Class::Generic, "expire");

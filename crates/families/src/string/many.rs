@@ -98,8 +98,8 @@ fn pairs<'a>(ctx: &Ctx<'a>) -> Result<&'a [[&'a [u8]; 2]]> {
 fn set_all<'a>(ctx: &mut Ctx<'a>, pairs: &'a [[&'a [u8]; 2]]) {
     for [name, value] in pairs {
         let key = ctx.data.key(name);
-        let slot = ctx.data.find(key);
-        ctx.data.put(key, slot, NewValue::Text(value), None);
+        let entry_ref = ctx.data.find(key);
+        ctx.data.put(key, entry_ref, NewValue::Text(value), None);
         ctx.data.changed(key, Class::String, "set");
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A string is read as [`Text`]: bytes in the key's entry, an integer, or a large string behind a
 //! count. Large strings (above `SHARED_MIN`) are not copied into a reply: the reply gets the
-//! header and the line end, and `Work::blobs` the place between them with the shared bytes, which
+//! header and the line end, and `PendingEffects::blobs` the place between them with the shared bytes, which
 //! the engine sends from where they are.
 //!
 //! Source: documentation of the string commands of Redis 8.8 and Valkey 9.1.

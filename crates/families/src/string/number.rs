@@ -75,12 +75,12 @@ fn decrby(ctx: &mut Ctx<'_>) -> Result {
 #[inline]
 fn add(ctx: &mut Ctx<'_>, increment: i64) -> Result {
     let key = ctx.key(1);
-    let slot = ctx.data.find(key);
-    let (old, expiry) = match slot {
+    let entry_ref = ctx.data.find(key);
+    let (old, expiry) = match entry_ref {
         None => (0, None),
-        Some(slot) => {
+        Some(entry_ref) => {
             let db = ctx.data.db_of(key);
-            let entry = db.entry(slot);
+            let entry = db.entry(entry_ref);
             let old = match db.text(&entry).ok_or(outcome::WRONG_TYPE)? {
                 Text::Int(n) => n,
                 // What APPEND and SETRANGE left may read as an integer without being stored as one.
@@ -91,7 +91,7 @@ fn add(ctx: &mut Ctx<'_>, increment: i64) -> Result {
         }
     };
     let new = old.checked_add(increment).ok_or(outcome::OVERFLOW)?;
-    ctx.data.put(key, slot, NewValue::Int(new), expiry);
+    ctx.data.put(key, entry_ref, NewValue::Int(new), expiry);
     ctx.data.changed(key, Class::String, "incrby");
     ctx.reply.integer(new);
     Ok(())
@@ -100,23 +100,23 @@ fn add(ctx: &mut Ctx<'_>, increment: i64) -> Result {
 fn incrbyfloat(ctx: &mut Ctx<'_>) -> Result {
     const NO_NUMBER: ReplyError = ReplyError::fixed("ERR increment would produce NaN or Infinity");
     let key = ctx.key(1);
-    let slot = ctx.data.find(key);
-    let (old, expiry) = match slot {
+    let entry_ref = ctx.data.find(key);
+    let (old, expiry) = match entry_ref {
         None => (LongDouble::from_i64(0), None),
-        Some(slot) => {
-            let old = match ctx.data.text_at(key, slot)? {
+        Some(entry_ref) => {
+            let old = match ctx.data.text_at(key, entry_ref)? {
                 Text::Int(n) => Some(LongDouble::from_i64(n)),
                 Text::Bytes(bytes) => LongDouble::parse(bytes),
                 Text::Blob(blob) => LongDouble::parse(blob),
             };
-            (old.ok_or(outcome::NOT_FLOAT)?, ctx.data.expiry_at(key, slot))
+            (old.ok_or(outcome::NOT_FLOAT)?, ctx.data.expiry_at(key, entry_ref))
         }
     };
     let increment = LongDouble::parse(ctx.args[2]).ok_or(outcome::NOT_FLOAT)?;
     let new = old.checked_add(increment).ok_or(NO_NUMBER)?;
     let mut text = Vec::with_capacity(64);
     new.append_text(&mut text);
-    ctx.data.put(key, slot, NewValue::Text(&text), expiry);
+    ctx.data.put(key, entry_ref, NewValue::Text(&text), expiry);
     ctx.data.changed(key, Class::String, "incrbyfloat");
     ctx.data.effect([b"SET", key.name, &text, b"KEEPTTL"].into_iter());
     ctx.reply.bulk(&text);

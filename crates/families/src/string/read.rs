@@ -129,21 +129,21 @@ fn getex(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn change_expiry(ctx: &mut Ctx<'_>, key: Key<'_>, persist: bool, expiry: Option<i64>) {
-    let Some(slot) = ctx.data.find(key) else { return };
+    let Some(entry_ref) = ctx.data.find(key) else { return };
     match expiry {
         Some(at) if at <= ctx.expiry_now() => {
             ctx.data.delete(key);
             note_past(&mut ctx.data, key);
         }
         Some(at) => {
-            ctx.data.db_mut(key).set_expiry(slot, Some(at));
+            ctx.data.db_mut(key).set_expiry(entry_ref, Some(at));
             ctx.data.changed(key, Class::Generic, "expire");
             let mut room = [0; I64_TEXT_MAX];
             let at = format_i64(at, &mut room);
             ctx.data.effect([b"PEXPIREAT", key.name, at].into_iter());
         }
-        None if persist && ctx.data.expiry_at(key, slot).is_some() => {
-            ctx.data.db_mut(key).set_expiry(slot, None);
+        None if persist && ctx.data.expiry_at(key, entry_ref).is_some() => {
+            ctx.data.db_mut(key).set_expiry(entry_ref, None);
             ctx.data.changed(key, Class::Generic, "persist");
             ctx.data.effect([b"PERSIST", key.name].into_iter());
         }

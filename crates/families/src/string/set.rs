@@ -77,8 +77,8 @@ fn set(ctx: &mut Ctx<'_>) -> Result {
         return set_with_options(ctx);
     }
     let key = ctx.key(1);
-    let slot = ctx.data.find(key);
-    ctx.data.put(key, slot, NewValue::Text(ctx.args[2]), None);
+    let entry_ref = ctx.data.find(key);
+    ctx.data.put(key, entry_ref, NewValue::Text(ctx.args[2]), None);
     ctx.data.changed(key, Class::String, "set");
     ctx.reply.ok();
     Ok(())
@@ -114,12 +114,12 @@ fn meets(ctx: &mut Ctx<'_>, key: Key<'_>, condition: Condition<'_>) -> Result<bo
     if condition == Condition::Always {
         return Ok(true);
     }
-    let Some(slot) = ctx.data.find(key) else { return Ok(condition.holds_for_none()) };
+    let Some(entry_ref) = ctx.data.find(key) else { return Ok(condition.holds_for_none()) };
     if !condition.compares() {
         return Ok(condition == Condition::Present);
     }
     let mut room = [0; I64_TEXT_MAX];
-    Ok(condition.holds_for(bytes(ctx.data.text_at(key, slot)?, &mut room)))
+    Ok(condition.holds_for(bytes(ctx.data.text_at(key, entry_ref)?, &mut room)))
 }
 
 /// Writes the string under `key`, or null.
@@ -149,9 +149,9 @@ pub(crate) fn store(
         }
         return;
     }
-    let slot = ctx.data.find(key);
-    let kept = slot.filter(|_| keep).and_then(|slot| ctx.data.expiry_at(key, slot));
-    ctx.data.put(key, slot, NewValue::Text(value), expiry.or(kept));
+    let entry_ref = ctx.data.find(key);
+    let kept = entry_ref.filter(|_| keep).and_then(|entry_ref| ctx.data.expiry_at(key, entry_ref));
+    ctx.data.put(key, entry_ref, NewValue::Text(value), expiry.or(kept));
     ctx.data.changed(key, Class::String, "set");
     if let Some(at) = expiry {
         ctx.data.tell(key, Class::Generic, "expire");

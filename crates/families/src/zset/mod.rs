@@ -8,7 +8,7 @@
 //!
 //! Source: documentation of the sorted-set commands of Redis 7.2 and Valkey 9.1.
 
-use ochre_command::data::{Class, Left, Work};
+use ochre_command::data::{Class, Left, PendingEffects};
 use ochre_command::outcome::{Result, WRONG_TYPE};
 use ochre_command::{Data, Key, Reply};
 use ochre_keyspace::db::Stored;
@@ -50,7 +50,7 @@ fn edit<R>(
     data: &mut Data<'_>,
     key: Key<'_>,
     create: bool,
-    change: impl FnOnce(&mut Zset, &Limits, &mut Work) -> Result<R>,
+    change: impl FnOnce(&mut Zset, &Limits, &mut PendingEffects) -> Result<R>,
 ) -> Result<Option<(R, Left)>> {
     let make: Option<fn() -> Value> = create.then_some(|| Value::Zset(Zset::new()));
     data.edit(key, make, |value, limits, work| match value {

@@ -11,8 +11,8 @@ use ochre_types::zset::Zset;
 pub(super) fn store(ctx: &mut Ctx<'_>, target: Key<'_>, result: Zset, event: &'static str) {
     let len = result.len();
     if len > 0 {
-        let slot = ctx.data.find(target);
-        ctx.data.put(target, slot, NewValue::Whole(Value::Zset(result)), None);
+        let entry_ref = ctx.data.find(target);
+        ctx.data.put(target, entry_ref, NewValue::Whole(Value::Zset(result)), None);
         ctx.data.changed(target, Class::Zset, event);
     } else if ctx.data.delete(target) {
         ctx.data.changed(target, Class::Generic, "del");

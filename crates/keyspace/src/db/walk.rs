@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ochre_types::arena::{Page, Ref};
 use ochre_types::capture::{Remains, Step};
-use ochre_types::table::{Slot, Stretch, prefetch};
+use ochre_types::table::{EntryRef, Stretch, prefetch};
 use ochre_types::value::Value;
 
 use super::Db;
@@ -76,7 +76,7 @@ impl Db {
 
     /// Captures the entry at `slot` before it changes, if that has not been done.
     #[inline]
-    pub(super) fn capture(&mut self, slot: Slot) {
+    pub(super) fn capture(&mut self, slot: EntryRef) {
         if self.walk.is_some() {
             self.capture_block(Ref::from_raw(self.table.value(slot)), By::Change);
         }

@@ -21,7 +21,7 @@ use ochre_engine::engine::Engine;
 use ochre_engine::session::Session;
 use ochre_engine::state::clients::{ClientInfo, FLAG_TLS};
 use ochre_engine::state::mailbox::Wake;
-use ochre_engine::worker::LoopState;
+use ochre_engine::worker::Worker;
 use ochre_net::socket::Socket;
 
 use super::hand_off::Returned;
@@ -82,13 +82,13 @@ impl Intake {
 
 impl EventLoop {
     pub(super) fn own_intake(&self) -> &'static Intake {
-        &self.shared.intakes[usize::from(self.lp.index)]
+        &self.shared.intakes[usize::from(self.worker.index)]
     }
 
     /// Accepts up to one iteration's quota of connections from a listener.
     pub(super) fn accept(&mut self, token: usize) {
         self.io.unaccepted.retain(|(other, _)| *other != token);
-        let settings = &self.lp.live.settings;
+        let settings = &self.worker.runtime.settings;
         let share = match self.shared.listening.is_tls(token) {
             true => settings.tls.accepts_per_turn,
             false => settings.accepts_per_turn,
@@ -107,17 +107,17 @@ impl EventLoop {
                 Err(error) => {
                     let reason = reason(&error);
                     crate::log::warning(&format!("Accepting client connection: accept: {reason}"));
-                    self.io.unaccepted.push((token, self.lp.now.unix_ms + REST_MS));
+                    self.io.unaccepted.push((token, self.worker.now.unix_ms + REST_MS));
                     return;
                 }
             }
         }
-        self.io.unaccepted.push((token, self.lp.now.unix_ms));
+        self.io.unaccepted.push((token, self.worker.now.unix_ms));
     }
 
     /// Resumes accepting on listeners that earlier iterations did not drain.
     pub(super) fn accept_rest(&mut self) {
-        let now = self.lp.now.unix_ms;
+        let now = self.worker.now.unix_ms;
         let due = self.io.unaccepted.iter().filter(|(_, at)| *at <= now).map(|(token, _)| *token);
         for token in due.collect::<Vec<_>>() {
             self.accept(token);
@@ -140,14 +140,14 @@ impl EventLoop {
     }
 
     fn admit(&mut self, mut socket: Socket) -> io::Result<()> {
-        let settings = &self.lp.live.settings;
+        let settings = &self.worker.runtime.settings;
         socket.prepare(settings.tcp_keepalive_s)?;
         let is_tls = socket.is_tls();
         if !is_tls && self.is_denied(&socket) {
             return self.turn_away(&mut socket, DENIED);
         }
         let (addr, laddr) = socket.addresses(&self.shared.unix_path);
-        let info = Arc::new(client_info(self.engine, &self.lp, &socket, addr, laddr));
+        let info = Arc::new(client_info(self.engine, &self.worker, &socket, addr, laddr));
         if !self.engine.clients.add(Arc::clone(&info), settings.maxclients as usize) {
             return self.turn_away(&mut socket, TOO_MANY);
         }
@@ -164,7 +164,7 @@ impl EventLoop {
         self.io.by_id.insert(session.id(), index);
         let mut connection = Box::new(Connection::new(socket, session));
         if is_tls {
-            let until = self.lp.now.unix_ms + HANDSHAKE_MS;
+            let until = self.worker.now.unix_ms + HANDSHAKE_MS;
             connection.handshake_until = Some(until);
             self.io.timers.insert((until, connection.session.id()));
         }
@@ -176,7 +176,7 @@ impl EventLoop {
         }
         self.count_memory(index);
         if !is_tls {
-            self.engine.stats(self.lp.index).connections += 1;
+            self.engine.stats(self.worker.index).connections += 1;
         }
         Ok(())
     }
@@ -201,7 +201,7 @@ impl EventLoop {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 // Probably a port probe, which does not deserve a warning.
                 crate::log::verbose(&format!("Dropped a client connection during setup: {error}"));
-                self.engine.stats(self.lp.index).tls_handshake_failures += 1;
+                self.engine.stats(self.worker.index).tls_handshake_failures += 1;
                 self.close(index);
                 false
             }
@@ -220,7 +220,7 @@ impl EventLoop {
         crate::log::warning(&format!(
             "Error accepting a client connection: {why} (addr={addr} laddr={laddr})"
         ));
-        self.engine.stats(self.lp.index).tls_handshake_failures += 1;
+        self.engine.stats(self.worker.index).tls_handshake_failures += 1;
         self.close(index);
     }
 
@@ -228,9 +228,9 @@ impl EventLoop {
     fn welcome(&mut self, index: usize) {
         let Some(Some(connection)) = self.io.connections.get(index) else { return };
         let denied = self.is_denied(&connection.socket);
-        let user = self.lp.live.settings.tls.user;
+        let user = self.worker.runtime.settings.tls.user;
         let Some(Some(connection)) = self.io.connections.get_mut(index) else { return };
-        let mut stats = self.engine.stats(self.lp.index);
+        let mut stats = self.engine.stats(self.worker.index);
         if denied {
             stats.rejected_connections += 1;
             connection.output.buffer().extend_from_slice(DENIED);
@@ -245,7 +245,12 @@ impl EventLoop {
         }
         let names = user_names(user, certificate);
         let session = &mut connection.session;
-        match ochre_engine::actions::acl::admit_certified(self.engine, session, &names, &self.lp) {
+        match ochre_engine::actions::acl::admit_certified(
+            self.engine,
+            session,
+            &names,
+            &self.worker,
+        ) {
             Some(_) => crate::log::verbose("TLS: the client's certificate names its user"),
             None => crate::log::verbose("TLS: the client's certificate names no user"),
         }
@@ -254,7 +259,7 @@ impl EventLoop {
     /// Whether protected mode rejects this client.
     fn is_denied(&self, socket: &Socket) -> bool {
         let open = self.engine.acl.needs_no_password();
-        is_denied(&self.lp.live.settings, open, socket.is_local())
+        is_denied(&self.worker.runtime.settings, open, socket.is_local())
     }
 
     fn turn_away(&self, socket: &mut Socket, line: &[u8]) -> io::Result<()> {
@@ -263,7 +268,7 @@ impl EventLoop {
         if !socket.is_tls() {
             drop(socket.write(line));
         }
-        self.engine.stats(self.lp.index).rejected_connections += 1;
+        self.engine.stats(self.worker.index).rejected_connections += 1;
         Err(io::Error::other(String::from_utf8_lossy(&line[1..line.len().min(40)]).into_owned()))
     }
 }
@@ -275,15 +280,15 @@ fn is_denied(settings: &Settings, open: bool, is_local: bool) -> bool {
 
 fn client_info(
     engine: &Engine,
-    lp: &LoopState,
+    worker: &Worker,
     socket: &Socket,
     addr: String,
     laddr: String,
 ) -> ClientInfo {
-    let now = lp.now.unix_ms / 1000;
+    let now = worker.now.unix_ms / 1000;
     ClientInfo {
         id: engine.clients.next_id(),
-        event_loop: lp.index,
+        event_loop: worker.index,
         addr,
         laddr,
         fd: socket.fd(),
@@ -291,7 +296,7 @@ fn client_info(
         created: now,
         flags: AtomicU32::new(if socket.is_tls() { FLAG_TLS } else { 0 }),
         last_seen: AtomicI64::new(now),
-        ..ClientInfo::nobody()
+        ..ClientInfo::internal()
     }
 }
 

@@ -9,7 +9,7 @@
 //! No cost estimate is needed, so this covers all commands, scripts and keyspace maintenance
 //! (expiry, eviction, starting a snapshot).
 //!
-//! **Ownership.** The thread has its stack, its buffers, its interpreter and its [`LoopState`]. The
+//! **Ownership.** The thread has its stack, its buffers, its interpreter and its [`Worker`]. The
 //! loop has `Io`, its mailbox, its intake, and the statistics under its number. A connection has
 //! its socket, session and output, and belongs to one thread at a time.
 //!
@@ -36,7 +36,7 @@ use ochre_base::desk::Desk;
 use ochre_engine::engine::Engine;
 use ochre_engine::maintenance::own_keys::OwnKeys;
 use ochre_engine::state::mailbox::Message;
-use ochre_engine::worker::LoopState;
+use ochre_engine::worker::Worker;
 
 use super::{EventLoop, Io, Ready, Shared};
 use crate::connection::{Connection, Next, Traffic};
@@ -167,7 +167,7 @@ impl Crew {
 pub(crate) struct Hands<'t> {
     pub(crate) engine: &'static Engine,
     pub(crate) shared: &'static Shared,
-    pub(crate) lp: &'t mut Box<LoopState>,
+    pub(crate) worker: &'t mut Box<Worker>,
     pub(crate) scratch: &'t mut [u8],
     pub(crate) traffic: &'t mut Traffic,
 }
@@ -227,7 +227,8 @@ impl EventLoop {
     /// Starts a thread that serves this loop, or that waits for one to take over.
     pub(crate) fn start(self) -> io::Result<()> {
         let crew = &self.shared.crew;
-        let name = if self.has_loop() { format!("loop-{}", self.lp.index) } else { "spare".into() };
+        let name =
+            if self.has_loop() { format!("loop-{}", self.worker.index) } else { "spare".into() };
         crew.count.fetch_add(1, Ordering::Relaxed);
         let thread = instance::spawn_joined(&name, move || self.work());
         match thread {
@@ -252,7 +253,7 @@ impl EventLoop {
                 if let Err(error) = self.run() {
                     *lock(&crew.failure) = Some(error);
                     self.engine.stopping.store(true, Ordering::Relaxed);
-                    self.engine.tell_all(|| Message::LookAround);
+                    self.engine.send_to_all(|| Message::Wake);
                 }
             }
             if self.engine.stopping.load(Ordering::Relaxed) || !self.stand_by() {
@@ -264,7 +265,7 @@ impl EventLoop {
     }
 
     fn place(&self) -> &'static Place {
-        &self.shared.crew.places[usize::from(self.lp.index)]
+        &self.shared.crew.places[usize::from(self.worker.index)]
     }
 
     /// Whether this thread still owns its event loop.
@@ -288,9 +289,9 @@ impl EventLoop {
         let others = crew.spares.fetch_sub(1, Ordering::Relaxed) - 1;
         let may_grow = crew.count.load(Ordering::Relaxed) < crew.places.len() + SPARES_MAX;
         if taken && others == 0 && may_grow {
-            let seed = self.lp.work.rng.next_u64();
-            let lp = LoopState::new(self.engine, 0, self.lp.bin.clone(), seed);
-            if let Err(error) = Self::spare(self.engine, self.shared, lp).start() {
+            let seed = self.worker.work.rng.next_u64();
+            let worker = Worker::new(self.engine, 0, self.worker.bin.clone(), seed);
+            if let Err(error) = Self::spare(self.engine, self.shared, worker).start() {
                 crate::log::warning(&format!(
                     "Failed to start a spare thread: {error}. Slow commands may delay other \
                      clients."
@@ -338,7 +339,9 @@ impl EventLoop {
                 seen.looks += 1;
                 let works = used_ns.saturating_sub(seen.used_ns) >= WORK_NS;
                 let is_long = says_long || works || seen.looks >= PATIENCE;
-                if is_long && !self.engine.following.is_halted() && self.take_over(index, now.runs)
+                if is_long
+                    && !self.engine.primary_link.is_halted()
+                    && self.take_over(index, now.runs)
                 {
                     return true;
                 }
@@ -353,7 +356,7 @@ impl EventLoop {
         let Some(owner) = desk.take_over(&mut self.laid, run) else { return false };
         self.owner = owner;
         std::mem::swap(&mut self.io, &mut self.laid.io);
-        self.lp.serve(index as u16);
+        self.worker.serve(index as u16);
         if let Some(index) = self.laid.away.take() {
             let role_version = self.io.role_version;
             self.io.away.insert(index, Away { role_version, ..Away::default() });
@@ -383,8 +386,8 @@ impl EventLoop {
                 self.shared.crew.wake_watchdog();
             }
         }
-        let Self { engine, shared, lp, scratch, traffic, .. } = self;
-        let result = run(&mut Hands { engine, shared, lp, scratch, traffic });
+        let Self { engine, shared, worker, scratch, traffic, .. } = self;
+        let result = run(&mut Hands { engine, shared, worker, scratch, traffic });
         if !place.desk.take_back(&mut self.laid, self.owner) {
             return Err(result);
         }
@@ -395,7 +398,7 @@ impl EventLoop {
     /// Runs a closure on a connection with the event loop parked. Returns `None` if the connection
     /// does not exist, or if another thread took over; the connection is then returned to that
     /// thread.
-    pub(super) fn lend(
+    pub(super) fn with_connection(
         &mut self,
         index: usize,
         run: impl FnOnce(&mut Connection, &mut Hands<'_>) -> io::Result<Next>,
@@ -406,11 +409,11 @@ impl EventLoop {
                 if let Some(place) = self.io.connections.get_mut(index) {
                     *place = Some(connection);
                 }
-                if !self.lp.attention.is_empty() {
-                    self.io.attention.append(&mut self.lp.attention);
+                if !self.worker.attention.is_empty() {
+                    self.io.attention.append(&mut self.worker.attention);
                 }
-                if !self.lp.new_replicas.is_empty() {
-                    self.io.replicas.append(&mut self.lp.new_replicas);
+                if !self.worker.new_replicas.is_empty() {
+                    self.io.replicas.append(&mut self.worker.new_replicas);
                 }
                 Some(result)
             }
@@ -440,11 +443,11 @@ impl EventLoop {
 
     #[cold]
     fn give_back(&mut self, mut returned: Returned) {
-        self.lp.flush_counts(self.engine);
+        self.worker.flush_counts(self.engine);
         self.count_traffic();
-        returned.attention = std::mem::take(&mut self.lp.attention);
-        returned.new_replicas = std::mem::take(&mut self.lp.new_replicas);
-        returned.own_keys = std::mem::take(&mut self.lp.own_keys);
+        returned.attention = std::mem::take(&mut self.worker.attention);
+        returned.new_replicas = std::mem::take(&mut self.worker.new_replicas);
+        returned.own_keys = std::mem::take(&mut self.worker.own_keys);
         self.own_intake().give_back(returned);
     }
 
@@ -452,7 +455,7 @@ impl EventLoop {
     pub(super) fn take_back(&mut self, returned: Returned) {
         self.io.attention.extend(returned.attention);
         self.io.replicas.extend(returned.new_replicas);
-        self.lp.own_keys.add(returned.own_keys);
+        self.worker.own_keys.add(returned.own_keys);
         if returned.maintenance.is_some() {
             self.io.maintenance = returned.maintenance;
         }
@@ -476,7 +479,7 @@ impl EventLoop {
         for message in away.messages.into_iter().rev() {
             self.io.messages.push_front(message);
         }
-        if away.role_version != self.io.role_version && self.lp.follows {
+        if away.role_version != self.io.role_version && self.worker.follows {
             self.io.demoted.push(client);
         }
         self.after_run(index, close || away.is_doomed);
@@ -547,7 +550,7 @@ impl EventLoop {
                 }
                 None => Some(Message::Migrated(round)),
             },
-            Message::Monitor(_) | Message::DateChanged(_) | Message::LookAround => Some(message),
+            Message::Monitor(_) | Message::DateChanged(_) | Message::Wake => Some(message),
         }
     }
 
@@ -559,7 +562,8 @@ impl EventLoop {
     /// Blocks while DEBUG SLEEP suspends the server.
     #[cold]
     pub(super) fn stand_still(&self) {
-        while self.engine.following.is_halted() && !self.engine.stopping.load(Ordering::Relaxed) {
+        while self.engine.primary_link.is_halted() && !self.engine.stopping.load(Ordering::Relaxed)
+        {
             std::thread::sleep(STANDSTILL);
         }
     }

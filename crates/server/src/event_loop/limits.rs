@@ -75,13 +75,13 @@ impl EventLoop {
             (true, _) => CLASS_PUBSUB,
             _ => CLASS_NORMAL,
         };
-        let limit = &self.lp.live.settings.output_limits[class];
+        let limit = &self.worker.runtime.settings.output_limits[class];
         let pending = connection.output.pending() as u64;
         connection.session.info.output_bytes.store(pending, Ordering::Relaxed);
-        let now = self.lp.now.unix_ms / 1000;
+        let now = self.worker.now.unix_ms / 1000;
         let over = is_over(limit, pending, &mut connection.over_soft_since, now);
         if over {
-            self.engine.stats(self.lp.index).output_limit_disconnections += 1;
+            self.engine.stats(self.worker.index).output_limit_disconnections += 1;
             crate::log::warning(&format!(
                 "Client {} closed for overcoming of output buffer limits.",
                 shown(&connection.session.info)
@@ -108,9 +108,9 @@ impl EventLoop {
     pub(super) fn watch_memory(&mut self) {
         let sums = &self.shared.client_memory;
         let sum = self.io.memory.sum;
-        sums[usize::from(self.lp.index)].store(sum, Ordering::Relaxed);
-        let Some(limit) = self.lp.live.client_memory_max else { return };
-        let now = self.lp.now.unix_ms;
+        sums[usize::from(self.worker.index)].store(sum, Ordering::Relaxed);
+        let Some(limit) = self.worker.runtime.client_memory_max else { return };
+        let now = self.worker.now.unix_ms;
         self.io.memory.looked_at = self.io.memory.looked_at.min(sum);
         let grown = sum - self.io.memory.looked_at > GROWTH;
         if !grown && now - self.io.memory.looked_ms < LOOK_MS {
@@ -134,7 +134,7 @@ impl EventLoop {
             .clients
             .all()
             .into_iter()
-            .filter(|info| !info.doomed.load(Ordering::Relaxed))
+            .filter(|info| !info.is_killed.load(Ordering::Relaxed))
             .map(|info| (memory_of(&info), info))
             .collect();
         let listed: i64 = clients.iter().map(|(bytes, _)| *bytes as i64).sum();
@@ -147,17 +147,17 @@ impl EventLoop {
                 return;
             }
             excess -= bytes as i64;
-            if info.doomed.swap(true, Ordering::Relaxed) {
+            if info.is_killed.swap(true, Ordering::Relaxed) {
                 continue;
             }
             crate::log::verbose(&format!("Evicting client: {}", shown(&info)));
-            self.engine.stats(self.lp.index).evicted_clients += 1;
-            if info.event_loop == self.lp.index {
+            self.engine.stats(self.worker.index).evicted_clients += 1;
+            if info.event_loop == self.worker.index {
                 if let Some(&index) = self.io.by_id.get(&info.id) {
                     self.close(index);
                 }
             } else {
-                self.engine.tell(info.event_loop, Message::Kill { client: info.id });
+                self.engine.send_to(info.event_loop, Message::Kill { client: info.id });
             }
         }
     }
@@ -165,8 +165,8 @@ impl EventLoop {
     /// Once a second: closes clients that have been idle for too long or do not read, frees the
     /// spare buffers of idle ones, and brings sizes up to date for CLIENT LIST.
     pub(super) fn inspect_clients(&mut self) {
-        let now = self.lp.now.unix_ms / 1000;
-        let timeout = self.lp.live.settings.timeout_s as i64;
+        let now = self.worker.now.unix_ms / 1000;
+        let timeout = self.worker.runtime.settings.timeout_s as i64;
         for index in 0..self.io.connections.len() {
             let Some(connection) = &mut self.io.connections[index] else { continue };
             if let Some(import) = &connection.session.import
@@ -174,7 +174,7 @@ impl EventLoop {
             {
                 // Both the source and this node abort the migration without heartbeats.
                 let seen = connection.session.info.last_seen.load(Ordering::Relaxed);
-                if now - seen > self.lp.live.settings.repl_timeout_ms / 1000 {
+                if now - seen > self.worker.runtime.settings.repl_timeout_ms / 1000 {
                     moves::abort(self.engine, import, moves::SILENT, now);
                     self.close(index);
                     continue;

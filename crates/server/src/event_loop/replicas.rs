@@ -20,7 +20,7 @@ use ochre_engine::state::mailbox::{Form, Snapshot};
 use ochre_engine::state::replicas::Replica;
 use ochre_engine::state::slot_migration::Side;
 use ochre_engine::state::transfer::Taken;
-use ochre_engine::worker::LoopState;
+use ochre_engine::worker::Worker;
 
 use super::{EventLoop, Shared};
 use crate::connection::Connection;
@@ -60,7 +60,7 @@ impl EventLoop {
             let line = format!("+FULLRESYNC {} {}\r\n", snapshot.history, snapshot.offset);
             out.extend_from_slice(line.as_bytes());
         }
-        state.took_ms = self.lp.now.unix_ms;
+        state.took_ms = self.worker.now.unix_ms;
         state.supply = match snapshot.form {
             Form::File { file, bytes } => {
                 out.extend_from_slice(format!("${bytes}\r\n").as_bytes());
@@ -113,13 +113,13 @@ impl EventLoop {
     fn feed(&mut self, index: usize) -> bool {
         // Never disconnect for a lag that the backlog covers: the replica would reconnect and
         // request the same data.
-        let settings = &self.lp.live.settings;
+        let settings = &self.worker.runtime.settings;
         let limit = match settings.output_limits[CLASS_REPLICA].hard_bytes {
             0 => 0,
             bytes => bytes.max(settings.backlog_bytes),
         };
         let epoch = self.engine.replicas.epoch();
-        let now_ms = self.lp.now.unix_ms;
+        let now_ms = self.worker.now.unix_ms;
         for _ in 0..ROUNDS {
             let Some(Some(connection)) = self.io.connections.get_mut(index) else { return false };
             if connection.session.replica.as_ref().is_some_and(|state| state.epoch != epoch) {
@@ -190,14 +190,14 @@ impl EventLoop {
         if before.0 == end {
             return;
         }
-        replication::wake_loops(self.engine, Some(self.lp.index));
+        replication::wake_loops(self.engine, Some(self.worker.index));
     }
 
     /// Once a second: disconnects replicas silent for `repl-timeout`, and sends keepalives to those
     /// awaiting a snapshot.
     pub(super) fn tend_replicas(&mut self) {
-        let now_ms = self.lp.now.unix_ms;
-        let timeout_ms = self.lp.live.settings.repl_timeout_ms;
+        let now_ms = self.worker.now.unix_ms;
+        let timeout_ms = self.worker.runtime.settings.repl_timeout_ms;
         for client in self.io.replicas.clone() {
             let Some(&index) = self.io.by_id.get(&client) else { continue };
             let Some(Some(connection)) = self.io.connections.get_mut(index) else { continue };
@@ -230,10 +230,10 @@ impl EventLoop {
 
     /// Appends a periodic PING to the replication stream as a heartbeat.
     pub(super) fn ping_replicas(&mut self) {
-        let now_ms = self.lp.now.unix_ms;
-        let period_ms = self.lp.live.settings.replica_ping_ms;
+        let now_ms = self.worker.now.unix_ms;
+        let period_ms = self.worker.runtime.settings.replica_ping_ms;
         let rests = self.engine.failover.is_on() || self.engine.pauses.holds_writes();
-        if self.engine.replicas.count() == 0 || self.lp.follows || rests {
+        if self.engine.replicas.count() == 0 || self.worker.follows || rests {
             // A replica forwards its primary's PINGs, and the log must not grow during a failover.
             // The first PING is sent one full period after the first replica connects.
             self.io.pinged_ms = now_ms;
@@ -248,11 +248,11 @@ impl EventLoop {
 }
 
 /// About once a second: stops logging for replicas that do not come back within repl-backlog-ttl.
-pub(super) fn keep_log(engine: &Engine, shared: &Shared, lp: &LoopState) {
-    let alone_ms = engine.replicas.alone_for(lp.now.unix_ms);
-    let ttl_ms = lp.live.settings.backlog_ttl_ms;
+pub(super) fn keep_log(engine: &Engine, shared: &Shared, worker: &Worker) {
+    let alone_ms = engine.replicas.alone_for(worker.now.unix_ms);
+    let ttl_ms = worker.runtime.settings.backlog_ttl_ms;
     let exports = || !engine.cluster.running(Side::Export).is_empty();
-    let wanted = ttl_ms == 0 || alone_ms <= ttl_ms || lp.follows || exports();
+    let wanted = ttl_ms == 0 || alone_ms <= ttl_ms || worker.follows || exports();
     if wanted || shared.aof.is_on() || !engine.log.is_on() {
         return;
     }

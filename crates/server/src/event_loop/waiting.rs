@@ -10,7 +10,7 @@ use std::io;
 
 use ochre_engine::cluster::route::{end_subscriptions, refusal_of_wait};
 use ochre_engine::commands::migrate;
-use ochre_engine::context::Turn;
+use ochre_engine::context::Context;
 use ochre_engine::request::delivery::{self, Unblocked};
 use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::migrate_round::Round;
@@ -26,14 +26,14 @@ fn end_wait(
     result: Unblocked<'_>,
 ) -> io::Result<Next> {
     let Connection { session, output: out, .. } = connection;
-    let mut turn = Turn { engine: hands.engine, lp: hands.lp, session, out, held: None };
-    if delivery::unblock(&mut turn, result) { go_on(connection, hands) } else { Ok(Next::Stay) }
+    let mut cx = Context { engine: hands.engine, worker: hands.worker, session, out, held: None };
+    if delivery::unblock(&mut cx, result) { go_on(connection, hands) } else { Ok(Next::Stay) }
 }
 
 /// Runs a client's buffered commands unless it is still blocked.
 fn go_on(connection: &mut Connection, hands: &mut Hands<'_>) -> io::Result<Next> {
     if !connection.session.is_waiting() {
-        connection.run_pending(hands.engine, hands.lp, hands.traffic)?;
+        connection.run_pending(hands.engine, hands.worker, hands.traffic)?;
     }
     Ok(Next::Stay)
 }
@@ -61,25 +61,25 @@ impl EventLoop {
         if connection.is_leaving {
             return;
         }
-        if let Some(result) = self.lend(index, run) {
+        if let Some(result) = self.with_connection(index, run) {
             self.after_run(index, !matches!(result, Ok(Next::Stay)));
         }
     }
 
     /// Completes a MIGRATE round. Deferred while writes are paused, because it may delete keys.
     pub(super) fn migrated(&mut self, round: Box<Round>) {
-        if self.engine.pause(self.lp.now.unix_ms) != Pause::Off {
+        if self.engine.pause(self.worker.now.unix_ms) != Pause::Off {
             self.io.put_off.push(Message::Migrated(round));
             return;
         }
         let client = round.client();
         if !self.io.by_id.contains_key(&client) {
             // Keys that reached the target must still be deleted locally.
-            self.work_aside(|_, hands| drop(migrate::finish(hands.engine, hands.lp, *round)));
+            self.work_aside(|_, hands| drop(migrate::finish(hands.engine, hands.worker, *round)));
             return;
         }
         self.run_for(client, |connection, hands| {
-            let Some(done) = migrate::finish(hands.engine, hands.lp, *round) else {
+            let Some(done) = migrate::finish(hands.engine, hands.worker, *round) else {
                 return Ok(Next::Stay);
             };
             let written_to = &mut connection.session.written_to;
@@ -121,19 +121,19 @@ impl EventLoop {
         for index in 0..self.io.connections.len() {
             let Some(Some(connection)) = self.io.connections.get_mut(index) else { continue };
             let Connection { session, output, .. } = &mut **connection;
-            if end_subscriptions(self.engine, &mut self.lp, session, output.buffer()) {
+            if end_subscriptions(self.engine, &mut self.worker, session, output.buffer()) {
                 self.after_commands(index);
             }
             let Some(Some(connection)) = self.io.connections.get(index) else { continue };
             let (session, client) = (&connection.session, connection.session.id());
-            let refusal = refusal_of_wait(self.engine, &mut self.lp, session);
+            let refusal = refusal_of_wait(self.engine, &mut self.worker, session);
             if let Some(error) = refusal.filter(|_| session.info.claim_wait()) {
                 self.finish_wait(client, Unblocked::Error(&error.0));
             }
         }
         if !self.has_loop() {
             // The event loop's new owner rechecks all clients.
-            self.engine.tell(self.lp.index, Message::ClusterChanged);
+            self.engine.send_to(self.worker.index, Message::ClusterChanged);
         }
         // Paused commands may now need a redirect.
         self.resume_paused();
@@ -141,9 +141,9 @@ impl EventLoop {
 
     /// Handles the clients that were blocked or paused in this iteration.
     pub(super) fn look_after(&mut self) {
-        if self.lp.role_version != self.io.role_version {
-            self.io.role_version = self.lp.role_version;
-            if self.lp.follows {
+        if self.worker.role_version != self.io.role_version {
+            self.io.role_version = self.worker.role_version;
+            if self.worker.follows {
                 let waiting = self.io.connections.iter().flatten();
                 let waiting = waiting.filter(|connection| connection.session.blocked.is_some());
                 self.io.demoted = waiting.map(|connection| connection.session.id()).collect();
@@ -163,7 +163,7 @@ impl EventLoop {
                 self.io.paused.push_back(client);
             }
         }
-        if !self.io.paused.is_empty() && self.engine.pause(self.lp.now.unix_ms) == Pause::Off {
+        if !self.io.paused.is_empty() && self.engine.pause(self.worker.now.unix_ms) == Pause::Off {
             self.resume_paused();
         }
     }
@@ -199,7 +199,7 @@ impl EventLoop {
                 if let Some(since_ns) = since_ns.filter(|_| connection.session.held_up.is_none()) {
                     connection.session.held_up_since_ns = None;
                     let waited_ns = hands.shared.clock.ticks_ns().saturating_sub(since_ns);
-                    let mut stats = hands.engine.stats(hands.lp.index);
+                    let mut stats = hands.engine.stats(hands.worker.index);
                     stats.held_up_commands += 1;
                     stats.held_up_us += waited_ns / 1000;
                     stats.held_up_us_max = stats.held_up_us_max.max(waited_ns / 1000);
@@ -211,7 +211,7 @@ impl EventLoop {
 
     pub(super) fn run_timers(&mut self) {
         while let Some(&(at, client)) = self.io.timers.first() {
-            if at > self.lp.now.unix_ms {
+            if at > self.worker.now.unix_ms {
                 break;
             }
             self.io.timers.remove(&(at, client));
@@ -228,7 +228,7 @@ impl EventLoop {
             if let Some(at) = session.blocked.as_ref().and_then(|blocked| blocked.deadline) {
                 self.io.timers.remove(&(at, session.id()));
             }
-            let forgotten = self.lend(index, |connection, hands| {
+            let forgotten = self.with_connection(index, |connection, hands| {
                 delivery::leave_shards(hands.engine, &mut connection.session);
                 Ok(Next::Close)
             });

@@ -134,7 +134,7 @@ impl Export {
     }
 
     fn timeout_ms(&self) -> i64 {
-        self.engine.live().0.settings.repl_timeout_ms.max(1000)
+        self.engine.runtime().0.settings.repl_timeout_ms.max(1000)
     }
 
     /// Timeout for sending to the target or awaiting its reply.
@@ -208,7 +208,7 @@ impl Export {
             loop {
                 self.send_logged()?;
                 let (rate, now_ms) =
-                    (self.engine.live().0.settings.cluster.move_rate, self.now_ms());
+                    (self.engine.runtime().0.settings.cluster.move_rate, self.now_ms());
                 let earned = match rate {
                     0 => u64::MAX,
                     rate => rate.saturating_mul(now_ms.abs_diff(paid_ms)) / 1000,
@@ -240,7 +240,7 @@ impl Export {
 
     /// Sends rounds of changes until a round is small, or the rounds stop shrinking.
     fn catch_up(&mut self) -> Result<(), String> {
-        let lag = match self.engine.live().0.settings.cluster.move_lag {
+        let lag = match self.engine.runtime().0.settings.cluster.move_lag {
             0 => LAG,
             lag => usize::try_from(lag).unwrap_or(usize::MAX),
         };
@@ -283,7 +283,7 @@ impl Export {
     /// Completes the migration while writes to the slots are paused.
     fn hand_over(&mut self) -> Result<(), String> {
         const UNPAUSED: &str = "Unpaused before migration completed";
-        let patience_ms = 2 * self.engine.live().0.settings.cluster.manual_failover_timeout_ms;
+        let patience_ms = 2 * self.engine.runtime().0.settings.cluster.manual_failover_timeout_ms;
         let until_ms = self.now_ms() + patience_ms;
         self.send_changes()?;
         self.set(State::Paused);

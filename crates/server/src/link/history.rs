@@ -53,14 +53,15 @@ pub(crate) fn take_primary(engine: &'static Engine) {
     };
     if let Value::HostPort(Some((host, port))) = configured {
         let host = String::from_utf8_lossy(&host).into_owned();
-        engine.following.follow(Primary { host, port });
+        engine.primary_link.follow(Primary { host, port });
     }
     // A cluster replica must load its file as a replica, or it needs a full synchronization.
     let view = engine.cluster.handle().map(|handle| handle.view());
     if let Some(node) = view.as_ref().and_then(|view| view.my_primary()) {
-        let port = if engine.live().0.settings.tls.replication { node.tls_port } else { node.port };
+        let port =
+            if engine.runtime().0.settings.tls.replication { node.tls_port } else { node.port };
         if !node.ip.is_empty() && port != 0 {
-            engine.following.follow(Primary { host: node.ip.clone(), port });
+            engine.primary_link.follow(Primary { host: node.ip.clone(), port });
         }
     }
 }
@@ -70,7 +71,7 @@ pub(crate) fn take_up(engine: &'static Engine, path: &Path) {
     let Ok(file) = File::open(path) else { return };
     let Origin { id: Some(id), offset: Some(offset), db } = Origin::read(file) else { return };
     let _all = engine.shards.lock_all();
-    if engine.following.is_on() {
+    if engine.primary_link.is_on() {
         engine.log.restart_at(offset, Some(db));
         engine.replicas.join_history(id);
         // The link thread feeds the log from the primary; nothing is written before that.

@@ -104,7 +104,7 @@ impl Movers {
 }
 
 fn give_back(engine: &'static Engine, round: Box<Round>) {
-    engine.tell(round.event_loop(), Message::Migrated(round));
+    engine.send_to(round.event_loop(), Message::Migrated(round));
 }
 
 /// The thread of one target.
@@ -165,7 +165,7 @@ impl Mover {
     /// Sends the round's commands and reads the replies.
     fn attempt(&mut self, round: &mut Round) -> Result<(), Broken> {
         let target = Arc::clone(&round.target);
-        let is_tls = self.engine.live().0.settings.tls.cluster;
+        let is_tls = self.engine.runtime().0.settings.tls.cluster;
         let is_of_use =
             |wire: &Wire| wire.login == target.login && wire.stream.get_ref().is_tls() == is_tls;
         if self.wire.as_ref().is_some_and(|wire| !is_of_use(wire)) {
@@ -240,8 +240,8 @@ fn connect(
 ) -> Result<Stream, (Broken, String)> {
     let failed = |error: io::Error| (Broken::Connecting, reason(&error));
     let mut why = "the host name resolves to no address".to_owned();
-    let live = engine.live().0;
-    let source = live.settings.bind_source.as_deref();
+    let runtime = engine.runtime().0;
+    let source = runtime.settings.bind_source.as_deref();
     for address in address.to_socket_addrs().map_err(failed)? {
         match outgoing::connect(&address, source, patience) {
             Ok(tcp) => {

@@ -19,7 +19,7 @@ mod transfer;
 use std::io;
 
 use ochre_engine::engine::Engine;
-use ochre_keyspace::lazyfree::{self, Bin};
+use ochre_keyspace::lazyfree::{self, LazyFree};
 
 use crate::event_loop::Shared;
 use crate::instance;
@@ -27,7 +27,7 @@ use crate::instance;
 /// Spawns the replica link thread, which idles until a primary is set, and a thread that frees its
 /// discarded data.
 pub(crate) fn start(engine: &'static Engine, shared: &'static Shared) -> io::Result<()> {
-    let (bin, queue) = Bin::with_thread();
+    let (bin, queue) = LazyFree::with_thread();
     instance::spawn("link-free", move || lazyfree::drain(&queue))?;
     instance::spawn("replica-link", move || replica::Follower::new(engine, shared, bin).run())
 }

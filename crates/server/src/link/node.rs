@@ -49,7 +49,7 @@ impl NodeClient {
     ) -> Result<Self, String> {
         let view = engine.cluster.handle().ok_or("Cluster mode is disabled")?.view();
         let node = view.node(node).ok_or("The node is no longer in the cluster")?;
-        let settings = engine.live().0.settings.clone();
+        let settings = engine.runtime().0.settings.clone();
         let has_tls = settings.tls.cluster && node.tls_port > 0;
         let port = if has_tls { node.tls_port } else { node.port };
         let stream = dial(engine, has_tls.then_some(tls), (&node.ip, port), PATIENCE)

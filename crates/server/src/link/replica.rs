@@ -38,7 +38,7 @@ use ochre_engine::state::clients::ClientInfo;
 use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::pause::Pause;
 use ochre_engine::state::primary_link::{Incoming, LinkState, Primary};
-use ochre_keyspace::lazyfree::Bin;
+use ochre_keyspace::lazyfree::LazyFree;
 use ochre_net::outgoing;
 use ochre_replication::link::{Event, Failure, Introduction, Link, Received};
 
@@ -73,7 +73,7 @@ const NO_LOOP: u16 = u16::MAX;
 pub(super) struct Wire {
     pub(super) engine: &'static Engine,
     pub(super) shared: &'static Shared,
-    pub(super) bin: Bin,
+    pub(super) bin: LazyFree,
 }
 
 /// The reason a link ended.
@@ -122,7 +122,7 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) fn new(engine: &'static Engine, shared: &'static Shared, bin: Bin) -> Self {
+    pub(super) fn new(engine: &'static Engine, shared: &'static Shared, bin: LazyFree) -> Self {
         Self { wire: Wire { engine, shared, bin }, version: 0, resumable: None }
     }
 
@@ -133,7 +133,7 @@ impl Follower {
         let mut pause = RETRY;
         while !engine.stopping.load(Ordering::Relaxed) {
             let patience = std::mem::replace(&mut pause, RETRY);
-            let (primary, version) = engine.following.await_change(self.version, patience);
+            let (primary, version) = engine.primary_link.await_change(self.version, patience);
             let Some(primary) = primary else {
                 self.version = version;
                 continue;
@@ -145,13 +145,13 @@ impl Follower {
                 self.version = version;
                 down_since_ms = self.wire.shared.clock.now().unix_ms;
             }
-            if engine.following.is_halted() {
+            if engine.primary_link.is_halted() {
                 pause = HALT;
                 continue;
             }
             let began_ms = self.wire.shared.clock.now().unix_ms;
             let ended = self.attempt(&primary, down_since_ms);
-            let was_linked = engine.following.is_linked();
+            let was_linked = engine.primary_link.is_linked();
             let lasted_ms = self.wire.shared.clock.now().unix_ms - began_ms;
             // Reconnect immediately after a link that worked.
             pause = if was_linked && lasted_ms >= SETTLED_MS { Duration::ZERO } else { RETRY };
@@ -185,7 +185,7 @@ impl Follower {
 
     /// Publishes the link status as down.
     fn show(&self, down_since_ms: i64) {
-        self.wire.engine.following.show(self.version, |view| {
+        self.wire.engine.primary_link.show(self.version, |view| {
             view.state = LinkState::Connect;
             view.incoming = None;
             view.down_since_ms = down_since_ms;
@@ -196,15 +196,15 @@ impl Follower {
     /// if the primary changed meanwhile.
     fn step_down(&mut self, version: u64) -> bool {
         let engine = self.wire.engine;
-        while !engine.following.all_loops_know(version) {
+        while !engine.primary_link.all_loops_know(version) {
             let over = engine.stopping.load(Ordering::Relaxed);
-            if over || engine.following.version() != version {
+            if over || engine.primary_link.version() != version {
                 return false;
             }
-            engine.tell_all(|| Message::LookAround);
+            engine.send_to_all(|| Message::Wake);
             std::thread::sleep(STEP);
         }
-        let Some(_batch) = engine.following.begin_batch(version) else { return false };
+        let Some(_batch) = engine.primary_link.begin_batch(version) else { return false };
         let _all = engine.shards.lock_all();
         if engine.log.follows() {
             // From another primary, or from the file at the start.
@@ -220,14 +220,14 @@ impl Follower {
         let wire = &self.wire;
         let (host, port) = (&primary.host, primary.port);
         log::notice(&format!("Connecting to MASTER {host}:{port}"));
-        wire.engine.following.show(self.version, |view| {
+        wire.engine.primary_link.show(self.version, |view| {
             view.state = LinkState::Connecting;
             view.down_since_ms = down_since_ms;
         });
-        let source = wire.engine.live().0.settings.bind_source.clone();
+        let source = wire.engine.runtime().0.settings.bind_source.clone();
         let tcp = connect(primary, source.as_deref())?;
-        let live = wire.engine.live().0;
-        let settings = &live.settings;
+        let runtime = wire.engine.runtime().0;
+        let settings = &runtime.settings;
         tcp.set_nodelay(settings.repl_no_delay)?;
         tcp.set_read_timeout(Some(PATIENCE))?;
         let patience = u64::try_from(settings.repl_timeout_ms).unwrap_or(1).max(1);
@@ -254,7 +254,7 @@ impl Follower {
             resume,
         };
         log::notice("MASTER <-> REPLICA sync started");
-        wire.engine.following.show(self.version, |view| view.state = LinkState::Handshake);
+        wire.engine.primary_link.show(self.version, |view| view.state = LinkState::Handshake);
         let mut out = Vec::new();
         let now_ms = wire.shared.clock.now().unix_ms;
         let link = Link::connected(who, now_ms, &mut out);
@@ -287,7 +287,7 @@ impl Follower {
         let end_ms = shared.clock.now().unix_ms.saturating_add(settings.repl_timeout_ms);
         let shaken = stream.shake_hands(|| {
             let over = engine.stopping.load(Ordering::Relaxed);
-            if over || engine.following.version() != self.version {
+            if over || engine.primary_link.version() != self.version {
                 return Err(Broken::Void);
             }
             match shared.clock.now().unix_ms > end_ms {
@@ -334,7 +334,7 @@ fn pseudo_client(engine: &Engine, stream: &TcpStream, now_s: i64) -> ClientInfo 
         fd: stream.as_raw_fd(),
         created: now_s,
         last_seen: now_s.into(),
-        ..ClientInfo::nobody()
+        ..ClientInfo::internal()
     }
 }
 
@@ -364,10 +364,10 @@ impl Conversation<'_> {
     fn check(&self) -> Result<(), Broken> {
         let engine = self.wire.engine;
         let over = engine.stopping.load(Ordering::Relaxed);
-        if over || engine.following.version() != self.version {
+        if over || engine.primary_link.version() != self.version {
             return Err(Broken::Void);
         }
-        if self.info.doomed.load(Ordering::Relaxed) {
+        if self.info.is_killed.load(Ordering::Relaxed) {
             return Err(Broken::Lost("closed by CLIENT KILL".to_owned()));
         }
         Ok(())
@@ -429,7 +429,7 @@ impl Conversation<'_> {
         into.extend_from_slice(&self.input[..bytes]);
         self.input.drain(..consumed);
         let now_ms = self.now_ms();
-        self.wire.engine.following.show(self.version, |view| {
+        self.wire.engine.primary_link.show(self.version, |view| {
             view.last_io_ms = now_ms;
             if let Some(incoming) = &mut view.incoming {
                 incoming.read_bytes += bytes as u64;
@@ -441,7 +441,7 @@ impl Conversation<'_> {
     /// Publishes that an RDB transfer is in progress.
     pub(super) fn show_incoming(&self, incoming: Incoming) {
         let now_ms = self.now_ms();
-        self.wire.engine.following.show(self.version, |view| {
+        self.wire.engine.primary_link.show(self.version, |view| {
             view.state = LinkState::Sync;
             view.last_io_ms = now_ms;
             view.incoming = Some(incoming);
@@ -503,7 +503,7 @@ impl Conversation<'_> {
     fn rename(&self, id: Option<String>) -> Result<(), Broken> {
         let Some(id) = id else { return Ok(()) };
         let engine = self.wire.engine;
-        let _batch = engine.following.begin_batch(self.version).ok_or(Broken::Void)?;
+        let _batch = engine.primary_link.begin_batch(self.version).ok_or(Broken::Void)?;
         let _all = engine.shards.lock_all();
         log::notice(&format!("Master replication ID changed to {id}"));
         engine.replicas.rename_history(id, engine.log.end());
@@ -516,14 +516,14 @@ impl Conversation<'_> {
         let (_, db) = wire.engine.log.begin_reader();
         let mut applier = Applier::new(wire.engine, wire.bin.clone(), Arc::clone(&self.info), db);
         let now_ms = self.now_ms();
-        wire.engine.following.show(self.version, |view| {
+        wire.engine.primary_link.show(self.version, |view| {
             view.state = LinkState::Connected;
             view.incoming = None;
             view.last_io_ms = now_ms;
             view.received = wire.engine.log.end();
         });
         // Disconnected sub-replicas may now reconnect; event loops close those of an older epoch.
-        wire.engine.tell_all(|| Message::LookAround);
+        wire.engine.send_to_all(|| Message::Wake);
         let mut fresh = self.input.len();
         let mut waits = false;
         loop {
@@ -545,7 +545,7 @@ impl Conversation<'_> {
         let from = self.input.len() - fresh;
         let now_ms = self.now_ms();
         self.link.receive(&self.input[from..], now_ms, &mut self.out)?;
-        self.wire.engine.following.show(self.version, |view| {
+        self.wire.engine.primary_link.show(self.version, |view| {
             view.last_io_ms = now_ms;
             view.received += fresh as u64;
         });
@@ -555,12 +555,12 @@ impl Conversation<'_> {
     /// Whether CLIENT PAUSE or DEBUG SLEEP suspends applying the stream.
     fn is_paused(&self) -> bool {
         let engine = self.wire.engine;
-        engine.pause(self.now_ms()) != Pause::Off || engine.following.is_halted()
+        engine.pause(self.now_ms()) != Pause::Off || engine.primary_link.is_halted()
     }
 
     /// Buffers input while paused and returns the byte count. Reads nothing during DEBUG SLEEP.
     fn take_in(&mut self) -> Result<usize, Broken> {
-        if self.wire.engine.following.is_halted() || self.input.len() >= PAUSED_MAX {
+        if self.wire.engine.primary_link.is_halted() || self.input.len() >= PAUSED_MAX {
             self.check()?;
             std::thread::sleep(HALT);
             return Ok(0);
@@ -573,7 +573,7 @@ impl Conversation<'_> {
         let engine = self.wire.engine;
         let now = self.wire.shared.clock.now();
         {
-            let _batch = engine.following.begin_batch(self.version).ok_or(Broken::Void)?;
+            let _batch = engine.primary_link.begin_batch(self.version).ok_or(Broken::Void)?;
             let done = applier.run(&mut self.input, now);
             self.input.drain(..done.consumed);
             if done.broken {
@@ -584,7 +584,7 @@ impl Conversation<'_> {
         if self.input.is_empty() {
             self.input.shrink_to(ROOM);
         }
-        engine.host.write_log(engine, &engine.live().0.settings, now.unix_ms / 1000);
+        engine.host.write_log(engine, &engine.runtime().0.settings, now.unix_ms / 1000);
         replication::wake_loops(engine, None);
         self.info.last_seen.store(now.unix_ms / 1000, Ordering::Relaxed);
         self.info.query_bytes.store(self.input.len() as u64, Ordering::Relaxed);

@@ -50,7 +50,7 @@ pub(super) fn receive(
 ) -> Result<(), Broken> {
     let engine = talk.wire.engine;
     talk.show_incoming(Incoming { total_bytes: total, read_bytes: 0 });
-    let mode = engine.live().0.settings.replica.diskless_load;
+    let mode = engine.runtime().0.settings.replica.diskless_load;
     let is_direct = match mode {
         DisklessLoad::Never => false,
         DisklessLoad::WhenEmpty => is_empty(engine),
@@ -72,12 +72,12 @@ pub(super) fn receive(
             true => swap(talk, from, total, history)?,
             false => replace(talk, from, total, history)?,
         }
-        let settings = &engine.live().0.settings;
+        let settings = &engine.runtime().0.settings;
         let is_saved = !settings.save_points.is_empty() && !settings.append_only;
         engine.saves.change(|state| state.scheduled |= is_saved);
         return Ok(());
     }
-    let mut received = Received::create(&engine.live().0.settings.dir, total)?;
+    let mut received = Received::create(&engine.runtime().0.settings.dir, total)?;
     to_file(talk, &mut received)?;
     let origin = Origin::read(File::open(received.path())?);
     let file = File::open(received.path())?;
@@ -92,7 +92,7 @@ pub(super) fn receive(
 fn keep(talk: &Conversation<'_>, received: Received) {
     const STEP: Duration = Duration::from_millis(2);
     let (engine, clock) = (talk.wire.engine, &talk.wire.shared.clock);
-    let settings = &engine.live().0.settings;
+    let settings = &engine.runtime().0.settings;
     let keeps_nothing = settings.save_points.is_empty() && !settings.append_only;
     if settings.rdb_del_sync_files && keeps_nothing {
         log::notice("Removing the RDB file used to load the data from the primary");
@@ -207,7 +207,7 @@ fn swap(
 ) -> Result<(), Broken> {
     let (engine, shared, bin) = (talk.wire.engine, talk.wire.shared, talk.wire.bin.clone());
     let now = shared.clock.now();
-    let lazy = engine.live().0.settings.replica.lazy_flush;
+    let lazy = engine.runtime().0.settings.replica.lazy_flush;
     let is_same = *talk.resumable && engine.replicas.history().id == id;
     let loading = match is_same {
         true => engine.loading.begin_aside(),
@@ -230,7 +230,7 @@ fn swap(
             return Err(broken);
         }
     };
-    let _batch = engine.following.begin_batch(talk.version).ok_or(Broken::Void)?;
+    let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Void)?;
     if shared.aof.is_on() {
         shared.aof.finish(engine, now.unix_ms / 1000);
         shared.aof.switch_off(engine);
@@ -269,10 +269,10 @@ fn replace(
 ) -> Result<(), Broken> {
     let (engine, shared, bin) = (talk.wire.engine, talk.wire.shared, talk.wire.bin.clone());
     let now = shared.clock.now();
-    let lazy = engine.live().0.settings.replica.lazy_flush;
+    let lazy = engine.runtime().0.settings.replica.lazy_flush;
     *talk.resumable = false;
     let loading = {
-        let _batch = engine.following.begin_batch(talk.version).ok_or(Broken::Void)?;
+        let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Void)?;
         let loading = engine.loading.begin(now.unix_ms / 1000, size.unwrap_or(0));
         if shared.aof.is_on() {
             shared.aof.finish(engine, now.unix_ms / 1000);
@@ -290,7 +290,7 @@ fn replace(
         Err(why) => Err(source.failure.take().unwrap_or_else(|| failed_to_load(&why))),
     };
     let counts = result.inspect_err(|_| apply::empty(engine, &bin, now, lazy))?;
-    let _batch = engine.following.begin_batch(talk.version).ok_or(Broken::Void)?;
+    let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Void)?;
     {
         let _all = engine.shards.lock_all();
         engine.log.restart_at(offset, Some(db));

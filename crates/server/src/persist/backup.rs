@@ -54,7 +54,7 @@ impl Backups {
     pub(crate) fn start(engine: &'static Engine, clock: &'static Clock) -> io::Result<Self> {
         let saves = Arc::new(AtomicBool::new(false));
         let run_id = engine.host.facts().run_id;
-        let worker = Worker {
+        let worker = BackupTask {
             engine,
             clock,
             run_id,
@@ -86,7 +86,7 @@ impl Backups {
 
 /// State of the backup thread.
 #[derive(Debug)]
-struct Worker {
+struct BackupTask {
     engine: &'static Engine,
     clock: &'static Clock,
     run_id: String,
@@ -104,10 +104,10 @@ struct Worker {
     rest_until_s: i64,
 }
 
-impl Worker {
+impl BackupTask {
     fn run(mut self) {
         while !self.is_stopping() {
-            let settings = self.engine.live().0.settings.backup.clone();
+            let settings = self.engine.runtime().0.settings.backup.clone();
             let wait = self.look(&settings);
             if !self.is_stopping() {
                 std::thread::park_timeout(wait);
@@ -210,7 +210,7 @@ impl Worker {
         destination: &Destination<'_>,
         settings: &BackupSettings,
     ) -> Result<(), String> {
-        let folder = self.engine.live().0.settings.dir.clone();
+        let folder = self.engine.runtime().0.settings.dir.clone();
         let file = folder.join(format!("temp-backup-{}.rdb", std::process::id()));
         let result = self.take(&file).and_then(|at_s| {
             let name = name::of(&self.run_id, at_s);

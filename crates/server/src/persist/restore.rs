@@ -32,8 +32,8 @@ const BUFFER: usize = 256 << 10;
 
 /// Fetches a data file, if one is wanted and there is none.
 pub(crate) fn at_start(engine: &'static Engine, now_s: i64) -> anyhow::Result<()> {
-    let live = engine.live().0;
-    let settings = &live.settings;
+    let runtime = engine.runtime().0;
+    let settings = &runtime.settings;
     let url = &settings.backup.restore_url;
     if url.is_empty() {
         return Ok(());

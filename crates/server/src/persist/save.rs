@@ -41,7 +41,7 @@ const WAIT_STEP: Duration = Duration::from_millis(10);
 /// Capacity of the write buffer.
 const BUFFER: usize = 256 << 10;
 
-/// Saves a snapshot to the configured file. The caller must have called `Saves::begin`.
+/// Saves a snapshot to the configured file. The caller must have called `SnapshotStatus::begin`.
 pub(crate) fn save(
     engine: &'static Engine,
     now: &dyn Fn() -> Now,
@@ -59,7 +59,7 @@ fn save_cut(
     now: &dyn Fn() -> Now,
     background: bool,
 ) -> Result<(), String> {
-    let settings = &engine.live().0.settings;
+    let settings = &engine.runtime().0.settings;
     let path = &settings.dbfilename;
     let temporary = settings.dir.join(format!("temp-{}.rdb", std::process::id()));
     let is_newer_than_aof = cut.is_newer_than_aof;
@@ -106,7 +106,7 @@ pub(super) fn write(
 /// Writes a snapshot for a backup. The caller must have claimed the save. The file has no
 /// replication ID, so a server restored from it cannot be mistaken for this one.
 pub(super) fn write_aside(engine: &'static Engine, path: &Path, now: Now) -> io::Result<()> {
-    let settings = &engine.live().0.settings;
+    let settings = &engine.runtime().0.settings;
     let mut cut = Cut::take(Reader::File, engine, now, || ());
     cut.origin = None;
     cut.write(engine, settings, path, false).map(drop)
@@ -187,16 +187,16 @@ impl Cut {
         now: Now,
         at_cut: impl FnOnce(),
     ) -> Self {
-        let live = engine.live().0;
-        let settings = &live.settings;
+        let runtime = engine.runtime().0;
+        let settings = &runtime.settings;
         let clock = AccessClock {
-            lfu: live.policy.is_lfu(),
+            lfu: runtime.policy.is_lfu(),
             seconds: (now.unix_ms / 1000) as u32,
             log_factor: settings.lfu_log_factor,
             decay_minutes: settings.lfu_decay_minutes,
         };
         let limit = (ochre_base::memory::used() / QUEUE_SHARE).max(QUEUE_MIN);
-        let with_access = settings.maxmemory > 0 && live.policy.uses_access();
+        let with_access = settings.maxmemory > 0 && runtime.policy.uses_access();
         let sizes = sizes(engine);
         let timer = Clock::new();
         let began_ns = timer.ticks_ns();
@@ -347,7 +347,7 @@ pub(super) fn without_keys(
     reader: Reader,
     with_functions: bool,
 ) -> io::Result<()> {
-    let settings = &engine.live().0.settings;
+    let settings = &engine.runtime().0.settings;
     let sink = IoSink(BufWriter::new(File::create(path)?));
     let form = Form::of(settings, reader, false);
     let mut writer = RdbWriter::new(sink, form.dialect, settings.rdb_checksum);
@@ -431,7 +431,7 @@ fn drain(
 /// Sleeps for `rdb-key-save-delay` per key, so that tests can act during a snapshot.
 fn wait_after(engine: &Engine, keys: u64) {
     for key in 1..=keys {
-        let delay = engine.live().0.settings.key_save_delay;
+        let delay = engine.runtime().0.settings.key_save_delay;
         let mut left = match delay {
             0 => return,
             1.. => Duration::from_micros(delay.unsigned_abs()),
@@ -493,7 +493,7 @@ pub(crate) fn before_end(engine: &'static Engine, now: &dyn Fn() -> Now, how: La
         // Partially loaded data must not overwrite its source file.
         return true;
     }
-    let configured = !engine.live().0.settings.save_points.is_empty();
+    let configured = !engine.runtime().0.settings.save_points.is_empty();
     if how == LastSave::Never || (how == LastSave::AsConfigured && !configured) {
         return true;
     }
@@ -518,7 +518,7 @@ pub(crate) fn when_due(engine: &'static Engine, now_s: i64) -> bool {
     if state.scheduled {
         return saves.begin(now_s);
     }
-    let points = &engine.live().0.settings.save_points;
+    let points = &engine.runtime().0.settings.save_points;
     if points.is_empty() || (saves.has_failed() && now_s - state.tried_s < REST_S) {
         return false;
     }

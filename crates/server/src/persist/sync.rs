@@ -92,7 +92,7 @@ struct Rules {
 
 impl Rules {
     fn of(engine: &Engine) -> Self {
-        let settings = &engine.live().0.settings;
+        let settings = &engine.runtime().0.settings;
         Self {
             is_diskless: settings.diskless_sync,
             delay_ms: settings.diskless_sync_delay_ms,
@@ -281,7 +281,7 @@ impl Start {
             announces: request.announces,
         };
         let (client, snapshot) = (request.client, Some(snapshot));
-        engine.tell(request.event_loop, Message::Snapshot { client, snapshot });
+        engine.send_to(request.event_loop, Message::Snapshot { client, snapshot });
     }
 }
 
@@ -289,7 +289,7 @@ impl Start {
 fn refuse(engine: &Engine, requests: &[SyncRequest]) {
     for request in requests {
         let (client, snapshot) = (request.client, None);
-        engine.tell(request.event_loop, Message::Snapshot { client, snapshot });
+        engine.send_to(request.event_loop, Message::Snapshot { client, snapshot });
     }
 }
 
@@ -299,7 +299,7 @@ fn reader(requests: &[SyncRequest]) -> Reader {
 }
 
 fn send_file(engine: &'static Engine, now: Now, requests: &[SyncRequest]) -> io::Result<()> {
-    let settings = &engine.live().0.settings;
+    let settings = &engine.runtime().0.settings;
     let path = settings.dir.join(format!("temp-sync-{}.rdb", std::process::id()));
     let mut start = Start::default();
     let mut at_cut = || start.note(engine, requests);
@@ -426,7 +426,7 @@ fn send_stream(
         records: cut.records(),
         chunk: Vec::with_capacity(CHUNK),
     };
-    let settings = &engine.live().0.settings;
+    let settings = &engine.runtime().0.settings;
     let sent = cut.write_to(engine, settings, target, false).and_then(|mut target| {
         target.write_all(mark.as_bytes())?;
         target.flush()

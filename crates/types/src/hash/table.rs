@@ -22,7 +22,7 @@ use crate::arena::{Arena, Ref};
 use crate::capture::{ByHash, Capture, Copied, Head, Remains, Step};
 use crate::defrag::{Cursor, Defrag, Progress};
 use crate::packed::Entry;
-use crate::table::{Keyed, Lines, Slot, Stage, Table, position, prefetch};
+use crate::table::{EntryRef, Keyed, Lines, Stage, Table, position, prefetch};
 
 const HAS_EXPIRY: u8 = 1;
 const EXPIRY_BYTES: usize = 6;
@@ -209,7 +209,7 @@ impl HashTable {
     }
 
     #[inline]
-    fn slot(&self, hash: u64, name: &[u8]) -> Option<Slot> {
+    fn slot(&self, hash: u64, name: &[u8]) -> Option<EntryRef> {
         self.table.find(hash, |value| self.block(value).name == name)
     }
 
@@ -280,7 +280,7 @@ impl HashTable {
 
     /// Rewrites the block at `slot`, in place if its size class is unchanged.
     #[inline]
-    fn rewrite(&mut self, slot: Slot, old_size: usize, name: &[u8], value: &[u8], expiry: u64) {
+    fn rewrite(&mut self, slot: EntryRef, old_size: usize, name: &[u8], value: &[u8], expiry: u64) {
         let old = Ref::from_raw(self.table.value(slot));
         let size = size_for(name.len(), value.len(), expiry);
         if Arena::usable(size) == Arena::usable(old_size) {
@@ -293,7 +293,7 @@ impl HashTable {
     }
 
     #[inline]
-    fn note_expiry(&mut self, slot: Slot, old: u64, new: u64) {
+    fn note_expiry(&mut self, slot: EntryRef, old: u64, new: u64) {
         match (old, new) {
             (0, 0) => {}
             (0, at) => self.table.add_deadline(slot, at),
@@ -325,7 +325,7 @@ impl HashTable {
         Some(self.remove_slot(slot))
     }
 
-    fn remove_slot(&mut self, slot: Slot) -> u64 {
+    fn remove_slot(&mut self, slot: EntryRef) -> u64 {
         let at = Ref::from_raw(self.table.value(slot));
         let Block { expiry, size, .. } = Block::read(self.arena.bytes(at));
         if expiry != 0 {
@@ -408,7 +408,7 @@ impl HashTable {
 
     /// Saves the pre-image of the field at `slot` for a running capture.
     #[inline]
-    fn keep_at(&mut self, slot: Slot) {
+    fn keep_at(&mut self, slot: EntryRef) {
         if self.capture.is_on() {
             let name: SmallVec<[u8; 256]> =
                 SmallVec::from_slice(self.block(self.table.value(slot)).name);

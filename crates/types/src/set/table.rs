@@ -19,7 +19,7 @@ use crate::capture::{ByHash, Capture, Copied, Head, Remains, Step};
 use crate::defrag::{Cursor, Defrag, Progress};
 use crate::hash::table::{read_varint, varint_width, write_varint};
 use crate::packed::{Entry, below};
-use crate::table::{Lines, Slot, Stage, Table, position, prefetch};
+use crate::table::{EntryRef, Lines, Stage, Table, position, prefetch};
 
 /// Set in a scan's cursor once it is in the table of texts; cursors of tables are below 2^48.
 const IN_TEXTS: u64 = 1 << 48;
@@ -94,12 +94,12 @@ impl SetTable {
     }
 
     #[inline]
-    fn integer_slot(&self, hash: u64, value: u32) -> Option<Slot> {
+    fn integer_slot(&self, hash: u64, value: u32) -> Option<EntryRef> {
         self.integers.find(hash, |other| other == value)
     }
 
     #[inline]
-    fn text_slot(&self, hash: u64, text: &[u8]) -> Option<Slot> {
+    fn text_slot(&self, hash: u64, text: &[u8]) -> Option<EntryRef> {
         self.texts.find(hash, |value| text_of(&self.arena, value) == text)
     }
 
@@ -160,7 +160,7 @@ impl SetTable {
         }
     }
 
-    fn remove_text(&mut self, slot: Slot) {
+    fn remove_text(&mut self, slot: EntryRef) {
         let arena = &self.arena;
         let at = Ref::from_raw(self.texts.remove(slot, |value| hash(text_of(arena, value))));
         let (_, size) = read(self.arena.bytes(at));

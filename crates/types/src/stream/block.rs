@@ -102,7 +102,7 @@ pub(super) struct Place {
 
 /// A borrowed stream entry.
 #[derive(Debug, Clone, Copy)]
-pub struct EntryRef<'a> {
+pub struct StreamEntry<'a> {
     /// The entry's ID.
     pub id: StreamId,
     block: &'a Block,
@@ -111,7 +111,7 @@ pub struct EntryRef<'a> {
     same: bool,
 }
 
-impl<'a> EntryRef<'a> {
+impl<'a> StreamEntry<'a> {
     /// Number of fields.
     #[expect(clippy::len_without_is_empty, reason = "an entry has at least one field")]
     pub fn len(&self) -> usize {
@@ -333,9 +333,9 @@ impl Block {
     }
 
     /// The entry at a place.
-    pub(super) fn entry(&self, place: &Place) -> EntryRef<'_> {
+    pub(super) fn entry(&self, place: &Place) -> StreamEntry<'_> {
         let Place { id, data, fields, same, .. } = *place;
-        EntryRef { id, block: self, data, fields, same }
+        StreamEntry { id, block: self, data, fields, same }
     }
 
     /// The position of the entry with this ID, even if deleted.

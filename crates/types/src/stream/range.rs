@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, btree_map};
 
-use super::block::{Block, EntryRef};
+use super::block::{Block, StreamEntry};
 use super::id::StreamId;
 
 /// Bytes of an id as the key of an index.
@@ -81,7 +81,7 @@ impl<'a> Range<'a> {
         Self { blocks: blocks.range(..), block: None, at: 0, start, end, order }
     }
 
-    fn forward(&mut self) -> Option<EntryRef<'a>> {
+    fn forward(&mut self) -> Option<StreamEntry<'a>> {
         loop {
             let Some(block) = self.block else {
                 let (_, block) = self.blocks.next()?;
@@ -107,7 +107,7 @@ impl<'a> Range<'a> {
         }
     }
 
-    fn backward(&mut self) -> Option<EntryRef<'a>> {
+    fn backward(&mut self) -> Option<StreamEntry<'a>> {
         loop {
             let Some(block) = self.block else {
                 let (_, block) = self.blocks.next_back()?;
@@ -132,7 +132,7 @@ impl<'a> Range<'a> {
 }
 
 impl<'a> Iterator for Range<'a> {
-    type Item = EntryRef<'a>;
+    type Item = StreamEntry<'a>;
 
     fn next(&mut self) -> Option<Self::Item> {
         match self.order {

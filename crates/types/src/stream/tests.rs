@@ -14,7 +14,7 @@ fn id(ms: u64) -> StreamId {
     StreamId::new(ms, 0)
 }
 
-fn words(entry: &EntryRef<'_>) -> Vec<Vec<u8>> {
+fn words(entry: &StreamEntry<'_>) -> Vec<Vec<u8>> {
     entry.pairs().flat_map(|(field, value)| [field.to_vec(), value.to_vec()]).collect()
 }
 

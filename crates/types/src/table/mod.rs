@@ -106,13 +106,13 @@ impl<F: Fn(u32) -> u64> Keyed for F {
 
 /// A value's place; valid until the next mutation of the table.
 #[derive(Clone, Copy, Debug)]
-pub struct Slot {
+pub struct EntryRef {
     segment: u32,
     place: Place,
     hash: u64,
 }
 
-impl Slot {
+impl EntryRef {
     /// The hash by which the value was found.
     #[inline]
     pub fn hash(&self) -> u64 {
@@ -177,13 +177,13 @@ impl Table {
 
     /// The place of the value with this hash that `eq` accepts. O(1).
     #[inline]
-    pub fn find(&self, hash: u64, eq: impl FnMut(u32) -> bool) -> Option<Slot> {
+    pub fn find(&self, hash: u64, eq: impl FnMut(u32) -> bool) -> Option<EntryRef> {
         if self.len == 0 {
             return None;
         }
         let segment = self.segment_index(prefix_of(hash));
         let place = self.segments[segment].find(hash, eq)?;
-        Some(Slot { segment: segment as u32, place, hash })
+        Some(EntryRef { segment: segment as u32, place, hash })
     }
 
     /// Adds the home bucket of `hash` to the lines to prefetch.
@@ -205,13 +205,13 @@ impl Table {
 
     /// The value at `slot`.
     #[inline]
-    pub fn value(&self, slot: Slot) -> u32 {
+    pub fn value(&self, slot: EntryRef) -> u32 {
         self.segments[slot.segment as usize].value(slot.place)
     }
 
     /// Puts another value of the same key at `slot`.
     #[inline]
-    pub fn replace(&mut self, slot: Slot, value: u32) {
+    pub fn replace(&mut self, slot: EntryRef, value: u32) {
         self.segments[slot.segment as usize].replace(slot.place, value);
     }
 
@@ -298,7 +298,7 @@ impl Table {
 
     /// Takes the value at `slot` out, and merges its segment with its buddy when both are sparse.
     #[inline]
-    pub fn remove(&mut self, slot: Slot, keyed: impl Keyed) -> u32 {
+    pub fn remove(&mut self, slot: EntryRef, keyed: impl Keyed) -> u32 {
         self.len -= 1;
         let segment = &mut self.segments[slot.segment as usize];
         let value = segment.remove(slot.hash, slot.place);
@@ -500,7 +500,7 @@ impl Table {
 
     /// Records that the value at `slot`, which had no deadline, has one now.
     #[inline]
-    pub fn add_deadline(&mut self, slot: Slot, at: u64) {
+    pub fn add_deadline(&mut self, slot: EntryRef, at: u64) {
         let segment = &mut self.segments[slot.segment as usize];
         segment.deadlines += 1;
         segment.earliest = segment.earliest.min(at);
@@ -509,14 +509,14 @@ impl Table {
 
     /// Records that the deadline of the value at `slot` is now `at`.
     #[inline]
-    pub fn move_deadline(&mut self, slot: Slot, at: u64) {
+    pub fn move_deadline(&mut self, slot: EntryRef, at: u64) {
         let segment = &mut self.segments[slot.segment as usize];
         segment.earliest = segment.earliest.min(at);
     }
 
     /// Records that the value at `slot` has no deadline any more; call it before a removal too.
     #[inline]
-    pub fn drop_deadline(&mut self, slot: Slot) {
+    pub fn drop_deadline(&mut self, slot: EntryRef) {
         let segment = &mut self.segments[slot.segment as usize];
         segment.deadlines -= 1;
         if segment.deadlines == 0 {

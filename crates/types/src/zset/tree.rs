@@ -133,7 +133,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
     }
 
     #[inline]
-    fn find(&self, hash: u64, member: &[u8]) -> Option<table::Slot> {
+    fn find(&self, hash: u64, member: &[u8]) -> Option<table::EntryRef> {
         self.members.find(hash, |raw| entry::member(self.arena.bytes(Ref::from_raw(raw))) == member)
     }
 
@@ -257,7 +257,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
     }
 
     /// Moves the entry `old`, whose block is `at`, to the score `new`.
-    fn rescore(&mut self, place: table::Slot, at: Ref, old: Entry<'_>, new: f64) {
+    fn rescore(&mut self, place: table::EntryRef, at: Ref, old: Entry<'_>, new: f64) {
         let moved = Entry { member: old.member, score: new };
         let rank = self.tree.rank_of(precedes(&self.arena, old));
         let stays = self.stays_at(rank, moved);
@@ -292,7 +292,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
     }
 
     /// Writes the new score to the block, or to a new block where it needs another size.
-    fn rewrite(&mut self, place: table::Slot, at: Ref, old: Entry<'_>, new: f64) -> Ref {
+    fn rewrite(&mut self, place: table::EntryRef, at: Ref, old: Entry<'_>, new: f64) -> Ref {
         if entry::rewrite_score(self.arena.bytes_mut(at), new) {
             return at;
         }

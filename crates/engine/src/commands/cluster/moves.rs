@@ -13,7 +13,7 @@ use ochre_command::{ReplyError, Result};
 use super::{BAD_SLOT, parse_slot};
 use crate::cluster::data::purge;
 use crate::cluster::moves::{FLUSHED, abort, say};
-use crate::context::Turn;
+use crate::context::Context;
 use crate::state::slot_migration::{Move, Side, State};
 
 /// Parses the ranges of slots at the start of `words`, and counts the words that they take.
@@ -57,8 +57,8 @@ fn check_node(view: &View) -> Result {
 }
 
 /// Refuses SETSLOT during an atomic migration, and deletes the old keys of a slot that comes back.
-pub(super) fn before_set_slot(turn: &Turn<'_>, args: &[&[u8]], view: &View) -> Result {
-    let cluster = &turn.engine.cluster;
+pub(super) fn before_set_slot(cx: &Context<'_>, args: &[&[u8]], view: &View) -> Result {
+    let cluster = &cx.engine.cluster;
     if !cluster.running(Side::Import).is_empty() {
         return Err(ReplyError::fixed("ERR Slot import in progress."));
     }
@@ -67,10 +67,10 @@ pub(super) fn before_set_slot(turn: &Turn<'_>, args: &[&[u8]], view: &View) -> R
     }
     let is_stale = |slot: &u16| view.elsewhere.contains(*slot) && cluster.leaving().contains(slot);
     if let Some(slot) = parse_slot(args[2]).filter(is_stale) {
-        if turn.held.is_some() {
+        if cx.held.is_some() {
             return Err(ReplyError::fixed("TRYAGAIN The slot's old keys are still being deleted"));
         }
-        purge(turn.engine, turn.lp, slot);
+        purge(cx.engine, cx.worker, slot);
         cluster.leaving().retain(|other| *other != slot);
     }
     Ok(())
@@ -90,7 +90,7 @@ fn refusal(view: &View, ranges: &[(u16, u16)]) -> Option<ReplyError> {
         .then_some(ReplyError::fixed("ERR Requested slots span multiple shards"))
 }
 
-pub(super) fn migrate(turn: &mut Turn<'_>, args: &[&[u8]], view: &View) -> Result {
+pub(super) fn migrate(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Result {
     check_node(view)?;
     let mut jobs: Vec<(Vec<(u16, u16)>, NodeId)> = Vec::new();
     let mut rest = &args[2..];
@@ -127,10 +127,10 @@ pub(super) fn migrate(turn: &mut Turn<'_>, args: &[&[u8]], view: &View) -> Resul
         jobs.push((ranges, target));
         rest = after;
     }
-    let (engine, now_s) = (turn.engine, turn.lp.now.unix_ms / 1000);
-    let remembered = turn.lp.live.settings.cluster.moves_remembered;
+    let (engine, now_s) = (cx.engine, cx.worker.now.unix_ms / 1000);
+    let remembered = cx.worker.runtime.settings.cluster.moves_remembered;
     let new = |(ranges, target)| {
-        let name = NodeId::random(&mut turn.lp.work.rng);
+        let name = NodeId::random(&mut cx.worker.work.rng);
         Arc::new(Move::new(
             &engine.shards,
             name,
@@ -149,39 +149,39 @@ pub(super) fn migrate(turn: &mut Turn<'_>, args: &[&[u8]], view: &View) -> Resul
             return Err(ReplyError::new(format!("ERR The migration could not begin: {error}")));
         }
     }
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }
 
-pub(super) fn cancel(turn: &mut Turn<'_>) -> Result {
-    let running = turn.engine.cluster.running(Side::Export);
+pub(super) fn cancel(cx: &mut Context<'_>) -> Result {
+    let running = cx.engine.cluster.running(Side::Export);
     if running.is_empty() {
         return Err(ReplyError::fixed("ERR No migrations ongoing"));
     }
     running.iter().for_each(|job| job.cancel());
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }
 
-pub(super) fn list(turn: &mut Turn<'_>) {
-    let moves = turn.engine.cluster.known_moves(turn.lp.live.settings.cluster.moves_remembered);
-    let mut reply = turn.reply();
+pub(super) fn list(cx: &mut Context<'_>) {
+    let moves = cx.engine.cluster.known_moves(cx.worker.runtime.settings.cluster.moves_remembered);
+    let mut reply = cx.reply();
     reply.array(moves.len());
     moves.iter().rev().for_each(|job| job.write(&mut reply));
 }
 
 /// What the source of an import says.
-pub(super) fn sync(turn: &mut Turn<'_>, args: &[&[u8]], view: &View) -> Result {
-    let now_s = turn.lp.now.unix_ms / 1000;
-    if turn.lp.must_obey() {
+pub(super) fn sync(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Result {
+    let now_s = cx.worker.now.unix_ms / 1000;
+    if cx.worker.must_obey() {
         // The primary tells its replicas of its imports. The keys come as all others do.
-        turn.reply().ok();
+        cx.reply().ok();
         return Ok(());
     }
     let word = String::from_utf8_lossy(args[2]).to_ascii_uppercase();
-    let Some(import) = turn.session.import.clone() else {
+    let Some(import) = cx.session.import.clone() else {
         return match word.as_str() {
-            "ESTABLISH" => establish(turn, &args[3..], view),
+            "ESTABLISH" => establish(cx, &args[3..], view),
             "ACK" | "CAPA" | "SNAPSHOT-EOF" | "PAUSED" | "FAILOVER-GRANTED" | "REQUEST-PAUSE"
             | "REQUEST-FAILOVER" => Err(ReplyError::new(format!(
                 "ERR CLUSTER SYNCSLOTS {word} should only be used by slot migration clients"
@@ -190,21 +190,21 @@ pub(super) fn sync(turn: &mut Turn<'_>, args: &[&[u8]], view: &View) -> Result {
         };
     };
     import.hear(now_s);
-    if let Err(why) = advance(turn, &import, &word, view) {
-        abort(turn.engine, &import, why, now_s);
-        turn.session.close_after_reply = true;
+    if let Err(why) = advance(cx, &import, &word, view) {
+        abort(cx.engine, &import, why, now_s);
+        cx.session.close_after_reply = true;
     }
     Ok(())
 }
 
 /// Handles a message of the source. An error ends the import.
 fn advance(
-    turn: &mut Turn<'_>,
+    cx: &mut Context<'_>,
     import: &Arc<Move>,
     word: &str,
     view: &View,
 ) -> std::result::Result<(), &'static str> {
-    let (state, now_s) = (import.state(), turn.lp.now.unix_ms / 1000);
+    let (state, now_s) = (import.state(), cx.worker.now.unix_ms / 1000);
     if matches!(state, State::Claiming | State::Success) {
         return Ok(());
     }
@@ -214,45 +214,45 @@ fn advance(
     if !import.slots().all(|slot| view.owner(slot).is_some_and(|node| node.id == import.source)) {
         return Err("Slots are no longer owned by source node");
     }
-    if import.was_flushed(&turn.engine.shards) {
+    if import.was_flushed(&cx.engine.shards) {
         return Err(FLUSHED);
     }
     // The source accepts writes again after twice this time. A later claim would lose them.
-    let limit_s = (turn.lp.live.settings.cluster.manual_failover_timeout_ms / 1000).max(1);
+    let limit_s = (cx.worker.runtime.settings.cluster.manual_failover_timeout_ms / 1000).max(1);
     if matches!(state, State::Requested | State::Granted) && now_s - import.changed_s() > limit_s {
         return Err("The hand-over took longer than cluster-manual-failover-timeout");
     }
     match (word, state) {
         ("ACK", State::WaitingForAck) => import.set(State::Receiving, now_s),
         // The periodic ACK does not reach a connection that is busy all the time.
-        ("ACK", _) if state != State::Failed => say(turn.out.buffer(), &["ACK"]),
+        ("ACK", _) if state != State::Failed => say(cx.out.buffer(), &["ACK"]),
         ("CAPA", _) if state != State::Failed => {}
         ("SNAPSHOT-EOF", State::WaitingForAck | State::Receiving) => {
             import.set(State::WaitingForPaused, now_s);
-            say(turn.out.buffer(), &["REQUEST-PAUSE"]);
+            say(cx.out.buffer(), &["REQUEST-PAUSE"]);
         }
         ("PAUSED", State::WaitingForPaused) => {
             import.set(State::Requested, now_s);
-            say(turn.out.buffer(), &["REQUEST-FAILOVER"]);
+            say(cx.out.buffer(), &["REQUEST-FAILOVER"]);
         }
         ("FAILOVER-GRANTED", State::Requested) => import.set(State::Granted, now_s),
         _ => return Err("The source sent SYNCSLOTS out of order"),
     }
-    let is_prevented = turn.engine.cluster.prevents_failover.load(Ordering::Relaxed);
+    let is_prevented = cx.engine.cluster.prevents_failover.load(Ordering::Relaxed);
     if import.state() == State::Granted && !is_prevented {
         import.set(State::Claiming, now_s);
-        take_slots(turn, import);
+        take_slots(cx, import);
     }
     Ok(())
 }
 
-fn take_slots(turn: &Turn<'_>, import: &Arc<Move>) {
-    let Some(handle) = turn.engine.cluster.handle() else { return };
+fn take_slots(cx: &Context<'_>, import: &Arc<Move>) {
+    let Some(handle) = cx.engine.cluster.handle() else { return };
     let numbers = import.ranges.iter().flat_map(|(first, last)| [first, last]);
     let words = std::iter::once(b"TAKESLOTS".to_vec())
         .chain(numbers.map(|slot| slot.to_string().into_bytes()))
         .collect();
-    let (engine, import, now_s) = (turn.engine, Arc::clone(import), turn.lp.now.unix_ms / 1000);
+    let (engine, import, now_s) = (cx.engine, Arc::clone(import), cx.worker.now.unix_ms / 1000);
     let answer = move |answers: Vec<ochre_cluster::Answer>| match answers.first() {
         Some(ochre_cluster::Answer::Ok) => {
             engine
@@ -265,7 +265,7 @@ fn take_slots(turn: &Turn<'_>, import: &Arc<Move>) {
     handle.command(vec![Order { words, keys: 0 }], Box::new(answer));
 }
 
-fn establish(turn: &mut Turn<'_>, words: &[&[u8]], view: &View) -> Result {
+fn establish(cx: &mut Context<'_>, words: &[&[u8]], view: &View) -> Result {
     let (mut source, mut name, mut ranges) = (None, None, Vec::new());
     let mut rest = words;
     while let [word, value, after @ ..] = rest {
@@ -299,10 +299,10 @@ fn establish(turn: &mut Turn<'_>, words: &[&[u8]], view: &View) -> Result {
             "ERR Target node does not agree about current slot ownership",
         ));
     }
-    let (engine, now_s) = (turn.engine, turn.lp.now.unix_ms / 1000);
+    let (engine, now_s) = (cx.engine, cx.worker.now.unix_ms / 1000);
     let job =
         Arc::new(Move::new(&engine.shards, name, Side::Import, ranges, (source, me.id), now_s));
-    let remembered = turn.lp.live.settings.cluster.moves_remembered;
+    let remembered = cx.worker.runtime.settings.cluster.moves_remembered;
     if engine.cluster.begin_moves(std::slice::from_ref(&job), remembered).is_err() {
         return Err(ReplyError::fixed(
             "ERR Slot is already being imported on the target by a different migration",
@@ -310,10 +310,10 @@ fn establish(turn: &mut Turn<'_>, words: &[&[u8]], view: &View) -> Result {
     }
     // Keys of an earlier migration may be left, which the source has deleted since.
     engine.cluster.leaving().retain(|slot| !job.has(*slot));
-    job.slots().for_each(|slot| purge(engine, turn.lp, slot));
-    turn.session.import = Some(job);
+    job.slots().for_each(|slot| purge(engine, cx.worker, slot));
+    cx.session.import = Some(job);
     // The source decides when a key has expired.
-    turn.session.imports = true;
-    turn.reply().ok();
+    cx.session.imports = true;
+    cx.reply().ok();
     Ok(())
 }

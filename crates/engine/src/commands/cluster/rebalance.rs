@@ -22,7 +22,7 @@ use ochre_resp::Reply;
 use ochre_resp::parse::Value;
 
 use super::stats::METRICS;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::blocking;
 use crate::state::mailbox::Message;
@@ -77,25 +77,30 @@ struct Planned {
     refusal: Option<String>,
 }
 
-pub(super) fn rebalance(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row, view: Arc<View>) -> Result {
+pub(super) fn rebalance(
+    cx: &mut Context<'_>,
+    args: &[&[u8]],
+    row: &Row,
+    view: Arc<View>,
+) -> Result {
     let options = Options::parse(&args[2..])?;
     if !view.is_ok {
         return Err(ReplyError::fixed("CLUSTERDOWN The cluster is down"));
     }
-    let waiter = blocking::waiter(turn);
-    let (engine, protocol, answered) = (turn.engine, turn.session.protocol, Arc::clone(&waiter));
+    let waiter = blocking::waiter(cx);
+    let (engine, protocol, answered) = (cx.engine, cx.session.protocol, Arc::clone(&waiter));
     let work = move || {
         let outcome = carry_out(engine, &view, options);
         if answered.claim() {
             let mut reply = Vec::new();
             write(&outcome, options, &mut Reply::new(&mut reply, protocol));
             let client = answered.client;
-            engine.tell(answered.event_loop, Message::Served { client, reply, time_ns: 0 });
+            engine.send_to(answered.event_loop, Message::Served { client, reply, time_ns: 0 });
         }
     };
     let begun = engine.host.run_aside("rebalance", Box::new(work));
     begun.map_err(|error| ReplyError::new(format!("ERR No thread could be started: {error}")))?;
-    blocking::begin(turn, row, Some(waiter));
+    blocking::begin(cx, row, Some(waiter));
     Ok(())
 }
 

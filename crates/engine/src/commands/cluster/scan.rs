@@ -20,7 +20,7 @@ use ochre_types::value::Type;
 
 use super::{parse_slot, visit_slot};
 use crate::cluster::DISABLED;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::state::registry::Row;
 
 const BAD_CURSOR: ReplyError = ReplyError::fixed("ERR Invalid cursor");
@@ -131,13 +131,13 @@ fn parse(cursor: &[u8], name: &str) -> Option<(u16, u32)> {
     Some((slot, next.unwrap_or(0)))
 }
 
-pub(super) fn clusterscan(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let Some(handle) = turn.engine.cluster.handle() else { return Err(DISABLED) };
+pub(super) fn clusterscan(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let Some(handle) = cx.engine.cluster.handle() else { return Err(DISABLED) };
     let own = &own_name();
     let query = Query::parse(args)?;
     if args[1] == b"0" {
         let first = query.slot.or_else(|| query.pattern.and_then(slot_of_pattern)).unwrap_or(0);
-        answer(turn, &begin(Some(first)), &[]);
+        answer(cx, &begin(Some(first)), &[]);
         return Ok(());
     }
     let (first, mut next) = parse(args[1], own).ok_or(BAD_CURSOR)?;
@@ -148,16 +148,16 @@ pub(super) fn clusterscan(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Re
     let mut names = Vec::new();
     let mut seen = 0;
     for slot in first..SLOTS as u16 {
-        if slot != first && !view.is_mine(slot) && !turn.lp.follows {
-            answer(turn, &begin(Some(slot)), &names);
+        if slot != first && !view.is_mine(slot) && !cx.worker.follows {
+            answer(cx, &begin(Some(slot)), &names);
             return Ok(());
         }
         while seen < query.count {
-            let Some(after) = step(turn, slot, next, &query, &mut seen, &mut names) else { break };
+            let Some(after) = step(cx, slot, next, &query, &mut seen, &mut names) else { break };
             next = after;
             if seen >= query.count {
                 let place = u64::from(next) << SLOT_BITS | u64::from(slot);
-                answer(turn, &format!("{own}-{{{}}}-{place}", tag(slot)), &names);
+                answer(cx, &format!("{own}-{{{}}}-{place}", tag(slot)), &names);
                 return Ok(());
             }
         }
@@ -166,28 +166,28 @@ pub(super) fn clusterscan(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Re
             break;
         }
         if seen >= query.count && usize::from(slot) + 1 < SLOTS {
-            answer(turn, &begin(Some(slot + 1)), &names);
+            answer(cx, &begin(Some(slot + 1)), &names);
             return Ok(());
         }
     }
-    answer(turn, "0", &names);
+    answer(cx, "0", &names);
     Ok(())
 }
 
 /// Looks at a part of a slot's keys that has about as many as are wanted. Where the next part begins; none after the last.
 fn step(
-    turn: &mut Turn<'_>,
+    cx: &mut Context<'_>,
     slot: u16,
     from: u32,
     query: &Query<'_>,
     seen: &mut usize,
     names: &mut Vec<Vec<u8>>,
 ) -> Option<u32> {
-    let now = turn.lp.now.unix_ms;
+    let now = cx.worker.now.unix_ms;
     let stretch = stretch(slot)?;
     let (start, end) = (*stretch.prefixes.start(), *stretch.prefixes.end());
     let mut after = None;
-    visit_slot(turn, slot, |db| {
+    visit_slot(cx, slot, |db| {
         let len = db.slot_len(slot) as u64;
         if len == 0 {
             return;
@@ -198,10 +198,10 @@ fn step(
         let last = u32::try_from(last).map_or(end, |last| last.min(end));
         for entry in db.slot_entries_between(slot, start.saturating_add(from)..=last) {
             *seen += 1;
-            let live = entry.is_live(now);
+            let is_live = entry.is_live(now);
             let fits = query.pattern.is_none_or(|p| matches(p, entry.key, Case::Sensitive));
             let kind = || ochre_command::data::type_of(&db.stored(&entry)).name();
-            if live && fits && query.kind.is_none_or(|wanted| is(wanted, kind())) {
+            if is_live && fits && query.kind.is_none_or(|wanted| is(wanted, kind())) {
                 names.push(entry.key.to_vec());
             }
         }
@@ -210,8 +210,8 @@ fn step(
     after
 }
 
-fn answer(turn: &mut Turn<'_>, cursor: &str, names: &[Vec<u8>]) {
-    let mut reply = turn.reply();
+fn answer(cx: &mut Context<'_>, cursor: &str, names: &[Vec<u8>]) {
+    let mut reply = cx.reply();
     reply.array(2);
     reply.bulk(cursor);
     reply.array(names.len());

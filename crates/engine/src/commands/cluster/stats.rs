@@ -13,7 +13,7 @@ use ochre_command::outcome::SYNTAX;
 use ochre_command::{ReplyError, Result};
 
 use super::{BAD_SLOT, count_all, parse_slot, sum_over};
-use crate::context::Turn;
+use crate::context::Context;
 
 const BAD_METRIC: ReplyError = ReplyError::fixed("ERR Unrecognized sort metric for ORDERBY.");
 
@@ -23,8 +23,8 @@ pub(super) const METRICS: [&str; 5] =
 /// Column of the memory. It is measured by a walk over the keys, and so only shown if the slots are sorted by it.
 const MEMORY: usize = 4;
 
-pub(super) fn slot_stats(turn: &mut Turn<'_>, args: &[&[u8]], view: &View) -> Result {
-    let mut columns: Vec<usize> = match turn.lp.live.settings.cluster.slot_stats {
+pub(super) fn slot_stats(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Result {
+    let mut columns: Vec<usize> = match cx.worker.runtime.settings.cluster.slot_stats {
         true => (0..MEMORY).collect(),
         false => vec![0],
     };
@@ -53,12 +53,12 @@ pub(super) fn slot_stats(turn: &mut Turn<'_>, args: &[&[u8]], view: &View) -> Re
     };
     let used = match columns.len() {
         1 => Vec::new(),
-        _ => turn.engine.cluster.usage.totals(),
+        _ => cx.engine.cluster.usage.totals(),
     };
     let of_slot = |slot: u16| {
         let used = used.get(usize::from(slot)).copied().unwrap_or_default();
-        let memory = if columns.contains(&MEMORY) { memory_of(turn, slot) } else { 0 };
-        let keys = count_all(turn, slot);
+        let memory = if columns.contains(&MEMORY) { memory_of(cx, slot) } else { 0 };
+        let keys = count_all(cx, slot);
         (slot, [keys, used.cpu_ns / 1000, used.bytes_in, used.bytes_out, memory])
     };
     let mut slots: Vec<(u16, [u64; METRICS.len()])> = range.filter(is_ours).map(of_slot).collect();
@@ -69,7 +69,7 @@ pub(super) fn slot_stats(turn: &mut Turn<'_>, args: &[&[u8]], view: &View) -> Re
         }
         slots.truncate(order.limit);
     }
-    let mut reply = turn.reply();
+    let mut reply = cx.reply();
     reply.array(slots.len());
     for (slot, numbers) in slots {
         reply.array(2);
@@ -84,10 +84,8 @@ pub(super) fn slot_stats(turn: &mut Turn<'_>, args: &[&[u8]], view: &View) -> Re
 }
 
 /// Bytes of the keys of a slot with their values, in all databases.
-fn memory_of(turn: &Turn<'_>, slot: u16) -> u64 {
-    sum_over(turn, slot, |db| {
-        db.slot_entries(slot).map(|entry| db.entry_bytes(&entry) as u64).sum()
-    })
+fn memory_of(cx: &Context<'_>, slot: u16) -> u64 {
+    sum_over(cx, slot, |db| db.slot_entries(slot).map(|entry| db.entry_bytes(&entry) as u64).sum())
 }
 
 /// What follows ORDERBY and its metric.

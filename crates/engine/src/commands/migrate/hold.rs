@@ -19,7 +19,7 @@ use ochre_base::slot::slot_of;
 use ochre_command::keys::each_key;
 use ochre_command::spec::{Flags, Group, KeyFlags};
 
-use crate::context::Turn;
+use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::gate::may_write;
 use crate::state::mailbox::Message;
@@ -59,18 +59,18 @@ impl Engine {
         });
         drop(held);
         self.migrations.holding.fetch_sub(1, Ordering::AcqRel);
-        self.tell_all(|| Message::LookAround);
+        self.send_to_all(|| Message::Wake);
     }
 }
 
 /// Whether a command may write what is held: it waits then.
 #[cold]
-pub(crate) fn touches(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> bool {
-    let writes = may_write(turn, row, args);
-    if !writes && !turn.engine.cluster.is_on() {
+pub(crate) fn touches(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> bool {
+    let writes = may_write(cx, row, args);
+    if !writes && !cx.engine.cluster.is_on() {
         return false;
     }
-    let (held, now_ms) = (turn.engine.migrations.held(), turn.lp.now.unix_ms);
+    let (held, now_ms) = (cx.engine.migrations.held(), cx.worker.now.unix_ms);
     let waits = |row: &Row, args: &[&[u8]]| match writes {
         true => names_held(&held, now_ms, row, args),
         false => names_granted(&held, row, args),
@@ -78,10 +78,10 @@ pub(crate) fn touches(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> bool {
     if row.spec.name != "exec" {
         return waits(row, args);
     }
-    let queue = turn.session.multi.iter().flat_map(|multi| &multi.queue);
+    let queue = cx.session.multi.iter().flat_map(|multi| &multi.queue);
     queue.into_iter().any(|queued| {
         let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
-        waits(turn.engine.registry.row(queued.row), &args)
+        waits(cx.engine.registry.row(queued.row), &args)
     })
 }
 

@@ -42,7 +42,7 @@ use ochre_command::{ReplyError, Result};
 use ochre_families::dump::Form;
 
 use crate::commands::table::SessionRow;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::request::blocking;
 use crate::state::migrate_round::{Login, Migration, Pending, Round, Target};
 use crate::state::registry::Row;
@@ -140,12 +140,12 @@ impl<'a> Request<'a> {
     }
 }
 
-fn migrate(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
+fn migrate(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let request = Request::parse(args)?;
-    if turn.held.is_some() {
+    if cx.held.is_some() {
         return Err(ReplyError::fixed("ERR MIGRATE is not allowed in a transaction or script"));
     }
-    let engine = turn.engine;
+    let engine = cx.engine;
     let mut known = BTreeSet::new();
     let left: VecDeque<Pending> = request
         .keys
@@ -157,16 +157,16 @@ fn migrate(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
         true => Vec::new(),
         false => left.iter().map(|pending| pending.name.clone().into_boxed_slice()).collect(),
     };
-    let Some(hold) = engine.migrations.begin(held, turn.lp.now.unix_ms) else {
+    let Some(hold) = engine.migrations.begin(held, cx.worker.now.unix_ms) else {
         return Err(ReplyError::fixed("TRYAGAIN Too many MIGRATE commands are under way"));
     };
     // Writers that the gate has let in already look again before they touch a held key.
     engine.acl.recheck();
     let mut migration = Migration {
-        client: turn.session.id(),
-        event_loop: turn.lp.index,
-        protocol: turn.session.protocol,
-        db: turn.session.db,
+        client: cx.session.id(),
+        event_loop: cx.worker.index,
+        protocol: cx.session.protocol,
+        db: cx.session.db,
         copy: request.copy,
         replace: request.replace,
         left,
@@ -176,14 +176,14 @@ fn migrate(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
         error: None,
         written_to: 0,
     };
-    let items = round::gather(engine, turn.lp, &mut migration);
+    let items = round::gather(engine, cx.worker, &mut migration);
     if items.is_empty() {
         migration.end(engine);
-        turn.reply().status("NOKEY");
+        cx.reply().status("NOKEY");
         return Ok(());
     }
     let round = Round::new(Arc::new(request.target), items, migration);
-    blocking::begin(turn, row, None);
+    blocking::begin(cx, row, None);
     engine.host.migrate(engine, Box::new(round));
     Ok(())
 }

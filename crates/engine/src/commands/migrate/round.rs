@@ -30,7 +30,7 @@ use crate::request::lockplan::Plan;
 use crate::request::run::conclude;
 use crate::state::mailbox::Message;
 use crate::state::migrate_round::{Item, Migration, Pending, Put, Round};
-use crate::worker::LoopState;
+use crate::worker::Worker;
 
 const CHANGED: &str = "ERR a key changed while it was sent, time and again: it is still here, and an \
                        older copy of it is at the target instance";
@@ -41,7 +41,7 @@ impl Migration {
     /// Lets the keys go.
     pub(super) fn end(mut self, engine: &Engine) {
         engine.migrations.end(&mut self.hold);
-        engine.tell_all(|| Message::LookAround);
+        engine.send_to_all(|| Message::Wake);
     }
 }
 
@@ -49,7 +49,7 @@ impl Migration {
 /// when there is none.
 pub(super) fn gather(
     engine: &'static Engine,
-    lp: &mut LoopState,
+    worker: &mut Worker,
     migration: &mut Migration,
 ) -> Vec<Item> {
     let mut items = Vec::new();
@@ -59,13 +59,13 @@ pub(super) fn gather(
         let mut plan = Plan::none();
         plan.add_keys(&engine.shards, &keys);
         let mut locked = lock_patiently(&engine.shards, &plan, &keys);
-        lp.work.writes = false;
-        let env = env!(engine, lp, true);
+        worker.work.writes = false;
+        let env = env!(engine, worker, true);
         let mut data = Data {
             locked: &mut locked,
             db: migration.db,
             env: &env,
-            work: &mut lp.work,
+            work: &mut worker.work,
             keys: &[],
         };
         let mut bytes = 0;
@@ -134,16 +134,16 @@ pub struct Done {
 }
 
 /// Acts on a round that is over: deletes what has moved, and begins the next one or ends the command.
-pub fn finish(engine: &'static Engine, lp: &mut LoopState, round: Round) -> Option<Done> {
+pub fn finish(engine: &'static Engine, worker: &mut Worker, round: Round) -> Option<Done> {
     let Round { target, items, refused, answers, broken, mut migration } = round;
     note_error(&mut migration, refused.map(|text| replied(&text)));
-    settle(engine, lp, &mut migration, items, answers);
+    settle(engine, worker, &mut migration, items, answers);
     if let Some(broken) = broken {
         note_error(&mut migration, Some(broken.text().to_owned()));
     }
-    let over = broken.is_some() || migration.tries > TRIES || lp.follows;
+    let over = broken.is_some() || migration.tries > TRIES || worker.follows;
     if !over {
-        let items = gather(engine, lp, &mut migration);
+        let items = gather(engine, worker, &mut migration);
         if !items.is_empty() {
             engine.host.migrate(engine, Box::new(Round::new(target, items, migration)));
             return None;
@@ -174,7 +174,7 @@ fn note_error(migration: &mut Migration, error: Option<String>) {
 /// more back to the keys that are left.
 fn settle(
     engine: &'static Engine,
-    lp: &mut LoopState,
+    worker: &mut Worker,
     migration: &mut Migration,
     items: Vec<Item>,
     answers: Vec<Result<(), String>>,
@@ -215,11 +215,11 @@ fn settle(
     if moved.is_empty() {
         return;
     }
-    if lp.follows {
+    if worker.follows {
         note_error(migration, Some(FOLLOWS.to_owned()));
         return;
     }
-    migration.written_to = delete(engine, lp, migration, &mut locked, &moved);
+    migration.written_to = delete(engine, worker, migration, &mut locked, &moved);
 }
 
 /// Ends the watch on an item; whether its key is what it was.
@@ -232,15 +232,15 @@ fn end_watch(locked: &mut Locked<'static>, db: DbIndex, item: &Item) -> bool {
 /// Deletes keys that have moved; the log's offset behind that.
 fn delete(
     engine: &'static Engine,
-    lp: &mut LoopState,
+    worker: &mut Worker,
     migration: &Migration,
     locked: &mut Locked<'static>,
     moved: &[Vec<u8>],
 ) -> u64 {
-    lp.work.writer = migration.client;
-    lp.work.writes = true;
-    let env = env!(engine, lp, true);
-    let mut data = Data { locked, db: migration.db, env: &env, work: &mut lp.work, keys: &[] };
+    worker.work.writer = migration.client;
+    worker.work.writes = true;
+    let env = env!(engine, worker, true);
+    let mut data = Data { locked, db: migration.db, env: &env, work: &mut worker.work, keys: &[] };
     let before = data.begin();
     let mut words: Vec<&[u8]> = vec![b"DEL"];
     for name in moved {
@@ -256,5 +256,5 @@ fn delete(
         // Readers that wait for these locks have seen the keys at the gate: they look again, and get ASK.
         engine.acl.recheck();
     }
-    std::mem::take(&mut lp.work.logged_to)
+    std::mem::take(&mut worker.work.logged_to)
 }

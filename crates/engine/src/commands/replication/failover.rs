@@ -8,35 +8,35 @@ use ochre_command::outcome::{NOT_INTEGER, SYNTAX};
 use ochre_command::{ReplyError, Result};
 
 use crate::actions::failover;
-use crate::context::Turn;
-use crate::state::failover::Wish;
+use crate::context::Context;
+use crate::state::failover::FailoverRequest;
 use crate::state::primary_link::Primary;
 use crate::state::registry::Row;
 
-pub(super) fn failover(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let engine = turn.engine;
-    if turn.held.as_ref().is_some_and(|held| held.ids().next().is_some()) {
+pub(super) fn failover(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let engine = cx.engine;
+    if cx.held.as_ref().is_some_and(|held| held.ids().next().is_some()) {
         // As for REPLICAOF.
         return Err(ReplyError::fixed(
             "ERR FAILOVER is not possible in a transaction with commands on keys",
         ));
     }
-    drop(turn.held.take());
+    drop(cx.held.take());
     if let [_, word] = args
         && is(word, "abort")
     {
         if !failover::abort(engine) {
             return Err(ReplyError::fixed("ERR No failover in progress."));
         }
-        turn.lp.take_role(engine);
-        turn.reply().ok();
+        cx.worker.take_role(engine);
+        cx.reply().ok();
         return Ok(());
     }
-    let wish = parse(turn, args)?;
+    let wish = parse(cx, args)?;
     if engine.failover.is_on() {
         return Err(ReplyError::fixed("ERR FAILOVER already in progress."));
     }
-    if engine.following.is_on() {
+    if engine.primary_link.is_on() {
         return Err(ReplyError::fixed("ERR FAILOVER is not valid when server is a replica."));
     }
     if engine.replicas.count() == 0 {
@@ -61,12 +61,12 @@ pub(super) fn failover(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Resul
     if !failover::begin(engine, wish) {
         return Err(ReplyError::fixed("ERR FAILOVER already in progress."));
     }
-    turn.reply().ok();
+    cx.reply().ok();
     Ok(())
 }
 
-fn parse(turn: &Turn<'_>, args: &[&[u8]]) -> Result<Wish> {
-    let mut wish = Wish::default();
+fn parse(cx: &Context<'_>, args: &[&[u8]]) -> Result<FailoverRequest> {
+    let mut wish = FailoverRequest::default();
     let mut at = 1;
     while let Some(word) = args.get(at) {
         if is(word, "timeout") && wish.deadline_ms.is_none() && at + 1 < args.len() {
@@ -74,7 +74,7 @@ fn parse(turn: &Turn<'_>, args: &[&[u8]]) -> Result<Wish> {
             if ms <= 0 {
                 return Err(ReplyError::fixed("ERR FAILOVER timeout must be greater than 0"));
             }
-            wish.deadline_ms = Some(turn.lp.now.unix_ms.saturating_add(ms));
+            wish.deadline_ms = Some(cx.worker.now.unix_ms.saturating_add(ms));
             at += 2;
         } else if is(word, "to") && wish.target.is_none() && at + 2 < args.len() {
             let port = parse_i64(args[at + 2]).and_then(|port| u16::try_from(port).ok());

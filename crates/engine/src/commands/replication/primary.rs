@@ -13,7 +13,7 @@ use ochre_command::{ReplyError, Result};
 
 use crate::actions::failover::show_primary;
 use crate::actions::replication;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::request::blocking;
 use crate::session::{ReplicaState, Supply};
 use crate::state::clients::FLAG_REPLICA;
@@ -31,54 +31,54 @@ const NOT_ZERO_OR_ONE: ReplyError =
 const NO_LINK: ReplyError =
     ReplyError::fixed("NOMASTERLINK Can't SYNC while not connected with my master");
 
-pub(super) fn sync(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    begin(turn, false)
+pub(super) fn sync(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    begin(cx, false)
 }
 
-pub(super) fn psync(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let engine = turn.engine;
+pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let engine = cx.engine;
     if args.get(3).is_some_and(|word| is(word, "failover")) {
-        take_over(turn, args[1])?;
+        take_over(cx, args[1])?;
     }
-    if is_cut_off(turn) {
+    if is_cut_off(cx) {
         return Err(NO_LINK);
     }
-    if turn.session.replica.is_some() {
+    if cx.session.replica.is_some() {
         return Ok(());
     }
     // Before the history is looked at: should it change now, this replica is of an older epoch.
     let epoch = engine.replicas.epoch();
     let history = engine.replicas.history();
     let Some(asked) = parse_i64(args[2]) else {
-        let who = &turn.session.info.addr;
+        let who = &cx.session.info.addr;
         let line = format!("Replica {who} asks for synchronization but with a wrong offset");
         engine.host.log(&line);
         return Err(NOT_INTEGER);
     };
     let from = asked.checked_sub(1).and_then(|from| u64::try_from(from).ok());
     let from = from.filter(|from| history.continues(args[1], *from) && engine.log.is_kept());
-    if let Some(from) = from.filter(|from| engine.log.pin_if_held(turn.session.id(), *from)) {
+    if let Some(from) = from.filter(|from| engine.log.pin_if_held(cx.session.id(), *from)) {
         engine.replicas.partial.fetch_add(1, Ordering::Relaxed);
-        become_replica(turn, Some(from), true, epoch)?;
-        let line = match turn.session.replica_says.psync2 {
+        become_replica(cx, Some(from), true, epoch)?;
+        let line = match cx.session.replica_says.psync2 {
             true => format!("CONTINUE {}", history.id),
             false => "CONTINUE".to_owned(),
         };
-        turn.reply().status(line);
+        cx.reply().status(line);
         return Ok(());
     }
     if args[1] != b"?" {
         engine.replicas.refused.fetch_add(1, Ordering::Relaxed);
     }
-    begin(turn, true)
+    begin(cx, true)
 }
 
 /// A replica has asked for something that is answered: the answer would stand in its stream. It is taken back, and the
 /// replica closed.
 #[cold]
-pub(crate) fn answered(turn: &mut Turn<'_>, name: &str, start: usize) {
-    let host = &turn.engine.host;
-    let reply = String::from_utf8_lossy(turn.out.buffer().get(start..).unwrap_or_default());
+pub(crate) fn answered(cx: &mut Context<'_>, name: &str, start: usize) {
+    let host = &cx.engine.host;
+    let reply = String::from_utf8_lossy(cx.out.buffer().get(start..).unwrap_or_default());
     let line: String = reply.lines().next().unwrap_or_default().chars().take(SHOWN_MAX).collect();
     if let Some(error) = line.strip_prefix('-') {
         host.log(&format!(
@@ -87,14 +87,14 @@ pub(crate) fn answered(turn: &mut Turn<'_>, name: &str, start: usize) {
         ));
     }
     host.log(&format!("Replica generated a reply to command '{name}', disconnecting it: {line}"));
-    turn.out.retract(start);
-    turn.engine.tell(turn.lp.index, Message::Kill { client: turn.session.id() });
+    cx.out.retract(start);
+    cx.engine.send_to(cx.worker.index, Message::Kill { client: cx.session.id() });
 }
 
 /// The primary of this replica wants to be its replica.
-fn take_over(turn: &mut Turn<'_>, id: &[u8]) -> Result {
-    let engine = turn.engine;
-    if !engine.following.is_on() {
+fn take_over(cx: &mut Context<'_>, id: &[u8]) -> Result {
+    let engine = cx.engine;
+    if !engine.primary_link.is_on() {
         return Err(ReplyError::fixed("ERR PSYNC FAILOVER can't be sent to a master."));
     }
     if engine.replicas.history().id.as_bytes() != id {
@@ -102,81 +102,81 @@ fn take_over(turn: &mut Turn<'_>, id: &[u8]) -> Result {
     }
     show_primary(engine, None);
     replication::promote(engine);
-    turn.lp.take_role(engine);
-    engine.tell_all(|| Message::LookAround);
+    cx.worker.take_role(engine);
+    engine.send_to_all(|| Message::Wake);
     engine.host.log("MASTER MODE enabled (failover request)");
     Ok(())
 }
 
 /// Whether this server follows another, and has no link to it.
-fn is_cut_off(turn: &Turn<'_>) -> bool {
-    turn.engine.following.is_on() && !turn.engine.following.is_linked()
+fn is_cut_off(cx: &Context<'_>) -> bool {
+    cx.engine.primary_link.is_on() && !cx.engine.primary_link.is_linked()
 }
 
 /// Has a snapshot taken for this client; `announces`: it wants to be told of the stream's name and offset.
-fn begin(turn: &mut Turn<'_>, announces: bool) -> Result {
-    if turn.session.replica.is_some() {
+fn begin(cx: &mut Context<'_>, announces: bool) -> Result {
+    if cx.session.replica.is_some() {
         return Ok(());
     }
-    if is_cut_off(turn) {
+    if is_cut_off(cx) {
         return Err(NO_LINK);
     }
-    turn.engine.replicas.full.fetch_add(1, Ordering::Relaxed);
-    let epoch = turn.engine.replicas.epoch();
-    become_replica(turn, None, announces, epoch)?;
+    cx.engine.replicas.full.fetch_add(1, Ordering::Relaxed);
+    let epoch = cx.engine.replicas.epoch();
+    become_replica(cx, None, announces, epoch)?;
     let request = SyncRequest {
-        event_loop: turn.lp.index,
-        client: turn.session.id(),
+        event_loop: cx.worker.index,
+        client: cx.session.id(),
         announces,
-        takes_stream: turn.session.replica_says.eof,
-        wants: turn.session.replica_says.wants,
+        takes_stream: cx.session.replica_says.eof,
+        wants: cx.session.replica_says.wants,
     };
-    turn.engine
+    cx.engine
         .host
-        .send_snapshot(turn.engine, request)
+        .send_snapshot(cx.engine, request)
         .map_err(|_| ReplyError::fixed("ERR Unable to perform background save"))
 }
 
 /// `from`: the offset that it goes on from; none: it waits for a snapshot.
 fn become_replica(
-    turn: &mut Turn<'_>,
+    cx: &mut Context<'_>,
     from: Option<u64>,
     acknowledges: bool,
     epoch: u64,
 ) -> Result {
-    let id = turn.session.id();
-    if turn.session.subscriptions.is_some() || turn.session.monitor {
-        turn.engine.log.unpin(id);
+    let id = cx.session.id();
+    if cx.session.subscriptions.is_some() || cx.session.monitor {
+        cx.engine.log.unpin(id);
         return Err(ReplyError::fixed("ERR Can't SYNC while in another mode"));
     }
-    let info = &turn.session.info;
-    let says = &turn.session.replica_says;
+    let info = &cx.session.info;
+    let says = &cx.session.replica_says;
     let ip = info.addr.rsplit_once(':').map_or("", |(ip, _)| ip).to_owned();
     let offset = from.unwrap_or(0);
     let replica = Arc::new(Replica {
         client: id,
-        event_loop: turn.lp.index,
+        event_loop: cx.worker.index,
         ip: says.ip.clone().unwrap_or(ip),
         port: says.port.into(),
         online: from.is_some().into(),
         in_bulk: false.into(),
         acknowledged: offset.into(),
         synced: 0.into(),
-        acknowledged_ms: turn.lp.now.unix_ms.into(),
+        acknowledged_ms: cx.worker.now.unix_ms.into(),
         acknowledges,
     });
     let rdb_only = says.rdb_only;
     let supply = if from.is_some() { Supply::Log } else { Supply::Nothing };
     info.set_flag(FLAG_REPLICA, true);
-    turn.engine.replicas.add(Arc::clone(&replica));
-    let took_ms = turn.lp.now.unix_ms;
+    cx.engine.replicas.add(Arc::clone(&replica));
+    let took_ms = cx.worker.now.unix_ms;
     let state = ReplicaState { replica, offset, epoch, supply, took_ms, rdb_only };
-    turn.session.replica = Some(Box::new(state));
-    turn.lp.new_replicas.push(id);
+    cx.session.replica = Some(Box::new(state));
+    cx.worker.new_replicas.push(id);
     Ok(())
 }
 
-pub(super) fn replconf(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
+pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if args.len().is_multiple_of(2) {
         return Err(SYNTAX);
     }
@@ -184,7 +184,7 @@ pub(super) fn replconf(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Resul
     for pair in args[1..].chunks_exact(2) {
         let (word, value) = (pair[0], pair[1]);
         let number = parse_i64(value).and_then(|n| u64::try_from(n).ok());
-        let says = &mut turn.session.replica_says;
+        let says = &mut cx.session.replica_says;
         if is(word, "listening-port") {
             let port = number.and_then(|n| u16::try_from(n).ok());
             says.port = port.ok_or(NOT_INTEGER)?;
@@ -201,7 +201,7 @@ pub(super) fn replconf(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Resul
         } else if is(word, "getack") {
             // To a replica, in its primary's stream: the link's thread answers.
             is_silent = true;
-            turn.session.ack_wanted = turn.lp.must_obey();
+            cx.session.ack_wanted = cx.worker.must_obey();
         } else if is(word, "rdb-only") {
             says.rdb_only = match parse_i64(value) {
                 Some(number @ 0..=1) => number == 1,
@@ -225,9 +225,9 @@ pub(super) fn replconf(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Resul
         }
     }
     if is_silent {
-        acknowledge(turn, acknowledged, synced);
+        acknowledge(cx, acknowledged, synced);
     } else {
-        turn.reply().ok();
+        cx.reply().ok();
     }
     Ok(())
 }
@@ -241,8 +241,8 @@ fn major_version(text: &[u8]) -> Option<u8> {
     numbers.filter(|numbers| numbers.len() == 3).map(|numbers| numbers[0])
 }
 
-fn acknowledge(turn: &mut Turn<'_>, offset: Option<u64>, synced: Option<u64>) {
-    let Some(state) = &mut turn.session.replica else { return };
+fn acknowledge(cx: &mut Context<'_>, offset: Option<u64>, synced: Option<u64>) {
+    let Some(state) = &mut cx.session.replica else { return };
     let Some(offset) = offset else { return };
     if let Supply::Acknowledgement { came } = &mut state.supply {
         *came = true;
@@ -251,15 +251,15 @@ fn acknowledge(turn: &mut Turn<'_>, offset: Option<u64>, synced: Option<u64>) {
     if let Some(synced) = synced {
         state.replica.synced.fetch_max(synced, Ordering::Relaxed);
     }
-    state.replica.acknowledged_ms.store(turn.lp.now.unix_ms, Ordering::Relaxed);
-    replication::serve_waiting(turn.engine);
+    state.replica.acknowledged_ms.store(cx.worker.now.unix_ms, Ordering::Relaxed);
+    replication::serve_waiting(cx.engine);
 }
 
 const ON_REPLICA: &str = "cannot be used with replica instances. Please also note that writes to \
                           replicas are just local and are not propagated.";
 
-pub(super) fn wait(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
-    if turn.lp.follows {
+pub(super) fn wait(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
+    if cx.worker.follows {
         return Err(ReplyError::fixed(
             "ERR WAIT cannot be used with replica instances. Please also note that since Redis 4.0 \
              if a replica is configured to be writable (which is not the default) writes to \
@@ -268,23 +268,23 @@ pub(super) fn wait(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
     }
     // Any number of replicas is more than a negative one.
     let replicas = parse_i64(args[1]).ok_or(NOT_INTEGER)?;
-    wait_for(turn, row, (None, u64::try_from(replicas).unwrap_or(0)), args[2])
+    wait_for(cx, row, (None, u64::try_from(replicas).unwrap_or(0)), args[2])
 }
 
-pub(super) fn waitaof(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
+pub(super) fn waitaof(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let local = parse_i64(args[1])
         .filter(|n| (0..=1).contains(n))
         .ok_or(ReplyError::fixed("ERR value is out of range, must be between 0 and 1"))?;
     let replicas = number(args[2])?;
-    if turn.lp.follows {
+    if cx.worker.follows {
         return Err(ReplyError::new(format!("ERR WAITAOF {ON_REPLICA}")));
     }
-    if local > 0 && !turn.live().settings.append_only {
+    if local > 0 && !cx.runtime().settings.append_only {
         return Err(ReplyError::fixed(
             "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
         ));
     }
-    wait_for(turn, row, (Some(local.unsigned_abs()), replicas), args[3])
+    wait_for(cx, row, (Some(local.unsigned_abs()), replicas), args[3])
 }
 
 /// A count of replicas.
@@ -295,7 +295,7 @@ fn number(arg: &[u8]) -> Result<u64> {
 }
 
 fn wait_for(
-    turn: &mut Turn<'_>,
+    cx: &mut Context<'_>,
     row: &Row,
     (local, replicas): (Option<u64>, u64),
     timeout: &[u8],
@@ -305,21 +305,21 @@ fn wait_for(
     if ms < 0 {
         return Err(TIMEOUT_NEGATIVE);
     }
-    let now_ms = turn.lp.now.unix_ms;
+    let now_ms = cx.worker.now.unix_ms;
     let deadline = match ms {
         0 => None,
         ms => Some(now_ms.checked_add(ms).ok_or(TIMEOUT_RANGE)?),
     };
-    let engine = turn.engine;
-    let wait = AckWait { offset: turn.session.written_to, local, replicas };
-    if wait.is_met(engine) || turn.held.is_some() {
-        wait.write(engine, &mut turn.reply());
+    let engine = cx.engine;
+    let wait = AckWait { offset: cx.session.written_to, local, replicas };
+    if wait.is_met(engine) || cx.held.is_some() {
+        wait.write(engine, &mut cx.reply());
         return Ok(());
     }
-    let waiter = blocking::waiter(turn);
-    turn.session.info.set_waiting(Some(Arc::clone(&waiter)));
-    blocking::begin(turn, row, Some(Arc::clone(&waiter)));
-    if let Some(blocked) = &mut turn.session.blocked {
+    let waiter = blocking::waiter(cx);
+    cx.session.info.set_waiting(Some(Arc::clone(&waiter)));
+    blocking::begin(cx, row, Some(Arc::clone(&waiter)));
+    if let Some(blocked) = &mut cx.session.blocked {
         (blocked.deadline, blocked.acks) = (deadline, Some(wait));
     }
     replication::wait(engine, waiter, wait);

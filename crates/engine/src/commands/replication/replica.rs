@@ -9,38 +9,38 @@ use ochre_command::{ReplyError, Result};
 
 use crate::actions::failover::show_primary;
 use crate::actions::replication;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::request::run;
 use crate::state::mailbox::Message;
 use crate::state::primary_link::{LinkState, Primary};
 use crate::state::registry::Row;
 use crate::state::replicas::Replica;
 
-pub(super) fn replicaof(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let Some(mut locked) = turn.held.take() else { return change_role(turn, args) };
+pub(super) fn replicaof(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
+    let Some(mut locked) = cx.held.take() else { return change_role(cx, args) };
     let has_keys = locked.ids().next().is_some();
     if has_keys {
         // The change waits for the link's thread, which may wait for these locks. So the transaction is one
         // before it and another one behind it, as its effects have to be: they are of different histories.
-        run::conclude_transaction(turn, &mut locked);
+        run::conclude_transaction(cx, &mut locked);
     }
     drop(locked);
-    let result = change_role(turn, args);
+    let result = change_role(cx, args);
     if has_keys {
-        turn.held = Some(turn.engine.shards.lock_all());
+        cx.held = Some(cx.engine.shards.lock_all());
     }
     result
 }
 
-fn change_role(turn: &mut Turn<'_>, args: &[&[u8]]) -> Result {
+fn change_role(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
     let target = match (is(args[1], "no"), is(args[2], "one")) {
         (true, true) => None,
-        _ => Some(primary(turn, args)?),
+        _ => Some(primary(cx, args)?),
     };
-    let engine = turn.engine;
-    let current = engine.following.primary();
+    let engine = cx.engine;
+    let current = engine.primary_link.primary();
     if target.is_some() && target == current {
-        turn.reply().status("OK Already connected to specified master");
+        cx.reply().status("OK Already connected to specified master");
         return Ok(());
     }
     if engine.failover.is_on() {
@@ -51,7 +51,7 @@ fn change_role(turn: &mut Turn<'_>, args: &[&[u8]]) -> Result {
         Some(target) => {
             let text = format!("REPLICAOF {}:{} enabled (user request)", target.host, target.port);
             engine.host.log(&text);
-            engine.following.follow(target);
+            engine.primary_link.follow(target);
         }
         None if current.is_some() => {
             replication::promote(engine);
@@ -59,14 +59,14 @@ fn change_role(turn: &mut Turn<'_>, args: &[&[u8]]) -> Result {
         }
         None => {}
     }
-    turn.lp.take_role(engine);
-    engine.tell_all(|| Message::LookAround);
-    turn.reply().ok();
+    cx.worker.take_role(engine);
+    engine.send_to_all(|| Message::Wake);
+    cx.reply().ok();
     Ok(())
 }
 
-fn primary(turn: &Turn<'_>, args: &[&[u8]]) -> Result<Primary> {
-    if turn.session.replica.is_some() {
+fn primary(cx: &Context<'_>, args: &[&[u8]]) -> Result<Primary> {
+    if cx.session.replica.is_some() {
         return Err(ReplyError::fixed("ERR Command is not valid when client is a replica."));
     }
     let port = parse_i64(args[2]).and_then(|port| u16::try_from(port).ok());
@@ -79,10 +79,10 @@ fn primary(turn: &Turn<'_>, args: &[&[u8]]) -> Result<Primary> {
     Ok(Primary { host, port })
 }
 
-pub(super) fn role(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let engine = turn.engine;
-    if let Some(primary) = engine.following.primary() {
-        let view = engine.following.view();
+pub(super) fn role(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    let engine = cx.engine;
+    if let Some(primary) = engine.primary_link.primary() {
+        let view = engine.primary_link.view();
         let state = match view.state {
             LinkState::Connect => "connect",
             LinkState::Connecting => "connecting",
@@ -94,7 +94,7 @@ pub(super) fn role(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
             LinkState::Connected => engine.log.end() as i64,
             _ => -1,
         };
-        let mut reply = turn.reply();
+        let mut reply = cx.reply();
         reply.array(5);
         reply.bulk("slave");
         reply.bulk(&primary.host);
@@ -105,7 +105,7 @@ pub(super) fn role(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     }
     let online = |replica: &Arc<Replica>| replica.online.load(Ordering::Relaxed);
     let replicas: Vec<_> = engine.replicas.all().into_iter().filter(online).collect();
-    let mut reply = turn.reply();
+    let mut reply = cx.reply();
     reply.array(3);
     reply.bulk("master");
     reply.integer(engine.log.end() as i64);

@@ -13,7 +13,7 @@ use super::{Request, Stop, Verdict};
 use crate::actions::acl;
 use crate::cluster::route;
 use crate::commands::migrate;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::maintenance::eviction::make_room;
 use crate::state::acl::is_one_command;
 use crate::state::clients::{FLAG_CAPA_REDIRECT, FLAG_READONLY};
@@ -39,20 +39,20 @@ fn refuse(error: String) -> Verdict {
 
 /// Decides on a name that is not in the command table.
 #[cold]
-pub(crate) fn unknown(turn: &Turn<'_>, args: &[&[u8]]) -> Stop {
+pub(crate) fn unknown(cx: &Context<'_>, args: &[&[u8]]) -> Stop {
     // A web page can make a browser send an HTTP request here. Its body must not run as commands.
     let is_http = args[0].eq_ignore_ascii_case(b"post") || args[0].eq_ignore_ascii_case(b"host:");
-    if is_http && !turn.lp.must_obey() {
-        if turn.engine.clients.is_time_for_http_warning(turn.lp.now.unix_ms / 1000) {
-            turn.engine.host.log(&format!(
+    if is_http && !cx.worker.must_obey() {
+        if cx.engine.clients.is_time_for_http_warning(cx.worker.now.unix_ms / 1000) {
+            cx.engine.host.log(&format!(
                 "Possible SECURITY ATTACK detected: a client at {} sent an HTTP request. The \
                  connection was closed. Further ones are not logged for a minute.",
-                turn.session.info.addr
+                cx.session.info.addr
             ));
         }
         return Stop::Close;
     }
-    if has_unread_output(turn) { Stop::Close } else { unknown_command(args).into() }
+    if has_unread_output(cx) { Stop::Close } else { unknown_command(args).into() }
 }
 
 /// The error for an unknown command, which quotes the first arguments.
@@ -71,31 +71,31 @@ fn unknown_command(args: &[&[u8]]) -> ReplyError {
     ReplyError::new(format!("ERR unknown command '{name}', with args beginning with: {rest}"))
 }
 
-pub(super) fn killed(_: &mut Turn<'_>, _: &Request<'_>) -> Verdict {
+pub(super) fn killed(_: &mut Context<'_>, _: &Request<'_>) -> Verdict {
     Err(Stop::Close)
 }
 
-pub(super) fn unread_output(turn: &mut Turn<'_>, _: &Request<'_>) -> Verdict {
-    if has_unread_output(turn) { Err(Stop::Close) } else { Ok(()) }
+pub(super) fn unread_output(cx: &mut Context<'_>, _: &Request<'_>) -> Verdict {
+    if has_unread_output(cx) { Err(Stop::Close) } else { Ok(()) }
 }
 
-fn has_unread_output(turn: &Turn<'_>) -> bool {
-    !turn.session.access.authenticated && turn.out.pending() > UNAUTHENTICATED_OUTPUT
+fn has_unread_output(cx: &Context<'_>) -> bool {
+    !cx.session.access.authenticated && cx.out.pending() > UNAUTHENTICATED_OUTPUT
 }
 
-pub(super) fn arity(_: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+pub(super) fn arity(_: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     match request.row.spec.accepts(request.args.len()) {
         true => Ok(()),
         false => Err(wrong_arity(&request.row.full_name).into()),
     }
 }
 
-pub(super) fn not_replicable(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+pub(super) fn not_replicable(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let row = request.row;
     if row.subcommands.is_empty() && may_stand_in_stream(row) {
         return Ok(());
     }
-    let source = match turn.lp.source {
+    let source = match cx.worker.source {
         Source::Primary => "from a primary",
         _ => "in an append-only file",
     };
@@ -115,37 +115,37 @@ fn may_stand_in_stream(row: &Row) -> bool {
         })
 }
 
-pub(super) fn no_auth(_: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+pub(super) fn no_auth(_: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     refuse_if(!request.row.spec.flags.contains(Flags::NO_AUTH), "NOAUTH Authentication required.")
 }
 
 /// Refuses an unknown subcommand. A known one has its own row, without subcommands.
-pub(super) fn subcommand(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+pub(super) fn subcommand(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let Request { row, args, .. } = *request;
     if row.subcommands.is_empty() || args.len() < 2 {
         return Ok(());
     }
     // DEBUG is a single command in Redis, so its permissions are checked first.
-    if is_one_command(row) && !turn.session.access.unrestricted {
-        is_enabled(turn, row)?;
-        acl::check(turn, row, args)?;
+    if is_one_command(row) && !cx.session.access.unrestricted {
+        is_enabled(cx, row)?;
+        acl::check(cx, row, args)?;
     }
     Err(unknown_subcommand(row.spec.name, args[1]).into())
 }
 
-pub(super) fn protected(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+pub(super) fn protected(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let row = request.row;
-    if row.spec.flags.contains(Flags::PROTECTED) { is_enabled(turn, row) } else { Ok(()) }
+    if row.spec.flags.contains(Flags::PROTECTED) { is_enabled(cx, row) } else { Ok(()) }
 }
 
 /// Applies `enable-debug-command` and `enable-module-command`.
-fn is_enabled(turn: &Turn<'_>, row: &Row) -> Verdict {
-    let settings = &turn.lp.live.settings;
+fn is_enabled(cx: &Context<'_>, row: &Row) -> Verdict {
+    let settings = &cx.worker.runtime.settings;
     let (name, option, guard) = match row.full_name.starts_with("module|") {
         true => ("MODULE", "enable-module-command", settings.module_command),
         false => ("DEBUG", "enable-debug-command", settings.debug_command),
     };
-    let info = &turn.session.info;
+    let info = &cx.session.info;
     let local = info.is_unix || info.addr.starts_with("127.") || info.addr.starts_with("[::1]");
     if guard.allows(local) {
         return Ok(());
@@ -157,41 +157,41 @@ fn is_enabled(turn: &Turn<'_>, row: &Row) -> Verdict {
     ))
 }
 
-pub(super) fn permission(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
-    Ok(acl::check(turn, request.row, request.args)?)
+pub(super) fn permission(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
+    Ok(acl::check(cx, request.row, request.args)?)
 }
 
 /// The user's rules may have changed since the command was queued.
-pub(super) fn queued_permission(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
-    Ok(acl::check_again(turn, request.row, request.args)?)
+pub(super) fn queued_permission(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
+    Ok(acl::check_again(cx, request.row, request.args)?)
 }
 
-pub(super) fn cluster(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+pub(super) fn cluster(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let Request { row, args, .. } = *request;
-    route::refusal(turn, row, args).map_or(Ok(()), Err)?;
+    route::refusal(cx, row, args).map_or(Ok(()), Err)?;
     // After a failover, the slot map changes a moment before the role. Writes wait for both.
-    let waits = turn.lp.follows && route::awaits_role(turn) && may_write(turn, row, args);
+    let waits = cx.worker.follows && route::awaits_role(cx) && may_write(cx, row, args);
     if waits { Err(Stop::Wait) } else { Ok(()) }
 }
 
-pub(super) fn busy_script(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
-    match turn.engine.scripts.busy() {
-        Some(busy) if any_lacks(turn, request, Flags::ALLOW_BUSY) => {
-            refuse(wording::of(turn.lp.live.settings.compat, &busy.0).into_owned())
+pub(super) fn busy_script(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
+    match cx.engine.scripts.busy() {
+        Some(busy) if any_lacks(cx, request, Flags::ALLOW_BUSY) => {
+            refuse(wording::of(cx.worker.runtime.settings.compat, &busy.0).into_owned())
         }
         _ => Ok(()),
     }
 }
 
 /// Evicts keys if necessary. If that fails, refuses commands that can allocate.
-pub(super) fn out_of_memory(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+pub(super) fn out_of_memory(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     // No key is evicted from a data set that is still loading.
-    let fits = turn.engine.loading.is_on() || make_room(turn.engine, turn.lp);
-    refuse_if(!fits && any_has(turn, request, Flags::DENYOOM), OOM)
+    let fits = cx.engine.loading.is_on() || make_room(cx.engine, cx.worker);
+    refuse_if(!fits && any_has(cx, request, Flags::DENYOOM), OOM)
 }
 
 /// A RESP2 subscriber could not tell other replies from messages.
-pub(super) fn subscribed(_: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+pub(super) fn subscribed(_: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let row = request.row;
     let is_allowed =
         row.spec.name.ends_with("subscribe") || matches!(row.spec.name, "ping" | "quit" | "reset");
@@ -205,41 +205,42 @@ pub(super) fn subscribed(_: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
     ))
 }
 
-pub(super) fn too_few_replicas(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
-    if turn.lp.follows || !starts_writing(turn, request) {
+pub(super) fn too_few_replicas(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
+    if cx.worker.follows || !starts_writing(cx, request) {
         return Ok(());
     }
-    let settings = &turn.lp.live.settings;
-    let since = turn.lp.now.unix_ms - settings.min_replicas_lag_ms;
-    let good = turn.engine.replicas.all().iter().filter(|replica| replica.is_good(since)).count();
+    let settings = &cx.worker.runtime.settings;
+    let since = cx.worker.now.unix_ms - settings.min_replicas_lag_ms;
+    let good = cx.engine.replicas.all().iter().filter(|replica| replica.is_good(since)).count();
     refuse_if(
         (good as u64) < settings.min_replicas,
         "NOREPLICAS Not enough good replicas to write.",
     )
 }
 
-pub(super) fn disk_failure(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+pub(super) fn disk_failure(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     // PING fails too, so that monitoring and sentinels notice that the primary is unusable.
-    let is_probe = request.row.spec.name == "ping" && request.script.is_none() && !turn.lp.follows;
-    if is_probe || starts_writing(turn, request) {
-        disk_error(turn).map_or(Ok(()), Err)?;
+    let is_probe =
+        request.row.spec.name == "ping" && request.script.is_none() && !cx.worker.follows;
+    if is_probe || starts_writing(cx, request) {
+        disk_error(cx).map_or(Ok(()), Err)?;
     }
     Ok(())
 }
 
 /// The error that refuses writes after a failed save or AOF write, if one applies.
 #[cold]
-pub(crate) fn disk_error(turn: &Turn<'_>) -> Option<ReplyError> {
-    let settings = &turn.lp.live.settings;
-    if !turn.engine.saves.has_trouble() {
+pub(crate) fn disk_error(cx: &Context<'_>) -> Option<ReplyError> {
+    let settings = &cx.worker.runtime.settings;
+    if !cx.engine.saves.has_trouble() {
         return None;
     }
-    if let Some(why) = turn.engine.saves.aof_error() {
+    if let Some(why) = cx.engine.saves.aof_error() {
         return Some(ReplyError::new(format!("MISCONF Errors writing to the AOF file: {why}")));
     }
     let stops = settings.stop_writes_on_save_error
         && !settings.save_points.is_empty()
-        && turn.engine.saves.has_failed();
+        && cx.engine.saves.has_failed();
     stops.then_some(ReplyError::fixed(
         "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to \
          disk. Commands that may modify the data set are disabled, because this instance is \
@@ -250,61 +251,61 @@ pub(crate) fn disk_error(turn: &Turn<'_>) -> Option<ReplyError> {
 }
 
 /// Scripts count too: a replica is exempt from pauses, so it must have no way to write.
-pub(super) fn sent_by_replica(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+pub(super) fn sent_by_replica(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let uses_data = Flags::WRITE | Flags::READONLY | Flags::MAY_REPLICATE;
     refuse_if(
-        request.row.spec.flags.intersects(uses_data) || may_write(turn, request.row, request.args),
+        request.row.spec.flags.intersects(uses_data) || may_write(cx, request.row, request.args),
         "ERR Replica can't interact with the keyspace",
     )
 }
 
 /// Sends a client that has announced CLIENT CAPA REDIRECT to the primary.
-pub(super) fn redirect(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
-    let info = &turn.session.info;
+pub(super) fn redirect(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
+    let info = &cx.session.info;
     let for_primary = match info.has_flag(FLAG_READONLY) {
         true => Flags::WRITE,
         false => Flags::WRITE | Flags::READONLY,
     };
     if info.has_flag(FLAG_CAPA_REDIRECT)
-        && any_has(turn, request, for_primary)
-        && let Some(primary) = turn.engine.following.primary()
+        && any_has(cx, request, for_primary)
+        && let Some(primary) = cx.engine.primary_link.primary()
     {
         return refuse(format!("REDIRECT {}:{}", primary.host, primary.port));
     }
     Ok(())
 }
 
-pub(super) fn read_only(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
-    refuse_if(any_has(turn, request, Flags::WRITE), READ_ONLY)
+pub(super) fn read_only(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
+    refuse_if(any_has(cx, request, Flags::WRITE), READ_ONLY)
 }
 
-pub(super) fn stale(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+pub(super) fn stale(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let error = match request.script {
         Some(_) => "ERR Can not execute the command on a stale replica",
         None => MASTER_DOWN,
     };
-    refuse_if(is_stale(turn) && any_lacks(turn, request, Flags::STALE), error)
+    refuse_if(is_stale(cx) && any_lacks(cx, request, Flags::STALE), error)
 }
 
 /// Whether this replica has lost its primary and `replica-serve-stale-data` is off.
-pub(super) fn is_stale(turn: &Turn<'_>) -> bool {
-    turn.lp.follows
-        && !turn.lp.live.settings.replica.serve_stale
-        && !turn.engine.following.is_linked()
+pub(super) fn is_stale(cx: &Context<'_>) -> bool {
+    cx.worker.follows
+        && !cx.worker.runtime.settings.replica.serve_stale
+        && !cx.engine.primary_link.is_linked()
 }
 
 /// Refuses commands that need the data while an RDB file or the AOF is loading.
-pub(super) fn loading(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+pub(super) fn loading(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let needs_data = |row: &Row, _: Option<&[u8]>| {
         let shows_slot_map =
             row.spec.group == Group::Cluster && !row.spec.flags.contains(Flags::WALKS_SHARDS);
         !row.spec.flags.contains(Flags::LOADING) && !shows_slot_map
     };
-    let loading = &turn.engine.loading;
-    if loading.is_on() && any_command(turn, request.row, request.args, needs_data)
-        || loading.is_aside() && any_has(turn, request, Flags::NO_ASYNC_LOADING)
+    let loading = &cx.engine.loading;
+    if loading.is_on() && any_command(cx, request.row, request.args, needs_data)
+        || loading.is_aside() && any_has(cx, request, Flags::NO_ASYNC_LOADING)
     {
-        return Err(loading_error(turn.lp.live.settings.compat).into());
+        return Err(loading_error(cx.worker.runtime.settings.compat).into());
     }
     Ok(())
 }
@@ -317,71 +318,71 @@ pub(crate) fn loading_error(compat: Compat) -> ReplyError {
     })
 }
 
-pub(super) fn in_multi(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+pub(super) fn in_multi(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let name = request.row.full_name.as_str();
     if matches!(name, "exec" | "discard" | "multi" | "watch" | "quit" | "reset") {
         return Ok(());
     }
-    if turn.lp.must_obey() || !request.row.spec.flags.contains(Flags::NO_MULTI) {
+    if cx.worker.must_obey() || !request.row.spec.flags.contains(Flags::NO_MULTI) {
         return Err(Stop::Queue);
     }
-    refuse(match turn.lp.live.settings.compat {
+    refuse(match cx.worker.runtime.settings.compat {
         Compat::Valkey9 => format!("ERR Command '{name}' not allowed inside a transaction"),
         _ => "ERR Command not allowed inside a transaction".to_owned(),
     })
 }
 
-pub(super) fn migrating(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
-    if migrate::hold::touches(turn, request.row, request.args) { Err(Stop::Wait) } else { Ok(()) }
+pub(super) fn migrating(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
+    if migrate::hold::touches(cx, request.row, request.args) { Err(Stop::Wait) } else { Ok(()) }
 }
 
-pub(super) fn paused(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
-    let is_held = match turn.engine.pause(turn.lp.now.unix_ms) {
+pub(super) fn paused(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
+    let is_held = match cx.engine.pause(cx.worker.now.unix_ms) {
         Pause::Off => false,
-        Pause::Write => may_write(turn, request.row, request.args),
+        Pause::Write => may_write(cx, request.row, request.args),
         Pause::All => true,
     };
     // A replica's acknowledgements must arrive, or it would time out during a long pause.
-    let is_exempt = turn.session.replica.is_some()
+    let is_exempt = cx.session.replica.is_some()
         || matches!(request.row.full_name.as_str(), "client|unpause" | "quit" | "shutdown");
     if is_held && !is_exempt { Err(Stop::Wait) } else { Ok(()) }
 }
 
 /// Whether the command may add to the replication log. A script may, unless it declares `no-writes`.
-pub(crate) fn may_write(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> bool {
-    any_command(turn, row, args, |row, script| {
+pub(crate) fn may_write(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> bool {
+    any_command(cx, row, args, |row, script| {
         row.spec.flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE)
-            || script.is_some_and(|script| turn.engine.scripts.may_write(row, script))
+            || script.is_some_and(|script| cx.engine.scripts.may_write(row, script))
     })
 }
 
 /// Whether the command declares that it writes. A script without flags does not; its calls are
 /// checked instead. PUBLISH does not either, because sentinels need it while writes are refused.
-pub(crate) fn says_it_writes(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> bool {
-    any_command(turn, row, args, |row, script| {
+pub(crate) fn says_it_writes(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> bool {
+    any_command(cx, row, args, |row, script| {
         row.spec.flags.contains(Flags::WRITE)
-            || script.is_some_and(|script| turn.engine.scripts.says_it_writes(row, script))
+            || script.is_some_and(|script| cx.engine.scripts.says_it_writes(row, script))
     })
 }
 
 /// Whether this is a write that can still be refused. A script that has written must finish.
-fn starts_writing(turn: &Turn<'_>, request: &Request<'_>) -> bool {
-    says_it_writes(turn, request.row, request.args)
+fn starts_writing(cx: &Context<'_>, request: &Request<'_>) -> bool {
+    says_it_writes(cx, request.row, request.args)
         && !request.script.is_some_and(|script| script.has_written)
 }
 
-fn any_has(turn: &Turn<'_>, request: &Request<'_>, flags: Flags) -> bool {
-    any_command(turn, request.row, request.args, |row, _| row.spec.flags.intersects(flags))
+fn any_has(cx: &Context<'_>, request: &Request<'_>, flags: Flags) -> bool {
+    any_command(cx, request.row, request.args, |row, _| row.spec.flags.intersects(flags))
 }
 
-fn any_lacks(turn: &Turn<'_>, request: &Request<'_>, flags: Flags) -> bool {
-    any_command(turn, request.row, request.args, |row, _| !row.spec.flags.contains(flags))
+fn any_lacks(cx: &Context<'_>, request: &Request<'_>, flags: Flags) -> bool {
+    any_command(cx, request.row, request.args, |row, _| !row.spec.flags.contains(flags))
 }
 
 /// Tests the command, or for EXEC each queued command. For a scripting command, `test` also gets
 /// the argument that names the script.
 fn any_command(
-    turn: &Turn<'_>,
+    cx: &Context<'_>,
     row: &Row,
     args: &[&[u8]],
     test: impl Fn(&Row, Option<&[u8]>) -> bool,
@@ -392,8 +393,8 @@ fn any_command(
     if row.spec.name != "exec" {
         return test(row, args.get(1).copied());
     }
-    let mut queue = turn.session.multi.iter().flat_map(|multi| &multi.queue);
+    let mut queue = cx.session.multi.iter().flat_map(|multi| &multi.queue);
     queue.any(|queued| {
-        test(turn.engine.registry.row(queued.row), queued.args.get(1).map(Vec::as_slice))
+        test(cx.engine.registry.row(queued.row), queued.args.get(1).map(Vec::as_slice))
     })
 }

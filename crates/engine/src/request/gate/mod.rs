@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 use ochre_command::ReplyError;
 
 use crate::actions::acl;
-use crate::context::Turn;
+use crate::context::Context;
 use crate::state::pause::Pause;
 use crate::state::registry::Row;
 
@@ -58,15 +58,15 @@ const RULES: &[Rule] = &[
     rule(checks::cluster,           CLIENT,                 |t| t.engine.cluster.is_on()),
     rule(script::cluster,           SCRIPT,                 |t| t.engine.cluster.is_on()),
     rule(checks::busy_script,       CLIENT,                 |t| t.engine.scripts.is_busy()),
-    rule(checks::out_of_memory,     CLIENT,                 |t| t.lp.live.maxmemory > 0),
+    rule(checks::out_of_memory,     CLIENT,                 |t| t.worker.runtime.maxmemory > 0),
     rule(checks::subscribed,        CLIENT,                 |t| t.session.only_listens()),
-    rule(checks::too_few_replicas,  CLIENT | SCRIPT,        |t| t.live().settings.min_replicas > 0),
+    rule(checks::too_few_replicas,  CLIENT | SCRIPT,        |t| t.runtime().settings.min_replicas > 0),
     rule(checks::disk_failure,      CLIENT | SCRIPT,        |t| t.engine.saves.has_trouble()),
     rule(checks::sent_by_replica,   CLIENT,                 |t| t.session.replica.is_some()),
-    rule(checks::redirect,          CLIENT,                 |t| t.lp.follows),
-    rule(checks::read_only,         CLIENT | SCRIPT,        |t| t.lp.is_read_only()),
-    rule(checks::stale,             CLIENT | SCRIPT,        |t| t.lp.follows),
-    rule(script::declared_flags,    SCRIPT_START,           |t| !t.lp.must_obey()),
+    rule(checks::redirect,          CLIENT,                 |t| t.worker.follows),
+    rule(checks::read_only,         CLIENT | SCRIPT,        |t| t.worker.is_read_only()),
+    rule(checks::stale,             CLIENT | SCRIPT,        |t| t.worker.follows),
+    rule(script::declared_flags,    SCRIPT_START,           |t| !t.worker.must_obey()),
     rule(script::out_of_memory,     SCRIPT,                 |t| is_over_maxmemory(t)),
     rule(checks::loading,           CLIENT,                 |t| may_load(t)),
     rule(checks::in_multi,          CLIENT | STREAM,        |t| t.session.multi.is_some()),
@@ -74,22 +74,22 @@ const RULES: &[Rule] = &[
     rule(checks::paused,            CLIENT,                 |t| is_paused(t)),
 ];
 
-fn is_killed(turn: &Turn<'_>) -> bool {
+fn is_killed(cx: &Context<'_>) -> bool {
     // `acl::refresh` sets the first flag if the user was deleted.
-    turn.session.close_after_reply || turn.session.info.doomed.load(Ordering::Acquire)
+    cx.session.close_after_reply || cx.session.info.is_killed.load(Ordering::Acquire)
 }
 
-fn is_paused(turn: &Turn<'_>) -> bool {
-    turn.engine.pause(turn.lp.now.unix_ms) != Pause::Off
+fn is_paused(cx: &Context<'_>) -> bool {
+    cx.engine.pause(cx.worker.now.unix_ms) != Pause::Off
 }
 
-fn is_over_maxmemory(turn: &Turn<'_>) -> bool {
-    turn.lp.live.maxmemory > 0 && ochre_base::memory::used() > turn.lp.live.maxmemory
+fn is_over_maxmemory(cx: &Context<'_>) -> bool {
+    cx.worker.runtime.maxmemory > 0 && ochre_base::memory::used() > cx.worker.runtime.maxmemory
 }
 
 /// A replica can start to load in the middle of a batch.
-fn may_load(turn: &Turn<'_>) -> bool {
-    turn.lp.follows || turn.engine.loading.is_on() || turn.engine.loading.is_aside()
+fn may_load(cx: &Context<'_>) -> bool {
+    cx.worker.follows || cx.engine.loading.is_on() || cx.engine.loading.is_aside()
 }
 
 /// A command at the gate.
@@ -122,17 +122,17 @@ impl From<ReplyError> for Stop {
 }
 
 type Verdict = Result<(), Stop>;
-type Check = fn(&mut Turn<'_>, &Request<'_>) -> Verdict;
+type Check = fn(&mut Context<'_>, &Request<'_>) -> Verdict;
 
 struct Rule {
     check: Check,
     origins: Origins,
     /// `None` for a rule on the form of the command.
-    is_armed: Option<fn(&Turn<'_>) -> bool>,
+    is_armed: Option<fn(&Context<'_>) -> bool>,
 }
 
 /// A rule on the state of the server or the session.
-const fn rule(check: Check, origins: Origins, is_armed: fn(&Turn<'_>) -> bool) -> Rule {
+const fn rule(check: Check, origins: Origins, is_armed: fn(&Context<'_>) -> bool) -> Rule {
     Rule { check, origins, is_armed: Some(is_armed) }
 }
 
@@ -152,31 +152,31 @@ pub(crate) struct Gate {
 
 impl Gate {
     /// The gate for the commands that a session sends. Updates the session's permissions first.
-    pub(crate) fn of_session(turn: &mut Turn<'_>) -> Self {
-        if turn.lp.must_obey() {
-            return Self::arm(turn, STREAM);
+    pub(crate) fn of_session(cx: &mut Context<'_>) -> Self {
+        if cx.worker.must_obey() {
+            return Self::arm(cx, STREAM);
         }
         // The version is read before the conditions, so `is_outdated` finds any later change.
-        if is_outdated(turn) {
-            acl::refresh(turn);
+        if is_outdated(cx) {
+            acl::refresh(cx);
         }
-        Self::arm(turn, CLIENT)
+        Self::arm(cx, CLIENT)
     }
 
     /// The gate for the commands that a script calls. It is valid until the script ends.
-    pub(crate) fn of_script(turn: &Turn<'_>) -> Self {
-        if turn.lp.must_obey() { Self::arm(turn, STREAM_SCRIPT) } else { Self::arm(turn, SCRIPT) }
+    pub(crate) fn of_script(cx: &Context<'_>) -> Self {
+        if cx.worker.must_obey() { Self::arm(cx, STREAM_SCRIPT) } else { Self::arm(cx, SCRIPT) }
     }
 
     /// Finds the rules that can fire now for commands of this origin.
     // With a constant origin, the compiler unrolls the loop into a few loads.
     #[inline(always)]
-    pub(crate) fn arm(turn: &Turn<'_>, origin: Origins) -> Self {
+    pub(crate) fn arm(cx: &Context<'_>, origin: Origins) -> Self {
         let mut gate = Self::default();
         for (bit, rule) in RULES.iter().enumerate() {
             match rule.is_armed {
                 _ if rule.origins & origin == 0 => {}
-                Some(is_armed) => gate.state_rules |= u32::from(is_armed(turn)) << bit,
+                Some(is_armed) => gate.state_rules |= u32::from(is_armed(cx)) << bit,
                 None => gate.form_rules |= 1 << bit,
             }
         }
@@ -185,11 +185,11 @@ impl Gate {
 
     /// Checks a command against the armed rules, in order.
     #[inline]
-    pub(crate) fn check(self, turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+    pub(crate) fn check(self, cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
         let is_plain = request.row.is_plain && request.row.spec.accepts(request.args.len());
         let mut rules = self.state_rules | if is_plain { 0 } else { self.form_rules };
         while rules != 0 {
-            (RULES[rules.trailing_zeros() as usize].check)(turn, request)?;
+            (RULES[rules.trailing_zeros() as usize].check)(cx, request)?;
             rules &= rules - 1;
         }
         Ok(())
@@ -199,10 +199,10 @@ impl Gate {
     #[inline]
     pub(crate) fn check_nested(
         self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         request: &Request<'_>,
     ) -> Result<(), ReplyError> {
-        self.check(turn, request).map_err(|stop| match stop {
+        self.check(cx, request).map_err(|stop| match stop {
             Stop::Refuse(error) => error,
             _ => ReplyError::fixed("ERR the command cannot run inside a script or transaction now"),
         })
@@ -215,6 +215,6 @@ impl Gate {
 /// A command asks this once more when it holds its locks and has had no effect yet. So no effect
 /// contradicts a reply that an administrator has received.
 #[inline]
-pub(crate) fn is_outdated(turn: &Turn<'_>) -> bool {
-    turn.session.access.version != turn.engine.acl.version() && !turn.lp.must_obey()
+pub(crate) fn is_outdated(cx: &Context<'_>) -> bool {
+    cx.session.access.version != cx.engine.acl.version() && !cx.worker.must_obey()
 }

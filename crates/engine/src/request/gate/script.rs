@@ -14,7 +14,7 @@ use super::checks::{MASTER_DOWN, OOM, READ_ONLY, is_stale, refuse_if};
 use super::{Request, Verdict, is_over_maxmemory};
 use crate::actions::acl;
 use crate::cluster::route;
-use crate::context::Turn;
+use crate::context::Context;
 
 /// The facts about a running script that decide which commands it may call.
 #[derive(Debug, Clone, Default)]
@@ -43,22 +43,22 @@ impl ScriptState {
     }
 }
 
-pub(super) fn malformed(_: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+pub(super) fn malformed(_: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     refuse_if(
         !request.row.spec.accepts(request.args.len()),
         "ERR Wrong number of args calling Redis command from script",
     )
 }
 
-pub(super) fn forbidden(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+pub(super) fn forbidden(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
     let (name, flags) = (request.row.spec.name, request.row.spec.flags);
     refuse_if(
-        flags.contains(Flags::NOSCRIPT) && !turn.engine.scripts_run_all.load(Ordering::Relaxed),
+        flags.contains(Flags::NOSCRIPT) && !cx.engine.scripts_run_all.load(Ordering::Relaxed),
         NOT_ALLOWED,
     )?;
     // Redis 7.0 refuses blocking commands. Later versions let them time out at once.
-    if flags.contains(Flags::BLOCKING) && turn.lp.live.settings.compat == Compat::Redis70 {
+    if flags.contains(Flags::BLOCKING) && cx.worker.runtime.settings.compat == Compat::Redis70 {
         refuse_if(!name.starts_with("xread"), NOT_ALLOWED)?;
         if request.args.iter().any(|arg| arg.eq_ignore_ascii_case(b"block")) {
             let error = format!("ERR {name} command is not allowed with BLOCK option from scripts");
@@ -72,14 +72,14 @@ pub(super) fn forbidden(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
     )
 }
 
-pub(super) fn permission(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
-    Ok(acl::check_in_script(turn, request.row, request.args)?)
+pub(super) fn permission(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
+    Ok(acl::check_in_script(cx, request.row, request.args)?)
 }
 
 /// Keys must be on this node. A script with flags must also keep to one slot.
-pub(super) fn cluster(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+pub(super) fn cluster(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let Request { row, args, script } = *request;
-    route::refusal_in_script(turn, row, args).map_or(Ok(()), Err)?;
+    route::refusal_in_script(cx, row, args).map_or(Ok(()), Err)?;
     let mut crosses = false;
     if let Some(script) = script
         && script.flags.is_some()
@@ -95,30 +95,30 @@ pub(super) fn cluster(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
 }
 
 /// A script with flags is refused before it starts, so that it cannot fail halfway.
-pub(super) fn declared_flags(turn: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+pub(super) fn declared_flags(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let Some(script) = request.script.filter(|script| script.flags.is_some()) else {
         return Ok(());
     };
     let writes = !script.declares(Declared::NO_WRITES);
     refuse_if(
-        turn.engine.cluster.is_on() && script.declares(Declared::NO_CLUSTER),
+        cx.engine.cluster.is_on() && script.declares(Declared::NO_CLUSTER),
         "ERR Can not run script on cluster, 'no-cluster' flag is set.",
     )?;
     refuse_if(
         writes && script.by_ro_command,
         "ERR Can not execute a script with write flag using *_ro command.",
     )?;
-    refuse_if(writes && turn.lp.is_read_only(), READ_ONLY)?;
-    refuse_if(is_stale(turn) && !script.declares(Declared::ALLOW_STALE), MASTER_DOWN)?;
+    refuse_if(writes && cx.worker.is_read_only(), READ_ONLY)?;
+    refuse_if(is_stale(cx) && !script.declares(Declared::ALLOW_STALE), MASTER_DOWN)?;
     refuse_if(
-        !script.ignores_maxmemory() && is_over_maxmemory(turn),
+        !script.ignores_maxmemory() && is_over_maxmemory(cx),
         "OOM allow-oom flag is not set on the script, can not run it when used memory > \
          'maxmemory'",
     )
 }
 
 /// Applies if memory was over the limit when the script started.
-pub(super) fn out_of_memory(_: &mut Turn<'_>, request: &Request<'_>) -> Verdict {
+pub(super) fn out_of_memory(_: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let is_exempt = request.script.is_some_and(ScriptState::ignores_maxmemory);
     refuse_if(request.row.spec.flags.contains(Flags::DENYOOM) && !is_exempt, OOM)
 }

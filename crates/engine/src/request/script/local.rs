@@ -19,7 +19,7 @@ use ochre_script::store::{EVAL_MAX, FunctionFacts, Library, Script, Sha};
 use ochre_script::vm::Registered;
 use ochre_script::{Function, Limits, Vm, proof, shebang};
 
-use crate::context::Turn;
+use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::script::running::Running;
 use crate::version;
@@ -76,43 +76,43 @@ thread_local! {
 
 /// Runs `with` on this thread's interpreter.
 pub(crate) fn with<R>(
-    turn: &mut Turn<'_>,
-    with: impl FnOnce(&mut Local, &mut Turn<'_>) -> Result<R>,
+    cx: &mut Context<'_>,
+    with: impl FnOnce(&mut Local, &mut Context<'_>) -> Result<R>,
 ) -> Result<R> {
     let kept = LOCAL.with(|local| local.borrow_mut().take());
     let current = kept.filter(|local| {
-        std::ptr::eq(local.engine, turn.engine) && local.epoch == turn.engine.scripts.epoch()
+        std::ptr::eq(local.engine, cx.engine) && local.epoch == cx.engine.scripts.epoch()
     });
     let mut local = match current {
         Some(local) => local,
-        None => Box::new(Local::new(turn)?),
+        None => Box::new(Local::new(cx)?),
     };
-    local.set_limits(turn);
-    let result = with(&mut local, turn);
+    local.set_limits(cx);
+    let result = with(&mut local, cx);
     if local.vm.is_exhausted() {
-        turn.engine.host.log("Scripts and functions leave too little of script-memory-limit: making a new interpreter");
-        turn.engine.scripts.note_memory(turn.lp.index, 0);
+        cx.engine.host.log("Scripts and functions leave too little of script-memory-limit: making a new interpreter");
+        cx.engine.scripts.note_memory(cx.worker.index, 0);
         return result;
     }
-    turn.engine.scripts.note_memory(turn.lp.index, local.vm.used_memory());
+    cx.engine.scripts.note_memory(cx.worker.index, local.vm.used_memory());
     LOCAL.with(|place| *place.borrow_mut() = Some(local));
     result
 }
 
 impl Local {
-    fn new(turn: &Turn<'_>) -> Result<Self> {
+    fn new(cx: &Context<'_>) -> Result<Self> {
         // How scripts know us.
         let constants = Constants {
             version: version::REPORTED,
             server_name: "ochre",
             server_version: version::OCHRE,
-            compat: turn.live().settings.compat,
+            compat: cx.runtime().settings.compat,
         };
         let vm = Vm::new(&constants)
             .map_err(|text| ReplyError::new(format!("ERR no Lua interpreter: {text}")))?;
         Ok(Self {
-            engine: turn.engine,
-            epoch: turn.engine.scripts.epoch(),
+            engine: cx.engine,
+            epoch: cx.engine.scripts.epoch(),
             vm,
             spare: None,
             chunks: HashMap::default(),
@@ -122,8 +122,8 @@ impl Local {
         })
     }
 
-    fn set_limits(&mut self, turn: &Turn<'_>) {
-        let settings = &turn.live().settings;
+    fn set_limits(&mut self, cx: &Context<'_>) {
+        let settings = &cx.runtime().settings;
         let memory = usize::try_from(settings.script_memory_limit).unwrap_or(usize::MAX);
         let limits = Limits { memory, instructions: settings.script_instruction_limit };
         if limits != self.limits {

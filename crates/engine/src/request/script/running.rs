@@ -37,7 +37,7 @@ use smallvec::SmallVec;
 use crate::actions::{acl, monitor, output_limit, tracking};
 use crate::cluster;
 use crate::commands::table;
-use crate::context::{Turn, env};
+use crate::context::{Context, env};
 use crate::engine::Engine;
 use crate::request::gate::{self, Gate, Request, ScriptState};
 use crate::request::lockplan::Plan;
@@ -46,7 +46,7 @@ use crate::request::{blocking, detach, obey, run};
 use crate::session::Session;
 use crate::state::registry::{Row, Run};
 use crate::state::scripts::{Kind, Slow};
-use crate::worker::{LoopState, PutBack};
+use crate::worker::{PutBack, Worker};
 
 /// Words of the calling command that FUNCTION STATS shows, and bytes of each.
 const SHOWN_WORDS: usize = 32;
@@ -56,7 +56,7 @@ const DETACH_NS: u64 = 1_000_000;
 
 /// Passes a script with these flags through the gate. `row` and `args` are those of EVAL or FCALL.
 pub(crate) fn admit(
-    turn: &mut Turn<'_>,
+    cx: &mut Context<'_>,
     row: &Row,
     args: &[&[u8]],
     flags: Option<shebang::Flags>,
@@ -64,7 +64,7 @@ pub(crate) fn admit(
     let by_ro_command = row.spec.name.ends_with("_ro");
     let script = ScriptState { flags, by_ro_command, ..ScriptState::default() };
     let request = Request { row, args, script: Some(&script) };
-    Gate::arm(turn, gate::SCRIPT_START).check_nested(turn, &request)?;
+    Gate::arm(cx, gate::SCRIPT_START).check_nested(cx, &request)?;
     Ok(script)
 }
 
@@ -90,7 +90,7 @@ pub(crate) struct Call<'a> {
 #[derive(Debug)]
 pub(crate) struct Running {
     engine: &'static Engine,
-    lp: Box<LoopState>,
+    worker: Box<Worker>,
     session: Box<Session>,
     /// Where session commands write.
     scratch: Output,
@@ -117,11 +117,11 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    fn new(turn: &Turn<'_>) -> Self {
+    fn new(cx: &Context<'_>) -> Self {
         Self {
-            engine: turn.engine,
-            lp: LoopState::new(turn.engine, turn.lp.index, turn.lp.bin.clone(), 0),
-            session: Session::new(Arc::clone(&turn.session.info), true),
+            engine: cx.engine,
+            worker: Worker::new(cx.engine, cx.worker.index, cx.worker.bin.clone(), 0),
+            session: Session::new(Arc::clone(&cx.session.info), true),
             scratch: Output::default(),
             locked: None,
             right: None,
@@ -141,15 +141,15 @@ impl Running {
         }
     }
 
-    fn begin(&mut self, turn: &Turn<'_>, call: &Call<'_>) {
+    fn begin(&mut self, cx: &Context<'_>, call: &Call<'_>) {
         self.kind = call.kind;
         self.script = call.script.clone();
-        self.gate = Gate::of_script(turn);
+        self.gate = Gate::of_script(cx);
         self.logged = true;
         self.read = false;
         self.widened = false;
         self.started_ns = None;
-        if turn.engine.cluster.is_on() {
+        if cx.engine.cluster.is_on() {
             self.script.slot.set(call.keys.first().map(|key| slot_of(key)));
         }
         let (names, ends) = &mut self.declared;
@@ -169,34 +169,34 @@ impl Running {
     }
 
     /// Moves the session and the loop's state in, or out again.
-    fn swap(&mut self, turn: &mut Turn<'_>) {
-        std::mem::swap(&mut self.lp, turn.lp);
-        std::mem::swap(&mut self.session, turn.session);
+    fn swap(&mut self, cx: &mut Context<'_>) {
+        std::mem::swap(&mut self.worker, cx.worker);
+        std::mem::swap(&mut self.session, cx.session);
     }
 }
 
 /// Runs a script and writes its reply, or its error, which is counted here.
-pub(crate) fn run(local: &mut Local, turn: &mut Turn<'_>, row: &Row, call: &Call<'_>) {
-    let engine = turn.engine;
-    let mut state = local.spare.take().unwrap_or_else(|| Box::new(Running::new(turn)));
-    state.begin(turn, call);
-    let in_transaction = turn.held.is_some();
-    let Some((locked, right)) = lock(turn, call) else {
+pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Call<'_>) {
+    let engine = cx.engine;
+    let mut state = local.spare.take().unwrap_or_else(|| Box::new(Running::new(cx)));
+    state.begin(cx, call);
+    let in_transaction = cx.held.is_some();
+    let Some((locked, right)) = lock(cx, call) else {
         local.spare = Some(state);
         return;
     };
-    if !in_transaction && gate::is_outdated(turn) {
-        turn.lp.put_back = Some(PutBack::Outdated);
+    if !in_transaction && gate::is_outdated(cx) {
+        cx.worker.put_back = Some(PutBack::Outdated);
         local.spare = Some(state);
         return;
     }
-    state.may_detach = !in_transaction && turn.session.tracking.is_none();
+    state.may_detach = !in_transaction && cx.session.tracking.is_none();
     (state.locked, state.right) = (Some(locked), right);
-    let (db, protocol) = (turn.session.db, turn.session.protocol);
-    state.swap(turn);
-    // `turn` holds the spare state now, and the client's own output.
-    let reply_max = run::reply_max(&state.lp, &state.session);
-    let mut reply = output_limit::reply(turn.out, protocol, reply_max);
+    let (db, protocol) = (cx.session.db, cx.session.protocol);
+    state.swap(cx);
+    // `cx` holds the spare state now, and the client's own output.
+    let reply_max = run::reply_max(&state.worker, &state.session);
+    let mut reply = output_limit::reply(cx.out, protocol, reply_max);
     let entry = match call.kind {
         Kind::Script => Entry::Script,
         Kind::Function => Entry::Function,
@@ -209,17 +209,17 @@ pub(crate) fn run(local: &mut Local, turn: &mut Turn<'_>, row: &Row, call: &Call
     if state.session.db != db {
         state.session.select(db);
     }
-    state.swap(turn);
+    state.swap(cx);
     if let Some(detached) = state.detached.take()
         && let Some(private) = state.locked.take()
     {
-        state.locked = Some(detach::come_back(turn, detached, private));
+        state.locked = Some(detach::reattach(cx, detached, private));
     }
     if state.read
-        && turn.live().settings.compat == Compat::Redis70
+        && cx.runtime().settings.compat == Compat::Redis70
         && let Some(locked) = &mut state.locked
     {
-        tracking::remember_keys(engine, turn.session, locked, call.keys);
+        tracking::remember_keys(engine, cx.session, locked, call.keys);
     }
     if let Some(slow) = state.slow.take() {
         engine.scripts.remove_slow(&slow);
@@ -227,53 +227,53 @@ pub(crate) fn run(local: &mut Local, turn: &mut Turn<'_>, row: &Row, call: &Call
     if state.widened {
         call.widened.store(true, Ordering::Relaxed);
     }
-    finish(turn, &mut state, in_transaction);
+    finish(cx, &mut state, in_transaction);
     local.spare = Some(state);
     if let Done::Failed { text, counted } = done {
-        turn.reply().error(&text);
+        cx.reply().error(&text);
         let error = ReplyError::new(String::from_utf8_lossy(&text).into_owned());
-        if turn.lp.must_obey() {
-            obey::note(turn, Some(row), false, &error);
+        if cx.worker.must_obey() {
+            obey::note(cx, Some(row), false, &error);
         }
         if !counted {
-            turn.count_error(Some(row), false, &error);
+            cx.count_error(Some(row), false, &error);
         } else {
-            turn.count_failure(row);
+            cx.count_failure(row);
         }
     }
 }
 
 /// Serves waiting clients, logs the effects, and lets the locks go, unless EXEC will.
-fn finish(turn: &mut Turn<'_>, state: &mut Running, in_transaction: bool) {
+fn finish(cx: &mut Context<'_>, state: &mut Running, in_transaction: bool) {
     let Some(mut locked) = state.locked.take() else { return };
     if in_transaction {
-        turn.held = Some(locked);
+        cx.held = Some(locked);
         return;
     }
-    run::conclude_transaction(turn, &mut locked);
+    run::conclude_transaction(cx, &mut locked);
     drop(locked);
     state.right = None;
 }
 
 /// The locks that a script begins with. None: the command was put back.
 fn lock(
-    turn: &mut Turn<'_>,
+    cx: &mut Context<'_>,
     call: &Call<'_>,
 ) -> Option<(Locked<'static>, Option<ScriptLock<'static>>)> {
-    let engine = turn.engine;
-    if let Some(held) = turn.held.take() {
+    let engine = cx.engine;
+    if let Some(held) = cx.held.take() {
         return Some((held, None));
     }
     if call.widened.load(Ordering::Relaxed) {
-        return Some((detach::lock(turn, &Plan::All, |_| None)?, None));
+        return Some((detach::lock(cx, &Plan::All, |_| None)?, None));
     }
-    let right = match (call.confined, turn.lp.backs_off) {
+    let right = match (call.confined, cx.worker.backs_off) {
         (true, _) => None,
         (false, false) => Some(engine.shards.script_lock()),
         (false, true) => match engine.shards.script_lock_soon() {
             Ok(right) => Some(right),
             Err(obstacle) => {
-                turn.lp.put_back = Some(PutBack::InUse(obstacle));
+                cx.worker.put_back = Some(PutBack::InUse(obstacle));
                 return None;
             }
         },
@@ -281,7 +281,7 @@ fn lock(
     let keys: SmallVec<[Key<'_>; 8]> = call.keys.iter().map(|name| Key::new(name)).collect();
     let mut plan = Plan::none();
     plan.add_keys(&engine.shards, &keys);
-    let locked = detach::lock(turn, &plan, |locked| locked.missing(&keys))?;
+    let locked = detach::lock(cx, &plan, |locked| locked.missing(&keys))?;
     if call.script.is_read_only() {
         return Some((locked, right));
     }
@@ -294,19 +294,19 @@ impl Running {
         &mut self,
         args: &[&[u8]],
     ) -> std::result::Result<&'static Row, (Option<&'static Row>, ReplyError)> {
-        let Self { engine, lp, session, scratch: out, script, gate, .. } = self;
+        let Self { engine, worker, session, scratch: out, script, gate, .. } = self;
         let found = engine.registry.resolve_called(args);
         let Some(row) = found.filter(|row| row.subcommands.is_empty() || args.len() < 2) else {
             return Err((None, ReplyError::fixed("ERR Unknown Redis command called from script")));
         };
-        let mut turn = Turn { engine, lp, session, out, held: None };
+        let mut cx = Context { engine, worker, session, out, held: None };
         let request = Request { row, args, script: Some(script) };
-        gate.check_nested(&mut turn, &request).map(|()| row).map_err(|error| (Some(row), error))
+        gate.check_nested(&mut cx, &request).map(|()| row).map_err(|error| (Some(row), error))
     }
 
     /// Whether an undeclared key is missing from a slot that moves key by key. Its lock is held.
     fn may_have_migrated(&self, key: Key<'_>) -> bool {
-        let (Some(view), Some(locked)) = (&self.lp.cluster_view, &self.locked) else {
+        let (Some(view), Some(locked)) = (&self.worker.cluster_view, &self.locked) else {
             return false;
         };
         view.migrating.contains_key(&slot_of(key.name))
@@ -324,7 +324,7 @@ impl Running {
     #[cold]
     fn detach(&mut self) {
         self.may_detach = false;
-        self.engine.host.takes_long(self.lp.index);
+        self.engine.host.takes_long(self.worker.index);
         let Some(locked) = self.locked.take() else { return };
         let keys: Vec<Key<'_>> = self.declared_keys().map(Key::new).collect();
         match locked.detach(&keys, self.right.is_some()) {
@@ -341,8 +341,9 @@ impl Running {
     fn attach(&mut self) {
         let Some(detached) = self.detached.take() else { return };
         let Some(private) = self.locked.take() else { return };
-        let (engine, lp) = (self.engine, &mut self.lp);
-        self.locked = Some(detach::put_keys_back(engine, lp, self.session.db, detached, private));
+        let (engine, worker) = (self.engine, &mut self.worker);
+        self.locked =
+            Some(detach::put_keys_back(engine, worker, self.session.db, detached, private));
     }
 
     /// The locks of a command's keys, or none when it may not have them.
@@ -400,33 +401,38 @@ impl Running {
         }
         let engine = self.engine;
         let locked = self.locked.as_mut().ok_or(NO_LOCKS)?;
-        let lp = &mut self.lp;
-        let kept = (!self.logged).then(|| std::mem::take(&mut lp.work.effects));
+        let worker = &mut self.worker;
+        let kept = (!self.logged).then(|| std::mem::take(&mut worker.work.effects));
         // The reply is built outside the interpreter, where its memory limit would not see it.
-        let reply_max = match lp.live.settings.script_memory_limit {
+        let reply_max = match worker.runtime.settings.script_memory_limit {
             0 => usize::MAX,
             limit => usize::try_from(limit).unwrap_or(usize::MAX),
         };
         let error = {
-            let env = Env { reply_max, ..env!(engine, lp, self.session.no_touch) };
-            let mut data =
-                Data { locked, db: self.session.db, env: &env, work: &mut lp.work, keys: &keys };
+            let env = Env { reply_max, ..env!(engine, worker, self.session.no_touch) };
+            let mut data = Data {
+                locked,
+                db: self.session.db,
+                env: &env,
+                work: &mut worker.work,
+                keys: &keys,
+            };
             run::call(&mut data, Reply::new(out, protocol).within(reply_max), row, args, false).0
         };
         if let Some(kept) = kept {
-            lp.work.effects = kept;
+            worker.work.effects = kept;
         }
         if self.session.tracking.is_some() {
             self.read |= row.spec.flags.contains(Flags::READONLY);
             tracking::remember(engine, &self.session, locked, row, args);
         }
-        let shared_bytes: usize = lp.work.blobs.iter().map(|(_, blob)| blob.len()).sum();
+        let shared_bytes: usize = worker.work.blobs.iter().map(|(_, blob)| blob.len()).sum();
         if out.len() + shared_bytes >= reply_max {
-            lp.work.blobs.clear();
+            worker.work.blobs.clear();
             return Err(ReplyError::fixed("ERR not enough memory for the reply of the command"));
         }
-        if !lp.work.blobs.is_empty() {
-            for (at, blob) in std::mem::take(&mut lp.work.blobs).into_iter().rev() {
+        if !worker.work.blobs.is_empty() {
+            for (at, blob) in std::mem::take(&mut worker.work.blobs).into_iter().rev() {
                 out.splice(at..at, blob.iter().copied());
             }
         }
@@ -445,22 +451,22 @@ impl Running {
         self.session.protocol = protocol;
         let held = self.locked.take();
         // A script sees one time, also when it sleeps (DEBUG SLEEP). Only TIME goes on in Redis 7.0.
-        let now = self.lp.now;
-        if row.spec.name == "time" && self.lp.live.settings.compat == Compat::Redis70 {
+        let now = self.worker.now;
+        if row.spec.name == "time" && self.worker.runtime.settings.compat == Compat::Redis70 {
             let ticks_ns = self.engine.host.ticks_ns();
             let since_ns = self.started_ns.unwrap_or(ticks_ns);
-            self.lp.now.unix_us += ticks_ns.saturating_sub(since_ns) / 1000;
+            self.worker.now.unix_us += ticks_ns.saturating_sub(since_ns) / 1000;
         }
-        let mut turn = Turn {
+        let mut cx = Context {
             engine: self.engine,
-            lp: &mut self.lp,
+            worker: &mut self.worker,
             session: &mut self.session,
             out: &mut self.scratch,
             held,
         };
-        let result = table::handler(turn.engine.registry, row)(&mut turn, args, row);
-        self.locked = turn.held.take();
-        self.lp.now = now;
+        let result = table::handler(cx.engine.registry, row)(&mut cx, args, row);
+        self.locked = cx.held.take();
+        self.worker.now = now;
         if result.is_ok() {
             out.extend_from_slice(self.scratch.buffer());
         }
@@ -471,13 +477,13 @@ impl Running {
     /// Counts a command as any client's is counted.
     fn count(&mut self, row: &Row, args: &[&[u8]], since_ns: u64, replied: usize) {
         let time = self.engine.host.ticks_ns().saturating_sub(since_ns);
-        self.turn().count_call(row, args, time, replied);
+        self.cx().count_call(row, args, time, replied);
     }
 
-    fn turn(&mut self) -> Turn<'_> {
-        Turn {
+    fn cx(&mut self) -> Context<'_> {
+        Context {
             engine: self.engine,
-            lp: &mut self.lp,
+            worker: &mut self.worker,
             session: &mut self.session,
             out: &mut self.scratch,
             held: None,
@@ -527,9 +533,9 @@ impl Host for Box<Running> {
         let row = match self.admit(args) {
             Ok(row) => row,
             Err((row, error)) => {
-                let text = wording::of(self.lp.live.settings.compat, &error.0);
+                let text = wording::of(self.worker.runtime.settings.compat, &error.0);
                 Reply::new(out, protocol).error(text.as_bytes());
-                self.turn().count_error(row, true, &error);
+                self.cx().count_error(row, true, &error);
                 return;
             }
         };
@@ -543,7 +549,7 @@ impl Host for Box<Running> {
             false => args,
         };
         if monitor::is_on(self.engine) {
-            monitor::feed_script(&self.turn(), row, args);
+            monitor::feed_script(&self.cx(), row, args);
         }
         if row.spec.flags.contains(Flags::WRITE) {
             self.note_write();
@@ -558,13 +564,13 @@ impl Host for Box<Running> {
             debug_assert!(error != UNDECLARED, "a proven script left its keys: {args:?}");
             out.clear();
             Reply::new(out, protocol).error(error.0.as_bytes());
-            self.turn().count_error(Some(row), false, &error);
+            self.cx().count_error(Some(row), false, &error);
         }
         self.count(row, args, start, out.len());
     }
 
     fn tick(&mut self) -> Tick {
-        let threshold_ms = self.lp.live.settings.busy_reply_threshold_ms;
+        let threshold_ms = self.worker.runtime.settings.busy_reply_threshold_ms;
         if threshold_ms == 0 && !self.may_detach {
             return Tick::Continue;
         }
@@ -584,7 +590,7 @@ impl Host for Box<Running> {
             self.become_slow(since, elapsed);
         }
         if self.slow.as_ref().is_some_and(|slow| slow.killed.load(Ordering::Acquire)) {
-            return Tick::Stop(match (self.lp.live.settings.compat, self.kind) {
+            return Tick::Stop(match (self.worker.runtime.settings.compat, self.kind) {
                 (Compat::Valkey9, Kind::Function) => {
                     "ERR Script killed by user with FUNCTION KILL."
                 }
@@ -606,7 +612,7 @@ impl Host for Box<Running> {
         let row = self.engine.registry.resolve_called(args)?;
         let known = row.subcommands.is_empty() || args.len() < 2;
         let sound = known && row.spec.accepts(args.len());
-        sound.then(|| acl::may_run(&self.turn(), row, args))
+        sound.then(|| acl::may_run(&self.cx(), row, args))
     }
 
     fn set_logged(&mut self, logged: bool) {
@@ -620,16 +626,16 @@ impl Host for Box<Running> {
 }
 
 /// Logs a command that changes scripts or libraries: with the transaction under way, or by itself.
-pub(crate) fn log_command(turn: &mut Turn<'_>, args: &[&[u8]]) {
-    if !turn.engine.log.is_on() {
+pub(crate) fn log_command(cx: &mut Context<'_>, args: &[&[u8]]) {
+    if !cx.engine.log.is_on() {
         return;
     }
-    let db: DbIndex = turn.session.db;
-    if turn.held.is_some() {
-        turn.lp.work.effects.push(db, args.iter());
+    let db: DbIndex = cx.session.db;
+    if cx.held.is_some() {
+        cx.worker.work.effects.push(db, args.iter());
         return;
     }
     let mut effects = Effects::default();
     effects.push(db, args.iter());
-    turn.engine.log.append(&effects);
+    cx.engine.log.append(&effects);
 }

@@ -22,7 +22,7 @@ use std::thread::Scope;
 use ochre_base::clock::Now;
 use ochre_engine::engine::Engine;
 use ochre_engine::request::replay::Replay;
-use ochre_keyspace::lazyfree::Bin;
+use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::shard::DbIndex;
 
 use super::replay::explain;
@@ -38,14 +38,14 @@ type Ran = Result<Vec<u8>, String>;
 
 /// A lane's thread.
 #[derive(Debug)]
-struct Worker {
+struct Replayer {
     to: Sender<Vec<u8>>,
     back: Receiver<Ran>,
 }
 
 #[derive(Debug, Default)]
 struct Lane {
-    worker: Option<Worker>,
+    worker: Option<Replayer>,
     /// Batches queued for or running on the thread.
     in_flight: usize,
     /// The batch being filled.
@@ -83,7 +83,7 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
             db: 0,
             in_flight_bytes: 0,
             spare: Vec::new(),
-            here: Replay::new(engine, Bin::inline(), Now::default()),
+            here: Replay::new(engine, LazyFree::inline(), Now::default()),
         }
     }
 
@@ -189,19 +189,19 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
         }
     }
 
-    fn start(&self, at: usize) -> Option<Worker> {
+    fn start(&self, at: usize) -> Option<Replayer> {
         let (to, batches) = channel::<Vec<u8>>();
         let (done, back) = channel::<Ran>();
         let engine = self.engine;
         let thread = std::thread::Builder::new().name(format!("aof-{at}"));
         let started = thread.spawn_scoped(self.scope, move || work(engine, at, &batches, &done));
-        started.ok().map(|_| Worker { to, back })
+        started.ok().map(|_| Replayer { to, back })
     }
 }
 
 /// The main function of a lane's thread.
 fn work(engine: &'static Engine, at: usize, batches: &Receiver<Vec<u8>>, done: &Sender<Ran>) {
-    let mut runner = Replay::counted_by(engine, at, Bin::inline(), Now::default());
+    let mut runner = Replay::counted_by(engine, at, LazyFree::inline(), Now::default());
     while let Ok(mut batch) = batches.recv() {
         let result = runner.run(&mut batch).map(|()| batch);
         let result = result.map_err(|refusal| explain(&refusal, None));

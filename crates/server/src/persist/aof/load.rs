@@ -27,7 +27,7 @@ use crate::persist::save::write;
 impl Aof {
     /// Locates the AOF at startup and returns its total size in bytes.
     pub(crate) fn find(&self, engine: &'static Engine) -> anyhow::Result<u64> {
-        let settings = &engine.live().0.settings;
+        let settings = &engine.runtime().0.settings;
         let mut state = self.state();
         state.folder = settings.append_folder.clone();
         state.stem.clone_from(&settings.append_name);
@@ -48,7 +48,7 @@ impl Aof {
         now: &dyn Fn() -> Now,
         until: Option<&Until>,
     ) -> anyhow::Result<()> {
-        let settings = &engine.live().0.settings;
+        let settings = &engine.runtime().0.settings;
         let (folder, manifest) = {
             let state = self.state();
             (state.folder.clone(), state.manifest.clone())
@@ -84,7 +84,7 @@ impl Aof {
         engine: &'static Engine,
         now: &dyn Fn() -> Now,
     ) -> anyhow::Result<()> {
-        let settings = &engine.live().0.settings;
+        let settings = &engine.runtime().0.settings;
         let why = match self.state().known {
             false => "There is no append-only file yet",
             true => "The append-only file was off when the last snapshot was saved",
@@ -134,7 +134,7 @@ impl Aof {
         let increments = vec![Entry { name, seq: 1, part: Part::Increment }];
         let manifest = Manifest { increments, ..Manifest::default() };
         let folder = path.parent().unwrap_or(Path::new(""));
-        read_all(engine, folder, &manifest, &engine.live().0.settings, now, None)
+        read_all(engine, folder, &manifest, &engine.runtime().0.settings, now, None)
     }
 
     /// DEBUG LOADAOF: reads the files again, on top of an empty keyspace.
@@ -143,8 +143,8 @@ impl Aof {
         engine: &'static Engine,
         now: &dyn Fn() -> Now,
     ) -> Result<(), String> {
-        let (live, was_on) = (engine.live().0, self.is_on());
-        let settings = &live.settings;
+        let (runtime, was_on) = (engine.runtime().0, self.is_on());
+        let settings = &runtime.settings;
         if was_on {
             let _all = engine.shards.lock_all();
             self.on.store(false, Ordering::Release);
@@ -189,7 +189,7 @@ fn open(state: &mut State, engine: &'static Engine, now: Now) -> std::io::Result
         state.write_manifest()?;
     }
     if !state.manifest.history.is_empty() {
-        state.forget_history(&engine.live().0.settings)?;
+        state.forget_history(&engine.runtime().0.settings)?;
     }
     let Some(last) = state.manifest.increments.last() else { return Ok(()) };
     let file = open_increment(&state.folder.join(&last.name))?;

@@ -144,7 +144,7 @@ impl Aof {
 
     /// Writes new log data, and fsyncs under `always`. Called after each iteration, before replies
     /// are sent.
-    pub(crate) fn end_turn(&self, engine: &Engine, settings: &Settings, now_s: i64) {
+    pub(crate) fn end_iteration(&self, engine: &Engine, settings: &Settings, now_s: i64) {
         if !self.is_on() {
             return;
         }
@@ -192,7 +192,7 @@ impl Aof {
         if !self.is_on() {
             return;
         }
-        let settings = &engine.live().0.settings;
+        let settings = &engine.runtime().0.settings;
         let mut state = self.state();
         let result =
             write_pending(&mut state, engine, settings, now_s).and_then(|()| sync(&mut state));
@@ -213,7 +213,7 @@ impl Aof {
         // started.
         let saves = engine.saves.state();
         let is_ordered = saves.is_rewrite || saves.rewrite_scheduled;
-        !self.is_on() && is_ordered && engine.live().0.settings.append_only
+        !self.is_on() && is_ordered && engine.runtime().0.settings.append_only
             || self.state().writes_first
     }
 
@@ -245,7 +245,7 @@ impl Aof {
         while !engine.stopping.load(Ordering::Relaxed) {
             // An embedded server's shutdown unparks the thread early.
             std::thread::park_timeout(SYNC_EVERY);
-            let settings = &engine.live().0.settings;
+            let settings = &engine.runtime().0.settings;
             if self.is_on() && settings.append_sync == AppendSync::EverySecond {
                 self.sync_beside(engine);
             }

@@ -193,7 +193,7 @@ impl Aof {
     }
 
     fn write_recovered(&self, engine: &'static Engine, now: Now) -> io::Result<String> {
-        let settings = &engine.live().0.settings;
+        let settings = &engine.runtime().0.settings;
         let (folder, stem, old) = {
             let state = self.state();
             (state.folder.clone(), state.stem.clone(), state.manifest.clone())

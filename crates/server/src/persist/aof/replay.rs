@@ -26,7 +26,7 @@ use ochre_engine::engine::Engine;
 use ochre_engine::request::replay::{Refusal, Replay};
 use ochre_engine::state::registry::Run;
 use ochre_keyspace::db::Key;
-use ochre_keyspace::lazyfree::Bin;
+use ochre_keyspace::lazyfree::LazyFree;
 
 use super::lanes::{BATCH_BYTES, Lanes};
 use crate::host::reason;
@@ -94,7 +94,7 @@ fn run_here<R: Read>(
     mut walk: Walk<R>,
     before: u64,
 ) -> Result<End, String> {
-    let mut runner = Replay::new(engine, Bin::inline(), Now::default());
+    let mut runner = Replay::new(engine, LazyFree::inline(), Now::default());
     let mut pace = Pace::new(engine);
     loop {
         let most = if pace.waits() { 1 } else { usize::MAX };
@@ -221,7 +221,7 @@ struct Router<'scope, 'env> {
 
 impl<'scope, 'env> Router<'scope, 'env> {
     fn new(engine: &'static Engine, lanes: Lanes<'scope, 'env>) -> Self {
-        let runner = Replay::new(engine, Bin::inline(), Now::default());
+        let runner = Replay::new(engine, LazyFree::inline(), Now::default());
         Self { engine, lanes, runner, alone: Batch::default(), transaction: None }
     }
 

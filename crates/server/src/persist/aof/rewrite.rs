@@ -78,7 +78,7 @@ pub(crate) enum After {
 
 impl Aof {
     /// Rewrites the AOF, or creates it if it was just enabled. The caller must have called
-    /// `Saves::begin`.
+    /// `SnapshotStatus::begin`.
     pub(crate) fn rewrite(
         &'static self,
         engine: &'static Engine,
@@ -102,8 +102,8 @@ impl Aof {
 
     /// Replaces a disabled AOF with a new base file, for BGREWRITEAOF.
     fn write_base(&'static self, engine: &'static Engine, now: Now) -> io::Result<()> {
-        let live = engine.live().0;
-        let settings = &live.settings;
+        let runtime = engine.runtime().0;
+        let settings = &runtime.settings;
         let base = {
             let mut state = self.state();
             state.take_manifest(settings)?;
@@ -128,8 +128,8 @@ impl Aof {
     }
 
     fn try_rewrite(&'static self, engine: &'static Engine, now: Now) -> io::Result<()> {
-        let live = engine.live().0;
-        let settings = &live.settings;
+        let runtime = engine.runtime().0;
+        let settings = &runtime.settings;
         let is_first = !self.is_on();
         let had_left = engine.saves.state().aof_left;
         let (base, path, next, name) = {

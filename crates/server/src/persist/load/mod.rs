@@ -28,7 +28,7 @@ use ochre_engine::request::replay::Replay;
 use ochre_families::dump::new_value;
 use ochre_keyspace::db::Key;
 use ochre_keyspace::evict::AccessClock;
-use ochre_keyspace::lazyfree::Bin;
+use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
 use ochre_rdb::{Family, Item, LoadError, Loaded, Piece, RdbReader, ReadOptions, Records};
@@ -94,7 +94,7 @@ impl How {
 
 /// The configured file's size, if there is one to load.
 pub(crate) fn size_at_start(engine: &Engine) -> u64 {
-    let path = &engine.live().0.settings.dbfilename;
+    let path = &engine.runtime().0.settings.dbfilename;
     // If stat fails, attempt the load anyway so that it reports the error.
     if path.exists() { std::fs::metadata(path).map_or(1, |meta| meta.len().max(1)) } else { 0 }
 }
@@ -105,7 +105,7 @@ pub(crate) fn at_start(
     now: Now,
     took: &dyn Fn() -> Now,
 ) -> anyhow::Result<()> {
-    let path = engine.live().0.settings.dbfilename.clone();
+    let path = engine.runtime().0.settings.dbfilename.clone();
     if !path.exists() {
         return Ok(());
     }
@@ -135,7 +135,7 @@ pub(crate) fn load(
     let file = File::open(path).map_err(|error| reason(&error))?;
     let size = file.metadata().map_err(|error| reason(&error))?.len();
     // A replica leaves expiry to its primary.
-    let keep_expired = engine.following.is_on();
+    let keep_expired = engine.primary_link.is_on();
     let how = How { twice, keep_expired, ..How::alone(now, Some(size)) };
     let (counts, _) = load_from(engine, file, &how)?;
     let empty = match counts.empty {
@@ -165,11 +165,11 @@ pub(crate) fn load_into<R: Read>(
     how: &How,
     aside: Option<&Aside>,
 ) -> Result<(Counts, (Vec<u8>, R)), String> {
-    let live = engine.live().0;
+    let runtime = engine.runtime().0;
     let options = ReadOptions {
-        limits: live.limits,
-        checksum: live.settings.rdb_checksum,
-        relaxed: live.settings.rdb_relaxed,
+        limits: runtime.limits,
+        checksum: runtime.settings.rdb_checksum,
+        relaxed: runtime.settings.rdb_relaxed,
         size: how.size,
     };
     let mut reader = RdbReader::new(read, options).map_err(|error| error.to_string())?;
@@ -178,12 +178,12 @@ pub(crate) fn load_into<R: Read>(
         aside,
         how,
         family: reader.family(),
-        limits: live.limits,
+        limits: runtime.limits,
         clock: AccessClock {
-            lfu: live.policy.is_lfu(),
+            lfu: runtime.policy.is_lfu(),
             seconds: (how.now.unix_ms / 1000) as u32,
-            log_factor: live.settings.lfu_log_factor,
-            decay_minutes: live.settings.lfu_decay_minutes,
+            log_factor: runtime.settings.lfu_log_factor,
+            decay_minutes: runtime.settings.lfu_decay_minutes,
         },
         keys: AtomicU64::new(0),
         expired: AtomicU64::new(0),
@@ -195,7 +195,7 @@ pub(crate) fn load_into<R: Read>(
     };
     let take = |batch| decoder.take(batch);
     with_workers(workers.min(WORKERS_MAX), take, |feeder| {
-        feed(engine, &mut reader, how, live.databases, &decoder, feeder)
+        feed(engine, &mut reader, how, runtime.databases, &decoder, feeder)
     })?;
     let counts = Counts {
         keys: decoder.keys.into_inner(),
@@ -449,7 +449,7 @@ pub(crate) fn load_functions(
     now: Now,
     source: &[u8],
 ) -> Result<(), String> {
-    let mut replay = Replay::new(engine, Bin::inline(), now);
+    let mut replay = Replay::new(engine, LazyFree::inline(), now);
     replay.command(&[b"FUNCTION", b"LOAD", b"REPLACE", source])
 }
 

@@ -27,16 +27,16 @@ pub(crate) struct Pace {
 impl Pace {
     /// Creates the state for a new loader thread.
     pub(crate) fn new(engine: &'static Engine) -> Self {
-        let (live, version) = engine.live();
-        let delay = live.settings.key_load_delay;
+        let (runtime, version) = engine.runtime();
+        let delay = runtime.settings.key_load_delay;
         Self { engine, delay, version, keys: 0, said_ns: engine.host.ticks_ns() }
     }
 
     /// Whether `key-load-delay` asks for a wait after keys.
     pub(crate) fn waits(&mut self) -> bool {
-        if self.engine.live_version() != self.version {
-            let (live, version) = self.engine.live();
-            (self.delay, self.version) = (live.settings.key_load_delay, version);
+        if self.engine.runtime_version() != self.version {
+            let (runtime, version) = self.engine.runtime();
+            (self.delay, self.version) = (runtime.settings.key_load_delay, version);
         }
         self.delay != 0
     }

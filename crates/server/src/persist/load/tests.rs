@@ -10,8 +10,8 @@ use ochre_engine::engine::Engine;
 use ochre_engine::request::batch::process;
 use ochre_engine::session::Session;
 use ochre_engine::state::clients::ClientInfo;
-use ochre_engine::worker::LoopState;
-use ochre_keyspace::lazyfree::Bin;
+use ochre_engine::worker::Worker;
+use ochre_keyspace::lazyfree::LazyFree;
 use ochre_rdb::{Dialect, Item, KeyMeta, RdbReader, RdbWriter, ReadOptions, ValueRef};
 use ochre_resp::{Output, Parser, push_command};
 
@@ -68,17 +68,17 @@ pub(crate) fn now() -> Now {
 /// A client without a socket.
 pub(crate) struct Client {
     engine: &'static Engine,
-    lp: Box<LoopState>,
+    worker: Box<Worker>,
     session: Box<Session>,
     parser: Parser,
 }
 
 impl Client {
     pub(crate) fn new(engine: &'static Engine) -> Self {
-        let mut lp = LoopState::new(engine, 0, Bin::inline(), 0);
-        lp.now = now();
-        let session = Session::new(ClientInfo::nobody().into(), true);
-        Self { engine, lp, session, parser: Parser::new() }
+        let mut worker = Worker::new(engine, 0, LazyFree::inline(), 0);
+        worker.now = now();
+        let session = Session::new(ClientInfo::internal().into(), true);
+        Self { engine, worker, session, parser: Parser::new() }
     }
 
     /// Runs one command, and returns the encoded reply.
@@ -86,8 +86,8 @@ impl Client {
         let mut request = Vec::new();
         push_command(&mut request, args);
         let mut out = Output::default();
-        let Self { engine, lp, session, parser } = self;
-        process(engine, lp, session, parser, &mut request, &mut out);
+        let Self { engine, worker, session, parser } = self;
+        process(engine, worker, session, parser, &mut request, &mut out);
         out.plain().unwrap_or_default().to_vec()
     }
 }
@@ -117,7 +117,7 @@ fn fill(engine: &'static Engine) {
 }
 
 fn snapshot(engine: &'static Engine, folder: &Path) -> Vec<u8> {
-    let settings = &engine.live().0.settings;
+    let settings = &engine.runtime().0.settings;
     let path = folder.join("sample.rdb");
     assert!(engine.saves.begin(0));
     save::write(engine, settings, &path, now(), false, || ()).unwrap();
