@@ -23,6 +23,8 @@ pub struct ExpireCycle {
     shard: ShardId,
     db: DbIndex,
     segment: usize,
+    /// Shards completed in the current round, which may span several runs.
+    visited: usize,
     due: Vec<Vec<u8>>,
     effects: Effects,
     /// Deleted keys that have blocked clients, such as consumer group readers. The caller drains
@@ -58,7 +60,7 @@ impl ExpireCycle {
     ) -> Expired {
         let mut done = Expired::default();
         let own = (shards.count() + loops - 1 - owner) / loops;
-        for _ in 0..own {
+        while self.visited < own {
             if usize::from(self.shard) % loops != owner || usize::from(self.shard) >= shards.count()
             {
                 self.shard = owner as ShardId;
@@ -77,12 +79,14 @@ impl ExpireCycle {
                 }
             }
             self.shard += loops as ShardId;
+            self.visited += 1;
             (self.db, self.segment) = (0, 0);
             if out_of_time() {
                 done.out_of_time = true;
                 return done;
             }
         }
+        self.visited = 0;
         done
     }
 
@@ -193,6 +197,17 @@ mod tests {
     use super::*;
     use crate::db::NewValue;
     use crate::notify::Silent;
+
+    /// Otherwise an idle server with a large keyspace would run the cycle without a pause.
+    #[test]
+    fn a_round_ends_although_no_run_has_time_for_all_of_it() {
+        let (shards, log, bin) = (Shards::new(4), ReplicationLog::new(0), LazyFree::inline());
+        let mut cycle = ExpireCycle::default();
+        assert!(
+            (0..5)
+                .any(|_| !cycle.run(&shards, (0, 1), &log, &bin, 0, || true, &Silent).out_of_time)
+        );
+    }
 
     #[test]
     fn deletes_exactly_what_is_due() {
