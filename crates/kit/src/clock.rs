@@ -9,6 +9,9 @@ use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
 
+/// Limit for durations that callers give, so that sums and deadlines cannot overflow.
+pub(crate) const LONGEST: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+
 /// A moment by both clocks of this machine.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Moment {

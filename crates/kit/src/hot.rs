@@ -33,7 +33,7 @@ impl<K: Key> HotKeys<K> {
             *count += 1;
             return;
         }
-        if self.counts.len() >= self.most.max(8) * TABLE_FACTOR {
+        if self.counts.len() >= self.most.max(8).saturating_mul(TABLE_FACTOR) {
             self.drop_lower_half();
         }
         self.counts.insert(key.clone(), self.floor + 1);

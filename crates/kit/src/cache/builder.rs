@@ -12,6 +12,7 @@ use super::known::Known;
 use super::load::Flights;
 use super::near::Near;
 use super::{Cache, Counts, Inner, Key, Names, Value};
+use crate::clock::LONGEST;
 use crate::error::BoxError;
 use crate::hot::HotKeys;
 use crate::kit::{Kit, channel};
@@ -92,20 +93,20 @@ impl<K: Key, V: Value> CacheBuilder<K, V> {
     /// How long a value is fresh. Default: 5 minutes. Each value gets a random tenth less, so that values
     /// that were loaded together do not expire together.
     pub fn ttl(mut self, fresh: Duration) -> Self {
-        self.settings.ttl = fresh;
+        self.settings.ttl = fresh.min(LONGEST);
         self
     }
 
     /// How much longer a value is kept, to be served while it is loaded again or when the source fails.
     /// Default: as long as it is fresh.
     pub fn stale(mut self, longer: Duration) -> Self {
-        self.settings.stale = Some(longer);
+        self.settings.stale = Some(longer.min(LONGEST));
         self
     }
 
     /// How long the cache remembers that there is no such thing. Default: 30 s.
     pub fn absent(mut self, ttl: Duration) -> Self {
-        self.settings.absent = ttl;
+        self.settings.absent = ttl.min(LONGEST);
         self
     }
 
@@ -117,7 +118,7 @@ impl<K: Key, V: Value> CacheBuilder<K, V> {
 
     /// How many questions this process asks the source at once. Default: 64.
     pub fn loads(mut self, at_once: usize) -> Self {
-        self.settings.loads = at_once.max(1);
+        self.settings.loads = at_once.clamp(1, tokio::sync::Semaphore::MAX_PERMITS);
         self
     }
 

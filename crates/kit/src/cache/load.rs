@@ -94,7 +94,9 @@ impl<K: Key, V: Value> Inner<K, V> {
     pub(super) async fn fetch(self: &Arc<Self>, key: &K) -> Answer<V> {
         // The task ends without an answer only if the runtime does.
         let answer = self.join(key).await;
-        answer.unwrap_or_else(|_| Err(Arc::from(BoxError::from("the runtime has ended"))))
+        answer.unwrap_or_else(|_| {
+            Err(Arc::from(BoxError::from("the load panicked, or the runtime has ended")))
+        })
     }
 
     /// Joins the readers of a key, and starts their task if this is the first one.
@@ -124,7 +126,10 @@ impl<K: Key, V: Value> Inner<K, V> {
                     }
                 }
             };
-            self.round(key, &names, readers).await;
+            // The caller's `version` or serde code may panic. The key must still leave `waiting`.
+            if AssertUnwindSafe(self.round(key, &names, readers)).catch_unwind().await.is_err() {
+                tracing::error!(key = names.value, "a read of the cache panicked");
+            }
         }
     }
 
@@ -180,6 +185,8 @@ impl<K: Key, V: Value> Inner<K, V> {
         let reply =
             timeout(PATIENCE, kit.values.pipeline(pipeline, &names.value, Duration::ZERO)).await;
         let reply = reply.unwrap_or_else(|_| Ok(Vec::new()));
+        // A server that refuses CLIENT TRACKING or CLIENT CACHING sends no invalidations.
+        let is_tracked = !matches!(reply.as_deref(), Ok([Reply::ServerError(_), ..]));
         let (bytes, left_ms) = match reply.as_deref() {
             Ok([.., Reply::BulkString(bytes), Reply::Int(left_ms)]) => (bytes, *left_ms),
             Ok([.., Reply::Nil, Reply::Int(_)]) => return Found::Nothing(0),
@@ -200,7 +207,7 @@ impl<K: Key, V: Value> Inner<K, V> {
         let left = Duration::from_millis(u64::try_from(left_ms).unwrap_or(0));
         match left.checked_sub(stale) {
             Some(fresh) if !fresh.is_zero() => {
-                if let Some(near) = &self.near {
+                if is_tracked && let Some(near) = &self.near {
                     near.insert(key.clone(), value.clone(), seen, fresh, stale);
                 }
                 Found::Fresh(value)
@@ -238,7 +245,9 @@ impl<K: Key, V: Value> Inner<K, V> {
     async fn load(self: &Arc<Self>, key: &K, names: &Names, grant: &str, readers: Readers<V>) {
         let loaded = self.ask_source_renewing(key, names).await;
         let joined = self.flights.waiting().get_mut(key).map(std::mem::take).unwrap_or_default();
-        let is_stored = self.fill(names, grant, &loaded).await;
+        // Absence has no version to compare, so it must not replace what `put` stored meanwhile.
+        let if_missing = self.settings.version.is_some() && matches!(loaded, Ok(None));
+        let is_stored = self.fill(names, grant, &loaded, if_missing).await;
         answer(readers, &loaded);
         if is_stored || loaded.is_err() {
             answer(joined, &loaded);
@@ -255,12 +264,12 @@ impl<K: Key, V: Value> Inner<K, V> {
         let (inner, key) = (self.clone(), key.clone());
         self.settings.kit.shared.runtime.spawn(async move {
             let loaded = inner.ask_source_renewing(&key, &names).await;
-            inner.fill(&names, &grant, &loaded).await;
+            inner.fill(&names, &grant, &loaded, false).await;
         });
     }
 
     /// Stores what was loaded, if the lease is still there; a failure only ends the lease.
-    async fn fill(&self, names: &Names, grant: &str, loaded: &Answer<V>) -> bool {
+    async fn fill(&self, names: &Names, grant: &str, loaded: &Answer<V>, if_missing: bool) -> bool {
         let encoded = loaded.as_ref().ok().map(|value| self.settings.encode(value.as_deref()));
         let (bytes, keep_ms) = match encoded {
             Some(Ok(encoded)) => encoded,
@@ -272,7 +281,7 @@ impl<K: Key, V: Value> Inner<K, V> {
         };
         let call = Call::new(&script::CACHE_FILL).key(&names.value).key(&names.load);
         let call = call.arg(grant).arg(&*bytes).arg(keep_ms);
-        let call = call.arg(&names.channel).arg(self.settings.kit.publish());
+        let call = call.arg(&names.channel).arg(self.settings.kit.publish()).arg(if_missing);
         let reply = self.settings.kit.shared.values.run(&call, PATIENCE).await;
         matches!(reply, Ok((Reply::Int(1), _)))
     }

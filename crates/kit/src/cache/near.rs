@@ -13,7 +13,7 @@ use redis::{PushInfo, PushKind, Value as Reply};
 use tokio::time::Instant;
 
 use super::Key;
-use crate::clock::steady_now;
+use crate::clock::{LONGEST, steady_now};
 
 /// Entries of one stripe are dropped together. 64 KB of counters.
 const STRIPES: usize = 16_384;
@@ -138,9 +138,6 @@ impl<K: Key, V> Near<K, V> {
         self.entries.len() as u64
     }
 }
-
-/// Keeps sums of times in range.
-const LONGEST: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 #[cfg(test)]
 mod tests {

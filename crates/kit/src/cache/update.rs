@@ -42,6 +42,10 @@ impl<K: Key, V: Value> Cache<K, V> {
         let mark = Mark::set(&self.inner, key).await;
         // Also when the write has failed: it may have been done in part, or without an answer.
         let written = mark.renew_during(write()).await;
+        if let Some(known) = &self.inner.settings.known {
+            // A filter whose build began during the write has missed the row and the first add.
+            known.add(key).await;
+        }
         mark.remove().await;
         written
     }

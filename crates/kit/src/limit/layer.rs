@@ -99,6 +99,12 @@ where
             match limiter.take(key).await {
                 Ok(decision) if !decision.allowed => return Ok(refusal(&decision)),
                 Ok(_) => {}
+                // A quota of zero allows nothing, and there is no time after which to retry.
+                Err(crate::Error::Misuse(_)) => {
+                    let mut response = Response::new(R::default());
+                    *response.status_mut() = StatusCode::TOO_MANY_REQUESTS;
+                    return Ok(response);
+                }
                 Err(error) => tracing::warn!(%error, "a request passes without its limiter"),
             }
             inner.call(request).await

@@ -194,7 +194,7 @@ async fn keep(part: &Part, id: &str, hold: &Hold) {
             number = link.connected_after(connection) => connection = number,
             () = sleep(pause) => {}
         }
-        if !is_renewed || hold.left().is_zero() {
+        if taken.elapsed() >= part.at_most || hold.left().is_zero() {
             continue;
         }
         tokio::select! {

@@ -21,6 +21,7 @@ pub use guard::Guard;
 pub(crate) use owner::Owners;
 pub(crate) use place::millis;
 
+use crate::clock::LONGEST;
 use crate::error::{Error, Result};
 use crate::kit::Kit;
 use guard::Share;
@@ -118,7 +119,7 @@ impl Lock {
     /// How long the server keeps the lock for a holder that is not heard of. Default: 30 s. It is renewed
     /// after every third of that.
     pub fn lease(mut self, lease: Duration) -> Lock {
-        self.parts.iter_mut().for_each(|part| part.lease = lease);
+        self.parts.iter_mut().for_each(|part| part.lease = lease.min(LONGEST));
         self
     }
 
@@ -132,7 +133,7 @@ impl Lock {
     /// How long [`Lock::acquire`] waits. Default: two leases, which is longer than a dead holder lasts; so
     /// a caller that locks twice by mistake gets an error, not a standstill.
     pub fn wait(mut self, limit: Duration) -> Lock {
-        self.wait = Some(limit);
+        self.wait = Some(limit.min(LONGEST));
         self
     }
 

@@ -150,7 +150,7 @@ impl Place {
         let token_ms = millis(lease + TOKEN_OUTLIVES);
         let (call, look_in_most) = match self.kind {
             Kind::Red => {
-                let taken = self.take_most(id, lease).await?;
+                let taken = self.take_most(id, lease, false).await?;
                 if matches!(taken, Taken::Busy { .. }) {
                     // Callers that split the servers among them would all wait for one another.
                     self.leave_all(id, "").await?;
@@ -230,9 +230,15 @@ impl Place {
     ) -> Result<Option<Moment>> {
         let call = match self.kind {
             Kind::Red => {
-                return match self.take_most(id, lease).await? {
+                return match self.take_most(id, lease, true).await? {
                     Taken::Held { since, .. } => Ok(Some(since)),
-                    Taken::Busy { .. } => Ok(None),
+                    Taken::Busy { .. } => {
+                        // The renewal may have set the key again on some servers.
+                        if let Err(error) = self.leave_all(id, "").await {
+                            tracing::warn!(%error, "a lost Redlock may last for a lease");
+                        }
+                        Ok(None)
+                    }
                 };
             }
             Kind::Plain => Call::new(&script::LOCK_RENEW).key(&self.name),
@@ -272,6 +278,14 @@ impl Place {
         Ok(())
     }
 
+    /// How long to wait for one server. A disconnected one is skipped while most are connected,
+    /// because the wait counts against the lease.
+    fn patience_for(&self, kit: &Kit) -> Duration {
+        let up = self.kits.iter().filter(|kit| kit.shared.urgent.is_up()).count();
+        let is_skipped = !kit.shared.urgent.is_up() && up > self.kits.len() / 2;
+        if is_skipped { Duration::ZERO } else { RED_PATIENCE }
+    }
+
     async fn raise_tokens(&self, token: u64, lease: Duration) -> usize {
         let call = || {
             let call = Call::new(&script::TOKEN_RAISE).key(self.token_key());
@@ -279,14 +293,15 @@ impl Place {
         };
         let raise = |kit: &Kit| {
             let (kit, call) = (kit.clone(), call());
-            async move { kit.shared.urgent.run(&call, RED_PATIENCE).await.is_ok() }
+            let patience = self.patience_for(&kit);
+            async move { kit.shared.urgent.run(&call, patience).await.is_ok() }
         };
         join_all(self.kits.iter().map(raise)).await.into_iter().filter(|done| *done).count()
     }
 
     /// Takes or renews a Redlock: on all servers at once, and held if most of them grant it before the
     /// lease has run down. A server that lacked the lock gets it with the next renewal.
-    async fn take_most(&self, id: &str, lease: Duration) -> Result<Taken> {
+    async fn take_most(&self, id: &str, lease: Duration, is_renewal: bool) -> Result<Taken> {
         let since = Moment::now();
         let call = || {
             let call = Call::new(&script::RED_TAKE).key(&self.name).key(self.token_key());
@@ -294,21 +309,25 @@ impl Place {
         };
         let ask = |kit: &Kit| {
             let (kit, call) = (kit.clone(), call());
+            let patience = self.patience_for(&kit);
             async move {
-                let (reply, _) = kit.shared.urgent.run(&call, RED_PATIENCE).await?;
+                let (reply, _) = kit.shared.urgent.run(&call, patience).await?;
                 numbers(reply)
             }
         };
         let answers = join_all(self.kits.iter().map(ask)).await;
         let (of, majority) = (self.kits.len(), self.kits.len() / 2 + 1);
         let (mut granted, mut failed, mut token, mut free_in) = (0, 0, 0, Duration::MAX);
+        let mut lacked = 0;
         for answer in answers {
             match answer.as_deref() {
-                Ok([1, last, clock_us]) => {
+                Ok([1, last, clock_us, is_new]) => {
+                    lacked += usize::from(*is_new == 1);
                     granted += 1;
                     token = token.max(last + 1).max(*clock_us);
                 }
                 Ok([0, lease_ms]) => {
+                    lacked += 1;
                     let lease =
                         u64::try_from(*lease_ms).map_or(Duration::MAX, Duration::from_millis);
                     free_in = free_in.min(lease);
@@ -321,7 +340,10 @@ impl Place {
             }
         }
         let token = token.unsigned_abs();
+        // If most servers lacked the lock, another holder may have had it since the last renewal.
+        let is_lost = is_renewal && lacked >= majority;
         if granted >= majority
+            && !is_lost
             && self.raise_tokens(token, lease).await >= majority
             && since.elapsed() < reliable(lease)
         {
@@ -341,14 +363,19 @@ impl Place {
         let leave = |kit: &Kit| {
             let call = Call::new(&script::RED_LEAVE).key(&self.name).arg(id);
             let (kit, call) = (kit.clone(), call.arg(self.channel()).arg(publish));
-            async move { kit.shared.urgent.run(&call, RED_PATIENCE).await }
+            let patience = self.patience_for(&kit);
+            async move { kit.shared.urgent.run(&call, patience).await }
         };
         let answers = join_all(self.kits.iter().map(leave)).await;
         let (of, majority) = (self.kits.len(), self.kits.len() / 2 + 1);
         let answered = answers.iter().flatten().count();
         let had = answers.iter().flatten().filter(|(reply, _)| *reply == Value::Int(1)).count();
+        let taken = answers.iter().flatten().filter(|(reply, _)| *reply == Value::Int(-1)).count();
         if had >= majority {
             Ok(Left::Had)
+        } else if taken >= majority {
+            // Another holder has the lock, with a higher token.
+            Ok(Left::Gone { last: u64::MAX })
         } else if answered >= majority {
             // A repeated release finds nothing. Then the holder's own clock decides, see `hold`.
             Ok(Left::Gone { last: 0 })

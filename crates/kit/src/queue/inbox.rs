@@ -17,8 +17,8 @@ use tokio::time::{sleep, timeout};
 
 use super::PATIENCE;
 use crate::cache::Value;
-use crate::clock::{Moment, reliable};
-use crate::error::{BoxError, Error, Result};
+use crate::clock::{LONGEST, Moment, reliable};
+use crate::error::{BoxError, Error, Result, is_passing};
 use crate::kit::{Kit, channel};
 use crate::lock::millis;
 use crate::metrics::count;
@@ -125,7 +125,15 @@ impl<T: Value> Inbox<T> {
                 running.join_next().await;
             }
             while running.try_join_next().is_some() {}
-            let delivery = self.take().await?;
+            let delivery = match self.take().await {
+                Ok(delivery) => delivery,
+                // A restart or a fail-over can take longer than one `take` waits.
+                Err(Error::Server(error)) if is_passing(&error) => {
+                    tracing::warn!(%error, "the worker waits for its server");
+                    continue;
+                }
+                Err(error) => return Err(error),
+            };
             // A panic is a failed try, here as in the task. The delivery drops, so that the job comes again.
             let handled = catch_unwind(AssertUnwindSafe(|| handle(delivery.job.clone())));
             let Ok(work) = handled else { continue };
@@ -289,7 +297,7 @@ impl Shared {
             End::Done => ("DONE", Duration::ZERO),
             End::Dead => ("DEAD", Duration::ZERO),
             End::Undo => ("UNDO", Duration::ZERO),
-            End::Retry(delay) => ("RETRY", delay),
+            End::Retry(delay) => ("RETRY", delay.min(LONGEST)),
         };
         let call =
             Call::new(&script::QUEUE_DONE).key(self.key("ochre:job")).key(self.key("ochre:due"));

@@ -6,7 +6,9 @@
 local is_stored = 0
 if redis.call('GET', KEYS[2]) == ARGV[1] then
   redis.call('DEL', KEYS[2])
-  if ARGV[2] ~= '' and not is_older(ARGV[2], KEYS[1]) then
+  -- ARGV 6 is 1 if the value may only be stored where there is none.
+  local is_taken = ARGV[6] == '1' and redis.call('EXISTS', KEYS[1]) == 1
+  if ARGV[2] ~= '' and not is_taken and not is_older(ARGV[2], KEYS[1]) then
     redis.call('SET', KEYS[1], ARGV[2], 'PX', ARGV[3])
     is_stored = 1
   end

@@ -45,5 +45,6 @@ if ARGV[5] ~= '0' then
   redis.call('PEXPIRE', seen, ARGV[5])
 end
 if gone > 0 then wake_line(held, line, ARGV[7], ARGV[8]) end
-local first = redis.call('ZRANGE', held, 0, 0, 'WITHSCORES')[2] or now
+-- Without a holder, an earlier waiter is about to enter or is dead: look again in 100 ms.
+local first = redis.call('ZRANGE', held, 0, 0, 'WITHSCORES')[2] or now + 100
 return {0, text(math.max(first - now, 0)), ticket}

@@ -8,6 +8,8 @@ if not record then return 0 end
 local space = string.find(record, ' ', 1, true)
 local attempt, body = tonumber(string.sub(record, 1, space - 1)), string.sub(record, space + 1)
 if ARGV[2] == 'UNDO' then
+  -- A second run finds the job due, and must not subtract another try.
+  if tonumber(redis.call('ZSCORE', KEYS[2], ARGV[1]) or 0) <= now_ms() then return 0 end
   redis.call('HSET', KEYS[1], ARGV[1], (attempt - 1) .. ' ' .. body)
 elseif ARGV[2] == 'DONE' or ARGV[2] == 'DEAD' or attempt >= tonumber(ARGV[4]) then
   redis.call('HDEL', KEYS[1], ARGV[1])

@@ -31,7 +31,7 @@ while true do
   if record and string.sub(other, 1, 1) == '@' then
     -- Runs that were missed are not made up for.
     local every, body = parse(record)
-    redis.call('ZADD', due, text(math.max(first[2] + every, now + 1)), other)
+    redis.call('ZADD', due, text(first[2] + every > now and first[2] + every or now + every), other)
     return deliver(1, body)
   end
   redis.call('ZREM', due, other)

@@ -5,6 +5,7 @@
 
 mod cache;
 mod database;
+mod edges;
 mod latch;
 mod limit;
 mod lock;

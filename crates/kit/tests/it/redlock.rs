@@ -96,3 +96,32 @@ async fn two_servers_are_too_few() {
     let error = Lock::redlock(&[kit.clone(), kit], "job").acquire().await.unwrap_err();
     assert!(matches!(error, Error::Misuse(_)), "{error}");
 }
+
+#[tokio::test]
+async fn a_renewal_does_not_take_a_lost_lock_again() {
+    let (servers, kits) = five().await;
+    let guard = Lock::redlock(&kits, "job").lease(3000 * MS).acquire().await.unwrap();
+    for server in &servers {
+        server.client().line("DEL job");
+    }
+    soon(guard.lost()).await;
+    assert!(matches!(guard.release().await, Err(Error::Lost)));
+}
+
+#[tokio::test]
+async fn a_release_reports_another_holder() {
+    let (servers, kits) = five().await;
+    let guard = Lock::redlock(&kits, "job").acquire().await.unwrap();
+    for server in &servers {
+        server.client().line("SET job other");
+    }
+    assert!(matches!(guard.release().await, Err(Error::Lost)));
+}
+
+#[tokio::test]
+async fn a_dead_server_does_not_use_up_a_short_lease() {
+    let (mut servers, kits) = five().await;
+    servers[4].kill();
+    let lock = Lock::redlock(&kits, "job").lease(500 * MS).wait(crate::PATIENCE);
+    drop(lock.acquire().await.unwrap());
+}

@@ -171,3 +171,12 @@ fn semaphores_are_their_model() {
 fn fair_locks_are_their_model() {
     check_kinds(&["1"; 6]);
 }
+
+#[test]
+fn a_waiter_behind_a_dead_one_does_not_spin() {
+    let mut world = World::new();
+    world.client.integer("ZADD line 1 1:dead");
+    let call = Call::new(&LINE_ENTER).key("held").key("line").key("seen").key("token");
+    let call = call.arg(1).arg("me").arg(1000).arg(1000).arg(3000).arg(0);
+    assert_eq!(world.run(&call.arg("channel").arg("PUBLISH"), false).0[1], "100");
+}

@@ -169,3 +169,17 @@ fn a_queue_is_its_model() {
         check(&mut world.borrow_mut(), &format!("queue{}", case.get()), steps);
     });
 }
+
+#[test]
+fn a_repeated_undo_subtracts_one_try() {
+    let mut world = World::new();
+    world.client.integer("RPUSH queue 7");
+    let next = |id: &str| {
+        let call = Call::new(&QUEUE_NEXT).key("queue").key("jobs").key("due").key("dead");
+        call.key("token").arg(id).arg(lease_ms(2)).arg(TRIES).arg("")
+    };
+    world.run(&next("first"), false);
+    let undo = Call::new(&QUEUE_DONE).key("jobs").key("due").key("dead").arg("first").arg("UNDO");
+    world.run(&undo.arg(0).arg(TRIES).arg("channel").arg("PUBLISH"), true);
+    assert_eq!(world.run(&next("second"), false).0[1], "1");
+}
