@@ -1,5 +1,4 @@
-//! What a command that runs in the engine is given: the shared engine, its loop's own state, the session
-//! and the output.
+//! The context of a command: the engine, the worker, the session and the output.
 
 use std::sync::atomic::Ordering;
 
@@ -16,27 +15,27 @@ use crate::state::config::Live;
 use crate::state::registry::Row;
 use crate::worker::LoopState;
 
-/// What runs a session command: arguments with the name first, and the row that was resolved.
+/// The handler of a session command. It gets the arguments, name first, and the resolved row.
 pub type SessionFn = fn(&mut Turn<'_>, &[&[u8]], &Row) -> Result;
 
-/// One command's surroundings. See the module's head.
+/// The context of one command.
 #[derive(Debug)]
 pub struct Turn<'t> {
     /// The shared engine.
     pub engine: &'static Engine,
-    /// The loop's own state.
+    /// The worker's private state.
     pub lp: &'t mut Box<LoopState>,
     /// The client's session.
     pub session: &'t mut Box<Session>,
-    /// Its output.
+    /// The client's output buffer.
     pub out: &'t mut Output,
-    /// The locks of the transaction under way, while a session command runs in it.
+    /// The locks of the transaction in progress, while a session command runs in it.
     pub held: Option<Locked<'static>>,
 }
 
 impl Turn<'_> {
-    /// Runs `visit` on every shard, one after another: under the locks of the transaction under way
-    /// when there is one, else under each shard's own.
+    /// Runs `visit` on every shard, one after another: under the locks of the transaction in
+    /// progress when there is one, else under each shard's own.
     pub fn each_shard(&mut self, mut visit: impl FnMut(&mut Shard)) {
         match &mut self.held {
             Some(locked) if locked.holds_all() => locked.each_mut().for_each(visit),
@@ -59,8 +58,8 @@ impl Turn<'_> {
         &self.lp.live
     }
 
-    /// Notes a call that ran, with its time and the bytes of its reply.
-    // HOT PATH: a call of which no log wants to know costs three comparisons.
+    /// Records a call that ran, with its time and the bytes of its reply.
+    // HOT PATH: a call below all log thresholds costs three comparisons.
     #[inline]
     pub(crate) fn count_call(&mut self, row: &Row, args: &[&[u8]], time_ns: u64, replied: usize) {
         self.lp.calls.push((row.counts_as, time_ns));
@@ -73,7 +72,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Looks at a call that may be of interest to the latency monitor or a log.
+    /// Passes a call to the latency monitor and the command logs.
     #[cold]
     fn consider_call(&self, row: &Row, args: &[&[u8]], time_ns: u64, replied: usize) {
         let threshold_ms = self.lp.live.settings.latency_monitor_threshold_ms;
@@ -83,7 +82,7 @@ impl Turn<'_> {
         crate::actions::slowlog::consider(self, row, args, time_ns, replied);
     }
 
-    /// The same for a call that waits now: the command logs get it when the wait is over.
+    /// Records a call that blocked. The command logs get it when it unblocks.
     pub(crate) fn count_waiting(&mut self, row: &Row, args: &[&[u8]], time_ns: u64) {
         self.lp.calls.push((row.counts_as, time_ns));
         if self.engine.hotkeys.is_active() {
@@ -95,7 +94,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Notes a call for the latency monitor.
+    /// Records a call for the latency monitor.
     #[cold]
     fn note_latency(&self, row: &Row, time_ns: u64) {
         let fast = row.spec.flags.contains(Flags::FAST);
@@ -104,31 +103,32 @@ impl Turn<'_> {
         self.engine.latency(|monitor| monitor.add(event, now, time_ns / 1_000_000));
     }
 
-    /// Notes an error reply.
+    /// Records an error reply.
     #[cold]
     pub(crate) fn count_error(&mut self, row: Option<&Row>, rejected: bool, error: &ReplyError) {
         self.lp.errors.push((row.map(|row| row.counts_as), rejected, error.code().to_owned()));
     }
 
-    /// Notes that a call failed for an error that has been noted already: that of a command within a script.
+    /// Records that a call failed for an error that has been noted already: that of a command
+    /// within a script.
     #[cold]
     pub(crate) fn count_failure(&mut self, row: &Row) {
         self.lp.errors.push((Some(row.counts_as), false, String::new()));
     }
 
-    /// Notes a broken stream.
+    /// Records a protocol error.
     #[cold]
     pub(crate) fn count_protocol_error(&mut self) {
         self.lp.errors.push((None, true, "ERR".to_owned()));
     }
 
-    /// Brings what was noted since the last time into the client's and the loop's shared statistics.
+    /// Flushes buffered counts to the client's and the event loop's statistics.
     pub(crate) fn flush_counts(&mut self) {
         self.count_for_client();
         self.lp.flush_counts(self.engine);
     }
 
-    /// Brings what was noted since the last time into the client's statistics.
+    /// Flushes buffered counts to the client's statistics.
     pub(crate) fn count_for_client(&mut self) {
         let lp = &mut *self.lp;
         let (info, calls) = (&self.session.info, &lp.calls[lp.told..]);
@@ -141,8 +141,8 @@ impl Turn<'_> {
     }
 }
 
-/// What does not change for the commands of one batch; a macro because it borrows single fields of the
-/// loop's state while others are lent out for writing.
+/// Builds the environment shared by a batch's commands. A macro can borrow single fields of the
+/// worker while others are mutably borrowed.
 macro_rules! env {
     ($engine:expr, $lp:expr, $session_no_touch:expr) => {
         ochre_command::data::Env {

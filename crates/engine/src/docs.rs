@@ -23,7 +23,7 @@ pub(crate) struct Argument {
     token: Option<String>,
     optional: bool,
     multiple: bool,
-    /// The token stands before each value, not only before the first.
+    /// The token is before each value, not only before the first.
     repeats_token: bool,
 }
 
@@ -183,7 +183,7 @@ fn with_token(word: &str, words: &[&str], at: &mut usize) -> Argument {
     let mut values = Vec::new();
     while let Some(&next) = words.get(*at) {
         if next == "<" && values.is_empty() {
-            // A token before a required choice (AGGREGATE <SUM | MIN | MAX>) stands before all of it.
+            // A token before a required choice (AGGREGATE <SUM | MIN | MAX>) is before all of it.
             *at += 1;
             let choice = one_of(alternatives(words, at));
             *at += 1;
@@ -365,7 +365,7 @@ mod tests {
         check("[LIMIT offset count]", "LIMIT:{offset<integer>,count<integer>}?");
         check("<MIN | MAX> [COUNT count]", "(MIN:|MAX:) COUNT:count<integer>?");
         check("[AGGREGATE <SUM | MIN>]", "AGGREGATE:(SUM:|MIN:)?");
-        // The token stands before each of the values, or before the first only.
+        // The token is before each of the values, or before the first only.
         check("[GET pattern [GET pattern ...]]", "GET:pattern<pattern>?+t");
         check("[WEIGHTS weight [weight ...]]", "WEIGHTS:weight<double>?+");
         check("", "");

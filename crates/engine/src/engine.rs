@@ -1,4 +1,5 @@
-//! What all loops share: shards, log, command table, clients, mailboxes, configuration, statistics.
+//! The state shared by all event loops: shards, log, command table, clients, mailboxes,
+//! configuration, statistics.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -40,7 +41,7 @@ pub enum LogKind {
     LargeReply = 2,
 }
 
-/// What happened in the last second or so, a second.
+/// Per-second rates over about the last second.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Rates {
     /// Commands.
@@ -49,7 +50,7 @@ pub struct Rates {
     pub net_in: u64,
     /// Bytes written.
     pub net_out: u64,
-    /// Turns of the loops.
+    /// Event loop iterations.
     pub cycles: u64,
 }
 
@@ -61,11 +62,11 @@ struct Meter {
     rates: Rates,
 }
 
-/// See the module's head.
+/// One server's state, shared by all of its threads.
 pub struct Engine {
     /// The data.
     pub shards: Shards,
-    /// The log.
+    /// The replication log.
     pub log: Log,
     /// The command table.
     pub registry: &'static Registry,
@@ -73,7 +74,7 @@ pub struct Engine {
     pub clients: Clients,
     /// One for each loop.
     pub mailboxes: Vec<Mailbox>,
-    /// One for each loop: taken by the loop once a batch, and by INFO and its kin.
+    /// Statistics per event loop. Locked by the loop to flush its counts, and by INFO and similar.
     stats: Vec<Mutex<LoopStats>>,
     /// The configuration's values, for CONFIG.
     pub config: Mutex<Config>,
@@ -96,7 +97,7 @@ pub struct Engine {
     pub blocked: AtomicU32,
     /// DEBUG SLOW-COMMANDS.
     pub(crate) all_are_slow: AtomicBool,
-    /// Times that another thread went on as an event loop, since one of its commands took long.
+    /// Times that a watchdog took over an event loop during a slow command.
     pub handovers: AtomicU64,
     /// The process is shutting down: no new commands.
     pub stopping: AtomicBool,
@@ -104,15 +105,15 @@ pub struct Engine {
     pub active_expire: AtomicBool,
     /// DEBUG SET-DISABLE-DENY-SCRIPTS: scripts may run every command.
     pub(crate) scripts_run_all: AtomicBool,
-    /// DEBUG PAUSE-CRON: what is done about once a second is not done.
+    /// DEBUG PAUSE-CRON: suspends the once-per-second tasks.
     pub cron_paused: AtomicBool,
     /// DEBUG AOF-FLUSH-SLEEP: microseconds that a write to the append-only file waits first.
     pub aof_flush_sleep_us: AtomicU64,
     /// RESTORE takes payloads with wrong checksums: a switch of DEBUG.
     pub skips_checksums: AtomicBool,
-    /// Who listens to what.
+    /// Pub/Sub subscriptions.
     pub channels: Channels,
-    /// Clients that listen to anything.
+    /// Number of clients with subscriptions.
     pub pubsub_clients: AtomicU32,
     /// Snapshots.
     pub saves: Saves,
@@ -120,7 +121,7 @@ pub struct Engine {
     pub loading: Loading,
     /// Replicas.
     pub replicas: Replicas,
-    /// Whether this server is one itself.
+    /// The link to the primary, if this server is a replica.
     pub following: Following,
     /// FAILOVER.
     pub failover: Failover,
@@ -132,8 +133,7 @@ pub struct Engine {
     pub migrations: Migrations,
     /// Client-side caching.
     pub tracking: TrackingTables,
-    /// What listeners of the keyspace want: notify-keyspace-events, and whether clients cache by
-    /// prefix.
+    /// Keyspace events to collect: notify-keyspace-events, and whether clients cache by prefix.
     pub(crate) interest: AtomicU32,
     /// The cluster.
     pub cluster: Cluster,
@@ -209,13 +209,13 @@ impl Engine {
         (Arc::clone(&live), self.live_version.load(Ordering::Acquire))
     }
 
-    /// The configuration's version: a cheap look for each turn.
+    /// The configuration's version, cheap enough to poll each iteration.
     #[inline]
     pub fn live_version(&self) -> u64 {
         self.live_version.load(Ordering::Acquire)
     }
 
-    /// Replaces the configuration; loops see it with their next turn.
+    /// Replaces the configuration; loops see it in their next iteration.
     pub fn set_live(&self, new: Live) {
         let mut live = self.live.lock().unwrap_or_else(PoisonError::into_inner);
         self.log.set_unlinks(new.settings.compat == Compat::Valkey9);
@@ -235,8 +235,8 @@ impl Engine {
         }
     }
 
-    /// Turns the log off. The caller holds all shard locks. What is written from now on is not logged, so
-    /// that offsets of before mean nothing any more.
+    /// Disables the replication log. Later writes are not logged, so earlier offsets become
+    /// meaningless. The caller holds all shard locks.
     pub fn stop_log(&self) {
         if self.log.is_on() {
             self.log.turn_off();
@@ -244,7 +244,7 @@ impl Engine {
         }
     }
 
-    /// Frees the data and all that was noted about it, of a server that has ended in a process that goes on.
+    /// Frees the data and metadata of a stopped server whose process continues.
     pub fn free(&self) {
         for id in 0..self.shards.count() {
             self.shards.visit(id as ShardId, |shard| drop(std::mem::take(shard)));
@@ -287,7 +287,7 @@ impl Engine {
         self.meter.lock().unwrap_or_else(PoisonError::into_inner).rates
     }
 
-    /// Takes the rates anew; one loop calls it about once a second.
+    /// Recomputes the rates; one loop calls it about once a second.
     pub fn measure(&self, now_us: u64) {
         let mut totals = Rates::default();
         for stats in &self.stats {
@@ -322,14 +322,14 @@ impl Engine {
         }
     }
 
-    /// End of the log when no command is under way. While writes are held back nothing follows it. The caller holds
-    /// no lock.
+    /// End of the log when no command is in progress. While writes are held back nothing follows
+    /// it. The caller holds no lock.
     pub(crate) fn settled_end(&self) -> u64 {
         let _all = self.shards.lock_all();
         self.log.end()
     }
 
-    /// How long a loop with clients that a pause holds back may sleep, in milliseconds.
+    /// Maximum sleep of an event loop with paused clients, in milliseconds.
     pub fn pause_look_ms(&self, now_ms: i64) -> u64 {
         const MOST: i64 = 100;
         if self.pauses.holds_writes() || self.migrations.hold_any() {
@@ -356,14 +356,14 @@ impl Engine {
         self.acl.recheck();
     }
 
-    /// Leaves a message for every loop.
+    /// Sends a message to every loop.
     pub fn tell_all(&self, message: impl Fn() -> Message) {
         for mailbox in &self.mailboxes {
             mailbox.send(message());
         }
     }
 
-    /// Leaves a message for the loop that owns a client.
+    /// Sends a message to the loop that owns a client.
     pub fn tell(&self, event_loop: u16, message: Message) {
         if let Some(mailbox) = self.mailboxes.get(usize::from(event_loop)) {
             mailbox.send(message);

@@ -15,13 +15,13 @@ use crate::state::migrate_round::Round;
 use crate::state::shutdown::LastSave;
 use crate::state::transfer::SyncRequest;
 
-/// What the process does for the engine: upward calls, implemented by `server`.
+/// The engine's interface to the process, implemented by the server crate.
 pub trait Host: Send + Sync {
     /// A reading of the monotonic clock in nanoseconds, cheap enough for every command.
     fn ticks_ns(&self) -> u64;
 
-    /// Brings changed directives into effect: ports, addresses, the log. On failure nothing is
-    /// changed, and the first directive that cannot be applied is named with the reason.
+    /// Applies changed directives: ports, addresses, the log. On failure nothing is changed, and
+    /// the first directive that cannot be applied is named with the reason.
     fn apply(&self, settings: &Settings, changed: &[Id]) -> Result<(), (Id, String)>;
 
     /// Replaces a file by what `rewrite` makes of it, durably: temporary file, fsync, rename.
@@ -30,53 +30,53 @@ pub trait Host: Send + Sync {
     /// The content of a file.
     fn read_file(&self, path: &Path) -> io::Result<Vec<u8>>;
 
-    /// What INFO says of the process.
+    /// Process information for INFO.
     fn facts(&self) -> Facts;
 
-    /// Takes a snapshot into the configured file, on the calling thread. The right to do so was claimed
-    /// ([`Saves::begin`]), and is given back.
+    /// Saves a snapshot to the configured file on the calling thread. Releases the claim made by
+    /// `Saves::begin`.
     fn save(&self, engine: &'static Engine) -> Result<(), String>;
 
-    /// The same on a thread of its own. What is there now is what is saved, unless the calling thread
-    /// holds locks (`holds_locks`): then it is what is there when it has let them go.
+    /// Saves a snapshot on a background thread. The cut is now, or with `holds_locks` after the
+    /// caller releases its locks.
     fn save_in_background(&self, engine: &'static Engine, holds_locks: bool) -> io::Result<()>;
 
-    /// Before the end of the process: takes a snapshot if `how` or the configuration wants one; false
-    /// when it could not be taken.
+    /// Saves a snapshot before shutdown, if `how` or the configuration requires one. Returns false
+    /// on failure.
     fn save_before_end(&self, engine: &'static Engine, how: LastSave) -> bool;
 
-    /// Loads the configured snapshot on top of what there is: DEBUG RELOAD.
+    /// Loads the configured snapshot over the existing data: DEBUG RELOAD.
     fn reload(&self, engine: &'static Engine) -> Result<(), String>;
 
-    /// Has a snapshot taken for a replica, on a thread of its own and as soon as the configuration says, and
-    /// posts it to the client's loop.
+    /// Takes a snapshot for a replica on a background thread, after the configured delay, and posts
+    /// it to the client's event loop.
     fn send_snapshot(&self, engine: &'static Engine, request: SyncRequest) -> io::Result<()>;
 
-    /// Brings what the log has got into the append-only file, as far as `appendfsync` asks for it
-    /// before a reply goes out. No lock is held.
+    /// Writes the replication log to the AOF, and syncs as `appendfsync` requires before a reply.
+    /// No lock is held.
     fn write_log(&self, engine: &Engine, settings: &Settings, now_s: i64);
 
-    /// Rewrites the append-only file, on a thread of its own. The right to do so was claimed
-    /// ([`Saves::begin_rewrite`]).
+    /// Rewrites the AOF on a background thread. The caller has claimed it with
+    /// `Saves::begin_rewrite`.
     fn rewrite_aof(&self, engine: &'static Engine) -> io::Result<()>;
 
     /// Reads the append-only file again: DEBUG LOADAOF.
     fn reload_aof(&self, engine: &'static Engine) -> Result<(), String>;
 
-    /// Whether the append-only file is written, its bytes, and those after the last rewrite.
+    /// Whether the AOF is enabled, its size, and its size after the last rewrite.
     fn aof_facts(&self) -> (bool, u64, u64);
 
-    /// The log's offset up to which the append-only file is on disk; none when it is off.
+    /// The replication offset up to which the append-only file is on disk; `None` when it is off.
     fn aof_synced(&self) -> Option<u64>;
 
-    /// Sends the keys of a round to its target, on a thread of the process, and posts what came of it
-    /// to the round's loop ([`Message::Migrated`]).
+    /// Sends the keys of a round to its target, on a thread of the process, and posts the result to
+    /// the round's loop (`Message::Migrated`).
     fn migrate(&self, engine: &'static Engine, round: Box<Round>);
 
     /// Sends slots to another node, on a thread of the process.
     fn export_slots(&self, engine: &'static Engine, job: Arc<Move>) -> io::Result<()>;
 
-    /// Runs what has to wait on a thread of its own, with this name.
+    /// Runs blocking work on a new thread with this name.
     fn run_aside(&self, name: &'static str, work: Box<dyn FnOnce() + Send>) -> io::Result<()>;
 
     /// Sends a command to another node of the cluster and waits for the answer. An error is the reason why there is none, or
@@ -92,20 +92,21 @@ pub trait Host: Send + Sync {
     /// The allocator's report: MEMORY MALLOC-STATS.
     fn allocator_report(&self) -> String;
 
-    /// The calling thread runs a command of this loop that takes long: another one may go on as the loop at once.
+    /// Reports that the caller's command is slow, so that a watchdog can take over its event loop
+    /// at once.
     fn takes_long(&self, event_loop: u16);
 
-    /// Holds the calling thread back: DEBUG SLEEP.
+    /// Blocks the calling thread: DEBUG SLEEP.
     fn sleep(&self, seconds: f64);
 
     /// Writes a line to the log.
     fn log(&self, text: &str);
 
-    /// Ends the process at once, since it must not go on: the reason goes to the log.
+    /// Logs a fatal error and exits the process.
     fn fail(&self, why: &str);
 }
 
-/// What the process knows of itself.
+/// Process information for INFO.
 #[derive(Debug, Clone, Default)]
 pub struct Facts {
     /// Process id.
@@ -122,7 +123,7 @@ pub struct Facts {
     pub port: u16,
     /// Addresses listened to, as `name=tcp,bind=127.0.0.1,port=6379`.
     pub listeners: Vec<String>,
-    /// How the process is supervised.
+    /// The supervision mode.
     pub supervised: String,
     /// Memory of the machine in bytes.
     pub system_memory: usize,
@@ -136,6 +137,6 @@ pub struct Facts {
     pub allocator_resident: usize,
     /// Used memory after the start.
     pub startup_memory: usize,
-    /// Processor time of the process in the kernel and in user mode, in seconds.
+    /// CPU time of the process in the kernel and in user mode, in seconds.
     pub cpu: (f64, f64),
 }

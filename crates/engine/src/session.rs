@@ -1,4 +1,4 @@
-//! A client's session: what the engine knows of one connection.
+//! The engine's state of one client.
 //!
 //! [`Session`] belongs to the client's loop and needs no lock. [`ClientInfo`] is the part that other
 //! loops may read (CLIENT LIST, INFO): atomics that only the owner writes, and names behind a mutex.
@@ -23,7 +23,7 @@ use crate::state::transfer::{SnapshotKind, StreamReader};
 /// Commands queued since MULTI.
 #[derive(Debug, Default)]
 pub struct Multi {
-    /// Each command's row and arguments, in one buffer of bytes.
+    /// Each command's spec and arguments, in one buffer of bytes.
     pub queue: Vec<Queued>,
     /// Bytes of all arguments.
     pub bytes: usize,
@@ -34,98 +34,98 @@ pub struct Multi {
 /// A queued command.
 #[derive(Debug)]
 pub struct Queued {
-    /// Its row.
+    /// The command's row.
     pub row: RowId,
-    /// Its arguments.
+    /// The command's arguments.
     pub args: Vec<Vec<u8>>,
 }
 
 /// A client that waits in a blocking command.
 #[derive(Debug)]
 pub struct Blocked {
-    /// Its place in the keys' queues; none when it waits for something else than keys.
+    /// The client's place in the keys' queues; `None` if it has none.
     pub waiter: Option<Arc<Waiter>>,
-    /// When to give up, in Unix milliseconds.
+    /// The deadline, in Unix milliseconds.
     pub deadline: Option<Millis>,
-    /// What to answer then.
+    /// The reply on timeout.
     pub on_timeout: ochre_command::ctx::OnTimeout,
-    /// It waits for replicas: what to answer in any case.
+    /// The condition of WAIT or WAITAOF, which also determines the reply.
     pub acks: Option<AckWait>,
-    /// When it began to wait, in monotonic nanoseconds.
+    /// Start of the wait, in monotonic nanoseconds.
     pub since_ns: u64,
     /// The row of the blocking command.
     pub row: RowId,
 }
 
-/// A command that waits, for the command logs, which take it when its wait is over.
+/// A blocked command, kept for the command logs until it unblocks.
 #[derive(Debug)]
 pub struct WaitingCall {
-    /// Its arguments.
+    /// The command's arguments.
     pub args: Vec<Vec<u8>>,
-    /// How long it ran, the wait not counted, in nanoseconds.
+    /// Run time without the wait, in nanoseconds.
     pub time_ns: u64,
 }
 
 /// A watched key.
 #[derive(Debug)]
 pub struct Watch {
-    /// Its database.
+    /// The key's database.
     pub db: DbIndex,
-    /// Its name.
+    /// The key's name.
     pub name: Vec<u8>,
-    /// It was there when the watch began, and not past its time: its expiry is a change.
+    /// The key existed unexpired at WATCH, so its expiration counts as a change.
     pub was_live: bool,
 }
 
-/// What a replica has said of itself before it asks for the stream.
+/// The options that a replica announces with REPLCONF before it synchronizes.
 #[derive(Debug, Default, Clone)]
 pub struct ReplicaSays {
-    /// The port it listens on.
+    /// The replica's listening port.
     pub port: u16,
-    /// The address it wants to be known by.
+    /// The replica's announced address.
     pub ip: Option<String>,
-    /// It understands that the stream's name may change.
+    /// The replica supports changes of the replication ID.
     pub psync2: bool,
-    /// It can take a snapshot whose size is not known beforehand.
+    /// The replica accepts a snapshot of unknown size.
     pub eof: bool,
-    /// It wants a snapshot and nothing after it.
+    /// The replica wants only the snapshot.
     pub rdb_only: bool,
-    /// Its snapshot's format and content.
+    /// The requested snapshot's format and content.
     pub wants: SnapshotKind,
 }
 
-/// What a replica is to get next.
+/// The data to send to a replica next.
 #[derive(Debug)]
 pub enum Supply {
-    /// Nothing: its snapshot was not begun.
+    /// Nothing: the snapshot has not started.
     Nothing,
     /// The rest of a file.
     File(std::fs::File),
     /// The rest of a snapshot as it is made.
     Stream(StreamReader),
-    /// Nothing until it has acknowledged that the snapshot is loaded, which it did when `came`.
+    /// Nothing until the replica acknowledges that it has loaded the snapshot.
     Acknowledgement {
-        /// See above.
+        /// The acknowledgement has arrived.
         came: bool,
     },
-    /// The log.
+    /// The replication log.
     Log,
 }
 
-/// A client that is a replica: where it stands.
+/// The replication state of a client that is a replica.
 #[derive(Debug)]
 pub struct ReplicaState {
     /// The shared part.
     pub replica: Arc<Replica>,
-    /// The log's offset up to which it was sent.
+    /// The replication offset sent so far.
     pub offset: u64,
-    /// The epoch of the history that it was told of: see [`crate::state::replicas`].
+    /// The epoch of the history that the replica knows: see [`crate::state::replicas`].
     pub epoch: u64,
-    /// What it gets next.
+    /// The data to send next.
     pub supply: Supply,
-    /// When it last took something of a snapshot, in Unix milliseconds.
+    /// Time of the last progress of the RDB transfer, in Unix milliseconds.
     pub took_ms: i64,
-    /// It goes when it has its snapshot.
+    /// Disconnect after the RDB transfer.
     pub rdb_only: bool,
 }
 
@@ -135,15 +135,15 @@ pub enum ReplyMode {
     /// Replies are sent.
     #[default]
     On,
-    /// None is.
+    /// No replies are sent.
     Off,
-    /// The next one is not.
+    /// The next command's reply is skipped.
     SkipNext,
-    /// The present one is not.
+    /// The current command's reply is skipped.
     Skip,
 }
 
-/// A client's session. See the module's head.
+/// A client's session.
 #[derive(Debug)]
 pub struct Session {
     /// The shared part.
@@ -152,57 +152,58 @@ pub struct Session {
     pub db: DbIndex,
     /// Protocol of the replies.
     pub protocol: Protocol,
-    /// It has authenticated, or need not: what the limits of its requests go by. What it may do is
-    /// decided by `access` alone.
+    /// The client has authenticated, or need not. This selects the request limits; permissions
+    /// depend only on `access`.
     pub authenticated: bool,
-    /// Who it is.
+    /// The user and permissions.
     pub access: Access,
     /// Commands queued since MULTI.
     pub multi: Option<Multi>,
     /// Watched keys.
     pub watches: Vec<Watch>,
-    /// Raised when one of them changed.
+    /// Set when a watched key changes.
     pub watch_flag: WatchFlag,
-    /// What it waits for.
+    /// Set while the client is blocked.
     pub blocked: Option<Blocked>,
-    /// The command that waits for it; none when no log would take it.
+    /// The blocked command; `None` when no log would take it.
     pub waiting_call: Option<WaitingCall>,
-    /// Its commands wait for the end of CLIENT PAUSE.
+    /// The client's commands wait for the end of CLIENT PAUSE.
     pub paused: bool,
-    /// What its next command waits for: a lock or a key that a command uses which takes long.
+    /// The lock or key, held by a slow command, that the next command waits for.
     pub held_up: Option<Obstacle>,
-    /// When that command was first put back, in ticks.
+    /// Time at which the waiting command was first put back, in ticks.
     pub held_up_since_ns: Option<u64>,
-    /// The atomic migration of slots that it sends. Its commands get no replies.
+    /// The atomic slot migration of which this client is the source. Its commands get no replies.
     pub import: Option<Arc<Move>>,
     /// Which replies are sent.
     pub reply_mode: ReplyMode,
-    /// Close it once its output is written.
+    /// Close the connection once the output is written.
     pub close_after_reply: bool,
-    /// It receives what MONITOR shows.
+    /// The client is in MONITOR mode.
     pub monitor: bool,
     /// ASKING: its next command may use a slot that this node is receiving.
     pub asking: bool,
     /// CLIENT NO-TOUCH.
     pub no_touch: bool,
-    /// CLIENT IMPORT-SOURCE: in import mode it sees what is past its time.
+    /// CLIENT IMPORT-SOURCE: in import mode, the client sees expired keys.
     pub imports: bool,
-    /// What it listens to; none: nothing.
+    /// The client's subscriptions, if any.
     pub subscriptions: Option<Box<Subscriptions>>,
     /// CLIENT TRACKING.
     pub tracking: Option<Box<Tracking>>,
-    /// What it has said of itself by REPLCONF.
+    /// The options announced with REPLCONF.
     pub replica_says: ReplicaSays,
-    /// It is a replica.
+    /// Set if the client is a replica.
     pub replica: Option<Box<ReplicaState>>,
-    /// The log's offset after its last write.
+    /// The replication offset after the client's last write.
     pub written_to: u64,
-    /// It is our primary's, which wants to know how far we are.
+    /// The primary has asked for an acknowledgement on this session.
     pub ack_wanted: bool,
 }
 
 impl Session {
-    /// A session that has just connected. Behind a pointer, since a script that begins takes it over.
+    /// Creates the session of a new client. It is boxed because a running script takes ownership of
+    /// it.
     pub fn new(info: Arc<ClientInfo>, authenticated: bool) -> Box<Self> {
         Box::new(Self {
             info,
@@ -234,20 +235,19 @@ impl Session {
         })
     }
 
-    /// Its id.
+    /// The client's id.
     #[inline]
     pub fn id(&self) -> u64 {
         self.info.id
     }
 
-    /// Whether its next command must wait.
+    /// Whether the client's next command must wait.
     #[inline]
     pub fn is_waiting(&self) -> bool {
         self.blocked.is_some() || self.paused || self.held_up.is_some()
     }
 
-    /// Whether it may only send commands of publish/subscribe: it listens, and in RESP2 a message
-    /// cannot be told from a reply.
+    /// Whether the client is a RESP2 subscriber, which may send only Pub/Sub commands.
     #[inline]
     pub fn only_listens(&self) -> bool {
         self.subscriptions.is_some() && self.protocol == Protocol::Resp2
@@ -266,58 +266,58 @@ impl Session {
     }
 }
 
-/// Who a session is.
+/// A session's user and authentication state.
 #[derive(Debug, Default)]
 pub struct Access {
-    /// None: it has not sent anything yet.
+    /// The user; `None` before the first command.
     pub(crate) user: Option<Arc<User>>,
-    /// The state of the users that this is from; 0: none.
+    /// The cached ACL version; 0 if none.
     pub(crate) version: u64,
-    /// Nothing is forbidden to it.
+    /// The user has all permissions.
     pub(crate) unrestricted: bool,
-    /// It has logged in, or need not.
+    /// The client has logged in, or need not.
     pub(crate) authenticated: bool,
-    /// It has logged in, or could do without when it connected.
+    /// The client has logged in, or could do without when it connected.
     pub(crate) logged_in: bool,
 }
 
 impl Access {
-    /// Its user; none before its first command.
+    /// The session's user; `None` before its first command.
     pub fn user(&self) -> Option<&Arc<User>> {
         self.user.as_ref()
     }
 
-    /// The name of its user.
+    /// The user's name.
     pub fn name(&self) -> Vec<u8> {
         self.user.as_ref().map_or_else(|| b"default".to_vec(), |user| user.name.to_vec())
     }
 }
 
-/// How a session tracks.
+/// A session's CLIENT TRACKING options.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tracking {
-    /// By prefix.
+    /// BCAST: track by prefix.
     pub bcast: bool,
-    /// Only what CLIENT CACHING YES says.
+    /// OPTIN: track only reads after CLIENT CACHING YES.
     pub optin: bool,
-    /// All but what CLIENT CACHING NO says.
+    /// OPTOUT: track all reads except those after CLIENT CACHING NO.
     pub optout: bool,
-    /// Its own changes do not matter.
+    /// The client's own writes send it no invalidations.
     pub noloop: bool,
     /// The client that gets the invalidations; 0: itself.
     pub redirect: u64,
     /// CLIENT CACHING, for the next command or transaction.
     pub caching: Option<bool>,
-    /// Its prefixes.
+    /// The BCAST prefixes.
     pub prefixes: Vec<Vec<u8>>,
-    /// Bytes that they take, in the registry too: part of the client's memory.
+    /// Memory of the prefixes, including the registry's copies. Counts towards the client's memory.
     pub prefix_bytes: usize,
-    /// The client it redirects to has gone.
+    /// The redirect target has disconnected.
     pub broken: bool,
 }
 
 impl Tracking {
-    /// Whether a read now registers.
+    /// Whether the next read is tracked.
     pub(crate) fn registers(&self) -> bool {
         !self.bcast
             && match self.caching {
@@ -327,7 +327,7 @@ impl Tracking {
     }
 }
 
-/// What a session listens to, by [`Kind`].
+/// A session's subscriptions, by [`Kind`].
 #[derive(Debug, Default)]
 pub struct Subscriptions {
     pub(crate) names: [BTreeSet<Box<[u8]>>; 3],
@@ -335,7 +335,7 @@ pub struct Subscriptions {
 }
 
 impl Subscriptions {
-    /// How many of a kind.
+    /// Number of subscriptions of a kind.
     pub fn count(&self, kind: Kind) -> usize {
         self.names[kind as usize].len()
     }

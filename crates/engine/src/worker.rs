@@ -28,50 +28,49 @@ pub struct LoopState {
     pub live: Arc<Live>,
     /// Version of `live`.
     pub live_version: u64,
-    /// The moment, as of the last look at the clock.
+    /// The time at the last clock reading.
     pub now: Now,
-    /// What commands share: effects, random numbers, counters.
+    /// State shared by commands: effects, random numbers, counters.
     pub work: Work,
-    /// Its sampler for eviction.
+    /// The sampler for eviction.
     pub evictor: Evictor,
-    /// Where its active expiry stands.
+    /// The progress of active expiry.
     pub expire: ExpireCycle,
-    /// Where it sends large values to be freed.
+    /// The queue for freeing large values in the background.
     pub bin: Bin,
     /// Calls that are not yet in the shared statistics: row and nanoseconds.
     pub calls: Vec<(RowId, u64)>,
-    /// How many of them are in their clients' own.
+    /// Number of `calls` already added to their clients' statistics.
     pub told: usize,
-    /// Error replies of the batch under way: the row, and whether it was refused before it ran.
+    /// Error replies of the batch in progress: the row, and whether it was refused before it ran.
     pub errors: Vec<(Option<RowId>, bool, String)>,
-    /// Clients of this loop that were blocked, unblocked or paused by the commands of this turn, for
-    /// the loop to look after.
+    /// Clients that this iteration blocked, unblocked or paused, for the event loop to handle.
     pub attention: Vec<u64>,
-    /// Clients of this loop that have become replicas in this turn.
+    /// Clients of this loop that have become replicas in this iteration.
     pub new_replicas: Vec<u64>,
     /// This server follows a primary, as the loop knows.
     pub follows: bool,
     /// Version of the role that `follows` is of.
     pub role_version: u64,
-    /// The version that this loop has last said it knows.
+    /// The role version that this event loop last acknowledged.
     pub(crate) confirmed_role: Option<u64>,
     /// Keys with an expiry that clients wrote to this replica.
     pub own_keys: OwnKeys,
     /// The source of the commands that run here.
     pub source: Source,
-    /// The command at hand did not run, and why.
+    /// The current command did not run, and why.
     pub(crate) put_back: Option<PutBack>,
     /// DEBUG SLOW-COMMANDS: every command on data is taken for a slow one.
     pub(crate) all_are_slow: bool,
     /// A command that finds its locks or keys in use is put back. Else the thread waits.
     pub backs_off: bool,
-    /// The map of the cluster, in the version that was last looked at.
+    /// The map of the cluster, in the version that was last examined.
     pub(crate) cluster_view: Option<Arc<View>>,
     /// Outcome of commands that must be obeyed.
     pub(crate) obeyed: Obeyed,
     /// The commands that run here are an import source's (CLIENT IMPORT-SOURCE).
     pub imports: bool,
-    /// The loop brings the counts into the shared statistics itself, once a turn, before replies go out.
+    /// The event loop flushes the counts itself, once per iteration, before it sends replies.
     pub defers_counts: bool,
     /// Positions of the current batch's arguments in the input. Kept to reuse the allocation.
     pub(crate) arg_ranges: Vec<ArgRange>,
@@ -104,17 +103,18 @@ pub(crate) struct Obeyed {
     pub(crate) error: Option<String>,
 }
 
-/// Why a command that has passed the gate was put back. It has had no effect.
+/// The reason a command that has passed the gate was put back. It has had no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PutBack {
-    /// It has to pass the gate again ([`crate::request::gate::is_outdated`]).
+    /// The command must pass the gate again ([`crate::request::gate::is_outdated`]).
     Outdated,
-    /// What it needs is in use by a command that takes long.
+    /// A slow command holds a needed lock or key.
     InUse(Obstacle),
 }
 
 impl LoopState {
-    /// The state of loop `index`. Behind a pointer, since a script that begins takes it over, and gives it back.
+    /// Creates the worker of event loop `index`. It is boxed because a running script takes
+    /// ownership of it.
     pub fn new(engine: &Engine, index: u16, bin: Bin, seed: u64) -> Box<Self> {
         let (live, live_version) = engine.live();
         Box::new(Self {
@@ -147,13 +147,13 @@ impl LoopState {
         })
     }
 
-    /// The thread of this state serves another loop from now on.
+    /// Reassigns this worker to another event loop.
     pub fn serve(&mut self, index: u16) {
         self.index = index;
         self.confirmed_role = None;
     }
 
-    /// At the start of a turn: takes the time, and a new configuration if there is one.
+    /// At the start of an iteration: takes the time, and a new configuration if there is one.
     pub fn begin_turn(&mut self, engine: &Engine, now: Now) {
         self.now = now;
         if engine.live_version() != self.live_version {
@@ -163,15 +163,15 @@ impl LoopState {
         self.take_role(engine);
     }
 
-    /// The moment by which keys are past their time, for the commands that run here.
+    /// The time against which this worker's commands test TTLs.
     #[inline]
     pub fn expiry_now(&self) -> i64 {
         let sees_all = self.must_obey() || (self.imports && self.live.settings.import_mode);
         if sees_all { 0 } else { self.now.unix_ms }
     }
 
-    /// Whether what is past its time is hidden but stays: on a replica, in import mode, and during CLIENT
-    /// PAUSE.
+    /// Whether expired keys are hidden but not deleted: on a replica, in import mode, and during
+    /// CLIENT PAUSE.
     #[inline]
     pub fn keeps_expired(&self, engine: &Engine) -> bool {
         self.follows
@@ -179,7 +179,7 @@ impl LoopState {
             || engine.pause(self.now.unix_ms) != Pause::Off
     }
 
-    /// Brings what was noted since the last time into the loop's shared statistics.
+    /// Flushes buffered counts to the event loop's shared statistics.
     pub fn flush_counts(&mut self, engine: &Engine) {
         if self.calls.is_empty() && self.errors.is_empty() {
             return;
@@ -212,14 +212,14 @@ impl LoopState {
         stats.dirty += counts.dirty;
     }
 
-    /// Notes how a wait of command `row` ended: with an error, when its `reply` is one.
+    /// Counts an error if the `reply` that ended a blocking command is one.
     pub fn count_served(&mut self, row: RowId, reply: &[u8]) {
         let Some((b'-', text)) = reply.split_first() else { return };
         let code = text.split(|byte| byte.is_ascii_whitespace()).next().unwrap_or_default();
         self.errors.push((Some(row), false, String::from_utf8_lossy(code).into_owned()));
     }
 
-    /// How accesses are noted now.
+    /// The current LRU or LFU access clock.
     pub fn access_clock(&self) -> AccessClock {
         AccessClock {
             lfu: self.live.policy.is_lfu(),
@@ -229,7 +229,7 @@ impl LoopState {
         }
     }
 
-    /// At the start of a turn: takes note of a change of role.
+    /// Picks up a role change at the start of an iteration.
     #[inline]
     pub(crate) fn take_role(&mut self, engine: &Engine) {
         let version = engine.following.version();
@@ -239,8 +239,8 @@ impl LoopState {
         }
     }
 
-    /// Says that the loop's gate goes by the role that it has taken note of. No command of the loop may be under way:
-    /// one that began under an older role may still write.
+    /// Acknowledges that the event loop's gate applies the new role. No command of the loop may be
+    /// in progress: one that began under an older role may still write.
     #[inline]
     pub fn confirm_role(&mut self, engine: &Engine) {
         if self.confirmed_role != Some(self.role_version) {

@@ -1,5 +1,6 @@
-//! COMPAT.md, every command of the peers and whether Ochre has it, is written from the command table; this test
-//! fails when it is out of date. `OCHRE_UPDATE_DOCS=1 cargo test -p ochre-engine --test documentation` writes it anew.
+//! COMPAT.md, every command of Redis and Valkey and whether Ochre has it, is written from the
+//! command table; this test fails when it is out of date. `OCHRE_UPDATE_DOCS=1 cargo test -p
+//! ochre-engine --test documentation` writes it anew.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -7,9 +8,9 @@ use std::path::PathBuf;
 
 use ochre_engine::state::registry::{Registry, Row};
 
-/// The peers' commands; see its first line.
+/// The commands of Redis and Valkey; see the file's first line.
 const PEERS: &str = include_str!("data/commands.csv");
-/// The names of a sentinel's subcommands stand where they are told apart, and in no table.
+/// Sentinel subcommands are in no table, so their names come from the dispatch code.
 const SENTINEL: &str = include_str!("../../sentinel/src/commands/mod.rs");
 
 #[test]
@@ -35,7 +36,7 @@ fn document() -> String {
         let supported = match name.split_once(' ') {
             Some(("sentinel", sub)) => SENTINEL.contains(&format!("\"{sub}\"")),
             None if name == "sentinel" => true,
-            // It only answers that there is no debugger.
+            // The command only answers that there is no debugger.
             Some(("script", "debug")) => false,
             _ => row.is_some(),
         };

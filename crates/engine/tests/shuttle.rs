@@ -8,7 +8,7 @@ use std::sync::Arc;
 use ochre_engine::state::mailbox::{Mailbox, Message, Wake};
 use shuttle::sync::{Condvar, Mutex};
 
-/// What an eventfd is to a loop: a wake-up that comes early is kept.
+/// A model of an eventfd: an early wake-up is not lost.
 #[derive(Default)]
 struct Bell {
     rung: Mutex<usize>,
@@ -34,8 +34,8 @@ impl Bell {
     }
 }
 
-/// Two senders and a loop that sleeps whenever it may. A message that nobody wakes it for would leave it asleep for
-/// ever, which shuttle reports as a deadlock. Each sender's messages come in its order.
+/// Two senders and a loop that sleeps whenever it may. A lost wake-up would leave it asleep
+/// forever, which shuttle reports as a deadlock. Each sender's messages come in its order.
 #[test]
 fn every_message_arrives() {
     const EACH: u64 = 4;

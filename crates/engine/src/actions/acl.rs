@@ -1,13 +1,11 @@
-//! Users in the running server: who each session is, whether its command may run, and the words of
-//! refusals.
+//! Authentication, ACL checks and the error texts for denied commands.
 //!
-//! Users stand behind one mutex (a leaf) and are immutable; a change replaces one and raises the
-//! version. A session keeps its user and the version it saw: each command compares the two (one load
-//! of a line that is hardly ever written), and only a user with restrictions is asked about the
-//! command itself.
+//! Users are behind one mutex (a leaf) and are immutable; a change replaces one and raises the
+//! version. A session keeps its user and the version it saw: each command compares the two with one
+//! atomic load. Only restricted users need a per-command check.
 //!
-//! A user that is removed takes its clients along: each gets a letter, and one that sends a command
-//! before the letter arrives is refused and closed.
+//! Deleting a user sends a kill message to each of its clients. A client that sends a command
+//! before the message arrives is refused and disconnected.
 //!
 //! Source: behaviour and texts of Redis 7.0, Redis 7.2 and Valkey 9.1, by `compat`.
 
@@ -34,14 +32,14 @@ use crate::state::mailbox::Message;
 use crate::state::registry::Row;
 use crate::worker::LoopState;
 
-/// The answer to a log-in that fails, whatever the reason.
+/// The error for a failed login, whatever the reason.
 pub(crate) const WRONG_PASSWORD: ReplyError =
     ReplyError::fixed("WRONGPASS invalid username-password pair or user is disabled.");
-/// Most bytes of a key, and of the client's description, in the log of refusals.
+/// Maximum bytes of a key, and of the client's description, in the ACL log.
 const OBJECT_BYTES: usize = 4096;
 
-/// Makes a session one of the user `default`, as a new one is. `engine` decides whether it has to log
-/// in. The gate looks at the session again if anything changed since its last look, as after a login.
+/// Resets a session to the user `default`, which may require a login. The gate rechecks the session
+/// if anything has changed since its last check.
 pub fn admit(engine: &Engine, session: &mut Session) {
     let version = session.access.version;
     session.access = Access::default();
@@ -50,11 +48,11 @@ pub fn admit(engine: &Engine, session: &mut Session) {
     session.access.version = version;
 }
 
-/// Brings a session up to the present state of the users; false when its user is gone.
+/// Reloads the session's user. Returns false if the user was deleted.
 fn renew(engine: &Engine, session: &mut Session) -> bool {
     let access = &mut session.access;
     let users = engine.acl.users();
-    // Under the lock: no change comes between the version and the users.
+    // Read under the lock, so that the version matches the users.
     access.version = engine.acl.version();
     let default = users.find(b"default");
     let open = default.is_some_and(|user| user.is_open());
@@ -87,7 +85,7 @@ pub(crate) fn refresh(turn: &mut Turn<'_>) {
 
 /// AUTH and HELLO AUTH. `word` is the command's name as it was sent.
 pub(crate) fn log_in(turn: &mut Turn<'_>, name: &[u8], password: &[u8], word: &[u8]) -> Result {
-    // Taken for users that are not there, too, so that time does not tell who is.
+    // Hash for unknown users too, so that timing does not reveal which users exist.
     let digest = Digest::of(password);
     let user = {
         let users = turn.engine.acl.users();
@@ -103,8 +101,8 @@ pub(crate) fn log_in(turn: &mut Turn<'_>, name: &[u8], password: &[u8], word: &[
     Ok(())
 }
 
-/// Ends the subscriptions that a session made as another user and may not have as this one. Else they would outlive
-/// the rights of both: only the present user's rights are looked at.
+/// Ends the subscriptions that the session's new user may not have. They would otherwise survive
+/// the change of user.
 fn end_forbidden_subscriptions(turn: &mut Turn<'_>) {
     let Some(user) = turn.session.access.user.clone() else { return };
     for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
@@ -117,10 +115,8 @@ fn end_forbidden_subscriptions(turn: &mut Turn<'_>) {
     }
 }
 
-/// Makes a session that of a user who has shown who it is; `version` is the state of the users that it is
-/// from.
-/// Gives the session to a user. The version stays that of the gate's last look: else a kill or a pause that came since
-/// would never be seen.
+/// Assigns an authenticated user to a session. The cached version is unchanged, so that the gate
+/// still notices a kill or pause since its last check.
 fn become_user(session: &mut Session, user: Arc<User>) {
     session.info.change_names(|names| names.user = Some(user.name.clone()));
     session.access = Access {
@@ -134,9 +130,8 @@ fn become_user(session: &mut Session, user: Arc<User>) {
     session.info.set_flag(FLAG_UNAUTHENTICATED, false);
 }
 
-/// Makes a new session that of the first of these names that is a user who may log in: the client's
-/// certificate says who it is, so no password is asked for. Without such a user the session stays that of
-/// the user `default`, and the refusal is noted with the first name. Gives the user's name.
+/// Logs a new session in as the first enabled user that its TLS certificate names, and returns that
+/// name. Without a match the session stays `default`, and the ACL log records the first name.
 pub fn admit_certified(
     engine: &Engine,
     session: &mut Session,
@@ -158,7 +153,7 @@ pub fn admit_certified(
     None
 }
 
-/// Where a refused command came from, for the log.
+/// The context of a denied command, for the ACL log.
 fn source(turn: &Turn<'_>) -> &'static str {
     if turn.session.multi.is_some() { "multi" } else { "toplevel" }
 }
@@ -190,7 +185,7 @@ fn object<'a>(denied: Denied, row: &'a Row, args: &[&'a [u8]]) -> &'a [u8] {
     }
 }
 
-/// Notes a refusal of the session's user.
+/// Records a refusal of the session's user.
 #[cold]
 fn note_denied(turn: &Turn<'_>, denied: Denied, row: &Row, args: &[&[u8]], context: &'static str) {
     turn.session.info.last_row.store(row.id + 1, Ordering::Relaxed);
@@ -208,7 +203,7 @@ fn note(turn: &Turn<'_>, reason: Reason, context: &'static str, object: &[u8], u
     note_of(turn.engine, turn.session, turn.lp, (reason, context), object, username);
 }
 
-/// Counts and notes a refusal.
+/// Counts a denial and adds it to the ACL log.
 #[cold]
 fn note_of(
     engine: &Engine,
@@ -237,7 +232,7 @@ fn note_of(
     acl.log().note(entry, lp.live.settings.acl_log_max);
 }
 
-/// The gate's question about a command of a user with restrictions.
+/// Checks a restricted user's command for the gate.
 #[cold]
 pub(crate) fn check(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) -> Result {
     if let Err(denied) = verdict(turn, row, args) {
@@ -246,12 +241,12 @@ pub(crate) fn check(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) -> Result {
         let text = words_for(turn, denied, row);
         return Err(ReplyError::new(format!("NOPERM {text}")));
     }
-    // In a transaction this is an error of the command that runs, not of its queueing.
+    // In a transaction this check fails at EXEC, not when the command is queued.
     if turn.session.multi.is_none() { check_sort(turn, row, args) } else { Ok(()) }
 }
 
-/// Whether a client that waits may have what it waits for, although users have changed since it began to: the
-/// question of who serves it. What is refused stays for the next.
+/// Whether a blocked client may still be served after an ACL change. If not, the element stays for
+/// the next waiter.
 #[cold]
 pub(crate) fn still_allows(
     engine: &Engine,
@@ -270,13 +265,13 @@ pub(crate) fn still_allows(
         .map_err(|denied| ReplyError::new(format!("NOPERM {}", words(compat, &name, denied, row))))
 }
 
-/// A refusal of the session's user, without the code.
+/// The denial text for the session's user, without the error code.
 fn words_for(turn: &Turn<'_>, denied: Denied, row: &Row) -> String {
     let row = outer(turn.engine.registry, row);
     words(turn.live().settings.compat, &turn.session.access.name(), denied, row)
 }
 
-/// A refusal of the user `name` in the words of the family that is followed, without the code.
+/// The denial text for user `name` in this compatibility mode, without the error code.
 fn words(compat: Compat, name: &[u8], denied: Denied, row: &Row) -> String {
     let old = compat == Compat::Redis70;
     match denied {
@@ -300,7 +295,7 @@ fn words(compat: Compat, name: &[u8], denied: Denied, row: &Row) -> String {
     }
 }
 
-/// EXEC's question about a queued command: rules may have changed since.
+/// Checks a queued command again at EXEC, because the rules may have changed.
 #[cold]
 pub(crate) fn check_again(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) -> Result {
     let Err(denied) = verdict(turn, row, args) else { return check_sort(turn, row, args) };
@@ -317,7 +312,7 @@ pub(crate) fn check_again(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) -> Res
     )))
 }
 
-/// A script's question about a command.
+/// Checks a command that a script calls.
 #[cold]
 pub(crate) fn check_in_script(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) -> Result {
     let Err(denied) = verdict(turn, row, args) else { return check_sort(turn, row, args) };
@@ -339,12 +334,13 @@ pub(crate) fn check_in_script(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) ->
     }))
 }
 
-/// Whether the session's user may run a command, without a note: for acl_check_cmd of scripts.
+/// Whether the session's user may run a command, without logging a denial. For `acl_check_cmd` in
+/// scripts.
 pub(crate) fn may_run(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> bool {
     turn.session.access.unrestricted || verdict(turn, row, args).is_ok()
 }
 
-/// What ACL DRYRUN says of a command of `user`; none when it may run.
+/// The denial text of ACL DRYRUN; `None` if `user` may run the command.
 pub(crate) fn dry_run(turn: &Turn<'_>, user: &User, row: &Row, args: &[&[u8]]) -> Option<Vec<u8>> {
     let denied = user.check(&request(turn, row, args)).err()?;
     let who = match turn.live().settings.compat {
@@ -362,7 +358,8 @@ pub(crate) fn dry_run(turn: &Turn<'_>, user: &User, row: &Row, args: &[&[u8]]) -
     Some(format!("{who} has no permissions to {text}").into_bytes())
 }
 
-/// BY and GET of SORT reach keys that no specification names: they need the right to read all.
+/// Checks SORT's BY and GET. They read keys that no key spec names, so they need read access to all
+/// keys.
 fn check_sort(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> Result {
     if !matches!(row.full_name.as_str(), "sort" | "sort_ro") {
         return Ok(());
@@ -390,8 +387,9 @@ fn check_sort(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> Result {
     Ok(())
 }
 
-/// Ends clients, the calling one after its reply. When this returns, none of the others runs another command or
-/// takes an element that it waited for. Their loops close the connections soon afterwards.
+/// Kills clients, the calling one after its reply. When this returns, none of the others runs
+/// another command or takes an element that it waited for. Their loops close the connections soon
+/// afterwards.
 pub(crate) fn kill(turn: &mut Turn<'_>, victims: impl IntoIterator<Item = Arc<ClientInfo>>) {
     for victim in victims {
         if victim.id == turn.session.id() {
@@ -400,7 +398,7 @@ pub(crate) fn kill(turn: &mut Turn<'_>, victims: impl IntoIterator<Item = Arc<Cl
         }
         victim.doomed.store(true, Ordering::Release);
         victim.claim_wait();
-        // No loop knows the link to the primary; its thread looks at `doomed` now and then.
+        // No event loop owns the link to the primary. The link thread polls `doomed`.
         if !victim.has_flag(FLAG_PRIMARY) {
             turn.engine.tell(victim.event_loop, Message::Kill { client: victim.id });
         }
@@ -408,13 +406,13 @@ pub(crate) fn kill(turn: &mut Turn<'_>, victims: impl IntoIterator<Item = Arc<Cl
     turn.engine.acl.recheck();
 }
 
-/// Closes the clients whose user's name is chosen.
+/// Disconnects the clients whose user name satisfies `chosen`.
 pub(crate) fn close_clients_of(turn: &mut Turn<'_>, chosen: impl Fn(&[u8]) -> bool) {
     let all = turn.engine.clients.all().into_iter();
     kill(turn, all.filter(|info| chosen(&info.user())));
 }
 
-/// Closes the clients of a user that listen to what it may not hear any more.
+/// Disconnects the user's clients that are subscribed to channels now forbidden.
 pub(crate) fn close_listeners_of(turn: &mut Turn<'_>, user: &User) {
     let mut suspects = BTreeSet::new();
     for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
@@ -429,7 +427,7 @@ pub(crate) fn close_listeners_of(turn: &mut Turn<'_>, user: &User) {
     kill(turn, listeners.filter(|info| *info.user() == *user.name));
 }
 
-/// Takes the users of the configuration, or of the file: at the start. Failure: what to tell the
+/// Loads the users from the configuration or the ACL file at startup. The error is for the
 /// operator.
 pub fn load_at_start(engine: &Engine, settings: &Settings) -> std::result::Result<(), String> {
     let lines = {

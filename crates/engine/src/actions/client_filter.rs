@@ -1,4 +1,4 @@
-//! Which clients CLIENT LIST and CLIENT KILL mean, and how one client is described.
+//! The filters of CLIENT LIST and CLIENT KILL, and the line that describes a client.
 
 use std::fmt::Write;
 use std::mem::discriminant;
@@ -54,7 +54,7 @@ enum Kind {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Filter {
     rules: Vec<Rule>,
-    /// This client is left out (SKIPME yes).
+    /// This client is omitted (SKIPME yes).
     skip: Option<u64>,
 }
 
@@ -65,7 +65,7 @@ impl Filter {
         Self { rules: vec![rule], skip: None }
     }
 
-    /// The options of CLIENT LIST. `known` says whether there is a user.
+    /// Parses the options of CLIENT LIST. `known` tests whether a user exists.
     pub(crate) fn parse(
         args: &[&[u8]],
         me: u64,
@@ -86,7 +86,7 @@ impl Filter {
         Ok(filter)
     }
 
-    /// The options of CLIENT KILL: the caller is left out unless SKIPME says no.
+    /// The options of CLIENT KILL: the caller is omitted unless SKIPME says no.
     pub(crate) fn parse_kill(
         args: &[&[u8]],
         me: u64,
@@ -150,7 +150,7 @@ impl Filter {
         Ok(filter)
     }
 
-    /// Adds a rule. Of several rules of a kind the last one holds; ids are collected.
+    /// Adds a rule. The last rule of a kind wins, except that ids accumulate.
     fn add(&mut self, mut rule: Rule) {
         let kind = |rule: &Rule| (discriminant(&rule.test), rule.negated);
         if let Some(at) = self.rules.iter().position(|known| kind(known) == kind(&rule)) {
@@ -298,7 +298,7 @@ pub(crate) fn describe(engine: &Engine, info: &ClientInfo, now: i64, out: &mut S
     let multi = i64::from(info.multi.load(Ordering::Relaxed)) - 1;
     let user = info.user();
     let user = String::from_utf8_lossy(&user);
-    // Tools of the older families match the line as a whole.
+    // Tools for older Redis versions match the whole line.
     let compat = engine.live().0.settings.compat;
     let capa = match (compat, info.has_flag(FLAG_CAPA_REDIRECT)) {
         (Compat::Valkey9, true) => " capa=r",

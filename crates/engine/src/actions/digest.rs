@@ -1,5 +1,5 @@
-//! DEBUG DIGEST: a fingerprint of the data set that does not depend on the order of keys, computed as the
-//! peers compute it, so that data of different servers can be compared.
+//! DEBUG DIGEST: a fingerprint of the data set that does not depend on the order of keys, computed
+//! as Redis and Valkey compute it, so that data of different servers can be compared.
 //!
 //! Two operations on a 160-bit sum: *xor in* the SHA-1 of some bytes (for parts whose order means nothing),
 //! and *mix in*, which afterwards replaces the sum by its own SHA-1 (for parts in order). Source: found by
@@ -28,7 +28,8 @@ pub(crate) fn hex(digest: &Digest) -> String {
     digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The fingerprint of all databases. Keys past their time do not count, nor those of `hidden` cluster slots.
+/// The fingerprint of all databases. Expired keys do not count, nor those of `hidden` cluster
+/// slots.
 pub(crate) fn whole(locked: &Locked<'static>, hidden: Option<&SlotSet>, now_ms: i64) -> Digest {
     let is_shown = |entry: &Entry<'_>| {
         entry.is_live(now_ms) && hidden.is_none_or(|hidden| !hidden.contains(slot_of(entry.key)))
@@ -70,12 +71,12 @@ pub(crate) fn of_key(locked: &Locked<'static>, index: DbIndex, name: &[u8], now_
     sum.0
 }
 
-/// A sum under way.
+/// A sum in progress.
 #[derive(Default)]
 struct Sum(Digest);
 
 impl Sum {
-    /// Adds bytes whose order among others means nothing.
+    /// Adds bytes order-independently.
     fn xor(&mut self, bytes: &[u8]) {
         let hash = Sha1::digest(bytes);
         self.0.iter_mut().zip(hash).for_each(|(a, b)| *a ^= b);
@@ -100,7 +101,7 @@ fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, no
         Type::Zset => 3,
         Type::Hash => 4,
         Type::Stream => 6,
-        // Those that are modules elsewhere have 5 there.
+        // Redis uses 5 for module types.
         Type::Sketch(_) => 5,
     };
     sum.mix(&number.to_be_bytes());

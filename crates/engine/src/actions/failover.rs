@@ -1,17 +1,19 @@
-//! FAILOVER: a primary hands its part over to one of its replicas, and follows it.
+//! FAILOVER: a primary swaps roles with one of its replicas.
 //!
 //! ```text
 //! waiting-for-sync       writes are held back until a replica has acknowledged all of the log
 //! failover-in-progress   that replica is followed; its PSYNC says FAILOVER, on which it becomes a primary
 //! ```
 //!
-//! Writes are held back by a bit beside CLIENT PAUSE's (`Engine::hold_writes`), so that neither ends the
-//! other. They are let go when the new primary has answered: this server is a replica then, and refuses them. A
-//! loop drives it at least every 100 ms ([`tick`]); the link's thread tells how the hand-over went.
+//! Writes are held back by a bit beside CLIENT PAUSE's (`Engine::hold_writes`), so that neither
+//! ends the other. They resume when the new primary has answered: this server is a replica then,
+//! and refuses them. A loop drives it at least every 100 ms ([`tick`]); the link's thread reports
+//! the result.
 //!
-//! Failure: without a replica that is level before the time-out the failover is given up, unless FORCE names
-//! one. A target that refuses leaves this server a primary. When the link breaks before the answer, the
-//! target may have taken over: it is asked again, and a target that says that it is a primary is followed.
+//! Failure: without a replica that catches up before the timeout the failover is aborted, unless
+//! FORCE names one. A target that refuses leaves this server a primary. When the link breaks before
+//! the answer, the target may have taken over: it is asked again, and a target that says that it is
+//! a primary is followed.
 
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
@@ -26,20 +28,20 @@ use crate::state::pause::Holder;
 use crate::state::primary_link::Primary;
 use crate::state::replicas::Replica;
 
-/// The server that a replica is.
+/// The replica's address, as a primary to follow.
 fn server_of(replica: &Replica) -> Primary {
     let host = replica.ip.trim_matches(['[', ']']).to_owned();
     Primary { host, port: replica.port.load(Ordering::Relaxed) }
 }
 
-/// What CONFIG GET replicaof shows, and CONFIG REWRITE writes.
+/// Updates the `replicaof` directive for CONFIG GET and CONFIG REWRITE.
 pub(crate) fn show_primary(engine: &Engine, primary: Option<&Primary>) {
     let mut config = engine.config.lock().unwrap_or_else(PoisonError::into_inner);
     let shown = primary.map(|primary| (primary.host.clone().into_bytes(), primary.port));
     config.replace(const { table::id("replicaof") }, Value::HostPort(shown));
 }
 
-/// Begins one; false when one is under way.
+/// Starts a failover. Returns false if one is in progress.
 pub(crate) fn begin(engine: &Engine, wish: Wish) -> bool {
     let mut stage = engine.failover.lock();
     if stage.is_some() {
@@ -48,12 +50,12 @@ pub(crate) fn begin(engine: &Engine, wish: Wish) -> bool {
     *stage = Some(Stage::Waiting(wish));
     engine.failover.on.store(true, Ordering::Release);
     engine.hold_writes(Holder::Failover, true);
-    // Replicas say how far they are.
+    // Ask the replicas for their offsets.
     engine.log.append_control(&[b"REPLCONF", b"GETACK", b"*"]);
     true
 }
 
-/// It is over, however it went: clients go on. False when there was none.
+/// Ends the failover and resumes clients. Returns false if none was in progress.
 pub fn end(engine: &Engine, how: &str) -> bool {
     let was = engine.failover.lock().take();
     engine.failover.on.store(false, Ordering::Release);
@@ -65,7 +67,7 @@ pub fn end(engine: &Engine, how: &str) -> bool {
     was.is_some()
 }
 
-/// FAILOVER ABORT: false when there is none. A hand-over under way is called off.
+/// FAILOVER ABORT: false when there is none. A hand-over in progress is called off.
 pub(crate) fn abort(engine: &'static Engine) -> bool {
     if engine.failover.is_in_progress() {
         lead_again(engine);
@@ -73,7 +75,7 @@ pub(crate) fn abort(engine: &'static Engine) -> bool {
     end(engine, "Failover manually aborted")
 }
 
-/// The target has refused: this server stays what it was.
+/// Handles a refusal by the target: this server stays the primary.
 pub fn refused(engine: &'static Engine, why: &str) {
     lead_again(engine);
     end(engine, &format!("Failover target rejected psync request: {why}"));
@@ -84,7 +86,7 @@ fn lead_again(engine: &'static Engine) {
     replication::promote(engine);
 }
 
-/// Looks whether a replica is level, or the time is up.
+/// Advances the failover if a replica has caught up or the timeout has passed.
 #[cold]
 pub fn tick(engine: &'static Engine, now_ms: i64) {
     let Some(Stage::Waiting(wish)) = engine.failover.lock().clone() else { return };

@@ -1,4 +1,4 @@
-//! MONITOR: a line for each command, to the loops that have monitors.
+//! MONITOR: formats each command and sends it to the event loops that have monitors.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::engine::Engine;
 use crate::state::mailbox::Message;
 use crate::state::registry::{Row, Run};
 
-/// Whether any client listens.
+/// Whether any client is in MONITOR mode.
 #[inline]
 pub(crate) fn is_on(engine: &Engine) -> bool {
     engine.monitors.load(Ordering::Relaxed) > 0
@@ -48,8 +48,8 @@ pub(crate) fn feed_script(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) {
     }
 }
 
-/// Whether MONITOR does not show a command. What runs scripts is shown, though its flags say otherwise: in the peers
-/// it shows itself.
+/// Whether MONITOR hides a command. Scripting commands are shown despite their flags, as in Redis
+/// and Valkey.
 fn is_hidden(row: &Row) -> bool {
     let flags = row.spec.flags;
     let skipped = flags.contains(Flags::SKIP_MONITOR) && row.spec.group != Group::Scripting;

@@ -1,9 +1,11 @@
-//! Clients whose pending output reaches the hard limit (`client-output-buffer-limit normal`): cut off at once.
+//! Disconnects clients whose pending output reaches the hard limit
+//! (`client-output-buffer-limit normal`).
 //!
-//! The limit is looked at after each command, before anything of the reply is written: what a client asked for is
-//! dropped and its connection closed, however much the socket would take. A transaction or script has run to its
-//! end by then. Commands that give many elements stop as soon as it is certain (`Env::reply_max`). Listeners and
-//! replicas have limits of their own, which the event loop looks at when it writes; a primary's commands have none.
+//! The limit is examined after each command, before anything of the reply is written: the output is
+//! dropped and the connection closed, however much the socket would take. A transaction or script
+//! has run to its end by then. Commands that return many elements stop as soon as it is certain
+//! (`Env::reply_max`). Subscribers and replicas have limits of their own, which the event loop
+//! checks when it writes; a primary's commands have none.
 //!
 //! Source: behaviour of redis-server 7.0.15 and its documentation of the directive.
 
@@ -14,8 +16,8 @@ use crate::session::Session;
 use crate::state::clients::FLAG_PUBSUB;
 use crate::worker::LoopState;
 
-/// The reply of the command at hand. It takes no more strings once the client has reached its limit: whatever makes
-/// a reply, it stays close to the limit.
+/// The reply writer of the current command. It drops strings beyond the output limit, which bounds
+/// its memory.
 #[inline]
 pub(crate) fn reply<'o>(out: &'o mut Output, protocol: Protocol, reply_max: usize) -> Reply<'o> {
     if reply_max == usize::MAX {
@@ -25,13 +27,13 @@ pub(crate) fn reply<'o>(out: &'o mut Output, protocol: Protocol, reply_max: usiz
     Reply::new(out.buffer(), protocol).within(room)
 }
 
-/// Whether the limit of usual clients is this one's.
+/// Whether the output limit of normal clients applies to this session.
 #[cold]
 pub(crate) fn applies(lp: &LoopState, session: &Session) -> bool {
     !lp.must_obey() && session.replica.is_none() && !session.info.has_flag(FLAG_PUBSUB)
 }
 
-/// Drops the output of a client that has reached the limit, and has it closed.
+/// Drops the output of a client that has reached the limit, and marks it for disconnection.
 #[cold]
 pub(crate) fn consider(turn: &mut Turn<'_>) {
     if !applies(turn.lp, turn.session) {

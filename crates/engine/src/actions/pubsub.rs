@@ -1,9 +1,9 @@
-//! Delivery of published messages, and the engine as the listener of the keyspace.
+//! Delivery of published messages and keyspace notifications.
 //!
-//! A message is encoded once, for RESP2; the loop that delivers it turns the array's mark into that of a
-//! push for clients of RESP3. One letter goes to each loop, with the clients that it is for. Letters are
-//! sent under the registry's lock, so that the messages of a channel reach everybody in one order, and
-//! they are taken between commands, so that a client that publishes to itself gets its own reply first.
+//! A message is encoded once, as RESP2; delivery changes the type byte for RESP3 clients. Each
+//! event loop gets one mailbox message with its recipients. Sending holds the registry's lock, so
+//! all subscribers of a channel see the same order. Mailboxes are read between commands, so a
+//! client that publishes to itself gets its reply first.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,10 +24,10 @@ const KEYSPACE: u32 = 1;
 /// Bit of notify-keyspace-events: publish on `__keyevent@<db>__:<event>`.
 const KEYEVENT: u32 = 1 << 1;
 
-/// Bytes that one subscription takes beside its name: its places in the session and in the registry.
+/// Memory overhead of one subscription in the session and the registry, without its name.
 const NODE_BYTES: usize = 64;
 
-/// Adds a subscription; how many the session now has of its sort.
+/// Adds a subscription. Returns the count for the confirmation.
 pub fn subscribe(engine: &Engine, session: &mut Session, kind: Kind, name: &[u8]) -> usize {
     let subscriber = subscriber(session);
     let held = session.subscriptions.get_or_insert_default();
@@ -39,7 +39,7 @@ pub fn subscribe(engine: &Engine, session: &mut Session, kind: Kind, name: &[u8]
     count(session, kind)
 }
 
-/// Ends a subscription; how many the session now has of its sort.
+/// Removes a subscription. Returns the count for the confirmation.
 pub fn unsubscribe(engine: &Engine, session: &mut Session, kind: Kind, name: &[u8]) -> usize {
     let subscriber = subscriber(session);
     if let Some(held) = &mut session.subscriptions
@@ -65,7 +65,7 @@ fn subscriber(session: &Session) -> Subscriber {
     Subscriber { event_loop: session.info.event_loop, client: session.id() }
 }
 
-/// What a confirmation tells: channels and patterns together, shard channels apart.
+/// The count in a confirmation: channels plus patterns, or shard channels alone.
 pub(crate) fn count(session: &Session, kind: Kind) -> usize {
     let Some(held) = &session.subscriptions else { return 0 };
     match kind {
@@ -74,7 +74,7 @@ pub(crate) fn count(session: &Session, kind: Kind) -> usize {
     }
 }
 
-/// Brings the shared part of the session up to date.
+/// Publishes the session's subscription counts to other threads.
 fn show(engine: &Engine, session: &mut Session) {
     let counts = [Kind::Channel, Kind::Pattern, Kind::Shard]
         .map(|kind| session.subscriptions.as_ref().map_or(0, |held| held.count(kind)));
@@ -95,7 +95,7 @@ fn show(engine: &Engine, session: &mut Session) {
     }
 }
 
-/// Publishes on a channel; how many subscriptions it reached.
+/// Publishes on a channel. Returns the number of receivers.
 pub fn publish(engine: &Engine, channel: &[u8], payload: &[u8]) -> usize {
     engine.channels.publish(channel, |pattern, subscribers| {
         let bytes = match pattern {
@@ -106,7 +106,7 @@ pub fn publish(engine: &Engine, channel: &[u8], payload: &[u8]) -> usize {
     })
 }
 
-/// Publishes on a shard channel; how many subscriptions it reached.
+/// Publishes on a shard channel. Returns the number of receivers.
 pub fn publish_shard(engine: &Engine, channel: &[u8], payload: &[u8]) -> usize {
     engine.channels.publish_shard(channel, |subscribers| {
         post(engine, subscribers, &encode(&[b"smessage", channel, payload]));
@@ -135,7 +135,7 @@ fn post(engine: &Engine, subscribers: &Subscribers, bytes: &Arc<[u8]>) {
     }
 }
 
-/// A name with its length before it, so that it may hold any byte.
+/// A length-prefixed name, which may contain any byte.
 fn sized(name: &[u8]) -> Vec<u8> {
     [format!("{}:", name.len()).as_bytes(), name].concat()
 }
@@ -146,7 +146,7 @@ impl Listener for Engine {
     }
 
     fn flushed_all(&self) {
-        // What a snapshot would save is of no use any more; the file is to say so soon.
+        // A running snapshot would save obsolete data.
         self.saves.cancel_background();
         if !self.loading.is_on() && !self.live().0.settings.save_points.is_empty() {
             self.saves.change(|state| state.scheduled = true);
@@ -177,7 +177,7 @@ impl Listener for Engine {
         let interest = self.interest().0;
         let has = |class: EventClasses| interest & class.0 != 0;
         let list = parts.iter().map(|part| sized(part)).collect::<Vec<_>>().join(&b',');
-        // A bar in an event's name could not be told from the one behind it.
+        // A `|` in the event name would be confused with the separator.
         let is_plain = !event.contains('|');
         if has(EventClasses::SUBKEYSPACE) && is_plain {
             let channel = [format!("__subkeyspace@{db}__:").as_bytes(), key].concat();
@@ -187,7 +187,7 @@ impl Listener for Engine {
             let channel = format!("__subkeyevent@{db}__:{event}");
             publish(self, channel.as_bytes(), &[&sized(key)[..], b"|", &list].concat());
         }
-        // The line end divides the key from its part.
+        // A newline separates the key from the subkey.
         if has(EventClasses::SUBKEYSPACEITEM) && !key.contains(&b'\n') {
             for part in parts {
                 let prefix = format!("__subkeyspaceitem@{db}__:");

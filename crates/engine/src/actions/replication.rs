@@ -10,8 +10,8 @@ use crate::engine::Engine;
 use crate::state::mailbox::Message;
 use crate::state::replicas::{AckWait, Replica};
 
-/// REPLICAOF NO ONE: from here on this server's data is a history of its own, whose beginning is its
-/// primary's. The caller holds no lock.
+/// REPLICAOF NO ONE: starts a new replication history that continues the old primary's. The caller
+/// holds no lock.
 pub fn promote(engine: &'static Engine) {
     engine.following.set(None);
     let _batch = engine.following.applying.lock().unwrap_or_else(PoisonError::into_inner);
@@ -27,7 +27,7 @@ pub fn promote(engine: &'static Engine) {
     }
 }
 
-/// Makes the loops that own replicas, but for the calling one, look after them.
+/// Wakes the event loops that own replicas, except `but`.
 pub fn wake_loops(engine: &Engine, but: Option<u16>) {
     if engine.replicas.count() == 0 {
         return;
@@ -41,7 +41,7 @@ pub fn wake_loops(engine: &Engine, but: Option<u16>) {
     }
 }
 
-/// Adds a client that waits, and asks replicas how far they are.
+/// Registers a blocked client and asks the replicas for their offsets.
 pub(crate) fn wait(engine: &Engine, waiter: Arc<Waiter>, wait: AckWait) {
     {
         let mut waiting = engine.replicas.waiting.lock().unwrap_or_else(PoisonError::into_inner);
@@ -85,11 +85,12 @@ pub fn serve_waiting(engine: &Engine) {
 }
 
 impl AckWait {
-    /// How many disks of our own, and how many replicas, have reached the offset.
+    /// The numbers of local AOFs (0 or 1) and of replicas that have reached the offset.
     fn counts(&self, engine: &Engine) -> (u64, u64) {
         let is_disk = self.local.is_some();
         if !engine.cluster.is_trusted((engine.host.ticks_ns() / 1_000_000) as i64) {
-            // Another node may have taken over: what these replicas have is not the cluster's data any more.
+            // Another node may have taken over, so these replicas' acknowledgements guarantee
+            // nothing.
             return (0, 0);
         }
         let reached = |replica: &Arc<Replica>| {
@@ -107,7 +108,7 @@ impl AckWait {
         local >= self.local.unwrap_or(0) && replicas >= self.replicas
     }
 
-    /// Writes how far it is.
+    /// Writes the current counts as the reply.
     pub fn write(&self, engine: &Engine, reply: &mut Reply<'_>) {
         let (local, replicas) = self.counts(engine);
         if self.local.is_some() {

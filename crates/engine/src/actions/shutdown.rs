@@ -1,12 +1,12 @@
-//! The end of the server, and the wait for its replicas before it: SHUTDOWN, SIGTERM, SIGINT.
+//! Shutdown by SHUTDOWN, SIGTERM or SIGINT, including the wait for replicas.
 //!
-//! When there are replicas that lag behind, writes are held back (`Engine::hold_writes`) for up to
-//! `shutdown-timeout`, so that what was acknowledged to clients is with the replicas before the server goes. A loop
-//! looks at least every 100 ms ([`tick`]). Meanwhile SHUTDOWN ABORT calls it off; whoever has asked for the
-//! end waits with a waiter that lies in no key's queue, and is told only when the server stays after all.
+//! If replicas lag, writes are held (`Engine::hold_writes`) for up to `shutdown-timeout`, so that
+//! acknowledged writes reach them. An event loop calls [`tick`] at least every 100 ms. SHUTDOWN
+//! ABORT cancels the wait. The calling client blocks, and gets a reply only if the server keeps
+//! running.
 //!
-//! Failure: when the data cannot be saved the server stays, unless it was told to go by force. Lock: the stage, taken
-//! before the log and mailboxes.
+//! Failure: if the data cannot be saved, the server keeps running unless FORCE was given. Lock: the
+//! stage, taken before the log and mailboxes.
 //!
 //! Source: the published description of SHUTDOWN; redis-server 7.0.15.
 
@@ -20,18 +20,18 @@ use crate::state::pause::Holder;
 use crate::state::replicas::Replica;
 use crate::state::shutdown::{Order, Stage};
 
-/// What a client is told whose SHUTDOWN was called off, or failed.
+/// The error for a SHUTDOWN that was aborted or failed.
 pub(crate) const FAILED: ReplyError = ReplyError::fixed(FAILED_TEXT);
 const FAILED_TEXT: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
 
-/// What came of it.
+/// The result of starting a shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Begun {
     /// The process ends.
     Ends,
-    /// It stays: the data could not be saved.
+    /// The save failed, and the server keeps running.
     Failed,
-    /// It waits for replicas.
+    /// The server waits for replicas.
     Waits,
 }
 
@@ -39,7 +39,7 @@ fn is_level(replica: &Replica, end: u64) -> bool {
     replica.acknowledged.load(Ordering::Relaxed) >= end
 }
 
-/// Saves the data as ordered, and stops the loops; false when the server has to stay.
+/// Saves as requested and stops the event loops. Returns false if the server must keep running.
 fn finish(engine: &'static Engine, order: Order) -> bool {
     let (end, all) = (engine.log.end(), engine.replicas.all());
     for replica in all.iter().filter(|replica| !is_level(replica, end)) {
@@ -70,7 +70,7 @@ fn finish(engine: &'static Engine, order: Order) -> bool {
     true
 }
 
-/// Ends the process, or begins to wait for replicas. One that waits already goes on as it was.
+/// Shuts down, or starts to wait for replicas. A shutdown in progress is unaffected.
 pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> Begun {
     let mut stage = engine.shutdown.lock();
     if stage.is_some() {
@@ -89,14 +89,14 @@ pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> Begun {
     engine.shutdown.on.store(true, Ordering::Release);
     engine.hold_writes(Holder::Shutdown, true);
     engine.host.log("Waiting for replicas before shutting down.");
-    // Replicas say how far they are.
+    // Ask the replicas for their offsets.
     engine.log.append_control(&[b"REPLCONF", b"GETACK", b"*"]);
     drop(stage);
     engine.tell_all(|| Message::LookAround);
     Begun::Waits
 }
 
-/// Looks whether all replicas are level, or the time is up.
+/// Completes the shutdown if all replicas have caught up or the timeout has passed.
 #[cold]
 pub fn tick(engine: &'static Engine, now_ms: i64) {
     let stage = {
@@ -115,8 +115,8 @@ pub fn tick(engine: &'static Engine, now_ms: i64) {
     }
 }
 
-/// A signal asks for the end while periodic work, which begins it, is held back. False when it was called off
-/// before that went on; `wait` waits a little.
+/// Delays a signal's shutdown while periodic work is paused. Returns false if it was aborted
+/// meanwhile. `wait` sleeps briefly.
 pub fn outlasts_pause(engine: &Engine, wait: impl Fn()) -> bool {
     engine.shutdown.asked.store(true, Ordering::Release);
     while engine.cron_paused.load(Ordering::Relaxed)
@@ -127,7 +127,7 @@ pub fn outlasts_pause(engine: &Engine, wait: impl Fn()) -> bool {
     engine.shutdown.asked.swap(false, Ordering::AcqRel)
 }
 
-/// SHUTDOWN ABORT; false when there is none.
+/// SHUTDOWN ABORT. Returns false if there is none.
 pub(crate) fn abort(engine: &Engine) -> bool {
     if engine.shutdown.asked.swap(false, Ordering::AcqRel) {
         engine.host.log("Shutdown manually aborted.");
@@ -139,7 +139,7 @@ pub(crate) fn abort(engine: &Engine) -> bool {
     true
 }
 
-/// The server stays.
+/// Resumes service after a failed or aborted shutdown.
 fn go_on(engine: &Engine, stage: &Stage) {
     engine.shutdown.on.store(false, Ordering::Release);
     engine.hold_writes(Holder::Shutdown, false);

@@ -1,4 +1,4 @@
-//! Which commands the command logs take.
+//! Records commands in the slow log and the other command logs.
 
 use std::sync::PoisonError;
 
@@ -11,7 +11,7 @@ use crate::context::Turn;
 use crate::engine::LogKind;
 use crate::state::registry::Row;
 
-/// What an argument counts for in the log of large requests, beside its own bytes.
+/// Overhead per argument in the log of large requests, in bytes.
 const ARG_BYTES: usize = 8;
 
 /// Bytes of a request as the log of large ones counts them.
@@ -19,7 +19,7 @@ pub(crate) fn request_bytes(args: &[&[u8]]) -> usize {
     args.iter().map(|arg| arg.len() + ARG_BYTES).sum()
 }
 
-/// Looks at a command that ran: notes it in each log whose threshold it reaches.
+/// Records a finished command in each log whose threshold it reaches.
 #[inline]
 pub(crate) fn consider(
     turn: &Turn<'_>,
@@ -71,7 +71,7 @@ fn note(
     }
 }
 
-/// What stands for a secret.
+/// The placeholder for a secret.
 const REDACTED: &[u8] = b"(redacted)";
 
 /// The arguments of a command that holds secrets, without them.
@@ -95,7 +95,7 @@ pub(crate) fn redacted<'a>(row: &Row, args: &[&'a [u8]]) -> Option<Vec<&'a [u8]>
     Some(shown)
 }
 
-/// Hides so many arguments behind each of these words, from argument `from` on.
+/// Redacts the given number of arguments after each keyword, starting at argument `from`.
 fn hide_behind(args: &mut [&[u8]], from: usize, words: &[(&str, usize)]) {
     let mut at = from;
     while let Some(arg) = args.get(at) {
@@ -112,10 +112,10 @@ fn hide_behind(args: &mut [&[u8]], from: usize, words: &[(&str, usize)]) {
     }
 }
 
-/// Most bytes of a client's or user's name in a log that outlives the client.
+/// Maximum bytes of a client's or user's name in a log that outlives the client.
 pub(crate) const NAME_BYTES: usize = 256;
 
-/// The start of a text, of at most so many bytes.
+/// Truncates a text to at most `most` bytes.
 pub(crate) fn shortened(text: &str, most: usize) -> &str {
     &text[..text.floor_char_boundary(most)]
 }
@@ -131,7 +131,7 @@ fn push(turn: &Turn<'_>, kind: LogKind, rule: &Rule, args: &[&[u8]], value: u64)
 }
 
 impl crate::engine::Engine {
-    /// Lends one of the command logs out.
+    /// Calls `with` on a locked command log.
     pub fn command_log<R>(&self, kind: LogKind, with: impl FnOnce(&mut CommandLog) -> R) -> R {
         with(&mut self.logs[kind as usize].lock().unwrap_or_else(PoisonError::into_inner))
     }

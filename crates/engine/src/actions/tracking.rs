@@ -1,14 +1,15 @@
-//! Client-side caching (CLIENT TRACKING): which client caches what, and telling it when that is stale.
+//! Client-side caching (CLIENT TRACKING): records cached keys and sends invalidations.
 //!
 //! **By key.** A client's reads register it in the table of the key's shard, under the shard's lock
 //! (`remember`). A writer takes the registration out under the same lock and posts an invalidation
-//! before it lets go. The reply of the read is in the client's output since before that lock was let
-//! go, and the mailbox is looked at between commands, so that no invalidation overtakes the value it is
-//! about. The tables together hold at most tracking-table-max-keys keys: beyond, any key is taken out
-//! and its clients are told, as if it had changed.
+//! before it unlocks. The read's reply is already in the client's output, and the mailbox is
+//! examined between commands, so that no invalidation overtakes the value it is about. The tables
+//! together hold at most tracking-table-max-keys keys: beyond that, an arbitrary key is
+//! invalidated, as if it had changed.
 //!
-//! **By prefix** (BCAST). Nothing is registered: every changed key is held against all prefixes, once a
-//! command or transaction, and each client gets the names that match one of its prefixes in one message.
+//! **By prefix** (BCAST). Nothing is registered: every changed key is matched against all prefixes,
+//! once per command or transaction, and each client gets the names that match one of its prefixes
+//! in one message.
 //!
 //! An invalidation goes to the client itself as a push, or to the one it redirects to: as a push in
 //! RESP3, as a message of the channel `__redis__:invalidate` in RESP2. A client that has gone, or no
@@ -34,13 +35,13 @@ use crate::state::mailbox::Message;
 use crate::state::registry::Row;
 use crate::state::tracking::{Cause, Names};
 
-/// Keys taken out at once when the tables are full, so that no command pays for a backlog alone.
+/// Maximum keys evicted from the tracking tables per command, which bounds its latency.
 const TRIM: usize = 100;
 
 /// The channel on which clients of RESP2 get the invalidations that others redirect to them.
 const INVALIDATE: &str = "__redis__:invalidate";
 
-/// Bytes that a prefix takes beside its text, here and in the registry: two vectors, a client, a target.
+/// Memory overhead of one prefix in the session and the registry, without its text.
 const PREFIX_BOOKS: usize = 2 * size_of::<Vec<u8>>() + size_of::<(u64, Target)>();
 
 /// Begins or changes a session's tracking.
@@ -62,7 +63,8 @@ pub fn start(engine: &Engine, session: &mut Session, mut tracking: Tracking) {
     session.tracking = Some(Box::new(tracking));
 }
 
-/// Ends a session's tracking. Its registrations stay until their keys change, and mean nothing.
+/// Ends a session's tracking. Its stale registrations stay until their keys change, and are
+/// ignored.
 pub fn stop(engine: &Engine, session: &mut Session) {
     let Some(tracking) = session.tracking.take() else { return };
     engine.tracking.clients.fetch_sub(1, Ordering::Relaxed);
@@ -74,7 +76,7 @@ pub fn stop(engine: &Engine, session: &mut Session) {
     session.info.redirect.store(-1, Ordering::Relaxed);
 }
 
-/// Says whether changes have to be collected for prefixes.
+/// Updates the flag that makes writers collect changed keys for BCAST clients.
 fn show_interest(engine: &Engine) {
     if engine.tracking.prefixes.count() > 0 {
         engine.interest.fetch_or(Interest::PREFIXES, Ordering::Relaxed);
@@ -103,8 +105,8 @@ pub(crate) fn remember(
     }
 }
 
-/// The same for keys that are taken for read: as Redis 7.0 has it, those that a script declares, when it has
-/// read anything at all. What it did read is remembered beside them, so that nothing stale is kept.
+/// Registers the session with keys that count as read. In Redis 7.0 these are all declared keys of
+/// a script that read anything. The keys that it actually read are registered too.
 #[cold]
 pub(crate) fn remember_keys(
     engine: &Engine,
@@ -126,7 +128,7 @@ pub(crate) fn remember_keys(
     }
 }
 
-/// After a command or transaction: CLIENT CACHING is used up.
+/// Clears CLIENT CACHING after a command or transaction.
 #[cold]
 pub(crate) fn after_command(turn: &mut Turn<'_>, row: &Row) {
     if let Some(tracking) = &mut turn.session.tracking
@@ -138,7 +140,8 @@ pub(crate) fn after_command(turn: &mut Turn<'_>, row: &Row) {
     }
 }
 
-/// Takes keys out of the tables until they hold at most `max`, or `left` were taken out. No lock is held.
+/// Evicts up to `left` keys from the tracking tables, until they hold at most `max`. The caller
+/// holds no lock.
 pub fn trim(engine: &Engine, max: u64, mut left: usize) {
     let max = i64::try_from(max).unwrap_or(i64::MAX);
     let mut empty = 0;
@@ -160,8 +163,8 @@ pub fn trim(engine: &Engine, max: u64, mut left: usize) {
     }
 }
 
-/// Before a command of a tracking session runs: full tables are trimmed, and what was evicted to make
-/// room comes before the command's reply, as from the peers.
+/// Trims full tables before a tracking session's command. The invalidations precede the reply, as
+/// in Redis and Valkey.
 #[cold]
 pub(crate) fn deliver_own(turn: &mut Turn<'_>) {
     let max = turn.lp.live.settings.tracking_table_max_keys;
@@ -179,8 +182,8 @@ pub(crate) fn deliver_own(turn: &mut Turn<'_>) {
     }
 }
 
-/// Writes an invalidation to a client, if there is a way to tell it; `redirected`: another client reads
-/// and redirects to it.
+/// Writes an invalidation if the client can receive it. `redirected` means that it is on behalf of
+/// another client.
 pub fn write_invalidation(session: &Session, names: &Names, redirected: bool, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, session.protocol);
     if session.protocol == Protocol::Resp3 {
@@ -202,7 +205,7 @@ pub fn write_invalidation(session: &Session, names: &Names, redirected: bool, ou
     }
 }
 
-/// Before the locks of a command are let go: tells the clients whose cached keys it changed.
+/// Sends the invalidations for a command's changes, before its locks are released.
 #[cold]
 pub(crate) fn send(engine: &Engine, work: &mut Work) {
     for (name, readers) in work.stale.drain(..) {
@@ -214,7 +217,7 @@ pub(crate) fn send(engine: &Engine, work: &mut Work) {
     }
 }
 
-/// Tells clients that cache a key, and were just taken out of its table, that it changed.
+/// Sends an invalidation to the readers just removed from a key's tracking entry.
 pub(crate) fn invalidate(engine: &Engine, name: &[u8], readers: &[Reader], writer: u64) {
     engine.tracking.keys.fetch_sub(1, Ordering::Relaxed);
     let targets: Vec<(u16, u64)> = readers
@@ -225,7 +228,7 @@ pub(crate) fn invalidate(engine: &Engine, name: &[u8], readers: &[Reader], write
     post(engine, targets, &Some(Arc::new([name.into()])), Cause::Read);
 }
 
-/// Tells the clients that cache by prefix of changed keys.
+/// Sends invalidations to the BCAST clients whose prefixes match.
 pub(crate) fn broadcast(engine: &Engine, keys: &[Vec<u8>], writer: u64) {
     engine.tracking.prefixes.each_match(keys, writer, |names, targets| {
         let names: Arc<[Box<[u8]>]> = names.iter().map(|name| Box::from(*name)).collect();
@@ -233,13 +236,13 @@ pub(crate) fn broadcast(engine: &Engine, keys: &[Vec<u8>], writer: u64) {
     });
 }
 
-/// Tells every tracking client that all it knows is stale, under all locks.
+/// Invalidates every tracking client's cache. The caller holds all locks.
 pub(crate) fn invalidate_all(engine: &Engine, locked: &mut Locked<'_>) {
     let known = engine.tracking.keys.load(Ordering::Relaxed) > 0;
     if !known && engine.tracking.clients.load(Ordering::Relaxed) == 0 {
         return;
     }
-    // Registrations of clients that do not track any more go, too.
+    // This also drops the registrations of clients that no longer track.
     locked.each_mut().for_each(|shard| shard.forget_readers());
     engine.tracking.keys.store(0, Ordering::Relaxed);
     let all = engine.clients.all();

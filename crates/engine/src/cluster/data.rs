@@ -1,8 +1,8 @@
-//! The data as the thread of the bus reaches it.
+//! The cluster bus thread's access to the data set.
 //!
-//! That thread must not wait for a lock that a slow command holds, so what takes locks is done by a thread of its own,
-//! `cluster-data`, in the order in which it was asked for. The keys of slots that have left are deleted by event loop 0, a
-//! few at a time; until then the gate sends their clients to the new owner.
+//! The bus thread must not wait for a lock that a slow command holds. So the `cluster-data` thread
+//! runs the jobs that take locks, in order. Event loop 0 deletes the keys of lost slots in small
+//! steps; meanwhile the gate redirects clients to the new owner.
 
 use std::io;
 use std::sync::Arc;
@@ -29,10 +29,10 @@ use crate::worker::LoopState;
 
 /// Keys that are deleted under one hold of a shard's lock.
 const STEP: usize = 64;
-/// How long the thread sleeps if no pause is under way.
+/// Sleep time of the thread while no pause is in progress.
 const IDLE: Duration = Duration::from_secs(3600);
 
-/// What the thread `cluster-data` is asked for.
+/// A request to the `cluster-data` thread.
 enum Job {
     Follow(Primary),
     Lead,
@@ -41,7 +41,7 @@ enum Job {
     Resume,
 }
 
-/// The engine for the thread of the bus.
+/// The engine for the bus thread.
 pub struct NodeData {
     engine: &'static Engine,
     jobs: Sender<Job>,
@@ -114,7 +114,7 @@ impl Server for NodeData {
         let (view, now) = (following.view(), (self.clock)().unix_ms);
         let link_is_up = following.is_linked();
         let since = if link_is_up { view.last_io_ms } else { view.down_since_ms };
-        // While a snapshot comes there is no data: clients are not sent here.
+        // During a full synchronization there is no data, so clients must not be sent here.
         let has_data = view.state != LinkState::Sync;
         Facts {
             offset: if has_data { self.engine.log.end() } else { 0 },
@@ -124,7 +124,7 @@ impl Server for NodeData {
     }
 
     fn follow(&mut self, ip: &str, port: u16, _is_same_shard: bool) {
-        // Whether a partial synchronization is possible is decided by the name of the history, as everywhere.
+        // The replication ID decides whether a partial synchronization is possible.
         self.ask(Job::Follow(Primary { host: ip.to_owned(), port }));
     }
 

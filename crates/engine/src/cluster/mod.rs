@@ -1,10 +1,11 @@
-//! The engine's side of cluster mode: which commands run here ([`route`]), and the data as the thread of the bus reaches
-//! it ([`data`]).
+//! The engine's side of cluster mode: routing ([`route`]) and the bus thread's access to data
+//! ([`data`]).
 //!
-//! Event loops read the map of the cluster, an immutable [`View`], and keep it until its version changes. **A change of the
-//! map holds from its publication on**: it makes every command pass the gate again that has not got its locks yet
-//! (`gate::is_outdated`), as changes of users and pauses do. So no write lands in a slot that this node has given
-//! away, and no read misses a key that MIGRATE has just taken.
+//! Event loops read the map of the cluster, an immutable [`View`], and keep it until its version
+//! changes. **A change of the map takes effect when it is published**: it makes every command that
+//! is still without its locks pass the gate again (`gate::is_outdated`), as changes of users and
+//! pauses do. So no write lands in a slot that this node has given away, and no read misses a key
+//! that MIGRATE has just taken.
 
 pub mod data;
 pub mod moves;
@@ -28,10 +29,10 @@ use crate::session::Session;
 use crate::state::clients::FLAG_TLS;
 use crate::worker::LoopState;
 
-/// How long CONFIG SET waits for the thread of the bus.
+/// Maximum time that CONFIG SET waits for the bus thread.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// What a server answers to the cluster's commands if it is not part of one.
+/// The error for cluster commands outside cluster mode.
 pub(crate) const DISABLED: ReplyError =
     ReplyError::fixed("ERR This instance has cluster support disabled");
 
@@ -41,14 +42,14 @@ pub struct Cluster {
     handle: OnceLock<Arc<Handle>>,
     /// Slots whose keys are to be deleted, because other nodes own them.
     leaving: Mutex<VecDeque<u16>>,
-    /// Atomic migrations of slots, those that have ended too.
+    /// Atomic slot migrations, including finished ones.
     moves: Mutex<Vec<Arc<Move>>>,
-    /// What the slots take of this node.
+    /// Per-slot resource usage.
     pub(crate) usage: Usage,
 }
 
 impl Cluster {
-    /// No cluster yet, for so many event loops.
+    /// Creates the state for `loops` event loops, with cluster mode off.
     pub(crate) fn new(loops: usize) -> Self {
         Self { usage: Usage::new(loops), ..Self::default() }
     }
@@ -59,7 +60,7 @@ impl Cluster {
         drop(self.handle.set(handle));
     }
 
-    /// The way to the thread of the bus; none on a single server.
+    /// The handle of the bus thread; `None` outside cluster mode.
     #[inline]
     pub fn handle(&self) -> Option<&Arc<Handle>> {
         self.handle.get()
@@ -71,18 +72,19 @@ impl Cluster {
         self.handle.get().is_some()
     }
 
-    /// Whether writes that run here are sure to stay: false for a primary that the others may have replaced. `now_ms` is
-    /// of the monotonic clock.
+    /// Whether writes here are safe from a failover: false for a primary that may have been
+    /// replaced. `now_ms` is monotonic.
     pub(crate) fn is_trusted(&self, now_ms: Millis) -> bool {
         self.handle().is_none_or(|handle| handle.has_lease(now_ms) && handle.view().is_ok)
     }
 
-    /// What INFO and HELLO call the mode of the server.
+    /// The server mode as INFO and HELLO report it.
     pub fn mode(&self) -> &'static str {
         if self.is_on() { "cluster" } else { "standalone" }
     }
 
-    /// Waits until the thread of the bus goes by the present directives, so that the next command sees their effect.
+    /// Waits until the bus thread has applied the current directives, so that the next command sees
+    /// their effect.
     pub(crate) fn take_settings(&self) {
         let Some(handle) = self.handle() else { return };
         let (done, is_done) = channel();
@@ -121,7 +123,7 @@ impl LoopState {
     }
 }
 
-/// How a client reaches this server, which decides the addresses that it is told.
+/// The client's kind of connection, which selects the addresses in replies.
 pub(crate) fn client_of(session: &Session) -> Client {
     let is_ipv6 = session.info.addr.starts_with('[');
     Client { has_tls: session.info.has_flag(FLAG_TLS), is_ipv6 }

@@ -1,9 +1,9 @@
-//! Atomic slot migration: slots that change their node with all of their keys at once, as in Valkey 9.
+//! Atomic slot migration: slots change their owner together with all their keys, as in Valkey 9.
 //!
 //! ```text
 //! source                                    target
 //! SYNCSLOTS ESTABLISH, ACK            ->
-//! each key as it is now               ->    nobody sees them yet
+//! each key as it is now               ->    hidden from clients
 //! SYNCSLOTS SNAPSHOT-EOF              ->
 //!                                     <-    SYNCSLOTS REQUEST-PAUSE
 //! keys that have changed meanwhile    ->
@@ -19,7 +19,8 @@
 //! target had of it, so that a change may be sent twice. A key that is large and changes all the time makes the last pause
 //! longer.
 //!
-//! Failure: whatever goes wrong before the target has taken the slots ends the move, and the target deletes what it got.
+//! Failure: any error before the target takes the slots ends the migration, and the target deletes
+//! the received keys.
 //!
 //! Source of the protocol: behaviour of valkey-server 9.1.2.
 
@@ -45,42 +46,42 @@ use crate::request::lockplan::Plan;
 use crate::request::run::conclude;
 use crate::worker::LoopState;
 
-/// Keys taken under one hold of their locks, and bytes after which it is enough.
+/// Limits of one batch, in keys and bytes. They bound the lock hold time.
 const BATCH_KEYS: usize = 64;
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Which end of a move this node is.
+/// This node's role in a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
-    /// The slots leave it.
+    /// This node sends the slots.
     Export,
-    /// They come to it.
+    /// This node receives the slots.
     Import,
 }
 
-/// One move. What ends it is `success`, `cancelled` or `failed`.
+/// One slot migration. The final states are `success`, `cancelled` and `failed`.
 #[derive(Debug)]
 pub struct Move {
-    /// Its name, which both nodes know.
+    /// The migration's name, known to both nodes.
     pub name: NodeId,
-    /// Which end this node is.
+    /// This node's role.
     pub side: Side,
     /// First and last of each range of slots.
     pub ranges: Vec<(u16, u16)>,
-    /// The node that had them.
+    /// The previous owner of the slots.
     pub source: NodeId,
-    /// The node that gets them.
+    /// The new owner of the slots.
     pub target: NodeId,
     began_s: i64,
     progress: Mutex<Progress>,
     is_cancelled: AtomicBool,
 }
 
-/// How far a move is, for CLUSTER GETSLOTMIGRATIONS.
+/// The progress of a migration, for CLUSTER GETSLOTMIGRATIONS.
 #[derive(Debug, Clone)]
 struct Progress {
     state: &'static str,
-    /// Why it failed.
+    /// The reason for a failure.
     message: String,
     changed_s: i64,
     heard_s: i64,
@@ -115,7 +116,7 @@ impl Move {
         self.ranges.iter().flat_map(|(first, last)| *first..=*last)
     }
 
-    /// Goes on to another state, unless it has ended.
+    /// Changes the state, unless the migration has ended.
     pub fn set(&self, state: &'static str, now_s: i64) {
         let mut progress = self.progress();
         if !is_end(progress.state) {
@@ -123,7 +124,7 @@ impl Move {
         }
     }
 
-    /// Ends it for this reason, unless it has ended.
+    /// Marks the migration as failed, unless it has ended.
     pub fn fail(&self, why: &str, now_s: i64) {
         let state = if self.is_cancelled() { "cancelled" } else { "failed" };
         let mut progress = self.progress();
@@ -133,32 +134,32 @@ impl Move {
         }
     }
 
-    /// Whether it has ended, one way or another.
+    /// Whether the migration is in a final state.
     pub fn is_over(&self) -> bool {
         is_end(self.progress().state)
     }
 
-    /// The other node has said something.
+    /// Records activity of the other node.
     pub fn hear(&self, now_s: i64) {
         self.progress().heard_s = now_s;
     }
 
-    /// When the other node last said something, in Unix seconds.
+    /// Time of the other node's last message, in Unix seconds.
     pub fn heard_s(&self) -> i64 {
         self.progress().heard_s
     }
 
-    /// Asks the thread that carries it out to give it up.
+    /// Asks the migration's thread to abort.
     pub fn cancel(&self) {
         self.is_cancelled.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it is to be given up.
+    /// Whether cancellation was requested.
     pub fn is_cancelled(&self) -> bool {
         self.is_cancelled.load(Ordering::Relaxed)
     }
 
-    /// Its entry in the answer of CLUSTER GETSLOTMIGRATIONS.
+    /// Writes the migration's entry of CLUSTER GETSLOTMIGRATIONS.
     pub(crate) fn write(&self, reply: &mut Reply<'_>) {
         let progress = self.progress().clone();
         let ranges: Vec<String> =
@@ -207,7 +208,7 @@ impl Cluster {
         self.moves.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes up a move. Of those that have ended, the last `remembered` stay known.
+    /// Registers a migration. Keeps the last `remembered` finished ones.
     pub(crate) fn begin_move(&self, new: Move, remembered: usize) -> Arc<Move> {
         let new = Arc::new(new);
         let mut moves = self.moves();
@@ -223,7 +224,8 @@ impl Cluster {
     }
 }
 
-/// The connection of an import has gone: what came is deleted, unless the slots are this node's by now.
+/// Handles the loss of an import's connection: deletes the received keys, unless this node now owns
+/// the slots.
 pub fn abandon(engine: &'static Engine, import: &Move, now_s: i64) {
     if !import.is_over() {
         import.fail("The connection to the source was lost", now_s);
@@ -251,14 +253,14 @@ pub struct Exporter {
 }
 
 impl Exporter {
-    /// Nothing is sent yet.
+    /// Creates an exporter that has sent nothing.
     pub fn new(engine: &'static Engine, job: Arc<Move>) -> Self {
         let lp = LoopState::new(engine, 0, Bin::inline(), 0);
         let slots = job.slots().collect();
         Self { engine, lp, job, slots, names: VecDeque::new(), selected: None }
     }
 
-    /// Commands for some more of the keys; none when the target has had all.
+    /// Commands for the next keys; `None` when all have been sent.
     pub fn next(&mut self, now: Now) -> Option<Vec<u8>> {
         while self.names.is_empty() {
             let slot = self.slots.pop_front()?;
@@ -278,7 +280,8 @@ impl Exporter {
         Some(self.batch(now))
     }
 
-    /// Commands for keys that have changed since they were sent. An error: a database was flushed or exchanged.
+    /// Commands for keys that have changed since they were sent. Fails if a database was flushed or
+    /// swapped.
     pub fn changes(&mut self, now: Now) -> Result<Vec<u8>, &'static str> {
         let (shards, job) = (&self.engine.shards, &self.job);
         for id in 0..shards.count() {
@@ -293,7 +296,7 @@ impl Exporter {
         Ok(out)
     }
 
-    /// Commands for the next of the names.
+    /// Commands for the next batch of `names`.
     fn batch(&mut self, now: Now) -> Vec<u8> {
         let (engine, lp) = (self.engine, &mut self.lp);
         lp.begin_turn(engine, now);

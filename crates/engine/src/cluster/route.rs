@@ -1,19 +1,21 @@
-//! Whether a command runs on this node, and where its client has to go if not.
+//! Decides whether a command runs on this node or is redirected.
 //!
-//! The gate asks after permissions and before anything else, so that a command for another node is neither counted as
-//! refused for lack of memory nor queued. The rules, in order:
+//! The gate routes after the permission check and before the memory check, so that a command for
+//! another node is neither counted as refused for lack of memory nor queued. The rules, in order:
 //!
-//! 1. Without keys a command runs here. All keys must be of one slot (`CROSSSLOT`); with `cluster-allow-cross-slot yes`,
-//!    of slots that one node owns, but for commands that may wait for keys.
+//! 1. Without keys a command runs here. All keys must be of one slot (`CROSSSLOT`); with
+//!    `cluster-allow-cross-slot yes`, of slots that one node owns, except for commands that may
+//!    wait for keys.
 //! 2. The slot must have an owner and the cluster must be up (`CLUSTERDOWN`).
 //! 3. A slot that this node is giving away key by key: a command runs if its keys are here; `ASK` sends it to the target if
 //!    none is, and `TRYAGAIN` answers if some are.
-//! 4. A slot that this node is receiving is served to clients that said ASKING.
-//! 5. A replica serves reads of its primary's slots to clients that said READONLY.
+//! 4. A slot that this node is receiving is served to clients that sent ASKING.
+//! 5. A replica serves reads of its primary's slots to clients that sent READONLY.
 //! 6. Everything else is `MOVED`.
 //!
-//! The keys of an open slot are looked for before the command has its locks. MIGRATE deletes a key and then makes all
-//! waiting commands pass the gate again, under the same lock: so none of them misses it.
+//! The keys of an open slot are searched for before the command has its locks. MIGRATE deletes a
+//! key and then makes all waiting commands pass the gate again, under the same lock: so none of
+//! them misses it.
 //!
 //! Source: cluster specification at redis.io; texts and order of redis-server 7.0.15 and valkey-server 9.1.
 
@@ -61,7 +63,7 @@ const GET_ELSEWHERE: ReplyError = ReplyError::fixed(
 struct Keys<'a> {
     slot: u16,
     names: SmallVec<[&'a [u8]; 4]>,
-    /// They are shard channels.
+    /// The names are shard channels.
     are_channels: bool,
 }
 
@@ -87,12 +89,12 @@ fn collect<'a>(row: &Row, args: &[&'a [u8]], found: &mut Slots<'a>) -> Result<()
     refused_pattern(row, args).map_or(Ok(()), Err)
 }
 
-/// Whether an argument is a pattern of SORT. It is no key: it makes keys of the elements that are sorted.
+/// Whether an argument is a SORT pattern, which is not a key but expands to keys.
 fn is_pattern(row: &Row, flags: KeyFlags) -> bool {
     flags.contains(KeyFlags::INCOMPLETE) && matches!(row.spec.name, "sort" | "sort_ro")
 }
 
-/// Why SORT does not read the keys that its patterns make: they may be of other slots than the key that it sorts.
+/// The error for a SORT pattern whose keys may be in another slot than the sorted key.
 fn refused_pattern(row: &Row, args: &[&[u8]]) -> Option<ReplyError> {
     if !matches!(row.spec.name, "sort" | "sort_ro") {
         return None;
@@ -123,14 +125,15 @@ fn stays_in(slot: u16, pattern: &[u8]) -> bool {
     is_fixed && slot_of(pattern) == slot
 }
 
-/// Why a command does not run on this node; none if it does. `turn` belongs to a node of a cluster.
+/// The reason a command does not run on this node; `None` if it does. `turn` belongs to a node of a
+/// cluster.
 pub(crate) fn refusal(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) -> Option<ReplyError> {
     let handle = turn.engine.cluster.handle()?;
     if let Some(text) = refused_in_cluster(turn, row, args) {
         return Some(ReplyError::fixed(text));
     }
     let is_exec = row.spec.name == "exec";
-    // What walks over all keys needs the map, too: it passes over those of other nodes.
+    // Commands on the whole keyspace need the map too, to skip other nodes' keys.
     let view = turn.lp.cluster_view(handle);
     if !is_exec && row.spec.keys.is_empty() {
         return None;
@@ -160,13 +163,13 @@ pub(crate) fn refusal(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) -> Option<
     slots.iter().find_map(|keys| decide(turn, row, args, &view, keys, is_only).err())
 }
 
-/// Whether this server still follows a primary, or does so already, while the cluster's map has it as a primary.
+/// Whether this server follows a primary although the slot map lists it as one.
 pub(crate) fn awaits_role(turn: &mut Turn<'_>) -> bool {
     let Some(handle) = turn.engine.cluster.handle() else { return false };
     !turn.lp.cluster_view(handle).me().is_replica
 }
 
-/// Commands for which a node of a cluster has others, or no use.
+/// The error text for a command that is unavailable in cluster mode.
 fn refused_in_cluster(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> Option<&'static str> {
     let has_one_database =
         turn.lp.live.databases == 1 && turn.lp.live.settings.compat != Compat::Valkey9;
@@ -196,7 +199,7 @@ fn decide(
     let slot = keys.slot;
     let settings = &turn.lp.live.settings.cluster;
     let writes = || says_it_writes(turn, row, args);
-    // The source of an atomic migration sends what is not this node's yet.
+    // The source of an atomic migration writes to slots that this node does not own yet.
     if turn.session.import.as_ref().is_some_and(|import| import.has(slot)) {
         return Ok(());
     }
@@ -241,7 +244,7 @@ fn decide(
     Err(view.moved(slot, client_of(turn.session)).map_or(NOT_SERVED, ReplyError::new))
 }
 
-/// How many of the keys are not in the client's database. One past its time is not there.
+/// Counts the keys that are absent or expired in the client's database.
 fn missing(turn: &Turn<'_>, names: &[&[u8]]) -> usize {
     let (shards, now, db) = (&turn.engine.shards, turn.lp.now.unix_ms, turn.session.db);
     let is_missing = |name: &&&[u8]| {
@@ -257,7 +260,7 @@ fn missing(turn: &Turn<'_>, names: &[&[u8]]) -> usize {
     names.iter().filter(is_missing).count()
 }
 
-/// Why a client does not wait here any longer for keys that moved; none if it does.
+/// The error for a blocked client whose keys have moved; `None` if it can keep waiting.
 pub fn refusal_of_wait(
     engine: &Engine,
     lp: &mut LoopState,
@@ -277,7 +280,8 @@ pub fn refusal_of_wait(
     (!stays).then(|| view.moved(slot, client_of(session)).map_or(NOT_SERVED, ReplyError::new))
 }
 
-/// Ends a client's subscriptions to the shard channels that other nodes serve, and tells it; false if there are none.
+/// Unsubscribes a client from shard channels that moved away, and notifies it. Returns false if
+/// there are none.
 pub fn end_subscriptions(
     engine: &Engine,
     lp: &mut LoopState,
@@ -304,8 +308,8 @@ pub fn end_subscriptions(
     any
 }
 
-/// Why a script's command does not run on this node. A script's declared keys have decided where it runs; what it calls
-/// may touch other slots only if this node has them.
+/// The reason a script's command does not run on this node. A script's declared keys have decided
+/// where it runs; what it calls may touch other slots only if this node has them.
 pub(crate) fn refusal_in_script(
     turn: &mut Turn<'_>,
     row: &Row,
@@ -338,7 +342,7 @@ pub(crate) fn refusal_in_script(
     is_away.then(|| view.moved(slot, client_of(turn.session)).map_or(NOT_SERVED, ReplyError::new))
 }
 
-/// After a command: what ASKING allowed is over, unless a transaction goes on.
+/// Clears ASKING after a command, except inside a transaction.
 #[cold]
 pub(crate) fn end_asking(turn: &mut Turn<'_>, row: &Row) {
     let begins = row.spec.name == "asking" && row.spec.group == Group::Cluster;

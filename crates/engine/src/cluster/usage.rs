@@ -1,12 +1,12 @@
-//! What the cluster's slots take of this node: processor time and bytes of the network, for CLUSTER SLOT-STATS.
+//! CPU time and network bytes per slot, for CLUSTER SLOT-STATS.
 //!
-//! With `cluster-slot-stats-enabled no` a command pays one test. Else each loop adds to numbers of its own, behind a lock
-//! that other threads take only to read or reset them.
+//! With `cluster-slot-stats-enabled no`, a command costs one branch. Otherwise each event loop
+//! updates its own counters, under a lock that other threads take only to read or reset them.
 //!
 //! A command counts for the slot of its keys or shard channel. Those of a transaction count one by one, without MULTI and
 //! EXEC. A script counts as a whole. What a node sends to its replicas and to other nodes counts for no slot.
 //!
-//! Memory: 384 KB a loop, once there was anything to count.
+//! Memory: 384 KB per event loop, allocated on first use.
 //!
 //! Source: documentation of CLUSTER SLOT-STATS of Valkey 8.0; numbers of valkey-server 9.1.2.
 
@@ -21,7 +21,7 @@ use crate::commands::hotkeys::request_bytes;
 use crate::context::Turn;
 use crate::state::registry::Row;
 
-/// What one slot has taken.
+/// The resource usage of one slot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Use {
     /// Time of its commands, in nanoseconds.
@@ -40,10 +40,10 @@ impl AddAssign for Use {
     }
 }
 
-/// See the module's head.
+/// The resource usage of all slots.
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
-    /// Of each loop: what each slot has taken, or nothing yet.
+    /// Counters per event loop and slot, allocated on first use.
     parts: Vec<Mutex<Vec<Use>>>,
 }
 
@@ -52,12 +52,12 @@ fn lock(part: &Mutex<Vec<Use>>) -> MutexGuard<'_, Vec<Use>> {
 }
 
 impl Usage {
-    /// Nothing counted, for so many loops.
+    /// Creates empty counters for `loops` event loops.
     pub(crate) fn new(loops: usize) -> Self {
         Self { parts: (0..loops).map(|_| Mutex::default()).collect() }
     }
 
-    /// Adds to what a slot has taken. `event_loop` is the caller's.
+    /// Adds to a slot's usage. `event_loop` is the caller's.
     pub(crate) fn add(&self, event_loop: u16, slot: u16, used: Use) {
         let Some(part) = self.parts.get(usize::from(event_loop)) else { return };
         let mut slots = lock(part);
@@ -65,7 +65,7 @@ impl Usage {
         slots[usize::from(slot)] += used;
     }
 
-    /// What each slot has taken, in the order of their numbers.
+    /// The total usage, indexed by slot.
     pub(crate) fn totals(&self) -> Vec<Use> {
         let mut totals = vec![Use::default(); SLOTS];
         for part in &self.parts {
@@ -74,12 +74,12 @@ impl Usage {
         totals
     }
 
-    /// Forgets everything.
+    /// Discards everything.
     pub(crate) fn reset(&self) {
         self.parts.iter().for_each(|part| *lock(part) = Vec::new());
     }
 
-    /// Forgets what these slots have taken: they are another shard's now.
+    /// Resets the usage of slots that moved to another shard.
     pub(crate) fn forget(&self, gone: &SlotSet) {
         for part in &self.parts {
             let mut slots = lock(part);
@@ -93,8 +93,8 @@ impl Usage {
 }
 
 impl Turn<'_> {
-    /// Adds a call to what its slot has taken, if that is measured.
-    // HOT PATH: one test while it is not.
+    /// Adds a call to its slot's usage, if slot statistics are enabled.
+    // HOT PATH: one branch while disabled.
     #[inline]
     pub(crate) fn count_for_slot(&self, row: &Row, args: &[&[u8]], time_ns: u64, replied: usize) {
         if self.lp.live.settings.cluster.slot_stats {

@@ -32,7 +32,7 @@ const fn sub(
     SessionRow::new(name, arity, flags, Group::Server, run).docs(since, summary, complexity, syntax)
 }
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     "acl",
     Group::Server,
@@ -118,7 +118,7 @@ fn context(turn: &Turn<'_>) -> ochre_acl::Context<'static> {
     crate::state::acl::context(turn.engine.registry, &turn.live().settings)
 }
 
-/// Too many arguments for a subcommand whose number of arguments is open.
+/// The error for too many arguments to a variadic subcommand.
 fn too_many(args: &[&[u8]]) -> ReplyError {
     let given = String::from_utf8_lossy(args[1]);
     ReplyError::new(format!(
@@ -182,7 +182,7 @@ fn setuser(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// A rule in a message: up to its first zero byte, as the peers show it.
+/// A rule in a message: up to its first zero byte, as Redis and Valkey show it.
 fn shown(rule: &[u8]) -> String {
     let rule = rule.split(|byte| *byte == 0).next().unwrap_or_default();
     String::from_utf8_lossy(rule).into_owned()

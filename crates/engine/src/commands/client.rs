@@ -39,7 +39,7 @@ const fn sub(
     SessionRow::new(name, arity, flags, Group::Connection, run).docs(since, summary, "O(1)", syntax)
 }
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     "client",
     Group::Connection,
@@ -215,7 +215,7 @@ fn setinfo(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// Brings what CLIENT LIST shows of the calling client up to date.
+/// Updates the calling client's fields in CLIENT LIST.
 fn refresh(turn: &mut Turn<'_>, row: &Row) {
     let info = &turn.session.info;
     info.last_row.store(row.id + 1, Ordering::Relaxed);
@@ -344,7 +344,8 @@ fn pause(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
     }
     let now = turn.lp.now.unix_ms;
     let until = now.checked_add(ms).ok_or(ReplyError::fixed("ERR timeout is out of range"))?;
-    // A pause under way is never weakened by a later one: the longer end and the stricter kind stay.
+    // A pause in progress is never weakened by a later one: the longer end and the stricter kind
+    // stay.
     let stricter = if turn.engine.pause(now) == Pause::All { Pause::All } else { mode };
     let until = until.max(if turn.engine.pause(now) == Pause::Off {
         0

@@ -1,11 +1,12 @@
 //! CLUSTER, ASKING, READONLY and READWRITE.
 //!
-//! Subcommands that read are answered from the published map of the cluster, or from the data. Those that change
-//! something go to the thread of the bus, and the client waits as in WAIT: the answer comes when the change is on disk. In
-//! a transaction, whose locks are held, the event loop waits for it: the thread of the bus needs no lock of the data.
+//! Subcommands that read are answered from the published map of the cluster, or from the data.
+//! Those that change something go to the bus thread, and the client waits as in WAIT: the answer
+//! comes when the change is on disk. In a transaction, whose locks are held, the event loop waits
+//! for it: the bus thread needs no lock of the data.
 //!
-//! A server that is not part of a cluster refuses all of them. The rows are there all the same, since clients ask for
-//! them, and users' access rules name them.
+//! A server that is not part of a cluster refuses all of them. The rows are there anyway, since
+//! clients ask for them, and users' access rules name them.
 
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -37,7 +38,7 @@ mod rebalance;
 mod scan;
 mod stats;
 
-/// How long a transaction waits for a change of the cluster to be on disk.
+/// Maximum time that a transaction waits for a cluster change to reach the disk.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 const MANAGES: Flags =
@@ -70,7 +71,7 @@ const fn session(
         .also(Categories::CONNECTION)
 }
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
     SessionRow::container("cluster", Group::Cluster, "3.0.0", "Commands on clusters.", SUBCOMMANDS),
     session(
@@ -291,7 +292,8 @@ fn readwrite(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     read_from_replica(turn, false)
 }
 
-/// Without a cluster only Valkey has a use for it: clients that follow redirections.
+/// READONLY and READWRITE. Outside cluster mode only Valkey has them, for clients that follow
+/// redirections.
 fn read_from_replica(turn: &mut Turn<'_>, on: bool) -> Result {
     let redirects = turn.session.info.has_flag(FLAG_CAPA_REDIRECT);
     let has_use = redirects || turn.live().settings.compat == Compat::Valkey9;
@@ -373,7 +375,8 @@ fn flush_slot(turn: &mut Turn<'_>, args: &[&[u8]]) -> Result {
     Ok(())
 }
 
-/// Looks at the selected database in the shard of a slot, under the locks of the transaction if there is one.
+/// Calls `visit` on the selected database in the shard of a slot, under the locks of the
+/// transaction if there is one.
 fn visit_slot(turn: &mut Turn<'_>, slot: u16, visit: impl FnOnce(&Db)) {
     let (shards, db) = (&turn.engine.shards, turn.session.db);
     let Some(stretch) = stretch(slot) else { return };
@@ -384,7 +387,7 @@ fn visit_slot(turn: &mut Turn<'_>, slot: u16, visit: impl FnOnce(&Db)) {
     }
 }
 
-/// A subcommand that the thread of the bus carries out.
+/// A subcommand that the bus thread carries out.
 fn order(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row, handle: &Arc<Handle>) -> Result {
     if row.spec.name.ends_with("slotsrange") && args.len() % 2 == 1 {
         return Err(wrong_arity(&row.full_name));

@@ -18,7 +18,7 @@ const FLAGS: Flags = Flags::LOADING.union(Flags::STALE);
 
 const UNORDERED: &[&str] = &["nondeterministic_output_order"];
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[SessionRow {
     spec: ochre_command::spec::CommandSpec::new(
         "command",
@@ -263,8 +263,8 @@ fn legacy_range(keys: &[KeySpec]) -> (i64, i64, i64) {
     range.unwrap_or((0, 0, 0))
 }
 
-/// SORT's keys behind words are found here by those words; clients are told, as the peers tell them, that
-/// they cannot be found that way: a word may be another's value, and patterns are no keys.
+/// Writes the key specs. SORT's keyword specs are reported as unknown, as in Redis and Valkey: a
+/// keyword may be another option's value, and patterns are not keys.
 fn describe_all_keys(name: &str, specs: &[KeySpec], reply: &mut Reply<'_>) {
     let is_sort = matches!(name, "sort" | "sort_ro");
     let behind =
@@ -396,7 +396,7 @@ fn find_keys(turn: &Turn<'_>, args: &[&[u8]]) -> Result<Vec<(usize, KeyFlags)>> 
         return Err(ReplyError::fixed("ERR Invalid number of arguments specified for command"));
     }
     let mut found = Vec::new();
-    // SORT's patterns are no keys.
+    // SORT's patterns are not keys.
     let is_pattern = |flags: KeyFlags| {
         matches!(row.spec.name, "sort" | "sort_ro") && flags.contains(KeyFlags::INCOMPLETE)
     };

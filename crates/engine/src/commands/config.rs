@@ -23,7 +23,7 @@ const DIR: Id = table::id("dir");
 
 const ALL_NODES: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     "config",
     Group::Server,
@@ -82,9 +82,8 @@ fn set(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
     Ok(())
 }
 
-/// Changes directives, given as names and values: all of them or none. Values come first, then the process, and both
-/// go back when that fails. The lock on the values is held to the end, so that of two changes the loops see the later
-/// one last.
+/// Applies name-value pairs atomically: first to the configuration, then to the process, with a
+/// rollback on failure. The configuration stays locked, so event loops see changes in order.
 pub fn change(engine: &'static Engine, pairs: &[&[u8]], context: SetContext) -> Result {
     let mut config = engine.config.lock().unwrap_or_else(PoisonError::into_inner);
     let folder = Settings::of(&config).dir;
@@ -93,7 +92,7 @@ pub fn change(engine: &'static Engine, pairs: &[&[u8]], context: SetContext) -> 
         other => text(&other),
     })?;
     if change.changed.contains(&DIR) {
-        // It is written to the file and shown as what it is from anywhere.
+        // Store an absolute path, which is valid from any working directory.
         let path = folder.join(Settings::of(&config).dir);
         config.replace(DIR, Value::Text(path.into_os_string().into_encoded_bytes()));
     }
@@ -132,8 +131,8 @@ fn resetstat(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// The lines of users for the configuration file: none of them when there is a file of users, and no
-/// say in them when there is nothing to say.
+/// The `user` lines for CONFIG REWRITE. Empty with an ACL file; `None` leaves the existing lines
+/// alone.
 fn user_lines(turn: &Turn<'_>) -> Option<Vec<Vec<u8>>> {
     let settings = &turn.live().settings;
     if settings.aclfile.is_some() {
@@ -141,7 +140,7 @@ fn user_lines(turn: &Turn<'_>) -> Option<Vec<Vec<u8>>> {
     }
     let users = turn.engine.acl.users();
     let context = crate::state::acl::context(turn.engine.registry, settings);
-    // requirepass says as much of the default user.
+    // No lines are needed if `requirepass` fully describes the users.
     let said = users.are_default(&settings.requirepass, context);
     (!said).then(|| users.lines(settings.compat))
 }

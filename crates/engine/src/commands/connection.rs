@@ -32,7 +32,7 @@ const fn row(
         .docs(since, summary, complexity, syntax)
 }
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
     row(
         "ping",

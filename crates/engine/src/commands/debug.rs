@@ -1,4 +1,4 @@
-//! DEBUG: what tests of the peers lean on, as far as it means something here.
+//! DEBUG: the subcommands that the tests of Redis and Valkey use, where they apply here.
 
 use std::sync::atomic::Ordering;
 
@@ -43,7 +43,7 @@ const AOF_SLEEP_MAX_US: u64 = 60_000_000;
 const WALK: Flags = Flags::WALKS_SHARDS;
 const NONE: Flags = Flags::empty();
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     "debug",
     Group::Server,
@@ -264,7 +264,7 @@ fn flush_all(turn: &mut Turn<'_>) {
     }
 }
 
-/// Times that DEBUG LOADAOF waits 10 ms for a snapshot under way.
+/// Times that DEBUG LOADAOF waits 10 ms for a snapshot in progress.
 const LOADAOF_TRIES: usize = 500;
 
 fn loadaof(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
@@ -344,11 +344,11 @@ fn slow_commands(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
 fn sleep(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let seconds = parse_f64(args[2]).filter(|s| (0.0..1e6).contains(s)).ok_or(SYNTAX)?;
     let began_ns = turn.engine.host.ticks_ns();
-    // The peers' link stands still, too.
+    // Redis' replication link stalls too.
     turn.engine.following.halt(true);
     turn.engine.host.sleep(seconds);
     turn.engine.following.halt(false);
-    // What follows in a transaction or a pipeline happens after it, and keys are past their time by then.
+    // Advance the clock, so that later commands of the batch see keys as expired.
     let slept_us = turn.engine.host.ticks_ns().saturating_sub(began_ns) / 1000;
     turn.lp.now.unix_us += slept_us;
     turn.lp.now.unix_ms = (turn.lp.now.unix_us / 1000) as i64;
@@ -368,7 +368,7 @@ fn log(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// Runs `with` under all locks: those of the transaction under way, or fresh ones.
+/// Runs `with` under all locks: those of the transaction in progress, or fresh ones.
 fn under_all_locks<R>(turn: &mut Turn<'_>, with: impl FnOnce(&mut Locked<'static>) -> R) -> R {
     match &mut turn.held {
         Some(locked) => with(locked),

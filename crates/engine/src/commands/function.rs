@@ -1,4 +1,4 @@
-//! FUNCTION and FCALL: libraries of functions that stay.
+//! FUNCTION and FCALL: persistent function libraries.
 //!
 //! A library is loaded once in the interpreter of the loop that gets FUNCTION LOAD, to see what it
 //! registers; then it is known, and every loop loads it before its next FCALL.
@@ -26,7 +26,7 @@ use crate::state::scripts::Kind;
 
 const COST: &str = "Depends on the function that is executed.";
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
     SessionRow::new("fcall", -3, RUNS, Group::Scripting, fcall).keys(ANY_KEYS).docs(
         "7.0.0",
@@ -163,7 +163,7 @@ fn fcall(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
     })
 }
 
-/// A library from its text: loads it once to see what it registers.
+/// Builds a library from its source, loading it once to find its functions.
 fn build(local: &Local, source: &[u8]) -> Result<Library> {
     let (name, _) = shebang::library(source).map_err(ReplyError::new)?;
     let functions = local
@@ -344,7 +344,7 @@ fn dump_all(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// What becomes of the libraries that are there.
+/// The treatment of existing libraries.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Policy {
     Append,
@@ -379,7 +379,7 @@ fn restore(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let new: Vec<Library> = local::with(turn, |local, _| {
         codes.iter().map(|code| build(local, code)).collect::<Result<_>>()
     })?;
-    // All or nothing: what can be refused is tried on a copy of the names first.
+    // For atomicity, conflicts are first checked on a copy of the names.
     turn.engine.scripts.change_libraries(|libraries| {
         let mut trial = ochre_script::store::Libraries::default();
         if policy != Policy::Flush {

@@ -1,13 +1,13 @@
-//! HOTKEYS: which keys take the most time, and the most bytes of the network.
+//! HOTKEYS: finds the keys with the most CPU time and network traffic.
 //!
-//! Between START and STOP (or the end of DURATION) every command that ran is looked at: its time and its
-//! bytes, request and reply, are divided among its keys. Each loop adds them to sketches of its own
-//! (`top`), behind a lock that no other thread takes but for GET, RESET and the next START; GET adds the loops'
-//! up. When nothing is tracked a command pays one load and one test.
+//! Between START and STOP (or the end of DURATION), each command's time and bytes are divided among
+//! its keys. Each event loop adds them to its own sketches (`top_keys`), under a lock that only
+//! GET, RESET and START also take. GET sums the sketches. While inactive, a command costs one load
+//! and one branch.
 //!
-//! Commands of a transaction or script are looked at one by one, and EXEC, EVAL and their kin are not.
-//! With SAMPLE a command is taken with the probability 1/ratio; what is shown is the sum of
-//! what was taken.
+//! Commands of a transaction or script are examined one by one, and EXEC, EVAL and similar are not.
+//! With SAMPLE a command is taken with the probability 1/ratio; what is shown is the sum of what
+//! was taken.
 //!
 //! Memory: at most `PLACES` names for each one asked for, a metric and a loop, each of at most 4 KB. Where two
 //! keys of a loop share the last place, a weight may be too high by the total divided by the places.
@@ -33,11 +33,11 @@ use crate::state::hotkeys::{Moment, Tracking, Wanted};
 use crate::state::registry::Row;
 use crate::state::top_keys::Top;
 
-/// Keys asked for when COUNT does not say.
+/// The default COUNT.
 const COUNT: i64 = 10;
-/// The most that COUNT takes.
+/// The maximum COUNT.
 const COUNT_MAX: i64 = 64;
-/// The most that DURATION takes, in seconds.
+/// The maximum DURATION, in seconds.
 const DURATION_MAX: i64 = 1_000_000;
 
 const FLAGS: Flags = Flags::ADMIN.union(Flags::NOSCRIPT);
@@ -56,7 +56,7 @@ const fn sub(
         .docs("8.6.0", summary, complexity, syntax)
 }
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     "hotkeys",
     Group::Server,
@@ -148,7 +148,7 @@ impl Moment {
     }
 }
 
-/// Looks at a command that ran.
+/// Records a finished command.
 #[cold]
 pub(crate) fn note(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]], time_ns: u64, replied: usize) {
     if row.spec.name == "exec" || row.spec.group == Group::Scripting {
@@ -331,7 +331,7 @@ fn report(engine: &Engine, tracking: &Tracking, now_ms: i64) -> Vec<(&'static st
     fields
 }
 
-/// The heaviest, heaviest first, in another unit.
+/// The `count` heaviest keys in descending order, with weights divided by `unit`.
 fn heaviest(sums: BTreeMap<Vec<u8>, u64>, count: usize, unit: u64) -> Vec<(Vec<u8>, u64)> {
     let mut all: Vec<(Vec<u8>, u64)> = sums.into_iter().collect();
     all.sort_by_key(|(_, weight)| std::cmp::Reverse(*weight));
@@ -339,7 +339,7 @@ fn heaviest(sums: BTreeMap<Vec<u8>, u64>, count: usize, unit: u64) -> Vec<(Vec<u
     all.into_iter().map(|(name, weight)| (name, weight / unit)).collect()
 }
 
-/// Ends tracking whose time is over.
+/// Stops tracking once DURATION has passed.
 fn end_when_due(engine: &Engine, now_ms: i64) {
     let until_ms = engine.hotkeys.until_ms.load(Ordering::Relaxed);
     if engine.hotkeys.is_active() && now_ms >= until_ms {
@@ -347,7 +347,7 @@ fn end_when_due(engine: &Engine, now_ms: i64) {
     }
 }
 
-/// False when nothing is tracked.
+/// Stops tracking. Returns false if it was not active.
 fn end(engine: &Engine, at_ms: i64) -> bool {
     let mut tracking = engine.hotkeys.tracking();
     let Some(tracking) = tracking.as_mut().filter(|tracking| tracking.ended.is_none()) else {

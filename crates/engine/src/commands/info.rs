@@ -1,7 +1,7 @@
-//! INFO: every section with the peers' field names, from the numbers of all loops.
+//! INFO: every section with Redis' field names, from the numbers of all loops.
 //!
-//! Fields of subsystems that are not there yet have the value that an idle peer shows, so that what reads
-//! INFO goes on working.
+//! Fields of missing subsystems have the value of an idle Redis, so that tools that read INFO keep
+//! working.
 
 use std::fmt::Write;
 use std::sync::atomic::Ordering;
@@ -26,7 +26,7 @@ use crate::state::pause::Pause;
 use crate::state::primary_link::{LinkState, Primary};
 use crate::state::registry::Row;
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[SessionRow::new(
     "info",
     -1,
@@ -63,9 +63,9 @@ struct Numbers<'a> {
     stats: LoopStats,
     turn: &'a Turn<'a>,
     dbs: Vec<DbNumbers>,
-    /// Keys that clients cache, and the sum of the clients of each.
+    /// Number of tracked keys, and of registrations on them.
     tracked: (usize, usize),
-    /// Keys that clients wait for, and those of which the deletion ends a wait too.
+    /// Number of keys with blocked clients, and of those whose deletion also unblocks.
     awaited: (usize, usize),
     overhead: usize,
     used: usize,
@@ -76,7 +76,7 @@ struct Numbers<'a> {
 struct DbNumbers {
     keys: usize,
     expires: usize,
-    /// Hashes of which fields expire.
+    /// Hashes with field TTLs.
     volatile_hashes: usize,
     ttl_sum_ms: i64,
     ttl_samples: i64,
@@ -105,7 +105,7 @@ fn info(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn render(turn: &mut Turn<'_>, wanted: &[&str]) -> String {
-    // Before anything is allocated for the answer itself.
+    // Measure before the reply allocates.
     let used = ochre_base::memory::note_peak();
     let now = turn.lp.now.unix_ms;
     let (mut dbs, mut overhead) = (vec![DbNumbers::default(); 16], 0);
@@ -156,7 +156,7 @@ fn render(turn: &mut Turn<'_>, wanted: &[&str]) -> String {
     out
 }
 
-/// Looks at a few keys that expire, for the average.
+/// Samples a few keys for the average TTL.
 fn sample_ttl(db: &ochre_keyspace::db::Db, now: i64, numbers: &mut DbNumbers) {
     let Some(segment) = db.table().due_segment(0, u64::MAX) else { return };
     let expiries =
@@ -651,7 +651,7 @@ fn following(numbers: &Numbers<'_>, primary: &Primary, out: &mut String) {
         fields!(out, "master_link_down_since_seconds": since,);
     }
     if gate::disk_error(numbers.turn).is_some() {
-        // What is refused on a primary goes on here, and the copy on disk grows old.
+        // Unlike a primary, a replica keeps applying writes, so its copy on disk becomes stale.
         let why = engine.saves.aof_error().unwrap_or("the last snapshot failed".to_owned());
         fields!(out, "replica_disk_error": why,);
     }
@@ -735,7 +735,7 @@ fn keyspace(numbers: &Numbers<'_>, out: &mut String) {
                 out,
                 "db{index}:keys={},expires={},avg_ttl={average},{volatile}={}\r\n",
                 db.keys,
-                // Those of hidden slots are not told apart from the others.
+                // The count of TTLs includes keys of hidden slots.
                 db.expires.min(db.keys),
                 db.volatile_hashes.min(db.keys)
             );

@@ -5,15 +5,13 @@
 //! db0_distrib_lists_items:2=1                lists, sets, zsets and hashes by their elements
 //! ```
 //!
-//! It is counted when it is asked for, by a walk over all keys: what counters would cost is paid by every
-//! write, for a number that is looked at now and then. The walk takes one shard's lock at a time and lets
-//! it go after [`STEPS`] buckets, so that others wait for some microseconds; in a transaction all locks
-//! are held anyway. A key is counted as it is at that moment: one that moves to another bucket meanwhile
-//! (a split) may be counted twice, none that stays is left out.
+//! The histogram is computed on demand by a scan, so writes pay nothing for it. The scan locks one
+//! shard at a time, for [`STEPS`] buckets; a transaction holds all locks anyway. A key that moves
+//! in a split may be counted twice. No key that exists throughout is missed.
 //!
-//! Cost: O(N) with N the number of keys, some 50 ns each, on the caller's loop. INFO of all sections has to be
-//! cheap for those who ask for it every few seconds, and leaves this one out beyond [`KEYS_MAX`] keys.
-//! Streams and sketches have no line. Source: documentation of INFO of Redis 8.0.
+//! Cost: O(N) with N the number of keys, on the caller's loop. INFO of all sections has to be cheap
+//! for frequent polling, and leaves this one out beyond [`KEYS_MAX`] keys. Streams and sketches
+//! have no line. Source: documentation of INFO of Redis 8.0.
 
 use std::fmt::Write;
 
@@ -25,7 +23,7 @@ use ochre_keyspace::shard::{DbIndex, Shard};
 
 use crate::context::Turn;
 
-/// Keys beyond which INFO of all sections does without this one: some 5 ms.
+/// Key count above which INFO ALL omits this section.
 const KEYS_MAX: usize = 100_000;
 /// Home buckets walked under one hold of a lock.
 const STEPS: usize = 32;
@@ -36,7 +34,7 @@ const BUCKETS: usize = 65;
 const TYPES: [&str; 5] =
     ["strings_sizes", "lists_items", "sets_items", "zsets_items", "hashes_items"];
 
-/// How many values of each type have which size.
+/// A size histogram per type.
 type Counts = [[u64; BUCKETS]; TYPES.len()];
 
 /// The sizes of all databases.
@@ -73,7 +71,7 @@ impl KeySizes {
         sizes
     }
 
-    /// Goes on from `cursor` for so many steps; where to go on then, 0 at the end.
+    /// Scans `steps` buckets from `cursor`. Returns the next cursor, or 0 at the end.
     fn walk(&mut self, shard: &Shard, index: DbIndex, mut cursor: u64, steps: usize) -> u64 {
         let db = shard.db(index);
         for _ in 0..steps {
@@ -113,7 +111,7 @@ impl KeySizes {
     }
 }
 
-/// Whether there are so few keys that a walk is not noticed.
+/// Whether there are few enough keys for a quick scan.
 pub(super) fn is_cheap(turn: &mut Turn<'_>) -> bool {
     let mut keys = 0;
     turn.each_shard(|shard| keys += shard.dbs().map(|(_, db)| db.len()).sum::<usize>());
@@ -132,7 +130,7 @@ fn label(bucket: usize) -> String {
     format!("{}{}", 1u64 << (bit % 10), UNITS[bit / 10])
 }
 
-/// The place of its type in [`TYPES`] and its size; none for types without a line.
+/// The place of its type in [`TYPES`] and its size; `None` for types without a line.
 fn size_of(db: &Db, entry: &Entry<'_>) -> Option<(usize, usize)> {
     if let Some(text) = db.text(entry) {
         let len = match text {

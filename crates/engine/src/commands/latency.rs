@@ -26,7 +26,7 @@ const fn sub(
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
 }
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     "latency",
     Group::Server,
@@ -52,7 +52,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
 )];
 
 impl crate::engine::Engine {
-    /// Lends the latency monitor out.
+    /// Calls `with` on the locked latency monitor.
     pub fn latency<R>(&self, with: impl FnOnce(&mut LatencyMonitor) -> R) -> R {
         with(&mut self.latency.lock().unwrap_or_else(PoisonError::into_inner))
     }

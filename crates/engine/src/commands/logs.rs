@@ -32,7 +32,7 @@ const SUM: &[&str] =
     &["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"];
 const ALL: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
     SessionRow::container(
         "slowlog",

@@ -13,7 +13,7 @@ use crate::request::detach;
 use crate::request::lockplan::Plan;
 use crate::state::registry::Row;
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     "memory",
     Group::Server,
@@ -188,7 +188,7 @@ fn stats(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
         reply.map(2);
         reply.bulk("overhead.hashtable.main");
         reply.integer(bytes as i64);
-        // Expiries lie in the entries: there is no second table.
+        // Expiries are in the entries: there is no second table.
         reply.bulk("overhead.hashtable.expires");
         reply.integer(0);
     }

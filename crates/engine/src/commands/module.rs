@@ -1,9 +1,10 @@
-//! MODULE: what the peers' modules add is built in, and none can be loaded.
+//! MODULE: the supported modules' commands are built in, and no module can be loaded.
 //!
-//! Clients and consoles ask for the list to learn what a server can do, and refuse commands of modules that it does
-//! not name. So it names those whose commands are here (`BUILT_IN`). LOAD and its kin are refused as the peers refuse them by
-//! default, and with enable-module-command they fail as they do for a library that cannot be loaded.
-//! Source: documentation of MODULE of Redis 7.2; texts as redis-server 7.0.15.
+//! Clients and consoles ask for the list to learn what a server can do, and refuse commands of
+//! modules that it does not name. So it names those whose commands are here (`BUILT_IN`). LOAD and
+//! similar are refused as Redis and Valkey refuse them by default, and with enable-module-command
+//! they fail as they do for a library that cannot be loaded. Source: documentation of MODULE of
+//! Redis 7.2; texts as redis-server 7.0.15.
 
 use ochre_command::spec::{Flags, Group};
 use ochre_command::{Reply, ReplyError, Result};
@@ -28,7 +29,7 @@ const fn sub(
     SessionRow::new(name, arity, flags, Group::Server, run).docs(since, summary, "O(1)", syntax)
 }
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     "module",
     Group::Server,

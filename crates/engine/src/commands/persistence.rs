@@ -11,7 +11,7 @@ use crate::state::registry::Row;
 
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::NO_ASYNC_LOADING);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
     SessionRow::new("save", 1, ADMIN.union(Flags::NO_MULTI), Group::Server, save).docs(
         "1.0.0",
@@ -49,7 +49,7 @@ fn save(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     if !turn.engine.saves.begin(turn.lp.now.unix_ms / 1000) {
         return Err(UNDER_WAY);
     }
-    // The reason of a failure is in the log, as with the peers.
+    // The reason of a failure is in the log, as in Redis and Valkey.
     turn.engine.host.save(turn.engine).map_err(|_| ReplyError::fixed("ERR"))?;
     turn.reply().ok();
     Ok(())
@@ -96,7 +96,8 @@ fn bgsave(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
 
 fn bgrewriteaof(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let saves = &turn.engine.saves;
-    // In a transaction it waits, as in the peers: its cut is to be behind the whole of it.
+    // Inside a transaction the save is deferred, as in Redis and Valkey, so that it includes the
+    // whole transaction.
     let in_transaction = turn.held.is_some();
     if !in_transaction && saves.begin_rewrite(turn.lp.now.unix_ms / 1000) {
         if turn.engine.host.rewrite_aof(turn.engine).is_err() {

@@ -1,4 +1,4 @@
-//! SUBSCRIBE and its kin, PUBLISH, SPUBLISH, PUBSUB.
+//! SUBSCRIBE and similar, PUBLISH, SPUBLISH, PUBSUB.
 
 use ochre_cluster::output::PubSub;
 use ochre_command::spec::{Flags, Group, KeyFlags, KeySpec};
@@ -34,7 +34,7 @@ const fn row(
     SessionRow::new(name, arity, flags, Group::Pubsub, run).docs(since, summary, complexity, syntax)
 }
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
     row(
         "subscribe",
@@ -261,11 +261,11 @@ fn confirm(turn: &mut Turn<'_>, word: &str, name: Option<&[u8]>, count: usize) {
     reply.integer(count as i64);
 }
 
-/// Listeners on other servers hear of it by the bus of the cluster, or on replicas by the stream, which is otherwise for
-/// changes of data.
+/// Forwards a published message over the cluster bus, or else to replicas through the replication
+/// stream.
 fn tell_others(turn: &mut Turn<'_>, kind: PubSub, args: &[&[u8]]) {
     if let Some(handle) = turn.engine.cluster.handle() {
-        // What does not fit into the queue is lost, as on a broken link.
+        // If the queue is full the message is dropped, as on a broken link.
         handle.publish(kind, args[1], args[2]);
     } else if turn.engine.replicas.count() > 0 {
         running::log_command(turn, args);

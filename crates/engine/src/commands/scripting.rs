@@ -59,7 +59,7 @@ const fn runner(
         .docs(since, summary, COST, syntax)
 }
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
     runner(
         "eval",
@@ -190,7 +190,7 @@ const SCRIPT: &[SessionRow] = &[
 /// Arguments of a command.
 pub(crate) type Words<'a> = &'a [&'a [u8]];
 
-/// Keys and arguments behind the number at position 2.
+/// Splits keys from arguments by the count at position 2.
 pub(crate) fn split_keys<'a>(
     args: Words<'a>,
     bad_number: ReplyError,

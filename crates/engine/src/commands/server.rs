@@ -19,7 +19,7 @@ use crate::state::shutdown::{LastSave, Order};
 const ANYWHERE: Flags = Flags::LOADING.union(Flags::STALE).union(Flags::FAST);
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] =
     &[
         SessionRow::new("time", 1, ANYWHERE, Group::Server, time)
@@ -57,7 +57,7 @@ fn time(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// Layers of earth in different colours: what ochre is.
+/// Draws layers of coloured earth, after the pigment ochre.
 fn lolwut(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if let [_, word, version] = args[..]
         && is(word, "version")
@@ -109,7 +109,7 @@ fn shutdown(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
         } else if is(word, "now") {
             (now, others) = (true, true);
         } else if ["safe", "failover"].iter().any(|known| is(word, known)) {
-            // They speak of slots, of which there are none.
+            // These options concern cluster slots.
             others = true;
         } else {
             return Err(SYNTAX);
@@ -131,7 +131,7 @@ fn shutdown(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
         (_, true) => LastSave::Never,
         _ => LastSave::AsConfigured,
     };
-    // A script that runs too long may keep the log from coming to rest: replicas are not waited for then.
+    // A slow script may keep the replication log from settling, so skip the wait for replicas.
     let now = now || turn.engine.scripts.busy().is_some();
     let order = Order { save, now, force };
     match shutdown::begin(turn.engine, order, turn.lp.now.unix_ms) {
@@ -142,7 +142,7 @@ fn shutdown(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
     Ok(())
 }
 
-/// The client of a SHUTDOWN that waits for replicas waits with it.
+/// Blocks the caller of SHUTDOWN while the server waits for replicas.
 fn wait_for_end(turn: &mut Turn<'_>, row: &Row) -> Result {
     let waiter = blocking::waiter(turn);
     if !turn.engine.shutdown.wait(Arc::clone(&waiter)) {

@@ -11,16 +11,16 @@ use crate::state::registry::{Registry, Row};
 /// A session or server command: a row whose handler runs outside the locks.
 #[derive(Clone, Copy)]
 pub struct SessionRow {
-    /// The facts; its `handler` is never called.
+    /// The command spec; its `handler` is never called.
     pub spec: CommandSpec,
-    /// What runs it.
+    /// The handler.
     pub run: SessionFn,
     /// Subcommands, when it is a container; `run` then answers for unknown ones only.
     pub subcommands: &'static [SessionRow],
 }
 
 impl SessionRow {
-    /// A row with what every command has.
+    /// Creates a row from the mandatory fields.
     pub const fn new(
         name: &'static str,
         arity: i32,
@@ -86,7 +86,7 @@ impl SessionRow {
     }
 }
 
-/// A container called with a word that is no subcommand: the gate has refused it already.
+/// The handler for a container without a known subcommand. The gate refuses such calls first.
 fn names_no_subcommand(
     _: &mut crate::context::Turn<'_>,
     args: &[&[u8]],
@@ -156,7 +156,7 @@ mod tests {
         assert_eq!((id(&table, &[b"GET"]), id(&table, &[b"Fetch", b"k"])), (None, get));
         assert_eq!(id(&table, &[b"guarded", b"GET", b"x"]), config_get);
         assert_eq!(table.by_called_name(b"guarded|get").map(|row| row.id), config_get);
-        // What does not come from a client knows the old names only.
+        // Commands from the primary and files use only the original names.
         assert_eq!(table.resolve(&[b"get"]).map(|row| row.id), get);
         assert!(table.resolve(&[b"fetch"]).is_none() && table.find(b"flushall").is_some());
         let callable =

@@ -23,7 +23,7 @@ pub(super) fn tracking(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Resul
     Ok(())
 }
 
-/// The options, whatever the present mode.
+/// The options, whatever the current mode.
 fn parse(turn: &Turn<'_>, args: &[&[u8]]) -> Result<Tracking> {
     let mut asked = Tracking::default();
     let mut options = Cursor::new(args, 3);
@@ -58,7 +58,7 @@ fn parse(turn: &Turn<'_>, args: &[&[u8]]) -> Result<Tracking> {
     Ok(asked)
 }
 
-/// What tracking becomes when `asked` comes on top of what is on already.
+/// Merges the requested options into the current tracking mode.
 fn combine(present: Option<&Tracking>, mut asked: Tracking) -> Result<Tracking> {
     if !asked.bcast && !asked.prefixes.is_empty() {
         return Err(ReplyError::fixed("ERR PREFIX option requires BCAST mode to be enabled"));
@@ -96,7 +96,7 @@ fn combine(present: Option<&Tracking>, mut asked: Tracking) -> Result<Tracking> 
     Ok(asked)
 }
 
-/// No two prefixes of a client may match one key: it would be told twice.
+/// Refuses overlapping prefixes, which would send a client duplicate invalidations.
 fn check_overlap(had: &[Vec<u8>], new: &[Vec<u8>]) -> Result {
     let overlap = |a: &[u8], b: &[u8]| a.starts_with(b) || b.starts_with(a);
     let refuse = |a: &[u8], b: &[u8], which: &str| {

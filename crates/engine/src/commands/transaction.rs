@@ -1,8 +1,8 @@
 //! MULTI, EXEC, DISCARD, WATCH, UNWATCH (R1.10).
 //!
-//! EXEC takes the locks of all queued commands' keys and of the watched keys at once, looks whether a
-//! watched key changed, runs the queue to the end, serves waiting clients, appends all effects as one
-//! record, and only then lets the locks go: nothing of another client comes between.
+//! EXEC takes the locks of all queued commands' keys and of the watched keys at once, checks
+//! whether a watched key changed, runs the queue to the end, serves blocked clients, appends all
+//! effects as one record, and only then releases the locks, so no other client interleaves.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,7 +32,7 @@ const FLAGS: Flags =
 
 const FAST: Flags = FLAGS.union(Flags::FAST);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
     SessionRow::new("multi", 1, FAST, Group::Transactions, multi).docs(
         "1.2.0",
@@ -78,7 +78,8 @@ fn multi(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// The error for a command that has no place in a transaction. With Valkey it ends in nothing.
+/// The error for a command that is forbidden in a transaction. In Valkey mode it also aborts the
+/// transaction.
 fn nested(turn: &mut Turn<'_>, name: &str, text: &'static str) -> ReplyError {
     match &mut turn.session.multi {
         Some(multi) if turn.lp.live.settings.compat == Compat::Valkey9 => {
@@ -116,7 +117,7 @@ fn watch(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
         let env = env!(engine, lp, true);
         let mut data =
             Data { locked: &mut locked, db: session.db, env: &env, work: &mut lp.work, keys: &[] };
-        // A key past its time is absent, and its deletion later would be a change. So it is deleted first.
+        // Delete an expired key first, or its later deletion would trigger the watch.
         let was_live = data.find(key).is_some();
         run::conclude(engine, &mut data);
         if !locked.shard_mut(key.hash).watch(session.db, name, &session.watch_flag) {
@@ -136,7 +137,7 @@ fn unwatch(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// Forgets all watches of a session.
+/// Discards all watches of a session.
 pub fn drop_watches(engine: &crate::engine::Engine, session: &mut Session) {
     for Watch { db, name, .. } in session.watches.drain(..) {
         let id = engine.shards.of(Key::new(&name).hash);
@@ -145,10 +146,10 @@ pub fn drop_watches(engine: &crate::engine::Engine, session: &mut Session) {
     forget_watches(session);
 }
 
-/// What is left to do when no shard knows of a session's watches any more.
+/// Clears the session's watch state after the shards have dropped its watches.
 fn forget_watches(session: &mut Session) {
     session.info.watching.store(0, Ordering::Relaxed);
-    // A fresh flag: somebody may be about to raise the old one.
+    // A fresh flag: another thread may be about to set the old one.
     session.watch_flag = Arc::new(AtomicBool::new(false));
 }
 
@@ -196,8 +197,8 @@ fn exec(turn: &mut Turn<'_>, _args: &[&[u8]], _row: &Row) -> Result {
         return Ok(());
     }
     let dirty = is_dirty(turn, &locked);
-    // Before the queue runs, as the peers do, and under the locks that are held: an UNWATCH in the
-    // queue finds nothing to take a lock for.
+    // Before the queue runs, as Redis and Valkey do, and under the locks that are held: an UNWATCH
+    // in the queue finds nothing to take a lock for.
     for Watch { db, name, .. } in turn.session.watches.drain(..) {
         locked.shard_mut(Key::new(&name).hash).unwatch(db, &name, &turn.session.watch_flag);
     }
@@ -255,7 +256,7 @@ fn is_long(turn: &Turn<'_>, locked: &Locked<'static>, queue: &[Queued]) -> bool 
         let keys: Vec<Key<'_>> = keys_of(turn.engine, std::slice::from_ref(queued)).collect();
         detach::is_long(turn, locked, registry.row(queued.row), &args, &keys)
     });
-    // What a caching client reads is noted with the keys' shards.
+    // Reads of a tracking client are recorded in the keys' shards.
     let is_plain = !locked.holds_all() && turn.session.tracking.is_none();
     is_plain && long.next().is_some() && queue.iter().all(is_data)
 }
@@ -289,7 +290,7 @@ fn is_dirty(turn: &Turn<'_>, locked: &Locked<'static>) -> bool {
         })
 }
 
-/// Runs one queued command. A session command is lent the locks by way of the turn.
+/// Runs one queued command. A session command borrows the locks through `turn.held`.
 fn run_one(
     turn: &mut Turn<'_>,
     mut locked: Locked<'static>,
@@ -313,7 +314,7 @@ fn run_one(
             let start = turn.out.buffer().len();
             turn.held = Some(locked);
             let result = table::handler(turn.engine.registry, row)(turn, args, row);
-            // Nobody but this function takes the locks back.
+            // Only this function takes the locks back.
             locked = turn.held.take().unwrap_or_else(|| turn.engine.shards.lock_none());
             if let Err(error) = result {
                 turn.out.buffer().truncate(start);

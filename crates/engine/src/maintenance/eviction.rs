@@ -7,13 +7,13 @@ use crate::request::blocking;
 use crate::state::pause::Pause;
 use crate::worker::LoopState;
 
-/// Evicts until memory is below maxmemory, or for as long as the tenacity allows; false when it stays
-/// above and nothing more can go.
+/// Evicts until memory is below `maxmemory` or the tenacity's time is used. Returns false if memory
+/// stays above and no key can be evicted.
 #[cold]
 pub fn make_room(engine: &'static Engine, lp: &mut LoopState) -> bool {
     let limit = lp.live.maxmemory;
     if lp.follows && lp.live.settings.replica.ignore_maxmemory {
-        // What goes, goes by the primary's word.
+        // A replica leaves eviction to its primary.
         return true;
     }
     if ochre_base::memory::used() <= limit || engine.pause(lp.now.unix_ms) != Pause::Off {
@@ -41,7 +41,7 @@ pub fn make_room(engine: &'static Engine, lp: &mut LoopState) -> bool {
             break true;
         }
         // A large value on its way to the freeing thread is still counted: the clock bounds the
-        // wait, and the command goes on, as the peers' does while eviction is making progress.
+        // wait, and the command continues, as in Redis while eviction is making progress.
         if evicted.is_multiple_of(16) && engine.host.ticks_ns() - start > patience {
             break true;
         }

@@ -1,7 +1,7 @@
-//! Active expiry of hash fields: what is past its time goes without being read.
+//! Active expiry of hash fields.
 //!
-//! Each loop cares for its own share of the shards, as it does for keys. Names of due hashes are taken
-//! first and handled once in a run, so that a bound that is too early costs a look a run and no more.
+//! Each event loop handles its share of the shards, as for keys. A run first collects the due
+//! hashes and visits each once, so an early deadline costs one check per run.
 
 use std::sync::Arc;
 
@@ -20,8 +20,8 @@ const HASHES: usize = 64;
 /// Fields removed under one hold of a lock.
 const FIELDS: usize = 64;
 
-/// Removes expired fields in the shards `owner`, `owner + loops`, ... until it has been round once or
-/// `out_of_time` says so; true when there is more to do.
+/// Removes expired fields in the shards `owner`, `owner + loops`, ... for one pass, or until
+/// `out_of_time`. Returns true if work remains.
 pub fn run(
     engine: &'static Engine,
     lp: &mut LoopState,
@@ -53,8 +53,8 @@ pub fn run(
     more
 }
 
-/// Handles one hash; the edit puts it back into the index when fields remain that expire. True when it
-/// stopped at its limit.
+/// Handles one hash; the edit puts it back into the index when fields remain that expire. Returns
+/// true when it stopped at its limit.
 fn drop_fields(engine: &'static Engine, lp: &mut LoopState, db: u16, name: &[u8]) -> bool {
     let key = Key::new(name);
     let mut locked = engine.shards.lock_one(engine.shards.of(key.hash));

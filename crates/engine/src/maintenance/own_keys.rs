@@ -1,13 +1,12 @@
 //! Keys with an expiry that clients of a writable replica wrote.
 //!
-//! A replica leaves what is past its time to its primary, which knows nothing of these keys: without more they would stay
-//! for ever. So a loop of a replica with `replica-read-only no` remembers them by name, as its clients write them, and
-//! looks at some of them each time that it looks after its shards. One that is past its time is deleted here alone; one
-//! that is gone, or has no expiry any more, is forgotten.
+//! A replica leaves expiry to its primary, which does not know these keys. So with
+//! `replica-read-only no`, each event loop records their names and checks some periodically. It
+//! deletes expired keys locally, and forgets keys that are gone or have no TTL.
 //!
-//! Limits: 100,000 names a loop; what is written beyond that is hidden when it is past its time, and stays. Only
-//! declared keys of single commands are noted: not those of transactions and scripts. When the role changes all is
-//! forgotten: the data is another's, or is expired like any primary's.
+//! Limits: 100,000 names per event loop; further keys are hidden when they expire, but not deleted.
+//! Only declared keys of single commands are recorded, not those of transactions and scripts. A
+//! role change clears the list.
 //!
 //! Source: the published notes on writable replicas; behaviour of redis-server 7.0.15.
 
@@ -23,25 +22,25 @@ use crate::engine::Engine;
 use crate::request::blocking;
 use crate::worker::LoopState;
 
-/// Most names that a loop remembers.
+/// Maximum names that a loop remembers.
 const OWN_MAX: usize = 100_000;
-/// Names looked at in one step.
+/// Names examined in one step.
 const STEP: usize = 32;
 
 type Name = (DbIndex, Vec<u8>);
 
-/// See the module's head.
+/// The keys with a TTL that one event loop's clients wrote on a replica.
 #[derive(Debug, Default)]
 pub struct OwnKeys {
     names: BTreeSet<Name>,
-    /// The last that was looked at.
+    /// The last key that was checked.
     at: Option<Name>,
-    /// Version of the role that they are of.
+    /// The role version under which the keys were recorded.
     role_version: u64,
 }
 
 impl OwnKeys {
-    /// Notes keys that a client has written and that have an expiry.
+    /// Records keys with a TTL that a client has written.
     #[cold]
     pub(crate) fn remember<'k>(
         &mut self,
@@ -60,7 +59,7 @@ impl OwnKeys {
         }
     }
 
-    /// Takes over what another thread has noted for the same loop.
+    /// Merges the keys that another thread recorded for the same event loop.
     pub fn add(&mut self, mut other: Self) {
         if other.role_version >= self.role_version {
             std::mem::swap(self, &mut other);
@@ -70,18 +69,19 @@ impl OwnKeys {
         }
     }
 
-    /// The next names to look at, in a circle.
+    /// The next names to check, wrapping around at the end.
     fn next_step(&mut self) -> Vec<Name> {
         let from = self.at.take().map_or(Bound::Unbounded, Bound::Excluded);
         let step: Vec<Name> =
             self.names.range((from, Bound::Unbounded)).take(STEP).cloned().collect();
-        // None at the circle's end: the next step begins anew.
+        // `None` at the end, so that the next step restarts.
         self.at = step.last().cloned();
         step
     }
 }
 
-/// Deletes some of what is past its time; how many keys there were. Called now and then by each loop of a replica.
+/// Deletes some expired keys and returns their number. Each event loop of a replica calls this
+/// periodically.
 pub fn expire(engine: &'static Engine, lp: &mut LoopState) -> u64 {
     if lp.own_keys.names.is_empty() {
         return 0;

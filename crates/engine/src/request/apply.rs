@@ -1,19 +1,21 @@
-//! Applying a primary's stream: its commands run through the same door as clients', and its bytes go to the log
-//! as they came.
+//! Applies the primary's stream. Commands take the same path as clients', and the bytes go to the
+//! replication log unchanged.
 //!
-//! **Log and data stay together.** The log of a replica holds the primary's bytes ([`ochre_keyspace::log`]), so
-//! effects are not collected while it follows. The bytes of the command at hand are kept in `Work::raw` instead,
-//! and where a command's effects would be appended, under its locks, these bytes are (`commit`). A snapshot cut
-//! holds all locks, so it finds a command's effects and its bytes both or neither. A transaction's bytes are kept
-//! from MULTI to EXEC and appended as one piece, under the locks of EXEC; an offset is therefore never within one.
-//! What changes no data (PING, SELECT, a command that fails) is appended when it has run, without a lock: where
-//! a cut falls then makes no difference, but for the selected database, which the log notes with the bytes.
+//! **Log and data stay together.** The log of a replica holds the primary's bytes
+//! ([`ochre_keyspace::log`]), so effects are not collected while it follows. The bytes of the
+//! current command are kept in `Work::raw` instead, and where a command's effects would be
+//! appended, under its locks, these bytes are (`commit`). A snapshot cut holds all locks, so it
+//! finds a command's effects and its bytes both or neither. A transaction's bytes are kept from
+//! MULTI to EXEC and appended as one piece, under the locks of EXEC; an offset is therefore never
+//! within one. What changes no data (PING, SELECT, a command that fails) is appended when it has
+//! run, without a lock: where a cut falls then makes no difference, except for the selected
+//! database, which the log notes with the bytes.
 //!
-//! **What a primary may.** Its commands are obeyed ([`crate::request::obey`]). Keys do not expire for it: it deletes them
-//! itself, and until then its commands may count on them.
+//! **Privileges.** The primary's commands are obeyed ([`crate::request::obey`]). Keys do not expire
+//! for it: it deletes them itself, and until then its commands may count on them.
 //!
-//! Failure: a command that gives an error is logged and passed over, as the peers do; its bytes are in the log
-//! all the same, for offsets must agree.
+//! Failure: a command that gives an error is logged and skipped, as Redis and Valkey do; its bytes
+//! are in the log anyway, for offsets must agree.
 
 use std::sync::Arc;
 
@@ -32,7 +34,7 @@ use crate::session::Session;
 use crate::state::clients::{ClientInfo, FLAG_PRIMARY};
 use crate::worker::{LoopState, Source};
 
-/// Runs a primary's commands. See the module's head.
+/// Runs the primary's commands and logs their raw bytes.
 #[derive(Debug)]
 pub struct Applier {
     engine: &'static Engine,
@@ -43,7 +45,7 @@ pub struct Applier {
 }
 
 impl Applier {
-    /// For the pseudo-client `info`, from where `db` is selected.
+    /// Creates an applier for the pseudo-client `info`, with `db` selected.
     pub fn new(engine: &'static Engine, bin: Bin, info: Arc<ClientInfo>, db: DbIndex) -> Self {
         let mut lp = LoopState::new(engine, 0, bin, info.id);
         (lp.source, lp.follows) = (Source::Primary, true);
@@ -66,7 +68,7 @@ impl Applier {
             bytes,
             &mut self.out,
         );
-        // Nobody waits for a reply or for a turn of this loop.
+        // The primary gets no replies.
         self.out.retract(0);
         self.lp.attention.clear();
         done
@@ -80,8 +82,8 @@ impl Applier {
     }
 }
 
-/// Removes all data and functions: before another server's are loaded. The history ends here. The old tables
-/// are freed on the calling thread, or behind it (`lazy`).
+/// Removes all data and functions: before another server's are loaded. The history ends here. The
+/// old tables are freed on the calling thread, or in the background (`lazy`).
 pub fn empty(engine: &'static Engine, bin: &Bin, now: Now, lazy: bool) {
     let mut tables = Vec::new();
     {
@@ -103,9 +105,9 @@ pub fn empty(engine: &'static Engine, bin: &Bin, now: Now, lazy: bool) {
     }
 }
 
-/// Puts other data in the place of all there is, with its history `id` at `offset`, where `db` is selected. `fresh`
-/// has the databases of each shard. Functions are removed. The old tables are freed on the calling thread, or behind
-/// it (`lazy`).
+/// Replaces the data set, with its history `id` at `offset`, where `db` is selected. `fresh` has
+/// the databases of each shard. Functions are removed. The old tables are freed on the calling
+/// thread, or in the background (`lazy`).
 pub fn exchange(
     engine: &'static Engine,
     (bin, lazy): (&Bin, bool),
@@ -137,7 +139,7 @@ pub fn exchange(
     }
 }
 
-/// Appends the bytes at hand to the log. `db` is selected after them.
+/// Appends the current bytes to the log. `db` is selected after them.
 pub(crate) fn commit(engine: &Engine, work: &mut Work, db: DbIndex) {
     work.effects.clear();
     if !work.raw.is_empty() {

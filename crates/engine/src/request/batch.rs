@@ -1,4 +1,4 @@
-//! Turns a client's input into commands and runs them in order, up to [`BATCH`] at a time.
+//! Turns a client's input into commands and runs them in order, up to `BATCH` at a time.
 //!
 //! A batch is parsed and its keys are hashed first, so that their memory can be prefetched together
 //! ([`crate::request::prefetch`]). A single command is a batch of one. If a command has to wait, the rest of

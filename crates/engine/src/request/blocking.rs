@@ -1,13 +1,14 @@
 //! Blocking commands: waiting in keys' queues, and being served in place by the writer.
 //!
-//! A command that finds nothing enqueues a [`Waiter`] in each of its keys' shards, under the locks it
-//! holds. A writer that makes a key ready serves its waiters before it lets the locks go: first come,
-//! first served, each by running the waiter's command cut down to that key. Whoever claims a waiter ends
-//! its wait; the others find it claimed. The reply travels through the mailbox of the waiter's loop.
+//! A command that finds nothing enqueues a [`Waiter`] in each of its keys' shards, under the locks
+//! it holds. A writer that makes a key ready serves its waiters before it releases the locks: first
+//! come, first served, each by running the waiter's command cut down to that key. The thread that
+//! claims a waiter ends its wait; the others find it claimed. The reply travels through the mailbox
+//! of the waiter's loop.
 //!
-//! Readers of streams take nothing away: one new entry serves all of them, and each is asked first
-//! whether there is anything for it ([`waiting::is_ready`]), for its claim cannot be taken back. A
-//! consumer group's readers are served an error when their key or group goes.
+//! Stream readers consume nothing, so one new entry serves all of them. Each is tested first
+//! ([`waiting::is_ready`]), because a claim cannot be undone. A consumer group's readers get an
+//! error when their key or group is deleted.
 //!
 //! A waiter may write a second key (BLMOVE). A writer's locks must then hold that key's shard too:
 //! `with_destinations` looks at the waiters of the shards it holds, and takes all locks when one of
@@ -41,7 +42,7 @@ use crate::state::mailbox::Message;
 use crate::state::registry::Row;
 use crate::worker::LoopState;
 
-/// Widens the locks of a writer to what serving the waiters of its shards may write.
+/// Extends a writer's lock set to the destination keys of its shards' waiters.
 #[inline]
 pub(crate) fn with_destinations(
     engine: &'static Engine,
@@ -57,7 +58,7 @@ pub(crate) fn with_destinations(
     engine.shards.lock_all()
 }
 
-/// Whether the locks hold all that serving the waiters of their shards may write, and it is in its place.
+/// Whether the destination keys of these shards' waiters are all locked and attached.
 pub(crate) fn destinations_held(locked: &Locked<'static>) -> bool {
     locked.each().flat_map(|shard| shard.waiters()).all(|(_, _, waiter)| {
         let is_there = |&hash: &u64| locked.holds(hash) && !locked.shard(hash).misses(hash);
@@ -96,7 +97,7 @@ pub(crate) fn enqueue(turn: &mut Turn<'_>, locked: &mut Locked<'static>, row: &R
     turn.lp.attention.push(session.id());
 }
 
-/// A waiter for something else than keys.
+/// Creates a waiter that waits for no key.
 pub(crate) fn waiter(turn: &Turn<'_>) -> Arc<Waiter> {
     let session = &turn.session;
     let command = BlockedCommand {
@@ -112,7 +113,7 @@ pub(crate) fn waiter(turn: &Turn<'_>) -> Arc<Waiter> {
     Arc::new(Waiter::new(turn.lp.index, session.id(), command))
 }
 
-/// Has the client wait for something else than keys, without a time-out. Without a waiter only the loop can end the wait.
+/// Blocks the client without keys or a timeout. Without a waiter only the loop can end the wait.
 pub(crate) fn begin(turn: &mut Turn<'_>, row: &Row, waiter: Option<Arc<Waiter>>) {
     let session = &mut *turn.session;
     session.blocked = Some(Blocked {
@@ -171,7 +172,7 @@ fn serve_key(engine: &'static Engine, data: &mut Data<'_>, name: &[u8]) {
     }
 }
 
-/// Whether a key holds what a blocked command takes elements from, and enough of them.
+/// Whether a key has the right type and enough elements for a blocked command.
 fn can_serve(data: &mut Data<'_>, key: Key<'_>, command: &BlockedCommand) -> bool {
     let Some(slot) = data.find(key) else { return false };
     command.wants != Type::Stream
@@ -179,8 +180,8 @@ fn can_serve(data: &mut Data<'_>, key: Key<'_>, command: &BlockedCommand) -> boo
         && is_enough(data, key, &command.args)
 }
 
-/// Serves those who read a stream: all of them, for reading takes nothing away, and also when the key
-/// is gone, for then a group's readers are to be told.
+/// Serves all blocked readers of a stream, since reading consumes nothing. If the key is gone,
+/// group readers get an error.
 fn serve_readers(engine: &'static Engine, data: &mut Data<'_>, key: Key<'_>) {
     let waiters = data.locked.shard_mut(key.hash).stream_waiters(data.db, key.name);
     for waiter in waiters {
@@ -189,8 +190,8 @@ fn serve_readers(engine: &'static Engine, data: &mut Data<'_>, key: Key<'_>) {
         if !waiting::is_ready(data, key, &one) || !waiter.claim() {
             continue;
         }
-        // A transaction may have written several of its streams. Their shards are locked, so the reply has them all:
-        // a client that goes on with `$` would never see what was left out.
+        // A transaction may have written several of its streams. Their shards are locked, so the
+        // reply has them all: a client that continues with `$` would never see what was omitted.
         let locked = &*data.locked;
         let all =
             waiting::narrow(&args, |name| name == key.name || locked.holds(Key::new(name).hash));
@@ -228,8 +229,7 @@ fn serve_one(engine: &'static Engine, data: &mut Data<'_>, args: &[&[u8]], waite
     engine.tell(waiter.event_loop, Message::Served { client, reply: out, time_ns });
 }
 
-/// Tells those who read a stream in a consumer group that its key went behind their backs: it expired, or was
-/// evicted. No lock is held.
+/// Unblocks consumer group readers whose key expired or was evicted. No lock is held.
 pub fn tell_of_gone(engine: &'static Engine, lp: &mut LoopState, gone: &mut Gone) {
     for (db, name) in gone.drain(..) {
         let locked = engine.shards.lock_one(engine.shards.of(Key::new(&name).hash));
@@ -241,7 +241,7 @@ pub fn tell_of_gone(engine: &'static Engine, lp: &mut LoopState, gone: &mut Gone
     }
 }
 
-/// The error that ends a wait. Redis 7.0 has a word of its own for a stream that is gone.
+/// The error that ends a wait. Redis 7.0 has a special error for a stream that is gone.
 fn as_told_to_waiters(data: &mut Data<'_>, args: &[&[u8]], error: ReplyError) -> ReplyError {
     let [name, .., key, _] = args else { return error };
     if data.env.compat != Compat::Redis70 || !is(name, "xreadgroup") {
@@ -253,8 +253,8 @@ fn as_told_to_waiters(data: &mut Data<'_>, args: &[&[u8]], error: ReplyError) ->
     error
 }
 
-/// Ends a client's wait from its own loop: takes it out of the queues. False when a writer has served
-/// it meanwhile; its reply is on the way then, and is to be waited for.
+/// Ends a client's wait from its own loop: takes it out of the queues. Returns false when a writer
+/// has served it meanwhile; its reply is on the way then, and is to be waited for.
 pub fn cancel(engine: &'static Engine, session: &mut Session) -> bool {
     let Some(blocked) = &session.blocked else { return false };
     if let Some(waiter) = &blocked.waiter
@@ -266,7 +266,7 @@ pub fn cancel(engine: &'static Engine, session: &mut Session) -> bool {
     true
 }
 
-/// Forgets what the client waited for, after its wait was ended by whoever.
+/// Clears the client's blocked state after its wait has ended.
 pub fn release(engine: &'static Engine, session: &mut Session) -> Option<Blocked> {
     let blocked = session.blocked.take()?;
     session.info.set_flag(FLAG_BLOCKED, false);
@@ -283,7 +283,7 @@ pub fn release(engine: &'static Engine, session: &mut Session) -> Option<Blocked
     Some(blocked)
 }
 
-/// The answer of a wait that ran out of time.
+/// Writes the reply of a blocking command that timed out.
 pub fn write_timeout(reply: &mut Reply<'_>, on_timeout: OnTimeout) {
     match on_timeout {
         OnTimeout::NullArray => reply.null_array(),

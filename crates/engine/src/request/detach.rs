@@ -1,8 +1,8 @@
-//! Commands on large values run with their keys out of their shards, so that only clients who want these keys wait.
+//! Commands on large values run on detached keys, so that only clients of those keys wait.
 //!
-//! The keyspace moves the keys ([`ochre_keyspace::detach`]). This file decides for which commands that is worth it, and does
-//! what belongs to a command before and after. A wrong guess costs time and nothing else: a command that keeps its locks
-//! holds up those who need the same shards, and one that moves small values takes some microseconds longer.
+//! The keyspace moves the keys ([`ochre_keyspace::detach`]). This module decides for which commands
+//! that pays, and handles notifications and logging. A wrong guess costs only time: keeping the
+//! locks delays clients of the same shards, and detaching small values adds overhead.
 //!
 //! A command that meets a lock or a key that stays in use is put back ([`PutBack`]): it has done nothing yet, its client
 //! waits, and its loop tries again when the way is clear. Threads without other clients, such as the link to the primary,
@@ -27,17 +27,17 @@ use crate::request::run::{call, conclude_transaction, fail, reply_max, splice_bl
 use crate::state::registry::{Extent, Row};
 use crate::worker::{LoopState, PutBack};
 
-/// Bytes of a value that takes about a millisecond to walk.
+/// Value size in bytes from which a full traversal counts as slow.
 const LARGE: usize = 512 << 10;
-/// Arguments that take as long.
+/// Argument count from which a command counts as slow.
 const ARGS: usize = 5000;
-/// Most keys that are moved for one command.
+/// Maximum keys that are moved for one command.
 const KEYS: usize = 64;
-/// Elements asked for that are a small part of a large value.
+/// Largest number of requested elements that still counts as a small read.
 const FEW: i64 = 2000;
 
 impl Extent {
-    /// Whether these arguments may ask for much.
+    /// Whether these arguments may request many elements.
     fn may_be_much(self, args: &[&[u8]]) -> bool {
         let limits = |word: &&[u8]| is(word, "limit") || is(word, "count");
         match self {
@@ -87,7 +87,7 @@ fn has_much_to_do(
         || (row.extent.may_be_much(args) && keys.iter().any(is_large))
 }
 
-/// The locks of a plan with the keys that `is_missing` looks for in their places. None: the command was put back.
+/// Locks a plan once `is_missing` finds no detached key. `None` if the command was put back.
 pub(crate) fn lock(
     turn: &mut Turn<'_>,
     plan: &Plan,
@@ -115,7 +115,7 @@ pub(crate) fn lock(
     }
 }
 
-/// The locks of a plan with these keys in their places, for work that cannot be put back.
+/// Locks a plan, waiting until these keys are attached. For work that cannot be put back.
 pub(crate) fn lock_patiently(
     shards: &'static Shards,
     plan: &Plan,
@@ -133,7 +133,8 @@ pub(crate) fn lock_patiently(
     }
 }
 
-/// Moves the keys of a command out of their shards; gives what it is to run on. An error: the locks, when that cannot be now.
+/// Detaches a command's keys into a private shard. Returns the locks as the error if that is not
+/// possible now.
 pub(crate) fn let_go(
     turn: &Turn<'_>,
     locked: Locked<'static>,
@@ -145,7 +146,7 @@ pub(crate) fn let_go(
     Ok((detached, private))
 }
 
-/// Moves the keys back under their locks, and tells who watches, caches or waits for those that have changed.
+/// Reattaches the keys, and notifies the watchers, tracking clients and waiters of changed ones.
 pub(crate) fn put_keys_back(
     engine: &'static Engine,
     lp: &mut LoopState,
@@ -165,7 +166,7 @@ pub(crate) fn put_keys_back(
     locked
 }
 
-/// Moves the keys back, tells who watches, caches or waits for those that have changed, and logs the effects.
+/// Reattaches the keys, sends the notifications for changed ones, and logs the effects.
 pub(crate) fn come_back(
     turn: &mut Turn<'_>,
     detached: Detached<'static>,
@@ -174,7 +175,8 @@ pub(crate) fn come_back(
     let engine = turn.engine;
     let mut locked = put_keys_back(engine, turn.lp, turn.session.db, detached, private);
     if !turn.lp.work.ready.is_empty() && !destinations_held(&locked) {
-        // Clients wait that will write other keys. The effects are logged first, since others may change the keys next.
+        // Some blocked clients will write other keys. The effects are logged first, since others
+        // may change the keys next.
         let ready = std::mem::take(&mut turn.lp.work.ready);
         conclude_transaction(turn, &mut locked);
         drop(locked);

@@ -7,10 +7,10 @@ use ochre_keyspace::detach::Obstacle;
 use ochre_keyspace::lock::{Locked, ShardId, Shards};
 use smallvec::SmallVec;
 
-/// What a command has to lock.
+/// The shards that a command must lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Plan {
-    /// These shards, sorted, each once. None for a command without keys.
+    /// These shards, sorted, each once. Empty for a command without keys.
     Set(SmallVec<[ShardId; 8]>),
     /// Every shard.
     All,
@@ -52,7 +52,7 @@ impl Plan {
         }
     }
 
-    /// Takes the locks, unless one of them stays taken, or all are wanted and keys are detached.
+    /// Takes the locks. Fails if one stays busy, or if all are needed while keys are detached.
     pub fn lock_soon<'k>(&self, shards: &'k Shards) -> Result<Locked<'k>, Obstacle> {
         let taken = match self {
             Self::All => {

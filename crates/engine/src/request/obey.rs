@@ -1,12 +1,13 @@
 //! Commands that must be obeyed: those of the primary's stream and of files.
 //!
-//! Their effects belong to the data set already. So nothing that limits clients applies to them: no passwords and
-//! access rules, no limits of memory, values or output, no pause, no role, no missing replicas, no trouble with
-//! the disk. The gate refuses only what cannot stand in a stream.
+//! Their effects belong to the data set already. So nothing that limits clients applies to them: no
+//! passwords and access rules, no limits of memory, values or output, no pause, no role, no missing
+//! replicas, no trouble with the disk. The gate refuses only commands that are invalid in a stream.
 //!
-//! **Errors are never silent.** Each command that gives an error is logged, the first `ERRORS_SHOWN` one by one.
-//! A command that a file cannot mean (`stops`) ends its replay: the start fails with the file, the offset and the
-//! reason. A command of the primary's stream is passed over, as the peers do, since offsets must agree.
+//! **Errors are never silent.** Each command that gives an error is logged, the first
+//! `ERRORS_SHOWN` one by one. A command that is invalid in a file (`stops`) ends its replay: the
+//! start fails with the file, the offset and the reason. A command of the primary's stream is
+//! skipped, as Redis and Valkey do, since offsets must agree.
 
 use std::sync::atomic::Ordering;
 
@@ -30,8 +31,8 @@ pub(crate) fn allow_all(session: &mut Session) {
     session.access.authenticated = true;
 }
 
-/// Logs every ten seconds that this replica's own copy on disk is out of date. The replica goes on: if one full
-/// disk ended all replicas, the primary would be alone.
+/// Logs every ten seconds that this replica's own copy on disk is out of date. The replica
+/// continues: if one full disk ended all replicas, the primary would be alone.
 #[cold]
 fn warn_of_disk(turn: &Turn<'_>) {
     if gate::disk_error(turn).is_some()
@@ -42,13 +43,13 @@ fn warn_of_disk(turn: &Turn<'_>) {
     }
 }
 
-/// Whether an error ends the replay of a file. A command that was refused before it ran is none that a server
-/// wrote. Without its SELECT, what follows would change another database.
+/// Whether an error aborts the replay of a file. No server writes a command that the gate refuses.
+/// After a failed SELECT, later commands would change the wrong database.
 fn stops(row: Option<&Row>, refused: bool) -> bool {
     refused || row.is_some_and(|row| row.full_name == "select")
 }
 
-/// Notes the error of an obeyed command. `refused`: the command did not run.
+/// Records the error of an obeyed command. `refused`: the command did not run.
 #[cold]
 pub(crate) fn note(turn: &mut Turn<'_>, row: Option<&Row>, refused: bool, error: &ReplyError) {
     let text = shown(&error.0);
@@ -71,7 +72,7 @@ fn shown(text: &str) -> String {
     line[..cut.unwrap_or(line.len())].to_owned()
 }
 
-/// Before an obeyed command runs: `raw` are its bytes.
+/// Prepares an obeyed command, whose raw bytes are `raw`.
 pub(crate) fn begin(turn: &mut Turn<'_>, row: Option<&Row>, raw: &[u8]) {
     if turn.lp.source == Source::Primary {
         if turn.engine.saves.has_trouble()

@@ -1,9 +1,8 @@
-//! Fetching into the cache what commands will touch, before their locks are taken.
+//! Prefetches the memory that commands will touch, before they take their locks.
 //!
-//! A look-up waits two or three times for memory, some 100 ns each. Asked for ahead, the waits of several keys overlap;
-//! and nobody else waits for locks that are held meanwhile. That takes each key's lock for a moment (some 5 ns; one that
-//! is held elsewhere is skipped), in two passes: the buckets first, and once they are on their way for all keys, the
-//! entries that they point at.
+//! A lookup has two or three cache misses. Prefetching overlaps the misses of several keys and
+//! shortens lock hold times. It locks each key's shard briefly and skips contended ones. The first
+//! pass fetches the buckets, and the second the entries that they point to.
 
 use ochre_command::Key;
 use ochre_keyspace::db::Db;
@@ -16,20 +15,21 @@ use smallvec::SmallVec;
 use crate::engine::Engine;
 use crate::state::registry::Row;
 
-/// Elements of as many commands as run together.
+/// The elements to prefetch for one batch.
 pub(crate) type Elements<'a> = SmallVec<[Element<'a>; 16]>;
 
 /// An element of a large collection that a command will look up, with the collection's key.
 pub(crate) type Element<'a> = (Key<'a>, &'a [u8]);
 
-/// The element that a command will look up first, when its row says where it stands.
+/// The element that a command looks up first, if its spec gives the position.
 #[inline]
 pub(crate) fn element<'a>(row: &Row, args: &[&'a [u8]], key: Key<'a>) -> Option<Element<'a>> {
     let at = usize::from(row.spec.element);
     args.get(at).filter(|_| at > 0).map(|element| (key, *element))
 }
 
-/// The hash of the key of the small command that `bytes` begin with; `room` is room for its arguments.
+/// The key hash of the small command at the start of `bytes`. `room` is scratch space for its
+/// arguments.
 pub fn first_key(engine: &Engine, bytes: &[u8], room: &mut Vec<ArgRange>) -> Option<u64> {
     room.clear();
     short_command(bytes, 0, room)?;
@@ -38,7 +38,7 @@ pub fn first_key(engine: &Engine, bytes: &[u8], room: &mut Vec<ArgRange>) -> Opt
     row.one_key.then(|| Key::new(key.of(bytes)).hash)
 }
 
-/// Fetches what look-ups of keys with these hashes will touch.
+/// Prefetches the buckets and entries for these key hashes.
 pub fn fetch_keys(shards: &Shards, db: DbIndex, hashes: impl Iterator<Item = u64> + Clone) {
     shards.fetch_locks(hashes.clone().map(|hash| shards.of(hash)));
     let mut lines = Lines::default();
@@ -52,7 +52,7 @@ pub fn fetch_keys(shards: &Shards, db: DbIndex, hashes: impl Iterator<Item = u64
     each(Db::note_entries);
 }
 
-/// The same for elements of large collections.
+/// Prefetches elements of large collections.
 pub(crate) fn fetch_elements(shards: &Shards, db: DbIndex, mut elements: Elements<'_>) {
     let mut lines = Lines::default();
     for stage in [Stage::Buckets, Stage::Blocks] {

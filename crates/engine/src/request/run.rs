@@ -1,4 +1,4 @@
-//! Running one command: gate, locks, handler, waiting clients, log, counts.
+//! Running one command: gate, locks, handler, blocked clients, log, counts.
 
 use ochre_command::ctx::Block;
 use ochre_command::data::{Data, Env};
@@ -21,14 +21,15 @@ use crate::state::clients::FLAG_MULTI;
 use crate::state::registry::{Row, Run};
 use crate::worker::{LoopState, PutBack};
 
-/// What became of a command.
+/// The outcome of an attempt to run a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// It ran.
+    /// The command ran.
     Done,
-    /// It was refused, or queued for EXEC.
+    /// The command was refused, or queued for EXEC.
     Unrun,
-    /// It waits for the end of a pause, or for its keys: it will be tried again, so its bytes stay.
+    /// The command waits for the end of a pause, or for its keys: it will be tried again, so its
+    /// bytes stay.
     Wait,
 }
 
@@ -123,7 +124,7 @@ fn run_session(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) {
     if row.spec.group != Group::Scripting {
         turn.flush_counts();
     }
-    // Managers ask for a slot's keys, and take what they are not told of for absent.
+    // Cluster managers list a slot's keys and treat unlisted keys as absent.
     let lists_slots =
         row.spec.group == Group::Cluster && row.spec.flags.contains(Flags::WALKS_SHARDS);
     let _whole = match lists_slots.then(|| turn.engine.shards.try_whole()).transpose() {
@@ -140,7 +141,7 @@ fn run_session(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) {
     }
 }
 
-/// Has the client wait until its next command can have its keys.
+/// Suspends the client until the keys of its next command are available.
 #[cold]
 fn hold_up(turn: &mut Turn<'_>, obstacle: Obstacle) -> Step {
     turn.session.held_up = Some(obstacle);
@@ -219,7 +220,7 @@ fn run_data<'a>(turn: &mut Turn<'_>, row: &'static Row, args: &'a [&'a [u8]], ke
     }
 }
 
-/// The locks of a command, with its keys in their places; none when it is put back.
+/// Locks a command's keys, none of them detached; `None` if the command is put back.
 fn lock_keys(turn: &mut Turn<'_>, row: &Row, keys: &[Key<'_>]) -> Option<Locked<'static>> {
     let mut plan = Plan::none();
     match row.spec.flags.contains(Flags::ALL_KEYS) && keys.len() != 1 {
@@ -229,7 +230,7 @@ fn lock_keys(turn: &mut Turn<'_>, row: &Row, keys: &[Key<'_>]) -> Option<Locked<
     detach::lock(turn, &plan, |locked| locked.missing(keys))
 }
 
-/// Bytes of a reply for which its client will be cut off (`crate::actions::output_limit`).
+/// Reply size at which the client is disconnected (`crate::actions::output_limit`).
 #[inline]
 pub(crate) fn reply_max(lp: &LoopState, session: &Session) -> usize {
     let max = lp.live.reply_max;
@@ -237,7 +238,7 @@ pub(crate) fn reply_max(lp: &LoopState, session: &Session) -> usize {
 }
 
 /// Calls a handler under locks that are held, and collects its effects. On an error the reply is
-/// what it was before.
+/// rolled back.
 #[inline]
 pub(crate) fn call(
     data: &mut Data<'_>,
@@ -268,11 +269,11 @@ pub(crate) fn call(
     }
 }
 
-/// Before the locks are let go: serves who waited for what changed, and logs all effects.
+/// Serves blocked clients and logs all effects, before the locks are released.
 #[inline]
 pub(crate) fn conclude(engine: &'static crate::engine::Engine, data: &mut Data<'_>) {
     if !data.work.ready.is_empty() {
-        // What serving changes follows in records of its own, as the peers log it.
+        // The effects of served clients follow in separate records, as in Redis and Valkey.
         log_effects(engine, data);
         blocking::serve(engine, data);
     }
@@ -286,7 +287,7 @@ pub(crate) fn conclude(engine: &'static crate::engine::Engine, data: &mut Data<'
     log_effects(engine, data);
 }
 
-/// Appends what was collected as one record.
+/// Appends the collected effects as one record.
 #[inline]
 pub(crate) fn log_effects(engine: &'static crate::engine::Engine, data: &mut Data<'_>) {
     if !data.work.raw.is_empty() {
@@ -320,7 +321,7 @@ fn queue(turn: &mut Turn<'_>, row: &Row, args: &[&[u8]]) {
     }
 }
 
-/// Answers with an error before the command ran; inside MULTI it dooms the transaction.
+/// Replies with an error without running the command. Inside MULTI, this makes EXEC fail.
 #[cold]
 fn refuse(turn: &mut Turn<'_>, row: Option<&Row>, error: &ReplyError) {
     if turn.lp.must_obey() {
@@ -328,7 +329,7 @@ fn refuse(turn: &mut Turn<'_>, row: Option<&Row>, error: &ReplyError) {
     }
     if row.is_some_and(|row| row.spec.name == "exec") {
         if error.is_redirection() {
-            // Clients look for the word, and send the transaction to the other node.
+            // Clients look for the error code, and send the transaction to the other node.
             crate::commands::transaction::end(turn);
             turn.reply().error(error.0.as_bytes());
             turn.count_error(row, true, error);
@@ -371,7 +372,7 @@ fn suppress_reply(turn: &mut Turn<'_>, row: Option<&Row>, start: usize) {
         return;
     }
     if let Some(import) = turn.session.import.clone() {
-        // What SYNCSLOTS writes are commands, and the answer to the first one.
+        // SYNCSLOTS' output is kept: protocol commands, and the reply to the first one.
         if row.is_none_or(|row| row.full_name != "cluster|syncslots") {
             let reply = turn.out.buffer().get(start..).unwrap_or_default();
             if let Some((b'-', error)) = reply.split_first() {
@@ -394,14 +395,14 @@ fn suppress_reply(turn: &mut Turn<'_>, row: Option<&Row>, start: usize) {
             return;
         }
     }
-    // A confirmation of SUBSCRIBE and its kin is a push, not a reply.
+    // A confirmation of SUBSCRIBE and similar is a push, not a reply.
     const LISTENS: Flags = Flags::PUBSUB.union(Flags::NOSCRIPT);
     if !row.is_some_and(|row| row.spec.flags.contains(LISTENS)) {
         turn.out.retract(start);
     }
 }
 
-/// Notes in the shared part whether the session is in a transaction.
+/// Publishes the session's transaction state to other threads.
 pub(crate) fn show_multi(turn: &Turn<'_>) {
     let info = &turn.session.info;
     let relaxed = std::sync::atomic::Ordering::Relaxed;
@@ -442,7 +443,7 @@ pub(crate) fn run_in_transaction(
     }
 }
 
-/// After the last command of a transaction, before its locks are let go.
+/// Serves blocked clients and logs a transaction's effects, before its locks are released.
 pub(crate) fn conclude_transaction(turn: &mut Turn<'_>, locked: &mut Locked<'static>) {
     let engine = turn.engine;
     let lp = &mut *turn.lp;

@@ -1,6 +1,6 @@
 //! The ACL users and the log of denied commands.
 //!
-//! Users are immutable and stand behind one mutex, a leaf lock. A change replaces a user and raises
+//! Users are immutable and are behind one mutex, a leaf lock. A change replaces a user and raises
 //! the version. Each command compares that version with the one that its client has cached.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -47,21 +47,21 @@ impl Commands for Registry {
     }
 }
 
-/// A container here that is one command to rules, as it is in the peers: its words are first
-/// arguments.
+/// The container that ACL rules treat as one command, as in Redis and Valkey. Its subcommands count
+/// as first arguments.
 const ONE_COMMAND: &str = "debug";
 
-/// Whether an unknown word behind a container is a first argument to rules.
+/// Whether ACL rules treat this container's subcommands as first arguments.
 pub(crate) fn is_one_command(row: &Row) -> bool {
     row.full_name == ONE_COMMAND
 }
 
-/// Whether a row is none to rules.
+/// Whether a row is invisible to ACL rules.
 pub(crate) fn is_inner(registry: &Registry, row: &Row) -> bool {
     row.parent.is_some_and(|parent| registry.row(parent).full_name == ONE_COMMAND)
 }
 
-/// The row that rules speak of when they speak of this one.
+/// The row that represents `row` in ACL rules.
 pub(crate) fn outer<'a>(registry: &'a Registry, row: &'a Row) -> &'a Row {
     match row.parent {
         Some(parent) if is_inner(registry, row) => registry.row(parent),
@@ -69,7 +69,7 @@ pub(crate) fn outer<'a>(registry: &'a Registry, row: &'a Row) -> &'a Row {
     }
 }
 
-/// What all loops share. See the module's head.
+/// The users, their version and the ACL log.
 #[derive(Debug)]
 pub struct Acl {
     users: Mutex<Users>,
@@ -93,7 +93,7 @@ impl Acl {
         }
     }
 
-    /// The users, to look at.
+    /// Locks the users for reading.
     pub fn users(&self) -> MutexGuard<'_, Users> {
         self.users.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -106,8 +106,8 @@ impl Acl {
         result
     }
 
-    /// Makes the gate look at each session again before its next command, also at a command that waits for locks
-    /// (`gate::is_outdated`). For whatever an answer to an administrator promises: pauses, killed clients.
+    /// Makes every session pass the gate again, including commands that wait for locks
+    /// (`gate::is_outdated`). Pauses and kills use this to take effect before their reply.
     pub(crate) fn recheck(&self) {
         self.version.fetch_add(1, Ordering::AcqRel);
     }
@@ -118,7 +118,7 @@ impl Acl {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Whether whoever connects gets in without a password: what protected mode asks.
+    /// Whether new connections need no password. Protected mode checks this.
     pub fn needs_no_password(&self) -> bool {
         self.users().find(b"default").is_some_and(|user| user.needs_no_password())
     }
@@ -128,7 +128,7 @@ impl Acl {
         self.users().find(b"default").is_some_and(|user| user.is_open())
     }
 
-    /// The log of refusals.
+    /// The ACL log.
     pub(crate) fn log(&self) -> MutexGuard<'_, Log> {
         self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -144,7 +144,7 @@ impl Acl {
     }
 }
 
-/// What rules are read against.
+/// The context for parsing ACL rules.
 pub(crate) fn context<'a>(registry: &'a Registry, settings: &Settings) -> Context<'a> {
     Context {
         commands: registry,
@@ -153,7 +153,7 @@ pub(crate) fn context<'a>(registry: &'a Registry, settings: &Settings) -> Contex
     }
 }
 
-/// Looks at the `user` lines of a configuration before there is a server.
+/// Validates the configuration's `user` lines before startup.
 pub fn check_lines(
     registry: &Registry,
     lines: &[Vec<Vec<u8>>],

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ochre_keyspace::shard::Waiter;
 
-/// See the module's head. Its lock is held for an insertion, a removal or a copy of the list only.
+/// All connected clients, by id. Its lock is held for an insertion, a removal or a copy of the list
+/// only.
 #[derive(Debug, Default)]
 pub struct Clients {
     last_id: AtomicU64,
@@ -16,7 +17,7 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// An id that was never given before.
+    /// Allocates a unique client id.
     pub fn next_id(&self) -> u64 {
         self.last_id.fetch_add(1, Ordering::Relaxed) + 1
     }
@@ -51,12 +52,12 @@ impl Clients {
         self.map().remove(&id);
     }
 
-    /// How many there are.
+    /// Number of clients.
     pub fn len(&self) -> usize {
         self.map().len()
     }
 
-    /// Whether there is none.
+    /// Whether no client is connected.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -72,12 +73,12 @@ impl Clients {
     }
 }
 
-/// What other loops may read of a client.
+/// The part of a client's state that other threads may read.
 #[derive(Debug)]
 pub struct ClientInfo {
     /// Unique for the life of the process, from 1.
     pub id: u64,
-    /// The loop that owns it.
+    /// The event loop that owns the client.
     pub event_loop: u16,
     /// Peer's address.
     pub addr: String,
@@ -85,11 +86,11 @@ pub struct ClientInfo {
     pub laddr: String,
     /// File descriptor, for CLIENT LIST.
     pub fd: i32,
-    /// It came by the unix socket.
+    /// The client uses the Unix socket.
     pub is_unix: bool,
-    /// When it connected, in Unix seconds.
+    /// Connection time, in Unix seconds.
     pub created: i64,
-    /// When it last sent something, in Unix seconds.
+    /// Time of the last input, in Unix seconds.
     pub last_seen: AtomicI64,
     /// Selected database.
     pub db: AtomicU16,
@@ -99,15 +100,15 @@ pub struct ClientInfo {
     pub multi: AtomicU32,
     /// Watched keys.
     pub watching: AtomicU32,
-    /// Channels, patterns and shard channels it listens to.
+    /// Numbers of subscribed channels, patterns and shard channels.
     pub subscriptions: [AtomicU32; 3],
     /// The client that its invalidations go to; 0: itself; -1: it does not track.
     pub redirect: AtomicI64,
-    /// Last command's row, plus one.
+    /// Row id of the last command, plus one.
     pub last_row: AtomicU16,
-    /// Bytes in the query buffer, and its free room.
+    /// Bytes in the query buffer.
     pub query_bytes: AtomicU64,
-    /// Free room of the query buffer.
+    /// Free capacity of the query buffer.
     pub query_room: AtomicU64,
     /// Bytes of queued commands.
     pub multi_bytes: AtomicU64,
@@ -123,11 +124,11 @@ pub struct ClientInfo {
     pub commands: AtomicU64,
     /// Bits: see the `FLAG_` constants.
     pub flags: AtomicU32,
-    /// Something has asked to close it; its loop will.
+    /// The client was killed; its event loop will close it.
     pub doomed: AtomicBool,
-    /// Names it gave itself.
+    /// The client's name, library and user.
     pub names: Mutex<Names>,
-    /// What it waits with, for CLIENT UNBLOCK to claim.
+    /// The blocked client's waiter, for CLIENT UNBLOCK to claim.
     pub waiting: Mutex<Option<Arc<Waiter>>>,
 }
 
@@ -194,7 +195,7 @@ pub struct Names {
     pub lib_name: String,
     /// CLIENT SETINFO LIB-VER.
     pub lib_ver: String,
-    /// The user it logged in as; none: `default`.
+    /// The user it logged in as; `None`: `default`.
     pub user: Option<Box<[u8]>>,
 }
 
@@ -205,7 +206,7 @@ impl ClientInfo {
         counter.store(counter.load(Ordering::Relaxed) + count, Ordering::Relaxed);
     }
 
-    /// The client in whose name files are replayed: it has no id and no address, and no loop knows it.
+    /// The pseudo-client that replays files. It has no id, address or event loop.
     pub fn nobody() -> Self {
         Self {
             id: 0,
@@ -238,17 +239,17 @@ impl ClientInfo {
         }
     }
 
-    /// Its names; they are short.
+    /// Returns a copy of the client's names.
     pub fn names(&self) -> Names {
         self.names.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone()
     }
 
-    /// The name of its user.
+    /// The user's name.
     pub fn user(&self) -> Box<[u8]> {
         self.names().user.unwrap_or_else(|| (*b"default").into())
     }
 
-    /// Changes its names. Only the owner calls it.
+    /// Changes the client's names. Only the owner calls it.
     pub fn change_names(&self, change: impl FnOnce(&mut Names)) {
         change(&mut self.names.lock().unwrap_or_else(std::sync::PoisonError::into_inner));
     }
@@ -259,7 +260,7 @@ impl ClientInfo {
         waiting.as_ref().is_some_and(|waiter| waiter.claim())
     }
 
-    /// Notes what the client waits with. Only the owner calls it.
+    /// Sets the client's waiter. Only the owner calls it.
     pub(crate) fn set_waiting(&self, waiter: Option<Arc<Waiter>>) {
         *self.waiting.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = waiter;
     }

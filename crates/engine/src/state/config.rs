@@ -9,7 +9,7 @@ use ochre_keyspace::evict::Policy;
 use ochre_keyspace::shard::DbIndex;
 use ochre_types::limits::Limits;
 
-/// See the module's head.
+/// An immutable copy of the settings, with derived values.
 #[derive(Debug, Clone)]
 pub struct Live {
     /// All settings.
@@ -20,15 +20,16 @@ pub struct Live {
     pub databases: DbIndex,
     /// Longest string and longest argument, in bytes.
     pub string_max: usize,
-    /// Pending output for which a usual client is cut off, in bytes; `usize::MAX` where there is no limit.
+    /// Pending output at which a normal client is disconnected, in bytes; `usize::MAX` where there
+    /// is no limit.
     pub reply_max: usize,
     /// maxmemory in bytes; 0: no limit.
     pub maxmemory: usize,
-    /// maxmemory-clients in bytes; none: no limit.
+    /// maxmemory-clients in bytes; `None`: no limit.
     pub client_memory_max: Option<i64>,
     /// maxmemory-policy
     pub policy: Policy,
-    /// Time in nanoseconds from which a command is slow; none: never.
+    /// Time in nanoseconds from which a command is slow; `None`: never.
     pub slow_ns: Option<u64>,
     /// Time in nanoseconds below which a command is of no interest to any log or monitor.
     pub notable_ns: u64,
@@ -48,7 +49,7 @@ impl Live {
                 hash_max_listpack_entries: count(encodings.hash_entries),
                 hash_max_listpack_value: count(encodings.hash_value_bytes),
                 set_max_intset_entries: count(encodings.intset_entries),
-                // Redis 7.0 has no small form of a set but that of integers.
+                // Redis 7.0 has no listpack encoding for sets.
                 set_max_listpack_entries: match settings.compat {
                     Compat::Redis70 => 0,
                     _ => count(encodings.set_entries),

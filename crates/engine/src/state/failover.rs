@@ -5,14 +5,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::state::primary_link::Primary;
 
-/// What was asked for.
+/// The options of FAILOVER.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Wish {
-    /// To which replica; none: to whichever is level first.
+    /// The target replica; `None` for the first that catches up.
     pub(crate) target: Option<Primary>,
-    /// The target takes over when the time is up, level or not.
+    /// The target takes over at the timeout even if it lags.
     pub(crate) force: bool,
-    /// When to give up, in Unix milliseconds.
+    /// The deadline, in Unix milliseconds.
     pub(crate) deadline_ms: Option<i64>,
 }
 
@@ -22,7 +22,7 @@ pub(crate) enum Stage {
     InProgress,
 }
 
-/// See the module's head.
+/// The shared state of FAILOVER.
 #[derive(Debug, Default)]
 pub struct Failover {
     pub(crate) on: AtomicBool,
@@ -34,7 +34,7 @@ impl Failover {
         self.stage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether one is under way: a cheap look.
+    /// Whether a failover is in progress. Cheap to call.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.on.load(Ordering::Acquire)
@@ -45,7 +45,7 @@ impl Failover {
         *self.lock() == Some(Stage::InProgress)
     }
 
-    /// What INFO calls it.
+    /// The state's name in INFO.
     pub(crate) fn name(&self) -> &'static str {
         match *self.lock() {
             None => "no-failover",

@@ -5,16 +5,16 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::state::top_keys::Top;
 
-/// Names kept for each one that is asked for.
+/// Sketch entries per requested key.
 const PLACES: usize = 16;
 
-/// What is asked for.
+/// The options of HOTKEYS START.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Wanted {
     pub(crate) cpu: bool,
     pub(crate) net: bool,
     pub(crate) count: usize,
-    /// How long; none: until STOP.
+    /// The duration; `None`: until STOP.
     pub(crate) duration_ms: Option<i64>,
     pub(crate) ratio: u64,
 }
@@ -23,13 +23,13 @@ pub(crate) struct Wanted {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Moment {
     pub(crate) at_ms: i64,
-    /// Processor time in the kernel and in user mode, in seconds.
+    /// CPU time in the kernel and in user mode, in seconds.
     pub(crate) cpu: (f64, f64),
     /// Bytes read and written.
     pub(crate) net: u64,
 }
 
-/// One tracking, under way or over.
+/// One HOTKEYS run, active or finished.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Tracking {
     pub(crate) wanted: Wanted,
@@ -37,7 +37,7 @@ pub(crate) struct Tracking {
     pub(crate) ended: Option<Moment>,
 }
 
-/// What one loop has found.
+/// One event loop's counters.
 #[derive(Debug, Default)]
 pub(crate) struct Part {
     pub(crate) cpu: Option<Top>,
@@ -46,20 +46,20 @@ pub(crate) struct Part {
     pub(crate) bytes: u64,
 }
 
-/// See the module's head.
+/// The shared state of HOTKEYS.
 #[derive(Debug)]
 pub struct HotKeys {
     pub(crate) active: AtomicBool,
-    /// 1/probability with which a command is taken.
+    /// The sampling ratio: one in this many commands is recorded.
     pub(crate) ratio: AtomicU64,
-    /// When tracking ends by itself, in Unix milliseconds.
+    /// Automatic end of tracking, in Unix milliseconds.
     pub(crate) until_ms: AtomicI64,
     pub(crate) tracking: Mutex<Option<Tracking>>,
     pub(crate) parts: Vec<Mutex<Part>>,
 }
 
 impl HotKeys {
-    /// Nothing tracked, for so many loops.
+    /// Creates the inactive state for `loops` event loops.
     pub fn new(loops: usize) -> Self {
         Self {
             active: AtomicBool::new(false),
@@ -70,7 +70,7 @@ impl HotKeys {
         }
     }
 
-    /// Whether commands are looked at.
+    /// Whether commands are examined.
     #[inline]
     pub fn is_active(&self) -> bool {
         self.active.load(Ordering::Relaxed)

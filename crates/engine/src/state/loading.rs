@@ -1,49 +1,49 @@
-//! Whether data is being loaded, and how far that is: for the gate, INFO, periodic work and the log.
+//! The state and progress of loading, for the gate, INFO, periodic tasks and the log.
 //!
-//! While it is, the loops run, answer what may be answered ([`ochre_command::spec::Flags::LOADING`]) and do no
-//! periodic work on the data: what is there is not the data set yet. Whoever loads holds a [`Loading::begin`]
-//! and ends it whatever comes. All fields are atomics of one writer, the thread that loads.
+//! During loading, event loops serve only commands with [`ochre_command::spec::Flags::LOADING`] and
+//! do no periodic work on the data. The loading thread holds the guard from [`Loading::begin`], and
+//! is the only writer of these atomics.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
-/// See the module's head.
+/// The shared loading state.
 #[derive(Debug, Default)]
 pub struct Loading {
     on: AtomicBool,
-    /// What is loaded lies beside the data, which is served meanwhile.
+    /// The old data set is served while the new one loads.
     aside: AtomicBool,
-    /// When it began, in Unix seconds.
+    /// Start time, in Unix seconds.
     began_s: AtomicI64,
     /// Bytes to read; 0: not known.
     total_bytes: AtomicU64,
     /// Bytes read.
     loaded_bytes: AtomicU64,
-    /// What the file says its data took in memory, in bytes; 0: it does not say.
+    /// Memory usage recorded in the file, in bytes; 0 if absent.
     used_memory: AtomicU64,
 }
 
-/// How far loading is.
+/// The progress of loading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
-    /// When it began, in Unix seconds.
+    /// Start time, in Unix seconds.
     pub began_s: i64,
     /// Bytes to read; 0: not known.
     pub total_bytes: u64,
     /// Bytes read.
     pub loaded_bytes: u64,
-    /// What the file says its data took in memory, in bytes; 0: it does not say.
+    /// Memory usage recorded in the file, in bytes; 0 if absent.
     pub used_memory: u64,
 }
 
 impl Progress {
     /// The part that is done, in percent.
     pub fn percent(&self) -> f64 {
-        // One whose size is not known shows what the peers show: all of what is known is there.
+        // If the size is unknown, the bytes read count as the total.
         let total = if self.total_bytes == 0 { self.loaded_bytes } else { self.total_bytes };
         100.0 * self.loaded_bytes as f64 / total.max(1) as f64
     }
 
-    /// How much longer it will take, in seconds, as far as can be told.
+    /// Estimated remaining time, in seconds.
     pub fn eta_s(&self, now_s: i64) -> u64 {
         let elapsed = u64::try_from(now_s - self.began_s).unwrap_or(0);
         if elapsed == 0 || self.loaded_bytes == 0 {
@@ -55,7 +55,7 @@ impl Progress {
     }
 }
 
-/// Loading under way; it ends when this is dropped.
+/// Loading in progress; it ends when this is dropped.
 #[derive(Debug)]
 pub struct UnderWay<'a>(&'a Loading);
 
@@ -73,7 +73,7 @@ impl Loading {
         self.on.load(Ordering::Acquire)
     }
 
-    /// Loading begins, of so many bytes (0: not known).
+    /// Starts loading `total_bytes` bytes; 0 if the size is unknown.
     pub fn begin(&self, now_s: i64, total_bytes: u64) -> UnderWay<'_> {
         self.began_s.store(now_s, Ordering::Relaxed);
         self.total_bytes.store(total_bytes, Ordering::Relaxed);
@@ -83,30 +83,30 @@ impl Loading {
         UnderWay(self)
     }
 
-    /// Whether data is being loaded beside what is served.
+    /// Whether a new data set loads while the old one is served.
     #[inline]
     pub fn is_aside(&self) -> bool {
         self.aside.load(Ordering::Acquire)
     }
 
-    /// Loading begins of data that takes the place of what is served when it is all there.
+    /// Starts loading a data set that replaces the served one when complete.
     pub fn begin_aside(&self) -> UnderWay<'_> {
         self.aside.store(true, Ordering::Release);
         UnderWay(self)
     }
 
-    /// So many bytes are read.
+    /// Records the number of bytes read.
     #[inline]
     pub fn reached(&self, bytes: u64) {
         self.loaded_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// The file says what its data took in memory.
+    /// Records the memory usage stated in the file.
     pub fn says_memory(&self, bytes: u64) {
         self.used_memory.store(bytes, Ordering::Relaxed);
     }
 
-    /// How far it is; none when nothing is being loaded.
+    /// The progress; `None` when nothing is being loaded.
     pub fn progress(&self) -> Option<Progress> {
         self.is_on().then(|| Progress {
             began_s: self.began_s.load(Ordering::Relaxed),

@@ -1,4 +1,4 @@
-//! A loop's mailbox: everything that other threads want of its clients.
+//! The queue of messages from other threads to an event loop.
 //!
 //! Messages are taken between commands, so that none overtakes a reply already on its way. The sender
 //! wakes the loop only when it sleeps: a loop that is busy, or has been woken already, costs the sender
@@ -24,7 +24,7 @@ pub enum Message {
     Served {
         /// The client.
         client: u64,
-        /// Its encoded reply.
+        /// The encoded reply.
         reply: Vec<u8>,
         /// The time that it took, in nanoseconds.
         time_ns: u64,
@@ -33,7 +33,7 @@ pub enum Message {
     Unblock {
         /// The client.
         client: u64,
-        /// Answer with an error instead of a time-out.
+        /// Answer with an error instead of a timeout.
         error: bool,
     },
     /// CLIENT KILL, or eviction of the client.
@@ -48,16 +48,16 @@ pub enum Message {
         /// The message.
         bytes: Arc<[u8]>,
     },
-    /// What clients of the loop cache is stale.
+    /// An invalidation for tracking clients.
     Invalidate {
         /// The clients that cache it, or that others redirect to.
         clients: Vec<u64>,
-        /// The keys; none: all of them.
+        /// The keys; `None`: all of them.
         names: Names,
-        /// Why the clients get it.
+        /// The reason the clients get it.
         cause: Cause,
     },
-    /// A replica's snapshot; none: it could not be taken.
+    /// A replica's snapshot; `None`: it could not be taken.
     Snapshot {
         /// The replica's client.
         client: u64,
@@ -70,27 +70,27 @@ pub enum Message {
     Monitor(Arc<[u8]>),
     /// The map of the cluster has changed: clients may wait for keys, or listen to channels, of other nodes.
     ClusterChanged,
-    /// The date has jumped. What is dropped with this says that the loop goes by the new one.
+    /// The wall clock has jumped. The event loop drops the sender once it uses the new time.
     DateChanged(Sender<()>),
-    /// Paused clients may go on, or the configuration changed: look around.
+    /// Recheck paused clients and the configuration.
     LookAround,
 }
 
-/// How a snapshot is sent.
+/// The source of a snapshot transfer.
 #[derive(Debug)]
 pub enum Form {
     /// From a file, which is complete.
     File {
         /// The file, from the start.
         file: std::fs::File,
-        /// Bytes of it.
+        /// The file's size.
         bytes: u64,
     },
-    /// As it is made.
+    /// Streamed while it is produced.
     Stream {
         /// The replica's end.
         reader: StreamReader,
-        /// What is announced to come at its end.
+        /// The EOF marker.
         mark: String,
     },
 }
@@ -98,23 +98,23 @@ pub enum Form {
 /// A snapshot to be sent to a replica.
 #[derive(Debug)]
 pub struct Snapshot {
-    /// What it is sent from.
+    /// The file or stream.
     pub form: Form,
-    /// The log's offset at its cut.
+    /// The replication offset at its cut.
     pub offset: u64,
-    /// The history's name.
+    /// The replication ID.
     pub history: String,
-    /// The replica wants to be told of the stream's name and offset first.
+    /// Send the replication ID and offset first.
     pub announces: bool,
 }
 
-/// How a mailbox wakes its loop.
+/// Wakes a mailbox's event loop.
 pub trait Wake: Send + Sync {
     /// Makes the loop look into its mailbox soon.
     fn wake(&self);
 }
 
-/// See the module's head.
+/// An event loop's incoming messages.
 pub struct Mailbox {
     queue: Mutex<Queue>,
     wake: Box<dyn Wake>,
@@ -123,9 +123,9 @@ pub struct Mailbox {
 #[derive(Default)]
 struct Queue {
     messages: Vec<Message>,
-    /// Invalidations for clients whose commands are still under way, by client.
+    /// Invalidations for clients whose commands are still in progress, by client.
     kept: Vec<(u64, Names, Cause)>,
-    /// The loop waits for events, or is about to, and nobody has woken it.
+    /// The loop waits for events, or is about to, and has not been woken.
     asleep: bool,
 }
 
@@ -141,7 +141,7 @@ impl Mailbox {
         Self { queue: Mutex::new(Queue::default()), wake }
     }
 
-    /// Leaves a message.
+    /// Enqueues a message.
     pub fn send(&self, message: Message) {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         queue.messages.push(message);
@@ -159,7 +159,7 @@ impl Mailbox {
         std::mem::swap(&mut queue.messages, into);
     }
 
-    /// Keeps an invalidation for a client that another thread has, which runs its commands.
+    /// Holds an invalidation for a client whose command runs on another thread.
     pub fn keep(&self, client: u64, names: Names, cause: Cause) {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         queue.kept.push((client, names, cause));
@@ -181,8 +181,8 @@ impl Mailbox {
         taken
     }
 
-    /// Before the loop waits for events: from here on it has to be woken. False when there are
-    /// messages already, and it must not wait.
+    /// Marks the event loop as asleep, so that senders wake it. Returns false if messages are
+    /// pending.
     pub fn may_sleep(&self) -> bool {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         queue.asleep = queue.messages.is_empty();

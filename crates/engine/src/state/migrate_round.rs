@@ -11,27 +11,27 @@ use ochre_resp::{Protocol, Reply};
 
 use crate::state::migrations::Hold;
 
-/// What a client of the target says of itself.
+/// Credentials for the target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Login {
-    /// Its user; none: the password alone.
+    /// The user name; `None` sends only the password.
     pub user: Option<Vec<u8>>,
-    /// Its password.
+    /// The password.
     pub password: Vec<u8>,
 }
 
-/// Where keys go.
+/// The target server of MIGRATE.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
     /// Host name or address.
     pub host: String,
-    /// Port; 0 when what was given is none.
+    /// The port; 0 if the argument is invalid.
     pub port: u16,
-    /// The database there.
+    /// The database on the target.
     pub db: i64,
-    /// How to log in.
+    /// The credentials.
     pub login: Option<Login>,
-    /// How long to wait for the target each time that it has to do something.
+    /// Timeout of each I/O operation.
     pub timeout: Duration,
 }
 
@@ -39,11 +39,11 @@ pub struct Target {
 #[derive(Debug)]
 pub(crate) struct Pending {
     pub(crate) name: Vec<u8>,
-    /// It was sent before, and has changed since: what is at the target is ours.
+    /// The key changed after it was sent, so the target's copy may be replaced.
     pub(crate) again: bool,
 }
 
-/// A MIGRATE under way.
+/// A MIGRATE in progress.
 #[derive(Debug)]
 pub(crate) struct Migration {
     pub(crate) client: u64,
@@ -56,20 +56,20 @@ pub(crate) struct Migration {
     pub(crate) hold: Hold,
     /// Rounds after which a key had changed.
     pub(crate) tries: u32,
-    /// Which servers the payloads are for.
+    /// The payload format.
     pub(crate) form: Form,
-    /// The first thing that went wrong.
+    /// The first error.
     pub(crate) error: Option<String>,
-    /// The log's offset after the last deletion.
+    /// The replication offset after the last deletion.
     pub(crate) written_to: u64,
 }
 
-/// How far the conversation came when it broke.
+/// The step at which the connection failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Broken {
     /// The host's address is not known, or there are too many targets.
     Connecting,
-    /// There is no connection, or it takes nothing.
+    /// Connecting or writing failed.
     Writing,
     /// No answer came.
     Reading,
@@ -88,13 +88,13 @@ impl Broken {
 /// A value to be put at the target.
 #[derive(Debug)]
 pub struct Put {
-    /// Its time to live in milliseconds; 0: none.
+    /// The TTL in milliseconds; 0 for none.
     pub ttl_ms: i64,
-    /// What RESTORE takes.
+    /// The payload for RESTORE.
     pub payload: Vec<u8>,
-    /// In place of what may be there.
+    /// Overwrite an existing key.
     pub replace: bool,
-    /// The target is receiving the key's slot, and takes it only if told so.
+    /// The target is importing the key's slot, so the command needs ASKING.
     pub asks: bool,
 }
 
@@ -102,9 +102,9 @@ pub struct Put {
 #[derive(Debug)]
 pub struct Item {
     pub(crate) name: Vec<u8>,
-    /// None: it is gone here, and is to go there.
+    /// The value; `None` deletes the key on the target.
     pub(crate) put: Option<Put>,
-    /// Raised when it changes; none under COPY.
+    /// Set when the key changes; `None` with COPY.
     pub(crate) watch: Option<WatchFlag>,
 }
 
@@ -129,17 +129,17 @@ fn write_command(out: &mut Vec<u8>, words: &[&[u8]]) {
     }
 }
 
-/// See the module's head.
+/// A batch of keys for the target, with its replies.
 #[derive(Debug)]
 pub struct Round {
-    /// Where it goes.
+    /// The target server.
     pub target: Arc<Target>,
     pub(crate) items: Vec<Item>,
-    /// What the target said to AUTH or SELECT, when it refused.
+    /// The target's error for AUTH or SELECT.
     pub refused: Option<String>,
-    /// What it said to the items so far; an error without its mark.
+    /// The replies so far. Errors lack the leading `-`.
     pub answers: Vec<Result<(), String>>,
-    /// Where the conversation broke.
+    /// The step at which the connection failed.
     pub broken: Option<Broken>,
     pub(crate) migration: Migration,
 }
@@ -149,17 +149,17 @@ impl Round {
         Self { target, items, refused: None, answers: Vec::new(), broken: None, migration }
     }
 
-    /// The loop that gets it back.
+    /// The event loop that receives the result.
     pub fn event_loop(&self) -> u16 {
         self.migration.event_loop
     }
 
-    /// The client that asked for it.
+    /// The client that sent MIGRATE.
     pub fn client(&self) -> u64 {
         self.migration.client
     }
 
-    /// How many commands [`Round::commands`] has.
+    /// Number of commands in [`Round::commands`].
     pub fn len(&self) -> usize {
         self.items.len()
     }
@@ -169,7 +169,7 @@ impl Round {
         self.items.is_empty()
     }
 
-    /// What is sent first, and how many commands that are.
+    /// The encoded AUTH and SELECT commands, and their number.
     pub fn greeting(&self, select: bool) -> (Vec<u8>, usize) {
         let (mut out, mut count) = (Vec::new(), 0);
         if let Some(who) = &self.target.login {

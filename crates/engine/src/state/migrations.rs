@@ -7,13 +7,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ochre_base::slot_set::SlotSet;
 
-/// Commands under way at one time: bounds their payloads together.
+/// Commands in progress at one time: bounds their payloads together.
 pub const AT_ONCE: usize = 64;
 
 /// Longest time for which writers wait for a move, in milliseconds.
 const HOLD_MS: i64 = 5000;
 
-/// What is held.
+/// The held keys and slots.
 #[derive(Debug, Default)]
 pub(crate) struct Held {
     pub(crate) slots: SlotSet,
@@ -23,13 +23,13 @@ pub(crate) struct Held {
 /// A key that is being moved.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HeldKey {
-    /// Moves that hold it.
+    /// Number of migrations that hold the key.
     pub(crate) count: usize,
     /// End of the hold, in Unix milliseconds.
     pub(crate) until_ms: i64,
 }
 
-/// See the module's head.
+/// The write holds of all migrations in progress.
 #[derive(Debug, Default)]
 pub struct Migrations {
     pub(crate) under_way: AtomicUsize,
@@ -53,7 +53,7 @@ impl Migrations {
         self.holding.load(Ordering::Acquire) > 0
     }
 
-    /// Holds keys; none when too many moves are under way.
+    /// Holds keys; `None` when too many moves are in progress.
     pub(crate) fn begin(&self, names: Vec<Box<[u8]>>, now_ms: i64) -> Option<Hold> {
         if self.under_way.fetch_add(1, Ordering::AcqRel) >= AT_ONCE {
             self.under_way.fetch_sub(1, Ordering::AcqRel);

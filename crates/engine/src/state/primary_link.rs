@@ -1,11 +1,12 @@
-//! Whether this server follows a primary, which one, and how its link does: what REPLICAOF changes, the link's
-//! thread acts on, and the gate, INFO and ROLE look at.
+//! The server's role and the state of its link to the primary. REPLICAOF changes it; the link
+//! thread, the gate, INFO and ROLE read it.
 //!
-//! **Becoming a replica** takes two steps, because a loop may be in the middle of a command that the gate has let
-//! through already. First the new role is shown ([`Following::follow`]): each loop takes note of it at the start
-//! of its next turn, from which on its gate refuses writes, and says so ([`Following::loop_knows`]). Only when all
-//! of them have done so does the link's thread turn the log over to the primary's bytes. Until then effects are
-//! logged as before, so that no write is missing from the offset that the link begins with.
+//! **Becoming a replica** takes two steps, because a loop may be in the middle of a command that
+//! the gate has let through already. First the new role is published ([`Following::follow`]): each
+//! loop takes note of it at the start of its next iteration, from which its gate refuses writes,
+//! and acknowledges it ([`Following::loop_knows`]). Only when all of them have done so does the
+//! link's thread turn the log over to the primary's bytes. Until then effects are logged as before,
+//! so that no write is missing from the offset that the link begins with.
 //!
 //! **Becoming a primary** takes one step (`replication::promote`), under the lock that the link's thread holds while
 //! it applies a batch: afterwards not a byte of the old primary is applied, and the client that asked may write
@@ -21,21 +22,21 @@ use std::time::Duration;
 /// The server that is followed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Primary {
-    /// Its host, as it was given.
+    /// The primary's host, as configured.
     pub host: String,
-    /// Its port.
+    /// The primary's port.
     pub port: u16,
 }
 
-/// How the link does.
+/// The state of the link to the primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LinkState {
-    /// There is none; one is to be made.
+    /// Disconnected; a connection attempt is due.
     #[default]
     Connect,
-    /// It is being made.
+    /// A connection attempt is in progress.
     Connecting,
-    /// The two introduce themselves, up to the answer to PSYNC.
+    /// The handshake runs, up to the reply to PSYNC.
     Handshake,
     /// A snapshot is on its way, or is being loaded.
     Sync,
@@ -46,28 +47,28 @@ pub enum LinkState {
 /// A snapshot that is coming in.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Incoming {
-    /// Its bytes; none: not known before its end.
+    /// Total bytes; `None`: not known before its end.
     pub total_bytes: Option<u64>,
     /// Bytes received.
     pub read_bytes: u64,
 }
 
-/// What INFO and ROLE say of the link.
+/// The link's status for INFO and ROLE.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LinkView {
-    /// How it does.
+    /// The link's state.
     pub state: LinkState,
-    /// When the primary was last heard of, in Unix milliseconds.
+    /// Time of the last data from the primary, in Unix milliseconds.
     pub last_io_ms: i64,
-    /// Since when there has been no link, in Unix milliseconds.
+    /// Time at which the link went down, in Unix milliseconds.
     pub down_since_ms: i64,
     /// Offset up to which the stream was received.
     pub received: u64,
-    /// The snapshot under way.
+    /// The snapshot in progress.
     pub incoming: Option<Incoming>,
 }
 
-/// See the module's head.
+/// The configured primary and the state of the link.
 #[derive(Debug)]
 pub struct Following {
     version: AtomicU64,
@@ -76,17 +77,17 @@ pub struct Following {
     linked: AtomicBool,
     primary: Mutex<Option<Primary>>,
     changed: Condvar,
-    /// The version that each loop's gate goes by.
+    /// The role version that each event loop has applied.
     seen: Vec<AtomicU64>,
     /// Held while a batch of the stream is applied.
     pub(crate) applying: Mutex<()>,
-    /// How many clients have the server stand still (DEBUG SLEEP).
+    /// Number of clients in DEBUG SLEEP, which stalls the link.
     halts: AtomicUsize,
     view: Mutex<LinkView>,
 }
 
 impl Following {
-    /// No primary, with so many loops.
+    /// Creates the state of a primary with `loops` event loops.
     pub fn new(loops: usize) -> Self {
         Self {
             version: AtomicU64::new(0),
@@ -105,7 +106,7 @@ impl Following {
         self.primary.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The version of the role: a cheap look for each turn.
+    /// The role's version, cheap enough to poll each iteration.
     #[inline]
     pub fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
@@ -144,7 +145,8 @@ impl Following {
         self.set(Some(primary));
     }
 
-    /// The primary and the version, after waiting for either to differ from `known` for at most so long.
+    /// Waits up to `patience` for the version to differ from `known`. Returns the primary and the
+    /// version.
     pub fn await_change(&self, known: u64, patience: Duration) -> (Option<Primary>, u64) {
         let current = self.lock_primary();
         let waited = self
@@ -161,25 +163,25 @@ impl Following {
         self.changed.notify_all();
     }
 
-    /// A loop's gate goes by the role of this version.
+    /// Records that an event loop has applied this role version.
     pub fn loop_knows(&self, event_loop: u16, version: u64) {
         if let Some(seen) = self.seen.get(usize::from(event_loop)) {
             seen.store(version, Ordering::Release);
         }
     }
 
-    /// Whether all loops' gates go by the role of this version, or a later one.
+    /// Whether all event loops have applied this role version or a later one.
     pub fn all_loops_know(&self, version: u64) -> bool {
         self.seen.iter().all(|seen| seen.load(Ordering::Acquire) >= version)
     }
 
-    /// The right to apply what came for this version: none when there is a later one.
+    /// Takes the lock for applying a batch; `None` if `version` is outdated.
     pub fn begin_batch(&self, version: u64) -> Option<MutexGuard<'_, ()>> {
         let batch = self.applying.lock().unwrap_or_else(PoisonError::into_inner);
         (self.version() == version).then_some(batch)
     }
 
-    /// The server is to stand still, or goes on: the link as well.
+    /// Stalls or resumes the link.
     pub(crate) fn halt(&self, on: bool) {
         match on {
             true => self.halts.fetch_add(1, Ordering::AcqRel),
@@ -187,17 +189,17 @@ impl Following {
         };
     }
 
-    /// Whether the link is to do nothing for the moment.
+    /// Whether DEBUG SLEEP stalls the link.
     pub fn is_halted(&self) -> bool {
         self.halts.load(Ordering::Acquire) > 0
     }
 
-    /// What is known of the link.
+    /// The link's status.
     pub fn view(&self) -> LinkView {
         *self.view.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes what is known of the link, unless the primary is another one by now.
+    /// Updates the link's status, unless the primary has changed since `version`.
     pub fn show(&self, version: u64, change: impl FnOnce(&mut LinkView)) {
         // In this order: `set` resets the view under the same lock.
         let _primary = self.lock_primary();

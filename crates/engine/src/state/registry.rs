@@ -4,12 +4,11 @@
 //! longer than sixteen bytes take a list. A container's subcommands follow it and are found by the
 //! second argument.
 //!
-//! **Renamed commands** (`rename-command`): a row keeps its name for everything that means the command and
-//! not the word that a client typed: rules of users, statistics, MONITOR's and the log's handling, the templates by
-//! which waiting clients are served, and what is replayed from files or comes from a primary. Only for clients and
-//! scripts names are looked up with the renames over them ([`Registry::resolve_called`]), and the word
-//! that was typed is replaced by the row's own name at once, so that the log needs no renames to be read.
-//! Without renames it costs one test.
+//! **Renamed commands** (`rename-command`): a row keeps its original name for ACL rules,
+//! statistics, MONITOR, logging, blocked commands, files and the primary's stream. Only clients and
+//! scripts see the renames ([`Registry::resolve_called`]). The name that they send is replaced by
+//! the original at once, so the replication log is independent of renames. Without renames this
+//! costs one branch.
 
 use std::collections::BTreeMap;
 
@@ -18,38 +17,39 @@ use ochre_command::spec::{Begin, CommandSpec, Find, Flags, KeyFlags};
 /// Number of a row: index of its statistics.
 pub type RowId = u16;
 
-/// How a row runs.
+/// The way a command is executed.
 #[derive(Clone, Copy)]
 pub enum Run {
-    /// Its handler, under the locks of its keys.
+    /// The handler runs under the locks of the command's keys.
     Data,
-    /// In the engine, without a lock.
+    /// The handler is in the engine, and takes its own locks.
     Server,
 }
 
 /// A row of the table.
 pub struct Row {
-    /// The facts.
+    /// The command spec.
     pub spec: CommandSpec,
-    /// How it runs.
+    /// The way the command is executed.
     pub run: Run,
-    /// Its number.
+    /// The row's index in the table.
     pub id: RowId,
     /// `get`, `config|set`.
     pub full_name: String,
-    /// Numbers of its subcommands.
+    /// The row ids of the subcommands.
     pub subcommands: Vec<RowId>,
-    /// Number of its container.
+    /// The row id of the container.
     pub parent: Option<RowId>,
-    /// The row in whose name its calls are counted: DEBUG has subcommands here, which peers do not tell apart.
+    /// The row under which calls are counted. Redis and Valkey count all DEBUG subcommands as one.
     pub counts_as: RowId,
-    /// Its only key is its first argument: the usual case, for which the lock set is one shard.
+    /// The first argument is the only key, so the lock set is one shard.
     pub one_key: bool,
-    /// Clients call it by another name than its own.
+    /// `rename-command` has changed the name that clients use.
     pub is_renamed: bool,
-    /// It acts on data, and neither has subcommands nor needs leave: the gate looks at its like once a batch.
+    /// A data command that has no subcommands and is not protected. With the right arity it skips
+    /// the gate's rules on form.
     pub is_plain: bool,
-    /// How much of its values it walks.
+    /// The share of its values that the command traverses.
     pub(crate) extent: Extent,
 }
 
@@ -59,13 +59,13 @@ impl std::fmt::Debug for Row {
     }
 }
 
-/// The table. See the module's head.
+/// The command table.
 #[derive(Debug)]
 pub struct Registry {
     rows: Vec<Row>,
     slots: Vec<(u64, u64, RowId)>,
     long: Vec<RowId>,
-    /// By names in lower case: the row that has the name now; none: no command has it any more.
+    /// Renames by lower-case name; `None` for a name that was removed.
     renamed: BTreeMap<Vec<u8>, Option<RowId>>,
 }
 
@@ -220,8 +220,8 @@ impl Registry {
         }
     }
 
-    /// The row that `args` call: of a container the subcommand's, or the container's own when the
-    /// second argument names none.
+    /// Finds the row for `args`. For a container this is the subcommand's row, or its own if the
+    /// subcommand is unknown.
     #[inline]
     pub fn resolve(&self, args: &[&[u8]]) -> Option<&Row> {
         let row = self.find(args.first()?)?;
@@ -231,7 +231,7 @@ impl Registry {
         Some(self.subcommand(row, args[1]).unwrap_or(row))
     }
 
-    /// Gives a command another name, or with an empty one takes it out of reach. The text is what is wrong.
+    /// Renames a command, or disables it if `new` is empty.
     pub fn rename(&mut self, old: &[u8], new: &[u8]) -> Result<(), &'static str> {
         let row = self.find_called(old).ok_or("No such command in rename-command")?.id;
         let (old, new) = (old.to_ascii_lowercase(), new.to_ascii_lowercase());
@@ -284,7 +284,7 @@ impl Registry {
         row.parent.map_or(row, |id| self.row(id)).spec.name
     }
 
-    /// Whether a client can call it by any name.
+    /// Whether a client can call the command by any name.
     pub fn is_callable(&self, row: &Row) -> bool {
         let top = row.parent.map_or(row, |id| self.row(id));
         let own = self.find_called(top.spec.name.as_bytes()).is_some_and(|row| row.id == top.id);
@@ -320,21 +320,21 @@ fn is_named(row: &Row, name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(row.spec.name.as_bytes())
 }
 
-/// How much of its values a command walks.
+/// The share of its values that a command traverses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extent {
     /// A few elements.
     Part,
-    /// All of it.
+    /// The whole value.
     Whole,
-    /// From the rank that argument 2 says to the one that argument 3 says.
+    /// The range of ranks from argument 2 to argument 3.
     Ranks,
-    /// What lies between two bounds, unless there is a LIMIT or a COUNT.
+    /// The elements between two bounds, unless there is a LIMIT or a COUNT.
     Bounds,
 }
 
 impl Extent {
-    /// That of the command with this name.
+    /// The extent of the command with this name.
     pub(crate) fn of(name: &str) -> Self {
         match name {
             "smembers" | "sunion" | "sinter" | "sdiff" | "sunionstore" | "sinterstore"

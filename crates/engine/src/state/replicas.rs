@@ -1,22 +1,23 @@
-//! The replicas of this server: who they are, how far they have come, which history they share with it, and
-//! who waits for them.
+//! The connected replicas, their offsets, the replication IDs, and the clients that wait for
+//! acknowledgements.
 //!
-//! A replica is a client that asked for the stream (SYNC, PSYNC). It gets a snapshot, or goes on where it
-//! was when the log still holds that, and from then on the log's bytes as they are appended. The log's
-//! offset is the replication offset. A replica belongs to the loop that owns its connection; what others need
-//! to know of it is here.
+//! A replica is a client that asked for the stream (SYNC, PSYNC). It gets a snapshot, or continues
+//! where it was when the log still holds that, and from then on the log's bytes as they are
+//! appended. The replication offset is the replication offset. A replica belongs to the loop that
+//! owns its connection; this module holds the part that other threads read.
 //!
-//! Offsets on the wire count bytes that were received; a replica that has received up to the log's
-//! offset N asks to go on with N + 1.
+//! Offsets on the wire count bytes that were received; a replica that has received up to the
+//! replication offset N asks to continue with N + 1.
 //!
-//! **Histories.** Forty hexadecimal digits name a history of changes; an offset means something only within one.
-//! A replica takes its primary's. One that is promoted begins its own, and keeps the old name with the offset up
-//! to which the two are the same, so that its former siblings may go on without a snapshot. Each change of the
-//! name is a new *epoch*: replicas of an older one are closed by their loops, and learn the new name when they
-//! come back.
+//! **Histories.** A replication ID of 40 hexadecimal digits names a history; an offset is
+//! meaningful only within one. A replica adopts its primary's ID. On promotion it creates a new one
+//! and keeps the old ID with the fork offset, so that its former siblings can resynchronize
+//! partially. Each ID change starts a new *epoch*. Replicas of an older epoch are disconnected, and
+//! learn the new ID when they reconnect.
 //!
-//! **Waiting** (WAIT, WAITAOF): a client waits with a waiter that lies in no key's queue but in the list here.
-//! Whoever learns of an acknowledgement looks through the list; [`Waiter::claim`] has one winner, as everywhere.
+//! **Waiting** (WAIT, WAITAOF): a client waits with a waiter that is in no key's queue but in the
+//! list here. The thread that receives an acknowledgement scans the list; [`Waiter::claim`] has one
+//! winner, as everywhere.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU64, AtomicUsize, Ordering};
@@ -26,33 +27,33 @@ use ochre_base::hash::hash;
 use ochre_base::rng::Rng;
 use ochre_keyspace::shard::Waiter;
 
-/// What others may know of a replica.
+/// The part of a replica's state that other threads may read.
 #[derive(Debug)]
 pub struct Replica {
-    /// Its client's id.
+    /// The replica's client id.
     pub client: u64,
-    /// The loop that owns it.
+    /// The event loop that owns the connection.
     pub event_loop: u16,
-    /// Its address, without a port.
+    /// The replica's address, without a port.
     pub ip: String,
-    /// The port that it listens on, as it says.
+    /// The listening port that the replica announced.
     pub port: AtomicU16,
-    /// It has the snapshot and gets the stream.
+    /// The replica has the snapshot and gets the stream.
     pub online: AtomicBool,
-    /// It is being sent a snapshot from a file.
+    /// An RDB file is being sent to the replica.
     pub in_bulk: AtomicBool,
-    /// The offset that it has acknowledged.
+    /// The offset that the replica has acknowledged.
     pub acknowledged: AtomicU64,
-    /// The offset that it has acknowledged as being on its disk.
+    /// The offset that the replica has acknowledged as synced to disk.
     pub synced: AtomicU64,
-    /// When it last acknowledged anything, in Unix milliseconds.
+    /// Time of the last acknowledgement, in Unix milliseconds.
     pub acknowledged_ms: AtomicI64,
-    /// It came by PSYNC, and so acknowledges.
+    /// The replica used PSYNC, so it sends acknowledgements.
     pub acknowledges: bool,
 }
 
 impl Replica {
-    /// What INFO calls its state.
+    /// The state's name in INFO.
     pub(crate) fn state(&self) -> &'static str {
         if self.online.load(Ordering::Relaxed) {
             return "online";
@@ -60,42 +61,42 @@ impl Replica {
         if self.in_bulk.load(Ordering::Relaxed) { "send_bulk" } else { "wait_bgsave" }
     }
 
-    /// Whether it gets the stream, and was heard of since `since` in Unix milliseconds.
+    /// Whether the replica is online and has acknowledged since `since`, in Unix milliseconds.
     pub fn is_good(&self, since: i64) -> bool {
         let online = self.online.load(Ordering::Relaxed);
         online && self.acknowledged_ms.load(Ordering::Relaxed) >= since
     }
 }
 
-/// The names of the history of this server's data. See the module's head.
+/// The current and previous replication IDs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct History {
-    /// Its name.
+    /// The current replication ID.
     pub id: String,
-    /// The name of the history that it came from, with the offset up to which they are the same.
+    /// The previous replication ID, and the offset up to which both histories agree.
     pub before: Option<(String, u64)>,
 }
 
 impl History {
-    /// Whether the log's bytes from `offset` on go on with what the history `id` had up to there.
+    /// Whether the replication log continues history `id` from `offset`.
     pub fn continues(&self, id: &[u8], offset: u64) -> bool {
         let before = |(name, until): &(String, u64)| name.as_bytes() == id && offset <= *until;
         self.id.as_bytes() == id || self.before.as_ref().is_some_and(before)
     }
 }
 
-/// What a client waits for.
+/// The condition of a WAIT or WAITAOF.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AckWait {
     /// The offset to be reached.
     pub offset: u64,
-    /// WAITAOF: how many disks of our own; none: WAIT.
+    /// Required number of local AOFs for WAITAOF; `None` for WAIT.
     pub local: Option<u64>,
-    /// How many replicas.
+    /// Required number of replicas.
     pub replicas: u64,
 }
 
-/// All replicas. See the module's head.
+/// All replicas.
 #[derive(Debug)]
 pub struct Replicas {
     history: Mutex<History>,
@@ -104,25 +105,25 @@ pub struct Replicas {
     by_client: Mutex<BTreeMap<u64, Arc<Replica>>>,
     pub(crate) waiting: Mutex<Vec<(Arc<Waiter>, AckWait)>>,
     pub(crate) waiting_count: AtomicUsize,
-    /// The log's offset after the last time that replicas were asked for acknowledgements.
+    /// The replication offset after the last time that replicas were asked for acknowledgements.
     pub(crate) asked_at: AtomicU64,
-    /// When the last replica went, in Unix milliseconds.
+    /// Time since which there has been no replica, in Unix milliseconds.
     alone_since_ms: AtomicI64,
-    /// Full and partial synchronisations, and those refused for the log having moved on.
+    /// Number of full synchronizations.
     pub full: AtomicU64,
-    /// See `full`.
+    /// Number of accepted partial synchronizations.
     pub partial: AtomicU64,
-    /// See `full`.
+    /// Number of refused partial synchronizations.
     pub refused: AtomicU64,
     /// Commands of a primary's stream that failed here.
     pub stream_errors: AtomicU64,
 }
 
-/// A name that no history had before.
+/// Generates a new replication ID.
 fn new_id(old: &str) -> String {
     let mut bytes = [0; 20];
     if getrandom::fill(&mut bytes).is_err() {
-        // Without random numbers: what follows from the last name, which was random.
+        // Without system randomness, derive the ID from the previous one, which was random.
         let mut rng = Rng::new(hash(old.as_bytes()));
         bytes.fill_with(|| rng.next_u64() as u8);
     }
@@ -130,7 +131,7 @@ fn new_id(old: &str) -> String {
 }
 
 impl Replicas {
-    /// None yet, for a history with this name.
+    /// Creates an empty set with this replication ID.
     pub fn new(id: String) -> Self {
         Self {
             history: Mutex::new(History { id, before: None }),
@@ -152,7 +153,7 @@ impl Replicas {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The names of the history.
+    /// The replication IDs.
     pub fn history(&self) -> History {
         self.lock_history().clone()
     }
@@ -169,7 +170,7 @@ impl Replicas {
         self.epoch.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// A history of our own begins at `offset` of the present one. The caller holds all shard locks.
+    /// Forks a new history from the current one at `offset`. The caller holds all shard locks.
     pub fn begin_history(&self, offset: u64) {
         self.change(|history| {
             let id = new_id(&history.id);
@@ -177,57 +178,57 @@ impl Replicas {
         });
     }
 
-    /// A history that has nothing to do with the present one begins: effects were not logged. The caller
-    /// holds all shard locks.
+    /// Starts an unrelated history, because effects were not logged. The caller holds all shard
+    /// locks.
     pub fn forget_history(&self) {
         self.change(|history| *history = History { id: new_id(&history.id), before: None });
     }
 
-    /// The data is another server's by now, and so is its history. The caller holds all shard locks.
+    /// Adopts a primary's replication ID along with its data. The caller holds all shard locks.
     pub fn join_history(&self, id: String) {
         self.change(|history| *history = History { id, before: None });
     }
 
-    /// The history goes on under a new name from `offset` on. The caller holds all shard locks.
+    /// Continues the history under a new replication ID from `offset`. The caller holds all shard
+    /// locks.
     pub fn rename_history(&self, id: String, offset: u64) {
         self.change(|history| {
             history.before = Some((std::mem::replace(&mut history.id, id), offset));
         });
     }
 
-    /// At the start of a primary: its data is that of the history `id` up to `offset`.
+    /// Records at startup that the data equals history `id` up to `offset`.
     pub fn descend_from(&self, id: String, offset: u64) {
         self.change(|history| history.before = Some((id, offset)));
     }
 
-    /// How many there are.
+    /// Number of replicas.
     #[inline]
     pub fn count(&self) -> usize {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Adds one.
+    /// Adds a replica.
     pub fn add(&self, replica: Arc<Replica>) {
         let mut all = self.by_client.lock().unwrap_or_else(PoisonError::into_inner);
         all.insert(replica.client, replica);
         self.count.store(all.len(), Ordering::Relaxed);
     }
 
-    /// Removes one that is gone.
+    /// Removes a disconnected replica.
     pub fn remove(&self, client: u64) {
         let mut all = self.by_client.lock().unwrap_or_else(PoisonError::into_inner);
         all.remove(&client);
         self.count.store(all.len(), Ordering::Relaxed);
     }
 
-    /// All of them, by their clients' ids.
+    /// All replicas, ordered by client id.
     pub fn all(&self) -> Vec<Arc<Replica>> {
         let all = self.by_client.lock().unwrap_or_else(PoisonError::into_inner);
         all.values().cloned().collect()
     }
 
-    /// For how long there has been no replica, in milliseconds, as of the calls so far; called about once a
-    /// second.
+    /// Milliseconds without any replica. Must be called about once a second.
     pub fn alone_for(&self, now_ms: i64) -> i64 {
         if self.count() > 0 || self.alone_since_ms.load(Ordering::Relaxed) == 0 {
             self.alone_since_ms.store(now_ms, Ordering::Relaxed);

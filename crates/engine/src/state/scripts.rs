@@ -10,7 +10,7 @@ use ochre_script::store::{Libraries, Scripts};
 
 use crate::state::registry::Row;
 
-/// What the gate answers while a script runs too long.
+/// The `BUSY` error while a script runs too long.
 const BUSY_SCRIPT: ReplyError = ReplyError::fixed(
     "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
 );
@@ -22,7 +22,7 @@ const BUSY_FUNCTION: ReplyError = ReplyError::fixed(
 /// Whether a script or a library's function runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// EVAL and its kin.
+    /// EVAL and similar.
     Script,
     /// FCALL.
     Function,
@@ -36,24 +36,25 @@ pub(crate) struct Slow {
     pub(crate) name: Vec<u8>,
     /// The command that called it.
     pub(crate) command: Vec<Vec<u8>>,
-    /// When it began, in monotonic nanoseconds.
+    /// Start time, in monotonic nanoseconds.
     pub(crate) since_ns: u64,
-    /// It has changed data, and cannot be ended any more.
+    /// The script has written, so it cannot be killed.
     pub(crate) wrote: AtomicBool,
-    /// Somebody asked to end it.
+    /// A client asked to kill the script.
     pub(crate) killed: AtomicBool,
 }
 
-/// What all loops share. The mutexes are leaves: nothing is locked while one is held.
+/// The scripting state shared by all event loops. The mutexes are leaves: nothing is locked while
+/// one is held.
 #[derive(Debug)]
 pub struct ScriptEngine {
     scripts: Mutex<Scripts>,
     libraries: Mutex<Libraries>,
     /// Grows with SCRIPT FLUSH: loops make new interpreters.
     epoch: AtomicU64,
-    /// The libraries' epoch, to look at without the lock.
+    /// The libraries' epoch, readable without the lock.
     library_epoch: AtomicU64,
-    /// Scripts in `slow`: the gate's look for each command.
+    /// Length of `slow`, which the gate reads without the lock.
     busy: AtomicU32,
     slow: Mutex<Vec<Arc<Slow>>>,
     /// Bytes of each loop's interpreter.
@@ -96,7 +97,7 @@ impl ScriptEngine {
         result
     }
 
-    /// Forgets all libraries.
+    /// Discards all libraries.
     pub(crate) fn clear_libraries(&self) {
         self.change_libraries(Libraries::clear);
     }
@@ -114,7 +115,7 @@ impl ScriptEngine {
         self.library_epoch.load(Ordering::Acquire)
     }
 
-    /// Forgets all scripts; each loop gets a new interpreter.
+    /// Discards all scripts; each loop gets a new interpreter.
     pub(crate) fn flush(&self) {
         self.scripts().clear();
         self.epoch.fetch_add(1, Ordering::Release);
@@ -185,13 +186,13 @@ impl ScriptEngine {
         ))
     }
 
-    /// Whether a script may write: unless its flags say that it does not.
+    /// Whether a script may write, that is, does not declare `no-writes`.
     pub(crate) fn may_write(&self, row: &Row, script: &[u8]) -> bool {
         let runs = matches!(row.spec.name, "eval" | "evalsha" | "fcall");
         runs && !self.flags(row, script).is_some_and(|flags| flags.has(shebang::Flags::NO_WRITES))
     }
 
-    /// Whether a script has flags, and they do not say that it does not write.
+    /// Whether a script declares flags without `no-writes`.
     pub(crate) fn says_it_writes(&self, row: &Row, script: &[u8]) -> bool {
         self.flags(row, script).is_some_and(|flags| !flags.has(shebang::Flags::NO_WRITES))
     }
@@ -221,7 +222,7 @@ impl ScriptEngine {
         }
     }
 
-    /// What INFO says.
+    /// Scripting statistics for INFO.
     pub fn facts(&self) -> ScriptFacts {
         let (scripts, script_bytes, evicted) = {
             let scripts = self.scripts();
@@ -248,7 +249,7 @@ pub struct ScriptFacts {
     pub interpreter_bytes: usize,
     /// Scripts kept.
     pub scripts: usize,
-    /// Their bytes.
+    /// Bytes of the cached scripts.
     pub script_bytes: usize,
     /// Scripts dropped to make room.
     pub evicted: u64,

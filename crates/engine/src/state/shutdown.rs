@@ -5,42 +5,42 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ochre_keyspace::shard::Waiter;
 
-/// Whether the end of the process takes a snapshot.
+/// Whether shutdown saves a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LastSave {
-    /// When there are save points.
+    /// Save if save points are configured.
     AsConfigured,
-    /// In any case.
+    /// Always save.
     Always,
-    /// In no case.
+    /// Never save.
     Never,
 }
 
-/// What was asked for.
+/// The options of a shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Order {
-    /// What becomes of the data.
+    /// Whether to save the data.
     pub save: LastSave,
     /// Replicas are not waited for.
     pub now: bool,
-    /// The server goes although its data could not be saved.
+    /// Shut down even if the save fails.
     pub force: bool,
 }
 
 #[derive(Debug)]
 pub(crate) struct Stage {
     pub(crate) order: Order,
-    /// When the replicas are no longer waited for, in Unix milliseconds.
+    /// End of the wait for replicas, in Unix milliseconds.
     pub(crate) deadline_ms: i64,
-    /// Clients that asked for it.
+    /// Clients blocked in SHUTDOWN.
     pub(crate) waiting: Vec<Arc<Waiter>>,
 }
 
-/// See the module's head.
+/// The shared state of a shutdown.
 #[derive(Debug, Default)]
 pub struct Shutdown {
     pub(crate) on: AtomicBool,
-    /// A signal has asked for the end, and nobody has begun it yet (DEBUG PAUSE-CRON).
+    /// A signal has requested a shutdown that has not started yet (DEBUG PAUSE-CRON).
     pub(crate) asked: AtomicBool,
     pub(crate) stage: Mutex<Option<Stage>>,
 }
@@ -50,18 +50,18 @@ impl Shutdown {
         self.stage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether replicas are being waited for: a cheap look.
+    /// Whether a shutdown waits for replicas. Cheap to call.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.on.load(Ordering::Acquire)
     }
 
-    /// How much longer they are waited for, in milliseconds; none when they are not.
+    /// Remaining wait for replicas in milliseconds; `None` without a shutdown.
     pub(crate) fn left_ms(&self, now_ms: i64) -> Option<i64> {
         self.lock().as_ref().map(|stage| (stage.deadline_ms - now_ms).max(0))
     }
 
-    /// A client waits for the end. False when there is nothing to wait for by now.
+    /// Registers a client blocked in SHUTDOWN. Returns false if no shutdown is in progress.
     pub(crate) fn wait(&self, waiter: Arc<Waiter>) -> bool {
         match &mut *self.lock() {
             Some(stage) => {

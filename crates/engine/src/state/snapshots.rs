@@ -1,82 +1,82 @@
-//! What is known of snapshots: when the last one was taken, whether it worked, whether one is under way.
+//! The status of snapshots, AOF rewrites and backups.
 //!
-//! The process takes them; commands, INFO and the gate look here.
+//! The host takes the snapshots. Commands, INFO and the gate read their status here.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// See the module's head.
+/// The persistence status, and the claim that allows one snapshot at a time.
 #[derive(Debug, Default)]
 pub struct Saves {
     state: Mutex<State>,
-    /// One is under way: whoever sets it takes it.
+    /// A snapshot is in progress. The thread that sets this flag takes it.
     under_way: AtomicBool,
-    /// The one under way is to be given up.
+    /// The running snapshot must abort.
     cancelled: AtomicBool,
-    /// The last one in the background failed.
+    /// The last background save failed.
     failed: AtomicBool,
-    /// Why the append-only file cannot be written.
+    /// The reason the append-only file cannot be written.
     aof_error: Mutex<Option<String>>,
     aof_failed: AtomicBool,
-    /// When it was last said that a replica goes on in spite of that, in Unix milliseconds.
+    /// Time of a replica's last warning about disk errors, in Unix milliseconds.
     complained_ms: AtomicI64,
 }
 
-/// See [`Saves::state`].
+/// A copy of the persistence status, from [`Saves::state`].
 #[derive(Debug, Clone, Default)]
 pub struct State {
-    /// When the last good one ended, in Unix seconds.
+    /// End of the last successful save, in Unix seconds.
     pub last_s: i64,
-    /// How long the last one in the background took, in seconds; none: there was none.
+    /// Duration of the last background save, if any, in seconds.
     pub took_s: Option<i64>,
-    /// When the one under way began, in Unix seconds.
+    /// Start of the running snapshot, in Unix seconds.
     pub began_s: i64,
-    /// The count of changes at the last good one's cut.
+    /// The change counter at the cut of the last successful save.
     pub dirty: u64,
-    /// Good ones since the start.
+    /// Successful saves since startup.
     pub count: u64,
-    /// The one under way goes into the file, in the background.
+    /// The running snapshot is a background save to the RDB file.
     pub is_background: bool,
-    /// One is to be taken as soon as it can be.
+    /// A save is scheduled to start as soon as possible.
     pub scheduled: bool,
-    /// When the last attempt was made, in Unix seconds.
+    /// Time of the last attempt, in Unix seconds.
     pub tried_s: i64,
-    /// Keys that the start loaded.
+    /// Keys loaded at startup.
     pub loaded_keys: u64,
-    /// Keys that the start found expired.
+    /// Keys found expired at startup.
     pub expired_keys: u64,
-    /// A rewrite of the append-only file is to be made as soon as it can be.
+    /// An AOF rewrite is scheduled to start as soon as possible.
     pub rewrite_scheduled: bool,
-    /// The one under way is a rewrite.
+    /// The running snapshot is an AOF rewrite.
     pub is_rewrite: bool,
-    /// How long the last rewrite took, in seconds; none: there was none.
+    /// Duration of the last AOF rewrite, if any, in seconds.
     pub rewrite_took_s: Option<i64>,
     /// The last rewrite failed.
     pub rewrite_failed: bool,
-    /// Good rewrites since the start.
+    /// Successful rewrites since startup.
     pub rewrites: u64,
     /// The append-only file held all data, and was switched off: snapshots are newer from here on.
     pub aof_left: bool,
-    /// Of backups.
+    /// The status of backups.
     pub backup: Backup,
 }
 
-/// What is known of backups: see [`State`].
+/// The status of backups, part of [`State`].
 #[derive(Debug, Clone, Default)]
 pub struct Backup {
     /// A destination is configured.
     pub enabled: bool,
-    /// One is being taken, sent or checked.
+    /// A backup is being taken, sent or checked.
     pub in_progress: bool,
-    /// When the newest good one was taken, in Unix seconds; 0 for none.
+    /// Time of the newest successful backup, in Unix seconds; 0 for none.
     pub last_s: i64,
-    /// Its bytes; 0 when it is of an earlier run.
+    /// Size of the newest backup; 0 if an earlier process made it.
     pub last_bytes: u64,
-    /// Where it is.
+    /// URL of the newest backup.
     pub last_url: String,
-    /// Why the last attempt failed; empty when it did not.
+    /// The reason the last attempt failed; empty when it did not.
     pub error: String,
-    /// When the next one is due, in Unix seconds; 0 for never.
+    /// Time of the next backup, in Unix seconds; 0 for never.
     pub next_s: i64,
 }
 
@@ -85,17 +85,17 @@ impl Saves {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What is known, as of now.
+    /// Returns a copy of the status.
     pub fn state(&self) -> State {
         self.lock().clone()
     }
 
-    /// Changes what is known.
+    /// Updates the status.
     pub fn change(&self, change: impl FnOnce(&mut State)) {
         change(&mut self.lock());
     }
 
-    /// Claims the right to take a snapshot; false when one is under way.
+    /// Claims the right to take a snapshot. Returns false if one is in progress.
     pub fn begin(&self, now_s: i64) -> bool {
         if self.under_way.swap(true, Ordering::AcqRel) {
             return false;
@@ -108,8 +108,8 @@ impl Saves {
         true
     }
 
-    /// Claims the right for a snapshot that goes elsewhere, of which only the time of its beginning is noted;
-    /// false, too, when one that clients asked for waits for its turn.
+    /// Claims a snapshot for another destination, and records only its start time. Also returns
+    /// false if a snapshot that clients requested is scheduled.
     pub fn begin_beside(&self, now_s: i64) -> bool {
         if self.lock().scheduled || self.under_way.swap(true, Ordering::AcqRel) {
             return false;
@@ -129,7 +129,7 @@ impl Saves {
         true
     }
 
-    /// The snapshot under way has ended; `dirty` is the count of changes at its cut if it is good.
+    /// Records the end of a snapshot. On success, `dirty` is the change counter at its cut.
     pub fn end(&self, now_s: i64, dirty: Option<u64>, background: bool) {
         self.change(|state| {
             state.is_background = false;
@@ -157,7 +157,7 @@ impl Saves {
         true
     }
 
-    /// A rewrite has ended.
+    /// Records the end of an AOF rewrite.
     pub fn rewrite_ended(&self, now_s: i64, good: bool) {
         self.change(|state| {
             state.is_rewrite = false;
@@ -168,7 +168,7 @@ impl Saves {
         self.under_way.store(false, Ordering::Release);
     }
 
-    /// Why the append-only file cannot be written, if it cannot.
+    /// The reason the append-only file cannot be written, if it cannot.
     pub fn aof_error(&self) -> Option<String> {
         if !self.aof_failed.load(Ordering::Relaxed) {
             return None;
@@ -176,13 +176,13 @@ impl Saves {
         self.aof_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The append-only file cannot be written.
+    /// Records an AOF write error.
     pub fn aof_fails(&self, why: &str) {
         *self.aof_error.lock().unwrap_or_else(PoisonError::into_inner) = Some(why.to_owned());
         self.aof_failed.store(true, Ordering::Relaxed);
     }
 
-    /// The append-only file can be written.
+    /// Clears the AOF write error.
     #[inline]
     pub fn aof_works(&self) {
         if self.aof_failed.load(Ordering::Relaxed) {
@@ -190,13 +190,13 @@ impl Saves {
         }
     }
 
-    /// Whether something may keep writes from being accepted: a cheap look before a closer one.
+    /// A cheap first test of whether a disk error may refuse writes.
     #[inline]
     pub fn has_trouble(&self) -> bool {
         self.has_failed() || self.aof_failed.load(Ordering::Relaxed)
     }
 
-    /// Whether a replica that goes on without its disk is to say so: every ten seconds.
+    /// Whether a replica should repeat its warning about disk errors: every ten seconds.
     pub(crate) fn is_time_to_complain(&self, now_ms: i64) -> bool {
         const EVERY_MS: i64 = 10_000;
         let is_time = now_ms - self.complained_ms.load(Ordering::Relaxed) >= EVERY_MS;
@@ -206,25 +206,25 @@ impl Saves {
         is_time
     }
 
-    /// Whether one is under way.
+    /// Whether a snapshot is in progress.
     pub fn is_under_way(&self) -> bool {
         self.under_way.load(Ordering::Acquire)
     }
 
-    /// Whether the last one in the background failed.
+    /// Whether the last background save failed.
     #[inline]
     pub fn has_failed(&self) -> bool {
         self.failed.load(Ordering::Relaxed)
     }
 
-    /// Gives the one under way up if it goes into the file in the background.
+    /// Aborts the running snapshot if it is a background save.
     pub fn cancel_background(&self) {
         if self.is_under_way() && self.lock().is_background {
             self.cancel();
         }
     }
 
-    /// Gives a rewrite under way up; false when there is none.
+    /// Aborts a running AOF rewrite. Returns false if there is none.
     pub fn cancel_rewrite(&self) -> bool {
         let is_rewrite = self.is_under_way() && self.lock().is_rewrite;
         if is_rewrite {
@@ -233,12 +233,12 @@ impl Saves {
         is_rewrite
     }
 
-    /// Gives the one under way up.
+    /// Aborts the running snapshot.
     pub fn cancel(&self) {
         self.cancelled.store(true, Ordering::Release);
     }
 
-    /// Whether the one under way is given up.
+    /// Whether the running snapshot must abort.
     pub fn is_cancelled(&self) -> bool {
         self.cancelled.load(Ordering::Acquire)
     }

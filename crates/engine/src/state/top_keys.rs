@@ -1,14 +1,14 @@
 //! The heaviest names of a stream in bounded memory, by Space-Saving (Metwally, Agrawal and El Abbadi,
 //! "Efficient Computation of Frequent and Top-k Elements in Data Streams", 2005).
 //!
-//! A fixed number of names is kept with a weight each. A name that is kept grows by what is added to it;
-//! one that is not takes the place of the lightest, and grows from that one's weight. So a weight is
-//! never too low, and too high by no more than the total divided by the number of places; what weighs more than
-//! that is always among the kept.
+//! The sketch keeps a fixed number of weighted names. A new name replaces the lightest and inherits
+//! its weight. So a weight is never too low, and too high by at most the total divided by the
+//! capacity. Every name heavier than that bound is kept.
 //!
-//! Invariants: `heap` is a binary heap of the places by weight, lightest first; `places[p].at` is where
-//! `p` lies in it; `by_name` leads to every place and to nothing else. Cost of an addition:
-//! O(log places). Limits: the number of places, and [`NAME_MAX`] bytes a name; longer ones are not kept.
+//! Invariants: `heap` is a binary heap of the places by weight, lightest first; `places[p].at` is
+//! where `p` is in it; `by_name` leads to every place and to nothing else. Cost of an addition:
+//! O(log places). Limits: the number of places, and [`NAME_MAX`] bytes a name; longer ones are not
+//! kept.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,11 +20,11 @@ pub(crate) const NAME_MAX: usize = 4096;
 struct Place {
     name: Arc<[u8]>,
     weight: u64,
-    /// Its position in the heap.
+    /// The entry's position in the heap.
     at: usize,
 }
 
-/// See the module's head.
+/// A Space-Saving sketch of the heaviest names.
 #[derive(Debug)]
 pub(crate) struct Top {
     limit: usize,
@@ -34,7 +34,7 @@ pub(crate) struct Top {
 }
 
 impl Top {
-    /// Room for `limit` names, at least one.
+    /// Capacity for `limit` names, at least one.
     pub(crate) fn new(limit: usize) -> Self {
         let limit = limit.max(1);
         Self { limit, places: Vec::new(), heap: Vec::new(), by_name: BTreeMap::new() }

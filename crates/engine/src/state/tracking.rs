@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, AtomicUsize};
 
 use ochre_pubsub::Prefixes;
 
-/// What of tracking all loops share.
+/// The tracking state shared by all event loops.
 #[derive(Debug, Default)]
 pub struct TrackingTables {
     /// Clients that cache by prefix.
@@ -14,22 +14,22 @@ pub struct TrackingTables {
     pub clients: AtomicUsize,
     /// Keys in the tables of all shards. It may be behind a writer by a moment.
     pub keys: AtomicI64,
-    /// Where trimming goes on.
+    /// The position at which trimming resumes.
     pub(crate) cursor: AtomicUsize,
 }
 
-/// Why a client is told that something is stale.
+/// The reason for an invalidation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
-    /// It read the keys. It means nothing to a client that tracks by prefix by now.
+    /// The client read the keys. Ignored if it has since switched to BCAST.
     Read,
     /// The keys begin with its prefix.
     Prefix,
     /// Everything was flushed.
     Flush,
-    /// Another client that redirects to it is told.
+    /// Another client redirects its invalidations to this one.
     Redirect,
 }
 
-/// Names that are stale; none: all of them.
+/// Names that are stale; `None`: all of them.
 pub type Names = Option<Arc<[Box<[u8]>]>>;

@@ -1,40 +1,39 @@
-//! A snapshot on its way to several replicas at once, without a file.
+//! Diskless transfer of one snapshot to several replicas.
 //!
-//! One thread makes the snapshot and pushes it here in chunks; the loops that own the replicas' connections take
-//! the chunks and write them, so that nobody but its loop touches a socket, whatever lies between the two (TLS).
-//! A chunk is kept until the slowest replica has taken it. At most a megabyte wait: then the thread that
-//! makes the snapshot waits, with no lock held but this one's, which is a leaf.
+//! One thread produces the snapshot and pushes it in chunks. The replicas' event loops write the
+//! chunks, so only the owner touches a socket and its TLS state. A chunk is kept until the slowest
+//! replica has read it. At one megabyte the producer blocks, holding only this leaf lock.
 //!
 //! ```text
 //! chunks   [5][6][7][8]        `first` is 5
 //! readers      ^     ^         the chunk that each of them takes next, and how much of it is taken
 //! ```
 //!
-//! A reader that is dropped is no longer waited for. When there is none left, pushing fails, and the
-//! snapshot is given up. A snapshot that fails tells its readers, whose connections are then closed: a replica
-//! that has a part of a snapshot can only begin anew.
+//! A reader that is dropped is no longer waited for. When there is none left, pushing fails, and
+//! the snapshot is aborted. A snapshot that fails tells its readers, whose connections are then
+//! closed: a replica that has a part of a snapshot can only start over.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Bytes that may wait for the slowest reader: some milliseconds of a fast network.
+/// Maximum bytes queued for the slowest reader.
 const QUEUE_BYTES: usize = 1 << 20;
-/// Longest wait for readers before the thread looks whether it is still wanted.
+/// Interval at which a blocked producer checks for cancellation.
 const LOOK: Duration = Duration::from_millis(20);
 
 /// A client that asks for a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SyncRequest {
-    /// The loop that owns it.
+    /// The event loop that owns the connection.
     pub event_loop: u16,
-    /// Its client's id.
+    /// The replica's client id.
     pub client: u64,
-    /// It wants to be told of the stream's name and offset first.
+    /// Send the replication ID and offset first.
     pub announces: bool,
-    /// It can take a snapshot whose size is not known beforehand.
+    /// The replica accepts a snapshot of unknown size.
     pub takes_stream: bool,
-    /// Its snapshot's format and content.
+    /// The requested snapshot's format and content.
     pub wants: SnapshotKind,
 }
 
@@ -76,14 +75,14 @@ struct State {
     first: u64,
     /// Bytes of all chunks held.
     bytes: usize,
-    /// By their clients, with the chunk that each takes next.
+    /// The next chunk of each reader, by client id.
     readers: BTreeMap<u64, u64>,
-    /// How it ended: true when all of it was pushed.
+    /// Set at the end: true if the snapshot is complete.
     ended: Option<bool>,
 }
 
 impl State {
-    /// Drops what all readers have taken; true when there was any.
+    /// Drops the chunks that all readers have read. Returns true if there were any.
     fn trim(&mut self) -> bool {
         let needed = self.readers.values().min().copied().unwrap_or(u64::MAX);
         let before = self.first;
@@ -97,15 +96,15 @@ impl State {
     }
 }
 
-/// See the module's head.
+/// A bounded queue of snapshot chunks with one producer and several readers.
 #[derive(Debug, Default)]
 pub struct SnapshotStream {
     state: Mutex<State>,
-    /// Readers have taken something, or are gone.
+    /// Signalled when a reader advances or is dropped.
     taken: Condvar,
 }
 
-/// Nobody wants the snapshot any more.
+/// The snapshot was cancelled or has no readers left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unwanted;
 
@@ -120,7 +119,7 @@ impl SnapshotStream {
         StreamReader { stream: Arc::clone(self), client, at: 0, chunk: None, used: 0 }
     }
 
-    /// Adds a chunk when there is room for it, for as long as `is_wanted`.
+    /// Appends a chunk. Blocks while the queue is full and `is_wanted` is true.
     pub fn push(&self, chunk: &[u8], is_wanted: &dyn Fn() -> bool) -> Result<(), Unwanted> {
         let chunk: Arc<[u8]> = chunk.into();
         let mut state = self.lock();
@@ -138,23 +137,23 @@ impl SnapshotStream {
         }
     }
 
-    /// Nothing comes any more; `whole`: all of it was pushed.
+    /// Ends the stream. `whole` says that the snapshot is complete.
     pub fn end(&self, whole: bool) {
         self.lock().ended = Some(whole);
     }
 
-    /// How many readers there are.
+    /// Number of readers.
     pub fn readers(&self) -> usize {
         self.lock().readers.len()
     }
 }
 
-/// What a reader got.
+/// The result of a read from the stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Taken {
-    /// So many bytes; none: there are none yet.
+    /// The number of bytes read; 0 if none are available yet.
     Bytes(usize),
-    /// All was taken before.
+    /// The end of the stream.
     Over,
     /// The snapshot has failed.
     Failed,
@@ -197,7 +196,8 @@ impl StreamReader {
         }
     }
 
-    /// The next chunk, if it is there; an error: there is none any more, and whether the snapshot is whole.
+    /// The next chunk, if available. At the end of the stream, the error says whether the snapshot
+    /// is complete.
     fn next_chunk(&mut self) -> Result<Option<Arc<[u8]>>, bool> {
         let mut state = self.stream.lock();
         if state.ended == Some(false) {

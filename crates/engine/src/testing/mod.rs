@@ -4,8 +4,8 @@
 //! messages and runs all pending input, so a test never sleeps and never races. Clients are
 //! assigned to the loops in turn. Keys expire only when a command looks them up.
 //!
-//! Most tests are scripts in `tests/scenarios` ([`ochre_testkit::scenario`]). The conformance
-//! tests run the same files against the real binary and against redis-server.
+//! Most tests are scripts in `tests/scenarios` ([`ochre_testkit::scenario`]). The conformance tests
+//! run the same files against the real binary and against redis-server.
 
 mod host;
 mod tests;

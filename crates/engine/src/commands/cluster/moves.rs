@@ -12,7 +12,7 @@ use super::parse_slot;
 use crate::cluster::moves::{Move, Side, say};
 use crate::context::Turn;
 
-/// Words from `at` on that are ranges of slots, in order; and how many words these are.
+/// Parses slot ranges. Returns them in order, with the number of arguments consumed.
 fn parse_ranges(words: &[&[u8]]) -> Result<(Vec<(u16, u16)>, usize)> {
     let numbers: Vec<u16> = words.iter().map_while(|word| parse_slot(word)).collect();
     if numbers.is_empty() {
@@ -39,7 +39,7 @@ fn parse_ranges(words: &[&[u8]]) -> Result<(Vec<(u16, u16)>, usize)> {
     Ok((ranges, numbers.len()))
 }
 
-/// Why this node cannot send these slots.
+/// The error, if this node cannot send these slots.
 fn refusal(turn: &Turn<'_>, view: &View, ranges: &[(u16, u16)]) -> Option<ReplyError> {
     let slots = || ranges.iter().flat_map(|(first, last)| *first..=*last);
     if let Some(slot) = slots().find(|slot| view.owner(*slot).is_none()) {
@@ -137,11 +137,11 @@ pub(super) fn list(turn: &mut Turn<'_>) {
     moves.iter().rev().for_each(|job| job.write(&mut reply));
 }
 
-/// What the source of an import says.
+/// Handles SYNCSLOTS from the source of an import.
 pub(super) fn sync(turn: &mut Turn<'_>, args: &[&[u8]], view: &View) -> Result {
     let now_s = turn.lp.now.unix_ms / 1000;
     if turn.lp.must_obey() {
-        // The primary tells its replicas of its imports. The keys come as all others do.
+        // A primary replicates its imports. The keys arrive as ordinary writes.
         turn.reply().ok();
         return Ok(());
     }

@@ -31,7 +31,7 @@ use crate::state::registry::Row;
 /// Percent by which shares may differ from the mean, unless the command says otherwise: as redis-cli's `rebalance`.
 const TOLERANCE: u64 = 2;
 
-/// What the shares are measured by, beside the metrics of SLOT-STATS: the number of slots.
+/// The metric that balances by slot count. The others are those of SLOT-STATS.
 const BY_SLOTS: &str = "slots";
 
 #[derive(Debug, Clone, Copy)]
@@ -99,7 +99,8 @@ pub(super) fn rebalance(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row, view: Ar
     Ok(())
 }
 
-/// Asks, plans, and moves if that is wanted. An error: the reply's text.
+/// Collects the statistics, plans, and starts the moves if requested. The error is the reply's
+/// text.
 fn carry_out(
     engine: &'static Engine,
     view: &View,
@@ -136,7 +137,7 @@ fn carry_out(
     Ok(planned.collect())
 }
 
-/// Has the owner begin to move the slots of a transfer.
+/// Asks the owner to start migrating the slots of a transfer.
 fn begin(
     engine: &'static Engine,
     source: &NodeId,
@@ -152,7 +153,7 @@ fn begin(
     engine.host.ask_node(engine, source, &words)
 }
 
-/// The slots of an answer of SLOT-STATS with one of their numbers.
+/// Extracts each slot's value of `metric` from a SLOT-STATS reply.
 fn numbers_of(answer: &Value, metric: &str) -> Option<Vec<(u16, u64)>> {
     let slot = |entry: &Value| {
         let [slot, numbers] = entry.items()? else { return None };

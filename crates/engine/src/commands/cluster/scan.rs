@@ -1,10 +1,11 @@
-//! CLUSTERSCAN: SCAN over all nodes of a cluster, with one cursor that tells where to go on.
+//! CLUSTERSCAN: SCAN over all nodes of a cluster, with one cursor that tells where to continue.
 //!
 //! A cursor is `<node>-{tag}-<place>`. Clients send it where they would send a key with that tag, so that it reaches the node
 //! of the slot. `place` is the slot in its low 14 bits, and above it the next of the slot's stretch of hashes. Another
 //! process hashes differently: a cursor of another node, or of this one before a restart, begins its slot anew.
 //!
-//! Keys that are there all the time are shown once: their hashes do not change, and each hash belongs to one step.
+//! A key that exists throughout the scan is returned once: its hash is constant, and each hash
+//! belongs to one step.
 //!
 //! Source: behaviour of Valkey 9.1.2 and its documentation of the command.
 
@@ -26,7 +27,7 @@ use crate::state::registry::Row;
 const BAD_CURSOR: ReplyError = ReplyError::fixed("ERR Invalid cursor");
 const SLOT_BITS: u32 = 14;
 
-/// What a command asks for.
+/// The parsed options of CLUSTERSCAN.
 struct Query<'a> {
     pattern: Option<&'a [u8]>,
     count: usize,
@@ -73,7 +74,7 @@ fn is_type(name: &[u8]) -> bool {
     [String, List, Set, Zset, Hash, Stream].iter().any(|kind| is(name, kind.name()))
 }
 
-/// The only slot that a pattern's keys can have; none if there are several.
+/// The only slot that a pattern's keys can have; `None` if there are several.
 fn slot_of_pattern(pattern: &[u8]) -> Option<u16> {
     let first = pattern.iter().position(|byte| b"*?[\\".contains(byte));
     let fixed = &pattern[..first.unwrap_or(pattern.len())];
@@ -83,14 +84,15 @@ fn slot_of_pattern(pattern: &[u8]) -> Option<u16> {
     (first.is_none() || closes).then(|| slot_of(fixed))
 }
 
-/// The shortest text of each slot, as the peers have it: of digits, small letters and capitals, the first in this order.
+/// The shortest hash tag of a slot, as in Redis and Valkey. Digits sort first, then lower case,
+/// then upper case.
 fn tag(slot: u16) -> &'static str {
     const SIGNS: &[u8] = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
     static TAGS: OnceLock<Vec<String>> = OnceLock::new();
     let tags = TAGS.get_or_init(|| {
         let mut tags = vec![String::new(); SLOTS];
         let mut texts = vec![String::new()];
-        // Three signs are enough for every slot.
+        // Three characters are enough for every slot.
         for _ in 0..3 {
             let longer = |text: &String| {
                 let text = text.clone();
@@ -109,7 +111,7 @@ fn tag(slot: u16) -> &'static str {
     &tags[usize::from(slot)]
 }
 
-/// What stands for this process in its cursors: it tells which way keys are hashed.
+/// This process's id in cursors, which identifies its hash function.
 fn own_name() -> String {
     format!("{:06x}", hash(b"cursor") >> 40)
 }
@@ -174,7 +176,8 @@ pub(super) fn clusterscan(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Re
     Ok(())
 }
 
-/// Looks at a part of a slot's keys that has about as many as are wanted. Where the next part begins; none after the last.
+/// Scans about the requested number of a slot's keys. Returns the next position, or `None` at the
+/// end.
 fn step(
     turn: &mut Turn<'_>,
     slot: u16,

@@ -1,5 +1,5 @@
-//! CLUSTER SLOT-STATS: what the slots of this shard hold and take. Keys are always counted, time and bytes of the network
-//! with `cluster-slot-stats-enabled yes` (`cluster/usage`).
+//! CLUSTER SLOT-STATS: keys and resource usage of this shard's slots. Keys are always counted, time
+//! and bytes of the network with `cluster-slot-stats-enabled yes` (`cluster/usage`).
 //!
 //! Source: documentation of Valkey 8.0; texts of valkey-server 9.1.2.
 
@@ -21,7 +21,8 @@ const BAD_METRIC: ReplyError = ReplyError::fixed("ERR Unrecognized sort metric f
 /// Names of the numbers of a slot, in the order of the reply.
 pub(super) const METRICS: [&str; 5] =
     ["key-count", "cpu-usec", "network-bytes-in", "network-bytes-out", "memory-bytes"];
-/// Column of the memory. It is measured by a walk over the keys, and so only shown if the slots are sorted by it.
+/// Index of the memory metric. It needs a scan of the keys, so it is shown only when it is the sort
+/// key.
 const MEMORY: usize = 4;
 
 pub(super) fn slot_stats(turn: &mut Turn<'_>, args: &[&[u8]], view: &View) -> Result {
@@ -91,7 +92,7 @@ fn memory_of(turn: &Turn<'_>, slot: u16) -> u64 {
     })
 }
 
-/// What follows ORDERBY and its metric.
+/// The options after ORDERBY and its metric.
 struct Order {
     limit: usize,
     ascending: bool,

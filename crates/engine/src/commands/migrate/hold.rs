@@ -1,9 +1,10 @@
 //! Keys and slots that are being moved to another server: commands that may write them wait.
 //!
-//! One count that the gate looks at, and behind it the slots whose owner is about to change, and a map from the names of
-//! keys that MIGRATE moves to how many of its calls hold them. Names stand for the key in every database: a command that names another database (COPY,
-//! MOVE, a SELECT in a transaction) is then held too, which costs it a wait and nothing else. Length: the
-//! keys of [`crate::state::migrations::AT_ONCE`] commands. A command that waits is tried again when a move ends.
+//! The gate tests one counter, then the slots about to change owner, then the reference-counted
+//! names of keys that MIGRATE holds. Names stand for the key in every database: a command that
+//! names another database (COPY, MOVE, a SELECT in a transaction) is then held too, which costs it
+//! a wait and nothing else. Length: the keys of [`crate::state::migrations::AT_ONCE`] commands. A
+//! command that waits is tried again when a move ends.
 //!
 //! A hold of a key lasts for five seconds, so that a target that does not answer cannot keep writers out. A key that is written
 //! afterwards is noticed by its watch, and sent again.
@@ -27,7 +28,7 @@ use crate::state::migrations::Held;
 use crate::state::registry::Row;
 
 impl Engine {
-    /// Holds back writes to these slots. When it returns none is under way.
+    /// Holds back writes to these slots. On return, no such write is in progress.
     pub fn hold_slots(&self, slots: impl Iterator<Item = u16>) {
         let mut held = self.migrations.held();
         slots.for_each(|slot| {
@@ -40,7 +41,7 @@ impl Engine {
         drop(self.shards.lock_all());
     }
 
-    /// Lets writes to these slots go on.
+    /// Resumes writes to these slots.
     pub fn release_slots(&self, slots: impl Iterator<Item = u16>) {
         let mut held = self.migrations.held();
         slots.for_each(|slot| {
@@ -52,7 +53,7 @@ impl Engine {
     }
 }
 
-/// Whether a command may write what is held: it waits then.
+/// Whether a command may write a held key or slot, and so must wait.
 #[cold]
 pub(crate) fn touches(turn: &Turn<'_>, row: &Row, args: &[&[u8]]) -> bool {
     if !may_write(turn, row, args) {

@@ -1,31 +1,30 @@
-//! MIGRATE: keys that move to another server, without a moment in which a write to them can get lost.
+//! MIGRATE: moves keys to another server without losing concurrent writes.
 //!
-//! The peers stop everything while they talk to the target. Here no lock is held during I/O, so it goes in
-//! *rounds*, each of which is: payloads taken under the locks of their keys, with a watch on each as
-//! WATCH has it; the conversation, on a thread of the process ([`crate::host::Host::migrate`]) while the
-//! client waits as in a blocking command; and on the client's own loop, under the locks again, the
-//! deletion of what the target has acknowledged.
+//! Redis and Valkey block the server while they talk to the target. Here no lock is held during
+//! I/O, so MIGRATE works in *rounds*. A round serializes and watches keys under their locks. A host
+//! thread ([`crate::host::Host::migrate`]) sends them while the client is blocked. The client's
+//! event loop then locks the keys again and deletes those that the target acknowledged.
 //!
-//! **Why nothing is lost.** A key is deleted only if its watch says that it is what it was when its
-//! payload was taken. Two things make that the usual case and not a matter of luck:
+//! **No write is lost.** A key is deleted only if its watch shows no change since it was
+//! serialized. Two mechanisms handle concurrent writes:
 //!
-//! - From before the first round to after the last, the keys are *held* ([`hold`]): a command that may
-//!   write one of them waits at the gate, as under CLIENT PAUSE, and runs after the move, which is the
-//!   order that the peers give; so does every script that may write, for it need not declare its keys.
-//!   Reads go on; they see the key until it is deleted.
-//! - What passes the gate all the same (a command or script that was past it when the hold began, a
-//!   waiting BLMOVE that is served, expiry) raises the watch. Such a key goes once more in a further
-//!   round, in place of the copy that this command put there itself, or is deleted there if it is gone
-//!   here. After [`TRIES`] rounds in vain the key stays here, and the reply says so.
+//! - From before the first round to after the last, the keys are *held* ([`hold`]): a command that
+//!   may write one of them waits at the gate, as under CLIENT PAUSE, and runs after the move, which
+//!   is the order that Redis and Valkey give; so does every script that may write, for it need not
+//!   declare its keys. Reads go on; they see the key until it is deleted.
+//! - A change that bypasses the gate triggers the watch: a command already past it, a served
+//!   BLMOVE, or an expiration. The next round replaces or deletes the target's copy. After
+//!   [`TRIES`] failed rounds the key stays here, and the reply is an error.
 //!
-//! Whatever breaks, the key is at the source, the target or both, never at none.
+//! After any failure, the key exists on the source, the target or both.
 //!
 //! With COPY nothing is deleted and nothing held: a payload is right as of the moment it was taken.
 //! A round takes at most [`ROUND_BYTES`] of payloads (more only for one large value) and
-//! [`ROUND_KEYS`] keys; at most [`AT_ONCE`] commands are under way.
+//! [`ROUND_KEYS`] keys; at most `AT_ONCE` commands are in progress.
 //!
 //! In a transaction or script, where locks are held, the command is refused: I/O under a lock would
-//! stop other clients for as long as the target likes. The peers do it there, and stop all clients.
+//! stop other clients for as long as the target likes. Redis and Valkey do it there, and stop all
+//! clients.
 //!
 //! Payloads are in the form of the server that `compat` names; a target that knows only an older one
 //! says so, and gets that of Redis 7.0. Source: documentation of MIGRATE of Redis 7.2; texts as
@@ -56,14 +55,14 @@ pub use round::finish;
 pub const ROUND_BYTES: usize = 16 << 20;
 /// Keys of one round: bounds how long their locks are held.
 pub const ROUND_KEYS: usize = 1000;
-/// Rounds that were in vain because keys changed meanwhile, before the command gives up.
+/// Maximum rounds that may fail because keys changed.
 pub const TRIES: u32 = 4;
-/// The time-out when none is asked for.
+/// The default timeout.
 const DEFAULT_TIMEOUT_MS: u64 = 1000;
 
 const MOVES: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[SessionRow::new(
     "migrate",
     -6,
@@ -89,7 +88,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::new(
      [AUTH password | AUTH2 username password] [KEYS key [key ...]]",
 )];
 
-/// What the arguments say.
+/// The parsed arguments of MIGRATE.
 struct Request<'a> {
     target: Target,
     copy: bool,
@@ -160,7 +159,7 @@ fn migrate(turn: &mut Turn<'_>, args: &[&[u8]], row: &Row) -> Result {
     let Some(hold) = engine.migrations.begin(held, turn.lp.now.unix_ms) else {
         return Err(ReplyError::fixed("TRYAGAIN Too many MIGRATE commands are under way"));
     };
-    // Writers that the gate has let in already look again before they touch a held key.
+    // Writers that have already passed the gate must pass it again.
     engine.acl.recheck();
     let mut migration = Migration {
         client: turn.session.id(),

@@ -1,4 +1,4 @@
-//! A round of a move: what is sent, what came of it, and what follows from that. See [`super`].
+//! Prepares a round of MIGRATE and handles its result. See [`super`].
 //!
 //! ```text
 //! gather    locks: payloads, watches                      the client's loop
@@ -6,8 +6,7 @@
 //! finish    locks: delete what is as it was               the client's loop
 //! ```
 //!
-//! AUTH and SELECT are answered before any key is sent: were they refused, keys would land in a
-//! database that nobody asked for.
+//! AUTH and SELECT must succeed before any key is sent, or keys could land in the wrong database.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -38,15 +37,14 @@ const FOLLOWS: &str = "READONLY this server has become a replica while keys were
                        here, and copies of them are at the target instance";
 
 impl Migration {
-    /// Lets the keys go.
+    /// Releases the held keys.
     pub(super) fn end(mut self, engine: &Engine) {
         engine.migrations.end(&mut self.hold);
         engine.tell_all(|| Message::LookAround);
     }
 }
 
-/// Takes the payloads of the next keys that are there, and watches them. Nothing is left to be sent
-/// when there is none.
+/// Serializes and watches the next keys that exist. If there are none, nothing is left to send.
 pub(super) fn gather(
     engine: &'static Engine,
     lp: &mut LoopState,
@@ -84,7 +82,7 @@ pub(super) fn gather(
     items
 }
 
-/// A key as it is now, watched; none when there is nothing to do for it.
+/// A key as it is now, watched; `None` when there is nothing to do for it.
 fn take(
     engine: &Engine,
     data: &mut Data<'_>,
@@ -127,13 +125,14 @@ fn take(
 pub struct Done {
     /// The client.
     pub client: u64,
-    /// Its reply.
+    /// The encoded reply.
     pub reply: Vec<u8>,
-    /// The log's offset after the deletions; 0: none.
+    /// The replication offset after the deletions; 0: none.
     pub written_to: u64,
 }
 
-/// Acts on a round that is over: deletes what has moved, and begins the next one or ends the command.
+/// Handles a finished round: deletes the migrated keys, then starts the next round or ends the
+/// command.
 pub fn finish(engine: &'static Engine, lp: &mut LoopState, round: Round) -> Option<Done> {
     let Round { target, items, refused, answers, broken, mut migration } = round;
     note_error(&mut migration, refused.map(|text| replied(&text)));
@@ -170,8 +169,7 @@ fn note_error(migration: &mut Migration, error: Option<String>) {
     }
 }
 
-/// Goes through the answers: ends the watches, deletes here what is there, and puts what has to go once
-/// more back to the keys that are left.
+/// Processes the replies: ends the watches, deletes migrated keys and requeues changed ones.
 fn settle(
     engine: &'static Engine,
     lp: &mut LoopState,
@@ -222,14 +220,14 @@ fn settle(
     migration.written_to = delete(engine, lp, migration, &mut locked, &moved);
 }
 
-/// Ends the watch on an item; whether its key is what it was.
+/// Ends an item's watch. Returns whether its key is unchanged.
 fn end_watch(locked: &mut Locked<'static>, db: DbIndex, item: &Item) -> bool {
     let Some(flag) = &item.watch else { return true };
     locked.shard_mut(Key::new(&item.name).hash).unwatch(db, &item.name, flag);
     !flag.load(Ordering::Acquire)
 }
 
-/// Deletes keys that have moved; the log's offset behind that.
+/// Deletes migrated keys. Returns the replication offset after the deletions.
 fn delete(
     engine: &'static Engine,
     lp: &mut LoopState,
@@ -253,7 +251,7 @@ fn delete(
     data.finish(before, &words);
     conclude(engine, &mut data);
     if engine.cluster.is_on() {
-        // Readers that wait for these locks have seen the keys at the gate: they look again, and get ASK.
+        // Readers waiting for these locks must pass the gate again, so that they get ASK.
         engine.acl.recheck();
     }
     std::mem::take(&mut lp.work.logged_to)

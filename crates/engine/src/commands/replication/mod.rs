@@ -1,4 +1,4 @@
-//! What primaries and replicas say to each other, and what operators say to both.
+//! Replication commands, for replicas and for operators.
 //!
 //! - `primary`: SYNC, PSYNC, REPLCONF, WAIT, WAITAOF;
 //! - `replica`: REPLICAOF, ROLE;
@@ -43,7 +43,7 @@ const fn waits(
         .also(Categories::BLOCKING.union(Categories::CONNECTION))
 }
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
     row(
         "sync",

@@ -1,7 +1,7 @@
-//! SYNC, PSYNC, REPLCONF: what replicas say to their primary. WAIT and WAITAOF: waiting for what they say.
+//! The primary's commands: SYNC, PSYNC, REPLCONF, WAIT and WAITAOF.
 //!
-//! A replica that follows another server serves replicas of its own with that server's bytes and offsets; while it
-//! has no link it refuses them, for it cannot tell them of a history that may be about to change.
+//! A replica serves its own replicas with its primary's bytes and offsets. While its link is down
+//! it refuses them, because its history may be about to change.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -46,7 +46,7 @@ pub(super) fn psync(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if turn.session.replica.is_some() {
         return Ok(());
     }
-    // Before the history is looked at: should it change now, this replica is of an older epoch.
+    // Read the epoch before the history, so that a concurrent change leaves this replica outdated.
     let epoch = engine.replicas.epoch();
     let history = engine.replicas.history();
     let Some(asked) = parse_i64(args[2]) else {
@@ -73,8 +73,7 @@ pub(super) fn psync(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Result {
     begin(turn, true)
 }
 
-/// A replica has asked for something that is answered: the answer would stand in its stream. It is taken back, and the
-/// replica closed.
+/// Retracts a reply to a replica, which would corrupt its stream, and disconnects the replica.
 #[cold]
 pub(crate) fn answered(turn: &mut Turn<'_>, name: &str, start: usize) {
     let host = &turn.engine.host;
@@ -91,7 +90,7 @@ pub(crate) fn answered(turn: &mut Turn<'_>, name: &str, start: usize) {
     turn.engine.tell(turn.lp.index, Message::Kill { client: turn.session.id() });
 }
 
-/// The primary of this replica wants to be its replica.
+/// Handles PSYNC FAILOVER: the primary asks this replica to take over.
 fn take_over(turn: &mut Turn<'_>, id: &[u8]) -> Result {
     let engine = turn.engine;
     if !engine.following.is_on() {
@@ -113,7 +112,7 @@ fn is_cut_off(turn: &Turn<'_>) -> bool {
     turn.engine.following.is_on() && !turn.engine.following.is_linked()
 }
 
-/// Has a snapshot taken for this client; `announces`: it wants to be told of the stream's name and offset.
+/// Starts a full synchronization. With `announces`, the replication ID and offset are sent first.
 fn begin(turn: &mut Turn<'_>, announces: bool) -> Result {
     if turn.session.replica.is_some() {
         return Ok(());
@@ -137,7 +136,8 @@ fn begin(turn: &mut Turn<'_>, announces: bool) -> Result {
         .map_err(|_| ReplyError::fixed("ERR Unable to perform background save"))
 }
 
-/// `from`: the offset that it goes on from; none: it waits for a snapshot.
+/// Turns the client into a replica that continues at offset `from`, or with `None` waits for a
+/// snapshot.
 fn become_replica(
     turn: &mut Turn<'_>,
     from: Option<u64>,
@@ -199,7 +199,7 @@ pub(super) fn replconf(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Resul
         } else if is(word, "fack") {
             synced = number;
         } else if is(word, "getack") {
-            // To a replica, in its primary's stream: the link's thread answers.
+            // This arrives in the primary's stream; the link thread replies.
             is_silent = true;
             turn.session.ack_wanted = turn.lp.must_obey();
         } else if is(word, "rdb-only") {

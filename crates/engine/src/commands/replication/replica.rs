@@ -1,4 +1,4 @@
-//! REPLICAOF: which server this one follows. ROLE: what it is.
+//! REPLICAOF and ROLE.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,8 +20,8 @@ pub(super) fn replicaof(turn: &mut Turn<'_>, args: &[&[u8]], _row: &Row) -> Resu
     let Some(mut locked) = turn.held.take() else { return change_role(turn, args) };
     let has_keys = locked.ids().next().is_some();
     if has_keys {
-        // The change waits for the link's thread, which may wait for these locks. So the transaction is one
-        // before it and another one behind it, as its effects have to be: they are of different histories.
+        // The role change waits for the link thread, which may need these locks. So the transaction
+        // is split here; its two halves belong to different histories anyway.
         run::conclude_transaction(turn, &mut locked);
     }
     drop(locked);

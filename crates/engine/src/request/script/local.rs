@@ -1,9 +1,9 @@
-//! A loop's own interpreter, and the code it has compiled.
+//! A thread's Lua interpreter and compiled code.
 //!
-//! It belongs to the thread (an interpreter cannot move between threads, a loop's state can), and is
-//! made when the first script arrives. Compiled scripts are kept by their SHA1 and checked against the
-//! shared store by one flag; libraries are loaded anew when their epoch has changed. A script that
-//! is running has the interpreter taken out: it cannot be entered twice.
+//! The interpreter belongs to the thread (an interpreter cannot move between threads, a loop's
+//! state can), and is made when the first script arrives. Compiled scripts are kept by their SHA1
+//! and checked against the shared store by one flag; libraries are reloaded when their epoch has
+//! changed. A script that is running has the interpreter taken out: it cannot be entered twice.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -55,7 +55,7 @@ pub(crate) struct Callable {
     pub(crate) function: Function,
 }
 
-/// See the module's head.
+/// A thread's interpreter with its compiled scripts and functions.
 #[derive(Debug)]
 pub(crate) struct Local {
     engine: &'static Engine,
@@ -65,7 +65,7 @@ pub(crate) struct Local {
     pub(crate) spare: Option<Box<Running>>,
     chunks: HashMap<Sha, Rc<Chunk>, BuildHasherDefault<ShaHasher>>,
     functions: HashMap<String, Rc<Callable>>,
-    /// Epoch of `functions`; none: never loaded.
+    /// Epoch of `functions`; `None`: never loaded.
     library_epoch: Option<u64>,
     limits: Limits,
 }
@@ -101,7 +101,7 @@ pub(crate) fn with<R>(
 
 impl Local {
     fn new(turn: &Turn<'_>) -> Result<Self> {
-        // How scripts know us.
+        // The server's identity as scripts see it.
         let constants = Constants {
             version: version::REPORTED,
             server_name: "ochre",
@@ -132,7 +132,7 @@ impl Local {
         }
     }
 
-    /// A script that is known by its name.
+    /// Looks up a cached script by its SHA1.
     pub(crate) fn find(&mut self, sha: &Sha) -> Result<Option<Rc<Chunk>>> {
         if let Some(chunk) = self.chunks.get(sha) {
             if !chunk.script.dropped.load(Ordering::Acquire) {
@@ -159,7 +159,7 @@ impl Local {
         chunk
     }
 
-    /// A script given by its text, which becomes known. `loaded`: SCRIPT LOAD brought it.
+    /// Compiles and caches a script. `loaded` means that it came from SCRIPT LOAD.
     pub(crate) fn add(&mut self, source: &[u8], loaded: bool) -> Result<Rc<Chunk>> {
         let sha = ochre_script::sha1_hex(source);
         if let Some(chunk) = self.find(&sha)? {
@@ -212,7 +212,7 @@ impl Local {
         self.functions.clear();
         self.library_epoch = Some(epoch);
         for library in all {
-            // It was loaded once before it became known, so it loads again, unless memory is short.
+            // The library loaded at FUNCTION LOAD, so only low memory can make this fail.
             let registered = match self.load(&library.code) {
                 Ok(registered) => registered,
                 Err(error) => {
@@ -234,7 +234,7 @@ impl Local {
         }
     }
 
-    /// Runs a library's code and gives its functions.
+    /// Runs a library's code and returns its functions.
     pub(crate) fn load(&self, source: &[u8]) -> Result<Vec<Registered>> {
         let (_, code) = shebang::library(source).map_err(ReplyError::new)?;
         self.vm

@@ -1,12 +1,12 @@
-//! A script under way: its locks, its commands, its limits.
+//! A script in progress: its locks, its commands, its limits.
 //!
 //! **Locks.** A script that is proven to stay within its declared keys takes their shards' locks and
 //! nothing else, so that scripts on other keys run beside it. Any other takes the script lock first:
 //! then it may widen its set when it touches a key that it did not declare. One that did so once takes
 //! all locks from then on. Inside EXEC all locks are held already.
 //!
-//! After a millisecond its declared keys leave their shards, and the locks are let go ([`crate::request::detach`]). When it needs
-//! another key, they come back first.
+//! After a millisecond its declared keys leave their shards, and the locks are released
+//! ([`crate::request::detach`]). When it needs another key, they come back first.
 //!
 //! **Commands** run as in EXEC: the row is looked up, the script's own rules are checked, the handler
 //! runs under the locks that are held, its effects are collected. The client's session serves them
@@ -47,7 +47,7 @@ use crate::state::registry::{Row, Run};
 use crate::state::scripts::{Kind, Slow};
 use crate::worker::{LoopState, PutBack};
 
-/// Words of the calling command that FUNCTION STATS shows, and bytes of each.
+/// Arguments of the calling command that FUNCTION STATS shows, and bytes of each.
 const SHOWN_WORDS: usize = 32;
 const SHOWN_BYTES: usize = 1024;
 /// Time that a script runs before its keys leave their shards, in nanoseconds.
@@ -67,17 +67,17 @@ pub(crate) fn admit(
     Ok(script)
 }
 
-/// What to run.
+/// A script or function to run.
 #[derive(Debug)]
 pub(crate) struct Call<'a> {
     pub(crate) kind: Kind,
-    /// What error texts call it.
+    /// The script's name in error texts.
     pub(crate) name: &'a [u8],
     pub(crate) function: &'a Function,
     pub(crate) script: ScriptState,
-    /// It is proven to stay within its declared keys.
+    /// The script is proven to stay within its declared keys.
     pub(crate) confined: bool,
-    /// It left them once.
+    /// The script has accessed an undeclared key before.
     pub(crate) widened: &'a AtomicBool,
     pub(crate) keys: &'a [&'a [u8]],
     pub(crate) args: &'a [&'a [u8]],
@@ -85,13 +85,13 @@ pub(crate) struct Call<'a> {
     pub(crate) command: &'a [&'a [u8]],
 }
 
-/// See the module's head.
+/// The state of a running script.
 #[derive(Debug)]
 pub(crate) struct Running {
     engine: &'static Engine,
     lp: Box<LoopState>,
     session: Box<Session>,
-    /// Where session commands write.
+    /// Output buffer for session commands.
     scratch: Output,
     locked: Option<Locked<'static>>,
     right: Option<ScriptLock<'static>>,
@@ -99,19 +99,19 @@ pub(crate) struct Running {
     script: ScriptState,
     gate: Gate,
     logged: bool,
-    /// It has read something for a client that caches.
+    /// The script has read a key for a tracking client.
     read: bool,
     widened: bool,
     name: Vec<u8>,
     command: Vec<Vec<u8>>,
-    /// When it ran its first command, or was interrupted for the first time: a look at the clock less.
+    /// Time of the first command or interrupt. Setting it lazily saves a clock read.
     started_ns: Option<u64>,
     slow: Option<Arc<Slow>>,
-    /// Its declared keys, one after another, and where each ends.
+    /// The declared keys, concatenated, and their end offsets.
     declared: (Vec<u8>, Vec<usize>),
-    /// Its keys may leave their shards when it has run for a while.
+    /// The keys may be detached once the script has run for a while.
     may_detach: bool,
-    /// They have: `locked` is the private shard.
+    /// Set while the keys are detached; `locked` is then the private shard.
     detached: Option<Detached<'static>>,
 }
 
@@ -202,7 +202,7 @@ pub(crate) fn run(local: &mut Local, turn: &mut Turn<'_>, row: &Row, call: &Call
     };
     let (state, done) =
         local.vm.run(state, call.function, (entry, call.name), call.keys, call.args, &mut reply);
-    // The interpreter gives back what it was lent, whatever the script did.
+    // The interpreter returns the state, whatever the script did.
     let Some(mut state) = state else { return };
     state.session.protocol = protocol;
     if state.session.db != db {
@@ -242,7 +242,7 @@ pub(crate) fn run(local: &mut Local, turn: &mut Turn<'_>, row: &Row, call: &Call
     }
 }
 
-/// Serves waiting clients, logs the effects, and lets the locks go, unless EXEC will.
+/// Serves blocked clients, logs the effects, and releases the locks, unless EXEC will.
 fn finish(turn: &mut Turn<'_>, state: &mut Running, in_transaction: bool) {
     let Some(mut locked) = state.locked.take() else { return };
     if in_transaction {
@@ -254,7 +254,7 @@ fn finish(turn: &mut Turn<'_>, state: &mut Running, in_transaction: bool) {
     state.right = None;
 }
 
-/// The locks that a script begins with. None: the command was put back.
+/// The locks that a script begins with. `None` if the command was put back.
 fn lock(
     turn: &mut Turn<'_>,
     call: &Call<'_>,
@@ -309,7 +309,7 @@ impl Running {
         starts.zip(ends).map(|(from, &to)| &names[from..to])
     }
 
-    /// Moves its keys out of their shards, so that other clients can have the locks.
+    /// Detaches the script's keys and releases their shards' locks.
     #[cold]
     fn detach(&mut self) {
         self.may_detach = false;
@@ -325,7 +325,7 @@ impl Running {
         }
     }
 
-    /// Moves them back, since it needs more than these keys.
+    /// Reattaches the keys, because the script needs others.
     #[cold]
     fn attach(&mut self) {
         let Some(detached) = self.detached.take() else { return };
@@ -334,7 +334,7 @@ impl Running {
         self.locked = Some(detach::put_keys_back(engine, lp, self.session.db, detached, private));
     }
 
-    /// The locks of a command's keys, or none when it may not have them.
+    /// Acquires the locks of a command's keys, or fails if the script may not take them.
     fn reach(&mut self, row: &Row, keys: &[Key<'_>]) -> Result {
         if self.detached.is_some() {
             let is_declared = |key: &Key<'_>| self.declared_keys().any(|name| name == key.name);
@@ -420,7 +420,8 @@ impl Running {
         self.reach(row, &[])?;
         self.session.protocol = protocol;
         let held = self.locked.take();
-        // A script sees one time, also when it sleeps (DEBUG SLEEP). Only TIME goes on in Redis 7.0.
+        // A script sees one time, also when it sleeps (DEBUG SLEEP). Only TIME continues in Redis
+        // 7.0.
         let now = self.lp.now;
         if row.spec.name == "time" && self.lp.live.settings.compat == Compat::Redis70 {
             let ticks_ns = self.engine.host.ticks_ns();
@@ -460,7 +461,7 @@ impl Running {
         }
     }
 
-    /// Notes that the script changes data: from here on it cannot be ended.
+    /// Records that the script has written, so it can no longer be killed.
     fn note_write(&mut self) {
         if !self.script.has_written {
             self.script.has_written = true;
@@ -492,8 +493,8 @@ impl Running {
     }
 }
 
-/// A proven script never needs this text; it is here so that a mistake in the proof is an error of one
-/// script and no panic.
+/// The error for an undeclared key in a confined script. It turns a bug in the analysis into an
+/// error instead of a panic.
 const UNDECLARED: ReplyError =
     ReplyError::fixed("ERR Script attempted to access a key that it did not declare");
 const NO_LOCKS: ReplyError = ReplyError::fixed("ERR the script's locks are in use");
@@ -595,7 +596,8 @@ impl Host for Box<Running> {
     }
 }
 
-/// Logs a command that changes scripts or libraries: with the transaction under way, or by itself.
+/// Logs a command that changes scripts or libraries: with the transaction in progress, or by
+/// itself.
 pub(crate) fn log_command(turn: &mut Turn<'_>, args: &[&[u8]]) {
     if !turn.engine.log.is_on() {
         return;
