@@ -1,4 +1,4 @@
-//! Which slots have to move so that all primaries have equal shares of something: slots, keys, bytes or time.
+//! Plans slot moves that balance slots, keys, bytes or CPU time across primaries.
 //!
 //! [`plan`] moves one slot at a time from the primary with the most to the one with the least: the largest that is at most
 //! half of their difference, else the next larger one that still makes the difference smaller. A primary that has no such
@@ -23,7 +23,7 @@ pub struct Transfer {
     pub weight: u64,
 }
 
-/// What a primary would have: slots by weight, and the sum of the weights.
+/// A primary's planned share: slots by weight, and the sum of the weights.
 struct Share {
     slots: BTreeSet<(u64, u16)>,
     sum: u64,

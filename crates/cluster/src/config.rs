@@ -1,4 +1,4 @@
-//! Directives that concern the machine. All of them may change while it runs.
+//! The configuration of the cluster state machine. All of them may change while it runs.
 
 use ochre_base::clock::Millis;
 use ochre_base::compat::Compat;
@@ -42,7 +42,7 @@ pub struct Announced {
     pub zone: String,
 }
 
-/// See the module's head. Times are milliseconds.
+/// The cluster directives. Times are milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
     /// Client port without TLS; 0 if there is none.
@@ -85,7 +85,7 @@ pub struct Config {
     pub preferred_endpoint: Endpoint,
     /// `cluster-message-gossip-perc`: 1 to 100.
     pub gossip_percent: u32,
-    /// `cluster-ping-interval`; 0: half the node time-out.
+    /// `cluster-ping-interval`; 0: half the node timeout.
     pub ping_interval: Millis,
 }
 

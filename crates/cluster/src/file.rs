@@ -1,4 +1,4 @@
-//! nodes.conf: the text in which a node remembers the cluster.
+//! nodes.conf: the persistent cluster state of a node.
 //!
 //! ```text
 //! <id> <ip>:<port>@<bus port>[,<host name>][,<name>=<value>]* <flags> <primary id or -> <ping sent> <pong received>
@@ -10,8 +10,8 @@
 //! addresses for clients. Named values and `vars` that are not understood are kept and written back, so that a newer
 //! server finds them again.
 //!
-//! Reading is strict, as in the peers: an unknown flag, an id that comes twice or a missing `myself` is an error, since a
-//! node must not start with half of what it knew.
+//! Reading is strict, as in Redis and Valkey: an unknown flag, an id that comes twice or a missing
+//! `myself` is an error, since a node must not start with half of what it knew.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -54,7 +54,7 @@ pub struct Saved {
     pub unknown_vars: String,
 }
 
-/// What is wrong with the file.
+/// A parse error in nodes.conf.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("line {line} of the cluster config file: {reason}")]
 pub struct FileError {
@@ -65,7 +65,7 @@ pub struct FileError {
 }
 
 impl Saved {
-    /// The text of the file. `has_tls`: whether the port with TLS stands behind the address.
+    /// The text of the file. `has_tls`: whether the port with TLS is behind the address.
     pub fn text(&self, has_tls: bool) -> String {
         let mut out = String::with_capacity(self.nodes.len() * 256 + 64);
         for entry in &self.nodes {

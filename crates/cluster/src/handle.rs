@@ -1,7 +1,8 @@
-//! Both ways between the event loops and the thread of the bus.
+//! Communication between the event loops and the bus thread.
 //!
-//! Event loops read the [`View`] and enqueue requests; the thread carries out what the machine wants done through the
-//! [`Server`] trait. The queue is bounded by the clients that wait in it, and by [`PUBLISHED_MAX`] bytes of messages.
+//! Event loops read the [`View`] and enqueue requests; the thread executes the machine's outputs
+//! through the [`Server`] trait. The queue is bounded by the clients that wait in it, and by
+//! [`PUBLISHED_MAX`] bytes of messages.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -14,11 +15,12 @@ use crate::input::{Facts, Order};
 use crate::output::{Answer, PubSub};
 use crate::view::View;
 
-/// Most bytes of published messages that wait for the thread. Further messages are dropped, as on a broken link.
+/// Maximum bytes of published messages that wait for the thread. Further messages are dropped, as
+/// on a broken link.
 pub const PUBLISHED_MAX: usize = 64 * 1024 * 1024;
 
-/// Takes the answers of a command or transaction, one for each order. Called on the thread of the bus, or dropped if the
-/// server ends first.
+/// Takes the answers of a command or transaction, one for each order. Called on the bus thread, or
+/// dropped if the server ends first.
 pub type Answerer = Box<dyn FnOnce(Vec<Answer>) + Send>;
 
 /// A request of an event loop.
@@ -32,7 +34,7 @@ pub enum Request {
     },
     /// A CLUSTER subcommand of the primary's replication stream.
     Replicated {
-        /// The words after CLUSTER.
+        /// The arguments after CLUSTER.
         words: Vec<Vec<u8>>,
     },
     /// A message for other nodes.
@@ -68,7 +70,7 @@ struct Queue {
     published_bytes: usize,
 }
 
-/// The cluster as event loops reach it.
+/// The event loops' interface to the cluster.
 pub struct Handle {
     version: AtomicU64,
     /// End of the lease, in milliseconds of the monotonic clock.
@@ -85,7 +87,7 @@ impl fmt::Debug for Handle {
 }
 
 impl Handle {
-    /// A handle with a first view. `wake` makes the thread of the bus call [`Handle::take`].
+    /// A handle with a first view. `wake` makes the bus thread call [`Handle::take`].
     pub fn new(view: Arc<View>, wake: Box<dyn Fn() + Send + Sync>) -> Self {
         Self {
             version: AtomicU64::new(view.version),
@@ -107,20 +109,20 @@ impl Handle {
         Arc::clone(&self.view.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Whether the view may still be served by at a time of the monotonic clock, in milliseconds. Otherwise the cluster
-    /// counts as down, whatever the view says: the process was stopped for so long that another node may have taken over,
-    /// and the thread of the bus has not found out yet.
+    /// Whether the view is still valid at `now_ms` on the monotonic clock. Otherwise the cluster
+    /// counts as down, whatever the view says: the process was stopped for so long that another
+    /// node may have taken over, and the bus thread has not found out yet.
     #[inline]
     pub fn has_lease(&self, now_ms: Millis) -> bool {
         now_ms <= self.lease.load(Ordering::Acquire)
     }
 
-    /// Sets the end of the lease. Only the thread of the bus calls this.
+    /// Sets the end of the lease. Only the bus thread calls this.
     pub fn renew_lease(&self, until_ms: Millis) {
         self.lease.store(until_ms, Ordering::Release);
     }
 
-    /// Replaces the view. Only the thread of the bus calls this.
+    /// Replaces the view. Only the bus thread calls this.
     pub fn publish_view(&self, view: Arc<View>) {
         let version = view.version;
         *self.view.lock().unwrap_or_else(PoisonError::into_inner) = view;
@@ -139,7 +141,8 @@ impl Handle {
         self.push(Request::Replicated { words }, 0);
     }
 
-    /// Enqueues a message for the subscribers of other nodes. False if too many wait and it was dropped.
+    /// Enqueues a message for the subscribers of other nodes. Returns false if too many wait and it
+    /// was dropped.
     pub fn publish(&self, kind: PubSub, channel: &[u8], message: &[u8]) -> bool {
         let bytes = channel.len() + message.len();
         let request =
@@ -172,15 +175,16 @@ impl Handle {
         true
     }
 
-    /// Takes all requests, in their order. Only the thread of the bus calls this.
+    /// Takes all requests, in their order. Only the bus thread calls this.
     pub fn take(&self) -> VecDeque<Request> {
         std::mem::take(&mut *self.queue.lock().unwrap_or_else(PoisonError::into_inner)).requests
     }
 }
 
-/// The data as the thread of the bus reaches it. Implementations must not block: heartbeats wait meanwhile.
+/// The bus thread's interface to the data set. Implementations must not block: heartbeats wait
+/// meanwhile.
 pub trait Server: Send {
-    /// The data's state. Called at every turn of the thread: some atomic loads.
+    /// The replication state. Called in each iteration of the bus thread, so it must be cheap.
     fn facts(&self) -> Facts;
 
     /// Replicate from this primary. `is_same_shard`: a partial synchronization may be tried.

@@ -1,4 +1,4 @@
-//! Everything that goes into the machine.
+//! The inputs of the state machine.
 
 use std::net::IpAddr;
 
@@ -19,7 +19,7 @@ pub enum Input<'a> {
     Config(Box<Config>),
     /// A connection that the machine asked for is open, or one was accepted.
     Opened {
-        /// Its number.
+        /// The link's id.
         link: LinkId,
         /// Address of this end.
         local: IpAddr,
@@ -28,12 +28,12 @@ pub enum Input<'a> {
     },
     /// A connection has gone, or could not be opened.
     Closed {
-        /// Its number.
+        /// The link's id.
         link: LinkId,
     },
-    /// Bytes came on a connection, cut anywhere.
+    /// Bytes arrived on a connection, not aligned to messages.
     Received {
-        /// Its number.
+        /// The link's id.
         link: LinkId,
         /// The bytes.
         bytes: &'a [u8],
@@ -55,7 +55,7 @@ pub enum Input<'a> {
     /// A CLUSTER subcommand out of the primary's replication stream: SETSLOT. A replica that takes over then knows which
     /// slots are open, and which one its primary has just received.
     Replicated {
-        /// The words after CLUSTER.
+        /// The arguments after CLUSTER.
         words: Vec<Vec<u8>>,
     },
     /// A client published a message: it is sent to the other nodes.
@@ -70,13 +70,14 @@ pub enum Input<'a> {
     /// No write can run any more, as [`PauseWrites`](crate::Output::PauseWrites) asked for, and [`Facts::offset`] is
     /// final.
     WritesPaused,
-    /// Messages of the type with this number are to be ignored from now on; none: no type. For tests.
+    /// Messages of the type with this number are to be ignored from now on; `None`: no type. For
+    /// tests.
     Ignore(Option<u16>),
     /// Answer to [`Resolve`](crate::Output::Resolve).
     Resolved {
         /// The name that was asked for.
         host: String,
-        /// Its addresses; empty if it has none.
+        /// The host's addresses; empty if it has none.
         addresses: Vec<IpAddr>,
     },
 }
@@ -84,7 +85,7 @@ pub enum Input<'a> {
 /// One CLUSTER subcommand that changes something.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Order {
-    /// The words after CLUSTER: `SETSLOT`, `7`, `STABLE`.
+    /// The arguments after CLUSTER: `SETSLOT`, `7`, `STABLE`.
     pub words: Vec<Vec<u8>>,
     /// Number of keys in the slot that the command names (SETSLOT), in all databases; for other commands the number of
     /// keys of the server. [`Order::slot`] tells which.
@@ -92,7 +93,7 @@ pub struct Order {
 }
 
 impl Order {
-    /// The slot whose keys [`Order::keys`] counts; none if it counts all keys of the server.
+    /// The slot whose keys [`Order::keys`] counts; `None` if it counts all keys of the server.
     pub fn slot(words: &[Vec<u8>]) -> Option<u16> {
         let [name, slot, ..] = words else { return None };
         let slot = ochre_base::num::parse_u64(slot).filter(|slot| *slot < crate::SLOTS as u64)?;
@@ -103,11 +104,12 @@ impl Order {
 /// The data's state, as far as the machine's decisions depend on it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Facts {
-    /// Replication offset: end of the own log; in a replica the end of what was applied.
+    /// Replication offset: end of this node's replication log; in a replica the end of what was
+    /// applied.
     pub offset: u64,
     /// In a replica: whether the link to its primary is up and synchronized.
     pub link_is_up: bool,
-    /// In a replica: milliseconds since the last byte of the primary, or since the link broke. None if this server has
-    /// never been synchronized with that primary.
+    /// In a replica: milliseconds since the last byte of the primary, or since the link broke.
+    /// `None` if this server has never been synchronized with that primary.
     pub data_age: Option<Millis>,
 }

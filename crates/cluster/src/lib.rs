@@ -6,8 +6,8 @@
 //!
 //! For the process around the machine:
 //! - [`view`]: [`View`], the immutable map that the event loops read, and the replies of the reading CLUSTER subcommands;
-//! - [`handle`]: [`Handle`], through which the event loops reach the thread of the bus, and [`Server`], through which that
-//!   thread reaches the data;
+//! - [`handle`]: [`Handle`], through which the event loops reach the bus thread, and [`Server`],
+//!   through which that thread reaches the data;
 //! - [`machine`](mod@machine): the machine; [`input`] and [`output`]: its interface;
 //! - [`file`](mod@file): the text of nodes.conf;
 //! - [`config`]: the directives that concern the machine;
@@ -44,5 +44,6 @@ pub use view::View;
 /// the driver gives even ones to connections that it accepts.
 pub type LinkId = u64;
 
-/// Most nodes that one node knows. Gossip about more is ignored, so that a peer cannot fill the memory.
+/// Maximum nodes that one node knows. Gossip about more is ignored, so that a peer cannot fill the
+/// memory.
 pub const NODES_MAX: usize = 16_384;

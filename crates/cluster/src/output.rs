@@ -1,4 +1,4 @@
-//! Everything that the machine wants to be done, in the order in which it has to be done.
+//! The outputs of the state machine, which the driver executes in order.
 
 use std::sync::Arc;
 
@@ -42,8 +42,8 @@ pub enum Answer {
     Error(String),
 }
 
-/// One thing to be done. Outputs are carried out in sequence, and nothing behind a [`Persist`](Output::Persist) before its
-/// text is on disk: so no vote and no new epoch is told to others before it is remembered.
+/// One action for the driver. Outputs run in order, and a [`Persist`](Output::Persist) must reach
+/// the disk before the next one. So no vote or epoch is announced before it is durable.
 #[derive(Debug, Clone)]
 pub enum Output {
     /// Connect; then pass [`Opened`](crate::Input::Opened) or [`Closed`](crate::Input::Closed) in.
@@ -71,7 +71,8 @@ pub enum Output {
     Persist {
         /// The whole text.
         text: String,
-        /// It holds a vote or a new epoch, which has to outlast a loss of power. The rest may come back in an older state.
+        /// The text holds a vote or a new epoch, which must survive a power loss. Other changes may
+        /// be lost.
         is_promise: bool,
     },
     /// Make this the view that event loops read.
@@ -109,7 +110,7 @@ pub enum Output {
     },
     /// Answer a command or a transaction.
     Reply {
-        /// Its number.
+        /// The ticket of the command.
         ticket: u64,
         /// One answer for each order.
         answers: Vec<Answer>,

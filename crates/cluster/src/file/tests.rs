@@ -1,4 +1,4 @@
-//! Files of real servers, and files that must not be believed.
+//! Files from real servers, and invalid files.
 
 use super::*;
 

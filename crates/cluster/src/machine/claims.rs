@@ -14,7 +14,7 @@ const REJOIN_MIN: Millis = 500;
 const REJOIN_MAX: Millis = 5000;
 
 impl Machine {
-    /// The claims of a header: its sender's, or those of its sender's primary.
+    /// Applies a header's slot claims: the sender's, or its primary's.
     pub(super) fn take_claims_of(&mut self, sender: Key, header: &Header) {
         let claimant = match header.primary {
             None => sender,
@@ -34,7 +34,7 @@ impl Machine {
         self.correct(sender, header);
     }
 
-    /// The sender claims a slot that belongs to a newer claim: it is told of that one.
+    /// Sends an UPDATE if the sender claims a slot that has a newer claim.
     pub(super) fn correct(&mut self, sender: Key, header: &Header) {
         let newer = |slot: u16| {
             let owner = self.nodes.owner(slot).filter(|owner| *owner != sender)?;
@@ -134,7 +134,7 @@ impl Machine {
     fn hand_over(&mut self, slot: u16, to: Key) {
         let shard = self.nodes[to].facts.shard;
         self.migrating.remove(&slot);
-        // The source's successor goes on with the import; another shard ends it.
+        // The source's successor continues with the import; another shard ends it.
         if let Some(source) = self.importing.get(&slot).copied() {
             match self.nodes[source].facts.shard == shard {
                 true => self.importing.insert(slot, to),
@@ -154,7 +154,7 @@ impl Machine {
         self.nodes.iter().any(|(_, node)| node.facts.primary.is_some_and(|primary| primary != id))
     }
 
-    /// Slots of this node's shard belong to another primary from now on.
+    /// Handles the loss of this shard's slots to another primary.
     fn lose(&mut self, to: Key, my_primary: Key, lost: &SlotSet) {
         let is_same_shard = self.nodes[to].facts.shard == self.my().facts.shard;
         let is_empty = self.nodes[my_primary].slots.is_empty();
@@ -203,8 +203,8 @@ impl Machine {
             if self.is_ok {
                 self.log(Level::Notice, "I am part of a minority partition.".into());
             }
-            // A node that has just started waits for `WARM_UP` instead. If it meets nobody in that time it has to wait
-            // afterwards, too: a successor may have been elected.
+            // A node that has just started waits for `WARM_UP` instead. If it meets no other node
+            // in that time it has to wait afterwards, too: a successor may have been elected.
             let is_new = self.now - self.started_at < WARM_UP;
             if self.is_ok || self.minority_at.is_some() || !is_new {
                 self.minority_at = Some(self.now);
@@ -220,10 +220,11 @@ impl Machine {
 
     /// Time until which this node may serve if no further message comes, in milliseconds of the monotonic clock.
     ///
-    /// By then a majority of the voting primaries has been silent for the node time-out. A suspicion takes longer, since it
-    /// needs a PING without an answer, and a majority on the other side may have elected a successor meanwhile. For the same
-    /// reason nodes that were not heard since the start do not count. A server that was stopped (SIGSTOP) finds this time
-    /// past before it has heard anything new.
+    /// By then a majority of the voting primaries has been silent for the node timeout. A suspicion
+    /// takes longer, since it needs a PING without an answer, and a majority on the other side may
+    /// have elected a successor meanwhile. For the same reason nodes that were not heard since the
+    /// start do not count. A server that was stopped (SIGSTOP) finds its lease expired before it
+    /// reads any new message.
     pub fn lease(&self) -> Millis {
         let patience = self.config.node_timeout.max(REJOIN_MIN);
         let good_until = |key: Key, node: &Node| match node.heard_at {

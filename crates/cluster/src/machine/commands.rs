@@ -1,6 +1,6 @@
 //! CLUSTER subcommands that change something, and COUNT-FAILURE-REPORTS. SETSLOT has a file of its own.
 //!
-//! The answer stands behind the `Persist` of its effect. Everything is checked before anything is changed.
+//! The reply follows the `Persist` of its effect. Everything is checked before anything is changed.
 
 use std::net::IpAddr;
 
@@ -195,7 +195,7 @@ impl Machine {
                 self.nodes.set_owner(slot, Some(self.me));
             }
         }
-        // The claim has to win over that of the source, which no vote decides.
+        // The claim must beat the source's, and no election raises the epoch.
         self.bump_epoch();
         self.promised();
         self.changed();
@@ -237,7 +237,7 @@ impl Machine {
         Ok(Answer::Ok)
     }
 
-    /// A replica becomes an empty primary of a new shard.
+    /// Turns this replica into an empty primary of a new shard.
     fn leave_primary(&mut self) {
         self.make_primary(self.me);
         self.nodes[self.me].facts.shard = NodeId::random(&mut self.rng);

@@ -1,4 +1,4 @@
-//! Everything that time triggers: connections, PINGs, time-outs. The driver calls this ten times a second.
+//! Periodic tasks: connections, PINGs, timeouts. The driver calls this ten times a second.
 
 use ochre_base::clock::Millis;
 
@@ -59,7 +59,8 @@ impl Machine {
         }
     }
 
-    /// Sends a PING to the node with the oldest PONG among some random ones: so all are asked long before the time-out.
+    /// Sends a PING to the node with the oldest PONG among some random ones: so all are asked long
+    /// before the timeout.
     fn ping_a_random_node(&mut self) {
         let keys = self.nodes.keys();
         let chosen: Vec<Key> = (0..RANDOM_PINGS)
@@ -72,7 +73,7 @@ impl Machine {
         }
     }
 
-    /// Time-outs of a node that is known.
+    /// Checks the timeouts of a known node.
     fn watch(&mut self, key: Key) {
         let (now, timeout) = (self.now, self.config.node_timeout);
         let node = &self.nodes[key];
@@ -104,7 +105,8 @@ impl Machine {
         self.look_up(key);
     }
 
-    /// A node that this one reaches, but that never calls, may not know this one any more: it gets another MEET.
+    /// Sends another MEET to a reachable node that never connects back, since it may have forgotten
+    /// this one.
     fn meet_again_if_unheard(&mut self, key: Key) {
         let node = &self.nodes[key];
         let is_long = self.now - node.inbound_lost_at > self.handshake_timeout();

@@ -1,9 +1,9 @@
 //! Elections: a replica of a failed primary asks the voting primaries for their votes in a new epoch, and takes over with a
 //! majority. Each primary votes once in an epoch.
 //!
-//! The delay before the request grows with the replica's rank, so that the one with the most data asks first. Redis waits
-//! half a second and more; here, as in Valkey 9, the delay is a part of the node time-out, and none for a replica that
-//! knows itself to be the best.
+//! The delay before the request grows with the replica's rank, so that the one with the most data
+//! asks first. Redis waits half a second and more; here, as in Valkey 9, the delay is a part of the
+//! node timeout, and none for a replica that knows itself to be the best.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ pub(super) struct Election {
     pub(super) epoch: Option<u64>,
     /// Primaries that voted for this node.
     pub(super) voters: BTreeSet<Key>,
-    /// Whether the log says already why there is none.
+    /// Whether the reason for not holding an election has been logged.
     is_refusal_logged: bool,
 }
 
@@ -89,7 +89,7 @@ impl Machine {
         let timeout = self.config.node_timeout;
         let factor = Millis::from(self.config.validity_factor);
         let limit = self.config.replica_ping_period.saturating_add(timeout.saturating_mul(factor));
-        // The time-out that it took to find out about the failure does not count.
+        // The timeout that it took to find out about the failure does not count.
         let is_fresh = |age: Millis| (if age > timeout { age - timeout } else { age }) <= limit;
         factor == 0 || self.facts.data_age.is_some_and(is_fresh)
     }
@@ -131,7 +131,8 @@ impl Machine {
         self.announce_to(others.into_iter().filter(|key| *key != self.me).collect());
     }
 
-    /// Waits longer if another replica turned out to have more data. Gives the time of the request.
+    /// Waits longer if another replica turned out to have more data. Returns the time of the
+    /// request.
     fn replan(&mut self, primary: Key, at: Millis) -> Millis {
         let rank = self.rank(primary);
         if rank <= self.election.rank {
@@ -187,7 +188,7 @@ impl Machine {
         self.send_to_all(Body::AuthRequest, flags);
     }
 
-    /// Another node voted for this one.
+    /// Counts a vote for this node.
     pub(super) fn count_vote(&mut self, sender: Key, header: &Header) {
         let Some(epoch) = self.election.epoch else { return };
         if self.nodes[sender].votes() && header.current_epoch >= epoch {
@@ -210,7 +211,7 @@ impl Machine {
         self.take_over();
     }
 
-    /// Takes the place of the own primary, and announces it to all nodes.
+    /// Replaces this node's primary, and announces that to all nodes.
     pub(super) fn take_over(&mut self) {
         let Some(old) = self.my_primary() else { return };
         let epoch = self.my().facts.config_epoch;
@@ -228,7 +229,7 @@ impl Machine {
         self.announce();
     }
 
-    /// A replica asks for the vote of this node.
+    /// Handles a replica's vote request.
     pub(super) fn consider_vote(&mut self, sender: Key, header: &Header) {
         if !self.my().votes() || self.now - self.started_at < WARM_UP {
             return;

@@ -6,7 +6,7 @@ use crate::output::Level;
 use crate::wire::Header;
 
 impl Machine {
-    /// Takes over higher epochs of a message.
+    /// Adopts the higher epochs of a message.
     pub(super) fn note_epochs(&mut self, sender: Key, header: &Header) {
         if header.current_epoch > self.current_epoch {
             self.current_epoch = header.current_epoch;
@@ -23,7 +23,8 @@ impl Machine {
         }
     }
 
-    /// Two primaries with the same epoch: the one with the smaller id takes a new one.
+    /// Resolves an epoch collision between primaries: the one with the smaller id takes a new
+    /// epoch.
     pub(super) fn settle_collision(&mut self, sender: Key, header: &Header) {
         let me = &self.my().facts;
         if me.is_replica
@@ -44,7 +45,8 @@ impl Machine {
         self.log(Level::Verbose, text);
     }
 
-    /// Takes a new epoch without a vote, unless the own one is the highest already. Gives the new one.
+    /// Takes a new epoch without a vote, unless this node's epoch is the highest already. Returns
+    /// the new one.
     pub(super) fn bump_epoch(&mut self) -> Option<u64> {
         let highest = self.nodes.iter().map(|(_, node)| node.facts.config_epoch).max();
         let highest = highest.unwrap_or(0).max(self.current_epoch);

@@ -13,14 +13,15 @@ use crate::view::Health;
 use crate::wire::Body;
 
 impl Machine {
-    /// Milliseconds since which a node owes an answer, or since its last sign of life if that is shorter.
+    /// Milliseconds since the oldest unanswered PING, or since the node's last message if that is
+    /// later.
     fn silence(&self, key: Key) -> Option<Millis> {
         let node = &self.nodes[key];
         let since = node.ping_sent?.max(node.heard_at.unwrap_or(Millis::MIN));
         Some(self.now - since)
     }
 
-    /// Suspects a node that has been silent for the node time-out.
+    /// Suspects a node that has been silent for the node timeout.
     pub(super) fn suspect_if_silent(&mut self, key: Key) {
         let timeout = self.config.node_timeout;
         if !self.nodes[key].is_up() || self.silence(key).is_none_or(|silence| silence <= timeout) {
@@ -37,7 +38,7 @@ impl Machine {
         }
     }
 
-    /// Drops failure reports that were not repeated for twice the node time-out.
+    /// Drops failure reports that were not repeated for twice the node timeout.
     pub(super) fn drop_old_reports(&mut self, key: Key) {
         if self.has(Mutation::ReportsNeverAge) {
             return;
@@ -65,7 +66,7 @@ impl Machine {
         self.send_to_all(Body::Fail(id), 0);
     }
 
-    /// Another node says that a majority does not reach a node.
+    /// Handles a FAIL message.
     pub(super) fn told_of_failure(&mut self, sender: Key, key: Key) {
         if key == self.me || self.nodes[key].is_failed() {
             return;
@@ -86,7 +87,7 @@ impl Machine {
         self.changed();
     }
 
-    /// A node has answered a PING: it is not suspected any more, and perhaps not failed.
+    /// Handles a PONG: clears the suspicion, and possibly the failure.
     pub(super) fn recover(&mut self, key: Key) {
         let node = &self.nodes[key];
         let reason = match node.facts.health {

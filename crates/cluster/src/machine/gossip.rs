@@ -1,4 +1,4 @@
-//! News about other nodes: failure reports, fresher PONG times, new addresses and unknown nodes.
+//! Gossip about other nodes: failure reports, fresher PONG times, new addresses and unknown nodes.
 
 use std::net::IpAddr;
 
@@ -7,7 +7,7 @@ use crate::output::Level;
 use crate::view::{self, Health};
 use crate::wire::{Gossip, flags};
 
-/// How far in the future a PONG time of others may lie, in milliseconds: clocks differ.
+/// Tolerated clock skew for PONG times in gossip, in milliseconds.
 const CLOCK_SKEW: i64 = 500;
 
 impl Machine {
@@ -21,7 +21,7 @@ impl Machine {
         }
     }
 
-    /// News about a known node.
+    /// Handles gossip about a known node.
     fn hear_of(&mut self, sender: Key, key: Key, entry: &Gossip) {
         let is_bad = entry.flags & (flags::PFAIL | flags::FAIL) != 0;
         if is_bad {
@@ -58,7 +58,7 @@ impl Machine {
         }
     }
 
-    /// A node that only the sender knows.
+    /// Handles gossip about an unknown node.
     fn hear_of_new(&mut self, entry: &Gossip) {
         if entry.flags & (flags::NO_ADDRESS | flags::HANDSHAKE) != 0
             || !is_address(&entry.ip)
@@ -82,7 +82,7 @@ impl Machine {
             if self.config.has_tls { (other, port) } else { (port, other) };
     }
 
-    /// A voting primary says that it does not reach a node.
+    /// Records a failure report from a voting primary.
     fn report(&mut self, sender: Key, key: Key) {
         let counts =
             self.nodes[sender].votes() || self.has(crate::mutation::Mutation::CountReplicas);

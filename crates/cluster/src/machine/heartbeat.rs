@@ -10,10 +10,10 @@ use crate::wire::{
     Body, Extensions, Forgotten, Gossip, Header, Heartbeat, Message, flags, message_flags,
 };
 
-/// Capabilities that the own header shows.
+/// Capabilities that this node's header shows.
 const CAPABILITIES: u16 = flags::EXTENSIONS | flags::LIGHT_PUBLISH | flags::LIGHT_MODULE;
 
-/// Fewest nodes in the gossip of a message, if that many are known.
+/// Minimum nodes in the gossip of a message, if that many are known.
 const GOSSIP_MIN: usize = 3;
 
 impl Machine {
@@ -55,7 +55,7 @@ impl Machine {
         }
     }
 
-    /// Sends PING, PONG or MEET on a connection. `to`: the receiver, if it is known.
+    /// Sends PING, PONG or MEET on a connection. `to` is the receiver, if it is known.
     pub(super) fn heartbeat(&mut self, kind: Heartbeat, link: LinkId, to: Option<Key>) {
         let understands = self.links.get(&link).is_some_and(|link| link.understands_extensions)
             || to.is_some_and(|to| self.nodes[to].capabilities & flags::EXTENSIONS != 0);
@@ -76,7 +76,7 @@ impl Machine {
         }
     }
 
-    /// The first message on a connection that this node opened.
+    /// Sends the first message on an outbound connection.
     pub(super) fn greet(&mut self, link: LinkId, to: Key) {
         let kind = if self.nodes[to].needs_meet { Heartbeat::Meet } else { Heartbeat::Ping };
         self.nodes[to].needs_meet = false;
@@ -107,8 +107,8 @@ impl Machine {
         }
     }
 
-    /// More about this node. `is_valkey`: whether the receiver understands types 4 to 8 as Valkey means them; Redis 8 takes
-    /// type 4 for a secret, and drops messages in which it is too short.
+    /// This node's extensions. `is_valkey`: whether the receiver understands types 4 to 8 as Valkey
+    /// means them; Redis 8 takes type 4 for a secret, and drops messages in which it is too short.
     fn extensions(&self, is_valkey: bool) -> Extensions {
         let me = &self.my().facts;
         let ttl_s = |until: &i64| ((until - self.now) / 1000).max(0) as u64;
@@ -134,13 +134,13 @@ impl Machine {
         }
     }
 
-    /// News about some random nodes, and about all that this node does not reach.
+    /// Builds gossip about some random nodes and all unreachable ones.
     fn gossip(&mut self, to: Option<Key>) -> Vec<Gossip> {
         let keys = self.nodes.keys();
         let share = keys.len() * self.config.gossip_percent as usize / 100;
         let wanted = share.max(GOSSIP_MIN).min(keys.len().saturating_sub(2));
         let mut chosen: Vec<Key> = Vec::with_capacity(wanted);
-        // Nodes that do not fit are passed over; three tries for each place find enough of the others.
+        // Nodes that do not fit are skipped; three tries for each place find enough of the others.
         for _ in 0..wanted * 3 {
             if chosen.len() == wanted {
                 break;

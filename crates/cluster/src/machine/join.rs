@@ -1,7 +1,8 @@
-//! Getting to know nodes: handshakes, identifiers and addresses.
+//! Node discovery: handshakes, identifiers and addresses.
 //!
-//! CLUSTER MEET and the MEET of another node add a node in *handshake*: it has a random id and is not believed in anything.
-//! Its true id comes with the first message on the connection that this node opened to it.
+//! CLUSTER MEET and the MEET of another node add a node in *handshake*: it has a random id and is
+//! not trusted. Its true id comes with the first message on the connection that this node opened to
+//! it.
 //!
 //! Addresses follow the nodes: a known node that calls from elsewhere has moved, a connection that leads to another node
 //! than expected shows that the address is stale, and a node with a host name is looked up again while it is not reached.
@@ -19,8 +20,8 @@ use crate::view::{self, Health};
 use crate::wire::{Header, Heartbeat};
 
 impl Machine {
-    /// Adds a node whose id is not known yet. False if a handshake with that address is under way or too many nodes are
-    /// known.
+    /// Adds a node whose id is not known yet. Returns false if a handshake with that address is in
+    /// progress or too many nodes are known.
     pub(super) fn shake_hands(
         &mut self,
         ip: &str,
@@ -47,12 +48,12 @@ impl Machine {
         self.config.node_timeout.max(1000)
     }
 
-    /// Takes a node out, with everything that refers to it.
+    /// Removes a node and all references to it.
     pub(super) fn remove_node(&mut self, key: Key) {
         for link in [self.nodes[key].link, self.nodes[key].inbound].into_iter().flatten() {
             self.cut(link);
         }
-        // Links whose node was learnt otherwise than by these two.
+        // Other links may refer to the node too.
         self.links
             .values_mut()
             .filter(|link| link.node == Some(key))
@@ -68,7 +69,7 @@ impl Machine {
         self.changed();
     }
 
-    /// Finds the node that sent a heartbeat. None if the rest of the message must not be believed.
+    /// Finds the node that sent a heartbeat. `None` if the rest of the message must not be trusted.
     pub(super) fn identify(&mut self, link: LinkId, header: &Header) -> Option<Key> {
         let known = self.nodes.find(&header.sender);
         let expected = self.links.get(&link)?.node.filter(|_| self.links[&link].is_outbound);
@@ -93,7 +94,7 @@ impl Machine {
         known
     }
 
-    /// The first answer in a handshake tells the true id.
+    /// Completes a handshake with the real id from the first reply.
     fn finish_handshake(&mut self, key: Key, header: &Header) -> Key {
         let text = format!("Handshake with node {} completed.", header.sender);
         self.log(Level::Debug, text);
@@ -108,7 +109,7 @@ impl Machine {
         key
     }
 
-    /// A handshake has led to a node that is known, perhaps at another address: that of the handshake works.
+    /// Handles a handshake that led to a known node. The handshake's address is known to work.
     fn meet_again(&mut self, known: Key, shaken: Key, header: &Header) {
         let facts = &self.nodes[shaken].facts;
         let (ip, bus_port) = (facts.ip.clone(), facts.bus_port);
@@ -119,8 +120,8 @@ impl Machine {
         }
     }
 
-    /// Another node than expected answers at an address. The expected one has no address any more; the other one, if it is
-    /// known and not reached, has this one.
+    /// Handles an unexpected node at an address. The expected node loses the address. The node
+    /// found gets it, if it is known and unreachable.
     fn found_another(&mut self, expected: Key, found: Option<Key>, id: NodeId) {
         let text = format!(
             "PONG contains mismatching sender ID: expected node {}, found {id}. The address of the expected node is not known any more.",
@@ -140,7 +141,7 @@ impl Machine {
         }
     }
 
-    /// A node is reached at another address from now on.
+    /// Changes a node's address.
     pub(super) fn move_node(&mut self, key: Key, ip: &str, ports: (u16, u16), bus_port: u16) {
         let mut facts = self.nodes[key].facts.clone();
         (facts.ip, facts.bus_port, facts.has_no_address) = (ip.to_owned(), bus_port, false);
@@ -156,7 +157,7 @@ impl Machine {
         self.changed();
     }
 
-    /// A known node calls: its address is the one that it announces, or the one that it calls from.
+    /// Updates a known node's address to the one it announces or connects from.
     pub(super) fn follow_caller(&mut self, key: Key, link: LinkId, header: &Header) {
         let peer = self.links.get(&link).and_then(|link| link.peer);
         let ip = match is_address(&header.ip) {
@@ -168,7 +169,8 @@ impl Machine {
         }
     }
 
-    /// Learns the own address from the connection that a MEET came on, or any PING if none is known.
+    /// Learns this node's address from the connection that a MEET came on, or any PING if none is
+    /// known.
     pub(super) fn learn_own_address(&mut self, link: LinkId, kind: Heartbeat) {
         if !self.config.announced.ip.is_empty()
             || (kind != Heartbeat::Meet && !self.my().facts.ip.is_empty())
@@ -226,7 +228,7 @@ impl Machine {
         }
     }
 
-    /// The addresses of a host name: nodes of that name that are not reached may be there.
+    /// Handles a DNS answer: unreachable nodes with that host name may be at these addresses.
     pub(super) fn resolved(&mut self, host: &str, addresses: &[IpAddr]) {
         for (_, bus_port) in self.config.seeds.clone().into_iter().filter(|(seed, _)| seed == host)
         {

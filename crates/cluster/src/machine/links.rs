@@ -1,10 +1,11 @@
 //! Connections of the bus: each pair of nodes has two, one opened by each side.
 //!
-//! A node sends what it starts on the connection that it opened; answers go back on the connection that brought the
-//! question.
+//! A node sends requests on the connection that it opened. Replies return on the request's
+//! connection.
 //!
-//! Limits: a stranger's message has at most [`STRANGER_MAX`] bytes, that of a known node [`KNOWN_MAX`]. At most
-//! [`STRANGERS_MAX`] strangers are connected, each for [`STRANGER_TIMEOUT`] or the handshake time-out.
+//! Limits: a stranger's message has at most [`STRANGER_MAX`] bytes, that of a known node
+//! [`KNOWN_MAX`]. At most [`STRANGERS_MAX`] strangers are connected, each for [`STRANGER_TIMEOUT`]
+//! or the handshake timeout.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::wire::{self, Body, Message};
 /// Longest message of a sender that is not known: gossip about all nodes of the largest cluster.
 const STRANGER_MAX: usize = 2 * 1024 * 1024;
 
-/// Most accepted connections whose sender is not known, beside one for each known node.
+/// Maximum accepted connections whose sender is not known, beside one for each known node.
 const STRANGERS_MAX: usize = 1000;
 
 /// Shortest time after which a connection is closed if its sender is still not known, in milliseconds.
@@ -108,7 +109,8 @@ impl Machine {
         let node = &mut self.nodes[key];
         if node.link == Some(id) {
             node.link = None;
-            // A connection that is refused or reset counts as a PING without an answer: the time-out runs from here on.
+            // A connection that is refused or reset counts as a PING without an answer: the timeout
+            // runs from here on.
             node.ping_sent.get_or_insert(now);
         }
         if node.inbound == Some(id) {
@@ -158,11 +160,11 @@ impl Machine {
         self.nodes[key].tried_at = None;
     }
 
-    /// Bytes that came on a connection.
+    /// Handles bytes received on a connection.
     pub(super) fn receive(&mut self, id: LinkId, bytes: &[u8]) {
         let Some(link) = self.links.get_mut(&id) else { return };
         let mut input = std::mem::take(&mut link.input);
-        // Most messages arrive whole, and are read where they are.
+        // Most messages arrive whole and are parsed in place.
         let mut rest = match input.is_empty() {
             true => bytes,
             false => {
@@ -217,7 +219,8 @@ impl Machine {
         self.out.push(Output::Send { link: id, bytes: Arc::clone(bytes) });
     }
 
-    /// Sends a message on the connection that this node opened to another one. False if there is none.
+    /// Sends a message on the connection that this node opened to another one. Returns false if
+    /// there is none.
     pub(super) fn send_to(&mut self, key: Key, body: Body, message_flags: u8) -> bool {
         let Some(link) = self.nodes[key].link.filter(|link| self.links[link].is_open) else {
             return false;

@@ -3,7 +3,7 @@
 //! 1. The replica sends MFSTART.
 //! 2. The primary stops writes. Once none runs any more, it sends PINGs with its final offset.
 //! 3. The replica waits until it has that offset.
-//! 4. It holds an election without delay.
+//! 4. The replica holds an election without delay.
 //!
 //! FAILOVER FORCE starts at step 4; TAKEOVER needs no votes either.
 //!
@@ -15,7 +15,7 @@ use super::{Key, Machine};
 use crate::output::{Level, Output};
 use crate::wire::{Body, Header, message_flags};
 
-/// A manual failover under way: in a replica that takes over, or in its primary.
+/// A manual failover in progress: in a replica that takes over, or in its primary.
 #[derive(Debug, Default)]
 pub(super) struct Manual {
     /// End of the attempt.
@@ -48,7 +48,7 @@ impl Machine {
         }
     }
 
-    /// A replica asks this primary to stop writes.
+    /// Handles a replica's request to pause writes.
     pub(super) fn asked_to_pause(&mut self, sender: Key) {
         if self.my().facts.is_replica || self.primary_of(sender) != Some(self.me) {
             return;
@@ -61,7 +61,7 @@ impl Machine {
         self.out.push(Output::PauseWrites { timeout: 2 * timeout });
     }
 
-    /// The server has stopped writes.
+    /// Handles the server's confirmation that writes have stopped.
     pub(super) fn writes_paused(&mut self) {
         if let Some(manual) = &mut self.manual {
             manual.is_paused = manual.replica.is_some();
@@ -77,7 +77,7 @@ impl Machine {
         }
     }
 
-    /// The final offset of the own primary.
+    /// Records the final offset of this node's primary.
     pub(super) fn note_paused_offset(&mut self, sender: Key, header: &Header) {
         let is_final = header.message_flags & message_flags::PAUSED != 0;
         if !is_final || self.my_primary() != Some(sender) {

@@ -9,7 +9,7 @@ use crate::output::Level;
 const ORPHAN_DELAY: Millis = 5000;
 
 impl Machine {
-    /// Notes since when a primary with slots has no working replica.
+    /// Records since when a primary with slots has had no working replica.
     pub(super) fn watch_orphan(&mut self, key: Key) {
         let node = &self.nodes[key];
         let is_orphan = node.votes()
@@ -21,7 +21,7 @@ impl Machine {
         *since = if is_orphan { Some(since.unwrap_or(now)) } else { None };
     }
 
-    /// Follows an orphaned primary, if this replica is the one that has to go.
+    /// Follows an orphaned primary, if this replica is the chosen candidate.
     pub(super) fn consider_migration(&mut self) {
         let is_old = |at: Millis| self.now - at > ORPHAN_DELAY;
         let orphan = self.nodes.iter().find(|(_, node)| node.orphaned_at.is_some_and(is_old));

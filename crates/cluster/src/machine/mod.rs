@@ -1,4 +1,5 @@
-//! The state as a whole: takes inputs, and gives outputs in the order in which they have to be carried out.
+//! The state machine: takes inputs, and returns outputs in the order in which they have to be
+//! carried out.
 //!
 //! - `nodes`: known nodes and owners of slots; `links`: connections; `cron`: everything that time triggers;
 //! - `heartbeat`: messages that this node writes; `receive`: messages that it reads; `join`: handshakes and addresses;
@@ -53,21 +54,21 @@ use nodes::{Key, Node, Nodes};
 /// Time after the start in which a primary neither serves nor votes, so that it hears of changes first.
 const WARM_UP: Millis = 2000;
 
-/// Difference between the two clocks' distances that is no change of the date, in milliseconds.
+/// Largest drift between the two clocks that does not count as a clock jump, in milliseconds.
 const CLOCK_JITTER: u64 = 10;
 
 /// State that is not on disk yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Unsaved {
-    /// There is none.
+    /// Everything is saved.
     Nothing,
-    /// Others may hear of it before it is saved.
+    /// Changes that may be announced before they are saved.
     Facts,
     /// An epoch or a vote: it has to be saved before the next message.
     Promise,
 }
 
-/// A node of a cluster. See the module's head.
+/// The state machine of one cluster node.
 pub struct Machine {
     now: Millis,
     /// Wall clock minus monotonic clock, in milliseconds.
@@ -90,7 +91,7 @@ pub struct Machine {
     started_at: Millis,
     /// Last time at which this node reached only a minority of the voting primaries.
     minority_at: Option<Millis>,
-    /// Time at which lost nodes were last looked for at the seed addresses.
+    /// Time at which lost nodes were last searched for at the seed addresses.
     probed_at: Millis,
     /// Last time of the PING to a random node.
     random_ping_at: Millis,
@@ -195,7 +196,7 @@ impl Machine {
         Ok(machine)
     }
 
-    /// Plants a bug, for the test of the simulator.
+    /// Injects a bug, to test the simulator.
     pub fn plant(&mut self, mutation: Option<Mutation>) {
         self.mutation = mutation;
     }
@@ -210,7 +211,7 @@ impl Machine {
         self.last_vote_epoch
     }
 
-    /// Takes an input, and gives everything that has to be done now, in order.
+    /// Takes an input, and returns everything that has to be done now, in order.
     pub fn handle(&mut self, now: Now, input: Input<'_>) -> Vec<Output> {
         let now_ms = (now.mono_us / 1000) as Millis;
         self.now = self.now.max(now_ms);
@@ -219,7 +220,7 @@ impl Machine {
         if unix_offset.abs_diff(self.unix_offset) > CLOCK_JITTER {
             self.unix_offset = unix_offset;
         }
-        // Changes that nobody was promised are written ten times a second at most.
+        // Changes other than votes and epochs are saved at most ten times a second.
         let least = match input {
             Input::Tick | Input::Command { .. } => Unsaved::Facts,
             _ => Unsaved::Promise,
@@ -247,7 +248,7 @@ impl Machine {
         }
         self.settle(least);
         if std::mem::take(&mut self.resumes_writes) {
-            // Behind the new map: a write that the old one let in would be lost.
+            // Resume after the new map is published: a write admitted by the old map would be lost.
             self.out.push(Output::ResumeWrites);
         }
         std::mem::take(&mut self.out)
@@ -285,20 +286,20 @@ impl Machine {
         self.out.push(Output::Log { level, text });
     }
 
-    /// Something changed that the file holds and others may hear of at once.
+    /// Marks a change that must be saved but may be announced first.
     fn changed(&mut self) {
         self.unsaved = self.unsaved.max(Unsaved::Facts);
         self.is_view_stale = true;
     }
 
-    /// An epoch changed or a vote was given: the next message waits until it is on disk.
+    /// Marks a new epoch or vote, which must be saved before the next message.
     fn promised(&mut self) {
         self.unsaved = Unsaved::Promise;
         self.is_view_stale = true;
     }
 
-    /// Brings disk, view and server up to the state of the machine, in this order. The disk waits unless something of
-    /// `least` importance is not on it.
+    /// Updates the disk, the view and the server, in that order. Saves only if an unsaved change
+    /// has at least the importance `least`.
     fn settle(&mut self, least: Unsaved) {
         if self.is_view_stale {
             self.judge_state();

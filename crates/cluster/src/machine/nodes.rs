@@ -1,7 +1,8 @@
 //! Known nodes, and the owner of each slot.
 //!
-//! Nodes lie in a slab, so that a slot's owner and a failure report take two bytes. A [`Key`] is used again after its node
-//! was removed, so `Machine::remove_node` removes the key from all places first.
+//! Nodes are in a slab, so that a slot's owner and a failure report take two bytes. A [`Key`] is
+//! used again after its node was removed, so `Machine::remove_node` removes the key from all places
+//! first.
 
 use std::collections::BTreeMap;
 use std::ops::{Index, IndexMut};
@@ -25,39 +26,39 @@ pub(crate) const NO_KEY: Key = Key::MAX;
 pub(crate) struct Node {
     /// Facts that clients see. Its times and ranges are only filled in when a view is published.
     pub(crate) facts: view::Node,
-    /// Slots that it owns.
+    /// The node's slots.
     pub(crate) slots: SlotSet,
     /// Values of nodes.conf that this version does not understand.
     pub(crate) unknown: String,
-    /// Time at which it became known.
+    /// Time at which the node was added.
     pub(crate) added_at: Millis,
     /// Time of the oldest PING without an answer.
     pub(crate) ping_sent: Option<Millis>,
     /// Time of the last PONG, also of one that others tell of.
     pub(crate) pong_at: Option<Millis>,
-    /// Time of its last message of any kind.
+    /// Time of the node's last message of any kind.
     pub(crate) heard_at: Option<Millis>,
-    /// Time at which it was marked as failed.
+    /// Time at which the node was marked as failed.
     pub(crate) failed_at: Option<Millis>,
-    /// Voting primaries that do not reach it, with the time of their last report.
+    /// The time of each voting primary's last failure report about the node.
     pub(crate) reports: BTreeMap<Key, Millis>,
-    /// Connection that this node opened.
+    /// The outbound connection.
     pub(crate) link: Option<LinkId>,
-    /// Connection that it opened.
+    /// The inbound connection.
     pub(crate) inbound: Option<LinkId>,
-    /// Time at which the last attempt to connect to it began.
+    /// Start of the last connection attempt.
     pub(crate) tried_at: Option<Millis>,
-    /// Time since which it has no connection to this node.
+    /// Time since which there has been no inbound connection.
     pub(crate) inbound_lost_at: Millis,
     /// Capabilities that its own header shows: `wire::flags` from 1024 on.
     pub(crate) capabilities: u16,
     /// Whether a MEET has to be sent instead of a PING.
     pub(crate) needs_meet: bool,
-    /// Whether this is a seed address: a node there is only believed if it is known already.
+    /// Whether this is a seed address: a node there is only trusted if it is known already.
     pub(crate) is_probe: bool,
-    /// Whether replicas of others may join it if it has none (`migrate-to`).
+    /// Whether replicas may migrate to this primary if it has none (`migrate-to`).
     pub(crate) wants_replicas: bool,
-    /// Time since which it has slots but no working replica.
+    /// Time since which the primary has had slots but no working replica.
     pub(crate) orphaned_at: Option<Millis>,
     /// Time at which its address was last looked up by name.
     pub(crate) resolved_at: Option<Millis>,
@@ -107,7 +108,7 @@ impl Node {
     }
 }
 
-/// See the module's head.
+/// The known nodes and the slot owners.
 #[derive(Debug)]
 pub(crate) struct Nodes {
     slab: Vec<Option<Node>>,
@@ -162,7 +163,7 @@ impl Nodes {
         self.keys.values().map(|key| (*key, &self[*key]))
     }
 
-    /// Adds a node. None if there are too many or its id is known.
+    /// Adds a node. `None` if there are too many or its id is known.
     pub(crate) fn add(&mut self, node: Node) -> Option<Key> {
         let id = node.facts.id;
         if self.len() >= crate::NODES_MAX || self.keys.contains_key(&id) {

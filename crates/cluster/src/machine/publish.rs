@@ -160,7 +160,7 @@ impl Machine {
         }
     }
 
-    /// Takes over the state of nodes.conf. The machine knows only itself so far.
+    /// Restores the state of nodes.conf. The machine knows only itself so far.
     pub(super) fn restore(&mut self, saved: Saved) {
         (self.current_epoch, self.last_vote_epoch) = (saved.current_epoch, saved.last_vote_epoch);
         self.unknown_vars = saved.unknown_vars;
@@ -169,7 +169,8 @@ impl Machine {
                 (Arc::clone(&facts.ranges), facts.ping_sent_at, facts.pong_at);
             let mut node = Node::new(facts, self.now);
             node.unknown = unknown;
-            // The times of the file are those of another life. A PING without an answer still counts as one.
+            // The file's timestamps are from an earlier process. A PING without an answer still
+            // counts as one.
             node.ping_sent = (ping_sent_at != 0).then_some(self.now);
             node.pong_at = (pong_at != 0).then_some(self.now);
             node.failed_at = node.is_failed().then_some(self.now);
@@ -193,7 +194,7 @@ impl Machine {
         self.importing = saved.importing.into_iter().filter_map(known).collect();
     }
 
-    /// Takes over addresses and names of this node from the configuration.
+    /// Copies addresses and names of this node from the configuration.
     pub(super) fn describe_myself(&mut self) {
         let (config, announced) = (&self.config, &self.config.announced);
         let or = |announced: u16, own: u16| if announced == 0 { own } else { announced };

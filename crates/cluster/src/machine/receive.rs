@@ -5,7 +5,7 @@ use crate::LinkId;
 use crate::output::{Level, Output};
 use crate::wire::{Body, Extensions, Gossip, Header, Heartbeat, Message, flags, message_flags};
 
-/// Flags of a header that are believed: capabilities of the sender.
+/// Flags of a header that are trusted: capabilities of the sender.
 const CAPABILITIES: u16 =
     flags::EXTENSIONS | flags::LIGHT_PUBLISH | flags::LIGHT_MODULE | flags::PRIMARY_FAILED;
 
@@ -31,7 +31,7 @@ impl Machine {
                 self.heard(link, known, &header, kind, &gossip, &extensions);
             }
             body => {
-                // Only known nodes are believed, and none in handshake has its true id.
+                // Only known nodes are trusted, and none in handshake has its true id.
                 if let Some(sender) = known {
                     self.obey(sender, &header, body);
                 }
@@ -39,7 +39,7 @@ impl Machine {
         }
     }
 
-    /// A message without a sender: it comes from the node that the connection belongs to.
+    /// Handles a message with a light header. Its sender is the connection's node.
     fn light(&mut self, id: LinkId, body: Body) {
         let sender = self.links.get(&id).and_then(|link| link.node);
         let Some(sender) = sender.filter(|key| !self.nodes[*key].facts.in_handshake) else {
@@ -56,7 +56,7 @@ impl Machine {
         }
     }
 
-    /// Facts of the header that hold whatever the message is about.
+    /// Records the header fields that apply to every message type.
     fn note_sender(&mut self, sender: Key, id: LinkId, header: &Header) {
         let now = self.now;
         if let Some(link) = self.links.get_mut(&id)
@@ -85,7 +85,7 @@ impl Machine {
         self.note_paused_offset(sender, header);
     }
 
-    /// PING, PONG or MEET.
+    /// Handles PING, PONG or MEET.
     fn heard(
         &mut self,
         link: LinkId,
@@ -130,7 +130,8 @@ impl Machine {
         self.take_extensions(sender, extensions);
     }
 
-    /// A MEET: an unknown node is added and called back; a known one that calls again does not hear this node.
+    /// Handles a MEET: adds an unknown node and connects to it. From a known node, it means that
+    /// this node's messages do not arrive.
     fn invited(&mut self, link: LinkId, known: Option<Key>, header: &Header) {
         if let Some(known) = known {
             if self.now - self.nodes[known].added_at > self.handshake_timeout() {
@@ -148,7 +149,7 @@ impl Machine {
         }
     }
 
-    /// Everything but heartbeats, from a known node.
+    /// Handles any message other than a heartbeat from a known node.
     fn obey(&mut self, sender: Key, header: &Header, body: Body) {
         match body {
             Body::Fail(id) => {
@@ -167,7 +168,8 @@ impl Machine {
         }
     }
 
-    /// More about the sender. Facts that are missing are cleared, since senders leave out what is empty.
+    /// Applies the sender's extensions. Missing ones are cleared, because senders omit empty
+    /// values.
     fn take_extensions(&mut self, sender: Key, extensions: &Extensions) {
         let is_valkey = self.nodes[sender].capabilities & flags::LIGHT_PUBLISH != 0;
         let mut facts = self.nodes[sender].facts.clone();
@@ -194,7 +196,7 @@ impl Machine {
         }
     }
 
-    /// Another node was told to forget a node: it is forgotten here, too, unless it is this one or its primary.
+    /// Applies another node's CLUSTER FORGET, unless it names this node or its primary.
     fn forget_with_others(&mut self, id: crate::NodeId, until: i64) {
         let key = self.nodes.find(&id);
         if key == Some(self.me) || (key.is_some() && key == self.my_primary()) {

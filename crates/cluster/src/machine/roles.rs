@@ -5,8 +5,8 @@ use crate::output::Level;
 use crate::wire::Header;
 
 impl Machine {
-    /// Follows a change of the sender's role. False if the message is older than what is known: the rest of it must not be
-    /// believed.
+    /// Follows a change of the sender's role. Returns false if the message is older than what is
+    /// known: the rest of it must not be trusted.
     pub(super) fn take_role(&mut self, sender: Key, header: &Header) -> bool {
         let Some(id) = header.primary else {
             if self.nodes[sender].facts.is_replica {
@@ -26,7 +26,7 @@ impl Machine {
         if !facts.is_replica || (named.is_some() && facts.primary != named) {
             self.make_replica(sender, primary);
         }
-        // No chains: if the own primary has become a replica, its primary is the one to follow.
+        // No chains: if this node's primary has become a replica, its primary is the one to follow.
         if self.my_primary() == Some(sender)
             && let Some(primary) = primary.filter(|key| *key != self.me)
         {
@@ -39,8 +39,9 @@ impl Machine {
         true
     }
 
-    /// A primary says that it is a replica now. Its slots go to the new primary if that one took its place, else they
-    /// have no owner until another node claims them. False if the message is older than what is known.
+    /// Handles a primary that now reports itself as a replica. Its slots go to the new primary if
+    /// that one took its place, else they have no owner until another node claims them. Returns
+    /// false if the message is older than what is known.
     fn demote(&mut self, sender: Key, primary: Option<Key>, claimed_epoch: u64) -> bool {
         let shard = self.nodes[sender].facts.shard;
         let successor = primary.filter(|key| self.nodes[*key].facts.shard == shard);
@@ -66,7 +67,7 @@ impl Machine {
         true
     }
 
-    /// Open slots that name a node name its successor from now on.
+    /// Redirects the migrating and importing marks from a node to its successor.
     fn pass_marks(&mut self, from: Key, to: Key) {
         let marks = self.migrating.values_mut().chain(self.importing.values_mut());
         marks.filter(|key| **key == from).for_each(|key| *key = to);
@@ -79,7 +80,7 @@ impl Machine {
         }
     }
 
-    /// Another node is a primary from now on.
+    /// Marks another node as a primary.
     pub(super) fn make_primary(&mut self, key: Key) {
         let old = self.primary_of(key);
         let facts = &mut self.nodes[key].facts;
@@ -88,7 +89,7 @@ impl Machine {
         self.changed();
     }
 
-    /// A node is a replica from now on, of this primary if it is known.
+    /// Marks a node as a replica, of `primary` if that is known.
     fn make_replica(&mut self, key: Key, primary: Option<Key>) {
         let old = self.primary_of(key);
         let known = primary.map(|key| (self.nodes[key].facts.id, self.nodes[key].facts.shard));

@@ -12,7 +12,8 @@ use crate::output::{Answer, Level};
 const USAGE: &str = "Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP";
 
 impl Machine {
-    /// SETSLOT in the stream of the own primary, which has checked it. The marks count once this replica takes over.
+    /// Applies a SETSLOT from the primary's stream, which is already validated. The marks count
+    /// once this replica takes over.
     pub(super) fn obey_primary(&mut self, words: &[Vec<u8>]) {
         let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         let [name, slot_word, action, rest @ ..] = &words[..] else { return };
@@ -40,7 +41,7 @@ impl Machine {
         self.importing.remove(&slot);
     }
 
-    /// `keys`: number of keys in the slot.
+    /// CLUSTER SETSLOT. `keys` is the number of keys in the slot.
     pub(super) fn set_slot(&mut self, word: &[u8], action: &[&[u8]], keys: u64) -> Outcome {
         if self.my().facts.is_replica {
             return Err("Please use SETSLOT only with masters.".into());
@@ -76,7 +77,7 @@ impl Machine {
         Ok(Answer::Ok)
     }
 
-    /// Another primary than this node.
+    /// Looks up a primary other than this node.
     fn other_primary(&self, id: &[u8]) -> Result<Key, String> {
         let Ok(key) = self.known(id) else {
             return Err(format!("I don't know about node {}", shown(id)));
@@ -100,7 +101,7 @@ impl Machine {
         self.nodes.set_owner(slot, Some(owner));
         if is_imported {
             self.importing.remove(&slot);
-            // The claim has to win over that of the source, which no vote decides.
+            // The claim must beat the source's, and no election raises the epoch.
             self.bump_epoch();
             self.promised();
             self.announce();

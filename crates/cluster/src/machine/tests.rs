@@ -31,7 +31,7 @@ struct Opinion {
     roles: Vec<(NodeId, Option<NodeId>)>,
 }
 
-/// The world.
+/// The simulated network and its nodes.
 struct Net {
     now: Millis,
     hosts: Vec<Host>,

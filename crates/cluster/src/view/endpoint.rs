@@ -35,7 +35,8 @@ impl Client {
 }
 
 impl View {
-    /// Host by which a client should reach a node; none if it should use the address that it connected to.
+    /// Host by which a client should reach a node; `None` if it should use the address that it
+    /// connected to.
     pub fn endpoint<'a>(&self, node: &'a Node, client: Client) -> Option<&'a str> {
         match self.preferred_endpoint {
             Endpoint::Ip => Some(client.ip(node)),
@@ -45,13 +46,14 @@ impl View {
         }
     }
 
-    /// Error text that sends a client to the owner of a slot: `MOVED 866 10.0.0.7:6379`. None if it has no owner.
+    /// Error text that sends a client to the owner of a slot: `MOVED 866 10.0.0.7:6379`. `None` if
+    /// it has no owner.
     pub fn moved(&self, slot: u16, client: Client) -> Option<String> {
         Some(self.redirection("MOVED", slot, self.owner(slot)?, client))
     }
 
-    /// Error text that sends a client to the node to which this one is giving a slot: `ASK 866 10.0.0.7:6379`. None if
-    /// the slot is not being given away.
+    /// Error text that sends a client to the node to which this one is giving a slot:
+    /// `ASK 866 10.0.0.7:6379`. `None` if the slot is not being given away.
     pub fn ask(&self, slot: u16, client: Client) -> Option<String> {
         Some(self.redirection("ASK", slot, self.target(slot)?, client))
     }

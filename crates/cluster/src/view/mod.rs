@@ -1,4 +1,5 @@
-//! The cluster as one node sees it, for the event loops: an immutable value that the thread of the bus replaces.
+//! The cluster as one node sees it, for the event loops: an immutable value that the bus thread
+//! replaces.
 //!
 //! [`View::version`] grows when something changes that routing depends on: owners, roles, addresses, open slots, the
 //! state. Heartbeats, offsets and statistics are published without a new version, ten times a second at most.
@@ -28,13 +29,13 @@ pub type NodeIndex = u16;
 /// Mark of a slot without an owner in [`View::owners`].
 pub const NO_OWNER: NodeIndex = NodeIndex::MAX;
 
-/// Opinion about whether a node is up.
+/// This node's assessment of another node's health.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
-    /// It answers.
+    /// The node answers.
     #[default]
     Up,
-    /// It does not answer this node (`fail?`).
+    /// The node does not answer this one (`fail?`).
     Suspected,
     /// A majority of the primaries does not reach it (`fail`).
     Failed,
@@ -43,7 +44,7 @@ pub enum Health {
 /// A node as clients and administrators see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
-    /// Its identifier.
+    /// The node's identifier.
     pub id: NodeId,
     /// Identifier that a primary shares with its replicas.
     pub shard: NodeId,
@@ -69,19 +70,19 @@ pub struct Node {
     pub client_tls_port: u16,
     /// Availability zone, or empty.
     pub zone: String,
-    /// Whether it is a replica.
+    /// Whether the node is a replica.
     pub is_replica: bool,
     /// Identifier of its primary, if it is a replica and the primary is known.
     pub primary: Option<NodeId>,
-    /// Whether it is up.
+    /// Whether the node is up.
     pub health: Health,
-    /// Whether its true identifier is not known yet (`handshake`).
+    /// Whether the node's real identifier is not known yet (`handshake`).
     pub in_handshake: bool,
-    /// Whether no address of it is known (`noaddr`).
+    /// Whether the node's address is unknown (`noaddr`).
     pub has_no_address: bool,
-    /// Whether it never takes over by itself (`nofailover`).
+    /// Whether automatic failover is disabled for the node (`nofailover`).
     pub no_failover: bool,
-    /// Whether the connection to it is open.
+    /// Whether the connection to the node is open.
     pub is_connected: bool,
     /// Time of the oldest PING without an answer, in milliseconds since the Unix epoch; 0 if there is none.
     pub ping_sent_at: Millis,
@@ -89,9 +90,9 @@ pub struct Node {
     pub pong_at: Millis,
     /// Version of its claim to its slots. That of a replica is not its primary's: see [`View::config_epoch`].
     pub config_epoch: u64,
-    /// Its replication offset.
+    /// The node's replication offset.
     pub offset: u64,
-    /// Its slots: first and last of each range, in ascending order.
+    /// The node's slots: first and last of each range, in ascending order.
     pub ranges: Arc<[(u16, u16)]>,
 }
 
@@ -135,7 +136,7 @@ pub struct Link {
     pub node: NodeId,
     /// Whether this node opened it.
     pub is_outbound: bool,
-    /// Time of its making, in milliseconds since the Unix epoch.
+    /// Creation time, in milliseconds since the Unix epoch.
     pub created_at: Millis,
     /// Bytes that wait to be sent.
     pub queued_bytes: u64,
@@ -167,7 +168,7 @@ pub struct Stats {
     pub links_over_limit: u64,
 }
 
-/// See the module's head.
+/// An immutable snapshot of the cluster as this node sees it.
 #[derive(Debug, Clone)]
 pub struct View {
     /// Grows with every change that routing depends on.
@@ -180,8 +181,8 @@ pub struct View {
     pub nodes: Vec<Node>,
     /// Owner of each slot, or [`NO_OWNER`].
     pub owners: Arc<[NodeIndex; SLOTS]>,
-    /// Slots of other shards, but for those that come key by key. What this node has of their keys is on its way in or out,
-    /// and is not shown to clients.
+    /// Slots of other shards, except those being imported key by key. Local keys in them are in
+    /// transit, and hidden from clients.
     pub elsewhere: SlotSet,
     /// Slots that this node is giving away key by key, with their targets.
     pub migrating: BTreeMap<u16, NodeIndex>,
@@ -245,7 +246,7 @@ impl View {
         self.nodes.iter().filter(move |node| node.primary.as_ref() == Some(id))
     }
 
-    /// The configuration epoch that a node goes by: a replica's is that of its primary.
+    /// A node's effective configuration epoch. A replica has its primary's.
     pub fn config_epoch(&self, node: &Node) -> u64 {
         let primary = node.primary.and_then(|id| self.node(&id));
         primary.unwrap_or(node).config_epoch

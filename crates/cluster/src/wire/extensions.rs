@@ -16,7 +16,7 @@ use super::Invalid;
 use super::read::{Reader, until_zero};
 use crate::id::NodeId;
 
-/// Most bytes of a host name or node name.
+/// Maximum bytes of a host name or node name.
 pub(super) const NAME_MAX: usize = 255;
 
 /// A node that the sender was told to forget.
@@ -89,7 +89,7 @@ impl Extensions {
         Ok(found)
     }
 
-    /// Appends the extensions, and gives their number.
+    /// Appends the extensions, and returns their number.
     pub(super) fn write(&self, out: &mut Vec<u8>) -> u16 {
         let mut count = 0;
         let mut add = |kind: u16, data: &[&[u8]]| {

@@ -63,33 +63,34 @@ const LIGHT: u16 = 0x8000;
 
 /// Flags of a node, in headers and gossip entries.
 pub mod flags {
-    /// It is a primary.
+    /// The node is a primary.
     pub const PRIMARY: u16 = 1;
-    /// It is a replica.
+    /// The node is a replica.
     pub const REPLICA: u16 = 2;
-    /// It does not answer the sender.
+    /// The node does not answer the sender.
     pub const PFAIL: u16 = 4;
-    /// A majority does not reach it.
+    /// A majority cannot reach the node.
     pub const FAIL: u16 = 8;
-    /// It is the sender.
+    /// The node is the sender.
     pub const MYSELF: u16 = 16;
-    /// Its id is not known yet.
+    /// The node's id is not known yet.
     pub const HANDSHAKE: u16 = 32;
-    /// Its address is not known.
+    /// The node's address is not known.
     pub const NO_ADDRESS: u16 = 64;
-    /// It gets a MEET.
+    /// The node must be sent a MEET.
     pub const MEET: u16 = 128;
-    /// It is a primary that other primaries' replicas may join.
+    /// The node is a primary that other primaries' replicas may join.
     pub const MIGRATE_TO: u16 = 256;
-    /// It never takes over by itself.
+    /// The node never takes over by itself.
     pub const NO_FAILOVER: u16 = 512;
-    /// It understands extensions.
+    /// The node understands extensions.
     pub const EXTENSIONS: u16 = 1024;
-    /// It understands PUBLISH with a light header, and extensions 4 to 8 as Valkey means them.
+    /// The node understands PUBLISH with a light header, and extensions 4 to 8 as Valkey means
+    /// them.
     pub const LIGHT_PUBLISH: u16 = 2048;
-    /// It understands MODULE with a light header, and a MEET from a known node.
+    /// The node understands MODULE with a light header, and a MEET from a known node.
     pub const LIGHT_MODULE: u16 = 4096;
-    /// It is a replica whose primary has failed.
+    /// The node is a replica whose primary has failed.
     pub const PRIMARY_FAILED: u16 = 8192;
 }
 
@@ -122,13 +123,13 @@ pub struct Header {
     pub sender: NodeId,
     /// Slots of the sender, or of its primary.
     pub slots: SlotSet,
-    /// Primary of the sender; none if the sender is a primary.
+    /// Primary of the sender; `None` if the sender is a primary.
     pub primary: Option<NodeId>,
     /// IP address that the sender announces, or empty.
     pub ip: String,
     /// [`flags`] of the sender.
     pub flags: u16,
-    /// Whether the cluster is down in the sender's eyes.
+    /// Whether the sender considers the cluster down.
     pub is_down: bool,
     /// [`message_flags`].
     pub message_flags: u8,
@@ -162,7 +163,7 @@ pub enum Heartbeat {
     Ping,
     /// Answers a PING or MEET, or tells of a change.
     Pong,
-    /// Wants a PONG, and the receiver to get to know the sender.
+    /// Requests a PONG, and asks the receiver to add the sender.
     Meet,
 }
 
@@ -171,11 +172,11 @@ pub enum Heartbeat {
 pub enum Body {
     /// PING, PONG or MEET.
     Heartbeat {
-        /// Which of them.
+        /// The heartbeat's type.
         kind: Heartbeat,
         /// News about other nodes.
         gossip: Vec<Gossip>,
-        /// More about the sender.
+        /// Additional facts about the sender.
         extensions: Extensions,
     },
     /// A majority does not reach this node.
@@ -193,13 +194,13 @@ pub enum Body {
     AuthRequest,
     /// The vote.
     AuthAck,
-    /// A node's slots, for a receiver that believes something older.
+    /// A node's slots, for a receiver with outdated information.
     Update {
         /// Version of the claim.
         config_epoch: u64,
         /// The node.
         id: NodeId,
-        /// Its slots.
+        /// The node's slots.
         slots: SlotSet,
     },
     /// A replica asks its primary to pause writes for a manual failover.

@@ -1,4 +1,4 @@
-//! From bytes to messages.
+//! Decodes bus messages.
 
 use ochre_base::slot_set::SET_BYTES;
 use thiserror::Error;
@@ -11,7 +11,7 @@ use crate::SlotSet;
 use crate::id::{ID_BYTES, NodeId};
 use crate::output::PubSub;
 
-/// The bytes are no message of the bus: the connection has to be closed.
+/// A framing error. The connection must be closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Broken {
     /// The first bytes are not `RCmb`.
@@ -25,7 +25,7 @@ pub enum Broken {
     Long(usize),
 }
 
-/// A complete message that makes no sense: it is ignored, and the connection stays.
+/// A complete but invalid message. It is ignored, and the connection stays open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Invalid {
     /// Another protocol version.

@@ -1,4 +1,4 @@
-//! Messages of real servers, messages at random, and bytes that are none.
+//! Messages from real servers, random messages and invalid bytes.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! From messages to bytes.
+//! Encodes bus messages.
 
 use super::{Body, FULL_HEADER, Gossip, Header, IP_BYTES, LIGHT, LIGHT_HEADER, Message};
 use crate::id::ID_BYTES;
