@@ -1,4 +1,5 @@
-//! A cache before a database: two levels, one load at a time, and never an old value after an update.
+//! A cache in front of a database: two levels, one load at a time, and never a stale value after an
+//! update.
 
 use std::collections::HashMap;
 use std::io;

@@ -1,10 +1,12 @@
-//! Holders and their server are killed and paused at random: no write is lost, and nobody waits for ever.
+//! Holders and their server are killed and paused at random: no write is lost, and no task waits
+//! forever.
 //!
-//! Several processes count up a number on a server that stands for a database. Each of their tasks takes the
-//! lock, claims the row with its token, reads the number, waits a moment, and writes it back one higher. What
-//! comes with an older token is refused. Meanwhile this process kills them (SIGKILL) and pauses them (SIGSTOP) for longer
-//! than a lease, and the server of the locks as well. At the end the number has to be that of the accepted writes: had
-//! two holders worked side by side, one would have overwritten the other.
+//! Several processes increment a number on a server that stands for a database. Each of their tasks
+//! takes the lock, claims the row with its token, reads the number, waits a moment, and writes it
+//! back one higher. A write with an older token is refused. Meanwhile this process kills them
+//! (SIGKILL) and pauses them (SIGSTOP) for longer than a lease, and the server of the locks as
+//! well. At the end the number has to be that of the accepted writes: had two holders worked side
+//! by side, one would have overwritten the other.
 //!
 //! `cargo run -p ochre-kit --example chaos [SECONDS] [URL OF THE LOCKS' SERVER]`: 15 s, and a server of its own
 //! if nothing is said. A server that is named is left alone.
@@ -92,7 +94,7 @@ async fn count_up(kit: &Kit, mut database: MultiplexedConnection) -> Result<(), 
         redis::cmd("LPUSH").arg("waits").arg(waited).exec_async(&mut database).await
     });
     match work.await {
-        // What is lost is refused by its token, if it comes at all. A reply may be late in a pause.
+        // A late write is refused by its token. A pause may delay a reply.
         Ok(Ok(())) | Err(Error::Lost) => {}
         Ok(Err(error)) if error.is_timeout() => {}
         Ok(Err(error)) => return Err(error.into()),
@@ -157,7 +159,7 @@ impl Player {
 
 impl Drop for Player {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         drop(self.kill());
     }
 }
@@ -227,7 +229,7 @@ async fn check_writes(database: &Ochre) -> Result<(), BoxError> {
     if number == accepted && accepted > 0 { Ok(()) } else { Err("a write was lost".into()) }
 }
 
-/// The lock is free, and nothing stays on its server for ever.
+/// The lock is free, and nothing stays on its server forever.
 async fn check_locks(url: &str) -> Result<(), BoxError> {
     let kit = Kit::connect(url).await?;
     let free = kit.fair_lock("counter").wait(LEASE + Duration::from_secs(5)).acquire().await;

@@ -1,8 +1,9 @@
-//! Cache and database say the same (双写一致性): deleting the cached value after a write is not enough.
+//! Keeping cache and database consistent (双写一致性): deleting the cached value after a write is not
+//! enough.
 //!
-//! A reader may have read the old row before the write, and store it after the delete; then everybody reads
-//! the old row until it expires. This example makes that happen with plain commands, and shows that `update`
-//! rules it out: a load whose right was taken away stores nothing.
+//! A reader may have read the old row before the write, and store it after the delete; then all
+//! readers get the old row until it expires. This example makes that happen with plain commands,
+//! and shows that `update` rules it out: a load whose lease was revoked stores nothing.
 
 use std::io;
 use std::sync::Arc;

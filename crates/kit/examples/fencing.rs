@@ -1,4 +1,5 @@
-//! A holder that was paused for longer than its lease still believes in its lock. The data has to refuse it.
+//! Fencing tokens: a holder paused for longer than its lease still assumes that it has the lock.
+//! The data store must refuse its writes.
 //!
 //! No lock service can stop a process that sleeps between "I have the lock" and "write": only the place where
 //! the data is can. Each grant has a token that is higher than all before it; the data keeps the token of its

@@ -1,4 +1,4 @@
-//! Which keys are hot (热点数据): counted by the cache while it works.
+//! Finding hot keys (热点数据) with the cache's own counters.
 
 use std::io;
 

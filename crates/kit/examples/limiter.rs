@@ -1,7 +1,8 @@
 //! Five attempts to log in a minute, over all processes (限流).
 //!
-//! A counter with an expiry in two commands lets requests through between them, and a window that begins
-//! anew lets twice as many through around its end. Here one atomic script decides, by the server's clock.
+//! A counter with an expiry in two commands lets requests through between them, and a window that
+//! restarts lets twice as many through around its end. Here one atomic script decides, by the
+//! server's clock.
 
 use std::time::Duration;
 

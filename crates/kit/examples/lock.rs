@@ -1,4 +1,4 @@
-//! One job at a time, over all processes: a lock that is renewed while the work goes on (看门狗).
+//! One job at a time, over all processes: a lock that is renewed while the work continues (看门狗).
 //!
 //! A lock with a fixed time to live is too short on the day the work is slow, and too long when its holder
 //! dies. This one has a short lease that is renewed as long as the guard lives.

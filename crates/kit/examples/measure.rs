@@ -1,4 +1,4 @@
-//! How much the kit costs, compared with bare commands on the same server.
+//! Measures the kit's overhead over bare commands on the same server.
 //!
 //! `cargo run --release -p ochre-kit --example measure [URL]`. Every call waits for the one before, so the
 //! figures are round trips, not throughput.
@@ -78,7 +78,7 @@ async fn main() -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Times from a release to the next holder's start, with so many waiters in line.
+/// Times from a release to the next holder's start, with the given number of waiters in line.
 async fn hand_over(kit: &Kit, waiters: usize) -> Result<Vec<Duration>, BoxError> {
     let lock = kit.fair_lock(format!("hand-over:{waiters}")).wait(Duration::from_secs(600));
     let first = lock.acquire().await?;

@@ -1,4 +1,4 @@
-//! Invalidations that survive everything: written in the database's own transaction.
+//! The outbox pattern: durable invalidations, written in the database's own transaction.
 //!
 //! `update` removes old values as soon as the server can be reached. If the writing process dies before that,
 //! the old value lives until it expires. Where that is too long, the write leaves a note beside the row, in
@@ -54,7 +54,8 @@ impl Database {
     }
 }
 
-/// Runs in every process, or in one that has a lock. A note may be worked off twice, which does no harm.
+/// Runs in every process, or in one that has a lock. A note may be processed twice, which does no
+/// harm.
 async fn work_off(database: Database, cache: Cache<i64, String>) -> rusqlite::Result<()> {
     loop {
         match database.first_note()? {

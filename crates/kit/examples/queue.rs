@@ -1,7 +1,7 @@
 //! Jobs that survive their workers: delayed, repeated, tried again, and kept as dead letters.
 //!
-//! A worker that takes a job with a plain pop and dies has lost it. Here the job stays on the server until it
-//! is done, and comes again when its worker is not heard of.
+//! A worker that takes a job with a plain pop and dies has lost it. Here the job stays on the
+//! server until it is done, and is redelivered if its worker stops responding.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +35,7 @@ async fn main() -> Result<(), BoxError> {
     mails.repeat("digest", Duration::from_millis(400), &mail("digest@example.org")).await?;
 
     let inbox = mails.inbox().tries(2);
-    // Ctrl-C would end the worker the same way: what is not done comes again.
+    // Ctrl-C would end the worker the same way: unfinished jobs are redelivered.
     drop(timeout(Duration::from_millis(1500), inbox.work(4, deliver)).await);
 
     let letter = inbox.dead_letters().take().await?;

@@ -1,7 +1,8 @@
-//! A lock that survives the loss of a server: held by most of five independent ones (Redlock).
+//! A lock that survives the loss of a server: held by a majority of five independent ones
+//! (Redlock).
 //!
-//! On a primary with replicas, a fail-over may forget the last locks, since replication is asynchronous.
-//! Independent servers forget nothing together. The price is one message to each of them.
+//! On a primary with replicas, a failover may lose the last locks, since replication is
+//! asynchronous. Independent servers fail independently. The price is one message to each of them.
 
 use ochre_kit::{BoxError, Kit, Lock};
 use ochre_server::Ochre;

@@ -11,7 +11,7 @@ async fn main() -> ochre_kit::Result<()> {
     show("rendezvous", moved(&Rendezvous::new(4), &Rendezvous::new(5)));
     show("slots", moved(&Slots::new(4), &Slots::new(5)));
 
-    // Here all shards are one server; in earnest each kit connects to another one.
+    // Here all shards are one server; in production each kit connects to another one.
     let kits = vec![Kit::embedded().await?, Kit::embedded().await?, Kit::embedded().await?];
     let by = Rendezvous::new(kits.len());
     for user in ["ann", "bob", "eve", "mia", "tom"] {

@@ -1,8 +1,8 @@
-//! Time as a holder of a lease has to measure it.
+//! Time measurement for lease holders.
 //!
-//! The monotonic clock stands still while the machine is suspended, the system clock may be set. A
-//! [`Moment`] keeps both, and the one that went further counts: a lease that seems over too early is
-//! the safe mistake.
+//! The monotonic clock stalls while the machine is suspended, the system clock may be set. A
+//! [`Moment`] keeps both, and the one that went further counts: a lease that seems over too early
+//! is the safe mistake.
 #![expect(clippy::disallowed_methods, reason = "the only file of the crate that reads a clock")]
 
 use std::time::{Duration, Instant, SystemTime};
@@ -27,7 +27,7 @@ impl Moment {
     }
 }
 
-/// The part of a lease that its holder may rely on: 1 % and 5 ms less, for clocks that run apart.
+/// The part of a lease that its holder may rely on: 1 % and 5 ms less, for clock drift.
 pub(crate) fn reliable(lease: Duration) -> Duration {
     (lease - lease / 100).saturating_sub(Duration::from_millis(5))
 }

@@ -14,7 +14,7 @@ impl Kit {
     pub async fn embedded() -> Result<Kit> {
         static SERVER: OnceCell<Arc<Ochre>> = OnceCell::const_new();
         let start = || async {
-            // Starting it takes a few milliseconds of a thread that may wait.
+            // Startup blocks briefly.
             let started = tokio::task::spawn_blocking(Ochre::start).await;
             let started = started.map_err(std::io::Error::other).and_then(|server| server);
             started.map(Arc::new).map_err(redis::RedisError::from)

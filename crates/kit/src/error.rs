@@ -1,4 +1,4 @@
-//! Errors of the crate, and how long each kind is worth a retry.
+//! The crate's errors, and which of them are worth a retry.
 
 use std::sync::Arc;
 
@@ -8,11 +8,11 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// A result whose error is [`Error`] unless another one is named.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Everything that a call of this crate can fail with.
+/// The error type of this crate.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The waiting time ended before the lock was free, or before the server answered.
+    /// The lock did not become free, or the server did not answer, in time.
     #[error("timed out")]
     Timeout,
     /// The lock's lease ended before the lock was released. Another holder may have had it: roll back.
@@ -21,7 +21,7 @@ pub enum Error {
     /// Too few servers or replicas have the lock.
     #[error("only {granted} of {of} servers granted the lock")]
     NoQuorum {
-        /// Servers that granted it.
+        /// Number of servers that granted the lock.
         granted: usize,
         /// Servers that were asked.
         of: usize,
@@ -35,7 +35,7 @@ pub enum Error {
     /// A value could not be encoded or decoded.
     #[error("cannot encode or decode a value: {0}")]
     Codec(#[source] BoxError),
-    /// The call contradicts how the object was set up.
+    /// The call conflicts with the object's configuration.
     #[error("{0}")]
     Misuse(&'static str),
 }
@@ -62,7 +62,7 @@ pub(crate) fn is_passing(error: &redis::RedisError) -> bool {
     }
 }
 
-/// Whether the connection leads to the wrong server, or to none: another one has to be opened.
+/// Whether the error requires a new connection.
 pub(crate) fn wants_reconnect(error: &redis::RedisError) -> bool {
     error.is_connection_dropped()
         || (error.is_io_error() && !error.is_timeout())

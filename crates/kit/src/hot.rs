@@ -22,7 +22,7 @@ pub struct HotKeys<K> {
 }
 
 impl<K: Key> HotKeys<K> {
-    /// Finds up to `most` keys.
+    /// Creates a counter that reports up to `most` keys.
     pub fn new(most: usize) -> Self {
         HotKeys { most, counts: HashMap::new(), floor: 0 }
     }

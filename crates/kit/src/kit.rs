@@ -1,4 +1,4 @@
-//! The server and what is built on it.
+//! The entry point, which owns the connections to a server.
 
 use std::sync::Arc;
 
@@ -14,8 +14,9 @@ use crate::lock::{Gates, Owners};
 use crate::script::key;
 use crate::wake::Hub;
 
-/// A server and what is built on it. Clones are cheap and share two connections: one for small urgent
-/// messages (locks, wake-ups), one for values.
+/// A handle to a server, from which locks, limiters, caches and queues are created. Clones are
+/// cheap and share two connections: one for small urgent messages (locks, wake-ups), one for
+/// values.
 ///
 /// A kit belongs to the tokio runtime that made it.
 #[derive(Clone)]
@@ -54,12 +55,12 @@ impl std::fmt::Debug for Kit {
 }
 
 impl Kit {
-    /// Connects by URL, as the `redis` crate writes them: `redis://`, `rediss://`, `redis+unix://`.
+    /// Connects by URL, in the `redis` crate's syntax: `redis://`, `rediss://`, `redis+unix://`.
     pub async fn connect(url: &str) -> Result<Kit> {
         Kit::open(Client::open(url)?).await
     }
 
-    /// Connects to what the `redis` crate builds: `Client`, `SentinelClientBuilder` or
+    /// Connects with the `redis` crate's `Client`, `SentinelClientBuilder` or
     /// `ClusterClientBuilder`. Fails if the server does not answer.
     ///
     /// Logs a warning if the server may evict keys: locks and queues need `maxmemory-policy noeviction`.
@@ -97,7 +98,7 @@ impl Kit {
         let mut command = redis::cmd("CONFIG");
         command.arg("GET").arg("maxmemory-policy");
         let reply = self.shared.urgent.command(&command, std::time::Duration::ZERO).await;
-        // Many hosted servers refuse CONFIG: then there is nothing to say.
+        // Many hosted servers refuse CONFIG; skip the warning then.
         let Ok(Ok(pairs)) = reply.map(redis::from_redis_value::<Vec<String>>) else { return };
         if let [_, policy] = &*pairs
             && policy != "noeviction"
@@ -106,7 +107,7 @@ impl Kit {
         }
     }
 
-    /// A link that nothing urgent shares.
+    /// A separate link for blocking commands.
     pub(crate) async fn patient_link(&self) -> Result<&Link> {
         let open = || self.shared.dialer.open(Arc::new(|_| ()), false);
         Ok(self.shared.patient.get_or_try_init(open).await?)

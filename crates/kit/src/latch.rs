@@ -10,13 +10,13 @@ use crate::kit::{Kit, channel};
 use crate::lock::millis;
 use crate::script::{self, Call, key, request_id};
 
-/// A latch is forgotten so long after its last count-down.
+/// TTL of a latch after its last count-down.
 const KEPT: Duration = Duration::from_secs(24 * 3600);
 
 /// Time to reach the server.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Opens when it was counted down a number of times, by anybody. It then stays open for a day.
+/// A countdown latch shared by all processes. Once open, it stays open for a day.
 #[derive(Debug, Clone)]
 pub struct Latch {
     kit: Kit,
@@ -25,7 +25,7 @@ pub struct Latch {
 }
 
 impl Kit {
-    /// A latch that opens after `count` count-downs. All users give the same count.
+    /// Creates a latch that opens after `count` count-downs. All users must pass the same count.
     pub fn latch(&self, name: impl Into<String>, count: u32) -> Latch {
         Latch { kit: self.clone(), name: name.into(), count }
     }
@@ -38,10 +38,10 @@ impl Latch {
         Ok(())
     }
 
-    /// Returns when the latch is open.
+    /// Waits until the latch is open.
     pub async fn wait(&self) -> Result<()> {
         let listener = self.kit.shared.hub.listen(&channel(&self.name), &request_id());
-        // Without a subscription the latch is found open at a later look.
+        // Without a subscription the latch is found open at a later check.
         drop(timeout(PATIENCE, listener.ready()).await);
         while self.missing("").await? > 0 {
             tokio::select! {

@@ -1,4 +1,4 @@
-//! The crate's README is its documentation; see [`Kit`] for where everything begins.
+//! The crate's README is its documentation; start at [`Kit`].
 //!
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]

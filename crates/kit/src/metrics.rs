@@ -23,8 +23,8 @@ macro_rules! took {
 
 pub(crate) use {count, took};
 
-/// A counter of one cache, for [`CacheStats`](crate::CacheStats) and for the exporter. It finds the exporter when
-/// the cache is built, so that a read costs no look-up.
+/// A counter of one cache, for [`CacheStats`](crate::CacheStats) and for the exporter. It finds the
+/// exporter when the cache is built, so that a read costs no lookup.
 pub(crate) struct Counter {
     value: AtomicU64,
     #[cfg(feature = "metrics")]

@@ -1,4 +1,4 @@
-//! Several independent servers as one: each key has its place on one of them.
+//! Client-side sharding over independent servers.
 //!
 //! | method | moved when n servers become n + 1 | cost |
 //! |---|---|---|
@@ -20,21 +20,21 @@ const SLOTS: usize = 16_384;
 /// Keys that [`moved`] tries.
 const SAMPLE: u32 = 100_000;
 
-/// A rule that gives each key a server.
+/// A rule that maps each key to a server.
 pub trait Place {
-    /// Servers that keys are spread over.
+    /// Number of servers.
     fn servers(&self) -> usize;
 
     /// The server of a key: `0..servers()`. The same in every process and version of this crate.
     fn place(&self, key: &[u8]) -> usize;
 }
 
-/// The remainder of the key's hash.
+/// Places a key by its hash modulo the number of servers.
 #[derive(Debug, Clone)]
 pub struct Modulo(usize);
 
 impl Modulo {
-    /// Spreads keys over so many servers, at least one.
+    /// Spreads keys over the given number of servers, at least one.
     pub fn new(servers: usize) -> Modulo {
         Modulo(servers.max(1))
     }
@@ -59,7 +59,7 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// Spreads keys over so many servers, at least one.
+    /// Spreads keys over the given number of servers, at least one.
     pub fn new(servers: usize) -> Ring {
         let servers = servers.max(1);
         let of = |server: usize| {
@@ -89,7 +89,7 @@ impl Place for Ring {
 pub struct Rendezvous(usize);
 
 impl Rendezvous {
-    /// Spreads keys over so many servers, at least one.
+    /// Spreads keys over the given number of servers, at least one.
     pub fn new(servers: usize) -> Rendezvous {
         Rendezvous(servers.max(1))
     }
@@ -115,8 +115,8 @@ pub struct Slots {
 }
 
 impl Slots {
-    /// Spreads slots over so many servers, at least one. Each server that is added takes an equal share of
-    /// the slots of every other one, and no other slot moves.
+    /// Spreads slots over the given number of servers, at least one. Each server that is added
+    /// takes an equal share of the slots of every other one, and no other slot moves.
     pub fn new(servers: usize) -> Slots {
         let mut owners = vec![0; SLOTS];
         for server in 1..servers {
@@ -157,7 +157,7 @@ fn slot(key: &[u8]) -> usize {
     usize::from(crc) % SLOTS
 }
 
-/// Several servers as one.
+/// Several servers with a rule that assigns each key to one.
 #[derive(Debug, Clone)]
 pub struct Shards<P> {
     kits: Vec<Kit>,
@@ -180,7 +180,7 @@ impl<P: Place> Shards<P> {
     }
 }
 
-/// The share of keys that change their place, from 0 to 1, estimated to half a percent.
+/// The share of keys that change their server, from 0 to 1, estimated to half a percent.
 pub fn moved(before: &impl Place, after: &impl Place) -> f64 {
     let is_moved = |number: &u32| {
         let key = format!("key:{number}");

@@ -1,8 +1,8 @@
 //! Wake-ups: one connection listens for everything that this process waits for.
 //!
 //! A script publishes when it frees what others wait for, on a channel of its own for each thing. A
-//! waiter first listens, then looks again, then sleeps; so no message can fall between. A lost message
-//! costs no more than the time to the waiter's next look.
+//! waiter subscribes, then checks again, then sleeps; so no message can fall between. A lost
+//! message costs no more than the time to the waiter's next check.
 //!
 //! The hub keeps a list of listeners for each channel. One task brings the server's subscriptions in
 //! line with it, and renews them after a reconnection.
@@ -40,12 +40,12 @@ pub(crate) struct Listener {
 }
 
 impl Hub {
-    /// Listens for messages that name `id`, or nobody in particular.
+    /// Listens for messages addressed to `id` or to any waiter.
     pub(crate) fn listen(self: &Arc<Self>, channel: &str, id: &str) -> Listener {
         self.listen_with(channel, id, Arc::default())
     }
 
-    /// The same with a signal that several listeners share.
+    /// Like `listen`, with a signal shared by several listeners.
     pub(crate) fn listen_with(
         self: &Arc<Self>,
         channel: &str,
@@ -80,7 +80,7 @@ impl Hub {
                 was_named = true;
             }
         }
-        // "0" is what the classic lock scripts publish: it is for everybody.
+        // "0" is what the classic lock scripts publish: it is for any waiter.
         if !was_named && message == "0" {
             channel.listeners.values().for_each(|woken| woken.notify_one());
         }

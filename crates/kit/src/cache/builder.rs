@@ -25,7 +25,7 @@ type VersionOf<V> = Box<dyn Fn(&V) -> u64 + Send + Sync>;
 type Load<K, V> = Box<dyn Fn(K) -> Loading<V> + Send + Sync>;
 pub(super) type Keys<K> = Box<dyn Fn() -> BoxStream<'static, K> + Send + Sync>;
 
-/// A cache that is not built yet. Every setting has a default that is right for most caches.
+/// Configures a cache. The defaults suit most uses.
 #[must_use = "a cache has to be built"]
 pub struct CacheBuilder<K, V> {
     settings: Settings<K, V>,
@@ -54,8 +54,8 @@ impl<K, V> std::fmt::Debug for CacheBuilder<K, V> {
 }
 
 impl Kit {
-    /// A cache before a source. `load` asks the source for the value of a key; `Ok(None)` says that there
-    /// is no such thing, which is cached too.
+    /// Starts building a cache in front of a source, such as a database. `load` fetches a key's
+    /// value. `Ok(None)` means that the key does not exist, which is cached too.
     pub fn cache<
         K: Key,
         V: Value,
@@ -89,54 +89,57 @@ impl Kit {
 }
 
 impl<K: Key, V: Value> CacheBuilder<K, V> {
-    /// How long a value is fresh. Default: 5 minutes. Each value gets a random tenth less, so that values
-    /// that were loaded together do not expire together.
+    /// Sets the time for which a value is fresh. Default: 5 minutes. Random jitter shortens it by
+    /// up to a tenth, so that values loaded together do not expire together.
     pub fn ttl(mut self, fresh: Duration) -> Self {
         self.settings.ttl = fresh;
         self
     }
 
-    /// How much longer a value is kept, to be served while it is loaded again or when the source fails.
-    /// Default: as long as it is fresh.
+    /// Sets the extra time for which a stale value is served during a reload or a source failure.
+    /// Default: the TTL.
     pub fn stale(mut self, longer: Duration) -> Self {
         self.settings.stale = Some(longer);
         self
     }
 
-    /// How long the cache remembers that there is no such thing. Default: 30 s.
+    /// Sets the TTL for keys that do not exist in the source. Default: 30 s.
     pub fn absent(mut self, ttl: Duration) -> Self {
         self.settings.absent = ttl;
         self
     }
 
-    /// How many values are kept in this process. Default: 10,000. With 0 every read asks the server.
+    /// Sets the capacity of the in-process cache, in entries. Default: 10,000. With 0 every read
+    /// asks the server.
     pub fn local(mut self, entries: u64) -> Self {
         self.settings.local = entries;
         self
     }
 
-    /// How many questions this process asks the source at once. Default: 64.
+    /// Limits the concurrent loads of this process. Default: 64.
     pub fn loads(mut self, at_once: usize) -> Self {
         self.settings.loads = at_once.max(1);
         self
     }
 
-    /// The version of a value, such as a counter in its row. An older version never replaces a newer one.
+    /// Sets the function that returns a value's version, such as a counter in its row. An older
+    /// version never replaces a newer one.
     pub fn version(mut self, of: impl Fn(&V) -> u64 + Send + Sync + 'static) -> Self {
         self.settings.version = Some(Box::new(of));
         self
     }
 
-    /// For sources that are read from replicas: how far these may be behind. After an update, nothing that
-    /// is read during that time is stored.
+    /// Sets the maximum lag of a source that is read from replicas. Values loaded within this time
+    /// after an update are not cached.
     pub fn replica_lag(mut self, most: Duration) -> Self {
         self.settings.replica_lag = most;
         self
     }
 
-    /// Asks the source only for keys of this set, so that made-up keys do not reach it. The server has the
-    /// set as a Bloom filter, which one process builds from `all` and renews every hour. [`Cache::update`]
-    /// and [`Cache::put`] add their keys; rows that other programs insert are hidden until the next hour.
+    /// Loads only keys of this set, so that requests for nonexistent keys do not reach the source.
+    /// The set is a Bloom filter on the server, which one process rebuilds from `all` every hour.
+    /// [`Cache::update`] and [`Cache::put`] add their keys; rows that other programs insert are
+    /// hidden until the next rebuild.
     pub fn known_keys<S: Stream<Item = K> + Send + 'static>(
         mut self,
         all: impl Fn() -> S + Send + Sync + 'static,
@@ -146,20 +149,20 @@ impl<K: Key, V: Value> CacheBuilder<K, V> {
         self
     }
 
-    /// How values are written on the server. Default: JSON.
+    /// Sets the serialization format on the server. Default: JSON.
     pub fn format(mut self, format: Format) -> Self {
         self.settings.codec.format = format;
         self
     }
 
-    /// Compresses values of more bytes than this (LZ4).
+    /// Compresses values larger than `over_bytes` with LZ4.
     #[cfg(feature = "lz4")]
     pub fn compress(mut self, over_bytes: usize) -> Self {
         self.settings.codec.compress_over = Some(over_bytes);
         self
     }
 
-    /// The cache.
+    /// Builds the cache.
     pub fn build(self) -> Cache<K, V> {
         let settings = self.settings;
         let inner = Inner {
@@ -191,7 +194,7 @@ impl<K: Key, V: Value> Settings<K, V> {
         (self.ttl + self.stale.unwrap_or(self.ttl)).max(self.absent)
     }
 
-    /// The value as the server gets it, and the ms for which it keeps it.
+    /// Encodes a value for the server. Also returns its TTL in milliseconds.
     pub(super) fn encode(&self, value: Option<&V>) -> crate::Result<(Vec<u8>, u64)> {
         let version = value.and_then(|value| self.version.as_ref().map(|of| of(value)));
         let (fresh, stale) = match value {

@@ -1,4 +1,4 @@
-//! A cached value as the server has it.
+//! The encoding of a cached value on the server.
 //!
 //! ```text
 //! byte  0      flags: bits 0-3 the format (1 JSON, 2 MessagePack), 16 absent, 32 compressed, 64 versioned
@@ -22,7 +22,7 @@ const VERSIONED: u8 = 64;
 const HEAD: usize = 9;
 const VERSION: usize = 16;
 
-/// How values are written.
+/// The serialization format of cached values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Format {
@@ -34,7 +34,7 @@ pub enum Format {
     MessagePack,
 }
 
-/// How a cache writes its values.
+/// A cache's format and compression settings.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Codec {
     pub(super) format: Format,
@@ -78,7 +78,7 @@ impl Codec {
     }
 }
 
-/// A value, or the knowledge that there is none, and how long it may be served after it went stale.
+/// Decodes a value or a cached absence, and the time for which it may be served stale.
 pub(super) fn decode<V: Value>(bytes: &[u8]) -> Result<(Option<V>, Duration)> {
     let (head, rest) = bytes.split_at_checked(HEAD).ok_or_else(|| codec("too short"))?;
     let flags = head[0];

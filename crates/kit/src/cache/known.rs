@@ -1,7 +1,8 @@
 //! The keys that the source has, as a Bloom filter on the server.
 //!
-//! Without it, every made-up key costs a question to the source. The filter has 16 bits for each key and 7
-//! probes, which lets fewer than 1 in 1,000 unknown keys through and never refuses a known one.
+//! Without it, every made-up key costs a query to the source. The filter has 16 bits for each key
+//! and 7 probes, which lets fewer than 1 in 1,000 unknown keys through and never refuses a known
+//! one.
 //!
 //! One process builds the filter, under a lock, beside the one in use; keys that are added meanwhile are
 //! remembered and added to the new one when it is put in use. It is renewed every hour and kept for two.
@@ -27,7 +28,7 @@ const RENEWED: Duration = Duration::from_secs(3600);
 const KEPT: Duration = Duration::from_secs(2 * 3600);
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Readers wait so long for the first filter.
+/// Maximum time that readers wait for the first filter.
 const FIRST: Duration = Duration::from_secs(10);
 
 const BITS_PER_KEY: u64 = 16;
@@ -38,7 +39,7 @@ const BITS_MAX: u64 = 1 << 32;
 /// Bytes that one command writes.
 const CHUNK: usize = 256 * 1024;
 
-/// See the module's head.
+/// The Bloom filter of the keys that exist in the source.
 pub(super) struct Known<K> {
     kit: Kit,
     name: String,
@@ -67,7 +68,7 @@ impl<K: Key> Known<K> {
         Known { kit: kit.clone(), name: name.to_owned(), task, is_built, keys: PhantomData }
     }
 
-    /// Whether the source may have the key; true when nothing is known.
+    /// Whether the source may have the key. Returns true if nothing is known.
     pub(super) async fn may_have(&self, of: &K) -> bool {
         let mut is_built = self.is_built.clone();
         if !*is_built.borrow() {

@@ -1,9 +1,9 @@
-//! Reads that this process cannot answer: one task for each key, which asks for all its readers.
+//! Handles local cache misses. One task per key fetches the value for all of its readers.
 //!
-//! The task works in rounds. A round takes the readers that have come so far and answers them from the
-//! server or the source. Readers that come meanwhile get an answer in the next round, or in this one if
-//! the loaded value could be stored; the module's head of `cache` says why. A reader that is cancelled
-//! changes nothing for the others.
+//! The task works in rounds. A round takes the readers that have come so far and answers them from
+//! the server or the source. Readers that come meanwhile get an answer in the next round, or in
+//! this one if the loaded value could be stored; the documentation of `cache` explains why. A
+//! reader that is cancelled changes nothing for the others.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -23,16 +23,16 @@ use crate::lock::millis;
 use crate::script::{self, Call, request_id};
 use crate::wake::Listener;
 
-/// The source has this long to answer before another process may ask as well; renewed while it works.
+/// The lease of a load, renewed while it runs. After it expires, another process may load too.
 const LEASE: Duration = Duration::from_secs(5);
 
-/// A server that does not answer is given up for the source after this time.
+/// Server timeout, after which a read falls back to the source.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// A source that failed for a key is left alone for so long.
+/// Back-off for a key after its load has failed.
 const REST: Duration = Duration::from_secs(1);
 
-/// Keys whose last load failed, at most.
+/// Maximum number of keys whose failed load is remembered.
 const FAILURES: usize = 1000;
 
 type Failure = Arc<dyn std::error::Error + Send + Sync>;
@@ -59,7 +59,8 @@ impl<K, V> Flights<K, V> {
     }
 }
 
-/// What the server has for a key. `Lives` is the time to live in ms that the value had, 0 without one.
+/// The result of a lookup on the server. `Lives` is the value's TTL in milliseconds, or 0 without a
+/// value.
 enum Found<V> {
     Fresh(Option<Arc<V>>),
     Stale(Option<Arc<V>>, Lives),
@@ -70,15 +71,15 @@ enum Found<V> {
 
 type Lives = i64;
 
-/// The answer to the question who loads a value.
+/// The result of a request for the load lease.
 enum Turn {
-    /// This task does, under this grant.
+    /// This task loads, under this grant.
     Mine(String),
-    /// Another process does, for this time at most.
+    /// Another process loads, for at most this time.
     Others(Duration),
-    /// Nobody any more: the value has been stored since it was missed.
+    /// No load is needed: the value has been stored since it was missed.
     Over,
-    /// Nobody stores anything now: a writer is at work, or the server does not answer.
+    /// The value cannot be stored now: an update is in progress, or the server is unreachable.
     Unstored,
 }
 
@@ -127,7 +128,7 @@ impl<K: Key, V: Value> Inner<K, V> {
         }
     }
 
-    /// Answers readers that came before.
+    /// Serves the readers that arrived before this round.
     async fn round(self: &Arc<Self>, key: &K, names: &Names, readers: Readers<V>) {
         let mut listener = None;
         loop {
@@ -154,7 +155,7 @@ impl<K: Key, V: Value> Inner<K, V> {
                 Turn::Over => {}
                 Turn::Unstored => return answer(readers, &self.ask_source(key).await),
                 Turn::Others(left) => match &listener {
-                    // The value may have come before the subscription: the next look is at once.
+                    // The value may have come before the subscription: the next check is at once.
                     None => listener = Some(self.listen(names).await),
                     Some(listener) => tokio::select! {
                         () = listener.woken() => {}
@@ -208,7 +209,7 @@ impl<K: Key, V: Value> Inner<K, V> {
         }
     }
 
-    /// Asks for the right to load a value that had so long to live when it was last seen.
+    /// Requests the load lease. `lives` is the value's last observed TTL.
     async fn turn(&self, names: &Names, lives: Lives) -> Turn {
         let id = request_id();
         let call = Call::new(&script::CACHE_LOAD).key(&names.load).key(&names.write);
@@ -228,7 +229,7 @@ impl<K: Key, V: Value> Inner<K, V> {
     /// Listens for the end of another process's load.
     async fn listen(&self, names: &Names) -> Listener {
         let listener = self.settings.kit.shared.hub.listen(&names.channel, &request_id());
-        // Without a subscription the value is found at a later look.
+        // Without a subscription the value is found at a later check.
         drop(timeout(PATIENCE, listener.ready()).await);
         listener
     }
@@ -247,7 +248,7 @@ impl<K: Key, V: Value> Inner<K, V> {
         }
     }
 
-    /// Loads a value whose readers have a stale one, if nobody else does.
+    /// Reloads a stale value, unless another task already does.
     async fn refresh(self: &Arc<Self>, key: &K, lives: Lives) {
         let names = self.settings.names(key);
         let Turn::Mine(grant) = self.turn(&names, lives).await else { return };
@@ -296,7 +297,7 @@ impl<K: Key, V: Value> Inner<K, V> {
         }
     }
 
-    /// Asks the source; if it fails, a last value of this process is better than none.
+    /// Loads from the source. On failure, falls back to the last local value.
     async fn ask_source(&self, key: &K) -> Answer<V> {
         let failure = match self.flights.failures.get(key) {
             Some((until, failure)) if steady_now() < until => failure,

@@ -1,4 +1,5 @@
-//! Caches before a source such as a database: two levels, one load at a time, consistent with writes.
+//! Caches in front of a source such as a database: two levels, one load at a time, consistent with
+//! writes.
 //!
 //! **Levels.** `near` has values in this process, which the server keeps track of; `entry` says what they
 //! look like on the server.
@@ -10,10 +11,10 @@
 //! **Writes** (`update`). A writer removes value and lease and leaves a *mark*. Under a mark nothing is
 //! stored. When the write is done, the writer removes value and lease again, and its mark.
 //!
-//! **Who may get which answer.** A reader gets the answer to a question that was asked after the reader
-//! came, whether the server or the source was asked. It may also get the answer to an earlier question to
-//! the source if the value was stored: then nothing has invalidated it since the lease was given. So
-//! readers share questions, and none gets a value from before an update that had returned.
+//! **Consistency.** A reader gets the result of a query, to the server or the source, that started
+//! after the reader arrived. It may also get the result of an earlier load that was stored, because
+//! nothing has then invalidated the lease. So readers share queries, and none gets a value from
+//! before a completed update.
 
 mod builder;
 mod entry;
@@ -42,8 +43,7 @@ use builder::Settings;
 use load::Flights;
 use near::Near;
 
-/// A key of a cache: numbers, strings and everything else that has a text. Keys that differ must differ in
-/// their texts.
+/// A cache key, such as a number or a string. Different keys must have different `Display` output.
 pub trait Key: Display + Clone + Eq + Hash + Send + Sync + 'static {}
 
 impl<T: Display + Clone + Eq + Hash + Send + Sync + 'static> Key for T {}
@@ -53,7 +53,7 @@ pub trait Value: Serialize + DeserializeOwned + Send + Sync + 'static {}
 
 impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Value for T {}
 
-/// A cache before a source. Clones share everything.
+/// A two-level cache in front of a source. Clones share all state.
 pub struct Cache<K, V> {
     inner: Arc<Inner<K, V>>,
 }
@@ -62,27 +62,27 @@ struct Inner<K, V> {
     settings: Settings<K, V>,
     near: Option<Near<K, V>>,
     flights: Flights<K, V>,
-    /// Loads towards the source at one time.
+    /// Limits concurrent loads from the source.
     loads: tokio::sync::Semaphore,
     hot: Mutex<HotKeys<K>>,
     counts: Counts,
 }
 
-/// What a cache has done since it was built, in this process.
+/// A cache's counters in this process, since it was built.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CacheStats {
-    /// Reads that this process answered by itself.
+    /// Reads served from the in-process cache.
     pub near_hits: u64,
-    /// Questions that the server answered; many reads may share one.
+    /// Lookups served by the server; many reads may share one.
     pub server_hits: u64,
-    /// Questions to the source; many reads may share one.
+    /// Loads from the source; many reads may share one.
     pub loads: u64,
-    /// Questions to the source that failed.
+    /// Loads that failed.
     pub failures: u64,
-    /// Questions that were answered with a value that had gone stale.
+    /// Lookups served with a stale value.
     pub stale: u64,
-    /// Values in this process.
+    /// Entries in the in-process cache.
     pub near_entries: u64,
 }
 
@@ -129,12 +129,12 @@ impl<K, V> std::fmt::Debug for Cache<K, V> {
 }
 
 impl<K: Key, V: Value> Cache<K, V> {
-    /// The value of a key: from this process, the server or the source, in that order. `None`: there is no
-    /// such thing.
+    /// Returns a key's value from this process, the server or the source, in that order. `None`
+    /// means that the key does not exist.
     ///
     /// # Errors
-    /// [`Error::Load`] if the source failed and no stale value is left. The source is then left alone for
-    /// this key for a second.
+    /// [`Error::Load`] if the source failed and no stale value is left. The key is then not loaded
+    /// again for one second.
     pub async fn get(&self, key: &K) -> Result<Option<Arc<V>>> {
         let inner = &self.inner;
         inner.hot.lock().unwrap_or_else(PoisonError::into_inner).record(key);
@@ -151,7 +151,7 @@ impl<K: Key, V: Value> Cache<K, V> {
         self.inner.hot.lock().unwrap_or_else(PoisonError::into_inner).first(most)
     }
 
-    /// What the cache has done in this process.
+    /// Returns the cache's counters in this process.
     pub fn stats(&self) -> CacheStats {
         let counts = &self.inner.counts;
         CacheStats {

@@ -1,4 +1,4 @@
-//! Values in this process, as long as the server keeps track of them.
+//! The in-process cache, kept valid by the server's client tracking.
 //!
 //! The server sends a message when a key changes that this process has read. [`Stripes`] counts these
 //! messages by the hash of the key, for all caches of a kit. An entry remembers the count from *before*
@@ -50,7 +50,7 @@ impl Stripes {
                     }
                 }
             }
-            // Everything was removed, or nobody tells any more what was.
+            // The server was flushed, or invalidations can no longer arrive.
             (PushKind::Invalidate | PushKind::Disconnection, _) => {
                 self.epoch.fetch_add(1, Ordering::SeqCst);
             }

@@ -1,4 +1,4 @@
-//! Writes to the source that no reader sees too late.
+//! Writes to the source that keep the cache consistent.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -12,21 +12,21 @@ use crate::error::{Error, Result};
 use crate::lock::millis;
 use crate::script::{self, Call, request_id};
 
-/// A writer that is not heard of keeps others from storing values for so long. Renewed every third.
+/// TTL of a writer's mark, which keeps others from storing values. Renewed after each third.
 const MARK: Duration = Duration::from_secs(30);
 
-/// Puts that are later than this are not told from new ones.
+/// A put delayed by more than this cannot be distinguished from a new one.
 const LATE: Duration = Duration::from_secs(10);
 
-/// A server that does not answer holds a write up for so long.
+/// Maximum time for which an unresponsive server delays a write.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 impl<K: Key, V: Value> Cache<K, V> {
-    /// Changes the source, and removes the cached value. A read that begins after the update has returned
-    /// never gets what was there before. For a write that concerns several keys, call one update inside the
-    /// other.
+    /// Changes the source, and removes the cached value. A read that begins after the update has
+    /// returned never gets the old value. For a write that concerns several keys, call one update
+    /// inside the other.
     ///
-    /// If the server cannot be reached, the write is done all the same. The old value is then removed as
+    /// If the server cannot be reached, the write is done anyway. The old value is then removed as
     /// soon as the server is back; until then other processes may read it.
     ///
     /// # Errors
@@ -46,14 +46,15 @@ impl<K: Key, V: Value> Cache<K, V> {
         written
     }
 
-    /// Removes the value, because the source was changed without [`Cache::update`].
+    /// Removes the cached value. Call this after changing the source without [`Cache::update`].
     pub async fn invalidate(&self, key: &K) -> Result<()> {
         let names = self.inner.settings.names(key);
         self.inner.unmark(key, &names, &request_id(), PATIENCE).await
     }
 
-    /// Stores a value that the source has got already (write-through), unless a newer one is there. Soon
-    /// after an update or an invalidation it stores nothing, since the value may be from before.
+    /// Caches a value already written to the source (write-through), unless a newer version is
+    /// cached. Shortly after an update or invalidation it stores nothing, since the value may be
+    /// stale.
     ///
     /// # Errors
     /// [`Error::Misuse`] if the cache was built without [`version`](super::CacheBuilder::version).
@@ -141,7 +142,8 @@ impl<K: Key, V: Value> Mark<K, V> {
         }
     }
 
-    /// Returns when the mark is gone, or when the server is given up; the removal then goes on.
+    /// Returns when the mark is removed or the server times out. The removal then continues in the
+    /// background.
     async fn remove(mut self) {
         let removal = self.start_removal();
         if timeout(PATIENCE, removal).await.is_err() {
@@ -151,8 +153,8 @@ impl<K: Key, V: Value> Mark<K, V> {
         }
     }
 
-    /// In a task of its own, so that a cancelled writer leaves no mark behind. It goes on for as long as an
-    /// old value could live.
+    /// Spawns the removal, so that a cancelled writer leaves no mark. It retries for as long as a
+    /// stale value could live.
     fn start_removal(&mut self) -> tokio::task::JoinHandle<()> {
         self.is_set = false;
         let (inner, key, id) = (self.inner.clone(), self.key.clone(), self.id.clone());

@@ -1,10 +1,10 @@
-//! Loading before the first reader comes.
+//! Cache warm-up.
 
 use futures_util::{StreamExt, stream};
 
 use super::{Cache, Key, Value};
 
-/// What a warm-up has found.
+/// The result of a warm-up.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Warmed {
@@ -17,8 +17,8 @@ pub struct Warmed {
 }
 
 impl<K: Key, V: Value> Cache<K, V> {
-    /// Loads what is missing. Keys are drawn as fast as the source answers, so a progress bar around the
-    /// iterator shows how far the warm-up is.
+    /// Loads the keys that are not cached. The iterator is consumed as fast as the source answers,
+    /// so a progress bar around it is accurate.
     pub async fn warm(&self, keys: impl IntoIterator<Item = K>) -> Warmed {
         let load = |key: K| async move { self.inner.fetch(&key).await };
         let at_once = self.inner.settings.loads;

@@ -14,7 +14,7 @@ use tower_service::Service;
 use super::{Decision, Limiter};
 
 impl Limiter {
-    /// Limits requests by a key that is made of each, such as the client's address. Refused ones are
+    /// Limits requests by a key derived from each, such as the client's address. Refused ones are
     /// answered with status 429 and the time after which they may succeed.
     ///
     /// If the limiter itself fails, requests pass: a server for counters must not take the service down.

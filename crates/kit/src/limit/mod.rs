@@ -25,7 +25,7 @@ use crate::script::{self, Call, key, request_id};
 /// Time to get an answer.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Limits how often something happens, for each key on its own.
+/// A distributed rate limiter with separate state per key.
 #[derive(Debug, Clone)]
 pub struct Limiter {
     kit: Kit,
@@ -37,7 +37,7 @@ pub struct Limiter {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use = "a refused request has to be refused by the caller"]
 pub struct Decision {
-    /// Whether the request may go on.
+    /// Whether the request is allowed.
     pub allowed: bool,
     /// Requests that are allowed at once, or in a window.
     pub limit: u32,
@@ -45,33 +45,33 @@ pub struct Decision {
     pub remaining: u32,
     /// After this time the same request may succeed. Zero if it is allowed.
     pub retry_after: Duration,
-    /// After this time all requests are forgotten.
+    /// Time until the full quota is available again.
     pub reset_after: Duration,
 }
 
 impl Kit {
-    /// A limiter. Its state is shared by all limiters of the same name and algorithm.
+    /// Creates a rate limiter. Its state is shared by all limiters of the same name and algorithm.
     pub fn limiter(&self, name: impl Into<String>, quota: Quota) -> Limiter {
         Limiter { kit: self.clone(), name: name.into(), quota }
     }
 }
 
 impl Limiter {
-    /// Asks for one request.
+    /// Tries to take one request from the key's quota.
     pub async fn take(&self, key: impl Display) -> Result<Decision> {
         self.take_many(key, 1).await
     }
 
-    /// Asks for several requests at once: all are allowed, or none.
+    /// Tries to take `count` requests at once: all are allowed, or none.
     ///
     /// # Errors
-    /// [`Error::Misuse`] for more than the quota ever allows at once.
+    /// [`Error::Misuse`] if `count` exceeds the quota's maximum burst.
     pub async fn take_many(&self, key: impl Display, count: u32) -> Result<Decision> {
         Ok(self.ask(&key.to_string(), count).await?.0)
     }
 
-    /// Sleeps until it is this caller's turn. With [`Algorithm::LeakyBucket`] callers leave one by one, at
-    /// the steady rate of the quota.
+    /// Waits until the quota allows a request. With [`Algorithm::LeakyBucket`] callers leave one by
+    /// one, at the steady rate of the quota.
     pub async fn wait(&self, key: impl Display) -> Result<()> {
         let key = key.to_string();
         loop {
@@ -86,7 +86,7 @@ impl Limiter {
         }
     }
 
-    /// The same counters under another quota: for one key, or from now on.
+    /// Returns a limiter that applies another quota to the same counters.
     pub fn quota(&self, quota: Quota) -> Limiter {
         Limiter { quota, ..self.clone() }
     }

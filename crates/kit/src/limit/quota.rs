@@ -1,8 +1,8 @@
-//! How much is allowed, and how it is counted.
+//! Quotas and rate-limiting algorithms.
 
 use std::time::Duration;
 
-/// So many requests in so long: `Quota::per_minute(5).burst(10)`.
+/// A number of requests per period: `Quota::per_minute(5).burst(10)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quota {
     count: u32,
@@ -11,15 +11,15 @@ pub struct Quota {
     pub(super) algorithm: Algorithm,
 }
 
-/// How requests are counted.
+/// The rate-limiting algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Algorithm {
     /// A bucket of tokens that fills steadily. Allows bursts up to its size, then the steady rate.
     #[default]
     TokenBucket,
-    /// The same bucket seen from below: requests enter while there is room, and leave at the steady rate.
-    /// It differs for [`Limiter::wait`](crate::Limiter::wait), which spaces the callers evenly.
+    /// Requests enter a bucket while it has capacity, and leave at the steady rate. It differs for
+    /// [`Limiter::wait`](crate::Limiter::wait), which spaces the callers evenly.
     LeakyBucket,
     /// Requests since the first one of a window. Cheapest, but allows twice the limit around a window's end.
     FixedWindow,
@@ -50,14 +50,14 @@ impl Quota {
         Quota::new(count, Duration::from_secs(3600))
     }
 
-    /// The size of the bucket: so many requests may come at once after a quiet time. Default: the quota's
-    /// count. Windows have no burst.
+    /// Sets the bucket size: the number of requests allowed at once after an idle period. Default:
+    /// the quota's count. Windows have no burst.
     pub const fn burst(mut self, count: u32) -> Quota {
         self.burst = Some(count);
         self
     }
 
-    /// How requests are counted. Default: [`Algorithm::TokenBucket`].
+    /// Sets the algorithm. Default: [`Algorithm::TokenBucket`].
     pub const fn algorithm(mut self, algorithm: Algorithm) -> Quota {
         self.algorithm = algorithm;
         self

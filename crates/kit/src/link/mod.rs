@@ -1,8 +1,8 @@
-//! The way to the server: one primary, the primary that sentinels name, or a cluster.
+//! The connection to the server: one primary, the primary that sentinels name, or a cluster.
 //!
-//! A [`Link`] sends commands and scripts, and repeats them while an error may pass. **A repeated
-//! command may run twice**: the first one may have run although its reply never came. All scripts of
-//! this crate are written for that. The cluster client of `redis` repeats by itself, too.
+//! A [`Link`] sends commands and scripts, and retries them on transient errors. **A repeated
+//! command may run twice**: the first one may have run although its reply never came. All scripts
+//! of this crate are written for that. The cluster client of `redis` repeats by itself, too.
 //!
 //! Each kit has two links, so that a large value never delays the renewal of a lock.
 
@@ -128,7 +128,7 @@ impl Dialer {
     }
 }
 
-/// A connection that comes back after it was cut.
+/// A connection that reconnects automatically.
 pub(crate) enum Link {
     Primary(Primary),
     /// The client of the cluster reconnects by itself; `cuts` counts how often any of its nodes was lost.
@@ -143,7 +143,8 @@ impl Link {
         matches!(self, Link::Cluster { .. })
     }
 
-    /// Whether commands have a chance now. A cluster has it always, since each node has its own links.
+    /// Whether the link is connected. Always true for a cluster, where each node has its own
+    /// connections.
     pub(crate) fn is_up(&self) -> bool {
         match self {
             Link::Primary(primary) => primary.is_up(),
@@ -151,7 +152,8 @@ impl Link {
         }
     }
 
-    /// The number of the present connection; in a cluster it grows with every cut of any connection.
+    /// The number of the current connection; in a cluster it grows with every cut of any
+    /// connection.
     pub(crate) fn number(&self) -> u64 {
         match self {
             Link::Primary(primary) => primary.number(),
@@ -159,8 +161,8 @@ impl Link {
         }
     }
 
-    /// Returns when another connection than that with this number is open, with its number. In a cluster it
-    /// may still be opened: commands are repeated until it is.
+    /// Waits for a connection newer than `number`, and returns its number. In a cluster it may
+    /// still be connecting; commands are retried until it is open.
     pub(crate) async fn connected_after(&self, number: u64) -> u64 {
         match self {
             Link::Primary(primary) => primary.connected_after(number).await,
@@ -206,8 +208,8 @@ impl Link {
         }
     }
 
-    /// Runs a script, again and again while errors may pass, for `patience`. Returns the answer and the
-    /// moment before the attempt that was answered.
+    /// Runs a script, retrying transient errors for up to `patience`. Returns the reply and the
+    /// start time of the successful attempt.
     ///
     /// NOSCRIPT is answered with the script's text to the same node. `SCRIPT LOAD` would go to all nodes
     /// of a cluster, and fail with any of them.

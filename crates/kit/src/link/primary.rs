@@ -19,26 +19,26 @@ use tokio::time::{sleep, timeout};
 use super::{PAUSE, PAUSE_MAX, Pushes, REPLY_MAX};
 use crate::error::wants_reconnect;
 
-/// How often a quiet link is tried.
+/// Interval of keepalive PINGs.
 const PING_EVERY: Duration = Duration::from_secs(1);
 
 /// Time to open a connection.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
-/// Where to ask for the server's address.
+/// The source of the server's address.
 pub(crate) enum Source {
     Server(Box<Client>),
     Sentinel(Arc<tokio::sync::Mutex<SentinelClient>>),
 }
 
-/// See the module's head.
+/// A connection to a primary that reconnects automatically.
 pub(crate) struct Primary {
     live: watch::Receiver<Option<Live>>,
     cuts: mpsc::UnboundedSender<u64>,
     task: AbortHandle,
 }
 
-/// The present connection, and its number since the start.
+/// The current connection, and its number since the start.
 #[derive(Clone)]
 struct Live {
     number: u64,
@@ -121,7 +121,7 @@ impl Primary {
         }
     }
 
-    /// Has the connection replaced if the error says that it leads nowhere.
+    /// Requests a reconnect if the error shows that the connection is unusable.
     fn look_at(&self, error: Option<&redis::RedisError>, number: u64) {
         if error.is_some_and(wants_reconnect) {
             // The keeper ends only with this object.

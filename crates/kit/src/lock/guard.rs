@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use super::hold::Hold;
 use crate::error::{Error, Result};
 
-/// A lock that is held. Dropping it gives the lock back, from any thread, in the background.
+/// A held lock. Dropping it, on any thread, releases the lock in the background.
 #[derive(Debug)]
 #[must_use = "a lock is given back as soon as its guard is dropped"]
 pub struct Guard {
@@ -61,14 +61,15 @@ impl Guard {
         Guard { shares, token }
     }
 
-    /// A number that grows with every grant of the lock's name. Write it beside the data that the lock
-    /// protects, and refuse writes with a smaller one there: that stops a holder that was paused for longer
-    /// than its lease. Work that reads before it writes has to write its token before it reads.
+    /// The fencing token, which increases with every grant of the lock's name. Write it beside the
+    /// data that the lock protects, and refuse writes with a smaller one there: that stops a holder
+    /// that was paused for longer than its lease. Work that reads before it writes has to write its
+    /// token before it reads.
     pub fn token(&self) -> u64 {
         self.token
     }
 
-    /// Does the work. If the lock is lost, the work is dropped unfinished.
+    /// Runs `work` while the lock is held. If the lock is lost, the work is dropped unfinished.
     ///
     /// # Errors
     /// [`Error::Lost`] if the lock was lost before the work was done. Roll back what the work has changed.
@@ -85,7 +86,7 @@ impl Guard {
         .await
     }
 
-    /// Returns when the lock is lost.
+    /// Waits until the lock is lost.
     pub async fn lost(&self) {
         if self.shares.is_empty() {
             return pending().await;
@@ -93,16 +94,16 @@ impl Guard {
         select_all(self.shares.iter().map(|share| Box::pin(share.hold.lost()))).await;
     }
 
-    /// Whether the lock is still held, by the clocks of this machine only.
+    /// Whether the lock is still held, judged by the local clocks without a round trip.
     pub fn is_held(&self) -> bool {
         self.shares.iter().all(|share| share.hold.is_held())
     }
 
-    /// Gives the lock back now.
+    /// Releases the lock now.
     ///
     /// # Errors
-    /// [`Error::Lost`] if another holder may have had the lock meanwhile: roll back. Any other error means
-    /// that the server could not be told; then the lock is free when its lease ends.
+    /// [`Error::Lost`] if another holder may have had the lock meanwhile: roll back. Any other
+    /// error means that the server could not be reached; then the lock is free when its lease ends.
     pub async fn release(self) -> Result<()> {
         let results = join_all(self.shares.into_iter().map(Share::release)).await;
         results.into_iter().collect()

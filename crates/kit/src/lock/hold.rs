@@ -1,16 +1,17 @@
-//! The life of one lock on the server, in a task of its own.
+//! The life of one lock on the server, in a separate task.
 //!
-//! The task takes the lock, hands a share of it to the caller, renews the lease and gives the lock back
-//! when the last share is gone. That order has three consequences:
+//! The task takes the lock, hands a share of it to the caller, renews the lease and releases the
+//! lock when the last share is gone. That order has three consequences:
 //!
-//! * a caller that is cancelled while it waits drops the share, or never gets it: the task gives the lock
-//!   back either way;
+//! * a caller that is cancelled while it waits drops the share, or never gets it: the task releases
+//!   the lock either way;
 //! * renewals end before the release is sent, so none outlives it;
 //! * dropping a guard needs neither an await nor a runtime, only a signal to the task.
 //!
-//! **Lost.** The holder relies on its lease from *before* the command was sent, by its own clocks. The
-//! lock counts as lost when that time is over, or when the server answers that the hold is gone. After a
-//! reconnection the lease is renewed at once, so a fail-over that lost the lock shows at once.
+//! **Lost.** The holder relies on its lease from *before* the command was sent, by its own clocks.
+//! The lock counts as lost when that time is over, or when the server answers that the hold is
+//! gone. After a reconnection the lease is renewed at once, so a failover that lost the lock shows
+//! at once.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -29,7 +30,7 @@ use crate::script::request_id;
 /// Time to answer a caller that does not wait for the lock.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// The server is told about a lock that is given back for at least so long.
+/// Minimum time for which a release is retried.
 const RELEASE_MIN: Duration = Duration::from_secs(1);
 
 /// A lock that the server has given to this process.
@@ -124,7 +125,7 @@ async fn live(
             let state = Mutex::new(State { since, users: 1, caller: None });
             let (lost, leave) = (watch::Sender::new(false), Notify::new());
             let hold = Arc::new(Hold { token, lease: part.lease, state, lost, leave });
-            // Refused by a caller that has gone, the share drops and ends the hold.
+            // If the caller is gone, the share is dropped, which ends the hold.
             drop(caller.send(Ok(Some(Share::new(hold.clone())))));
             keep(&part, &id, &hold).await;
             release(&part, &id, &hold).await;
@@ -158,7 +159,7 @@ async fn wait(part: &Part, id: &str, end: Option<Instant>) -> Result<Option<(u64
         let gate = place.kits[0].shared.gates.of(&place.name);
         let _turn = if place.has_gate() { Some(gate.lock().await) } else { None };
         for listener in &listeners {
-            // Without a subscription the lock is found free at the next look.
+            // Without a subscription the lock is found free at the next check.
             drop(timeout(RELEASE_MIN, listener.ready()).await);
         }
         loop {
@@ -218,7 +219,7 @@ async fn keep(part: &Part, id: &str, hold: &Hold) {
     hold.leave.notified().await;
 }
 
-/// Gives the lock back, and says whether it was held all the time.
+/// Releases the lock, and reports whether it was held throughout.
 async fn release(part: &Part, id: &str, hold: &Hold) {
     let answer = part.place.leave(id, hold.left().max(RELEASE_MIN)).await;
     let result = match answer {

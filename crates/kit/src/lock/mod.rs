@@ -1,10 +1,11 @@
-//! Locks: one type for all kinds, which differ in how they are made and not in how they are used.
+//! Distributed locks. One type covers all kinds, which differ only in their constructors.
 //!
 //! * [`Lock`] says what to lock and how; taking it gives a [`Guard`].
-//! * `hold` is the life of one lock on the server, from the first command to the last, in a task of its
-//!   own. The task owns the lock before the caller sees it, so a cancelled caller leaves nothing behind.
+//! * `hold` is the life of one lock on the server, from the first command to the last, in a
+//!   separate task. The task owns the lock before the caller sees it, so a cancelled caller leaves
+//!   nothing behind.
 //! * `place` has the commands of each kind: plain, in line (fair, read, write, permits), Redlock.
-//! * `owner` lets the same owner in again.
+//! * `owner` implements re-entrancy.
 
 mod guard;
 mod hold;
@@ -26,7 +27,7 @@ use crate::kit::Kit;
 use guard::Share;
 use place::{Kind, Place};
 
-/// Default time that the server keeps a lock for a holder that is not heard of.
+/// The default lease: the time for which the server keeps the lock of an unresponsive holder.
 const LEASE: Duration = Duration::from_secs(30);
 
 /// A lock of any kind, not yet taken. Settings return a changed copy.
@@ -48,19 +49,19 @@ struct Part {
 }
 
 impl Kit {
-    /// A lock with one holder at a time, re-entrant by [`Lock::owner`]. It excludes Redisson's `RLock` of
-    /// the same name, too.
+    /// Creates an exclusive lock, which [`Lock::owner`] makes re-entrant. It also excludes
+    /// Redisson's `RLock` of the same name.
     pub fn lock(&self, name: impl Into<String>) -> Lock {
         Lock::new(vec![self.clone()], name.into(), Kind::Plain)
     }
 
-    /// As [`Kit::lock`], first come, first served.
+    /// Like [`Kit::lock`], but grants the lock in order of arrival.
     pub fn fair_lock(&self, name: impl Into<String>) -> Lock {
         self.write_lock(name)
     }
 
-    /// A lock for many readers, or for one writer with [`Kit::write_lock`] of the same name. All are let
-    /// in by order of arrival, so that neither side starves.
+    /// Creates the shared side of a read-write lock; [`Kit::write_lock`] with the same name is the
+    /// exclusive side. Grants follow the order of arrival, so neither side starves.
     pub fn read_lock(&self, name: impl Into<String>) -> Lock {
         Lock::new(vec![self.clone()], name.into(), Kind::Read)
     }
@@ -70,8 +71,8 @@ impl Kit {
         Lock::new(vec![self.clone()], name.into(), Kind::Permits(1))
     }
 
-    /// At most `permits` holders, by order of arrival. The permit of a dead holder comes back when its
-    /// lease ends.
+    /// Creates a fair semaphore for at most `permits` holders. A dead holder's permit is freed when
+    /// its lease ends.
     pub fn semaphore(&self, name: impl Into<String>, permits: u32) -> Lock {
         Lock::new(vec![self.clone()], name.into(), Kind::Permits(permits))
     }
@@ -97,8 +98,9 @@ impl Lock {
         Lock { parts: vec![part], wait: None }
     }
 
-    /// All of these locks or none. They are taken in one order that all processes share, so that two
-    /// callers cannot deadlock. Settings made afterwards apply to each of them.
+    /// Combines locks so that all are acquired, or none. They are taken in one order that all
+    /// processes share, so that two callers cannot deadlock. Settings made afterwards apply to each
+    /// of them.
     pub fn all(locks: impl IntoIterator<Item = Lock>) -> Lock {
         let (mut parts, mut wait) = (Vec::new(), None);
         for lock in locks {
@@ -109,28 +111,28 @@ impl Lock {
         Lock { parts, wait }
     }
 
-    /// A lock that is held while most of several independent primaries grant it (Redlock). Fewer than
-    /// three servers are an error when the lock is taken.
+    /// A lock that is held while a majority of several independent primaries grant it (Redlock).
+    /// Fewer than three servers are an error when the lock is taken.
     pub fn redlock(kits: &[Kit], name: impl Into<String>) -> Lock {
         Lock::new(kits.to_vec(), name.into(), Kind::Red)
     }
 
-    /// How long the server keeps the lock for a holder that is not heard of. Default: 30 s. It is renewed
-    /// after every third of that.
+    /// Sets the lease: the time for which the server keeps the lock of an unresponsive holder.
+    /// Default: 30 s. It is renewed after each third.
     pub fn lease(mut self, lease: Duration) -> Lock {
         self.parts.iter_mut().for_each(|part| part.lease = lease);
         self
     }
 
-    /// Renews the lease no longer than this, however long the work takes. Default: as long as the guard
-    /// lives.
+    /// Stops renewing the lease after `limit`, even if the work is unfinished. Default: as long as
+    /// the guard lives.
     pub fn at_most(mut self, limit: Duration) -> Lock {
         self.parts.iter_mut().for_each(|part| part.at_most = limit);
         self
     }
 
-    /// How long [`Lock::acquire`] waits. Default: two leases, which is longer than a dead holder lasts; so
-    /// a caller that locks twice by mistake gets an error, not a standstill.
+    /// Sets the timeout of [`Lock::acquire`]. Default: two leases, which outlasts a dead holder. A
+    /// caller that locks twice by mistake gets an error instead of a deadlock.
     pub fn wait(mut self, limit: Duration) -> Lock {
         self.wait = Some(limit);
         self
@@ -146,8 +148,8 @@ impl Lock {
         self
     }
 
-    /// The lock counts as taken only when so many replicas have it, else it fails with
-    /// [`Error::NoQuorum`]. That narrows the gap of a fail-over, but does not close it.
+    /// Requires `count` replicas to confirm the lock; otherwise acquiring fails with
+    /// [`Error::NoQuorum`]. A failover is then less likely to lose the lock, but still can.
     pub fn replicas(mut self, count: u32) -> Lock {
         self.parts.iter_mut().for_each(|part| part.place.replicas = count);
         self
@@ -175,7 +177,7 @@ impl Lock {
                 return Err(Error::Misuse("the same lock is named twice in Lock::all"));
             }
         }
-        // Dropped on the way, the shares give back what was taken.
+        // On cancellation, dropping the shares releases the locks taken so far.
         let mut shares = Vec::with_capacity(self.parts.len());
         for part in &self.parts {
             match part.take(end).await? {
@@ -206,7 +208,7 @@ impl Part {
     }
 }
 
-/// Lets one waiter of this process at a time ask the server for a thing.
+/// Admits one waiter per lock from this process to the server at a time.
 #[derive(Default)]
 pub(crate) struct Gates(Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>);
 

@@ -15,35 +15,36 @@ use crate::link::Link;
 use crate::script::{self, Call, key};
 use crate::wake::Listener;
 
-/// A waiter in line that was not heard of for so long is passed over.
+/// A queued waiter that is silent for this long is skipped.
 const WAITER_LIVES: Duration = Duration::from_secs(3);
 
-/// A token is kept on the server for so much longer than the lease. After that its floor is the clock.
+/// Time for which the server keeps a token beyond the lease. After that its floor is the clock.
 const TOKEN_OUTLIVES: Duration = Duration::from_secs(60);
 
 /// A Redlock waits no longer than this for a single server.
 const RED_PATIENCE: Duration = Duration::from_millis(300);
 
-/// Time for replicas to confirm, below the time-out of replies.
+/// Time for replicas to confirm, below the timeout of replies.
 const REPLICAS_MS: u32 = 800;
 
-/// Who is let in beside whom.
+/// The sharing and ordering rules of a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     /// One holder, in no order.
     Plain,
     /// Any number of readers, in line.
     Read,
-    /// So many holders, in line. Fair and write locks are semaphores of one permit.
+    /// Up to this many holders, in order of arrival. Fair and write locks are semaphores of one
+    /// permit.
     Permits(u32),
-    /// One holder on most of several servers.
+    /// One holder on a majority of several servers.
     Red,
 }
 
-/// Where a lock is, and of which kind.
+/// A lock's servers, name and kind.
 #[derive(Debug, Clone)]
 pub(super) struct Place {
-    /// One, but for Redlock.
+    /// One server, or several for Redlock.
     pub(super) kits: Vec<Kit>,
     pub(super) name: String,
     pub(super) kind: Kind,
@@ -85,7 +86,7 @@ impl Place {
         by_name.then_with(|| self.kind.cmp(&other.kind))
     }
 
-    /// Whether one caller that took this lock would wait for the other one for ever.
+    /// Whether one caller that took this lock would wait for the other one forever.
     pub(super) fn excludes(&self, other: &Place) -> bool {
         let is_same = self.compare(&Place { kind: self.kind, ..other.clone() }).is_eq();
         let is_line = |kind| matches!(kind, Kind::Read | Kind::Permits(_));
@@ -244,7 +245,7 @@ impl Place {
         Ok((reply == Value::Int(1)).then_some(since))
     }
 
-    /// Gives the lock or a place in the line back.
+    /// Releases the lock, or leaves its queue.
     pub(super) async fn leave(&self, id: &str, patience: Duration) -> Result<Left> {
         let kit = &self.kits[0];
         let call = match self.kind {
@@ -335,8 +336,8 @@ impl Place {
         Ok(Taken::Busy { look_in: free_in.min(pause).max(MILLI) })
     }
 
-    /// Gives a Redlock back on all servers. An empty `publish` wakes nobody. A server that does not answer
-    /// forgets the lock when its lease ends.
+    /// Releases a Redlock on all servers. An empty `publish` wakes no waiter. A server that does
+    /// not answer forgets the lock when its lease ends.
     async fn leave_all(&self, id: &str, publish: &str) -> Result<Left> {
         let leave = |kit: &Kit| {
             let call = Call::new(&script::RED_LEAVE).key(&self.name).arg(id);

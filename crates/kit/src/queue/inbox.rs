@@ -1,7 +1,8 @@
 //! The workers' side of queues and topics.
 //!
-//! Each delivery lives in a task of its own, from the command that takes the job to the one that ends it.
-//! So a caller that is cancelled loses no job, and the lease is renewed while the work goes on.
+//! Each delivery lives in a separate task, from the command that takes the job to the one that ends
+//! it. So a caller that is cancelled loses no job, and the lease is renewed while the work
+//! continues.
 
 use std::future::Future;
 use std::marker::PhantomData;
@@ -25,7 +26,7 @@ use crate::metrics::count;
 use crate::script::{self, Call, key, request_id};
 use crate::wake::Listener;
 
-/// A job comes again when nothing was heard of its worker for so long.
+/// A job is redelivered if its worker is silent for this long.
 const LEASE: Duration = Duration::from_secs(30);
 
 /// Tries before a job is a dead letter.
@@ -35,10 +36,10 @@ const TRIES: u32 = 5;
 const PAUSE: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
-/// A plain RPUSH wakes nobody: it is found at the next look.
+/// Polling interval, since a plain RPUSH sends no wake-up.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Takes jobs of a queue, or messages of a topic for one group.
+/// A consumer of a queue's jobs, or of a topic's messages for one group.
 pub struct Inbox<T> {
     shared: Arc<Shared>,
     tries: u32,
@@ -54,7 +55,7 @@ struct Shared {
     turn: Mutex<()>,
 }
 
-/// A job that was taken. It is the worker's until [`done`](Delivery::done); dropped, it comes again.
+/// A job that a worker owns until [`done`](Delivery::done). If dropped, the job is redelivered.
 #[must_use = "a job that is dropped comes again"]
 pub struct Delivery<T> {
     job: Arc<T>,
@@ -64,7 +65,7 @@ pub struct Delivery<T> {
     end: oneshot::Sender<(End, oneshot::Sender<Result<()>>)>,
 }
 
-/// How a delivery ends.
+/// The outcome of a delivery.
 enum End {
     Done,
     Dead,
@@ -100,20 +101,21 @@ impl<T: Value> Inbox<T> {
         Inbox { shared, tries: TRIES, jobs: PhantomData }
     }
 
-    /// Tries before a job becomes a dead letter. Default: 5.
+    /// Sets the number of attempts before a job becomes a dead letter. Default: 5.
     pub fn tries(mut self, most: u32) -> Inbox<T> {
         self.tries = most.max(1);
         self
     }
 
-    /// Jobs that failed too often, or that could not be read as `T`. They stay there until they are done.
+    /// Returns the inbox of jobs that failed too often or could not be decoded as `T`. They stay
+    /// until they are acknowledged.
     pub fn dead_letters(&self) -> Inbox<T> {
         Inbox::new(&self.shared.kit, &self.shared.key("ochre:dead"), None).tries(u32::MAX)
     }
 
-    /// Does jobs, so many at once, until the server fails for good. `Ok`: done. After an error or a panic
-    /// the job comes again, later and later, until it has had its tries. Dropped, the work in progress
-    /// comes again too.
+    /// Processes jobs with the given concurrency until the server fails permanently. `Ok`
+    /// acknowledges a job. After an error or panic, the job is retried with back-off until its
+    /// attempts are used up. Dropping the future redelivers the jobs in progress.
     pub async fn work<F: Future<Output = Result<(), E>> + Send + 'static, E: Into<BoxError>>(
         &self,
         at_once: usize,
@@ -260,7 +262,8 @@ impl Shared {
                 _ => from_redis_value::<(i64, i64)>(reply).map_err(redis::RedisError::from)?.1,
             };
             if !is_subscribed {
-                // Without a subscription the job is found at a later look. A job may have come before it.
+                // Without a subscription the job is found at a later check. A job may have come
+                // before it.
                 drop(timeout(LOOK, self.listener.ready()).await);
                 is_subscribed = true;
                 continue;
@@ -302,27 +305,26 @@ impl Shared {
 }
 
 impl<T> Delivery<T> {
-    /// Ends the job.
+    /// Acknowledges the job.
     ///
     /// # Errors
-    /// [`Error::Lost`] if the lease was over: the job is done by another worker, too.
+    /// [`Error::Lost`] if the lease had expired: another worker processes the job too.
     pub async fn done(self) -> Result<()> {
         self.end(End::Done).await
     }
 
-    /// Gives the job back, to be tried again after a delay. If it has had its tries, it becomes a dead
-    /// letter.
+    /// Schedules a retry after `delay`. A job without attempts left becomes a dead letter.
     pub async fn retry_in(self, delay: Duration) -> Result<()> {
         self.end(End::Retry(delay)).await
     }
 
-    /// A number that grows with every delivery of the queue. Write it beside what the job changes, and
-    /// refuse smaller ones there.
+    /// The fencing token, which increases with every delivery of the queue. Write it beside what
+    /// the job changes, and refuse smaller ones there.
     pub fn token(&self) -> u64 {
         self.token
     }
 
-    /// The number of this try, from 1.
+    /// The number of this attempt, from 1.
     pub fn attempt(&self) -> u32 {
         self.attempt
     }

@@ -21,18 +21,18 @@ use crate::script::{self, Call, key, request_id};
 /// Time to reach the server.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A topic keeps about so many messages for groups that are behind.
+/// Approximate number of messages that a topic keeps for lagging groups.
 const STREAM_MAX: u32 = 1_000_000;
 
-/// Jobs, each done by one worker. A plain `RPUSH` of JSON from any language is a job, too, and is seen
-/// within a second.
+/// A job queue in which one worker processes each job. A plain `RPUSH` of JSON from any language is
+/// a job, too, and is seen within a second.
 pub struct Queue<T> {
     kit: Kit,
     name: String,
     jobs: PhantomData<fn(T)>,
 }
 
-/// Messages, each seen once by every group. The last million is kept for groups that are behind.
+/// A topic whose messages each group receives once. The last million are kept for lagging groups.
 pub struct Topic<T> {
     kit: Kit,
     name: String,
@@ -64,12 +64,12 @@ impl<T> std::fmt::Debug for Topic<T> {
 }
 
 impl Kit {
-    /// A queue of jobs.
+    /// Returns a handle to the job queue with this name.
     pub fn queue<T: Value>(&self, name: impl Into<String>) -> Queue<T> {
         Queue { kit: self.clone(), name: name.into(), jobs: PhantomData }
     }
 
-    /// A topic for messages to many.
+    /// Returns a handle to the topic with this name.
     pub fn topic<T: Value>(&self, name: impl Into<String>) -> Topic<T> {
         Topic { kit: self.clone(), name: name.into(), messages: PhantomData }
     }
@@ -94,13 +94,13 @@ impl<T: Value> Queue<T> {
         send(&self.kit, &self.name, job, "LIST", 0).await
     }
 
-    /// Sends a job that begins after a delay.
+    /// Sends a job that becomes due after `delay`.
     pub async fn send_in(&self, delay: Duration, job: &T) -> Result<()> {
         send(&self.kit, &self.name, job, "DELAY", millis(delay)).await
     }
 
-    /// Sends a job again and again, first after `every`. All processes may say so at their start: there is
-    /// one such job for each `id`. Zero ends it.
+    /// Schedules a recurring job, first due after `every`. There is one per `id`, so every process
+    /// may call this at startup. A zero interval cancels it.
     pub async fn repeat(&self, id: &str, every: Duration, job: &T) -> Result<()> {
         let name = &self.name;
         let call = Call::new(&script::QUEUE_REPEAT)
@@ -112,7 +112,7 @@ impl<T: Value> Queue<T> {
         self.kit.shared.urgent.run(&call, PATIENCE).await.map(drop)
     }
 
-    /// The workers' side.
+    /// Returns the consumer side of the queue.
     pub fn inbox(&self) -> Inbox<T> {
         Inbox::new(&self.kit, &self.name, None)
     }
@@ -124,8 +124,8 @@ impl<T: Value> Topic<T> {
         send(&self.kit, &self.name, message, "STREAM", u64::from(STREAM_MAX)).await
     }
 
-    /// What one group sees. Members of a group share its messages. A new group begins with the oldest
-    /// message that is kept.
+    /// Returns the inbox of a consumer group. Members of a group share its messages. A new group
+    /// begins with the oldest message that is kept.
     pub fn inbox(&self, group: impl Into<String>) -> Inbox<T> {
         Inbox::new(&self.kit, &self.name, Some(group.into()))
     }

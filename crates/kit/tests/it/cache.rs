@@ -163,7 +163,7 @@ async fn near_values_follow_other_processes() {
         }
     })
     .await;
-    // After a cut nobody would tell about changes: near values are out of use.
+    // After a disconnect no invalidations arrive, so local values are not used.
     assert_eq!(name(&here, 1).await, "Bea");
     server.client().line("CLIENT KILL TYPE normal SKIPME yes");
     table.set(1, "Cid", 3);
@@ -176,7 +176,7 @@ async fn near_values_follow_other_processes() {
     .await;
 }
 
-/// R8.4: after an update has returned, nobody reads what was there before, whatever loads and updates run
+/// R8.4: after an update has returned, no reader gets the old value, whatever loads and updates run
 /// side by side.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_reader_gets_an_older_value_than_the_last_update() {
@@ -225,7 +225,7 @@ async fn no_reader_gets_an_older_value_than_the_last_update() {
                 } else if task == 2 && fastrand::u8(..) < 20 {
                     cache.invalidate(&id).await.unwrap();
                 } else if task == 3 && fastrand::u8(..) < 60 {
-                    // A put that is late by as much as it likes.
+                    // A put with an arbitrary delay.
                     let row = table.rows().get(&id).cloned();
                     sleep(Duration::from_micros(fastrand::u64(0..2000))).await;
                     if let Some(user) = row {
@@ -239,7 +239,7 @@ async fn no_reader_gets_an_older_value_than_the_last_update() {
             }
         });
     }
-    // By hand, as many as one likes.
+    // Manual runs can raise the count.
     let wanted = std::env::var("OCHRE_KIT_READS").map_or(1000, |text| text.parse().unwrap());
     while reads.load(Ordering::SeqCst) < wanted || last_version.load(Ordering::SeqCst) < wanted / 20
     {
@@ -255,8 +255,8 @@ async fn no_reader_gets_an_older_value_than_the_last_update() {
     }
 }
 
-/// What a load brings after an invalidation is not stored. The second half takes the protection away, and
-/// the old value stays: so the test would notice.
+/// A load that finishes after an invalidation is not stored. The second half takes the protection
+/// away, and the old value stays: so the test would notice.
 #[tokio::test]
 async fn a_slow_load_does_not_bring_an_old_value_back() {
     let (server, kit) = start().await;

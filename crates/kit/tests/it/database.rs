@@ -116,7 +116,7 @@ struct Postgres {
 }
 
 impl Postgres {
-    /// The newest that the system has.
+    /// The newest installed version of a PostgreSQL program.
     fn program(name: &str) -> PathBuf {
         let installed = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
         let mut versions: Vec<PathBuf> = installed.map(|entry| entry.unwrap().path()).collect();
@@ -125,7 +125,7 @@ impl Postgres {
         newest.join("bin").join(name)
     }
 
-    /// It refuses to run as root, which tests in containers often are.
+    /// PostgreSQL refuses to run as root, which tests in containers often are.
     fn command(program: &str) -> Command {
         let program = Postgres::program(program);
         let is_root = Command::new("id").arg("-u").output().unwrap().stdout == b"0\n";

@@ -179,7 +179,7 @@ async fn a_lock_outlives_cut_connections() {
     assert!(kit.lock("job").try_acquire().await.unwrap().is_some());
 }
 
-/// A process that dies takes no lock with it: its runtime ends without a word to the server.
+/// A dead process holds its lock for only one lease. Its runtime ends without notifying the server.
 #[test]
 fn a_dead_holder_lasts_for_a_lease() {
     let server = Server::start();

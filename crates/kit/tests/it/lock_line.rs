@@ -108,7 +108,7 @@ async fn a_semaphore_admits_so_many() {
     until_count(&server, "EXISTS ochre:held:{printers} ochre:line:{printers}", 0).await;
 }
 
-/// Waiters that died are passed over all together, after three seconds.
+/// Waiters that died are skipped all together, after three seconds.
 #[test]
 fn dead_waiters_hold_the_line_up_once() {
     let server = Server::start();

@@ -1,4 +1,4 @@
-//! What the application's exporter gets.
+//! The metrics that reach the application's exporter.
 
 use std::collections::BTreeMap;
 use std::io;

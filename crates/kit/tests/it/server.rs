@@ -3,7 +3,7 @@
 use ochre_server::Ochre;
 use ochre_testkit::{Client, NO_PASSWORD, Program};
 
-/// See the module's head. It ends when it is dropped.
+/// A server for one test, stopped on drop.
 pub(crate) struct Server {
     port: u16,
     running: Option<Running>,
@@ -51,7 +51,7 @@ impl Server {
         Client::connect(self.port)
     }
 
-    /// Ends the server without a word to its clients.
+    /// Kills the server without notifying its clients.
     pub(crate) fn kill(&mut self) {
         match self.running.take() {
             Some(Running::Embedded(ochre)) => drop(ochre),

@@ -1,4 +1,4 @@
-//! The same kit behind sentinels and on a cluster.
+//! The kit with sentinels and on a cluster.
 
 use std::fs;
 use std::io;
@@ -132,7 +132,7 @@ impl Sentinel {
 
 impl Drop for Sentinel {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         drop(self.child.kill());
         drop(self.child.wait());
     }

@@ -38,7 +38,7 @@ const PROTOCOL: Protocol = Protocol {
     put: &CACHE_PUT,
 };
 
-/// Where an actor stands. Each step of the search moves one of them on.
+/// An actor's state. Each step of the search moves one of them on.
 enum Actor {
     Idle,
     /// Has the right to load, by this grant.
@@ -145,7 +145,7 @@ impl Case<'_> {
         }
     }
 
-    /// What is wrong with the value that the server has.
+    /// Describes the inconsistency of the server's value, if any.
     fn fault(&mut self, actors: &[Actor]) -> Option<String> {
         let Value::Bulk(bytes) = self.world.client.cmd(&["GET", "value"]) else { return None };
         let head = if self.has_puts { 25 } else { 9 };

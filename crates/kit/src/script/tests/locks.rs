@@ -25,7 +25,7 @@ fn steps() -> impl Strategy<Value = Vec<(Step, bool)>> {
     prop::collection::vec((step, any::<bool>()), 1..60)
 }
 
-/// Who has the lock, until which unit.
+/// The lock's holder, and the unit at which its lease ends.
 type Holder = Option<(usize, u64)>;
 
 fn check(world: &mut World, name: &str, steps: Vec<(Step, bool)>) {
@@ -76,7 +76,7 @@ fn check(world: &mut World, name: &str, steps: Vec<(Step, bool)>) {
                 } else {
                     assert_eq!(first, gone);
                 }
-                // The token says that nobody else came in between.
+                // The token says that no other holder came in between.
                 assert!(second.is_none_or(|second| second == gone));
             }
             Step::Pass(units) => {

@@ -22,7 +22,7 @@ use super::{Call, key};
 /// The step of the clock in models.
 const UNIT: Duration = Duration::from_secs(1000);
 
-/// A lease that ends in the middle of the last of so many units.
+/// A lease that ends in the middle of the last of the given number of units.
 fn lease_ms(units: u64) -> u64 {
     units * 1_000_000 - 500_000
 }
