@@ -36,7 +36,7 @@ const OTHER_USER: &[&str] = &[
 /// Options that say who may log in.
 const USERS: [&str; 4] = ["--requirepass", "--user", "--aclfile", "--sentinel"];
 
-/// The way in which clients connect to a server.
+/// The connection settings for a server.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Access {
     /// User and password.
@@ -52,7 +52,7 @@ fn servers() -> MutexGuard<'static, BTreeMap<u16, Access>> {
     SERVERS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The way to the server on a port.
+/// The connection settings for the server on a port.
 pub(crate) fn find(port: u16) -> Access {
     servers().get(&port).cloned().unwrap_or_default()
 }
@@ -68,17 +68,17 @@ pub fn login_options() -> &'static [&'static str] {
     of(&[]).1
 }
 
-/// Notes a server that starts.
+/// Records a server that starts.
 pub(crate) fn note(port: u16, access: Access) {
     servers().insert(port, access);
 }
 
-/// Forgets the server on a port.
+/// Discards the server on a port.
 pub(crate) fn forget(port: u16) {
     servers().remove(&port);
 }
 
-/// The way to a server with these options, and the options that it gets besides.
+/// The connection settings for a server with these options, and the extra options that it needs.
 pub(crate) fn of(options: &[&str]) -> (Access, &'static [&'static str]) {
     let value = |name: &str| {
         let at = options.iter().rposition(|option| *option == name)?;

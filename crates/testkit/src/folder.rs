@@ -1,8 +1,7 @@
-//! A folder for the files of one test, which several servers may use one after the other.
+//! A directory for the files of one test, which several servers may use one after the other.
 //!
-//! It lies under the system's temporary folder, is named after the test, this process and a count, so that
-//! tests do not meet, and goes when this is dropped. A [`Server`] has a working folder of its own
-//! that goes with it; this one stays from one server to the next.
+//! The directory is under the system's temporary directory, has a unique name, and is removed on
+//! drop. Unlike a [`Server`]'s own working directory, it survives from one server to the next.
 
 use crate::raw::PATIENCE;
 use crate::server::{Program, Server};
@@ -12,12 +11,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// See the module's head.
+/// A temporary directory, removed on drop.
 #[derive(Debug)]
 pub struct Folder(PathBuf);
 
 impl Folder {
-    /// A new, empty one; panics when it cannot be made.
+    /// Creates an empty directory. Panics on failure.
     pub fn new(name: &str) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
@@ -31,27 +30,27 @@ impl Folder {
         Self(path)
     }
 
-    /// Where it is.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.0
     }
 
-    /// Where a file in it is.
+    /// The path of a file in the directory.
     pub fn join(&self, name: impl AsRef<Path>) -> PathBuf {
         self.0.join(name)
     }
 
-    /// Ochre on what lies here, when it has loaded it.
+    /// Starts Ochre on this directory and waits until it has loaded the data.
     pub fn server(&self, options: &[&str]) -> Server {
         self.run(&Program::Ochre, options)
     }
 
-    /// Any server on what lies here, when it has loaded it.
+    /// Starts a server on this directory and waits until it has loaded the data.
     pub fn run(&self, program: &Program, options: &[&str]) -> Server {
         self.run_behind(&[], program, options)
     }
 
-    /// The same, started through a prefix that executes it in place (`prlimit ..`).
+    /// Like `run`, through a wrapper command that execs the server (`prlimit ..`).
     pub fn run_behind(&self, prefix: &[&str], program: &Program, options: &[&str]) -> Server {
         let server = self.start_behind(prefix, program, options);
         let mut client = server.client();
@@ -63,7 +62,7 @@ impl Folder {
         server
     }
 
-    /// Ochre on what lies here; it may be loading still.
+    /// Starts Ochre on this directory without waiting for it to load.
     pub fn start(&self, options: &[&str]) -> Server {
         self.start_behind(&[], &Program::Ochre, options)
     }
@@ -80,7 +79,7 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // What is left is in the system's temporary folder.
+        // Leftovers in the temporary directory are harmless.
         drop(fs::remove_dir_all(&self.0));
     }
 }

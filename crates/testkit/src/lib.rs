@@ -1,16 +1,16 @@
 //! Starts servers, talks to them and compares them, for tests and for `bench/`.
 //!
-//! * [`server`]: a server process (Ochre or a peer) on a free loopback port in a folder of its
+//! * [`server`]: a server process (Ochre or a peer) on a free loopback port in a directory of its
 //!   own, ready when it answers, killed by its process id when dropped;
 //! * `access`: passwords, which all servers ask for and all clients know by default;
-//! * [`folder`]: a folder for the files of one test, which outlives its servers;
+//! * [`folder`]: a directory for the files of one test, which outlives its servers;
 //! * [`raw`]: a client that shows every byte and every type of a reply;
 //! * [`line`](mod@line): words of a command line, as redis-cli reads them, and replies as short text;
 //! * [`scenario`]: scripts with expected replies, for a server or the engine's test bench;
 //! * [`oracle`]: the same script against Ochre and a real server, compared reply by reply.
 //!
-//! What goes wrong here is a failed test: the functions panic with what was asked, what came and,
-//! through [`server::Server`], the log of the process. Those that return an error say so.
+//! Any error fails the test: the functions panic with the request, the reply and, through
+//! [`server::Server`], the process's log. Functions that return errors say so.
 //!
 //! This crate reads the clock and starts threads and processes; nothing of the server imports it.
 #![forbid(unsafe_code)]

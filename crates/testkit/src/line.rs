@@ -1,4 +1,4 @@
-//! Command lines in, short texts of replies out: what a person reads and writes in a script.
+//! Parses the command lines of scripts, and formats replies as short text.
 //!
 //! Words are split at blanks. `"..."` takes `\n \r \t \" \\ \xHH`, `'...'` takes only `\'`. Outside
 //! quotes `<text*count>` stands for `text` repeated, so that a long value stays readable. The rules

@@ -1,4 +1,4 @@
-//! The same script against Ochre and a real server, compared reply by reply.
+//! Runs one script against Ochre and a reference server, and compares each reply.
 //!
 //! A script is text, one step a line:
 //!
@@ -47,7 +47,7 @@ pub enum Resp {
     Three,
 }
 
-/// What is left out of a comparison.
+/// A difference that a comparison ignores.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Norm {
     /// Order of the elements.
@@ -60,7 +60,7 @@ pub enum Norm {
     Near(i64),
     /// Digits beyond the fifteenth.
     Float,
-    /// An error's text behind its code word.
+    /// An error's text behind its error code.
     Code,
     /// Everything but the type.
     Kind,
@@ -111,7 +111,7 @@ impl Pair {
         &mut self.theirs
     }
 
-    /// Drops all clients and data and goes on in the given protocol; `label` names what follows
+    /// Drops all clients and data and continues in the given protocol; `label` names what follows
     /// in messages.
     pub fn restart(&mut self, resp: Resp, label: &str) {
         self.clients.clear();
@@ -234,7 +234,7 @@ impl Pair {
         self.run_or(name, args, norms, None);
     }
 
-    /// The same, but ours may also show as `other`.
+    /// Like `run_as`, but Ochre's reply may also be `other`.
     fn run_or<A: AsRef<[u8]>>(
         &mut self,
         name: &str,
@@ -280,7 +280,7 @@ impl Pair {
         }
     }
 
-    /// Notes a difference.
+    /// Records a difference.
     pub fn differs(&mut self, ours: &str, theirs: &str) {
         let history: Vec<_> = self.history.iter().map(String::as_str).collect();
         self.differences.push(format!(
@@ -297,7 +297,7 @@ impl Pair {
         self.history.push_back(if name == "a" { text.into() } else { format!("{name}: {text}") });
     }
 
-    /// How many differences there are so far.
+    /// Number of differences so far.
     pub fn difference_count(&self) -> usize {
         self.differences.len()
     }

@@ -14,8 +14,8 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// How long a reply may take unless a test says otherwise. Long, because a loaded two-core machine
-/// stalls a process for seconds; a passing test never waits for it.
+/// The default reply timeout. Long, because a loaded two-core machine stalls a process for seconds;
+/// a passing test never waits for it.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Bytes asked of the socket in one read.
@@ -59,8 +59,7 @@ pub struct Client {
     buf: Vec<u8>,
     start: usize,
     patience: Duration,
-    /// The answer to the login has not been looked at. It may come late: a client may connect to a server that
-    /// stands still.
+    /// The reply to AUTH is still unread. It is read lazily, because the server may be stalled.
     logs_in: bool,
 }
 
@@ -260,7 +259,8 @@ impl Client {
         bytes
     }
 
-    /// Drops what has come so far without waiting; false when the server closed the connection.
+    /// Drops what has come so far without waiting. Returns false if the server closed the
+    /// connection.
     pub fn discard_arrived(&mut self) -> bool {
         if !matches!(self.pass_login(Instant::now() + self.patience), Ok(Filled::Some)) {
             return false;
@@ -307,7 +307,7 @@ impl Client {
         }
     }
 
-    /// Drops the answer to the login. What a server says instead that takes no more clients stays.
+    /// Discards the reply to AUTH. A `maxclients` error in its place is kept.
     fn pass_login(&mut self, deadline: Instant) -> io::Result<Filled> {
         while self.logs_in {
             let answer = &self.buf[self.start..];

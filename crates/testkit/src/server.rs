@@ -1,18 +1,18 @@
 //! A server process under test: Ochre or a peer.
 //!
-//! It gets a free loopback port, a folder of its own (removed at the end), `--save ''`, a password
-//! (see `access`), and a log file. It counts as started when it answers a PING on a new connection.
-//! Dropping it kills the process by its id and waits for it; when the drop happens during a panic,
-//! the end of its log is printed first.
+//! The server gets a free loopback port, a directory of its own (removed at the end), `--save ''`,
+//! a password (see `access`), and a log file. It counts as started when it answers a PING on a new
+//! connection. Dropping it kills the process by its id and waits for it; when the drop happens
+//! during a panic, the end of its log is printed first.
 //!
 //! Options are those of the command line. A first one without dashes is a configuration file, of
-//! which only the places (folder, port, log) are changed. `{port}` stands for the free port: `--port
-//! 0 --tls-port {port} --unixsocket ..` makes a server without a plain TCP port.
+//! which only the places (directory, port, log) are changed. `{port}` stands for the free port:
+//! `--port 0 --tls-port {port} --unixsocket ..` makes a server without a plain TCP port.
 //!
-//! Which binary: Ochre's from `OCHRE_SERVER`, else `ochre-server` in the cargo profile folder that
-//! the running test lies in (`target/debug/deps/it-*` looks in `target/debug`). One that is older than its sources is
-//! refused. A peer's from
-//! `PEERS_DIR`, else `$HOME/.cache/peers/bin`, else `PATH`.
+//! Which binary: Ochre's from `OCHRE_SERVER`, else `ochre-server` in the cargo profile directory
+//! that the running test is in (`target/debug/deps/it-*` looks in `target/debug`). One that is
+//! older than its sources is refused. A peer's from `PEERS_DIR`, else `$HOME/.cache/peers/bin`,
+//! else `PATH`.
 //!
 //! Failure: a free port may be taken by another process before the server binds it; the start is
 //! then repeated on another one, at most `ATTEMPTS_MAX` times.
@@ -42,9 +42,9 @@ pub enum Program {
     Ochre,
     /// Debian's redis-server 7.0.15, from PATH.
     Redis7,
-    /// `valkey-server`, 9.1, from the peers' folder or PATH.
+    /// `valkey-server`, 9.1, from the directory of peer binaries or PATH.
     Valkey9,
-    /// `redis8-server`, from the peers' folder.
+    /// `redis8-server`, from the directory of peer binaries.
     Redis8,
     /// Any other, by path.
     At(PathBuf),
@@ -53,9 +53,9 @@ pub enum Program {
 }
 
 impl Program {
-    /// Where the binary is, if it is there.
+    /// The path of the binary, if it exists.
     pub fn find(&self) -> Option<PathBuf> {
-        // A server runs in a folder of its own, so a relative path would lead nowhere.
+        // A server runs in a directory of its own, so a relative path would lead nowhere.
         let path = match self {
             Program::Ochre => ochre_binary(),
             Program::Redis7 => in_path("redis-server"),
@@ -126,7 +126,7 @@ fn newer_source(binary: &Path) -> Option<String> {
     sources.split_whitespace().skip(1).find(is_newer).map(str::to_owned)
 }
 
-/// A program of the peers' folder or of PATH.
+/// Finds a program in the directory of peer binaries or in PATH.
 pub fn peer_binary(name: &str) -> Option<PathBuf> {
     let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache/peers/bin"));
     let dir = std::env::var_os("PEERS_DIR").map(PathBuf::from).or_else(home);
@@ -158,7 +158,7 @@ impl Server {
         Server::start(&Program::Ochre, options)
     }
 
-    /// Starts a program; panics when it is not there or does not come up.
+    /// Starts a program; panics when it is absent or does not come up.
     pub fn start(program: &Program, options: &[&str]) -> Server {
         Server::start_behind(&[], program, options)
     }
@@ -274,10 +274,9 @@ impl Server {
         Client::connect(self.port)
     }
 
-    /// Ends the process at once, as a crash of the machine's power would not: what the kernel has
-    /// stays.
+    /// Kills the process. Unlike after a power loss, unsynced writes survive in the kernel.
     pub fn kill(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         drop(self.child.kill());
         drop(self.child.wait());
     }
@@ -292,7 +291,7 @@ impl Server {
         self.child.id()
     }
 
-    /// The server's working folder.
+    /// The server's working directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -319,7 +318,7 @@ impl Server {
         }
     }
 
-    /// What the process printed.
+    /// The process's output.
     pub fn log(&self) -> String {
         let bytes = fs::read(self.dir.join("log")).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
@@ -353,7 +352,7 @@ pub fn free_port() -> io::Result<u16> {
     Ok(TcpListener::bind(("127.0.0.1", 0))?.local_addr()?.port())
 }
 
-/// A new folder under the system's temporary one, named after this process.
+/// A new directory under the system's temporary one, named after this process.
 fn own_folder() -> io::Result<PathBuf> {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let count = COUNT.fetch_add(1, Ordering::Relaxed);
