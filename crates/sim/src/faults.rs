@@ -1,4 +1,4 @@
-//! Which faults a history has: drawn from the seed, before it begins.
+//! The faults of a run, generated from the seed in advance.
 
 use ochre_base::rng::Rng;
 
@@ -10,7 +10,7 @@ use crate::{NodeId, Time};
 pub enum Fault {
     /// A process ends at once; it is started again after this time.
     Crash(NodeId, Time),
-    /// A process stands still for this time.
+    /// A process stalls for this time.
     Pause(NodeId, Time),
     /// The network is divided for this time; the side of each node.
     Divide(Vec<u8>, Time),
@@ -18,12 +18,12 @@ pub enum Fault {
     Weather(Weather, Time),
     /// All connections of a node are cut.
     Cut(NodeId),
-    /// Whatever the workload makes of it: an operator's action.
+    /// An operator action, interpreted by the workload.
     Special(u64),
 }
 
 impl Fault {
-    /// How long it lasts.
+    /// The fault's duration.
     pub fn lasts(&self) -> Time {
         match self {
             Self::Crash(_, for_ms)
@@ -35,16 +35,16 @@ impl Fault {
     }
 }
 
-/// Which nodes can be hit, and when.
+/// The nodes and the period that faults may affect.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// How many nodes there are.
+    /// Number of nodes.
     pub nodes: usize,
-    /// The first fault comes at the earliest then.
+    /// Earliest time of a fault.
     pub from: Time,
-    /// The last one comes at the latest then.
+    /// Latest time of a fault.
     pub until: Time,
-    /// Most faults.
+    /// Maximum faults.
     pub most: u64,
 }
 

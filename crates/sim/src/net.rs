@@ -37,45 +37,45 @@ impl End {
 pub struct Conn {
     /// The nodes at both ends.
     pub nodes: [NodeId; 2],
-    /// What is on its way to each end, with the time of its arrival.
+    /// The messages in flight to each end, with their arrival times.
     on_way: [VecDeque<(Time, Vec<u8>)>; 2],
-    /// What the owner of the client's end calls it.
+    /// The client's own id for the connection.
     pub tag: u64,
 }
 
-/// How the network behaves.
+/// The network's delay and loss parameters.
 #[derive(Debug, Clone)]
 pub struct Weather {
-    /// Shortest time on the way.
+    /// Minimum delay.
     pub delay_min: Time,
-    /// Longest time on the way, most of the time.
+    /// Maximum delay without loss.
     pub delay_max: Time,
-    /// One message in so many is lost and repeated; 0 for none.
+    /// The inverse probability that a message is lost and retransmitted; 0 disables loss.
     pub loss_one_in: u64,
     /// Time until a lost message is repeated, at most.
     pub repeat_max: Time,
 }
 
 impl Weather {
-    /// A local network on a good day.
+    /// A healthy local network.
     pub fn fair() -> Self {
         Self { delay_min: 1, delay_max: 5, loss_one_in: 0, repeat_max: 0 }
     }
 }
 
-/// See the module's head.
+/// The simulated network.
 #[derive(Debug)]
 pub struct Net {
     conns: BTreeMap<ConnId, Conn>,
     next: ConnId,
     /// The side of the partition that each node is on; connections within a side work.
     sides: Vec<u8>,
-    /// How it behaves at the moment.
+    /// The current delay and loss parameters.
     pub weather: Weather,
 }
 
 impl Net {
-    /// A network of so many nodes.
+    /// A network of the given number of nodes.
     pub fn new(nodes: usize) -> Self {
         Self { conns: BTreeMap::new(), next: 0, sides: vec![0; nodes], weather: Weather::fair() }
     }
@@ -96,7 +96,7 @@ impl Net {
         self.sides[from] == self.sides[to]
     }
 
-    /// A time on the way.
+    /// Draws a random delay.
     pub fn delay(&self, rng: &mut Rng) -> Time {
         let Weather { delay_min, delay_max, loss_one_in, repeat_max } = self.weather;
         let mut delay = delay_min + rng.below((delay_max - delay_min + 1) as u64) as Time;
@@ -119,7 +119,7 @@ impl Net {
         self.conns.get(&id)
     }
 
-    /// Sends bytes to an end; gives when they arrive, if nothing stops them.
+    /// Sends bytes to an end; returns when they arrive, if nothing stops them.
     pub fn send(
         &mut self,
         id: ConnId,
@@ -169,12 +169,12 @@ impl Net {
     }
 }
 
-/// What is there at an end.
+/// The result of reading from a connection.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Arrival {
     /// Nothing yet.
     Nothing,
-    /// It waits behind a partition.
+    /// A partition blocks the message.
     Stalled,
     /// One message.
     Bytes(Vec<u8>),

@@ -1,11 +1,11 @@
-//! What happens when: a heap of events by time, then by the order in which they were added.
+//! The event queue: a heap of events by time, then by the order in which they were added.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use crate::Time;
 
-/// See the module's head.
+/// Pending events and the virtual clock.
 #[derive(Debug)]
 pub struct Queue<E> {
     now: Time,

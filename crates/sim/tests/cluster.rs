@@ -29,7 +29,7 @@ struct Totals {
     lost: AtomicUsize,
 }
 
-/// Runs histories on all processors until one breaks a rule.
+/// Runs histories on all CPUs until one breaks a rule.
 fn histories(seeds: Range<u64>, mutation: Option<Mutation>) -> (Option<(u64, Outcome)>, Totals) {
     let next = AtomicU64::new(seeds.start);
     let (found, totals) = (Mutex::new(None), Totals::default());
@@ -76,7 +76,7 @@ fn no_history_breaks_a_rule() {
     assert!(failovers as u64 > count / 2 && moves as u64 > count / 10, "too little happened");
 }
 
-/// The same seed gives the same history.
+/// A seed determines its run.
 #[test]
 fn histories_repeat() {
     for seed in 0..3 {
@@ -87,7 +87,7 @@ fn histories_repeat() {
 /// Each planted bug is found, by a rule that it breaks.
 #[test]
 fn planted_bugs_are_found() {
-    // The search starts at a history that shows the bug, to save time. Others behind it do, too.
+    // The search starts at a history that shows the bug, to save time. Others after it do, too.
     for (mutation, rules, from) in [
         (Mutation::UnsyncedVote, &["C3"][..], 0),
         (Mutation::VoteTwice, &["C1"], 7),

@@ -11,14 +11,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use ochre_sentinel::Mutation;
 use ochre_sim::sentinel::{Outcome, run};
 
-/// Histories by default: about 35 s on two processors that are free, in the test profile.
+/// Default number of runs.
 const SEEDS: u64 = 10_000;
 
 fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// Runs histories on two threads until `stop` says so; gives what stopped it, and totals.
+/// Runs histories on two threads until `stop` says so; returns what stopped it, and totals.
 fn histories(
     seeds: Range<u64>,
     mutation: Option<Mutation>,
@@ -66,7 +66,7 @@ fn no_history_breaks_a_rule() {
     assert!(switches > ran / 4, "too few failovers to say anything");
 }
 
-/// The same seed gives the same history.
+/// A seed determines its run.
 #[test]
 fn histories_repeat() {
     for seed in 0..20 {

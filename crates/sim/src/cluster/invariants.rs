@@ -4,16 +4,17 @@
 //! - C1 A node votes for one candidate in an epoch, also across a crash.
 //! - C2 No two nodes accept a write to the same slot in the same epoch, unless operators force failovers.
 //! - C3 No message tells of an epoch that its sender has not on disk.
-//! - C4 A node declares another one failed only if a majority of the voting primaries has reported it within twice the node
-//!   time-out.
-//! - C5 A primary that reaches only a minority accepts no writes after the node time-out and a second.
+//! - C4 A node declares another one failed only if a majority of the voting primaries has reported
+//!   it within twice the node timeout.
+//! - C5 A primary that reaches only a minority accepts no writes after the node timeout and a
+//!   second.
 //!
 //! At the end, some time after the last fault:
 //! - C6 A write that all replicas had while their primary served is not lost, unless operators force failovers.
 //! - C7 All nodes agree on owners and roles and serve, no replica follows a replica, epochs of primaries differ, and all
 //!   slots have an owner.
-//! - C8 Only the owner of a slot and its replicas hold keys of it. Slots that operators moved are left out: a replica that
-//!   takes over at that moment does not know of the move yet.
+//! - C8 Only the owner of a slot and its replicas hold keys of it. Slots that operators moved are
+//!   omitted: a replica that takes over at that moment does not know of the move yet.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ use crate::{NodeId, Time};
 /// A broken rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Its name: `C1`.
+    /// The rule's name, such as `C1`.
     pub rule: &'static str,
     /// Time of the history.
     pub at: Time,

@@ -14,7 +14,7 @@ use ochre_cluster::Mutation;
 
 pub use invariants::Violation;
 
-/// What a history gave.
+/// The result of one simulation run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome {
     /// The first rule that was broken.
@@ -29,7 +29,7 @@ pub struct Outcome {
     pub lost: usize,
     /// Events of the world.
     pub steps: u64,
-    /// A number that two equal histories have in common.
+    /// A hash that is equal for identical runs.
     pub fingerprint: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What a history is about: the nodes, the faults and the actions of operators. Drawn from the seed.
+//! The nodes, faults and operator actions of a run, generated from the seed.
 
 use ochre_base::rng::Rng;
 
@@ -11,17 +11,17 @@ pub(super) const NODE_TIMEOUT: Time = 1000;
 /// Time in which faults begin.
 pub(super) const FAULTS: (Time, Time) = (4000, 16_000);
 
-/// See the module's head.
+/// The nodes and faults of one run.
 #[derive(Debug, Clone)]
 pub(super) struct Scenario {
-    /// Number of primaries at the beginning; the nodes behind them are their replicas in turn.
+    /// Number of primaries at the beginning; the nodes after them are their replicas in turn.
     pub(super) primaries: usize,
     /// Number of nodes.
     pub(super) nodes: usize,
     /// Operators use FAILOVER FORCE and TAKEOVER. The first loses writes that the old primary still accepts; the second may
     /// give two nodes the same slots in the same epoch.
     pub(super) forces: bool,
-    /// Crashes between two outputs of a machine: one in so many; 0 for none.
+    /// The inverse probability of a crash between two outputs of a machine; 0 disables it.
     pub(super) crash_one_in: u64,
     /// The faults with their times.
     pub(super) faults: Vec<(Time, Fault)>,

@@ -1,4 +1,4 @@
-//! The world: the nodes, and what happens next.
+//! The simulated nodes and their event queue.
 //!
 //! - [`bus`]: connections and the messages on them; - [`chaos`]: faults and operators;
 //! - [`data`]: writes and replication; - [`agreement`]: whether all nodes agree at the end.
@@ -26,7 +26,7 @@ use data::Data;
 /// Time after the last fault in which all have to agree.
 const SETTLE: Time = 90_000;
 
-/// Time for which they have to go on agreeing.
+/// Time for which they have to continue agreeing.
 const STABLE: Time = 8000;
 
 /// Period of the replication, of writes, and of the look at the world.
@@ -63,14 +63,14 @@ struct Process {
     data: Data,
 }
 
-/// See the module's head.
+/// The state of a cluster simulation.
 pub(super) struct World {
     rng: Rng,
     queue: Queue<Event>,
     net: Net,
     scenario: Scenario,
     nodes: Vec<Process>,
-    /// Their identifiers.
+    /// The nodes' ids.
     ids: Vec<ochre_cluster::NodeId>,
     /// The accepting side's number of each connection.
     inbound: BTreeMap<ConnId, LinkId>,
@@ -199,7 +199,7 @@ impl World {
         }
     }
 
-    /// Does one thing; true at the end of the history.
+    /// Handles one event. Returns true at the end of the run.
     fn step(&mut self, event: Event) -> bool {
         match event {
             Event::Tick(node, life) => self.tick(node, life),

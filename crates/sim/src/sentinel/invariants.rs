@@ -1,18 +1,19 @@
-//! What must hold of sentinels, checked after each step of each.
+//! The sentinels' invariants, checked after every step.
 //!
 //! - V1 a sentinel votes for one candidate in an epoch, for each primary;
 //! - V2 at most one sentinel is elected to lead a failover of a primary in an epoch;
 //! - V3 at most one replica of a primary is promoted in an epoch;
 //! - V4 a config epoch stands for one address of a primary, for all sentinels;
 //! - V5 the config epoch of a sentinel never goes back, not even by a crash after others have heard of it;
-//! - V6 nobody is found down, and no failover begins, long after the last fault, or where there was none;
+//! - V6 no server is found down, and no failover begins, long after the last fault, or where there
+//!   was none;
 //! - V7 when the faults are over, all agree: one primary, followed by all other servers, and it stays so;
 //! - V8 the replica that is chosen may be promoted, and none that could be comes before it: by priority, then offset,
 //!   then run id;
 //! - V9 a write that a replica confirmed is not lost, where the scenario promises it.
 //!
-//! V3 and V4 are not held in epochs in which an operator forced a failover: nobody votes on those. What they can bring
-//! about is settled later, which is V7. V7, V8 and V9 are checked by the world.
+//! V3 and V4 are not held in epochs in which an operator forced a failover: those have no election.
+//! What they can bring about is settled later, which is V7. V7, V8 and V9 are checked by the world.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,21 +22,21 @@ use ochre_sentinel::{Addr, Sentinel};
 use super::NAMES;
 use crate::Time;
 
-/// Which rule was broken, and how.
+/// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     /// `V1` to `V9`.
     pub rule: &'static str,
-    /// What was seen.
+    /// A description of the violation.
     pub what: String,
-    /// When.
+    /// The time of the violation.
     pub at: Time,
 }
 
 /// A primary, by its name, and an epoch.
 type Epoch = (&'static str, u64);
 
-/// What a sentinel last showed of a primary.
+/// A sentinel's last view of a primary.
 #[derive(Debug, PartialEq, Eq, Default)]
 struct Shown {
     config_epoch: u64,
@@ -44,14 +45,14 @@ struct Shown {
     leader: String,
 }
 
-/// What has been seen in this history.
+/// The observations of this run.
 #[derive(Debug, Default)]
 pub struct Seen {
     votes: BTreeMap<(usize, Epoch), String>,
     leaders: BTreeMap<Epoch, usize>,
     promotions: BTreeMap<Epoch, String>,
     addresses: BTreeMap<Epoch, Addr>,
-    /// Epochs that nobody voted on.
+    /// Epochs without an election.
     forced: BTreeSet<Epoch>,
     /// By sentinel, then by the primary's place among the names.
     shown: Vec<[Shown; NAMES.len()]>,
@@ -59,11 +60,11 @@ pub struct Seen {
     pub violation: Option<Violation>,
     /// Failovers that were led to the end.
     pub switches: usize,
-    /// How many times a failover was begun.
+    /// Number of failovers started.
     pub attempts: usize,
-    /// How many of them an operator asked for.
+    /// Number of failovers that an operator requested.
     pub asked: usize,
-    /// How many confirmed writes were looked for.
+    /// Number of confirmed writes checked.
     pub confirmed: usize,
 }
 
@@ -84,7 +85,7 @@ fn known(name: &str) -> &'static str {
 }
 
 impl Seen {
-    /// Notes that a rule was broken.
+    /// Records that a rule was broken.
     pub fn broken(&mut self, rule: &'static str, at: Time, what: String) {
         if self.violation.is_none() {
             self.violation = Some(Violation { rule, what, at });
@@ -136,7 +137,7 @@ impl Seen {
                     self.broken("V3", at, what);
                 }
             }
-            // What forced failovers left is moved to an epoch that nobody votes on, either.
+            // A collision after forced failovers moves to a new epoch, also without an election.
             "+config-epoch-collision" => {
                 self.forced.insert((epoch.0, primary.config_epoch));
             }
@@ -149,7 +150,7 @@ impl Seen {
         }
     }
 
-    /// What a sentinel knows after a step, which is before anyone is answered.
+    /// Checks a sentinel's state after a step, before it sends replies.
     pub fn state(&mut self, index: usize, machine: &Sentinel, at: Time) {
         if self.shown.len() <= index {
             self.shown.resize_with(index + 1, Default::default);

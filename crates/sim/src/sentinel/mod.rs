@@ -15,7 +15,7 @@ pub use invariants::Violation;
 /// The names of the primaries that are watched; some histories have only the first.
 pub const NAMES: [&str; 2] = ["m", "n"];
 
-/// What a history gave.
+/// The result of one simulation run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome {
     /// The first rule that was broken.
@@ -26,11 +26,12 @@ pub struct Outcome {
     pub attempts: usize,
     /// Failovers that an operator asked for and that were begun.
     pub asked: usize,
-    /// Writes that had been confirmed before a primary was isolated, and were looked for at the end.
+    /// Writes that had been confirmed before a primary was isolated, and were searched for at the
+    /// end.
     pub confirmed: usize,
     /// Events of the world.
     pub steps: u64,
-    /// A number that two equal histories have in common.
+    /// A hash that is equal for identical runs.
     pub fingerprint: u64,
 }
 

@@ -1,13 +1,15 @@
-//! What a history is about: who is there, what operators do, and which faults come. Drawn from the seed.
+//! The nodes, faults and operator actions of a run, generated from the seed.
 //!
 //! Three kinds:
 //!
-//! - any faults, with operators who tell a replica to follow nobody, force a failover or ask for a coordinated one;
+//! - any faults, with operators who promote a replica by hand, force a failover or ask for a
+//!   coordinated one;
 //! - the same, and a sentinel that joins or one that is reset. The quorum is then a majority of all, since a sentinel that
 //!   does not know the others cannot know how many a majority is;
-//! - isolated primaries: one at a time, of a group in which all follow. Here alone it is promised that no write is lost
-//!   that a replica had confirmed: a sentinel must choose the replica that is ahead. In some of these the leader crashes
-//!   when it has promoted a replica and told nobody; the next one must not choose another.
+//! - isolated primaries: one at a time, of a group in which all follow. Here alone it is promised
+//!   that no write is lost that a replica had confirmed: a sentinel must choose the replica that is
+//!   ahead. In some of these the leader crashes when it has promoted a replica but not announced
+//!   it; the next one must not choose another.
 
 use std::ops::Range;
 
@@ -18,7 +20,7 @@ use crate::Time;
 use crate::faults::{Fault, Plan};
 use crate::net::Weather;
 
-/// When faults may begin, and until when.
+/// The period in which faults may begin.
 pub(super) const FAULTS: (Time, Time) = (3000, 15_000);
 /// Time between two isolated primaries: failed over, and all following again.
 const APART: Time = 22_000;
@@ -28,13 +30,13 @@ const APART: Time = 22_000;
 pub(super) struct Group {
     /// The name that the sentinels know it by.
     pub(super) name: &'static str,
-    /// Its servers; the first is the primary at the beginning.
+    /// The group's servers; the first is the primary at the beginning.
     pub(super) servers: Range<usize>,
     /// `min-replicas-to-write`: with fewer followers a primary refuses writes.
     pub(super) min_replicas: usize,
 }
 
-/// See the module's head.
+/// The nodes and faults of one run.
 #[derive(Debug, Clone)]
 pub(super) struct Scenario {
     /// Each is watched by all sentinels.
@@ -43,7 +45,7 @@ pub(super) struct Scenario {
     pub(super) priorities: Vec<u32>,
     /// Sentinels, with one that joins later.
     pub(super) sentinels: usize,
-    /// When the last of them joins, if it does.
+    /// The time at which the last sentinel joins, if it joins late.
     pub(super) joins_at: Option<Time>,
     /// Sentinels are reset.
     pub(super) resets: bool,
@@ -60,7 +62,7 @@ pub(super) struct Scenario {
 }
 
 impl Scenario {
-    /// Draws one.
+    /// Generates a scenario.
     pub(super) fn draw(rng: &mut Rng) -> Self {
         let promises = rng.below(5) == 0;
         let changes = !promises && rng.below(3) == 0;

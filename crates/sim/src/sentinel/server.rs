@@ -1,10 +1,11 @@
 //! A server as far as sentinels can tell: role, INFO, PING, the hello channel, REPLICAOF, and replication by offsets.
 //!
-//! It answers with the bytes of the protocol. A restart keeps what CONFIG REWRITE wrote, whom it follows, and its data.
+//! The model replies in real protocol bytes. A restart keeps its data and the role saved by CONFIG
+//! REWRITE.
 //!
-//! Data is a history of writes: spans of one primary's time each, `(term, end)`, where `term` is a number that no other
-//! time as primary has, and `end` the offset behind the last write. A replica has a prefix of its primary's history, or
-//! takes all of it over.
+//! Data is a history of writes: spans of one primary's time each, `(term, end)`, where `term` is a
+//! number that no other time as primary has, and `end` the offset after the last write. A replica
+//! has a prefix of its primary's history, or takes all of it over.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,15 +14,15 @@ use ochre_base::rng::Rng;
 use crate::Time;
 use crate::net::ConnId;
 
-/// Whom a server follows: the index of the other, or none.
+/// The index of a server's primary, if any.
 pub type Follows = Option<usize>;
 
-/// What a request makes a server do beyond answering.
+/// The side effect of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Nothing.
     None,
-    /// It was told whom to follow.
+    /// The server received REPLICAOF.
     Role,
     /// Others are to hear a message.
     Publish(Vec<u8>),
@@ -32,22 +33,22 @@ pub enum Effect {
 /// FAILOVER TO another: first it is waited for, without writes; then this one follows and the other is told.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Handover {
-    /// Who takes over.
+    /// The target server.
     pub to: usize,
-    /// When waiting for it is given up.
+    /// The deadline for the target to catch up.
     pub until: Time,
-    /// Whether this server has given its part up.
+    /// Whether this server has become a replica.
     pub demoted: bool,
 }
 
-/// See the module's head.
+/// A model of a server as sentinels see it.
 #[derive(Debug, Clone)]
 pub struct Server {
     /// Changes with each start.
     pub run_id: String,
-    /// Whom it follows.
+    /// The current primary.
     pub follows: Follows,
-    /// What its configuration file says of that.
+    /// The primary in the configuration file.
     written: Follows,
     /// `replica-priority`
     pub priority: u32,
@@ -55,7 +56,7 @@ pub struct Server {
     pub history: Vec<(u64, u64)>,
     /// The number of its time as primary, when it is one.
     term: Option<u64>,
-    /// FAILOVER is under way.
+    /// FAILOVER is in progress.
     pub handover: Option<Handover>,
     /// Whether the link to its primary is up.
     pub link_up: bool,
@@ -118,12 +119,12 @@ impl Server {
         self.queued.remove(&conn);
     }
 
-    /// How much it has.
+    /// The replication offset.
     pub fn offset(&self) -> u64 {
         self.history.last().map_or(0, |(_, end)| *end)
     }
 
-    /// Whether it has a write, by the term in which it was made and the offset behind it.
+    /// Whether it has a write, by the term in which it was made and the offset after it.
     pub fn has(&self, write: (u64, u64)) -> bool {
         self.history.iter().any(|(term, end)| *term == write.0 && *end >= write.1)
     }
@@ -155,7 +156,7 @@ impl Server {
         }
     }
 
-    /// Notes that the link to its primary is up or down.
+    /// Records that the link to its primary is up or down.
     pub fn set_link(&mut self, up: bool, now: Time) {
         if self.link_up && !up {
             self.link_down_at = now;

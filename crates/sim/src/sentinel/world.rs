@@ -1,4 +1,4 @@
-//! The world: who is there, and what happens next.
+//! The simulated nodes and their event queue.
 //!
 //! - [`chaos`]: what faults and operators do;
 //! - [`wire`]: connections, requests and replies;
@@ -25,15 +25,17 @@ use crate::net::{ConnId, End, Net, Weather};
 use crate::queue::Queue;
 use crate::{NodeId, Time};
 
-/// How long after the last fault nobody may be taken for down any more: stuck links are found and made anew.
+/// Time after the last fault from which no server may be considered down. Stuck links reconnect
+/// within it.
 const GRACE: Time = 12_000;
-/// How long after the last fault all must agree.
+/// Time after the last fault within which all must agree.
 const SETTLE: Time = 90_000;
-/// How long they must go on agreeing.
+/// Time for which the agreement must last.
 const STABLE: Time = 5000;
-/// One vote in so many is followed by a crash, in histories with such crashes.
+/// The inverse probability of a crash after a vote, in runs with such crashes.
 const VOTE_CRASH_ONE_IN: u64 = 4;
-/// How long a leader that crashed after a promotion is away: longer than it takes until the next attempt.
+/// Downtime of a leader that crashes after a promotion. It outlasts the delay until the next
+/// attempt.
 const LEADER_AWAY: Time = 30_000;
 /// Periods of the servers' replication, and of looking whether all agree.
 const SERVER_TICK: Time = 250;
@@ -54,7 +56,7 @@ enum Event {
 
 struct Process {
     machine: Option<Sentinel>,
-    /// What was synced: the lines of the configuration.
+    /// The synced lines of the configuration file.
     disk: Vec<Vec<String>>,
     myid: String,
     /// Grows with each start.
@@ -63,7 +65,7 @@ struct Process {
     conns: Vec<(LinkId, ConnId)>,
 }
 
-/// See the module's head.
+/// The state of a sentinel simulation.
 pub(super) struct World {
     rng: Rng,
     queue: Queue<Event>,
@@ -217,7 +219,7 @@ impl World {
         }
     }
 
-    /// Does one thing; true at the end of the history.
+    /// Handles one event. Returns true at the end of the run.
     fn step(&mut self, event: Event) -> bool {
         match event {
             Event::Tick(index, life) => self.tick(index, life),

@@ -9,7 +9,7 @@ use super::{DATA_TICK, SETTLE, STABLE, World, node_at};
 use crate::NodeId;
 
 impl World {
-    /// Notes which nodes reach a majority.
+    /// Records which nodes reach a majority.
     pub(super) fn look_around(&mut self) {
         let now = self.now();
         for node in 0..self.nodes.len() {

@@ -123,7 +123,7 @@ impl World {
         }
     }
 
-    /// Notes the failure reports of a message.
+    /// Records the failure reports of a message.
     fn note_reports(&mut self, to: NodeId, bytes: &[u8]) {
         let Ok(Message { header: Some(header), body: Body::Heartbeat { gossip, .. } }) =
             Message::parse(bytes)

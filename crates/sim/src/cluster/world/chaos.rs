@@ -23,7 +23,7 @@ pub(super) struct Move {
     pub(super) until: Time,
 }
 
-/// Identifiers of so many nodes.
+/// Identifiers of the given number of nodes.
 pub(super) fn ids(count: usize) -> Vec<Id> {
     let mut rng = Rng::new(1);
     (0..count).map(|_| Id::random(&mut rng)).collect()
@@ -157,7 +157,7 @@ impl World {
         })
     }
 
-    /// Gives a node a command. False if it does not run or refuses.
+    /// Gives a node a command. Returns false if it does not run or refuses.
     fn order(&mut self, node: NodeId, text: &str) -> bool {
         if !self.is_awake(node) {
             return false;

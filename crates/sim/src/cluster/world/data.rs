@@ -26,7 +26,7 @@ pub(super) struct Data {
     /// Numbers of the writes by slot, in ascending order. Replicas share them until one of them changes.
     pub(super) slots: BTreeMap<u16, Arc<Vec<u64>>>,
     offset: u64,
-    /// Time at which the primary was last reached; none if its data was never copied.
+    /// Time at which the primary was last reached; `None` if its data was never copied.
     synced_at: Option<Time>,
     is_linked: bool,
     /// Time until which writes wait for a manual failover.
@@ -226,7 +226,8 @@ impl World {
         }
     }
 
-    /// Moves the keys of a slot at once, with the replicas of the target. False if a node is not reached.
+    /// Moves the keys of a slot at once, with the replicas of the target. Returns false if a node
+    /// is not reached.
     pub(super) fn move_keys(&mut self, step: &chaos::Move) -> bool {
         let chaos::Move { slot, from, to, .. } = *step;
         let is_there = |node: NodeId| self.is_awake(node) && self.net.reaches(from, node);

@@ -1,4 +1,4 @@
-//! What faults and operators do.
+//! The effects of faults and operator actions.
 
 use ochre_base::rng::Rng;
 use ochre_resp::{Protocol, Reply};
@@ -48,7 +48,7 @@ impl World {
             0..=1 => self.lead_astray(group, server),
             2 => self.order(sentinel, group, &["FAILOVER"]),
             3 if self.scenario.resets => {
-                // One that nobody knows any more could not be led back.
+                // A server that no sentinel knows could not be reconfigured.
                 let known = |server| self.is_known(group, server, Some(sentinel));
                 let mut servers = servers;
                 if servers.all(known) {
@@ -60,7 +60,7 @@ impl World {
         }
     }
 
-    /// A replica is told to follow nobody.
+    /// Sends REPLICAOF NO ONE to a replica.
     fn lead_astray(&mut self, group: usize, server: usize) {
         let follows = self.servers[server].follows.is_some();
         if self.up[server] && follows && self.is_known(group, server, None) {
@@ -83,7 +83,8 @@ impl World {
         })
     }
 
-    /// A sentinel gets a command about a primary, if it runs: `words` with the name behind the first.
+    /// A sentinel gets a command about a primary, if it runs: `words` with the name after the
+    /// first.
     fn order(&mut self, sentinel: usize, group: usize, words: &[&str]) {
         let name = self.scenario.groups[group].name;
         if !self.is_awake(self.node(sentinel)) {
@@ -117,7 +118,7 @@ impl World {
         let primary = servers.find(|at| self.servers[*at].follows.is_none());
         let Some(primary) = primary.filter(|_| self.agreement().is_ok()) else { return };
         let for_ms = match rng.below(4) {
-            // Until another leader has had its turn.
+            // Until another leader has made its attempt.
             _ if self.scenario.leader_crashes => 18_000 + rng.below(6000) as Time,
             0 => 100 + rng.below(700) as Time,
             _ => 9000 + rng.below(3000) as Time,

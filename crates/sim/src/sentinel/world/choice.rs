@@ -14,7 +14,7 @@ const FRESH: Time = 1000;
 /// A replica without its primary for no longer than this is fresh enough.
 const APART: Time = 15_000;
 
-/// What SENTINEL REPLICAS shows of one.
+/// One entry of SENTINEL REPLICAS.
 struct Shown {
     flags: String,
     run_id: String,
@@ -23,7 +23,7 @@ struct Shown {
     apart_ms: Time,
     priority: Time,
     offset: u64,
-    /// It says that it is a primary.
+    /// The server reports itself as a primary.
     leads: bool,
 }
 
@@ -51,7 +51,7 @@ impl Shown {
         self.flags.split(',').any(|known| known == flag)
     }
 
-    /// Whether nothing can be said against it.
+    /// Whether the replica is clearly eligible.
     fn is_sound(&self) -> bool {
         self.priority > 0
             && !self.has("s_down")
@@ -61,7 +61,7 @@ impl Shown {
             && self.apart_ms <= APART
     }
 
-    /// What comes first is better.
+    /// The sort key; lower is better.
     fn rank(&self) -> (Time, std::cmp::Reverse<u64>, &str) {
         (self.priority, std::cmp::Reverse(self.offset), &self.run_id)
     }

@@ -8,7 +8,7 @@ use super::World;
 use crate::sentinel::server::Handover;
 
 impl World {
-    /// Who follows a server with the link up.
+    /// A server's replicas whose link is up.
     pub(super) fn followers(&self, server: usize) -> Vec<usize> {
         let is_one = |index: &usize| {
             let other = &self.servers[*index];
@@ -49,7 +49,7 @@ impl World {
         }
     }
 
-    /// Clients write to whoever takes it.
+    /// Writes to a server, if it accepts writes.
     fn write(&mut self, index: usize) {
         let wanted = self.scenario.groups[self.scenario.group_of(index)].min_replicas;
         if self.servers[index].handover.is_none() && self.followers(index).len() >= wanted {
@@ -59,7 +59,7 @@ impl World {
         }
     }
 
-    /// FAILOVER goes on: wait until the other has everything, follow it, tell it.
+    /// FAILOVER continues: wait until the other has everything, follow it, tell it.
     fn hand_over(&mut self, index: usize, handover: Handover) {
         let now = self.now();
         let Handover { to, until, demoted } = handover;
@@ -75,13 +75,13 @@ impl World {
             self.servers[index].handover = None;
             match theirs {
                 true => self.servers[to].turn(None, now),
-                // It refuses: it follows somebody else, or nobody, by now.
+                // The target refuses, because it no longer follows this server.
                 false => self.servers[index].turn(None, now),
             }
         }
     }
 
-    /// Notes the newest write that was confirmed while nothing was wrong.
+    /// Records the newest write that was confirmed while nothing was wrong.
     fn note_confirmed(&mut self) {
         if self.now() < self.isolated_until || self.agreement().is_err() {
             return;

@@ -119,7 +119,7 @@ impl World {
         let mut out = Vec::new();
         if let Some(index) = node.checked_sub(self.servers.len()) {
             self.ask_sentinel(index, &args, &mut out);
-            // The reply stands behind what had to be written.
+            // The reply is behind what had to be written.
             self.after_step(index);
             if !self.up[node] {
                 return;
@@ -157,13 +157,13 @@ impl World {
         }
     }
 
-    /// A hello message to whoever listens; sometimes twice, as a message may that comes by two ways.
+    /// Publishes a hello message, sometimes twice, as if it arrived by two paths.
     fn publish(&mut self, server: usize, text: &[u8]) {
         let mut message = b"*3\r\n$7\r\nmessage\r\n$18\r\n__sentinel__:hello\r\n".to_vec();
         message.extend_from_slice(format!("${}\r\n", text.len()).as_bytes());
         message.extend_from_slice(text);
         message.extend_from_slice(b"\r\n");
-        // What a primary hears its replicas hear too.
+        // Messages on a primary reach its replicas too.
         let mut servers = vec![server];
         servers.extend(self.followers(server));
         for server in servers {
