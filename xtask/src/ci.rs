@@ -8,15 +8,15 @@ use anyhow::{Context, Result, ensure};
 
 use crate::{cargo_command, root, succeed, tidy, upstream};
 
-/// Property tests begin with this seed. Here it is always the same, unless it is set: what fails is then what
-/// a change broke. New seeds are for runs by hand.
+/// The seed of property tests. It is fixed unless set, so that failures are due to the change under
+/// test. Use new seeds in manual runs.
 const PROPTEST_SEED: &str = "PROPTEST_RNG_SEED";
 
-/// How each stage calls the tests. All select the whole workspace: another selection asks for other features of the
-/// dependencies, and builds them again.
+/// The cargo arguments of every test stage. All select the whole workspace: another selection asks
+/// for other features of the dependencies, and builds them again.
 const TESTS: [&str; 2] = ["test", "--workspace"];
 
-/// Tests of the whole server that are tried a second time; more of them are no accident.
+/// Maximum failed integration tests that are retried. More indicate a real failure.
 const FAILED_MAX: usize = 5;
 
 /// Runs all stages.
@@ -29,7 +29,8 @@ pub(crate) fn run() -> Result<()> {
         doc.args(["doc", "--workspace", "--no-deps", "--quiet"]).env("RUSTDOCFLAGS", "-D warnings");
         succeed(doc.current_dir(root()))
     })?;
-    // With the server. Not the examples: each would be linked with a whole one. Clippy has looked at them.
+    // With the server. Not the examples: each would be linked with a whole one. Clippy has examined
+    // them.
     stage("building the tests", || {
         cargo(&[&TESTS[..], &["--tests", "--no-run", "--quiet"]].concat())
     })?;
@@ -47,7 +48,7 @@ pub(crate) fn run() -> Result<()> {
     Ok(())
 }
 
-/// What a change has to pass before it is committed: all that needs no server.
+/// Runs the pre-commit checks: all that need no server.
 pub(crate) fn check() -> Result<()> {
     stage("format", || cargo(&["fmt", "--all", "--check"]))?;
     stage("tidy", tidy::run)?;
@@ -104,8 +105,8 @@ fn shuttle(crates: &[&str]) -> Result<()> {
     succeed(tests.current_dir(root()))
 }
 
-/// The integration tests. What fails is tried once more by itself, since a loaded machine can make any test too late;
-/// what fails again is a failure, and what does not is named.
+/// Runs the integration tests. A failed test is retried alone, since load can cause timeouts. Tests
+/// that pass on the retry are listed.
 fn whole_server() -> Result<()> {
     let tests = [&TESTS[..], &["--no-fail-fast", "--test", "*", "--"]].concat();
     let mut first = cargo_command();

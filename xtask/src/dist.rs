@@ -1,8 +1,8 @@
-//! `cargo xtask dist`: the binary that is given out, in `target/dist`.
+//! `cargo xtask dist`: builds the release binary, in `target/dist`.
 //!
-//! It is built twice. The first one counts which way the code goes while redis-benchmark sends it small commands in
-//! pipelines and one at a time, collections, scripts and a save; the second is laid out by these counts. It has all
-//! features, and takes less processor time than what `cargo build --release` makes.
+//! The build uses profile-guided optimization. An instrumented binary first serves redis-benchmark:
+//! small commands with and without pipelining, collections, scripts and a save. The final binary
+//! has all features, and uses less CPU time than that of `cargo build --release`.
 //!
 //! Failure: a step that fails ends it, with the step's output above.
 //!
@@ -19,10 +19,10 @@ use anyhow::{Context, Result, ensure};
 use crate::{root, succeed};
 
 const HOST: &str = "x86_64-unknown-linux-gnu";
-/// Looks at a server that starts, a tenth of a second apart.
+/// Polls of a starting server, 100 ms apart.
 const LOOKS: u32 = 100;
 
-/// What the first binary is asked, as options of redis-benchmark.
+/// The training workloads, as options of redis-benchmark.
 const LESSONS: &[&str] = &[
     "-P 16 -r 1000000 -d 32 -n 3000000 -t set,get,incr",
     "-r 1000000 -d 32 -n 200000 -t set,get,incr,ping",
@@ -35,7 +35,7 @@ const LESSONS: &[&str] = &[
     "-P 16 -r 100000 -n 100000 EVAL return(redis.call('get',KEYS[1])) 1 key:__rand_int__",
 ];
 
-/// Builds, teaches, and builds again.
+/// Builds, profiles, and builds again.
 pub(crate) fn run() -> Result<()> {
     let folder = root().join("target/dist");
     let counts = folder.join("counts");
@@ -85,9 +85,9 @@ fn build(folder: &Path, flags: &str) -> Result<PathBuf> {
     Ok(folder.join(HOST).join("dist/ochre-server"))
 }
 
-/// Runs the lessons against a server that counts, with `folder` for its files.
+/// Runs the training workloads against the instrumented server, with `folder` for its files.
 fn teach(binary: &Path, folder: &Path, loops: &str) -> Result<()> {
-    // Nobody else's: what is sent there is not meant for a server in use.
+    // Use a free port, so that the workload cannot reach a server in use.
     let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port().to_string();
     let mut server = Command::new(binary)
         .args(["--port", &port, "--io-threads", loops, "--save", "", "--dir"])
@@ -95,7 +95,7 @@ fn teach(binary: &Path, folder: &Path, loops: &str) -> Result<()> {
         .stdout(Stdio::null())
         .spawn()?;
     let taught = lessons(&port);
-    // It writes its counts when it ends in good order.
+    // The server writes its profile on a clean shutdown.
     let ended = end(&mut server);
     taught.and(ended)?;
     // The next one begins with nothing.

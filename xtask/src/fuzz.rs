@@ -2,9 +2,9 @@
 //! libFuzzer run each for so long, from the corpus in `fuzz/corpus`. What is found on the way goes to `target/fuzz` and is
 //! where the next run begins; an input that fails is there too.
 //!
-//! What `cargo fuzz` would do, without having to install it. No address sanitizer: nearly all of the code is safe
-//! Rust, and the panics, hangs and leaks that are looked for need none. The targets also run as ordinary tests, on the
-//! corpus and on damaged copies of it.
+//! This replaces `cargo fuzz`, which need not be installed. No address sanitizer: nearly all of the
+//! code is safe Rust, and the panics, hangs and leaks that are searched for need none. The targets
+//! also run as ordinary tests, on the corpus and on damaged copies of it.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -60,7 +60,7 @@ pub(crate) fn run(words: &[&str]) -> Result<()> {
         std::fs::create_dir_all(&found)?;
         std::fs::create_dir_all(&failures)?;
         let mut fuzz = Command::new(target.join(HOST).join("release/ochre-libfuzzer"));
-        // The first folder named is where new inputs are put.
+        // The first directory named is where new inputs are put.
         fuzz.env("OCHRE_FUZZ", &name).arg(&found).arg(folder.join("corpus").join(&name)).args([
             format!("-max_total_time={seconds}"),
             format!("-artifact_prefix={}/", failures.display()),

@@ -80,14 +80,14 @@ fn cargo_command() -> Command {
     cargo
 }
 
-/// Runs a command to its end; an error unless that is a good one.
+/// Runs a command and fails unless it exits successfully.
 fn succeed(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| format!("{command:?}"))?;
     ensure!(status.success(), "{command:?} failed");
     Ok(())
 }
 
-/// The checkout's folder.
+/// The checkout's directory.
 fn root() -> PathBuf {
     let xtask = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
     xtask.parent().map(PathBuf::from).unwrap_or(xtask)

@@ -1,4 +1,4 @@
-//! `cargo xtask tidy`: what the layout promises, checked from the files themselves.
+//! `cargo xtask tidy`: checks the source tree against the layout rules.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::root;
 
-/// What each crate may import of ours. Everything below is checked from the manifests.
+/// The workspace crates that each crate may depend on, checked against the manifests.
 const EDGES: &[(&str, &[&str])] = &[
     ("base", &[]),
     ("resp", &["base"]),

@@ -3,20 +3,22 @@
 //! The suites are Redis 7.0.15's (`redis-7.0`, the default) and Valkey 9.1's (`valkey-9.1`): see [`suite`]. There are two
 //! ways to run a unit, each under a time limit, so that a hang is a result:
 //!
-//! - **External** (the default): against one server that runs already (with the `compat` of the suite, one event loop, so
-//!   that what two clients send takes effect in the order in which it was sent). Tests that need a server of
-//!   their own are left out by the suite.
+//! - **External** (the default): against one server that runs already (with the `compat` of the
+//!   suite, one event loop, so that what two clients send takes effect in the order in which it was
+//!   sent). Tests that need a server of their own are omitted by the suite.
 //! - **Drop-in**: in a tree whose servers, sentinels and checking tools are `ochre-server`,
 //!   which acts by its name, while the clients are the peer's. The suite starts, stops, kills and reads the logs of
 //!   as many servers as it likes; the same two directives are given to each.
 //!
-//! Some tests restore payloads that the peers take in and fall over later, and look for the assertion that ends them.
-//! Here such a payload is refused at once, which is more than the test asks for: the tests of `refused.txt` pass when
-//! all that fails is that there was a refusal, or no assertion.
+//! Some tests restore payloads that Redis and Valkey accept and crash on later, and look for the
+//! assertion that ends them. Here such a payload is refused at once, which is more than the test
+//! asks for: the tests of `refused.txt` pass when all that fails is that there was a refusal, or no
+//! assertion.
 //!
-//! In the suite's folder of `crates/conformance/upstream`, `units.txt` and `units-drop-in.txt` list the units; `skip.txt`,
-//! and for the drop-in `skip-drop-in.txt` too, the tests that are passed over, each under the reason for it. At the end
-//! it says how many tests there were, and how many were passed over, which must be under [`PASSED_OVER_MAX_PERCENT`].
+//! In the suite's directory of `crates/conformance/upstream`, `units.txt` and `units-drop-in.txt`
+//! list the units; `skip.txt`, and for the drop-in `skip-drop-in.txt` too, the tests that are
+//! skipped, each under the reason for it. At the end it says how many tests there were, and how
+//! many were skipped, which must be under [`PASSED_OVER_MAX_PERCENT`].
 //!
 //! `OCHRE_SERVER` names another binary than `target/debug/ochre-server`.
 
@@ -48,14 +50,15 @@ const FIRST_PORT: usize = 21111;
 const PORTS_APART: usize = 100;
 /// Times that a unit is tried: some of its tests count milliseconds.
 const TRIES: usize = 3;
-/// Part of all tests that may be passed over in an external run, which has all of its units in its list.
+/// Part of all tests that may be skipped in an external run, which has all of its units in its
+/// list.
 const PASSED_OVER_MAX_PERCENT: usize = 2;
 /// Programs that a suite looks for, without the peer's name before them.
 const PROGRAMS: &[&str] = &["server", "sentinel", "cli", "benchmark", "check-aof", "check-rdb"];
-/// Those of [`PROGRAMS`] that are ours when the suite starts the servers.
+/// The [`PROGRAMS`] that Ochre replaces when the suite starts the servers.
 const OURS: &[&str] = &["server", "sentinel", "check-aof", "check-rdb"];
 
-/// How a unit is run: see the module's head.
+/// The mode in which a unit runs: external or drop-in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Way {
     External,
@@ -179,7 +182,7 @@ fn lines(path: &Path) -> Result<Vec<String>> {
     Ok(kept.map(str::to_owned).collect())
 }
 
-/// Lays out a folder in which the suite takes our binaries for its own.
+/// Lays out a directory in which the suite takes our binaries for its own.
 fn prepare(suite: &Suite, base: &Path, way: Way) -> Result<PathBuf> {
     // One for each process, so that several runs may go on at once.
     let kind = if way == Way::DropIn { "tree-drop-in" } else { "tree" };
@@ -235,7 +238,7 @@ struct Server(Child);
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         drop(self.0.kill());
         drop(self.0.wait());
     }
@@ -256,7 +259,7 @@ fn run_unit(from: &Suite, tree: &Path, unit: &str, way: Way, port: usize) -> Res
         Way::DropIn => drop_in(from, suite)?,
     };
     let refused = lines(&from.list("refused.txt"))?;
-    // What tests print of payloads is no text.
+    // Printed payloads may not be UTF-8.
     let printed = fs::read(&output).unwrap_or_default();
     let mut outcome = read(&String::from_utf8_lossy(&printed), &refused);
     if !in_time {
@@ -317,7 +320,7 @@ fn in_group(suite: &mut Command, patience: Duration) -> Result<bool> {
     Ok(in_time)
 }
 
-/// What is missing when the suite cannot be started.
+/// The error context for a suite that cannot start.
 const TCL: &str = "tclsh, which the upstream suite needs";
 
 #[expect(clippy::disallowed_methods, reason = "a time limit of a test run is wall-clock time")]
@@ -344,7 +347,7 @@ fn wait_for(port: &str) -> Result<()> {
     bail!("the server did not come up on port {port}")
 }
 
-/// What the lines behind a failure say when a payload was refused, or when nothing fell over for it.
+/// Failure texts that mean that a payload was refused, or caused no crash.
 const REFUSALS: &[&str] = &[
     "ERR Bad data format",
     "count_log_message 0 \"ASSERTION FAILED\"] 1}",
@@ -363,7 +366,7 @@ fn read(text: &str, refused: &[String]) -> Outcome {
             seen_end = true;
         }
         if seen_end {
-            // What follows tells of all failures once more.
+            // The remaining output repeats all failures.
             continue;
         }
         let behind = lines.iter().skip(at + 1).take(3);

@@ -1,11 +1,13 @@
 //! `cargo xtask upstream --sentinel` and `--cluster`: the suite's tests of Sentinel and of the cluster, with our binary.
 //!
-//! The suite starts five sentinels and servers, or twenty nodes, by itself, from `src/redis-server` and
-//! `src/redis-sentinel` of the tree that it lies in, crashes them, and looks at what the others make of it. Each unit runs
-//! apart, with instances of its own, since a test that fails leaves its servers as they are.
+//! The suite starts five sentinels and servers, or twenty nodes, by itself, from `src/redis-server`
+//! and `src/redis-sentinel` of the tree that it is in, crashes them, and looks at what the others
+//! make of it. Each unit runs apart, with instances of its own, since a test that fails leaves its
+//! servers as they are.
 //!
-//! `units-sentinel.txt` and `units-cluster.txt` list the units; `skip-sentinel.txt` and `skip-cluster.txt` the tests that are
-//! passed over, each under its reason. These parts of the suite know no such list, so that they are taken out of the copy.
+//! `units-sentinel.txt` and `units-cluster.txt` list the units; `skip-sentinel.txt` and
+//! `skip-cluster.txt` the tests that are skipped, each under its reason. These parts of the suite
+//! know no such list, so that they are taken out of the copy.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -30,7 +32,7 @@ pub(super) enum Part {
 }
 
 impl Part {
-    /// Its folder in the suite, and the end of its lists' names.
+    /// The part's directory in the suite, and the suffix of its lists.
     fn name(self) -> &'static str {
         match self {
             Self::Sentinel => "sentinel",

@@ -1,7 +1,7 @@
-//! The test suites of the peers, obtained from Debian's source packages by apt.
+//! The test suites of Redis and Valkey, obtained from Debian's source packages by apt.
 //!
-//! A suite lies under `target/upstream/<name>`, and nothing of it is committed. Its lists of units and skipped tests are
-//! the folder of its name in `crates/conformance/upstream`.
+//! A suite is under `target/upstream/<name>`, and nothing of it is committed. Its lists of units
+//! and skipped tests are the directory of its name in `crates/conformance/upstream`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use anyhow::{Context, Result, anyhow};
 
 use crate::{root, succeed};
 
-/// Folder of the lists.
+/// Directory of the lists.
 const LISTS: &str = "crates/conformance/upstream";
 /// Debian's archive, if this machine's apt has no mirror of it.
 const ARCHIVE: &str = "http://deb.debian.org/debian";
@@ -67,7 +67,7 @@ impl Suite {
         root().join(LISTS).join(self.name).join(file)
     }
 
-    /// The suite's `tests` folder, obtained first if it is missing.
+    /// The suite's `tests` directory, obtained first if it is missing.
     pub(super) fn tests(&self, base: &Path) -> Result<PathBuf> {
         let source = base.join(self.name);
         let tests = source.join("tests");
