@@ -14,30 +14,30 @@ const CLIENTS: &str = "50";
 /// Requests of the run that measures how many fit into the wanted time.
 const CALIBRATION: u64 = 20_000;
 
-/// How the client drives the server.
+/// The pipelining and CPU placement of a run.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Regime {
     pub(crate) name: &'static str,
     /// Requests in flight on each connection.
     pub(crate) pipeline: u32,
-    /// Processors of the server, as taskset's list.
+    /// CPUs of the server, as taskset's list.
     pub(crate) server_cpus: &'static str,
-    /// Processors of the client.
+    /// CPUs of the client.
     pub(crate) client_cpus: &'static str,
 }
 
-/// What one run gave.
+/// The result of one run.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Run {
     /// Requests a second, as the client counts them.
     pub(crate) rps: f64,
     /// CPU time of the server, in microseconds a request.
     pub(crate) cpu_us: f64,
-    /// Processors that were busy with something else.
+    /// CPUs that were busy with something else.
     pub(crate) ext: f64,
 }
 
-/// Who is driven, and by what.
+/// The server under test and its benchmark client.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Target<'a> {
     /// The benchmark client.
@@ -106,7 +106,7 @@ pub(crate) fn run_at(
     })
 }
 
-/// How many requests to a server's own port fit into so many seconds.
+/// Estimates the requests that a server's plain port serves in the given time.
 pub(crate) fn requests_for(
     client: &Path,
     server: &Server,
@@ -117,7 +117,7 @@ pub(crate) fn requests_for(
     requests_for_at(&Target::plain(client, server), workload, regime, seconds)
 }
 
-/// How many requests fit into so many seconds.
+/// Estimates the requests served in the given time.
 pub(crate) fn requests_for_at(
     target: &Target<'_>,
     workload: &Workload,

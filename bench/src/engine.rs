@@ -1,8 +1,8 @@
 //! The engine without sockets: `ochre-server --in-process`, one thread against two.
 //!
-//! Each measurement is a process of its own, one thread and two in turns. What two threads do more than one is
-//! what the locks and the caches leave of the second core; and the machine, which is why two processes that share
-//! nothing run beside each other, too.
+//! Each measurement is a separate process, alternating between one and two threads. The speed-up
+//! depends on locks, caches and the machine. Two independent processes also run side by side, to
+//! show the machine's limit.
 
 use crate::chart::{self, Bar};
 use crate::options::Options;
@@ -12,7 +12,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use std::process::Command;
 use std::thread;
 
-/// Workloads with the least that two threads are to do of what one does.
+/// Workloads with their minimum speed-up on two threads.
 const WORKLOADS: [(&str, f64); 4] =
     [("uniform", 1.8), ("hot", 0.8), ("mset", 1.6), ("script", 1.7)];
 
@@ -75,7 +75,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 struct Run {
     /// Commands a second.
     rate: f64,
-    /// Processor time of a command.
+    /// CPU time of a command.
     cpu_ns: f64,
 }
 

@@ -1,8 +1,8 @@
-//! A million keys that are due in the same second and that nobody reads.
+//! A million unread keys that expire in the same second.
 //!
-//! Beside them lie keys that stay, which one client reads all the time. What is measured: how long after their
-//! time the keys are gone (DBSIZE counts those that are not), and the 99th percentile of the reads while they go, by
-//! that before.
+//! One client continuously reads other keys, which have no TTL. The benchmark measures the delay
+//! until DBSIZE shows the expired keys gone, and the reads' 99th percentile during expiry relative
+//! to before.
 
 use crate::chart::{self, Bar};
 use crate::load::{load, scrambled};
@@ -19,16 +19,16 @@ const DUE: u64 = 1_000_000;
 const STAY: u64 = 100_000;
 /// Time before the keys are due in which the reads are measured without them.
 const BEFORE: Duration = Duration::from_secs(2);
-/// Between two looks at the number of keys.
+/// Interval between checks of the number of keys.
 const LOOK: Duration = Duration::from_millis(20);
-/// When the measurement is given up.
+/// Timeout of the measurement.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 const NOTES: &str = "One client reads keys that stay, one command at a time. Gone: seconds from the \
     keys' time until DBSIZE counts none of them. p99: of the reads in the 2 s before, and from the keys' \
     time until they are gone.\n";
 
-/// Runs it.
+/// Runs the benchmark.
 pub(crate) fn run(options: &Options) -> Result<()> {
     println!("\n## Expiry\n");
     let mut table =

@@ -1,4 +1,4 @@
-//! How long nobody takes writes when a primary dies.
+//! Write downtime after a primary dies.
 //!
 //! Three sentinels, a primary and two replicas, all of one kind. A client writes all the time; the primary is killed
 //! (SIGKILL); the client asks the sentinels where to write, one after the other, until a write is accepted. The time
@@ -21,11 +21,11 @@ use std::time::{Duration, Instant};
 
 /// `down-after-milliseconds`
 const DOWN_AFTER: Duration = Duration::from_millis(1000);
-/// What it should take: a second more.
+/// The target downtime: one second more than `DOWN_AFTER`.
 const TARGET: Duration = Duration::from_millis(2000);
-/// When a run is given up.
+/// Timeout of a run.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two looks.
+/// Interval between checks.
 const LOOK: Duration = Duration::from_millis(5);
 /// Writes before the kill.
 const WRITES: usize = 200;
@@ -34,7 +34,7 @@ const NOTES: &str = "Three sentinels, a primary and two replicas of one kind on 
     `down-after-milliseconds 1000`, quorum 2. Outage: from the SIGKILL of the primary to the first write that another \
     server accepts, by a client that asks the sentinels in turn, every 5 ms. Target of A: at most 2000 ms.\n";
 
-/// Runs it.
+/// Runs the benchmark.
 pub(crate) fn run(options: &Options) -> Result<()> {
     println!("\n## Failover\n");
     let mut pairs = Vec::new();
@@ -75,7 +75,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     report::write(options, "failover", "Failover", &table, &notes, &chart)
 }
 
-/// A sentinel process with a folder of its own.
+/// A sentinel process with a directory of its own.
 struct Sentinel {
     child: Child,
     port: u16,
@@ -102,7 +102,7 @@ impl Sentinel {
         Ok(Self { child, port, dir })
     }
 
-    /// A field of SENTINEL MASTER; none when it does not answer.
+    /// A field of SENTINEL MASTER; `None` when it does not answer.
     fn field(&self, name: &str) -> Option<String> {
         let reply = Client::try_connect(self.port).ok()?.try_cmd(&["SENTINEL", "MASTER", "m"]);
         let reply = reply.ok()?;
@@ -111,12 +111,12 @@ impl Sentinel {
         Some(String::from_utf8_lossy(found.get(1)?.bytes()?).into_owned())
     }
 
-    /// What it printed.
+    /// The sentinel's output.
     fn log(&self) -> String {
         fs::read_to_string(self.dir.join("log")).unwrap_or_default()
     }
 
-    /// Where it says that the primary is.
+    /// The primary's port according to this sentinel.
     fn named(&self) -> Option<u16> {
         let mut client = Client::try_connect(self.port).ok()?;
         let reply = client.try_cmd(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "m"]).ok()?;
@@ -126,7 +126,7 @@ impl Sentinel {
 
 impl Drop for Sentinel {
     fn drop(&mut self) {
-        // It may have ended by itself; a folder that stays does no harm.
+        // The process may have exited already; a directory that stays does no harm.
         let _ = self.child.kill();
         let _ = self.child.wait();
         let _ = fs::remove_dir_all(&self.dir);
@@ -187,7 +187,7 @@ fn outage(program: &Program) -> Result<f64> {
             let reply = client.and_then(|mut client| client.try_cmd(&["SET", "k", "new"]).ok());
             if matches!(reply, Some(Value::Status(_))) {
                 if began.elapsed() > 2 * TARGET {
-                    // Why it took so long: two candidates with as many votes, mostly.
+                    // The reason it took so long: two candidates with as many votes, mostly.
                     sentinels.iter().for_each(|one| println!("{}", one.log()));
                 }
                 return Ok(began.elapsed().as_secs_f64() * 1000.0);

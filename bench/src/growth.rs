@@ -1,8 +1,9 @@
 //! From nothing to 20 million keys, and back to a tenth of them.
 //!
-//! Two questions: does an insert ever take long (the table grows by small steps, or by one large one), and does
-//! memory follow the data, up without a peak and down without a residue. The first is asked without
-//! sockets, by the processor time of each insert; the second of a server, whose memory is read on the way.
+//! Two questions: does an insert ever take long (the table grows by small steps, or by one large
+//! one), and does memory follow the data, up without a peak and down without a residue. The first
+//! is asked without sockets, by the CPU time of each insert; the second of a server, whose memory
+//! is read on the way.
 
 use crate::chart::{self, Bar};
 use crate::engine::{field, in_process};
@@ -20,9 +21,9 @@ const KEYS: u64 = 20_000_000;
 const STEP: u64 = 250_000;
 /// One in this many keys stays.
 const STAYS: u64 = 10;
-/// How long memory may take to go back.
+/// Maximum time for memory to be released.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// What is to be left of the peak then.
+/// The target for remaining memory, as a share of the peak.
 const QUARTER: f64 = 0.25;
 
 const NOTES: &str = "Keys of 16 bytes with values of 32. Inserts: processor time of each, without \
@@ -31,7 +32,7 @@ const NOTES: &str = "Keys of 16 bytes with values of 32. Inserts: processor time
     every 250,000 keys, by what they were 2 s after. After deletion: resident memory by its peak, as soon as \
     it is at most a quarter or after 30 s, when 90 % of the keys have been deleted.\n";
 
-/// Runs it.
+/// Runs the benchmark.
 pub(crate) fn run(options: &Options) -> Result<()> {
     println!("\n## Growth\n");
     let mut table = Table::new(&["What", "A", "B", "Target"]);

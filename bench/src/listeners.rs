@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-/// Between two rounds in which nobody had anything to read.
+/// Sleep after a round in which no subscriber had input.
 const REST: Duration = Duration::from_micros(200);
 
 /// Connections that listen to the channel `news`, until it is dropped.
@@ -20,7 +20,7 @@ pub(crate) struct Listeners {
 }
 
 impl Listeners {
-    /// So many of each server.
+    /// Starts `count` subscribers on each server.
     pub(crate) fn start(servers: &[&Server], count: usize) -> Result<Listeners> {
         let mut streams = Vec::new();
         for server in servers {
@@ -62,7 +62,7 @@ impl Drop for Listeners {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // It has nothing to say.
+            // The thread has no result.
             drop(thread.join());
         }
     }

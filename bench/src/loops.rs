@@ -1,8 +1,8 @@
 //! Two event loops against the peer's two I/O threads, and against its best setting.
 //!
-//! Server and client share the same two processors, so that nothing is gained by spinning. Five
-//! servers take turns: Ochre with two loops and with one, the peer with `io-threads` 2 and 1, and the bare loop,
-//! which shows what the client leaves to any server.
+//! Server and client share the same two CPUs, so that nothing is gained by spinning. Five servers
+//! take turns: Ochre with two loops and with one, the peer with `io-threads` 2 and 1, and the bare
+//! loop, which shows what the client leaves to any server.
 
 use crate::chart::{self, Bar};
 use crate::driver::{self, Regime, Run};

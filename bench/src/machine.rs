@@ -1,6 +1,6 @@
-//! What the kernel says: CPU time of a process, of all, memory of a process, the machine's name.
+//! CPU times, memory usage and the machine's description, read from the kernel.
 //!
-//! Source: proc(5). `schedstat` counts nanoseconds on a processor; `stat` counts ticks of 10 ms.
+//! Source: proc(5). `schedstat` counts nanoseconds on a CPU; `stat` counts ticks of 10 ms.
 
 use anyhow::{Context, Result};
 use std::fs;
@@ -29,7 +29,7 @@ pub(crate) fn rss_bytes(pid: u32) -> Result<u64> {
     Ok(pages.parse::<u64>()? * PAGE_BYTES)
 }
 
-/// Nanoseconds that all processors have been busy so far.
+/// Nanoseconds that all CPUs have been busy so far.
 pub(crate) fn busy_ns() -> Result<u64> {
     let text = fs::read_to_string("/proc/stat")?;
     let line = text.lines().next().context("/proc/stat is empty")?;
@@ -49,7 +49,7 @@ pub(crate) fn children_ns() -> Result<u64> {
     Ok((ticks(13) + ticks(14)) * TICK_NS)
 }
 
-/// The machine in a line: processors, model, kernel, load.
+/// The machine in a line: CPUs, model, kernel, load.
 pub(crate) fn description() -> String {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let cpus = read("/proc/cpuinfo");

@@ -15,7 +15,7 @@
 //! * `expiry`: a million keys that are due in the same second ([`expiry`]);
 //! * `eviction`: hit ratios with room for half of the keys ([`eviction`]);
 //! * `persistence`: saves, loads, a full sync, and the price of the log ([`persistence`]);
-//! * `failover`: how long nobody takes writes when a primary dies ([`failover`]);
+//! * `failover`: write downtime when a primary dies ([`failover`]);
 //! * `replication`: what a replica costs its primary, and how far it lags ([`replication`]);
 //! * `slow`: what other clients notice of a slow command ([`slow`]).
 //!

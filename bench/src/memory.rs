@@ -25,7 +25,7 @@ const NOTES: &str = "Bytes a unit, as the difference from the empty server after
 /// A shape of data.
 struct Shape {
     name: &'static str,
-    /// What is counted: keys, fields, members, elements.
+    /// Number of keys, fields, members or elements.
     units: u64,
     target: f64,
     command: fn(u64) -> Vec<String>,

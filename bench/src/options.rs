@@ -1,4 +1,4 @@
-//! What the command line asks for, with the defaults filled in.
+//! Command-line options and their defaults.
 
 use anyhow::{Context, Result, bail};
 use lexopt::prelude::{Long, Short, Value, ValueExt};
@@ -48,7 +48,7 @@ const PARTS: [(&str, Part); 12] = [
 pub(crate) struct Options {
     pub(crate) parts: Vec<Part>,
     pub(crate) ochre: Program,
-    /// Where its binary is.
+    /// The path of Ochre's binary.
     pub(crate) ochre_path: PathBuf,
     /// The bare loop of the same binary.
     pub(crate) floor: Program,

@@ -23,15 +23,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 const KEYS: u64 = 5_000_000;
-/// Between two looks at a server.
+/// Interval between checks of a server.
 const LOOK: Duration = Duration::from_millis(5);
-/// The same while it saves: each look takes time from those who write.
+/// Polling interval during a save. Each poll takes time from the writers.
 const LOOK_AT_SAVE: Duration = Duration::from_millis(25);
-/// How long writers run before the save.
+/// Time for which writers run before the save.
 const BEFORE: Duration = Duration::from_secs(3);
 /// Saves under load.
 const SAVES: usize = 3;
-/// When a measurement is given up.
+/// Timeout of a measurement.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 const NOTES: &str = "5,000,000 keys of 16 bytes with values of 32; one event loop (load: two). Under load: \
@@ -52,7 +52,7 @@ const SETS: Workload = Workload {
     tls: false,
 };
 
-/// Runs it.
+/// Runs the benchmark.
 pub(crate) fn run(options: &Options) -> Result<()> {
     println!("\n## Persistence\n");
     let mut table = Table::new(&["What", "A", "B", "A/B", "Target"]);
@@ -85,7 +85,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     report::write(options, "persistence", "Persistence", &table, NOTES, &chart)
 }
 
-/// What saves and loads of one server took.
+/// The save and load measurements of one server.
 struct Saved {
     idle_s: f64,
     loaded_s: f64,
@@ -94,7 +94,7 @@ struct Saved {
     load_s: f64,
     log_s: f64,
     sync_s: f64,
-    /// What the server's log says of its saves.
+    /// The server's log lines about its saves.
     said: Vec<String>,
 }
 
@@ -216,7 +216,7 @@ impl Drop for Writer {
     }
 }
 
-/// Starts a server on a folder's files: seconds until all keys are there.
+/// Starts a server on a directory's files: seconds until all keys are there.
 fn start_on(program: &Program, folder: &Path, options: &[&str]) -> Result<f64> {
     let folder = folder.to_str().context("the folder's name is no text")?;
     let began = Instant::now();
@@ -232,7 +232,7 @@ fn start_on(program: &Program, folder: &Path, options: &[&str]) -> Result<f64> {
     Ok(took)
 }
 
-/// The same of a log that holds every write as a command.
+/// Seconds to load an AOF that holds every write as a command.
 fn load_of_log(program: &Program) -> Result<f64> {
     let log = ["--appendonly", "yes", "--appendfsync", "no", "--auto-aof-rewrite-percentage", "0"];
     let mut server = Server::start(program, &log);
@@ -259,7 +259,7 @@ fn sync(program: &Program, primary: &Server, options: &[&str]) -> Result<f64> {
 const P16: Regime = Regime { name: "P=16", pipeline: 16, server_cpus: "0", client_cpus: "1" };
 const P1: Regime = Regime { name: "P=1", pipeline: 1, server_cpus: "0,1", client_cpus: "0,1" };
 
-/// Microseconds of processor time that the log adds to a write.
+/// Microseconds of CPU time that the log adds to a write.
 fn log_us(options: &Options, program: &Program) -> Result<f64> {
     let pinned = ["taskset", "-c", P16.server_cpus];
     let start = |log: &str| {

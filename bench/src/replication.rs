@@ -1,14 +1,15 @@
-//! What a replica costs its primary, and how far it lags behind.
+//! A replica's cost to its primary, and its lag.
 //!
 //! One primary and one replica of one kind, under SETs of random keys with 16 in flight on each of 50 connections.
 //!
-//! - **Lag**: client, primary and replica share all processors. Every [`SAMPLE`] the primary is asked for its offset; the
-//!   bytes that the replica is behind at that moment are one sample, the time until it has that offset is another. At
-//!   the end the time until both offsets are equal. A lag is bounded when it does not grow with the load's length: the
-//!   median of the second half is at most [`GROWTH_MAX`] times that of the first, plus [`SLACK_BYTES`].
-//! - **Price**: a fixed number of SETs to a primary with a replica and to one without; processor time of the primary's
-//!   threads from before the first to when the replica has everything, by request. The primary has a processor for
-//!   itself, client and replica share another.
+//! - **Lag**: client, primary and replica share all CPUs. Every [`SAMPLE`] the primary is asked for
+//!   its offset; the bytes that the replica is behind at that moment are one sample, the time until
+//!   it has that offset is another. At the end the time until both offsets are equal. A lag is
+//!   bounded when it does not grow with the load's length: the median of the second half is at most
+//!   [`GROWTH_MAX`] times that of the first, plus [`SLACK_BYTES`].
+//! - **Price**: a fixed number of SETs to a primary with a replica and to one without; CPU time of
+//!   the primary's threads from before the first to when the replica has everything, by request.
+//!   The primary has a CPU for itself, client and replica share another.
 //!
 //! Runs of A and B take turns, and so do the runs with and without a replica.
 
@@ -25,26 +26,26 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Between two samples of the lag.
+/// Interval between two samples of the lag.
 const SAMPLE: Duration = Duration::from_millis(100);
-/// Between two looks at the replica: how exact the time of a lag is.
+/// Interval between checks of the replica: how exact the time of a lag is.
 const LOOK: Duration = Duration::from_millis(5);
-/// A load of the lag lasts so many times `--seconds`.
+/// Duration of the lag workload, as a multiple of `--seconds`.
 const LAG_RUNS: f64 = 10.0;
-/// Looks before the first sample: the load's first moments are none.
+/// Warm-up before the first sample.
 const WARM_UP: Duration = Duration::from_millis(500);
-/// How much more the second half of a load may lag than the first.
+/// Maximum ratio of the lag in a load's second half to that in the first.
 const GROWTH_MAX: f64 = 2.0;
-/// What a lag may grow by beside that: one turn's worth of reading on each side.
+/// Additional tolerated lag: one iteration's worth of reading on each side.
 const SLACK_BYTES: f64 = 1_048_576.0;
-/// Most that a write may cost with a replica, by what it costs without.
+/// Maximum cost of a write with a replica, relative to one without.
 const TARGET: f64 = 1.15;
-/// When a measurement is given up.
+/// Timeout of a measurement.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Requests of the run that measures how many fit into the wanted time.
 const CALIBRATION: u64 = 200_000;
 
-/// Processors of the load of the lag.
+/// CPUs of the load of the lag.
 const ALL: &str = "0,1";
 const OF_PRIMARY: &str = "0";
 const OF_OTHERS: &str = "1";
@@ -56,7 +57,7 @@ const NOTES: &str = "One primary and one replica of one kind; 50 clients, SET of
     end until both offsets are equal. Price: processor time of the primary a SET with a replica by that without, \
     median of pairs with quartiles; the primary has a processor for itself. Target of A: 1.15, and a bounded lag.\n";
 
-/// Runs it.
+/// Runs the benchmark.
 pub(crate) fn run(options: &Options) -> Result<()> {
     println!("\n## Replication\n");
     let mut table = Table::new(&["What", "A", "B"]);
@@ -184,12 +185,12 @@ impl Load {
 
 impl Drop for Load {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         drop(self.stop());
     }
 }
 
-/// What one load showed of the lag.
+/// The lag measurements of one load.
 struct Lag {
     /// Bytes behind, in the order of the samples.
     bytes: Vec<f64>,
@@ -326,7 +327,7 @@ impl Contest {
     }
 }
 
-/// Microseconds of a server's processor time a request, up to when `settled` returns.
+/// Microseconds of a server's CPU time a request, up to when `settled` returns.
 fn price(
     options: &Options,
     server: &Server,

@@ -1,4 +1,4 @@
-//! What other clients notice of a slow command.
+//! The effect of a slow command on other clients.
 //!
 //! Forty clients read random small keys, one request at a time each, while one more client runs one slow command on values
 //! of a million elements. Counted are the slices of 10 ms in which any of the forty got a reply, how many of them were
@@ -56,7 +56,7 @@ const NOTES: &str = "40 clients GET random keys, one at a time each, while anoth
     command ran. Worst: the longest wait of any of them. Both servers with two threads for clients. DEBUG SLEEP is not \
     here: it stops all servers, which is what it is for.\n";
 
-/// What the readers noticed of one command.
+/// The readers' measurements during one command.
 struct Seen {
     took: Duration,
     slices: (usize, usize),
@@ -64,7 +64,7 @@ struct Seen {
     worst: Duration,
 }
 
-/// Runs it.
+/// Runs the benchmark.
 pub(crate) fn run(options: &Options) -> Result<()> {
     println!("\n## Slow commands\n");
     let ours = measure(&options.ochre, "--io-threads")?;

@@ -1,9 +1,9 @@
 //! Requests/s and CPU time a request of each workload, Ochre beside the peer.
 //!
-//! Two regimes say something on a machine with two processors: without pipelining, server and
-//! client on the same one (the server's share of a fixed amount of CPU); with 16 requests in
-//! flight, one each (the server is the bottleneck). Between two clients on two processors without
-//! pipelining, the client is what is measured.
+//! Two regimes say something on a machine with two CPUs: without pipelining, server and client on
+//! the same one (the server's share of a fixed amount of CPU); with 16 requests in flight, one each
+//! (the server is the bottleneck). Between two clients on two CPUs without pipelining, the client
+//! is what is measured.
 //!
 //! The bare loop (`ochre-server --ok`) runs in each round too: it parses nothing and answers OK,
 //! which is the floor that sockets set.
@@ -90,12 +90,12 @@ struct Servers {
     floor: Option<Server>,
     /// Present when they are talked to over TLS.
     tls: Option<Tls>,
-    /// What the client is told beside the workload.
+    /// Extra arguments for the client.
     words: Vec<String>,
 }
 
 impl Servers {
-    /// Starts them; none when nobody can be compared with.
+    /// Starts the servers; `None` without a suitable peer.
     fn start(options: &Options, workload: &Workload) -> Result<Option<Servers>> {
         let tls = if workload.tls { Tls::new(options)? } else { None };
         if workload.tls && tls.is_none() {
@@ -116,7 +116,7 @@ impl Servers {
         Ok(Some(Servers { ours, theirs, floor, tls, words }))
     }
 
-    /// What the workload's line is called.
+    /// The label of the workload's row.
     fn line_name(&self, workload: &Workload) -> String {
         format!("{}{}", workload.name, self.tls.as_ref().map_or("", |tls| &tls.note))
     }
@@ -129,7 +129,7 @@ impl Servers {
     }
 }
 
-/// What the pairs of one workload and regime gave.
+/// The results of one workload and regime.
 struct Contest {
     cpu: Ratio,
     rps: Ratio,

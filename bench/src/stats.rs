@@ -5,10 +5,10 @@
 //! ratios is the result, its quartiles the uncertainty, and the ratio of the medians a check: when
 //! the two differ by more than [`AGREEMENT`], the series says nothing and is marked.
 
-/// How far the two measures may differ.
+/// Maximum difference between the two measures.
 const AGREEMENT: f64 = 0.05;
 
-/// A pair whose ratio is further than this factor from the median was disturbed, and is left out.
+/// A pair whose ratio is further than this factor from the median was disturbed, and is omitted.
 const SPREAD_MAX: f64 = 2.0;
 
 /// A quantile by linear interpolation; 0 of an empty list.
@@ -26,18 +26,18 @@ pub(crate) fn median(values: &[f64]) -> f64 {
     quantile(values, 0.5)
 }
 
-/// What a series of pairs says.
+/// The summary of a series of pairs.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Ratio {
     /// Median of the pairwise ratios.
     pub(crate) median: f64,
-    /// Its quartiles.
+    /// The quartiles of the pairwise ratios.
     pub(crate) quartiles: (f64, f64),
     /// Median of ours by median of theirs.
     pub(crate) of_medians: f64,
     /// Pairs that count.
     pub(crate) pairs: usize,
-    /// Pairs left out.
+    /// Pairs omitted.
     pub(crate) discarded: usize,
 }
 

@@ -1,10 +1,12 @@
-//! What a workload under TLS needs: a certificate, a port of each server, a client and a peer that know TLS.
+//! The setup of a TLS workload: a certificate, ports, and a client and a peer with TLS support.
 //!
-//! The peers' own builds mostly come without TLS. Where the peer is such a one, Debian's redis-server
-//! takes its place, and the line says so; where the client is, Debian's redis-benchmark does. Both sides
-//! are driven by the same client, and both use what they agree on with it by their defaults.
+//! The peer binaries are usually built without TLS. Where the peer is such a one, Debian's
+//! redis-server takes its place, and the line says so; where the client is, Debian's
+//! redis-benchmark does. Both sides are driven by the same client, and both use what they agree on
+//! with it by their defaults.
 //!
-//! Failure: without a peer or a client that knows TLS the workload is left out, with a word about it.
+//! Failure: without a peer or a client that knows TLS the workload is omitted, with a word about
+//! it.
 
 use crate::options::Options;
 use anyhow::{Context, Result};
@@ -18,13 +20,13 @@ use std::process::Command;
 /// A directive's name, which only a server with TLS has in its binary.
 const DIRECTIVE: &[u8] = b"tls-auth-clients";
 
-/// See the module's head.
+/// The certificate, programs and ports of a TLS workload.
 #[derive(Debug)]
 pub(crate) struct Tls {
     folder: Folder,
     /// Debian's server, when the peer knows no TLS.
     pub(crate) peer: Program,
-    /// What the line is called beside the workload's name.
+    /// A suffix for the row's label.
     pub(crate) note: String,
     /// The client that drives both.
     pub(crate) client: PathBuf,
@@ -33,7 +35,7 @@ pub(crate) struct Tls {
 }
 
 impl Tls {
-    /// A new certificate, and who takes part; none when nobody can.
+    /// Creates a certificate and selects the programs; `None` if they lack TLS support.
     pub(crate) fn new(options: &Options) -> Result<Option<Tls>> {
         let Some((peer, note)) = peer(options)? else {
             println!("no peer with TLS: install redis-server");
@@ -71,7 +73,7 @@ impl Tls {
     }
 }
 
-/// A certificate that vouches for itself.
+/// Writes a self-signed certificate.
 fn write_certificate(folder: &Path) -> Result<()> {
     let mut params = CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()])?;
     params.distinguished_name.push(DnType::CommonName, "localhost");

@@ -13,7 +13,7 @@ const RANGE: u64 = 1_000_000;
 /// Elements of the list that LRANGE reads.
 const LIST: u64 = 1000;
 
-/// What has to be there before a workload.
+/// The data that a workload needs preloaded.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Data {
     Nothing,
@@ -52,7 +52,7 @@ pub(crate) struct Workload {
 const R: [&str; 2] = ["-r", "1000000"];
 const KEY: &str = "key:__rand_int__";
 
-/// All workloads of the issue's list.
+/// The workloads of the basic data types.
 pub(crate) const WORKLOADS: &[Workload] = &[
     Workload {
         name: "GET",
