@@ -1,14 +1,14 @@
-//! ACL rules on the default user; what the list of users says of it is understood again, and then says the same.
+//! Applies ACL rules to the default user. The printed rules must round-trip.
 
 use ochre_acl::{Context, Users};
 use ochre_base::compat::Compat;
 
-/// See the module's head.
+/// Checks that ACL rules round-trip.
 pub fn check(data: &[u8]) {
     let table = ochre_engine::commands::table::standard();
     let context = Context { commands: table, all_channels: false, terse: false };
-    // A parenthesis within a pattern of a selector is written as it is, which cannot be read again: the peers
-    // have the same gap.
+    // A parenthesis within a pattern of a selector is written as it is, which cannot be read again:
+    // Redis and Valkey have the same gap.
     let nested = |rule: &[u8]| rule.iter().skip(1).rev().skip(1).any(|byte| b"()".contains(byte));
     if data.split(|byte| *byte == b' ').any(nested) {
         return;

@@ -3,12 +3,12 @@
 use ochre_aof::manifest::Manifest;
 use ochre_aof::walk::{Step, Walk};
 
-/// See the module's head.
+/// Parses the input as an AOF and as a manifest.
 pub fn check(data: &[u8]) {
     if let Ok(text) = std::str::from_utf8(data)
         && let Ok(manifest) = Manifest::parse(text)
     {
-        // What is written is read again, unless nothing was written or a name grew too long by its escapes.
+        // A manifest round-trips, unless it is empty or escaping made a name too long.
         let written = manifest.to_string();
         match Manifest::parse(&written) {
             Ok(again) => assert_eq!(again.to_string(), written),

@@ -10,7 +10,7 @@ b47f88489104007273c4910a9e778ebd1b3d9ba6 127.0.0.1:22001@32001 myself,master - 0
 vars currentEpoch 2 lastVoteEpoch 1
 ";
 
-/// See the module's head.
+/// Feeds the input to the bus codec and to a cluster node.
 pub fn check(data: &[u8]) {
     if let Ok(message) = Message::parse(data) {
         assert_eq!(Message::parse(&message.encode()).as_ref(), Ok(&message));

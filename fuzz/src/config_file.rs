@@ -19,7 +19,7 @@ impl Files for Nothing {
     }
 }
 
-/// See the module's head.
+/// Checks that an accepted configuration can be written and read again.
 pub fn check(data: &[u8]) {
     let mut config = Config::new(&Surroundings { cores: 2, folder: "/".into() });
     if parse::load(&mut config, data, &Nothing).is_ok() {

@@ -16,7 +16,7 @@ fn plainly(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// See the module's head.
+/// Compares the glob matcher with a simple reference matcher.
 pub fn check(data: &[u8]) {
     let Some((&at, rest)) = data.split_first() else { return };
     let (pattern, text) = rest.split_at(usize::from(at).min(rest.len()));
@@ -24,7 +24,7 @@ pub fn check(data: &[u8]) {
     matches(pattern, text, Case::Ignored);
     let is_plain = !pattern.iter().any(|byte| b"[]\\^".contains(byte));
     let is_short = pattern.iter().filter(|byte| **byte == b'*').count() < 4 && text.len() < 30;
-    // Nothing but the empty pattern matches the empty text, as the peers have it.
+    // Nothing but the empty pattern matches the empty text, as Redis and Valkey have it.
     if is_plain && is_short && !text.is_empty() {
         assert_eq!(found, plainly(pattern, text));
     }

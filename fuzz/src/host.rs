@@ -1,4 +1,4 @@
-//! What the targets with Lua share: an interpreter with bounds, and a server that knows no command.
+//! Shared setup of the Lua targets: an interpreter with bounds, and a server that knows no command.
 
 use ochre_resp::{Protocol, Reply};
 use ochre_script::api::Constants;

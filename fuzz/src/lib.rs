@@ -1,4 +1,4 @@
-//! Whatever reads bytes that a stranger may have made, as functions of such bytes: the fuzzing targets.
+//! The fuzz targets: one function for each parser of untrusted input.
 //!
 //! A target panics if anything is wrong. `tests/corpus.rs` runs all of them on the inputs of `corpus/`, whole and damaged;
 //! `cargo xtask fuzz` has libFuzzer look for new inputs.
@@ -23,7 +23,7 @@ pub mod tls_handshake;
 /// A target: it panics if it finds a fault.
 pub type Target = fn(&[u8]);
 
-/// All targets by name, which is also that of their folder in `corpus/`.
+/// All targets by name, which is also that of their directory in `corpus/`.
 pub const TARGETS: &[(&str, Target)] = &[
     ("acl_rule", acl_rule::check),
     ("append_only", append_only::check),

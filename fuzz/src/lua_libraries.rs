@@ -1,4 +1,4 @@
-//! What scripts give the libraries to decode: cjson, cmsgpack, struct.
+//! Input to the Lua decoders: cjson, cmsgpack and struct.
 
 use std::cell::RefCell;
 
@@ -28,7 +28,7 @@ thread_local! {
     static VM: RefCell<Vm<host::Nobody>> = RefCell::new(host::vm());
 }
 
-/// See the module's head.
+/// Feeds the input to the Lua libraries' decoders.
 pub fn check(data: &[u8]) {
     let Some((&kind, text)) = data.split_first() else { return };
     let kind: &[u8] = [&b"json"[..], b"pack", b"struct"][usize::from(kind) % 3];

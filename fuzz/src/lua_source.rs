@@ -2,7 +2,7 @@
 
 use crate::host;
 
-/// See the module's head.
+/// Runs the input as Lua and checks that the sandbox is unchanged.
 pub fn check(data: &[u8]) {
     let mut vm = host::vm();
     drop(host::run(&mut vm, data, &[b"1", b"two"]));

@@ -2,7 +2,7 @@
 
 use ochre_cluster::file::Saved;
 
-/// See the module's head.
+/// Parses the input as nodes.conf.
 pub fn check(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     if let Ok(saved) = Saved::parse(text, false) {

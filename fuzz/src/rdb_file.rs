@@ -6,7 +6,7 @@ fn options(data: &[u8]) -> ReadOptions {
     ReadOptions { checksum: false, size: Some(data.len() as u64), ..ReadOptions::default() }
 }
 
-/// Keys of a file; none when it is broken.
+/// Keys of a file; `None` when it is broken.
 fn keys(data: &[u8]) -> Option<u64> {
     let mut reader = RdbReader::new(data, options(data)).ok()?;
     let mut keys = 0;
@@ -42,7 +42,7 @@ fn keys_by_pieces(data: &[u8]) -> Option<u64> {
     }
 }
 
-/// See the module's head.
+/// Checks that both RDB readers agree on the input.
 pub fn check(data: &[u8]) {
     assert_eq!(keys(data), keys_by_pieces(data));
 }

@@ -2,7 +2,7 @@
 
 use ochre_resp::parse::ReplyParser;
 
-/// See the module's head.
+/// Parses the input as server replies.
 pub fn check(data: &[u8]) {
     let (mut parser, mut at) = (ReplyParser::default(), 0);
     while let Ok((taken, value)) = parser.next(&data[at..]) {

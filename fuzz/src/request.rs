@@ -44,7 +44,7 @@ fn commands(bytes: &[u8], piece: usize, limits: &Limits) -> (Vec<Vec<Vec<u8>>>, 
     (found, None)
 }
 
-/// See the module's head.
+/// Checks that requests parse identically whole and in pieces.
 pub fn check(data: &[u8]) {
     let Some((&piece, bytes)) = data.split_first() else { return };
     for authenticated in [true, false] {

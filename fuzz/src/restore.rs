@@ -1,11 +1,10 @@
-//! RESTORE payloads: a body with a footer that is right. What is taken becomes a value that can be dumped, and
-//! what is dumped is taken again.
+//! RESTORE payloads with a valid footer. An accepted value must survive DUMP and RESTORE.
 
 use ochre_families::dump::new_value;
 use ochre_rdb::checksum::Crc64;
 use ochre_types::limits::Limits;
 
-/// See the module's head.
+/// Restores the input and checks that the value round-trips.
 pub fn check(data: &[u8]) {
     let Some((&version, body)) = data.split_first() else { return };
     let version: u16 = [6, 9, 10, 11, 12, 80][usize::from(version) % 6];
@@ -17,6 +16,6 @@ pub fn check(data: &[u8]) {
         let mut text = Vec::new();
         drop(new_value(value, &mut text));
     }
-    // Without a right footer nothing is looked at.
+    // Without a right footer nothing is examined.
     assert!(ochre_rdb::restore(data, &Limits::default()).is_err() || data.len() > 10);
 }

@@ -1,4 +1,4 @@
-//! What a TLS port may be sent before anybody is known: anything, in any pieces, and then nothing more.
+//! Arbitrary, arbitrarily split bytes sent to a TLS port before authentication.
 
 use std::io::Write;
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -36,7 +36,7 @@ fn fixture() -> &'static Fixture {
     })
 }
 
-/// See the module's head.
+/// Feeds the input to a TLS handshake.
 pub fn check(data: &[u8]) {
     let Fixture { acceptor, listener } = fixture();
     let Some((&piece, bytes)) = data.split_first() else { return };
