@@ -165,7 +165,7 @@ impl<'a> Commands<'a> {
     }
 }
 
-/// The text before `end` and that behind it.
+/// The text before `end` and that after it.
 fn cut<'a>(text: &'a str, end: &str) -> (&'a str, &'a str) {
     text.split_once(end).unwrap_or((text, ""))
 }

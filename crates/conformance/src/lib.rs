@@ -1,4 +1,4 @@
-//! What the black-box tests in `tests/it` share and what is worth tests of its own.
+//! Helpers of the black-box tests in `tests/it` that need tests of their own.
 //!
 //! * [`commands`]: random commands from templates, for the differential tests;
 //! * [`mutate`]: broken byte streams, for the protocol's torture;

@@ -23,13 +23,13 @@ const VISITS_MAX: usize = 5_000_000;
 /// One finished operation.
 #[derive(Debug, Clone)]
 pub struct Event {
-    /// What was asked.
+    /// The operation.
     pub op: Op,
-    /// What was answered.
+    /// The reply.
     pub outcome: Outcome,
-    /// When it was sent, since the history's start.
+    /// Time of the call, since the history's start.
     pub called: Duration,
-    /// When its reply was read.
+    /// Time at which the reply was read.
     pub returned: Duration,
 }
 
@@ -41,7 +41,7 @@ pub enum Verdict {
     /// There is none. The longest explanation found stops before these operations, of which each
     /// client's next is given.
     Violated(Vec<Event>),
-    /// The search was given up.
+    /// The search was aborted.
     Undecided,
 }
 

@@ -32,7 +32,7 @@ pub enum Op {
     Move(usize, usize),
     /// LRANGE 0 -1
     Range(usize),
-    /// BLPOP of several lists, with a time-out
+    /// BLPOP of several lists, with a timeout
     BlockingPop(Vec<usize>),
     /// MULTI .. EXEC
     Transaction(Vec<Op>),
@@ -40,7 +40,7 @@ pub enum Op {
     CompareAndSet(usize, Option<i64>, i64),
 }
 
-/// What the server answered.
+/// The server's reply.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Outcome {
     /// OK, or true of a compare-and-set.
@@ -80,7 +80,7 @@ pub struct State {
 }
 
 impl State {
-    /// An empty state with so many registers and lists.
+    /// An empty state with the given number of registers and lists.
     pub fn new(registers: usize, lists: usize) -> State {
         State { registers: vec![None; registers], lists: vec![VecDeque::new(); lists] }
     }

@@ -456,7 +456,7 @@ fn the_log_of_refusals() {
     );
 }
 
-/// Ochre and each family start with the same file of users and change it in the same way.
+/// Ochre and each family start with the same ACL file and change it in the same way.
 #[test]
 fn the_file_of_users() {
     for (compat, program) in families() {

@@ -1,5 +1,6 @@
-//! An administrator's answer is true: when CLIENT KILL, ACL DELUSER, ACL SETUSER or CLIENT PAUSE has answered, no
-//! command of the client concerned has an effect any more, on whatever event loop it runs.
+//! Administrative commands take effect before their reply: when CLIENT KILL, ACL DELUSER, ACL
+//! SETUSER or CLIENT PAUSE has answered, no command of the client concerned has an effect any more,
+//! on whatever event loop it runs.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -70,7 +71,7 @@ fn a_pause_holds_from_its_answer_on() {
     stops_at_once(|admin, _| assert_eq!(admin.shown("CLIENT PAUSE 100000 WRITE"), "OK"));
 }
 
-/// A client that was killed while it waited took the element that came next, and it was gone.
+/// A client killed while blocked must not consume the next element.
 #[test]
 fn a_killed_client_takes_no_element() {
     let (server, mut admin) = server();

@@ -1,5 +1,5 @@
-//! Backups, and restoring from them: into a folder, and into a server that speaks S3 (moto, installed by pip
-//! like the client libraries).
+//! Backups, and restoring from them: into a directory, and into a server that speaks S3 (moto,
+//! installed by pip like the client libraries).
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -15,7 +15,7 @@ use ochre_testkit::{Client, Folder, Program, Server};
 use crate::client_libraries::python_programs;
 use crate::save_format::{digest, fill, stop};
 
-/// What a server is told of S3 by its environment.
+/// The server's environment variables for S3.
 fn s3_environment(port: u16) -> Vec<String> {
     let mut words: Vec<String> =
         ["env", "AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY=secret"].map(str::to_owned).to_vec();
@@ -28,7 +28,7 @@ fn backup_field(client: &mut Client, name: &str) -> String {
     client.info("persistence", &format!("backup_{name}"))
 }
 
-/// Waits for a backup that was taken after this moment of the server's clock; gives its URL.
+/// Waits for a backup that was taken after this moment of the server's clock; returns its URL.
 fn await_backup(client: &mut Client) -> String {
     let now: i64 = {
         let reply = client.shown("TIME");
@@ -92,7 +92,7 @@ fn a_folder_end_to_end() {
     fill(&mut client);
     let expected = digest(&mut client);
     assert_eq!(backup_field(&mut client, "enabled"), "0");
-    // Whoever may CONFIG SET may not choose where data goes, unless the start said so.
+    // CONFIG SET may not change the destination, unless that was enabled at startup.
     let refused = client.cmd(&["CONFIG", "SET", "backup-url", &url]);
     assert!(format!("{refused:?}").contains("Error"), "{refused:?}");
     stop(server);
@@ -216,7 +216,7 @@ fn a_broken_backup_is_not_restored() {
 #[test]
 fn failures_are_shown_and_tried_again() {
     let backups = Folder::new("backup-failure");
-    // Where the folder should be there is a file.
+    // Where the directory should be there is a file.
     let place = backups.path().join("place");
     fs::write(&place, "x").unwrap();
     let url = format!("file://{}/inside", place.display());
@@ -252,7 +252,7 @@ fn schedules_are_checked() {
     assert!(client.shown("CONFIG SET restore-url x").starts_with("(err)"));
 }
 
-/// A destination that takes connections and never answers does not hold up the end.
+/// A destination that takes connections and never answers does not hold up shutdown.
 #[test]
 fn the_end_waits_for_no_destination() {
     let silent = TcpListener::bind(("127.0.0.1", 0)).unwrap();

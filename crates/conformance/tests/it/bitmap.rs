@@ -1,6 +1,6 @@
 //! Bitmaps: SETBIT, GETBIT, BITCOUNT, BITPOS, BITOP, BITFIELD, BITFIELD_RO.
 //!
-//! Where valkey-server 9.1 checks arguments before it looks at the key, Ochre does so too.
+//! Like valkey-server 9.1, Ochre checks some arguments before it looks up the key.
 
 use crate::{check, check_newer, redis7_pair};
 use ochre_testkit::oracle::Resp;

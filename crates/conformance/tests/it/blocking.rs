@@ -366,8 +366,9 @@ fn a_pipeline_behind_a_blocked_command() {
     assert_eq!(blocked.reply(), Value::Bulk(b"1".to_vec()));
 }
 
-/// A transaction fills several of the keys that a client waits for. Redis 7.0 answers with the key that was written
-/// first, and a client that goes on with `$` never sees the entries of the other stream.
+/// A transaction fills several of the keys that a client waits for. Redis 7.0 answers with the key
+/// that was written first, and a client that continues with `$` never sees the entries of the other
+/// stream.
 #[test]
 fn a_transaction_that_fills_several_keys_is_seen_whole() {
     let server = Server::ochre(&["--io-threads", "2"]);

@@ -1,5 +1,5 @@
-//! The tools that check files, as programs: under their own names and as options of the server, on our files and
-//! on the peers': R4.4.
+//! The tools that check files, as programs: under their own names and as options of the server, on
+//! our files and on those of Redis and Valkey: R4.4.
 
 use std::io::Write;
 use std::os::unix::fs::symlink;

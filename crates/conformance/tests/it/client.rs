@@ -117,7 +117,7 @@ fn list_has_the_peers_fields() {
     assert_eq!(value("id"), id.to_string());
 }
 
-/// `qbuf` of who asks is its whole command, whether or not the command came at once.
+/// `qbuf` of the caller is its whole command, whether or not the command came at once.
 #[test]
 fn a_command_in_two_pieces_counts_whole() {
     let server = Server::ochre(&[]);
@@ -218,7 +218,7 @@ fn maxmemory_clients_evicts_the_biggest() {
     assert_eq!(control.integer("DBSIZE"), 0);
 }
 
-/// What a client tracks by is its memory.
+/// Tracking prefixes count towards a client's memory.
 #[test]
 fn maxmemory_clients_counts_prefixes() {
     let server = Server::ochre(&["--maxmemory-clients", "3mb"]);

@@ -16,7 +16,7 @@ fn scripts() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("clients")
 }
 
-/// The folder that the libraries are installed into.
+/// The directory that the libraries are installed into.
 fn installed(name: &str) -> PathBuf {
     let exe = std::env::current_exe().unwrap();
     let target = exe.ancestors().find(|dir| dir.file_name().is_some_and(|n| n == "target"));
@@ -25,7 +25,7 @@ fn installed(name: &str) -> PathBuf {
     dir
 }
 
-/// Runs `install` unless the folder holds what the file `pinned` says; one process at a time.
+/// Runs `install` unless the directory holds what the file `pinned` says; one process at a time.
 fn install_once(dir: &Path, pinned: &Path, install: impl FnOnce()) {
     let lock = File::create(dir.join("lock")).unwrap();
     lock.lock().unwrap();
@@ -105,8 +105,8 @@ pub(crate) fn node_with(script: &str, ports: &[u16]) {
         for file in ["package.json", "package-lock.json"] {
             fs::copy(scripts().join(file), dir.join(file)).unwrap();
         }
-        // Versions are those of the lock file. Not `npm ci`: optional parts that are compiled are left out, and
-        // it would miss them.
+        // Versions are those of the lock file. Not `npm ci`: optional parts that are compiled are
+        // omitted, and it would miss them.
         let options = ["--silent", "--no-audit", "--no-fund", "--ignore-scripts"];
         run(Command::new("npm")
             .args(["install", "--omit=optional"])

@@ -1,4 +1,5 @@
-//! What a client may take: output, input, memory, time; and what ten thousand idle ones take: R2.1, R2.3.
+//! Client limits on output, input, memory and time, and the cost of ten thousand idle clients:
+//! R2.1, R2.3.
 
 use crate::redis7_pair;
 use ochre_testkit::raw::wait_until;
@@ -187,7 +188,7 @@ fn half_a_command_costs_little() {
     wait_until("the memory is back", || (used(&mut admin) < before + MB).then_some(()));
 }
 
-/// A client that sends a byte now and then is not idle, as for the peers.
+/// A client that sends a byte now and then is not idle, as for Redis and Valkey.
 #[test]
 fn a_slow_sender_is_not_idle() {
     let mut pair = redis7_pair(&["--timeout", "1"]);
@@ -208,7 +209,7 @@ fn a_slow_sender_is_not_idle() {
 
 // ---- memory of all clients ----
 
-/// A client that holds about so many bytes in its queue for EXEC.
+/// A client that holds about the given number of bytes in its queue for EXEC.
 fn holding(server: &Server, bytes: usize) -> (Client, i64) {
     let mut client = server.client();
     let id = id_of(&mut client);
@@ -312,7 +313,7 @@ trait UntilReplies {
 }
 
 impl UntilReplies for Client {
-    /// Takes so many replies; gives their bytes.
+    /// Takes the given number of replies; returns their bytes.
     fn until_replies(&mut self, count: usize) -> usize {
         (0..count).map(|_| self.reply().bytes().map_or(0, <[u8]>::len)).sum()
     }
@@ -358,7 +359,7 @@ fn ten_thousand_idle_connections_cost_little() {
     assert!(!is_closed(&mut admin));
 }
 
-/// Its last bytes make it longer than the limit, and complete: it does not run all the same.
+/// A command whose last bytes exceed the limit is refused even though it is complete.
 #[test]
 fn a_command_as_long_as_the_limit_is_refused() {
     let server = Server::ochre(&["--client-query-buffer-limit", "1mb"]);

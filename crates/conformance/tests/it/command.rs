@@ -8,14 +8,14 @@ use ochre_testkit::{NO_PASSWORD, Program, Server, Value, line};
 const GROUPS: &[&str] =
     &["string", "list", "hash", "set", "sorted-set", "generic", "transactions", "connection"];
 
-/// Commands of those groups that stop or shake the server, wait for ever, or need a subsystem that
+/// Commands of those groups that stop or shake the server, wait forever, or need a subsystem that
 /// comes later (DUMP and RESTORE with RDB, WAIT with replication).
 const NOT_WALKED: &[&str] = &[
     "quit", "reset", "client", "hello", "auth", "dump", "restore", "migrate", "wait", "waitaof",
     "select", "sort", "sort_ro",
 ];
 
-/// What COMMAND DOCS of redis-server says are the commands of a group.
+/// The commands of the walked groups, from redis-server's COMMAND DOCS.
 fn walked(client: &mut ochre_testkit::Client) -> Vec<String> {
     let Value::Array(docs) = client.line("COMMAND DOCS") else { panic!("no docs") };
     let mut names = Vec::new();
@@ -52,7 +52,7 @@ fn walk_over_every_data_command() {
                         if name.ends_with("rank") && count > 2 {
                             continue;
                         }
-                        // The last argument of a blocking command is its time-out.
+                        // The last argument of a blocking command is its timeout.
                         if last == "1" && name.starts_with('b') && count > 1 {
                             continue;
                         }
@@ -76,7 +76,7 @@ fn walk_over_every_data_command() {
     pair.finish();
 }
 
-/// What must be left out of the comparison of a command's replies.
+/// The differences to ignore in a command's replies.
 fn norms(name: &str) -> &'static [Norm] {
     match name {
         "spop" | "srandmember" | "hrandfield" | "zrandmember" | "randomkey" => &[Norm::Size],

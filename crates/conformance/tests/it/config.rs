@@ -240,7 +240,7 @@ fn values_are_parsed_as_the_peer_parses_them() {
     pair.finish();
 }
 
-/// Writes a file into a new server's folder and starts Ochre on it.
+/// Writes a file into a new server's directory and starts Ochre on it.
 fn with_file(text: &str, options: &[&str]) -> (Server, std::path::PathBuf) {
     let folder = std::env::temp_dir().join(format!("ochre-conf-{}", std::process::id()));
     std::fs::create_dir_all(&folder).unwrap();
@@ -294,7 +294,7 @@ fn rewrite_keeps_comments_and_writes_changes() {
     assert!(text.contains("maxmemory-policy allkeys-lfu\n"), "{text}");
     drop(client);
     drop(server);
-    // The first server's folder, which its command line named, is gone.
+    // The first server's directory, which its command line named, is gone.
     let again = std::fs::read_to_string(&file).unwrap();
     let again: String =
         again.lines().filter(|l| !l.starts_with("dir ")).map(|l| format!("{l}\n")).collect();

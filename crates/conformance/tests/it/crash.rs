@@ -1,9 +1,11 @@
-//! SIGKILL at random moments: R4, I8. Some clients write all the time, and note what was acknowledged; the server
-//! is killed, started again in the same folder, and asked. Rounds follow one another in one folder, so that a
-//! start after a crash is what the next crash happens to.
+//! SIGKILL at random moments: R4, I8. Some clients write all the time, and note what was
+//! acknowledged; the server is killed, started again in the same directory, and asked. Rounds
+//! follow one another in one directory, so that a start after a crash is what the next crash
+//! happens to.
 //!
-//! What the kernel has taken survives a killed process, and no reply goes out before that, whatever
-//! `appendfsync` says; so nothing that was acknowledged may be missing in any of the modes.
+//! Data written to the kernel survives a killed process, and no reply goes out before that,
+//! whatever `appendfsync` says; so nothing that was acknowledged may be missing in any of the
+//! modes.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -23,7 +25,7 @@ const LIFE_MS: u64 = 120;
 /// Bytes of a value that makes the files grow, so that rewrites and snapshots take some time.
 const FILLER: usize = 2000;
 
-/// What happens while the server is killed.
+/// The background activity during the kill.
 #[derive(Clone, Copy)]
 enum Meanwhile {
     Nothing,
@@ -33,7 +35,7 @@ enum Meanwhile {
     Save,
 }
 
-/// A server on what lies in a folder, when it has loaded it.
+/// A server on what is in a directory, when it has loaded it.
 fn start(folder: &Folder, fsync: &str) -> Server {
     start_behind(folder, &[], fsync)
 }
@@ -43,7 +45,8 @@ fn start_behind(folder: &Folder, prefix: &[&str], fsync: &str) -> Server {
     folder.run_behind(prefix, &Program::Ochre, &options)
 }
 
-/// What is answered while a script holds the thread was written before, also what came in the script's own turn.
+/// Writes acknowledged during an endless script are in the AOF, including those of the script's own
+/// iteration.
 #[test]
 fn beside_a_script_that_does_not_end() {
     let folder = Folder::new("beside-a-script");
@@ -66,7 +69,7 @@ fn beside_a_script_that_does_not_end() {
     assert_eq!(server.client().cmd(&["GET", "k"]), Value::Bulk(b"v".to_vec()));
 }
 
-/// What one client knows.
+/// One writer's progress.
 #[derive(Default)]
 struct Writer {
     /// The last value of its counter that was acknowledged, and the last that was asked for.
@@ -144,7 +147,7 @@ fn disturb(port: u16, meanwhile: Meanwhile, stop: &AtomicBool) {
         Meanwhile::Save => "BGSAVE",
     };
     let Ok(mut client) = Client::try_connect(port) else { return };
-    // One that is under way is refused, which is as good.
+    // One that is in progress is refused, which is as good.
     while !stop.load(Ordering::SeqCst) && client.try_cmd(&[command]).is_ok() {
         std::thread::sleep(Duration::from_millis(3));
     }
@@ -235,7 +238,7 @@ fn at_every_step_of_a_rewrite() {
     panic!("a rewrite has fewer steps than that");
 }
 
-/// Has the file rewritten; false when the server did not survive it.
+/// Has the file rewritten. Returns false if the server did not survive it.
 fn rewrite(server: &mut Server) -> bool {
     let mut client = server.client();
     if client.try_cmd(&["BGREWRITEAOF"]).is_err() {

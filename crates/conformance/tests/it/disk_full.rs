@@ -1,5 +1,5 @@
-//! A disk that is full: what is refused, what is still answered, what is on disk afterwards, and how it goes on
-//! when there is room: R4.
+//! A disk that is full: what is refused, what is still answered, what is on disk afterwards, and
+//! how it continues when there is room: R4.
 //!
 //! No file of the server may grow beyond a limit of its process (RLIMIT_FSIZE): writes there are cut short and
 //! then fail, as they do on a full disk. The signal that comes with it is ignored from the start on. Room comes
@@ -64,7 +64,8 @@ fn value(n: usize) -> String {
     (0..128).map(|at| format!("{:08x}", (n * 131 + at).wrapping_mul(0x9E37_79B1) as u32)).collect()
 }
 
-/// Sets keys, one after another, until that is refused; gives how many were acknowledged, and the error.
+/// Sets keys, one after another, until that is refused; returns how many were acknowledged, and the
+/// error.
 fn fill(client: &mut Client) -> (usize, String) {
     for n in 0..2 * LIMIT / 1024 {
         match client.cmd(&["SET", &format!("key:{n}"), &value(n)]) {
@@ -89,7 +90,7 @@ fn the_append_only_file_goes_on_when_there_is_room() {
     assert!(error.starts_with("MISCONF Errors writing to the AOF file: "), "{error}");
     assert!(count > LIMIT / 2048, "{count} keys fit");
     assert_eq!(info(&mut client, "aof_last_write_status"), "err");
-    // Whoever asks: what writes is refused, what reads is answered.
+    // For every client, writes are refused and reads are served.
     let mut other = server.client();
     for line in
         ["DEL key:0", "INCR n", "XADD s * f v", "FLUSHALL", "EVAL redis.call('SET','n',1) 0"]
@@ -111,7 +112,8 @@ fn the_append_only_file_goes_on_when_there_is_room() {
     assert_eq!(client.cmd(&["DBSIZE"]), Value::Integer(count as i64 + 1));
 }
 
-/// What could not be written before the cut stays in its own increment, where its database is selected.
+/// Data that could not be written before the cut stays in its own increment, where its database is
+/// selected.
 #[test]
 fn a_rewrite_on_a_full_disk_changes_nothing() {
     let folder = Folder::new("full-rewrite");
@@ -142,8 +144,8 @@ fn what_was_written_before_the_disk_was_full_is_whole() {
     let mut server = start(&folder, &LIMITED, &options);
     let (count, _) = fill(&mut server.client());
     server.kill();
-    // It may have been killed between another attempt and cutting it back. The reply to the write that failed was
-    // on its way, as it is with the peers; all others are there.
+    // It may have been killed between another attempt and cutting it back. The reply to the write
+    // that failed was on its way, as it is with Redis and Valkey; all others are there.
     let server = start(&folder, &[], &options);
     let mut client = server.client();
     assert!((0..count - 1).all(|n| has(&mut client, n)));

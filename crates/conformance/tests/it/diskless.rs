@@ -1,5 +1,5 @@
-//! Full synchronisations without a file: `repl-diskless-sync` and its kin on a primary, `repl-diskless-load swapdb`
-//! on a replica, and what a replica does whose disk fails.
+//! Full synchronisations without a file: `repl-diskless-sync` and similar on a primary,
+//! `repl-diskless-load swapdb` on a replica, and what a replica does whose disk fails.
 
 use std::time::{Duration, Instant};
 
@@ -56,7 +56,7 @@ fn bare(primary: &Server, capa: &[&str]) -> Client {
     link
 }
 
-/// A line, empty ones passed over.
+/// A line, empty ones skipped.
 fn line(link: &mut Client) -> String {
     let mut text = String::new();
     loop {
@@ -200,7 +200,7 @@ fn who_comes_during_a_transfer_waits_for_the_next() {
     wait_until("there are two", || {
         (client.info("replication", "connected_slaves") == "2").then_some(())
     });
-    // One snapshot at a time; the server goes on meanwhile.
+    // One snapshot at a time; the server continues meanwhile.
     let refused = client.shown("BGSAVE");
     assert!(refused.contains("in progress"), "{refused}");
     assert!(client.shown("BGREWRITEAOF").contains("scheduled"));
@@ -352,7 +352,7 @@ fn a_transfer_that_fails_leaves_the_old_data() {
     swap(false, true);
 }
 
-/// One full disk must not end all replicas: a replica whose snapshots fail goes on, and says so.
+/// One full disk must not end all replicas: a replica whose snapshots fail continues, and says so.
 #[test]
 fn a_replica_that_cannot_write_to_its_disk_goes_on() {
     let primary = primary("0", &[]);
@@ -360,7 +360,7 @@ fn a_replica_that_cannot_write_to_its_disk_goes_on() {
     let mut theirs = server.client();
     follow(&mut theirs, &primary);
     await_link(&mut theirs);
-    // A folder cannot be replaced by a file.
+    // A directory cannot be replaced by a file.
     std::fs::remove_file(server.dir().join("dump.rdb")).unwrap();
     std::fs::create_dir(server.dir().join("dump.rdb")).unwrap();
     theirs.cmd(&["BGSAVE"]);

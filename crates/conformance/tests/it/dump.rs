@@ -10,7 +10,7 @@ const DEBUG: [&str; 2] = ["--enable-debug-command", "yes"];
 /// `hello`, as redis-server 7.0.15 dumps it.
 const HELLO: &[u8] = b"\x00\x05hello\x0A\x00\x63\x72\xDF\x76\x65\x34\x20\x0A";
 
-/// `rdbcompression` is looked at by each DUMP, here and there; what comes of either loads.
+/// `rdbcompression` is examined by each DUMP, here and there; what comes of either loads.
 #[test]
 fn payloads_are_compressed_when_snapshots_are() {
     let mut pair = redis7_pair(&DEBUG);
@@ -246,8 +246,8 @@ fn fill(client: &mut Client, has_field_expiry: bool) {
     run(&[word("XTRIM"), word("stream:empty"), word("MAXLEN"), word("0")]);
 }
 
-/// What a client can see of a key. Digests of scores and of hashes whose fields expire are not the same in
-/// all releases; `digest` says whether to look at those.
+/// A key's visible state. Digests of scores and of hashes whose fields expire are not the same in
+/// all releases; `digest` says whether to include those.
 fn seen(client: &mut Client, key: &[u8], digest: bool) -> Vec<Value> {
     let kind = match client.cmd(&[b"TYPE", key]) {
         Value::Status(text) => String::from_utf8_lossy(&text).into_owned(),
@@ -457,8 +457,8 @@ fn entries_that_were_given_back() {
     }
 }
 
-/// A few elements lie in one buffer here, long ones too. What OBJECT ENCODING says, and under which type a
-/// value is saved, follows the thresholds all the same, and stays when the long element is gone.
+/// A few elements are in one buffer here, long ones too. What OBJECT ENCODING says, and under which
+/// type a value is saved, follows the thresholds anyway, and stays when the long element is gone.
 #[test]
 fn small_values_with_long_elements_are_named_as_by_the_peers() {
     let long = "x".repeat(100);

@@ -1,4 +1,4 @@
-//! Failovers while clients write: how long nobody takes writes, and what is lost.
+//! Failovers while clients write: downtime and lost writes.
 //!
 //! Three sentinels, a primary and two replicas. Clients ask the sentinels where to write, as the libraries do, and wait for
 //! one replica after each write: such a write is *confirmed*. Promised is that no confirmed write is lost when the primary
@@ -25,7 +25,7 @@ const ROUNDS: usize = 3;
 const WRITERS: usize = 4;
 /// `down-after-milliseconds`
 const DOWN_AFTER: Duration = Duration::from_millis(1000);
-/// How long nobody may take writes: much more than is to be expected, for machines that are busy.
+/// Maximum write downtime, with a wide margin for loaded machines.
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
 /// `min-replicas-max-lag`
 const LAG_MAX: Duration = Duration::from_secs(2);
@@ -50,7 +50,7 @@ fn set_up(options: &[&str]) -> (Vec<Server>, Vec<Watcher>) {
     (servers, watchers)
 }
 
-/// Where the primary is, as the first sentinel says that answers.
+/// The primary's port according to the first sentinel that answers.
 fn named(sentinels: &[u16]) -> Option<u16> {
     sentinels.iter().find_map(|port| {
         let reply = Client::try_connect(*port)
@@ -61,7 +61,7 @@ fn named(sentinels: &[u16]) -> Option<u16> {
     })
 }
 
-/// What a server says of its part.
+/// A server's reported role.
 #[derive(Default)]
 struct Standing {
     is_primary: bool,
@@ -69,8 +69,8 @@ struct Standing {
     is_linked: bool,
 }
 
-/// What the server on a port says of its part; nothing when it does not answer, or cuts the connection since it changes
-/// its part.
+/// The role of the server on a port. Empty if it does not answer, or disconnects during a role
+/// change.
 fn standing(port: u16) -> Standing {
     let reply = connect(port).and_then(|mut one| one.try_cmd(&["INFO", "replication"]).ok());
     let text = reply.and_then(|value| value.bytes().map(<[u8]>::to_vec)).unwrap_or_default();
@@ -83,7 +83,7 @@ fn standing(port: u16) -> Standing {
     }
 }
 
-/// What the writers share.
+/// The writers' shared state.
 #[derive(Default)]
 struct Traffic {
     over: AtomicBool,
@@ -139,14 +139,14 @@ impl Traffic {
     }
 }
 
-/// A connection that gives up soon: a server that stands still is to be left.
+/// A connection that gives up soon: a server that stalls is to be left.
 fn connect(port: u16) -> Option<Client> {
     let mut client = Client::try_connect(port).ok()?;
     client.patience(Duration::from_secs(2));
     Some(client)
 }
 
-/// How many of these keys a server does not have.
+/// The keys that a server lacks.
 fn missing(client: &mut Client, keys: &[String]) -> Vec<String> {
     let mut missing = Vec::new();
     for keys in keys.chunks(1000) {
@@ -183,13 +183,13 @@ impl Again {
 
 impl Drop for Again {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         drop(self.0.kill());
         drop(self.0.wait());
     }
 }
 
-/// One failover under load; gives how long nobody took writes.
+/// One failover under load; returns the write downtime.
 fn killed() -> Duration {
     let (mut servers, watchers) = set_up(&[]);
     let sentinels: Vec<u16> = watchers.iter().map(Watcher::port).collect();
@@ -201,7 +201,7 @@ fn killed() -> Duration {
             let (traffic, sentinels) = (&traffic, &sentinels);
             scope.spawn(move || traffic.write(writer, sentinels));
         }
-        // Whatever happens, the writers must end, or this would wait for ever.
+        // Whatever happens, the writers must end, or this would wait forever.
         let body = || {
             wait_until("writes are confirmed", || {
                 (traffic.confirmed.lock().unwrap().len() > 500).then_some(())
@@ -253,7 +253,8 @@ fn signal(server: &Server, name: &str) {
     assert!(Command::new("kill").args([name, &pid]).status().unwrap().success());
 }
 
-/// What a client that stays with the old primary sees: keys that were taken, with times; and the first refusal.
+/// The accepted writes, with their times, and the first refusal of a client that stays on the old
+/// primary.
 #[derive(Default)]
 struct Loyal {
     taken: Vec<(String, Instant)>,
@@ -278,7 +279,7 @@ fn write_loyally(mut client: Client, writer: usize) -> Loyal {
     loyal
 }
 
-/// A primary that stands still while another takes over, and then goes on as if nothing had been.
+/// A primary that stalls while another takes over, and then continues as if nothing had been.
 fn split() {
     let lag = LAG_MAX.as_secs().to_string();
     let (servers, watchers) =

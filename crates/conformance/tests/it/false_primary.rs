@@ -1,5 +1,5 @@
-//! A primary that sends a snapshot without an end, or announces an absurd size: the replica keeps its disk free, its own
-//! data, and its folder clean.
+//! A primary that sends a snapshot without an end, or announces an absurd size: the replica keeps
+//! its disk free, its own data, and its directory clean.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -7,7 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Folder, Server};
 
-/// Bytes of a snapshot that are sent before the connection stands still.
+/// Bytes of a snapshot that are sent before the connection stalls.
 const SENT_BYTES: usize = 1 << 20;
 
 /// Answers the handshake of each replica that connects, and then sends `announced` and some bytes.

@@ -100,7 +100,7 @@ fn libraries_and_calls() {
             pair.run(words, &[]);
         }
         for name in ["w", "e", "e2", "e3", "e4", "e5", "e6", "e7", "e8", "e9", "ro"] {
-            // It calls a function that is not there.
+            // It calls a function that is absent.
             let norms: &[Norm] = if name == "e3" { &[Norm::Code] } else { &[] };
             pair.run(&["FCALL", name, "1", "key", "arg"], norms);
             pair.run(&["FCALL_RO", name, "1", "key", "arg"], norms);

@@ -5,7 +5,7 @@ use ochre_testkit::oracle::{Pair, Resp};
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Program, Server};
 
-/// What both families answer alike.
+/// Commands that Redis and Valkey answer identically.
 const SHARED: &str = r#"
     HEXPIRE none 10 FIELDS 1 a
     HTTL none FIELDS 2 a b

@@ -128,7 +128,7 @@ fn what_is_no_sketch() {
     );
 }
 
-/// The same elements give the same bytes, from the first to long after the sketch became dense.
+/// Equal elements give equal bytes, in the sparse and the dense encoding.
 #[test]
 fn bytes_are_equal() {
     let seed = seed();
@@ -168,7 +168,7 @@ fn bytes_are_equal() {
     pair.finish();
 }
 
-/// What one server made the other goes on with.
+/// Each server can extend the other's sketch.
 #[test]
 fn bytes_are_taken_by_the_other_server() {
     let mut pair = redis7_pair(&[]);

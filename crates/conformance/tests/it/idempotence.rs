@@ -1,5 +1,5 @@
-//! What a stream remembers of producers' messages (XADD IDMP) stays: over restarts by a snapshot and by the
-//! append-only file, on a replica, and without harm to servers that know nothing of it.
+//! A stream's idempotency state (XADD IDMP) survives RDB and AOF restarts and replication. Servers
+//! without the feature can still load the files.
 
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Folder, Program, Server};
@@ -7,7 +7,7 @@ use ochre_testkit::{Client, Folder, Program, Server};
 /// Entries of a stream that is saved part by part.
 const LARGE: usize = 20_000;
 
-/// Streams with messages of two producers; gives what the server knows of them.
+/// Streams with messages of two producers; returns what the server knows of them.
 fn fill(client: &mut Client) -> Vec<String> {
     for line in [
         "XADD s 1-1 f v",
@@ -32,7 +32,7 @@ fn fill(client: &mut Client) -> Vec<String> {
     known(client)
 }
 
-/// What the server says of each message, and of what it remembers in all.
+/// The server's reply to each message, and its idempotency counters.
 fn known(client: &mut Client) -> Vec<String> {
     let lines = [
         "XADD s IDMP p one * f v",

@@ -1,5 +1,6 @@
-//! import-mode and CLIENT IMPORT-SOURCE: nothing expires or is evicted while another server's data comes in, and
-//! who brings it sees what is past its time. The same script on Valkey 9.1, where it is installed.
+//! import-mode and CLIENT IMPORT-SOURCE: nothing expires or is evicted while another server's data
+//! comes in, and the importing client sees expired keys. The same script on Valkey 9.1, where it is
+//! installed.
 
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Program, Server};

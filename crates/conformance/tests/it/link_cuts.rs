@@ -21,7 +21,7 @@ use ochre_testkit::{Client, Server};
 use crate::replica::{await_link, ochre, same, write};
 use crate::{PrintSeed, seed};
 
-/// What the relay does with bytes.
+/// The relay's modes.
 const PASS: u8 = 0;
 const HOLD: u8 = 1;
 const SWALLOW: u8 = 2;
@@ -29,7 +29,7 @@ const SLOW: u8 = 3;
 /// New connections are closed at once.
 const CLOSED: u8 = 4;
 
-/// How often the relay's threads look around.
+/// Polling interval of the relay's threads.
 const LOOK: Duration = Duration::from_millis(2);
 /// Bytes that a slow relay passes in one look.
 const SLOW_BYTES: usize = 32 << 10;
@@ -48,7 +48,7 @@ fn spawn(name: &str, run: impl FnOnce() + Send + 'static) {
     thread::Builder::new().name(name.into()).spawn(run).unwrap();
 }
 
-/// See the module's head.
+/// A TCP proxy that cuts, delays and drops traffic.
 #[derive(Debug)]
 struct Relay {
     port: u16,
@@ -183,7 +183,7 @@ fn under_load(primary: &Server, seed: u64, body: impl FnOnce()) {
                 }
             });
         }
-        // Also when it fails, or the others would write for ever.
+        // Also when it fails, or the others would write forever.
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(body));
         over.store(true, Ordering::Relaxed);
         result.unwrap_or_else(|panic| std::panic::resume_unwind(panic));

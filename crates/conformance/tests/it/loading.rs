@@ -1,5 +1,4 @@
-//! While data is being loaded: who is answered what, what INFO says, how loading is ended, and what is there
-//! afterwards: R4.4.
+//! Replies, INFO and shutdown during loading, and the data afterwards: R4.4.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -8,7 +7,7 @@ use ochre_testkit::{Client, Folder, Program, Value};
 
 use crate::seed;
 
-/// What a client is told.
+/// The error during loading.
 const LOADING: &str = "(err) LOADING Redis is loading the dataset in memory";
 /// So long a pause after each key that nothing is loaded before the test says so.
 const FOREVER: [&str; 2] = ["--key-load-delay", "100000000"];
@@ -71,7 +70,7 @@ fn clients_are_told_until_the_data_is_there() {
         let line = if line.starts_with("EVAL") { "EVAL 'return 1' 0" } else { line };
         assert_eq!(client.shown(line), LOADING, "{line}");
     }
-    // Who a client is and whether a command exists comes first, as with the peers.
+    // Who a client is and whether a command exists comes first, as in Redis and Valkey.
     assert!(client.shown("NOSUCH").contains("unknown command"));
     assert!(client.shown("GET").contains("wrong number of arguments"));
     // What needs no data is answered.
@@ -160,7 +159,7 @@ fn the_append_only_file_is_loaded_while_clients_are_told() {
     }
 }
 
-/// A key of the base that is past its time is there for the commands that follow it.
+/// A key of the base that is expired is there for the commands that follow it.
 #[test]
 fn keys_of_the_base_do_not_expire_before_the_commands_behind_it() {
     let folder = Folder::new("loading-base");
@@ -190,7 +189,7 @@ fn keys_of_the_base_do_not_expire_before_the_commands_behind_it() {
     assert_eq!(client.shown("GET k"), "\"vw\"");
 }
 
-/// The end of a process that is loading does not save what it has over what it loads.
+/// A shutdown during loading does not overwrite the file with partial data.
 #[test]
 fn the_end_comes_at_once_and_leaves_the_file() {
     let folder = Folder::new("loading-end");
@@ -215,7 +214,8 @@ fn the_end_comes_at_once_and_leaves_the_file() {
     }
 }
 
-/// Starts a server that is not expected to come up, and gives its exit code and its log; none: it runs.
+/// Starts a server that is not expected to come up, and returns its exit code and its log; `None`:
+/// it runs.
 fn try_start(folder: &Path, options: &[&str]) -> (Option<i32>, String) {
     let log = std::fs::File::create(folder.join("log")).unwrap();
     let port = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port();

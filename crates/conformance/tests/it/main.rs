@@ -161,8 +161,8 @@ fn tiny_thresholds(pair: &mut Pair) {
     }
 }
 
-/// The seed of this run: `OCHRE_SEED`, a number or `random`. Without it always the same, so that what a change
-/// breaks is what the change broke.
+/// The seed of this run: `OCHRE_SEED`, a number or `random`. The default is fixed, so that failures
+/// are due to the change under test.
 fn seed() -> u64 {
     match std::env::var("OCHRE_SEED").as_deref() {
         Ok("random") => std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_nanos() as u64,

@@ -28,7 +28,7 @@ const FILL: &str = r#"
 const KEYS: &[&str] =
     &["str", "num", "gone", "large", "list", "ints", "set", "hash", "zset", "stream", "hll"];
 
-/// What the keys hold.
+/// Commands that read the keys back.
 const SHOW: &str = r#"
     GET str
     GET num
@@ -55,7 +55,7 @@ fn show(client: &mut Client) -> Vec<String> {
 fn send(client: &mut Client, to: &Server, rest: &[&str]) -> String {
     let port = to.port().to_string();
     let mut words = vec!["MIGRATE", "127.0.0.1", &port];
-    // Key, database and time-out come before the options.
+    // Key, database and timeout come before the options.
     words.extend(&rest[..3]);
     words.extend(login(to.port()).iter().flat_map(|(user, word)| ["AUTH2", user, word]));
     words.extend(&rest[3..]);
@@ -290,7 +290,7 @@ fn no_write_is_lost() {
     });
 }
 
-/// What moves away is logged as a deletion.
+/// A migrated key is logged as a deletion.
 #[test]
 fn a_move_is_a_deletion_in_the_log() {
     let (here, there) = (Server::ochre(&[]), Server::ochre(&[]));

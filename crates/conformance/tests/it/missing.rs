@@ -1,5 +1,5 @@
-//! What came late: commands of Redis 8.8 and 8.10 by their documentation, and corrections where we differed from
-//! the peers.
+//! Commands of Redis 8.8 and 8.10 by their documentation, and corrections where we differed from
+//! Redis and Valkey.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ fn words(value: &Value) -> Vec<String> {
 fn blmovem_waits_for_enough() {
     let server = Server::ochre(&[]);
     let (mut a, mut b, mut c) = (server.client(), server.client(), server.client());
-    // The first in the queue wants three; the one behind it is served before it.
+    // The first in the queue wants three; the one after it is served before it.
     a.line("HELLO 3");
     a.send(&["BLMOVEM", "src", "dst", "LEFT", "RIGHT", "0", "EXACTLY", "3", "BULK"]);
     blocked(&mut c, 1);
@@ -145,7 +145,8 @@ fn events_name_the_fields() {
     assert_eq!(parts.next(1), ["__subkeyevent@0__:hset 9:two\nlines|1:f"]);
 }
 
-/// A consumer group's readers hear that their key expired or was evicted though nobody touched it.
+/// A consumer group's blocked readers are notified when their key expires or is evicted without an
+/// access.
 #[test]
 fn readers_of_a_stream_that_goes_by_itself() {
     let server = Server::ochre(&[]);
@@ -167,7 +168,7 @@ fn readers_of_a_stream_that_goes_by_itself() {
     assert!(matches!(reader.reply(), Value::Error(text) if text.starts_with(b"NOGROUP")));
 }
 
-/// During CLIENT PAUSE keys that are past their time are hidden, and stay.
+/// During CLIENT PAUSE keys that are expired are hidden, and stay.
 #[test]
 fn nothing_expires_during_a_pause() {
     let server = Server::ochre(&[]);

@@ -8,7 +8,7 @@ use ochre_testkit::{Client, Folder, Program, Server, Value, login};
 /// The ways to move a data set.
 const WAYS: [fn(&Program, &Program, bool); 4] = [by_replica, by_file, by_dump, by_migrate];
 
-/// When the field expires, in Unix milliseconds.
+/// The field's expiry time, in Unix milliseconds.
 const FIELD_EXPIRY: i64 = 4_000_000_000_123;
 
 fn start(program: &Program, folder: &Folder, options: &[&str]) -> Server {

@@ -1,6 +1,6 @@
-//! What Redis 7.0 lacks, against the release that has it: Valkey 8.1, 9.0, 9.1; Redis 7.2, 8.0. What
-//! came with Redis 8.4 to 8.10, and CL.THROTTLE of redis-cell, is pinned to its documentation: no peer
-//! that tests can rely on has it.
+//! Features that Redis 7.0 lacks, against the release that has it: Valkey 8.1, 9.0, 9.1; Redis 7.2,
+//! 8.0. What came with Redis 8.4 to 8.10, and CL.THROTTLE of redis-cell, is pinned to its
+//! documentation: no peer that tests can rely on has it.
 
 use crate::{check_newer, redis7_pair};
 use ochre_testkit::Program;
@@ -164,7 +164,7 @@ fn client_of_newer_releases() {
     );
 }
 
-/// What pre-7.0 clients rely on still has Redis 7.0's form in the presence of the new options.
+/// The new options leave Redis 7.0's forms of the commands unchanged.
 #[test]
 fn old_forms_are_unchanged() {
     let mut pair = redis7_pair(&[]);
@@ -358,7 +358,7 @@ fn throttling() {
     );
 }
 
-/// What routing and access rules are made from.
+/// The command metadata that routing and ACLs depend on.
 #[test]
 fn facts_of_commands_of_newer_releases() {
     check_pinned(

@@ -192,7 +192,7 @@ fn append_only_files_go_both_ways() {
     assert_eq!(digest(&mut ours.client()), expected, "we read its files");
 }
 
-/// The current increment of the only append-only file in a folder.
+/// The current increment of the only append-only file in a directory.
 fn increment(folder: &Folder) -> PathBuf {
     let mut files: Vec<PathBuf> = std::fs::read_dir(folder.join("appendonlydir"))
         .unwrap()
@@ -203,8 +203,7 @@ fn increment(folder: &Folder) -> PathBuf {
     files.pop().unwrap()
 }
 
-/// Whatever the length at which the file is cut off, what is left is a state that there was: a
-/// transaction is there whole or not at all.
+/// A file truncated at any length loads as an earlier state, without partial transactions.
 #[test]
 fn a_torn_tail_is_cut_back() {
     let folder = Folder::new("torn");
@@ -330,8 +329,8 @@ fn writes_stop_while_snapshots_fail() {
     assert_eq!(client.cmd(&["SET", "k", "w"]), Value::Status(b"OK".to_vec()));
 }
 
-/// No reply is there before what its command changed is in the file, also in the middle of a pipeline whose
-/// output is written before the turn ends.
+/// A write reaches the AOF before its reply, even if a pipeline's output is flushed in the middle
+/// of an iteration.
 #[test]
 fn replies_come_after_what_they_acknowledge() {
     let folder = Folder::new("acknowledge");
@@ -340,8 +339,8 @@ fn replies_come_after_what_they_acknowledge() {
     let mut server = folder.server(&options);
     let mut client = server.client();
     client.cmd(&["SET", "large", &"x".repeat(1400)]);
-    // Half a megabyte of replies: the server writes the first ones while it is still at the pipeline, whose last
-    // command holds its turn open.
+    // Half a megabyte of replies: the server writes the first ones while it is still at the
+    // pipeline, whose last command holds its iteration open.
     let rounds = 400;
     let mut pipeline = "INCR counter\r\nGET large\r\n".repeat(rounds);
     pipeline.push_str("DEBUG SLEEP 2\r\n");

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use ochre_testkit::line::{show, words};
 use ochre_testkit::{Client, Program, Server, Value};
 
-/// What Ochre is told to follow, and the peer.
+/// Each `compat` value with its reference server.
 pub(crate) fn families() -> Vec<(&'static str, Program)> {
     let all = [
         ("redis-7.0", Program::Redis7),

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// An Ochre started with exactly these arguments, in a folder of its own.
+/// An Ochre started with exactly these arguments, in a directory of its own.
 struct Process {
     child: Child,
     folder: PathBuf,
@@ -115,7 +115,7 @@ fn file_standard_input_and_options_override_one_another() {
     assert!(written.contains(&format!("\nport {port}\n")), "{written}");
 }
 
-/// The peers' report, line by line, behind the name of the server.
+/// Redis' report, line by line, behind the name of the server.
 #[test]
 fn configuration_errors_are_the_peers() {
     let folder = folder();
@@ -227,7 +227,7 @@ fn a_pid_file_is_written_in_the_foreground_too() {
     let path = server.dir().join("my.pid");
     assert_eq!(fs::read_to_string(&path).unwrap(), format!("{}\n", server.pid()));
     let mut client = server.client();
-    // It is found again although the working folder changes: the path was made absolute.
+    // It is found again although the working directory changes: the path was made absolute.
     client.send(&["SHUTDOWN"]);
     wait_until("the pid file is gone", || (!path.exists()).then_some(()));
 }
@@ -373,7 +373,7 @@ fn a_second_interrupt_ends_the_process_at_once() {
 #[test]
 fn a_signal_that_asks_for_a_snapshot_does_not_lose_data() {
     let mut server = Server::ochre(&["--shutdown-on-sigterm", "save"]);
-    // A folder in the file's place: the snapshot fails.
+    // A directory in the file's place: the snapshot fails.
     fs::create_dir(server.dir().join("dump.rdb")).unwrap();
     signal(server.pid(), "TERM");
     wait_until("it is noted", || server.log().contains("can't exit").then_some(()));
@@ -455,7 +455,7 @@ fn wait_connect(host: &str, port: u16) -> std::net::TcpStream {
 fn a_unix_socket_alone() {
     let folder = folder();
     let path = folder.join("only.sock");
-    // A file that is no socket is replaced, as by the peers.
+    // A file that is no socket is replaced, as by Redis and Valkey.
     fs::write(&path, "left by nobody").unwrap();
     let args = ["--port", "0", "--unixsocket", "only.sock", "--unixsocketperm", "740"];
     // A socket that a killed server left is replaced.
@@ -587,7 +587,8 @@ fn immutable_and_failing_directives_answer_as_the_peer() {
         "#,
     );
     pair.finish();
-    // A relative folder is one from the folder in use, and is shown as what it is from anywhere.
+    // A relative directory is one from the directory in use, and is shown as what it is from
+    // anywhere.
     let server = Server::ochre(&["--enable-protected-configs", "yes"]);
     fs::create_dir(server.dir().join("below")).unwrap();
     let mut client = server.client();
@@ -631,7 +632,7 @@ fn more_clients_than_open_files_are_refused() {
     drop(clients);
 }
 
-/// When no file can be opened, connections wait, and are taken when one can.
+/// Without free file descriptors, connections wait and are accepted later.
 #[test]
 fn running_out_of_files_is_survived() {
     let server = Server::start_behind(
@@ -685,7 +686,7 @@ fn before_authentication() {
     pair.finish();
 }
 
-/// What `ps` shows: the address in place of the arguments, as in Redis 7.0.
+/// `ps` shows the address in place of the arguments, as in Redis 7.0.
 #[test]
 fn the_process_title_shows_the_address() {
     for program in [Program::Ochre, Program::Redis7] {

@@ -13,7 +13,7 @@ fn same_bytes(pair: &mut Pair, stream: &[u8], hello: bool) {
     same_answers(pair, &whole, hello);
 }
 
-/// The same for a stream that ends the connection by itself.
+/// Like `same_bytes`, for a stream that closes the connection by itself.
 fn same_answers(pair: &mut Pair, stream: &[u8], hello: bool) {
     let mut answers = Vec::new();
     for theirs in [false, true] {
@@ -98,8 +98,8 @@ fn requests_and_protocol_errors() {
     pair.finish();
 }
 
-/// Where 7.0 is lenient: a bulk string that does not end in CRLF, a quote that ends inside a word.
-/// Newer releases refuse the first; either is right, but nothing else.
+/// Input that Redis 7.0 tolerates: a bulk string that does not end in CRLF, a quote that ends
+/// inside a word. Newer releases refuse the first; either is right, but nothing else.
 #[test]
 fn broken_line_ends_are_refused_or_taken_as_redis_7_does() {
     let server = Server::ochre(&[]);

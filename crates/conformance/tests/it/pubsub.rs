@@ -1,4 +1,4 @@
-//! SUBSCRIBE and its kin, PUBLISH, PUBSUB, keyspace notifications: R1.9.
+//! SUBSCRIBE and similar, PUBLISH, PUBSUB, keyspace notifications: R1.9.
 
 use crate::check;
 use ochre_testkit::{Client, Server, Value};

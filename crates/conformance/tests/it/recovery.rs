@@ -9,7 +9,7 @@ use ochre_testkit::{Client, Folder, Program, Server};
 
 const AOF: [&str; 4] = ["--appendonly", "yes", "--aof-timestamp-enabled", "yes"];
 
-/// The folder of a server that can recover.
+/// The directory of a server that can recover.
 struct Recovery(Folder);
 
 impl Recovery {
@@ -38,7 +38,7 @@ impl Recovery {
         self.0.join("appendonlydir")
     }
 
-    /// The folders into which recoveries have put the old files.
+    /// The directories into which recoveries have put the old files.
     fn aside(&self) -> Vec<PathBuf> {
         let mut found: Vec<PathBuf> = std::fs::read_dir(self.parts())
             .unwrap()
@@ -58,7 +58,7 @@ fn await_data(client: &mut Client) {
     }
 }
 
-/// The content of all files below a folder.
+/// The content of all files below a directory.
 fn files(folder: &Path) -> Vec<(String, Vec<u8>)> {
     let mut found: Vec<(String, Vec<u8>)> = std::fs::read_dir(folder)
         .unwrap()
@@ -87,7 +87,7 @@ fn later_second(client: &mut Client, than: i64) -> i64 {
     }
 }
 
-/// Data, a mistake, and more data; gives what there was before the mistake, and its second.
+/// Data, a mistake, and more data; returns what there was before the mistake, and its second.
 fn with_mistake(folder: &Recovery, mistake: &str) -> (String, i64) {
     let mut server = folder.server(&[]);
     let mut client = server.client();
@@ -125,7 +125,7 @@ fn a_flush_is_left_out() {
     let mut client = server.client();
     await_data(&mut client);
     assert_eq!(client.shown("DEBUG DIGEST"), before);
-    // It goes on from there.
+    // It continues from there.
     client.line("SET more x");
     let now = client.shown("DEBUG DIGEST");
     server.kill();
@@ -135,7 +135,7 @@ fn a_flush_is_left_out() {
     assert_eq!(client.shown("DEBUG DIGEST"), now);
     server.kill();
 
-    // The old files are whole, in a folder that is an append-only file of its own.
+    // The old files are whole, in a directory that is an append-only file of its own.
     let aside = folder.aside();
     assert_eq!(aside.len(), 1);
     assert_eq!(files(&aside[0]), old);

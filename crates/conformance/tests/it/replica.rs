@@ -107,7 +107,7 @@ pub(crate) fn same(primary: &mut Client, replicas: &mut [&mut Client]) {
             let theirs = offset(primary);
             (is_linked(replica) && offset(replica) >= theirs).then_some(())
         });
-        // Keys that are past their time go from the primary at its own pace.
+        // Keys that are expired go from the primary at its own pace.
         wait_until("the data is the same", || {
             let ours = replica.cmd(&["DEBUG", "DIGEST"]);
             (ours == primary.cmd(&["DEBUG", "DIGEST"])).then_some(())
@@ -232,7 +232,7 @@ fn between_two_redises() {
     let ids: Vec<String> =
         [&mut a, &mut b, &mut c].map(|client| client.info("replication", "master_replid")).into();
     assert!(ids.windows(2).all(|pair| pair[0] == pair[1]), "{ids:?}");
-    // The last one goes on without a snapshot, from the middle one or from the first.
+    // The last one continues without a snapshot, from the middle one or from the first.
     b.cmd(&["CLIENT", "KILL", "TYPE", "replica"]);
     write(&mut a, seed ^ 2, 200);
     same(&mut a, &mut [&mut b, &mut c]);
@@ -258,7 +258,7 @@ fn around_a_redis() {
     follow(&mut d, &third);
     write(&mut a, seed ^ 1, 500);
     same(&mut a, &mut [&mut b, &mut c, &mut d]);
-    // The history of the second one changes: those behind it follow without a snapshot.
+    // The history of the second one changes: those after it follow without a snapshot.
     let before = stat(&mut c, "sync_full");
     b.cmd(&["REPLICAOF", "NO", "ONE"]);
     write(&mut b, seed ^ 2, 200);
@@ -267,7 +267,7 @@ fn around_a_redis() {
     assert_eq!(stat(&mut c, "sync_full"), before);
 }
 
-/// A server in a folder that outlives it.
+/// A server in a directory that outlives it.
 fn in_folder(folder: &Folder, options: &[&str]) -> Server {
     folder.server(&[&["--repl-diskless-sync-delay", "0"], options].concat())
 }
@@ -343,7 +343,7 @@ fn the_append_only_file_of_a_replica() {
     replica.kill();
     let replica = in_folder(&folder, &["--appendonly", "yes"]);
     let mut b = replica.client();
-    // By itself, and while the primary was not written to; keys go from both when they are past their time.
+    // By itself, and while the primary was not written to; keys go from both when they are expired.
     wait_until("the data is what it was", || {
         (b.cmd(&["DEBUG", "DIGEST"]) == a.cmd(&["DEBUG", "DIGEST"])).then_some(())
     });
@@ -400,7 +400,7 @@ fn stale_data_is_served_or_not() {
     assert_eq!(b.cmd(&["SET", "k", "w"]), Value::Status(b"OK".to_vec()));
 }
 
-/// The primary does not delete what is past its time: the replica hides it, and keeps it.
+/// The primary does not delete expired data: the replica hides it, and keeps it.
 #[test]
 fn keys_expire_by_the_primarys_word() {
     let (primary, replica) = (debug(&Program::Redis7, &[]), ochre(&[]));

@@ -1,4 +1,4 @@
-//! Servers that change their part: promotion, FAILOVER, and what becomes of histories and waiting clients: R5.
+//! Role changes: promotion, FAILOVER, and what becomes of histories and blocked clients: R5.
 
 use std::time::Duration;
 
@@ -84,7 +84,7 @@ fn a_primary_hands_over() {
     }
 }
 
-/// A replica that does not answer: the failover is given up, and writes go on.
+/// A replica that does not answer: the failover is aborted, and writes go on.
 #[test]
 fn a_failover_is_given_up() {
     let options = ["--io-threads", "1", "--busy-reply-threshold", "100"];

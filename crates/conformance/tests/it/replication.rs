@@ -23,7 +23,7 @@ fn wait_for_same(primary: &mut Client, replica: &mut Client) {
         assert!(Instant::now() < deadline, "the replica is at {theirs} of {ours}");
         std::thread::sleep(Duration::from_millis(20));
     }
-    // Keys that are past their time go from both at their own pace.
+    // Keys that are expired go from both at their own pace.
     loop {
         let ours = primary.cmd(&["DEBUG", "DIGEST"]);
         let theirs = replica.cmd(&["DEBUG", "DIGEST"]);
@@ -82,7 +82,7 @@ fn follows(io_threads: &str) {
     );
     let mut follower = replica.client();
     follower.cmd(&["REPLICAOF", "127.0.0.1", &port]);
-    // The full synchronisation goes on beside writes.
+    // The full synchronisation continues beside writes.
     write(&mut client, 200, 200);
     wait_for_same(&mut client, &mut follower);
     assert_eq!(info(&mut client, "connected_slaves"), "1");
@@ -93,7 +93,7 @@ fn follows(io_threads: &str) {
     client.cmd(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
     assert_eq!(client.cmd(&["SET", "k", "v"]), Value::Status(b"OK".to_vec()));
     client.cmd(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
-    // The link is cut: the replica goes on where it was.
+    // The link is cut: the replica continues where it was.
     client.cmd(&["CLIENT", "KILL", "TYPE", "replica"]);
     write(&mut client, 400, 100);
     wait_for_same(&mut client, &mut follower);

@@ -1,4 +1,4 @@
-//! Replicas that rest: paused ones, ones that stand still, primaries that say nothing; and what is kept for whom: R5.
+//! Paused and stalled replicas, silent primaries, and backlog retention: R5.
 
 use std::net::TcpListener;
 
@@ -11,7 +11,7 @@ fn offset(client: &mut Client, field: &str) -> i64 {
     client.info("replication", field).parse().unwrap_or(-1)
 }
 
-/// A paused replica receives and does not apply; it goes on where it was.
+/// A paused replica receives and does not apply; it continues where it was.
 #[test]
 fn a_paused_replica_receives_only() {
     let (primary, replica) = (ochre(&[]), ochre(&[]));
@@ -37,7 +37,8 @@ fn a_paused_replica_receives_only() {
     assert_eq!(stat(&mut a, "sync_full"), 1);
 }
 
-/// A replica that stands still makes no link meanwhile: one that was cut comes back afterwards, and has missed something.
+/// A replica that stalls makes no link meanwhile: one that was cut comes back afterwards, and has
+/// missed something.
 #[test]
 fn a_replica_that_stands_still_makes_no_link() {
     let (primary, replica) = (ochre(&["--repl-backlog-size", "16384"]), ochre(&[]));
@@ -61,7 +62,8 @@ fn a_replica_that_stands_still_makes_no_link() {
     assert_eq!((stat(&mut a, "sync_full"), stat(&mut a, "sync_partial_err")), (0, 0));
 }
 
-/// What the backlog may hold is no reason to close a replica, and what was kept for one that has gone goes with it.
+/// Lag within the backlog size does not disconnect a replica. Data retained for a replica is freed
+/// when it disconnects.
 #[test]
 fn what_is_kept_for_replicas() {
     let (primary, replica) = (ochre(&["--repl-backlog-size", "100mb"]), ochre(&[]));
@@ -105,7 +107,7 @@ fn a_writable_replica_expires_its_own_keys() {
     wait_until("only what is to stay is there", || (b.integer("DBSIZE") == 2).then_some(()));
     assert_eq!(b.line("GET primarys"), Value::NullBulk);
     assert_eq!(b.line("GET kept"), Value::Bulk(b"1".to_vec()));
-    // A write finds that it is past its time, and begins anew.
+    // A write finds that it is expired, and restarts.
     assert_eq!(b.integer("INCR primarys"), 1);
     assert_eq!(b.integer("TTL primarys"), -1);
 }

@@ -495,7 +495,7 @@ fn the_commands_themselves() {
     pair.finish();
 }
 
-/// Scripts that change waiting clients' lists serve them when they end, as EXEC does.
+/// Scripts that change blocked clients' lists serve them when they end, as EXEC does.
 #[test]
 fn waiting_clients_are_served_at_the_end() {
     let mut pair = redis7_pair(&[]);
@@ -545,8 +545,8 @@ fn locks_of_client_libraries() {
     pair.finish();
 }
 
-/// Scripts that name none of their keys, on four loops at once, beside scripts that do and commands:
-/// none waits for ever, and each moves its sum whole.
+/// Scripts that name none of their keys, on four loops at once, beside scripts that do and
+/// commands: none waits forever, and each moves its sum whole.
 #[test]
 fn undeclared_keys_on_several_loops() {
     const ACCOUNTS: usize = 16;

@@ -34,7 +34,8 @@ fn scripts_of_others_cannot_be_changed() {
     }
 }
 
-/// Loops in places that `pcall` and its kin guard end with SCRIPT KILL, and do not hold up the end of the server.
+/// Loops in places that `pcall` and similar guard end with SCRIPT KILL, and do not hold up the end
+/// of the server.
 #[test]
 fn loops_end_everywhere() {
     const LOOPS: [&str; 4] = [
@@ -98,7 +99,7 @@ fn memory_comes_back() {
     }
 }
 
-/// `redis-cli --ldb` goes on after SCRIPT DEBUG has failed.
+/// `redis-cli --ldb` continues after SCRIPT DEBUG has failed.
 #[test]
 fn a_script_to_debug_does_not_run() {
     let server = Server::ochre(&[]);

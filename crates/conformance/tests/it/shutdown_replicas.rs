@@ -96,7 +96,7 @@ fn a_wait_can_be_called_off() {
     writer.send(&["SET", "k", "late"]);
     assert!(matches!(writer.reply_within(Duration::from_millis(200)), Ok(None)));
     let mut operator = primary.client();
-    // Whoever waits for it cannot be unblocked, but can go.
+    // A client blocked in SHUTDOWN cannot be unblocked, but can disconnect.
     let mut gone = primary.client();
     let id = gone.integer("CLIENT ID");
     gone.send(&["SHUTDOWN"]);
@@ -148,7 +148,7 @@ fn a_data_set_that_cannot_be_saved_keeps_the_server_after_the_wait() {
     let mut primary = primary("1");
     let _link = lagging(&primary);
     let mut client = primary.client();
-    // A folder of that name cannot be replaced by a file.
+    // A directory of that name cannot be replaced by a file.
     std::fs::create_dir_all(primary.dir().join("dump.rdb/taken")).unwrap();
     let reply = client.shown("SHUTDOWN SAVE");
     assert_eq!(reply, "(err) ERR Errors trying to SHUTDOWN. Check logs.");
@@ -177,8 +177,7 @@ fn a_real_replica_has_every_acknowledged_write() {
     assert_eq!(theirs.shown("DBSIZE"), "(int) 5000");
 }
 
-/// Until the first files of an append-only file that was just switched on are there, what clients were told is on disk
-/// nowhere.
+/// After the AOF is enabled, acknowledged writes are not on disk until its first files exist.
 #[test]
 fn the_first_append_only_file_comes_before_the_end() {
     let mut server = ochre(&["--rdb-key-save-delay", "100000"]);

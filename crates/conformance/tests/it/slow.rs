@@ -89,7 +89,7 @@ fn a_pipeline_keeps_its_order() {
     }
 }
 
-/// Those who wait for a key, watch it or cache it hear of what a slow command does to it.
+/// Blocked, watching and tracking clients are notified of a slow command's changes.
 #[test]
 fn observers_are_told() {
     let server = server("2");

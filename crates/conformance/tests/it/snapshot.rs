@@ -112,7 +112,7 @@ fn eval(client: &mut Client, script: &str) -> i64 {
     }
 }
 
-/// What holds at every moment between two transactions.
+/// Checks the invariants that hold between any two transactions.
 fn assert_consistent(client: &mut Client) {
     let size = SIZE as i64;
     let ticks = integer(client, "GET ticks");
@@ -203,7 +203,7 @@ fn what_goes_right_behind_the_cut_is_in_the_file() {
     for (at, change) in changes.iter().enumerate() {
         for name in types {
             let target = format!("{name}{at}");
-            // One element first, so that a capture is under way.
+            // One element first, so that a capture is in progress.
             batch.push(words(&match name {
                 "hash" => format!("HSET {target} field:1 x"),
                 "zset" => format!("ZADD {target} 5 member:1"),
@@ -271,8 +271,7 @@ fn cancelled_snapshots_leave_nothing_behind() {
     assert_consistent(&mut theirs.client());
 }
 
-/// The same mechanism makes the base of the append-only file: with the log behind it, it gives all that was
-/// acknowledged.
+/// An AOF base taken under writes, plus its increments, holds every acknowledged write.
 #[test]
 fn a_rewrite_under_writes_gives_the_same_data() {
     let folder = Folder::new("rewrite-large");
@@ -294,7 +293,7 @@ fn a_rewrite_under_writes_gives_the_same_data() {
     assert_eq!(server.client().cmd(&["DEBUG", "DIGEST"]), digest);
 }
 
-/// And a replica's full synchronisation.
+/// A full synchronization under writes gives the replica the same data.
 #[test]
 fn a_replica_that_comes_under_writes_gets_the_same_data() {
     let folders = [Folder::new("sync-primary"), Folder::new("sync-replica")];

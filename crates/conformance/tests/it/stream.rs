@@ -153,7 +153,8 @@ fn deleting_and_trimming() {
     );
 }
 
-/// Blocks end where the peers' do, by entries and by bytes: approximate trims leave the same.
+/// Blocks end where they do in Redis and Valkey, by entries and by bytes: approximate trims leave
+/// the same.
 #[test]
 fn blocks_are_the_peers() {
     let mut pair = redis7_pair(&[]);

@@ -328,8 +328,9 @@ fn waiting_in_a_group() {
     );
 }
 
-/// XDELEX, XACKDEL and the references of trims came with Redis 8.2, which is not among the peers here:
-/// what its documentation says is pinned in `families/stream/tests.rs`. This holds the newer texts.
+/// XDELEX, XACKDEL and the references of trims came with Redis 8.2, which is not a reference server
+/// here: what its documentation says is pinned in `families/stream/tests.rs`. This holds the newer
+/// texts.
 #[test]
 fn newer_counters() {
     check_newer(

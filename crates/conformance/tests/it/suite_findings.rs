@@ -1,5 +1,5 @@
-//! What a run of the peers' own test suite in place of their server found, told in our own words: logs and files
-//! that others read, roles that change inside transactions, and switches that act while something is under way.
+//! Regression tests for bugs that Redis' test suite found: logs and files that others read, roles
+//! that change inside transactions, and switches that act while something is in progress.
 
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, NO_PASSWORD, Server, Value};
@@ -34,7 +34,7 @@ fn cmd(client: &mut Client, words: &[&str]) -> String {
     text(&client.cmd(words))
 }
 
-/// Who starts a server and reads its log looks for the process in it.
+/// Tools that start a server search its log for the process id.
 #[test]
 fn the_logo_tells_port_and_process() {
     let server = server(&["--always-show-logo", "yes"]);
@@ -178,7 +178,8 @@ fn a_rewrite_leaves_the_append_only_file_off() {
     client.cmd(&["SET", "later", "v"]);
     assert_eq!(cmd(&mut client, &["DEBUG", "LOADAOF"]), "OK");
     assert_eq!(client.shown("EXISTS k later"), client.shown("EXISTS k"));
-    // Switched on, it goes on from there, and a rewrite under way ends when it is switched off again.
+    // Switched on, it continues from there, and a rewrite in progress ends when it is switched off
+    // again.
     assert_eq!(cmd(&mut client, &["CONFIG", "SET", "appendonly", "yes"]), "OK");
     wait_until("the first rewrite", || {
         (client.info("persistence", "aof_rewrite_in_progress") == "0").then_some(())
@@ -212,7 +213,7 @@ fn flushall_gives_a_snapshot_in_the_background_up() {
     });
 }
 
-/// A role may change in the middle of a transaction on keys; what comes behind it sees the new one.
+/// A role may change in the middle of a transaction on keys; what comes after it sees the new one.
 #[test]
 fn replicaof_in_a_transaction_with_keys() {
     let server = server(&[]);
@@ -235,7 +236,7 @@ fn replicaof_in_a_transaction_with_keys() {
     assert_eq!(cmd(&mut client, &["SET", "k", "w"]), "OK");
 }
 
-/// What was queued before a replica became stale does not run after.
+/// A transaction queued before a replica became stale is refused afterwards.
 #[test]
 fn a_stale_replica_refuses_transactions_and_what_scripts_read() {
     let server = server(&["--replica-serve-stale-data", "no"]);
@@ -257,7 +258,8 @@ fn a_stale_replica_refuses_transactions_and_what_scripts_read() {
     assert!(matches!(client.cmd(&["EXEC"]), Value::Array(_)));
 }
 
-/// The password of a target may change while a connection to it is kept; nobody sees it in MONITOR or the slow log.
+/// The password of a target may change while a connection to it is kept; it never appears in
+/// MONITOR or the slow log.
 #[test]
 fn migrate_logs_in_each_time_and_keeps_passwords_to_itself() {
     let (source, target) =

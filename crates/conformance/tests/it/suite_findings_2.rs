@@ -1,5 +1,5 @@
-//! More of what a run of the peers' own test suite in place of their server found, told in our own words: what is
-//! counted, what is cut off, what others are told, and directives that act on the process.
+//! More regression tests for bugs that Redis' test suite found: counters, output limits,
+//! replication, and directives that act on the process.
 
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Server, Value};
@@ -55,7 +55,7 @@ fn commands(stream: &mut Client, last: &str) -> Vec<String> {
 
 const FILE: [&str; 2] = ["--repl-diskless-sync", "no"];
 
-/// What a transaction or a script publishes stands among its changes, where replicas' listeners hear it.
+/// Messages that a transaction or script publishes are replicated in order with its writes.
 #[test]
 fn messages_of_a_transaction_are_replicated_in_it() {
     let server = server(&FILE);
@@ -91,7 +91,7 @@ fn listeners_of_a_replica_hear_its_primary() {
     }
 }
 
-/// Keys that a walk meets past their time are deleted one by one, and are no transaction.
+/// Expired keys that a scan finds are deleted one by one, without MULTI.
 #[test]
 fn a_walk_deletes_what_is_past_its_time() {
     let server = server(&FILE);
@@ -152,7 +152,7 @@ fn a_wait_that_ends_with_an_error_is_a_failed_call() {
     assert_eq!(client.info("stats", "total_error_replies"), "2");
 }
 
-/// DEBUG is one command to those who count.
+/// DEBUG counts as one command in the statistics.
 #[test]
 fn calls_of_debug_count_as_one_command() {
     let server = server(&[]);
@@ -339,7 +339,7 @@ fn a_consumer_without_anything_to_read() {
     }
 }
 
-/// Time passes while a transaction sleeps, and stands still in a script.
+/// Time passes while a transaction sleeps, and stalls in a script.
 #[test]
 fn time_in_transactions_and_scripts() {
     let server = server(&[]);
@@ -380,7 +380,7 @@ fn libraries_know_the_version_and_their_place() {
     assert_eq!(cmd(&mut client, &["DEBUG", "RELOAD", "NOFLUSH", "MERGE"]), "OK");
 }
 
-/// Collections without elements are left out of what is loaded, and the log names them.
+/// Collections without elements are omitted of what is loaded, and the log names them.
 #[test]
 fn keys_without_elements_are_named_in_the_log() {
     let folder = std::env::temp_dir().join(format!("ochre-empty-keys-{}", std::process::id()));

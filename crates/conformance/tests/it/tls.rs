@@ -77,7 +77,7 @@ fn converse(client: &mut TlsClient, index: usize) {
     assert!(client.is_closed_cleanly());
 }
 
-/// What comes without being asked for, and what ends a wait, goes out over TLS too.
+/// Pushes and replies to blocked clients work over TLS.
 #[test]
 fn pushes_and_waits() {
     let setup = Setup::new("pushes");
@@ -96,7 +96,7 @@ fn pushes_and_waits() {
     waits.expect(b"*2\r\n$4\r\nlist\r\n$1\r\nv\r\n+PONG\r\n");
     plain.line("PUBLISH c m");
     listens.expect(b"*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n");
-    // A client that is killed hears good-bye.
+    // A killed client gets a TLS close_notify.
     plain.line("CLIENT KILL TYPE pubsub");
     assert!(listens.is_closed_cleanly());
 }
@@ -266,7 +266,7 @@ fn certificates_are_reloaded() {
     }
     new.talk(b"PING\r\n", b"+PONG\r\n");
     assert!(TlsClient::connect(server.port, &next.client_config(Some(&own))).is_ok());
-    // By itself: the files are looked at once a second.
+    // By itself: the files are examined once a second.
     assert!(plain.shown("CONFIG SET tls-auto-reload-interval 1").contains("OK"));
     setup.restore_server();
     wait_until("the files are read again", || setup.try_client(&server, Some(&own)).ok());
@@ -299,7 +299,7 @@ fn ports_come_and_go() {
     server.plain.client().line("PING");
 }
 
-/// Starts with the TLS port only; and does not start when something is missing, with the peers' texts.
+/// Starts with the TLS port only; and does not start when something is missing, with Redis' texts.
 #[test]
 fn the_start() {
     let setup = Setup::new("start");
@@ -345,7 +345,7 @@ fn the_start() {
     assert_eq!(child.wait().unwrap().code(), Some(0));
 }
 
-/// Whoever goes away in the middle of a handshake leaves nothing behind.
+/// A client that disconnects during the handshake leaks nothing.
 #[test]
 fn a_handshake_that_is_cut_anywhere() {
     let setup = Setup::new("cut");
@@ -360,7 +360,7 @@ fn a_handshake_that_is_cut_anywhere() {
     await_failures(&server, hello.len());
 }
 
-/// Waits until so many handshakes have failed and nobody is there but who asks.
+/// Waits until `count` handshakes have failed and only the caller is connected.
 fn await_failures(server: &setup::TlsServer, count: usize) {
     let mut plain = server.plain.client();
     wait_until("all handshakes have failed", || {
@@ -370,7 +370,7 @@ fn await_failures(server: &setup::TlsServer, count: usize) {
     await_clients(server, 0);
 }
 
-/// Waits until there are so many clients beside the one that asks.
+/// Waits until there are the given number of clients beside the one that asks.
 fn await_clients(server: &setup::TlsServer, count: usize) {
     let mut plain = server.plain.client();
     let wanted = (count + 1).to_string();
@@ -406,7 +406,7 @@ fn garbage_at_the_door() {
         drop(stream.write_all(case));
         if at < 2 {
             let mut rest = Vec::new();
-            // Closed with unread bytes, a socket is reset: an error here, and an end all the same.
+            // Closed with unread bytes, a socket is reset: an error here, and an end anyway.
             drop(stream.read_to_end(&mut rest));
             assert!(!rest.starts_with(b"+") && !rest.starts_with(b"-"), "{rest:?}");
         }
@@ -436,7 +436,8 @@ fn slow_handshakes() {
     await_clients(&server, 1);
 }
 
-/// Handshakes count as clients; who is one too many is not told, since nobody can be told yet.
+/// Handshakes count towards `maxclients`. An excess connection gets no error, since TLS is not
+/// established yet.
 #[test]
 fn maxclients_bounds_handshakes() {
     let setup = Setup::new("maxclients");
@@ -456,7 +457,7 @@ fn maxclients_bounds_handshakes() {
     wait_until("there is room", || setup.try_client(&server, Some(&own)).ok());
 }
 
-/// Peers' own tools.
+/// redis-cli and redis-benchmark work over TLS.
 #[test]
 fn redis_cli_and_redis_benchmark() {
     let setup = Setup::new("tools");

@@ -20,10 +20,10 @@ use crate::sentinel::watch::{Kind, Watcher, eventually};
 use crate::tls::setup::{Setup, TlsClient, TlsServer, free_port, move_tls_port};
 use crate::{PrintSeed, seed};
 
-/// What servers are started with so that their replicas begin at once and their data can be compared.
+/// Server options that make replicas synchronize at once and allow comparing data.
 const COMMON: [&str; 4] = ["--repl-diskless-sync-delay", "0", "--enable-debug-command", "yes"];
 
-/// Directives that name the files of the folder, as lines.
+/// Directives that name the files of the directory, as lines.
 fn files(setup: &Setup) -> Vec<String> {
     let line = |name: &str, file: &str| format!("{name} {}", setup.folder().join(file).display());
     vec![
@@ -131,8 +131,8 @@ fn with_redis8() {
     both_ways(&Program::Redis8, "redis-8");
 }
 
-/// Passes connections on to a server and cuts each but the last after so many bytes from there. Gives its port, and
-/// the connections that were cut.
+/// Passes connections on to a server and cuts each but the last after the given number of bytes
+/// from there. Returns its port, and the connections that were cut.
 fn cutting_relay(server: u16, limits: Vec<u64>) -> (u16, Arc<AtomicUsize>) {
     let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -190,7 +190,8 @@ fn a_link_that_is_cut_anywhere() {
     same(&mut a, &mut [&mut b]);
 }
 
-/// The parts change, and the old primary finds the new one by its TLS port; a chain below goes on.
+/// The parts change, and the old primary finds the new one by its TLS port; a chain below
+/// continues.
 #[test]
 fn a_failover_goes_by_tls() {
     let setup = Setup::new("handover");
@@ -214,8 +215,8 @@ fn a_failover_goes_by_tls() {
     same(new, &mut [&mut first[0], chained]);
 }
 
-/// Whoever is not believed is refused, again and again, with a line that says why; and followed once the files are
-/// right, which the replica finds out by itself.
+/// An untrusted peer is refused on each attempt, and the reason is logged. The replica connects by
+/// itself once the files are correct.
 #[test]
 fn a_wrong_authority() {
     let (setup, strange) = (Setup::new("right"), Setup::new("wrong"));
@@ -310,7 +311,7 @@ fn who_does_not_speak_tls() {
     ok(&mut b, "CONFIG SET tls-replication no repl-timeout 60");
     follow(&mut b, primary.plain.port());
     await_link(&mut b);
-    // Without authorities there is nobody to believe.
+    // Without a CA no peer can be verified.
     let reply = b.shown("CONFIG SET tls-replication yes tls-ca-cert-file '' tls-auth-clients no");
     assert!(reply.contains("Unable to update TLS configuration. Check server logs."), "{reply}");
     assert!(replica.plain.log().contains("Either tls-ca-cert-file or tls-ca-cert-dir must be"));
@@ -433,14 +434,14 @@ struct Ends(Child);
 
 impl Drop for Ends {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         drop(self.0.kill());
         drop(self.0.wait());
     }
 }
 
-/// A sentinel without a plain port at all. What it does not believe, it says once; it does not wait for ever for a
-/// handshake; and its files are read again when they change.
+/// A sentinel without a plain port at all. What it does not believe, it says once; it does not wait
+/// forever for a handshake; and its files are read again when they change.
 #[test]
 fn a_sentinel_by_tls_only() {
     let (setup, strange) = (Setup::new("only"), Setup::new("only-strange"));

@@ -13,11 +13,12 @@ const STREAMS: usize = 100_000;
 /// Connections that send at the same time.
 const SENDERS: usize = 4;
 
-/// Streams that one connection sends before it is given up (a stream may leave a command open that
+/// Streams that one connection sends before it is aborted (a stream may leave a command open that
 /// swallows the following ones).
 const PER_CONNECTION: usize = 25;
 
-/// What `used_memory` may differ by at the end: buffers of loops and statistics of command names.
+/// Tolerated difference in `used_memory` at the end: buffers of loops and statistics of command
+/// names.
 const SLACK_BYTES: i64 = 512 * 1024;
 
 #[test]
@@ -25,7 +26,7 @@ fn mutated_streams() {
     let seed = seed();
     let _seed = PrintSeed(seed);
     let mut server = Server::ochre(&["--io-threads", "2"]);
-    // Warm up once, so that tables of statistics and buffers of loops stand before the baseline.
+    // Warm up once, so that tables of statistics and buffers of loops are before the baseline.
     torture(&server, seed ^ 1, STREAMS / 50);
     let baseline = settle(&server);
     torture(&server, seed, STREAMS);

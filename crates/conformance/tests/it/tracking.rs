@@ -1,4 +1,4 @@
-//! CLIENT TRACKING and its kin: R1.9, client-side caching.
+//! CLIENT TRACKING and similar: R1.9, client-side caching.
 
 use crate::{check, redis7_pair};
 use ochre_testkit::oracle::Resp;
@@ -267,9 +267,9 @@ fn cached_reads(mut client: Client, mut fresh: Client, keys: usize, reads: usize
             };
             cache.insert(key.clone(), value);
         }
-        // What another connection reads now is at least what is cached; and once everything that was
-        // posted before this moment has arrived (a PING's reply comes behind it), a cached value is
-        // at least as new as that read.
+        // What another connection reads now is at least what is cached; and once everything that
+        // was posted before this moment has arrived (a PING's reply comes after it), a cached value
+        // is at least as new as that read.
         let now: i64 = match fresh.cmd(&["GET", &key]) {
             Value::Bulk(digits) => std::str::from_utf8(&digits).unwrap().parse().unwrap(),
             _ => 0,

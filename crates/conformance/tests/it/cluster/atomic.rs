@@ -92,7 +92,7 @@ fn slots_move_from_and_to_valkey() {
     goes_round(&[&Program::Ochre, &Program::Valkey9, &Program::Ochre]);
 }
 
-/// What is refused, word for word, and what an administrator cancels.
+/// The exact refusal texts, and cancellation by an administrator.
 #[test]
 fn refusals_and_cancellation() {
     let cluster = Cluster::start(&[&Program::Ochre, &Program::Ochre], 2);
@@ -121,7 +121,7 @@ fn refusals_and_cancellation() {
         client.shown("CLUSTER SYNCSLOTS ACK").contains("should only be used by slot migration")
     );
 
-    // The target stands still, so that the move cannot end.
+    // The target stalls, so that the move cannot end.
     client.line("SET {hello}a 1");
     let mut target = cluster.0[1].client();
     target.send(&["DEBUG", "SLEEP", "1"]);

@@ -18,12 +18,12 @@ const WRITERS: usize = 3;
 /// Hash tags of counters: two in slots of each of three primaries.
 pub(super) const TAGS: [&str; 6] = ["hello", "bar", "c", "z", "foo", "key"];
 
-/// What the writers are sure of.
+/// The writes that must survive.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sure {
     /// Every reply: no node fails.
     Replies,
-    /// What a replica has.
+    /// Writes that a replica has confirmed.
     Confirmed,
 }
 

@@ -10,7 +10,8 @@ use ochre_testkit::{Folder, NO_PASSWORD, Program, Server};
 use super::nodes::{Cluster, Node, text};
 use crate::sentinel::watch::eventually;
 
-/// Runs the manager, answers its questions with yes, and gives what it prints; as an error if it reports one.
+/// Runs the manager, answers its questions with yes, and returns what it prints; as an error if it
+/// reports one.
 fn try_manage(arguments: &[&str]) -> Result<String, String> {
     let program = in_path("redis-cli").expect("apt-get install redis-tools");
     let mut command = Command::new(program);

@@ -2,7 +2,7 @@
 //!
 //! - [`nodes`]: how nodes are started and joined; [`router`]: a client that follows redirections;
 //! - [`manager`]: `redis-cli --cluster`; [`routing`]: which node runs a command;
-//! - [`own`]: what the peers lack;
+//! - [`own`]: what Redis and Valkey lack;
 //! - [`mixed`]: both kinds in one cluster; [`load`]: slots that move and nodes that fail while clients write.
 
 mod atomic;

@@ -1,8 +1,9 @@
 //! Nodes of a cluster under test, of all kinds, and the clusters that they form.
 //!
-//! A [`Node`] has a configuration file and a folder of its own, so that it can be stopped and come back with the same
-//! address. Its port and the port of the bus, which is 10000 above, lie below the ports that the system gives to
-//! outgoing connections; so none of those takes them while a node is away.
+//! A [`Node`] has a configuration file and a directory of its own, so that it can be stopped and
+//! come back with the same address. Its port and the port of the bus, which is 10000 above, lie
+//! below the ports that the system gives to outgoing connections; so none of those takes them while
+//! a node is away.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -14,7 +15,7 @@ use ochre_testkit::{Client, Folder, Program, Value};
 
 use crate::sentinel::watch::eventually;
 
-/// The node time-out in milliseconds.
+/// The node timeout in milliseconds.
 const NODE_TIMEOUT: u32 = 1500;
 
 /// Clients' ports are taken from here on, 12000 of them.
@@ -38,7 +39,8 @@ impl Node {
         Self::start_with(program, "")
     }
 
-    /// The same with more lines in its configuration file. With certificates among them the cluster uses TLS.
+    /// Like `start`, with more lines in its configuration file. With certificates among them the
+    /// cluster uses TLS.
     fn start_with(program: &Program, extra: &str) -> Node {
         assert!(program.find().is_some(), "{} is not there", program.name());
         let folder = Folder::new("cluster");
@@ -89,13 +91,13 @@ impl Node {
     /// Ends the process, as a crash would.
     pub(crate) fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // It may have ended by itself.
+            // The process may have exited already.
             drop(child.kill());
             drop(child.wait());
         }
     }
 
-    /// Starts the process again, on the same ports and with what its folder holds.
+    /// Starts the process again, on the same ports and with what its directory holds.
     pub(crate) fn restart(&mut self) {
         self.kill();
         eventually("the ports are free again", || self.resume());
@@ -222,7 +224,7 @@ impl Cluster {
         Self::start_with(programs, primaries, "")
     }
 
-    /// The same with more lines in the nodes' configuration files.
+    /// Like `start`, with more lines in the nodes' configuration files.
     pub(crate) fn start_with(programs: &[&Program], primaries: usize, extra: &str) -> Cluster {
         let nodes: Vec<Node> =
             programs.iter().map(|program| Node::start_with(program, extra)).collect();

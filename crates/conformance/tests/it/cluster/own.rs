@@ -1,4 +1,4 @@
-//! What Ochre's nodes can do beside the peers': R7.6, and design section 10.
+//! Cluster features that Redis and Valkey lack: R7.6, and design section 10.
 
 use ochre_testkit::{Program, Value};
 
@@ -102,7 +102,7 @@ fn slots_tell_what_they_take() {
     assert_eq!(stats(&mut client, range)[2].1, 0);
 }
 
-/// A new primary gets its share, first on paper.
+/// A new primary gets its share, first in a dry run.
 #[test]
 fn slots_are_shared_out_anew() {
     let cluster = Cluster::start(&[&Program::Ochre; 3], 2);

@@ -8,20 +8,20 @@ use std::time::{Duration, Instant};
 use ochre_base::slot::slot_of;
 use ochre_testkit::{Client, Value};
 
-/// How long one command may take in all, failovers included.
+/// Total timeout of one command, including failovers.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// How long one reply may take: a node that is stopped answers never.
+/// Timeout of one reply. A stopped node never answers.
 const REPLY: Duration = Duration::from_secs(10);
 
-/// See the module's head.
+/// A cluster client that follows redirections and retries after failures.
 pub(crate) struct Router {
     ports: Vec<u16>,
     owners: HashMap<u16, u16>,
     clients: HashMap<u16, Client>,
     /// Attempts that failed other than by a redirection. The last one of them may have been carried out.
     pub(crate) failures: usize,
-    /// What the last failure was.
+    /// Description of the last failure.
     pub(crate) failure: String,
 }
 
@@ -32,7 +32,8 @@ impl Router {
         Self { ports, owners, clients, failures: 0, failure: String::new() }
     }
 
-    /// Sends a command that changes or reads `key`, and then, on the same connection, `after`; gives both replies.
+    /// Sends a command that changes or reads `key`, and then, on the same connection, `after`;
+    /// returns both replies.
     pub(crate) fn run(&mut self, key: &str, command: &[&str], after: &[&str]) -> (Value, Value) {
         let (deadline, slot) = (Instant::now() + PATIENCE, slot_of(key.as_bytes()));
         let mut port = self.owners.get(&slot).copied().unwrap_or(self.ports[0]);

@@ -1,12 +1,13 @@
 //! The life matrix: configurations that people use, crossed with the ways in which a server ends and starts again.
 //! Everything that was acknowledged, and the whole data set, must be there afterwards (R2.3, R4.4, R4.5).
 //!
-//! Most faults of this kind came from commands that the server runs by itself (files, functions, the primary's
-//! stream) and that met what is set up for clients: passwords, access rules, limits, missing replicas.
+//! Most faults of this kind came from commands that the server runs by itself (files, functions,
+//! the primary's stream) and that met what is set up for clients: passwords, access rules, limits,
+//! missing replicas.
 //!
 //! Each configuration meets each way to end with one kind of files. With `OCHRE_ROUNDS` set it meets them all.
 //!
-//! - [`moving_in`]: data folders of the peers, taken over and given back;
+//! - [`moving_in`]: data directories of Redis and Valkey, taken over and given back;
 //! - [`return_of_the_primary`]: promotion, and the old primary as a replica, with passwords;
 //! - [`switching`]: the append-only file switched off and on.
 
@@ -338,7 +339,8 @@ fn all(how: End) {
     }
 }
 
-/// The configuration files of the peers' packages. Only places change: port, folder, log and pid file.
+/// The configuration files of the Redis and Valkey packages. Only places change: port, directory,
+/// log and pid file.
 #[test]
 fn unchanged_configuration_files() {
     let home = std::env::var("HOME").unwrap_or_default();
@@ -376,7 +378,8 @@ fn sigkill_during_a_rewrite() {
     all(End::KillDuringRewrite);
 }
 
-/// `appendonly yes` written into the configuration of a server that had only a snapshot: the peers start empty.
+/// `appendonly yes` written into the configuration of a server that had only a snapshot: Redis and
+/// Valkey start empty.
 #[test]
 fn the_append_only_file_begins_with_the_snapshot() {
     let folder = Folder::new("aof-from-rdb");

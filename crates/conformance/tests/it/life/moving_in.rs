@@ -1,11 +1,12 @@
-//! Data folders of the peers: Ochre takes one over, changes the data, and the peer gets it back.
+//! Data directories of Redis and Valkey: Ochre takes one over, changes the data, and the peer gets
+//! it back.
 
 use ochre_testkit::{Client, Folder, Program, Server};
 
 use super::FILES;
 use crate::save_format::{digest, fill};
 
-/// What is compared: all values of all databases, an expiry, and a function.
+/// The compared state: all values of all databases, an expiry, and a function.
 fn contents(client: &mut Client) -> String {
     let (expiry, function) = (client.shown("PEXPIRETIME expires"), client.shown("FCALL one 0"));
     format!("{:?}, {expiry}, {function}", digest(client))

@@ -1,7 +1,8 @@
 //! The append-only file is switched off and on while the server runs, and the server starts again between.
 //!
-//! After a switch that only CONFIG SET knows of, the next start has `appendonly yes` again. The old append-only file is
-//! older than the snapshot then. The peers load the old file, and what was written since is lost.
+//! After a switch that only CONFIG SET knows of, the next start has `appendonly yes` again. The old
+//! append-only file is older than the snapshot then. Redis and Valkey load the old file, and what
+//! was written since is lost.
 
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Folder};

@@ -113,7 +113,7 @@ fn names(value: &Value) -> Vec<String> {
     items.chunks(2).map(name).collect()
 }
 
-/// The same fields in the same order.
+/// The fields and their order match redis-sentinel's.
 #[test]
 fn fields_as_the_peer_shows_them() {
     let (server, ours, theirs) = pair();
@@ -135,7 +135,7 @@ fn fields_as_the_peer_shows_them() {
     };
     let (mine, other) = (fields(a.shown("INFO sentinel")), fields(b.shown("INFO sentinel")));
     assert_eq!(mine, other);
-    // All commands of the peer are there, but for a few that a sentinel has no use for.
+    // All commands of the peer are there, except for a few that a sentinel has no use for.
     let list = |client: &mut ochre_testkit::Client| -> BTreeSet<Vec<u8>> {
         let reply = client.line("COMMAND LIST");
         reply.items().unwrap().iter().filter_map(|name| name.bytes().map(<[u8]>::to_vec)).collect()
@@ -149,7 +149,7 @@ fn fields_as_the_peer_shows_them() {
     assert_eq!(missing, ["acl|help", "acl|log"]);
 }
 
-/// What is set is shown, written and told.
+/// Changed options are shown, saved and announced.
 #[test]
 fn options_are_set_and_written() {
     let server = Server::ochre(&[]);

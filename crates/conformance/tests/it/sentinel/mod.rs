@@ -63,8 +63,9 @@ pub(crate) fn settled(watchers: &[Watcher]) {
     }
 }
 
-/// Kills the primary and waits until all sentinels name the same replica, which then is a primary that the other
-/// replica follows; then brings the old one back, as a replica. Gives the new primary's index.
+/// Kills the primary and waits until all sentinels name the same replica, which then is a primary
+/// that the other replica follows; then brings the old one back, as a replica. Returns the new
+/// primary's index.
 fn fail_over(servers: &mut [Server], watchers: &[Watcher]) -> usize {
     servers[0].client().cmd(&["SET", "k", "v"]);
     eventually("the write is everywhere", || {

@@ -1,4 +1,5 @@
-//! Sentinel processes under test, of all kinds: each with a configuration file in a folder of its own.
+//! Sentinel processes under test, of all kinds: each with a configuration file in a directory of
+//! its own.
 
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -32,7 +33,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Where the program is, if it is there. Debian's is no option: its absence is a failure.
+    /// The program's path, if installed. Debian's is required: its absence fails the test.
     pub(crate) fn find(self) -> Option<PathBuf> {
         match self {
             Kind::Ochre => Program::Ochre.find(),
@@ -109,7 +110,7 @@ impl Watcher {
     /// Ends the process, as a crash would.
     pub(crate) fn stop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // It may have ended by itself.
+            // The process may have exited already.
             drop(child.kill());
             drop(child.wait());
         }
@@ -149,7 +150,7 @@ impl Watcher {
         String::from_utf8_lossy(value.unwrap_or_default()).into_owned()
     }
 
-    /// Its configuration file.
+    /// The sentinel's configuration file.
     pub(crate) fn file(&self) -> String {
         fs::read_to_string(self.dir.join("sentinel.conf")).unwrap()
     }
@@ -165,7 +166,7 @@ impl Drop for Watcher {
         if std::thread::panicking() {
             eprintln!("---- log of {:?} on {} ----\n{}", self.kind, self.port, self.log());
         }
-        // A folder that stays does no harm.
+        // A directory that stays does no harm.
         drop(fs::remove_dir_all(&self.dir));
     }
 }

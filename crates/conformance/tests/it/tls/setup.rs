@@ -43,7 +43,7 @@ pub(crate) struct Identity {
     key: KeyPair,
 }
 
-/// A folder with `ca.crt`, `server.crt` and `server.key`; it goes with this.
+/// A directory with `ca.crt`, `server.crt` and `server.key`; it goes with this.
 pub(crate) struct Setup {
     folder: PathBuf,
     authority: CertifiedIssuer<'static, KeyPair>,
@@ -81,7 +81,7 @@ impl Setup {
         issue(&self.authority, name)
     }
 
-    /// Writes a certificate and its key into the folder, under its name.
+    /// Writes a certificate and its key into the directory, under its name.
     pub(crate) fn write(&self, identity: &Identity) {
         let path = |end: &str| self.folder.join(format!("{}.{end}", identity.name));
         // The certificate last: a reload between the two finds a pair that does not match, and tries again.
@@ -89,7 +89,7 @@ impl Setup {
         fs::write(path("crt"), &identity.pem).unwrap();
     }
 
-    /// Puts another's server certificate in place of the own one.
+    /// Replaces the server certificate with that of `other`.
     pub(super) fn replace_server(&self, other: &Setup) {
         self.write(&other.server);
     }
@@ -98,12 +98,12 @@ impl Setup {
         self.write(&self.server);
     }
 
-    /// The command that sets a directive to a file of the folder.
+    /// The command that sets a directive to a file of the directory.
     pub(crate) fn set(&self, name: &str, file: &str) -> String {
         format!("CONFIG SET {name} {}", self.folder.join(file).display())
     }
 
-    /// Starts a server with the files of the folder.
+    /// Starts a server with the files of the directory.
     pub(crate) fn server(&self, options: &[&str]) -> TlsServer {
         let path = |file: &str| self.folder.join(file).display().to_string();
         let (cert, key, ca) = (path("server.crt"), path("server.key"), path("ca.crt"));
@@ -116,7 +116,7 @@ impl Setup {
         TlsServer { plain, port }
     }
 
-    /// What a client that believes this authority connects with.
+    /// The configuration of a client that trusts this authority.
     pub(crate) fn client_config(&self, own: Option<&Identity>) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(self.authority.der().clone()).unwrap();
@@ -190,7 +190,7 @@ impl Setup {
 
 impl Drop for Setup {
     fn drop(&mut self) {
-        // It is under the system's temporary folder, which is emptied anyway.
+        // It is under the system's temporary directory, which is emptied anyway.
         drop(fs::remove_dir_all(&self.folder));
     }
 }
@@ -302,7 +302,7 @@ impl TlsClient {
         String::from_utf8(text).unwrap()
     }
 
-    /// Waits for the end: whether the server has said good-bye.
+    /// Waits for the disconnect. Returns whether the server sent close_notify.
     pub(super) fn is_closed_cleanly(&mut self) -> bool {
         matches!(self.0.read(&mut [0; 16]), Ok(0))
     }
