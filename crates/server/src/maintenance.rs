@@ -1,4 +1,4 @@
-//! What a loop does for its share of the shards between turns: active expiry and eviction.
+//! Active expiry and eviction, which each event loop runs for its share of the shards.
 //!
 //! A loop looks around `hz` times a second. While there are keys due, expiry goes on in steps of [`STEP_NS`], with a
 //! look at the sockets between any two, and takes a bounded part of the loop's time: a client waits for one step at

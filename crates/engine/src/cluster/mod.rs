@@ -1,10 +1,11 @@
-//! The engine's side of cluster mode: which commands run here ([`route`]), and the data as the thread of the bus reaches
-//! it ([`data`]).
+//! The engine's side of cluster mode: routing ([`route`]) and the bus thread's access to data
+//! ([`data`]).
 //!
-//! Event loops read the map of the cluster, an immutable [`View`], and keep it until its version changes. **A change of the
-//! map holds from its publication on**: it makes every command pass the gate again that has not got its locks yet
-//! (`gate::is_outdated`), as changes of users and pauses do. So no write lands in a slot that this node has given
-//! away, and no read misses a key that MIGRATE has just taken.
+//! Event loops read the map of the cluster, an immutable [`View`], and keep it until its version
+//! changes. **A change of the map takes effect when it is published**: it makes every command that
+//! is still without its locks pass the gate again (`gate::is_outdated`), as changes of users and
+//! pauses do. So no write lands in a slot that this node has given away, and no read misses a key
+//! that MIGRATE has just taken.
 
 pub mod data;
 pub mod export;
@@ -23,7 +24,7 @@ use crate::session::Session;
 use crate::state::clients::FLAG_TLS;
 use crate::worker::Worker;
 
-/// What a server answers to the cluster's commands if it is not part of one.
+/// The error for cluster commands outside cluster mode.
 pub(crate) const DISABLED: ReplyError =
     ReplyError::fixed("ERR This instance has cluster support disabled");
 
@@ -41,7 +42,7 @@ impl Worker {
     }
 }
 
-/// How a client reaches this server, which decides the addresses that it is told.
+/// The client's kind of connection, which selects the addresses in replies.
 pub(crate) fn client_of(session: &Session) -> Client {
     let is_ipv6 = session.info.addr.starts_with('[');
     Client { has_tls: session.info.has_flag(FLAG_TLS), is_ipv6 }

@@ -1,9 +1,9 @@
-//! Atomic slot migration: slots that change their node with all of their keys at once, as in Valkey 9.
+//! Atomic slot migration: slots change their owner together with all their keys, as in Valkey 9.
 //!
 //! ```text
 //! source                                    target
 //! SYNCSLOTS ESTABLISH, ACK            ->
-//! each key as it is now               ->    nobody sees them yet
+//! each key as it is now               ->    hidden from clients
 //! SYNCSLOTS SNAPSHOT-EOF              ->
 //!                                     <-    SYNCSLOTS REQUEST-PAUSE
 //! keys that have changed meanwhile    ->
@@ -20,7 +20,8 @@
 //! The target deletes old keys of the slots before the stream begins. Until the import ends, the
 //! imported keys do not expire and are not evicted, because later commands may change them.
 //!
-//! Failure: whatever goes wrong before the target has taken the slots ends the move, and the target deletes what it got.
+//! Failure: any error before the target takes the slots ends the migration, and the target deletes
+//! the received keys.
 //!
 //! Source of the protocol: behaviour of valkey-server 9.1.2.
 

@@ -1,12 +1,12 @@
-//! What the cluster's slots take of this node: processor time and bytes of the network, for CLUSTER SLOT-STATS.
+//! CPU time and network bytes per slot, for CLUSTER SLOT-STATS.
 //!
-//! With `cluster-slot-stats-enabled no` a command pays one test. Else each loop adds to numbers of its own, behind a lock
-//! that other threads take only to read or reset them.
+//! With `cluster-slot-stats-enabled no`, a command costs one branch. Otherwise each event loop
+//! updates its own counters, under a lock that other threads take only to read or reset them.
 //!
 //! A command counts for the slot of its keys or shard channel. Those of a transaction count one by one, without MULTI and
 //! EXEC. A script counts as a whole. What a node sends to its replicas and to other nodes counts for no slot.
 //!
-//! Memory: 384 KB a loop, once there was anything to count.
+//! Memory: 384 KB per event loop, allocated on first use.
 //!
 //! Source: documentation of CLUSTER SLOT-STATS of Valkey 8.0; numbers of valkey-server 9.1.2.
 
@@ -19,8 +19,8 @@ use crate::state::registry::Row;
 use crate::state::slot_stats::Use;
 
 impl Context<'_> {
-    /// Adds a call to what its slot has taken, if that is measured.
-    // HOT PATH: one test while it is not.
+    /// Adds a call to its slot's usage, if slot statistics are enabled.
+    // HOT PATH: one branch while disabled.
     #[inline]
     pub(crate) fn count_for_slot(&self, row: &Row, args: &[&[u8]], time_ns: u64, replied: usize) {
         if self.worker.runtime.settings.cluster.slot_stats {

@@ -1,7 +1,7 @@
-//! INFO: every section with the peers' field names, from the numbers of all loops.
+//! INFO: every section with Redis' field names, from the numbers of all loops.
 //!
-//! Fields of subsystems that are not there yet have the value that an idle peer shows, so that what reads
-//! INFO goes on working.
+//! Fields of missing subsystems have the value of an idle Redis, so that tools that read INFO keep
+//! working.
 
 use std::fmt::Write;
 use std::sync::atomic::Ordering;
@@ -27,7 +27,7 @@ use crate::state::pause::Pause;
 use crate::state::primary_link::{LinkState, Primary};
 use crate::state::registry::Row;
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[SessionRow::new(
     "info",
     -1,
@@ -64,9 +64,9 @@ struct Numbers<'a> {
     stats: LoopStats,
     cx: &'a Context<'a>,
     dbs: Vec<DbNumbers>,
-    /// Keys that clients cache, and the sum of the clients of each.
+    /// Number of tracked keys, and of registrations on them.
     tracked: (usize, usize),
-    /// Keys that clients wait for, and those of which the deletion ends a wait too.
+    /// Number of keys with blocked clients, and of those whose deletion also unblocks.
     awaited: (usize, usize),
     overhead: usize,
     /// Free bytes in the arenas of the databases.
@@ -79,7 +79,7 @@ struct Numbers<'a> {
 struct DbNumbers {
     keys: usize,
     expires: usize,
-    /// Hashes of which fields expire.
+    /// Hashes with field TTLs.
     volatile_hashes: usize,
     ttl_sum_ms: i64,
     ttl_samples: i64,
@@ -108,7 +108,7 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn render(cx: &mut Context<'_>, wanted: &[&str]) -> String {
-    // Before anything is allocated for the answer itself.
+    // Measure before the reply allocates.
     let used = ochre_base::memory::note_peak();
     let wants = |names: &[&str]| names.iter().any(|name| wanted.contains(name));
     let (has_keyspace, has_memory) = (wants(&["keyspace"]), wants(&["memory"]));
@@ -180,7 +180,7 @@ fn render(cx: &mut Context<'_>, wanted: &[&str]) -> String {
     out
 }
 
-/// Looks at a few keys that expire, for the average.
+/// Samples a few keys for the average TTL.
 fn sample_ttl(db: &ochre_keyspace::db::Db, now: i64, numbers: &mut DbNumbers) {
     if db.expires() == 0 {
         return;
@@ -674,7 +674,7 @@ fn primary_link(numbers: &Numbers<'_>, primary: &Primary, out: &mut String) {
         fields!(out, "master_link_down_since_seconds": since,);
     }
     if gate::disk_error(numbers.cx).is_some() {
-        // What is refused on a primary goes on here, and the copy on disk grows old.
+        // Unlike a primary, a replica keeps applying writes, so its copy on disk becomes stale.
         let why = engine.saves.aof_error().unwrap_or("the last snapshot failed".to_owned());
         fields!(out, "replica_disk_error": why,);
     }
@@ -758,7 +758,7 @@ fn keyspace(numbers: &Numbers<'_>, out: &mut String) {
                 out,
                 "db{index}:keys={},expires={},avg_ttl={average},{volatile}={}\r\n",
                 db.keys,
-                // Those of hidden slots are not told apart from the others.
+                // The count of TTLs includes keys of hidden slots.
                 db.expires.min(db.keys),
                 db.volatile_hashes.min(db.keys)
             );

@@ -19,7 +19,7 @@ use crate::state::shutdown::{LastSave, Order};
 const ANYWHERE: Flags = Flags::LOADING.union(Flags::STALE).union(Flags::FAST);
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
 
-/// The rows of this file.
+/// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] =
     &[
         SessionRow::new("time", 1, ANYWHERE, Group::Server, time)
@@ -57,7 +57,7 @@ fn time(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// Layers of earth in different colours: what ochre is.
+/// Draws layers of coloured earth, after the pigment ochre.
 fn lolwut(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if let [_, word, version] = args[..]
         && is(word, "version")
@@ -137,7 +137,7 @@ fn shutdown(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         (_, true) => LastSave::Never,
         _ => LastSave::AsConfigured,
     };
-    // A script that runs too long may keep the log from coming to rest: replicas are not waited for then.
+    // A slow script may keep the replication log from settling, so skip the wait for replicas.
     let now = now || cx.engine.scripts.busy().is_some();
     let order = Order { save, now, force, failover };
     match shutdown::begin(cx.engine, order, cx.worker.now.unix_ms) {
@@ -148,7 +148,7 @@ fn shutdown(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     Ok(())
 }
 
-/// The client of a SHUTDOWN that waits for replicas waits with it.
+/// Blocks the caller of SHUTDOWN while the server waits for replicas.
 fn wait_for_end(cx: &mut Context<'_>, row: &Row) -> Result {
     let waiter = blocking::waiter(cx);
     if !cx.engine.shutdown.wait(Arc::clone(&waiter)) {

@@ -12,7 +12,7 @@ use ochre_cluster::{Handle, Order};
 use crate::state::slot_migration::Moves;
 use crate::state::slot_stats::Usage;
 
-/// How long CONFIG SET waits for the thread of the bus.
+/// Maximum time that CONFIG SET waits for the bus thread.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The cluster, if the server is a node of one.
@@ -29,12 +29,12 @@ pub struct Cluster {
     pub prevents_pause: AtomicBool,
     /// DEBUG SLOTMIGRATION PREVENT-FAILOVER: imports stop before they claim their slots.
     pub(crate) prevents_failover: AtomicBool,
-    /// What the slots take of this node.
+    /// Per-slot resource usage.
     pub(crate) usage: Usage,
 }
 
 impl Cluster {
-    /// No cluster yet, for so many event loops.
+    /// Creates the state for `loops` event loops, with cluster mode off.
     pub(crate) fn new(loops: usize) -> Self {
         Self { usage: Usage::new(loops), ..Self::default() }
     }
@@ -45,7 +45,7 @@ impl Cluster {
         drop(self.handle.set(handle));
     }
 
-    /// The way to the thread of the bus; none on a single server.
+    /// The handle of the bus thread; `None` outside cluster mode.
     #[inline]
     pub fn handle(&self) -> Option<&Arc<Handle>> {
         self.handle.get()
@@ -57,18 +57,19 @@ impl Cluster {
         self.handle.get().is_some()
     }
 
-    /// Whether writes that run here are sure to stay: false for a primary that the others may have replaced. `now_ms` is
-    /// of the monotonic clock.
+    /// Whether writes here are safe from a failover: false for a primary that may have been
+    /// replaced. `now_ms` is monotonic.
     pub(crate) fn is_trusted(&self, now_ms: Millis) -> bool {
         self.handle().is_none_or(|handle| handle.has_lease(now_ms) && handle.view().is_ok)
     }
 
-    /// What INFO and HELLO call the mode of the server.
+    /// The server mode as INFO and HELLO report it.
     pub fn mode(&self) -> &'static str {
         if self.is_on() { "cluster" } else { "standalone" }
     }
 
-    /// Waits until the thread of the bus goes by the present directives, so that the next command sees their effect.
+    /// Waits until the bus thread has applied the current directives, so that the next command sees
+    /// their effect.
     pub(crate) fn take_settings(&self) {
         self.run_on_bus(Vec::new());
     }

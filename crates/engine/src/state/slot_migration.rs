@@ -68,27 +68,27 @@ impl State {
     }
 }
 
-/// Which end of a move this node is.
+/// This node's role in a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
-    /// The slots leave it.
+    /// This node sends the slots.
     Export,
-    /// They come to it.
+    /// This node receives the slots.
     Import,
 }
 
-/// One move. What ends it is `success`, `cancelled` or `failed`.
+/// One slot migration. The final states are `success`, `cancelled` and `failed`.
 #[derive(Debug)]
 pub struct Move {
-    /// Its name, which both nodes know.
+    /// The migration's name, known to both nodes.
     pub name: NodeId,
-    /// Which end this node is.
+    /// This node's role.
     pub side: Side,
     /// First and last of each range of slots.
     pub ranges: Vec<(u16, u16)>,
-    /// The node that had them.
+    /// The previous owner of the slots.
     pub source: NodeId,
-    /// The node that gets them.
+    /// The new owner of the slots.
     pub target: NodeId,
     /// The slots of `ranges`.
     set: SlotSet,
@@ -99,11 +99,11 @@ pub struct Move {
     is_cancelled: AtomicBool,
 }
 
-/// How far a move is, for CLUSTER GETSLOTMIGRATIONS.
+/// The progress of a migration, for CLUSTER GETSLOTMIGRATIONS.
 #[derive(Debug, Clone)]
 struct Progress {
     state: State,
-    /// Why it failed.
+    /// The reason for a failure.
     message: String,
     changed_s: i64,
     heard_s: i64,
@@ -177,7 +177,7 @@ impl Move {
         }
     }
 
-    /// Ends it for this reason, unless it has ended.
+    /// Marks the migration as failed, unless it has ended.
     pub fn fail(&self, why: &str, now_s: i64) {
         let state = if self.is_cancelled() { State::Cancelled } else { State::Failed };
         let mut progress = self.progress();
@@ -187,27 +187,27 @@ impl Move {
         }
     }
 
-    /// Whether it has ended, one way or another.
+    /// Whether the migration is in a final state.
     pub fn is_over(&self) -> bool {
         is_end(self.progress().state)
     }
 
-    /// The other node has said something.
+    /// Records activity of the other node.
     pub fn hear(&self, now_s: i64) {
         self.progress().heard_s = now_s;
     }
 
-    /// Asks the thread that carries it out to give it up.
+    /// Asks the migration's thread to abort.
     pub fn cancel(&self) {
         self.is_cancelled.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it is to be given up.
+    /// Whether cancellation was requested.
     pub fn is_cancelled(&self) -> bool {
         self.is_cancelled.load(Ordering::Relaxed)
     }
 
-    /// Its entry in the answer of CLUSTER GETSLOTMIGRATIONS.
+    /// Writes the migration's entry of CLUSTER GETSLOTMIGRATIONS.
     pub(crate) fn write(&self, reply: &mut Reply<'_>) {
         let progress = self.progress().clone();
         let ranges: Vec<String> =

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use ochre_base::slot::SLOTS;
 use ochre_base::slot_set::SlotSet;
 
-/// What one slot has taken.
+/// The resource usage of one slot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Use {
     /// Time of its commands, in nanoseconds.
@@ -25,10 +25,10 @@ impl AddAssign for Use {
     }
 }
 
-/// See the module's head.
+/// The resource usage of all slots.
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
-    /// Of each loop: what each slot has taken, or nothing yet.
+    /// Counters per event loop and slot, allocated on first use.
     parts: Vec<Mutex<Vec<Use>>>,
 }
 
@@ -37,12 +37,12 @@ fn lock(part: &Mutex<Vec<Use>>) -> MutexGuard<'_, Vec<Use>> {
 }
 
 impl Usage {
-    /// Nothing counted, for so many loops.
+    /// Creates empty counters for `loops` event loops.
     pub(crate) fn new(loops: usize) -> Self {
         Self { parts: (0..loops).map(|_| Mutex::default()).collect() }
     }
 
-    /// Adds to what a slot has taken. `event_loop` is the caller's.
+    /// Adds to a slot's usage. `event_loop` is the caller's.
     pub(crate) fn add(&self, event_loop: u16, slot: u16, used: Use) {
         let Some(part) = self.parts.get(usize::from(event_loop)) else { return };
         let mut slots = lock(part);
@@ -50,7 +50,7 @@ impl Usage {
         slots[usize::from(slot)] += used;
     }
 
-    /// What each slot has taken, in the order of their numbers.
+    /// The total usage, indexed by slot.
     pub(crate) fn totals(&self) -> Vec<Use> {
         let mut totals = vec![Use::default(); SLOTS];
         for part in &self.parts {
@@ -59,12 +59,12 @@ impl Usage {
         totals
     }
 
-    /// Forgets everything.
+    /// Discards everything.
     pub(crate) fn reset(&self) {
         self.parts.iter().for_each(|part| *lock(part) = Vec::new());
     }
 
-    /// Forgets what these slots have taken: they are another shard's now.
+    /// Resets the usage of slots that moved to another shard.
     pub(crate) fn forget(&self, gone: &SlotSet) {
         for part in &self.parts {
             let mut slots = lock(part);

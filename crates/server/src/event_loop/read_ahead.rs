@@ -1,8 +1,8 @@
 //! Batched key prefetch across clients that each send one small command.
 //!
-//! A look-up waits two or three times for memory, which is a quarter of the time of a GET that comes alone. Within a
-//! pipeline the waits overlap (`ochre_engine::request::batch`); here they do for clients that are ready in the same turn. The next
-//! sockets are read before their turn comes, and their bytes wait in their connections.
+//! A lookup waits two or three times for memory. Within a pipeline these waits overlap
+//! (`ochre_engine::request::batch`). This module overlaps them for clients that are ready in the
+//! same iteration: it reads their sockets early and keeps the bytes in their connections.
 
 use ochre_engine::request::prefetch::{fetch_keys, first_key};
 

@@ -60,7 +60,7 @@ struct Export {
     job: Arc<Move>,
     exporter: Exporter,
     target: NodeClient,
-    /// When a sign of life was last sent, by [`Export::now_ms`].
+    /// Time of the last keepalive message, by [`Export::now_ms`].
     told_ms: i64,
     /// Time of the target's last message, by [`Export::now_ms`].
     heard_ms: i64,

@@ -76,7 +76,7 @@ pub(super) fn before_set_slot(cx: &Context<'_>, args: &[&[u8]], view: &View) -> 
     Ok(())
 }
 
-/// Why this node cannot send these slots.
+/// The error, if this node cannot send these slots.
 fn refusal(view: &View, ranges: &[(u16, u16)]) -> Option<ReplyError> {
     let slots = || ranges.iter().flat_map(|(first, last)| *first..=*last);
     if let Some(slot) = slots().find(|slot| view.owner(*slot).is_none()) {
@@ -170,11 +170,11 @@ pub(super) fn list(cx: &mut Context<'_>) {
     moves.iter().rev().for_each(|job| job.write(&mut reply));
 }
 
-/// What the source of an import says.
+/// Handles SYNCSLOTS from the source of an import.
 pub(super) fn sync(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Result {
     let now_s = cx.worker.now.unix_ms / 1000;
     if cx.worker.must_obey() {
-        // The primary tells its replicas of its imports. The keys come as all others do.
+        // A primary replicates its imports. The keys arrive as ordinary writes.
         cx.reply().ok();
         return Ok(());
     }
