@@ -112,7 +112,7 @@ impl Machine {
         if finished {
             self.log(
                 Level::Notice,
-                "The source has given away all slots that were imported".into(),
+                "The source node no longer claims the slots being imported".into(),
             );
             self.bump_epoch();
             self.changed();

@@ -86,7 +86,7 @@ impl Machine {
             if links.len() > most && links.filter(|link| link.node.is_none()).count() > most {
                 self.log(
                     Level::Verbose,
-                    "Closing a connection to the cluster bus: too many are open".into(),
+                    "Closing a connection to the cluster bus: too many connections from unknown nodes".into(),
                 );
                 self.cut(id);
                 return;

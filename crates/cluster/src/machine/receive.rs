@@ -203,8 +203,10 @@ impl Machine {
             return;
         }
         if let Some(key) = key {
-            let text =
-                format!("Forgetting node {}, as others were told to", self.nodes[key].shown());
+            let text = format!(
+                "Removing node {}: CLUSTER FORGET received through gossip",
+                self.nodes[key].shown()
+            );
             self.log(Level::Notice, text);
             self.remove_node(key);
             self.forgotten.insert(id, until);

@@ -51,7 +51,7 @@ impl Machine {
         };
         let known = [sender, successor].map(|key| self.nodes[key].facts.config_epoch);
         if known.into_iter().any(|epoch| epoch > claimed_epoch) {
-            let text = format!("Ignoring an old message of node {}", self.nodes[sender].shown());
+            let text = format!("Ignoring a stale message from node {}", self.nodes[sender].shown());
             self.log(Level::Debug, text);
             return false;
         }

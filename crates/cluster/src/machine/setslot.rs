@@ -123,7 +123,7 @@ impl Machine {
         let is_empty = self.my().slots.is_empty();
         if was_mine && owner != self.me && is_empty && self.config.allow_replica_migration {
             let text = format!(
-                "The last slot was given away. Reconfiguring myself as a replica of node {}",
+                "Last slot migrated. Reconfiguring myself as a replica of node {}",
                 self.nodes[owner].shown()
             );
             self.log(Level::Notice, text);

@@ -256,9 +256,7 @@ fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if flush {
         flush_all(cx);
     } else if !merge && holds_anything(cx) {
-        engine
-            .host
-            .log("DEBUG RELOAD NOFLUSH: what is there already is only loaded over with MERGE");
+        engine.host.log("DEBUG RELOAD NOFLUSH: MERGE is required when the server holds data");
         return Err(FAILED);
     }
     engine.host.reload(engine).map_err(|_| FAILED)?;

@@ -255,9 +255,10 @@ fn take_slots(cx: &Context<'_>, import: &Arc<Move>) {
     let (engine, import, now_s) = (cx.engine, Arc::clone(import), cx.worker.now.unix_ms / 1000);
     let answer = move |answers: Vec<ochre_cluster::Answer>| match answers.first() {
         Some(ochre_cluster::Answer::Ok) => {
-            engine
-                .host
-                .log(&format!("Slot migration {} succeeded: the slots are here", import.name));
+            engine.host.log(&format!(
+                "Slot migration {} succeeded: this node now owns the slots",
+                import.name
+            ));
             import.set(State::Success, now_s);
         }
         _ => import.fail("The slots could not be taken", now_s),

@@ -90,7 +90,9 @@ pub(crate) fn with<R>(
     local.set_limits(cx);
     let result = with(&mut local, cx);
     if local.vm.is_exhausted() {
-        cx.engine.host.log("Scripts and functions leave too little of script-memory-limit: making a new interpreter");
+        cx.engine
+            .host
+            .log("Cached scripts are close to script-memory-limit: recreating the Lua interpreter");
         cx.engine.scripts.note_memory(cx.worker.index, 0);
         return result;
     }
@@ -219,7 +221,7 @@ impl Local {
                     let name = &library.name;
                     self.engine
                         .host
-                        .log(&format!("Functions of library {name} are missing: {}", error.0));
+                        .log(&format!("Failed to load function library {name}: {}", error.0));
                     continue;
                 }
             };
