@@ -1,6 +1,6 @@
 //! Active defragmentation: when it runs, and how much time it takes. See `docs/memory.md`.
 //!
-//! Loop 0 runs the task between its turns. While idle, the task surveys the shards about once a
+//! Loop 0 runs the task between its turns. The task surveys the shards about once a
 //! second and adds up the waste: free room in their arenas, a sample of the spare room in large
 //! values, and free room in the allocator's slabs. Above the thresholds, a pass visits every
 //! database of every shard in steps of [`STEP_NS`].
@@ -37,9 +37,10 @@ const RETRY_NS: u64 = 60_000_000_000;
 pub(crate) struct Defragmenter {
     slabs: Option<Slabs>,
     survey: Survey,
+    survey_due_ns: u64,
     pass: Option<Pass>,
     last_pass: Option<LastPass>,
-    /// Time of the next step. It lies in the past while a pass has unused time.
+    /// Time of the next step of a pass. It lies in the past while the pass has unused time.
     due_ns: u64,
 }
 
@@ -59,14 +60,14 @@ struct Pass {
     cursor: DbCursor,
     /// Share of the loop's time.
     percent: u64,
-    /// Waste at the start, in bytes.
+    /// Highest waste seen during the pass, in bytes.
     waste: usize,
     began_ns: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct LastPass {
-    /// Waste at the start, in bytes.
+    /// Highest waste seen during the pass, in bytes.
     waste: usize,
     ended_ns: u64,
 }
@@ -81,7 +82,14 @@ impl LastPass {
 impl Defragmenter {
     pub(crate) fn new() -> Self {
         let slabs = Slabs::of_process();
-        Self { slabs, survey: Survey::default(), pass: None, last_pass: None, due_ns: 0 }
+        Self {
+            slabs,
+            survey: Survey::default(),
+            survey_due_ns: 0,
+            pass: None,
+            last_pass: None,
+            due_ns: 0,
+        }
     }
 
     /// Time until the next step of a pass; none without a pass. The survey needs no wake-up.
@@ -92,20 +100,17 @@ impl Defragmenter {
     /// Does one step, if one is due.
     pub(crate) fn step(&mut self, engine: &Engine, settings: &DefragSettings, clock: &Clock) {
         let now_ns = clock.ticks_ns();
-        if now_ns < self.due_ns {
-            return;
-        }
         if !settings.is_on || engine.loading.is_on() {
             self.end_pass(engine, now_ns);
             self.last_pass = None;
-        } else if self.pass.is_some() {
-            self.continue_pass(engine, settings, clock, now_ns);
-        } else {
+        } else if now_ns >= self.survey_due_ns {
             // Slightly less, so that a wake-up that comes early does not skip a step.
-            self.due_ns = now_ns + IDLE_NS * 9 / 10;
+            self.survey_due_ns = now_ns + IDLE_NS * 9 / 10;
             if let Some(survey) = self.survey.step(&engine.shards) {
                 self.consider_pass(&survey, settings, now_ns);
             }
+        } else if now_ns >= self.due_ns {
+            self.continue_pass(engine, settings, clock, now_ns);
         }
     }
 
@@ -119,10 +124,17 @@ impl Defragmenter {
             let stats = allocator::stats();
             waste += stats.active.saturating_sub(stats.allocated);
         }
+        self.plan(waste, settings.effort(waste, used), now_ns);
+    }
+
+    /// Starts a pass, or gives the current one more time if the waste has grown since its start.
+    fn plan(&mut self, waste: usize, effort: Option<u64>, now_ns: u64) {
         self.last_pass.take_if(|last| !last.was_futile(waste, now_ns));
-        if let Some(percent) = settings.effort(waste, used)
-            && self.last_pass.is_none()
-        {
+        let Some(percent) = effort else { return };
+        if let Some(pass) = &mut self.pass {
+            pass.percent = pass.percent.max(percent);
+            pass.waste = pass.waste.max(waste);
+        } else if self.last_pass.is_none() {
             self.pass = Some(Pass { percent, waste, began_ns: now_ns, ..Pass::default() });
             self.due_ns = now_ns;
         }
@@ -249,6 +261,16 @@ mod tests {
         shards.visit(0, |_| assert_eq!(pass.step(&shards, &mut step), None));
         while pass.step(&shards, &mut step) != Some(Defragged::Done) {}
         assert!(waste(&shards) < before / 8, "{} of {before}", waste(&shards));
+    }
+
+    #[test]
+    fn the_effort_of_a_pass_rises_with_the_waste_and_never_falls() {
+        let mut task = Defragmenter::new();
+        let percents = [None, Some(1), Some(25), Some(3), None].map(|effort| {
+            task.plan(1000, effort, 0);
+            task.pass.as_ref().map(|pass| pass.percent)
+        });
+        assert_eq!(percents, [None, Some(1), Some(25), Some(25), Some(25)]);
     }
 
     #[test]

@@ -216,7 +216,7 @@ impl Pages {
 
     /// Gives back the directory's memory when most of it is unused.
     pub(super) fn release(&mut self) {
-        if self.pages.capacity() > 4 * self.pages.len() + 16 {
+        if self.pages.capacity() > 4 * self.pages.len() + 4 {
             self.pages.shrink_to(2 * self.pages.len());
         }
     }
