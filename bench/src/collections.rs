@@ -1,63 +1,109 @@
 //! The small collections that people keep: profiles, carts, tags, sessions, boards, feeds.
 //!
-//! Each is loaded twice: by one command a key, and element after element. The texts are a function of
+//! Each can be loaded by one command a key, or element after element. The texts are a function of
 //! their number, of lengths spread evenly between two bounds.
 
 use crate::load::scrambled;
 
-/// A kind of small collection.
+/// A kind of value.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Kind {
+    Strings,
+    Hashes,
+    /// Hashes in which only the last field has the given length; the others are short.
+    Sessions,
+    Lists,
+    Sets,
+    Zsets,
+}
+
+/// A shape of small values.
+#[derive(Clone, Copy)]
 pub(crate) struct Collection {
-    /// The name of the shape; `-grown` follows where elements come one by one.
-    pub(crate) name: &'static str,
-    /// The command that adds elements.
-    command: &'static str,
+    kind: Kind,
     pub(crate) elements: u64,
     /// Shortest and longest text, in bytes.
     len: (u64, u64),
 }
 
-/// About 100 MB of each.
-pub(crate) const COLLECTIONS: &[Collection] = &[
-    Collection { name: "hashes-5x100-300", command: "HSET", elements: 5, len: (100, 300) },
-    Collection { name: "hashes-20x30-120", command: "HSET", elements: 20, len: (30, 120) },
-    Collection { name: "hashes-1x1000-3000", command: "HSET", elements: 1, len: (1000, 3000) },
-    Collection { name: "sets-10x70-150", command: "SADD", elements: 10, len: (70, 150) },
-    Collection { name: "zsets-20x65-100", command: "ZADD", elements: 20, len: (65, 100) },
-    Collection { name: "lists-50x20-60", command: "RPUSH", elements: 50, len: (20, 60) },
+/// Shapes that applications commonly have.
+pub(crate) const COMMON: [Collection; 8] = [
+    Collection::new(Kind::Hashes, 5, (100, 300)),
+    Collection::new(Kind::Hashes, 20, (30, 120)),
+    Collection::new(Kind::Sets, 10, (70, 150)),
+    Collection::new(Kind::Sessions, 4, (1000, 3000)),
+    Collection::new(Kind::Zsets, 20, (65, 100)),
+    Collection::new(Kind::Strings, 1, (500, 900)),
+    Collection::new(Kind::Zsets, 200, (12, 12)),
+    Collection::new(Kind::Lists, 50, (20, 60)),
 ];
 
+/// Each type of collection at several sizes, with short and with long elements.
+pub(crate) fn grid() -> impl Iterator<Item = Collection> {
+    [Kind::Hashes, Kind::Lists, Kind::Sets, Kind::Zsets].into_iter().flat_map(|kind| {
+        [(10, 30), (70, 150)].into_iter().flat_map(move |len| {
+            [3, 10, 25, 40, 100, 200].map(|elements| Collection::new(kind, elements, len))
+        })
+    })
+}
+
 impl Collection {
-    /// Keys that make about 100 MB.
-    pub(crate) fn keys(&self) -> u64 {
-        200_000_000 / (self.elements * (self.len.0 + self.len.1))
+    pub(crate) const fn new(kind: Kind, elements: u64, len: (u64, u64)) -> Self {
+        Self { kind, elements, len }
     }
 
-    /// The words that add element `element` of key `key`.
-    fn element(&self, key: u64, element: u64) -> Vec<String> {
-        let seed = scrambled(key * self.elements + element);
-        let len = self.len.0 + seed % (self.len.1 - self.len.0 + 1);
-        let text = format!("{seed:0len$x}", len = len as usize);
-        match self.command {
-            "HSET" => vec![format!("field{element}"), text],
-            "ZADD" => vec![(seed % 1_000_000).to_string(), text],
-            _ => vec![text],
+    /// The name of the kind, and the command that adds elements.
+    fn words(&self) -> (&'static str, &'static str) {
+        match self.kind {
+            Kind::Strings => ("strings", "SET"),
+            Kind::Hashes => ("hashes", "HSET"),
+            Kind::Sessions => ("sessions", "HSET"),
+            Kind::Lists => ("lists", "RPUSH"),
+            Kind::Sets => ("sets", "SADD"),
+            Kind::Zsets => ("zsets", "ZADD"),
         }
     }
 
+    pub(crate) fn name(&self) -> String {
+        format!("{}-{}x{}-{}", self.words().0, self.elements, self.len.0, self.len.1)
+    }
+
+    /// Keys whose texts add up to about `bytes`.
+    pub(crate) fn keys(&self, bytes: u64) -> u64 {
+        let texts = if self.kind == Kind::Sessions { 1 } else { self.elements };
+        2 * bytes / (texts * (self.len.0 + self.len.1))
+    }
+
+    /// Appends the words that add element `element` of key `key`.
+    fn push_element(&self, words: &mut Vec<String>, key: u64, element: u64) {
+        let seed = scrambled(key * self.elements + element);
+        let is_short = self.kind == Kind::Sessions && element + 1 < self.elements;
+        let len = if is_short { 10 } else { self.len.0 + seed % (self.len.1 - self.len.0 + 1) };
+        let mut text = format!("t{seed:015x}").repeat(len as usize / 16 + 1);
+        text.truncate(len as usize);
+        match self.kind {
+            Kind::Hashes | Kind::Sessions => words.push(format!("field{element}")),
+            Kind::Zsets => words.push((seed % 1_000_000).to_string()),
+            _ => {}
+        }
+        words.push(text);
+    }
+
     fn head(&self, key: u64) -> Vec<String> {
-        vec![self.command.to_owned(), format!("key:{key}")]
+        vec![self.words().1.to_owned(), format!("key:{key}")]
     }
 
     /// The command that makes key `key` at once.
     pub(crate) fn whole(&self, key: u64) -> Vec<String> {
-        let elements = (0..self.elements).flat_map(|element| self.element(key, element));
-        self.head(key).into_iter().chain(elements).collect()
+        let mut words = self.head(key);
+        (0..self.elements).for_each(|element| self.push_element(&mut words, key, element));
+        words
     }
 
     /// Command number `n` of those that add one element each, to one key after another.
     pub(crate) fn step(&self, n: u64) -> Vec<String> {
-        let key = n / self.elements;
-        let element = self.element(key, n % self.elements);
-        self.head(key).into_iter().chain(element).collect()
+        let mut words = self.head(n / self.elements);
+        self.push_element(&mut words, n / self.elements, n % self.elements);
+        words
     }
 }

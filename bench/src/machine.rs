@@ -29,6 +29,14 @@ pub(crate) fn rss_bytes(pid: u32) -> Result<u64> {
     Ok(pages.parse::<u64>()? * PAGE_BYTES)
 }
 
+/// Resident bytes of a process, without its code and other mapped files.
+pub(crate) fn anonymous_bytes(pid: u32) -> Result<u64> {
+    let text = fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let line = text.lines().find_map(|line| line.strip_prefix("RssAnon:"));
+    let kb = line.and_then(|line| line.split_whitespace().next()).context("no RssAnon")?;
+    Ok(kb.parse::<u64>()? * 1024)
+}
+
 /// Nanoseconds that all processors have been busy so far.
 pub(crate) fn busy_ns() -> Result<u64> {
     let text = fs::read_to_string("/proc/stat")?;

@@ -2,9 +2,15 @@
 //!
 //! Each shape gets a new server. The data are a function of the index, loaded through a pipeline;
 //! the numbers are read [`SETTLE`] after the last command, when background work is done.
+//!
+//! `--only` takes names of shapes, and the groups `large`, `common`, `small`, `grid`, `grown`,
+//! `limit` ([`limit`]) and `deletes` ([`deletes`]).
+
+mod deletes;
+mod limit;
 
 use crate::chart::{self, Bar};
-use crate::collections::COLLECTIONS;
+use crate::collections::{self, COMMON, Collection, Kind};
 use crate::load::{load, scrambled};
 use crate::machine;
 use crate::options::Options;
@@ -14,13 +20,27 @@ use ochre_testkit::{Program, Server};
 use std::thread;
 use std::time::Duration;
 
-/// Time between the last command and the reading.
-const SETTLE: Duration = Duration::from_secs(2);
+/// Time between the last command and the reading: both allocators release free pages by then.
+const SETTLE: Duration = Duration::from_secs(12);
+/// Shapes whose servers settle at the same time.
+const TOGETHER: usize = 12;
+
+const MB: u64 = 1 << 20;
 
 const MILLION: u64 = 1_000_000;
 
-const NOTES: &str = "Bytes a unit, as the difference from the empty server after 2 s: `used_memory` \
-    of INFO, and resident bytes of the kernel. Target: the issue's limit for A/B.\n";
+const NOTES: &str = "Bytes a unit, as the difference from the empty server after at least 12 s: \
+    `used_memory` of INFO, and resident bytes without mapped files. `hashes-5x100-300` are \
+    hashes of 5 elements of 100 to 300 bytes; `-grown` ones got them one by one. \
+    Target: the aim for A/B.\n";
+
+/// Servers with little data: a shape, and its number of keys.
+const SMALL: [(Collection, u64); 4] = [
+    (Collection::new(Kind::Sets, 10, (20, 20)), 20_000),
+    (Collection::new(Kind::Sets, 50, (6, 10)), 50_000),
+    (Collection::new(Kind::Sets, 5, (4, 16)), 100_000),
+    (Collection::new(Kind::Strings, 1, (200, 500)), 250_000),
+];
 
 /// A shape of data.
 struct Shape {
@@ -101,75 +121,123 @@ const SHAPES: &[Shape] = &[
     },
 ];
 
-/// Measures all shapes.
+/// One row of the table.
+struct Case {
+    group: &'static str,
+    name: String,
+    target: f64,
+    units: u64,
+    commands: u64,
+    command: Box<dyn Fn(u64) -> Vec<String>>,
+}
+
+fn cases() -> Vec<Case> {
+    let large = SHAPES.iter().map(|&Shape { name, units, target, command }| {
+        let (name, command) = (name.to_owned(), Box::new(command));
+        Case { group: "large", name, target, units, commands: units, command }
+    });
+    let whole = |group, shape: Collection, units| {
+        let command = Box::new(move |key| shape.whole(key));
+        Case { group, name: shape.name(), target: 1.0, units, commands: units, command }
+    };
+    let mut cases: Vec<Case> = large.collect();
+    cases.extend(COMMON.map(|shape| {
+        whole("common", shape, shape.keys(100 * MB).min(2 * MILLION / shape.elements))
+    }));
+    cases.extend(SMALL.map(|(shape, keys)| whole("small", shape, keys)));
+    for shape in collections::grid() {
+        let keys = shape.keys(30 * MB).min(600_000 / shape.elements);
+        cases.push(whole("grid", shape, keys));
+        cases.push(Case {
+            name: format!("{}-grown", shape.name()),
+            commands: keys * shape.elements,
+            command: Box::new(move |n| shape.step(n)),
+            ..whole("grown", shape, keys)
+        });
+    }
+    cases
+}
+
+/// Runs the measurements that the options ask for.
 pub(crate) fn run(options: &Options) -> Result<()> {
     println!("\n## Memory\n");
+    let mut cases = cases();
+    cases.retain(|case| options.wants(case.group) || options.wants(&case.name));
+    if !cases.is_empty() {
+        compare(options, &cases)?;
+    }
+    if options.wants("limit") {
+        limit::run(options)?;
+    }
+    if options.wants("deletes") {
+        deletes::run(options)?;
+    }
+    Ok(())
+}
+
+fn compare(options: &Options, cases: &[Case]) -> Result<()> {
     let mut table = Table::new(&[
-        "Shape", "A used", "B used", "Used A/B", "A RSS", "B RSS", "RSS A/B", "Target",
+        "Shape", "Units", "A used", "B used", "Used A/B", "A RSS", "B RSS", "RSS A/B", "Target",
     ]);
     let mut bars = Vec::new();
-    let mut row = |name: &str, target: f64, ours: &Bytes, theirs: &Bytes| {
-        let (used, rss) = (ours.used / theirs.used, ours.rss / theirs.rss);
-        table.row(&[
-            name.into(),
-            format!("{:.1}", ours.used),
-            format!("{:.1}", theirs.used),
-            format!("{used:.2}"),
-            format!("{:.1}", ours.rss),
-            format!("{:.1}", theirs.rss),
-            format!("{rss:.2}"),
-            format!("{target:.2}"),
-        ]);
-        for (what, value) in [("used", used), ("RSS", rss)] {
-            let label = format!("{name} {what}");
-            bars.push(Bar { label, value, quartiles: None, tick: Some(target) });
+    for cases in cases.chunks(TOGETHER) {
+        let mut pairs = Vec::new();
+        for case in cases {
+            pairs.push((Loaded::new(&options.ochre, case)?, Loaded::new(&options.peer, case)?));
         }
-    };
-    for shape in SHAPES.iter().filter(|s| options.wants(s.name)) {
-        let of = |program| measure(program, shape.units, shape.units, shape.command);
-        row(shape.name, shape.target, &of(&options.ochre)?, &of(&options.peer)?);
-    }
-    for shape in COLLECTIONS {
-        let keys = shape.keys();
-        if options.wants(shape.name) {
-            let of = |program| measure(program, keys, keys, |key| shape.whole(key));
-            row(shape.name, 1.0, &of(&options.ochre)?, &of(&options.peer)?);
-        }
-        let name = format!("{}-grown", shape.name);
-        if shape.elements > 1 && options.wants(&name) {
-            let of = |program| measure(program, keys, keys * shape.elements, |n| shape.step(n));
-            row(&name, 1.0, &of(&options.ochre)?, &of(&options.peer)?);
+        thread::sleep(SETTLE);
+        for (case, (ours, theirs)) in cases.iter().zip(pairs) {
+            let (ours, theirs) = (ours.each(case.units)?, theirs.each(case.units)?);
+            let mut row = vec![case.name.clone(), case.units.to_string()];
+            for (a, b) in [(ours.used, theirs.used), (ours.rss, theirs.rss)] {
+                row.extend([format!("{a:.1}"), format!("{b:.1}"), format!("{:.2}", a / b)]);
+            }
+            row.push(format!("{:.2}", case.target));
+            table.row(&row);
+            let (label, value) = (case.name.clone(), ours.rss / theirs.rss);
+            bars.push(Bar { label, value, quartiles: None, tick: Some(case.target) });
         }
     }
-    let chart = chart::svg("Memory, A / B", "lower is better; tick: the target", &bars);
+    let chart = chart::svg("Resident memory, A / B", "lower is better; tick: the target", &bars);
     report::write(options, "memory", "Memory", &table, NOTES, &chart)
 }
 
-/// Bytes a unit.
+/// `used_memory` and resident bytes.
 struct Bytes {
     used: f64,
     rss: f64,
 }
 
-/// Loads `units` units by `commands` commands into a new server.
-fn measure(
-    program: &Program,
-    units: u64,
-    commands: u64,
-    command: impl Fn(u64) -> Vec<String>,
-) -> Result<Bytes> {
-    let server = Server::start(program, &[]);
-    let before = reading(&server)?;
-    load(&server, 0, commands, command)?;
-    let after = reading(&server)?;
-    let each = |after: u64, before: u64| (after as f64 - before as f64) / units as f64;
-    Ok(Bytes { used: each(after.0, before.0), rss: each(after.1, before.1) })
+impl Bytes {
+    fn of(server: &Server) -> Result<Self> {
+        Ok(Self { used: used(server)? as f64, rss: machine::anonymous_bytes(server.pid())? as f64 })
+    }
 }
 
-/// `used_memory` and resident bytes after a while.
-fn reading(server: &Server) -> Result<(u64, u64)> {
-    let mut client = server.client();
-    thread::sleep(SETTLE);
-    let used = client.info("memory", "used_memory");
-    Ok((used.parse().context("used_memory")?, machine::rss_bytes(server.pid())?))
+/// A server with the data of one case.
+struct Loaded {
+    server: Server,
+    empty: Bytes,
+}
+
+impl Loaded {
+    fn new(program: &Program, case: &Case) -> Result<Self> {
+        let server = Server::start(program, &[]);
+        let empty = Bytes::of(&server)?;
+        load(&server, 0, case.commands, &case.command)?;
+        Ok(Self { server, empty })
+    }
+
+    /// Bytes a unit.
+    fn each(&self, units: u64) -> Result<Bytes> {
+        let (now, units) = (Bytes::of(&self.server)?, units as f64);
+        Ok(Bytes {
+            used: (now.used - self.empty.used) / units,
+            rss: (now.rss - self.empty.rss) / units,
+        })
+    }
+}
+
+fn used(server: &Server) -> Result<u64> {
+    server.client().info("memory", "used_memory").parse().context("used_memory")
 }
