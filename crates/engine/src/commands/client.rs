@@ -301,11 +301,10 @@ fn no_touch(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn import_source(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let imports = on_off(args[2])?;
-    if imports && !cx.runtime().settings.import_mode {
+    if !is(args[2], "off") && !cx.runtime().settings.import_mode {
         return Err(ReplyError::fixed("ERR Server is not in import mode"));
     }
-    cx.session.imports = imports;
+    cx.session.imports = on_off(args[2])?;
     cx.session.info.set_flag(FLAG_IMPORTS, cx.session.imports);
     cx.reply().ok();
     Ok(())
