@@ -70,6 +70,7 @@ pub(crate) fn soak() -> Result<()> {
     stage("random tests", || {
         let mut tests = cargo_command();
         tests.args(TESTS).args(["--lib", "--test", "cluster", "--test", "corpus", "--quiet"]);
+        tests.args(["--test", "sentinel"]).env("OCHRE_KIT_SEEDS", "1000");
         tests.env("PROPTEST_CASES", "20000").env("OCHRE_SIM_SEEDS", "10000");
         tests.env("OCHRE_SIM_NODES", "1000");
         succeed(tests.current_dir(root()))

@@ -12,7 +12,7 @@ use ochre_sentinel::Mutation;
 use ochre_sim::sentinel::{Outcome, run};
 
 /// Default number of runs.
-const SEEDS: u64 = 10_000;
+const SEEDS: u64 = 1000;
 
 fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()

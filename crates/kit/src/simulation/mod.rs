@@ -4,7 +4,7 @@
 //! A seed draws the faults. Every packet is delayed a little. Some are stalled beyond the kit's
 //! timeout, so that it repeats the command, and some connections are cut. [`cancelling`] drops
 //! futures at random await points. `tokio::select!` has its own randomness, so a seed does not
-//! repeat a run exactly. `OCHRE_SIM_SEEDS` sets the number of seeds.
+//! repeat a run exactly. `OCHRE_KIT_SEEDS` sets the number of seeds.
 
 mod tests;
 
@@ -140,7 +140,7 @@ async fn cancelling<T>(future: impl Future<Output = T>) -> Option<T> {
 
 /// Runs `world` once per seed, and returns the results. A world that takes a simulated hour is stuck.
 fn simulate<T>(world: impl AsyncFn(Network) -> T) -> Vec<T> {
-    let seeds = std::env::var("OCHRE_SIM_SEEDS").map_or(8, |text| text.parse().unwrap());
+    let seeds = std::env::var("OCHRE_KIT_SEEDS").map_or(8, |text| text.parse().unwrap());
     let run = |seed| {
         println!("seed {seed}");
         fastrand::seed(seed);
