@@ -37,7 +37,7 @@ use crate::pool::Pool;
 
 /// Bytes of a granule: the unit of references and of size classes.
 const GRANULE: usize = 8;
-/// Bytes of a chunk, the unit in which memory is taken and given back.
+/// Size of a chunk in bytes, the unit in which the arena allocates and releases memory.
 const CHUNK: usize = 64 * 1024;
 const CHUNK_GRANULES: u32 = (CHUNK / GRANULE) as u32;
 const CHUNK_SHIFT: u32 = CHUNK_GRANULES.trailing_zeros();
@@ -51,20 +51,20 @@ const SMALL_PAGES: u32 = (CHUNK / SMALL_PAGE) as u32;
 const PAGES: u32 = (CHUNK / PAGE) as u32;
 /// Largest class that may use the small pages: at least four blocks to a page.
 const SMALL_PAGE_CLASS_MAX: usize = 128;
-/// Live bytes from which the arena of a value gives pages to classes above 128 bytes. Each class
+/// Live bytes at which a value's arena starts to use pages for classes above 128 bytes. Each class
 /// leaves half a page empty on average.
 const PAGES_FROM: usize = 256 * 1024;
-/// Live bytes from which the arena of a value gives pages to classes above 64 bytes.
+/// Live bytes at which a value's arena starts to use pages for classes above 64 bytes.
 const SMALL_PAGES_FROM: usize = 16 * 1024;
 /// Bytes of loose blocks from which a class above 128 bytes gets pages in a small shared arena.
 const LOOSE_BYTES: usize = 16 * 1024;
 /// Blocks above this size get their own allocation, because they would waste too much of a page.
 const LARGE_MIN: usize = 512;
-/// Size classes up to [`LARGE_MIN`].
+/// Number of size classes up to [`LARGE_MIN`].
 const CLASSES: usize = class_of(LARGE_MIN) + 1;
-/// References from here on are indices of large blocks.
+/// Bit that marks a reference as the index of a large block.
 const LARGE_TAG: u32 = 1 << 31;
-/// "No block" and "no page".
+/// Sentinel that ends a page's free list.
 const NO_BLOCK: u16 = u16::MAX;
 const NO_PAGE: u32 = u32::MAX;
 /// The address of a block in its arena.
@@ -245,7 +245,7 @@ impl Arena {
         arena
     }
 
-    /// An arena for a single value, which holds no memory.
+    /// Creates an arena for a single value, without allocating.
     pub const fn new() -> Self {
         Self {
             chunks: Vec::new(),
@@ -267,7 +267,7 @@ impl Arena {
         if size > LARGE_MIN { memory::class(size) } else { class_size(class_of(size)) }
     }
 
-    /// A block of at least `size` bytes (at least 1), of unspecified content. O(1).
+    /// Allocates a block of at least `size` bytes (at least 1), of unspecified content. O(1).
     #[inline]
     pub fn alloc(&mut self, size: usize) -> Ref {
         if size > LARGE_MIN {
@@ -375,7 +375,7 @@ impl Arena {
         self.live
     }
 
-    /// Whether a page for this class would be mostly empty for long.
+    /// Whether the arena is too small to fill a page of this size class soon.
     #[cold]
     fn is_too_small_for(&self, class: usize) -> bool {
         let size = class_size(class);
@@ -482,7 +482,8 @@ impl Arena {
         self.chunks[chunk].is_empty() && self.free_pages[chunk] == 0
     }
 
-    /// A new chunk's address range; its bytes come with the pages. The first call makes chunk 0.
+    /// Reserves a new chunk's address range. Memory is allocated as pages are added. The first call
+    /// makes chunk 0.
     fn add_chunk(&mut self) -> u32 {
         let chunk = self.chunks.len() as u32;
         assert!(chunk < LARGE_TAG >> CHUNK_SHIFT, "an arena holds at most 16 GiB of small blocks");
@@ -590,7 +591,8 @@ impl Drop for Arena {
         if !self.is_shared {
             return;
         }
-        // The allocator takes the whole chunks off the count; their free part was off it already.
+        // The allocator subtracts whole chunks from used memory, so add back their uncounted free
+        // part.
         memory::add(self.free_bytes());
     }
 }

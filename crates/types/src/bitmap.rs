@@ -12,9 +12,8 @@
 //! sixteen is counted; short tails are counted by word. BITOP works in blocks that fit the L1
 //! cache, so each source is read once and the result is written once.
 //!
-//! Costs: all O(bytes) except for [`bit`], [`set_bit`] and fields, which are O(1). Failure:
-//! positions after the end are no error for reads; writers take slices that reach far enough, and
-//! positions that they do not reach are ignored.
+//! Costs: all O(bytes) except for [`bit`], [`set_bit`] and fields, which are O(1). Reading past the
+//! end is not an error. Writes past the end are ignored, so callers extend the string first.
 //!
 //! Source: documentation of BITCOUNT, BITPOS and BITOP of Redis 8.2; Warren, "Hacker's Delight", 5-1,
 //! for the adders.
@@ -26,7 +25,7 @@ mod popcount;
 #[cfg(test)]
 mod tests;
 
-/// Whether bit `at` is set; beyond the end it is not.
+/// Whether bit `at` is set. Bits past the end read as zero.
 #[inline]
 pub fn bit(bytes: &[u8], at: u64) -> bool {
     let byte = usize::try_from(at / 8).ok().and_then(|byte| bytes.get(byte));
@@ -51,7 +50,7 @@ fn top(at: u64) -> u8 {
 
 /// Size of a "line", the vector unit of the adders.
 const LINE: usize = 32;
-/// Bytes of the lines that are added before any bit is counted.
+/// Bytes that the adders reduce in one round, before bits are counted.
 const ROUND: usize = 16 * LINE;
 
 /// The number of bits that are set.
@@ -97,7 +96,7 @@ fn add_lines<Line: Copy>(
     for round in rounds {
         let (lines, _) = round.as_chunks::<LINE>();
         let mut four = [zero; 4];
-        // By index: with an iterator over quarters the compiler sends half the lines through memory.
+        // Use indices: with an iterator, the compiler spills half of the vectors to memory.
         for i in 0..4 {
             let (sum, low) = add(ones, read(&lines[4 * i]), read(&lines[4 * i + 1]));
             let (sum, high) = add(sum, read(&lines[4 * i + 2]), read(&lines[4 * i + 3]));
@@ -145,7 +144,7 @@ pub fn position(bytes: &[u8], range: Range<u64>, wanted: bool) -> Option<u64> {
     }
     let other = if wanted { 0x00 } else { 0xFF };
     let (first, last) = ((range.start / 8) as usize, ((end - 1) / 8) as usize);
-    // Only the first byte can have bits before the range; a hit behind the range is none.
+    // Only the first byte can have bits before the range. A match past the range is discarded.
     let head = (bytes[first] ^ other) & (0xFF >> (range.start % 8));
     let at = if head != 0 {
         first as u64 * 8 + u64::from(head.leading_zeros())
@@ -169,21 +168,21 @@ fn equal_prefix(bytes: &[u8], byte: u8) -> usize {
 /// A BITOP operation. X is the first source, Y the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Set in all.
+    /// Selects bits set in all sources.
     And,
-    /// Set in any.
+    /// Selects bits set in any source.
     Or,
-    /// Set in an odd number.
+    /// Selects bits set in an odd number of sources.
     Xor,
-    /// Not set in the one source.
+    /// Inverts the single source.
     Not,
-    /// Set in X and in no Y.
+    /// Selects bits set in the first source and in no other.
     Diff,
-    /// Set in some Y and not in X.
+    /// Selects bits clear in the first source and set in at least one other.
     Diff1,
-    /// Set in X and in some Y.
+    /// Selects bits set in the first source and in at least one other.
     AndOr,
-    /// Set in exactly one.
+    /// Selects bits set in exactly one source.
     One,
 }
 
@@ -262,7 +261,7 @@ fn fold_again(again: &mut [u8], once: &[u8], source: &[u8]) {
     }
 }
 
-/// The next block of [`Operation::One`]: what was seen once, without what was seen again.
+/// Appends the next block of [`Operation::One`]: the bits set in exactly one source.
 fn one<'a>(out: &mut Vec<u8>, end: usize, parts: impl Iterator<Item = &'a [u8]>) {
     let start = out.len();
     out.resize(end, 0);

@@ -16,15 +16,15 @@
 //!   the end. Each original element is thus emitted once, unchanged.
 //! - Lists and streams save whole pages and blocks, and emit them in their original order.
 //!
-//! Costs: one branch a change when no capture is in progress. Memory: what was changed ahead of the
-//! walk, element by element (page by page), and about 10 bytes for each; a collection that is
-//! emptied or replaced is handed to the walk instead of being freed.
+//! Costs: one branch per change when no capture is running. A capture stores each element or page
+//! changed ahead of the scan, with about 10 bytes of overhead. A collection that is emptied or
+//! replaced is handed to the scan instead of being freed.
 //!
 //! Invariants: a captured collection is not captured again before its capture has ended; a copy of a
 //! collection has no capture. A capture may end at any moment ([`Value::end_capture`]).
 //!
-//! Limits: a step takes one bucket's elements at least (about ten), one page, or one block, however
-//! large they are.
+//! Limits: a step copies at least one bucket (about ten elements), page or block, regardless of its
+//! size.
 
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ use crate::table::Table;
 use crate::value::Value;
 use crate::zset::Zset;
 
-/// Elements after which a capture step ends.
+/// Number of elements at which a capture step ends.
 pub(crate) const STEP_ELEMENTS: usize = 64;
 /// Copied bytes after which a capture step ends.
 pub(crate) const STEP_BYTES: usize = 16 << 10;
@@ -49,7 +49,7 @@ pub(crate) const STEP_BYTES: usize = 16 << 10;
 /// A collection's header at the start of a capture. It precedes the elements in the RDB.
 #[derive(Debug)]
 pub enum Head {
-    /// A hash.
+    /// The header of a hash.
     Hash {
         /// Number of fields.
         len: usize,
@@ -62,11 +62,11 @@ pub enum Head {
     Zset(usize),
     /// A list, with its page count.
     List(usize),
-    /// A stream.
+    /// The header of a stream.
     Stream(StreamHead),
 }
 
-/// A stream without its entries and groups.
+/// A stream's metadata at the start of a capture.
 #[derive(Debug, Clone)]
 pub struct StreamHead {
     /// Number of blocks.
@@ -77,11 +77,11 @@ pub struct StreamHead {
     pub len: u64,
     /// The id of the first entry.
     pub first_id: StreamId,
-    /// The highest id ever given.
+    /// The highest entry ID assigned so far.
     pub last_id: StreamId,
     /// The highest id that was deleted.
     pub max_deleted_id: StreamId,
-    /// Entries ever added.
+    /// Number of entries added over the stream's lifetime.
     pub entries_added: u64,
     /// The producers' deduplication state, shared with the stream (copy on write).
     pub idempotence: Option<Arc<Idempotence>>,
@@ -92,7 +92,7 @@ pub struct StreamHead {
 pub struct GroupHead {
     /// The group's name.
     pub name: Box<[u8]>,
-    /// The last entry that was delivered.
+    /// ID of the last entry delivered to the group.
     pub last_id: StreamId,
     /// The group's entries-read counter, if known.
     pub entries_read: Option<i64>,
@@ -128,7 +128,7 @@ pub enum Part {
     Blocks(Vec<Block>),
     /// The next group of a stream: its pending entries follow.
     Group(Box<GroupHead>),
-    /// The next pending entries of that group, by id.
+    /// The next pending entries of the most recently emitted group, in ID order.
     Pending(Vec<(StreamId, Pending)>),
     /// Bookkeeping to free after the lock is released.
     Remains(Remains),
@@ -137,9 +137,9 @@ pub enum Part {
 /// The result of one capture step.
 #[derive(Debug, Default)]
 pub struct Step {
-    /// The content, in order.
+    /// The parts captured in this step, in order.
     pub parts: SmallVec<[Part; 2]>,
-    /// The capture has ended.
+    /// Whether this step completed the capture.
     pub is_last: bool,
 }
 
@@ -156,7 +156,7 @@ pub struct Remains(
     pub(crate)  Box<dyn Held>,
 );
 
-/// Anything that is only held to be dropped.
+/// A type-erased value that is kept only to be dropped later.
 pub(crate) trait Held: std::fmt::Debug + Send + Sync {}
 
 impl<T: std::fmt::Debug + Send + Sync> Held for T {}
@@ -193,9 +193,9 @@ impl<T: std::fmt::Debug + Send + Sync + 'static> Capture<T> {
     }
 }
 
-/// An element with its content: of a hash the field and, before its value, eight bytes of expiry
-/// (little endian, 0 for none); of a sorted set the member and its score (little endian); of a set the
-/// member and nothing.
+/// An element's name and content. For a hash, the content is an 8-byte expiry (0 for none) followed
+/// by the value. For a sorted set it is the score, and for a set it is empty. Numbers are
+/// little-endian.
 pub type Pair<'a> = (&'a [u8], &'a [u8]);
 
 /// Decodes a hash pair's content into expiry (0 for none) and value.
@@ -225,7 +225,7 @@ impl Copied {
         Self { bytes: Vec::with_capacity(STEP_BYTES / 4), pairs: 0 }
     }
 
-    /// Adds an element; its content comes in two pieces.
+    /// Appends an element whose content is the concatenation of two slices.
     pub(crate) fn push(&mut self, name: &[u8], content: [&[u8]; 2]) {
         let content_len = content[0].len() + content[1].len();
         self.push_len(name.len());
@@ -244,12 +244,12 @@ impl Copied {
         self.bytes.push(len as u8);
     }
 
-    /// Whether a step has taken enough.
+    /// Whether the buffer has reached the element or byte limit of one step.
     pub(crate) fn is_full(&self) -> bool {
         self.pairs >= STEP_ELEMENTS || self.bytes.len() >= STEP_BYTES
     }
 
-    /// The elements.
+    /// Iterates over the copied elements as (name, content) pairs.
     pub fn pairs(&self) -> impl Iterator<Item = Pair<'_>> {
         let mut at = 0;
         std::iter::from_fn(move || {
@@ -260,7 +260,7 @@ impl Copied {
     }
 }
 
-/// The pair that begins at `at`, and where it ends.
+/// Decodes the pair at offset `at`. Also returns the offset after it.
 fn pair_at(bytes: &[u8], at: usize) -> Option<(Pair<'_>, usize)> {
     let (name_len, at) = read_varint(bytes, at)?;
     let (content_len, at) = read_varint(bytes, at)?;
@@ -272,8 +272,8 @@ fn pair_at(bytes: &[u8], at: usize) -> Option<(Pair<'_>, usize)> {
 const ABSENT: u8 = 0;
 const PRESENT: u8 = 1;
 
-/// Pre-images of elements that changed ahead of the scan, by name: a table of references to blocks
-/// `[present:1]` and then as in [`Copied`].
+/// Pre-images of elements that changed ahead of the scan, by name. Each is an arena block that
+/// holds `[present:1]`, followed by the layout of [`Copied`].
 #[derive(Debug, Default)]
 pub struct Kept {
     table: Table,
@@ -326,7 +326,7 @@ impl Kept {
     }
 }
 
-/// The capture of a collection that is walked by the positions of its elements' hashes.
+/// Capture state of a collection that is scanned in hash order.
 #[derive(Debug, Default)]
 pub(crate) struct ByHash {
     /// Scan position; elements below it were emitted.

@@ -28,13 +28,13 @@ const COPY_MAX: usize = 14 << 10;
 pub struct Allocation<'a>(*const u8, PhantomData<&'a u8>);
 
 impl Allocation<'_> {
-    /// The address.
+    /// The allocation's address as a raw pointer.
     pub fn as_ptr(&self) -> *const u8 {
         self.0
     }
 }
 
-/// Knowledge of the global allocator's slabs.
+/// Queries the slab utilization of the global allocator.
 pub trait Heap {
     /// Whether replacing the allocation by a new one helps to empty a slab.
     fn should_move(&self, allocation: Allocation<'_>) -> bool;
@@ -44,7 +44,7 @@ pub trait Heap {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Paused;
 
-/// `Ok` when the work is complete.
+/// The result of a defragmentation step: `Ok` if the work is complete.
 pub type Progress = Result<(), Paused>;
 
 /// The position at which paused work on one value or database resumes.
@@ -52,7 +52,7 @@ pub type Progress = Result<(), Paused>;
 pub struct Cursor {
     stage: u8,
     index: usize,
-    /// The next block of a stream.
+    /// ID of the stream block at which to resume.
     pub(crate) block: StreamId,
 }
 
@@ -95,7 +95,8 @@ impl std::fmt::Debug for Defrag<'_> {
 }
 
 impl<'a> Defrag<'a> {
-    /// A step that pauses once `is_late` returns true. Without `heap`, slabs are left alone.
+    /// Creates a step that pauses once `is_late` returns true. Without `heap`, slabs are left
+    /// alone.
     pub fn new(heap: Option<&'a dyn Heap>, is_late: &'a dyn Fn() -> bool) -> Self {
         Self { heap, is_late, counts: Counts::default() }
     }
@@ -120,7 +121,8 @@ impl<'a> Defrag<'a> {
         Ok(())
     }
 
-    /// `address` must be that of the content of a `Vec`, `Box` or `Arc` of `bytes` bytes.
+    /// Whether an allocation should move out of its slab. `address` must point to the content of a
+    /// `Vec`, `Box` or `Arc` of `bytes` bytes.
     fn should_move<T>(&mut self, address: *const T, bytes: usize) -> bool {
         let Some(heap) = self.heap.filter(|_| (1..=COPY_MAX).contains(&bytes)) else {
             return false;
@@ -178,14 +180,14 @@ impl<'a> Defrag<'a> {
     }
 }
 
-/// Bytes that trimming a buffer releases. A large buffer keeps the room that growth gave it.
+/// Bytes that trimming a buffer releases. A large buffer keeps its normal growth headroom.
 pub(crate) fn spare(len: usize, capacity: usize) -> usize {
     let is_kept = len > COPY_MAX && capacity <= 2 * len;
     if is_kept { 0 } else { class(capacity) - class(len) }
 }
 
 impl Value {
-    /// Defragments the value, from `cursor` on.
+    /// Defragments the value, resuming at `cursor`.
     pub fn defrag(&mut self, cursor: &mut Cursor, step: &mut Defrag<'_>) -> Progress {
         match self {
             Self::Str(string) => step.string(string),

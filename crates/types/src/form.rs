@@ -1,13 +1,12 @@
 //! The form of a collection in memory, and the encoding that it reports: two separate things.
 //!
-//! The thresholds of the configuration decide the *name* that OBJECT ENCODING answers and the type
-//! under which a collection is saved. Size decides the *form*. So a hash of five fields of which
-//! one has 200 bytes is a "hashtable", as in Redis and Valkey, and still is in one buffer: a table
-//! with an arena of its own would take several times its bytes.
+//! The configured thresholds determine the *name* that OBJECT ENCODING reports, and the RDB type.
+//! The size determines the *form*. For example, a five-field hash with one 200-byte value reports
+//! "hashtable", as in Redis and Valkey. It stays in one buffer, because a table with its own arena
+//! would be several times larger.
 //!
-//! A collection within the thresholds is always packed, however high they are set: that is what
-//! they ask for. Beyond them it stays packed while [`stays_packed`] holds, and then turns into a
-//! table permanently.
+//! A collection within the thresholds is always packed, however high they are set. Beyond them it
+//! stays packed while [`stays_packed`] holds, and then turns into a table permanently.
 
 /// The encoding that a packed collection reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -20,13 +19,13 @@ pub enum Named {
 }
 
 /// Maximum elements of a packed collection that is beyond the thresholds. Its elements are long, so
-/// that a walk costs a cache miss for each.
+/// a scan costs one cache miss per element.
 pub const LONG_ELEMENTS_MAX: usize = 32;
 /// Maximum bytes of a packed collection beyond the thresholds. Bounds what a write moves; above it,
 /// a table's overhead is relatively small.
 pub const LONG_BYTES_MAX: usize = 16 << 10;
 
-/// Whether a collection of that size that is beyond the thresholds is in one buffer.
+/// Whether a collection that exceeds the thresholds is still small enough to stay packed.
 #[inline]
 pub const fn stays_packed(elements: usize, bytes: usize) -> bool {
     elements <= LONG_ELEMENTS_MAX && bytes <= LONG_BYTES_MAX

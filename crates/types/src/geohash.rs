@@ -1,5 +1,5 @@
-//! Places on the globe as 52-bit numbers, which a sorted set keeps as scores: nearby places mostly
-//! have nearby numbers, so that an area is a few ranges of scores.
+//! Geographic positions encoded as 52-bit geohashes, stored as sorted set scores. Nearby positions
+//! usually have similar geohashes, so a few score ranges cover an area.
 //!
 //! ```text
 //! bit   51 50 49 48 ...  1  0
@@ -7,13 +7,14 @@
 //! ```
 //!
 //! Longitude goes from -180 to 180, latitude from -85.05112878 to 85.05112878, the limits of the
-//! Mercator map; each is cut into 2^26 steps. A number with fewer steps is a cell that holds all that
-//! begin with it. The distance is that along a great circle of a sphere ([`distance`]).
+//! Mercator map; each is cut into 2^26 steps. A geohash prefix identifies the cell that contains
+//! all geohashes with that prefix. The distance is that along a great circle of a sphere
+//! ([`distance`]).
 //!
-//! Invariants: coordinates that are encoded are within the limits; a number may be any (a client
-//! can store any score). As in Redis, the exact upper limits encode one step too far and set a bit
-//! above the 52. All O(1). Source: documentation of GEOADD and GEOSEARCH of Redis 7.2; Niemeyer's
-//! geohash (2008) for the text form; results as redis-server 7.0.15 answers them.
+//! Invariants: coordinates that are encoded are within the limits; decoding accepts any number,
+//! because a client can store any score. As in Redis, the exact upper limits encode one step too
+//! far and set a bit above the 52. All O(1). Source: documentation of GEOADD and GEOSEARCH of Redis
+//! 7.2; Niemeyer's geohash (2008) for the text form; results as redis-server 7.0.15 returns them.
 
 use ochre_base::num::parse_f64;
 
@@ -25,7 +26,7 @@ mod tests;
 pub const LONGITUDE_MAX: f64 = 180.0;
 /// Largest latitude.
 pub const LATITUDE_MAX: f64 = 85.051_128_78;
-/// Steps of a score.
+/// Precision of a score, in bits per coordinate.
 const STEPS: u32 = 26;
 /// Radius of the globe in metres.
 const RADIUS: f64 = 6_372_797.560_856;
@@ -34,12 +35,12 @@ const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
 /// Length of a geohash string.
 pub const TEXT_LEN: usize = 11;
 
-/// A place on the globe, in degrees.
+/// A geographic position, in degrees.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Position {
-    /// East of Greenwich.
+    /// Degrees east of Greenwich.
     pub longitude: f64,
-    /// North of the equator.
+    /// Degrees north of the equator.
     pub latitude: f64,
 }
 
@@ -51,12 +52,12 @@ impl Position {
     }
 }
 
-/// Reads one coordinate.
+/// Parses a longitude or latitude.
 pub fn parse(text: &[u8]) -> Option<f64> {
     parse_f64(text)
 }
 
-/// A cell: the place's steps to the east and north from the corner of the map.
+/// A grid cell, counted east and north from the south-west corner of the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Cell {
     east: u32,
@@ -64,7 +65,7 @@ struct Cell {
     steps: u32,
 }
 
-/// The ranges of one grid.
+/// The coordinate limits of a geohash grid.
 #[derive(Clone, Copy, Debug)]
 struct Grid {
     longitude_max: f64,
@@ -72,7 +73,7 @@ struct Grid {
 }
 
 const MAP: Grid = Grid { longitude_max: LONGITUDE_MAX, latitude_max: LATITUDE_MAX };
-/// The grid of the text form, which goes to the poles.
+/// The grid of geohash strings, which extends to the poles.
 const WHOLE: Grid = Grid { longitude_max: 180.0, latitude_max: 90.0 };
 
 impl Grid {
@@ -85,7 +86,7 @@ impl Grid {
         Cell { east, north: step(at.latitude, self.latitude_max), steps }
     }
 
-    /// The west and east edge, the south and north edge.
+    /// The cell's bounds in degrees, as `([west, east], [south, north])`.
     fn edges(self, cell: Cell) -> ([f64; 2], [f64; 2]) {
         let edge = |step: f64, max: f64| -max + step / f64::from(1 << cell.steps) * (max + max);
         let pair =
@@ -138,7 +139,7 @@ pub fn encode(at: Position) -> u64 {
     MAP.cell(at, STEPS).bits()
 }
 
-/// The middle of the cell that a score stands for.
+/// Decodes a score to the centre of its cell.
 pub fn decode(score: f64) -> Position {
     let ([west, east], [south, north]) = MAP.edges(Cell::of_bits(bits_of(score)));
     let middle = |low: f64, high: f64, max: f64| ((low + high) / 2.0).clamp(-max, max);
@@ -172,7 +173,7 @@ pub fn text(score: f64) -> [u8; TEXT_LEN] {
     })
 }
 
-/// Metres between two places along a great circle, by the haversine formula.
+/// Great-circle distance between two positions in metres, by the haversine formula.
 pub fn distance(a: Position, b: Position) -> f64 {
     let east = ((b.longitude.to_rad() - a.longitude.to_rad()) / 2.0).sin();
     if east == 0.0 {
@@ -184,17 +185,17 @@ pub fn distance(a: Position, b: Position) -> f64 {
     2.0 * RADIUS * square.sqrt().asin()
 }
 
-/// Metres between the parallels of two places.
+/// North-south distance between two positions, in metres.
 fn distance_north(a: Position, b: Position) -> f64 {
     RADIUS * (b.latitude.to_rad() - a.latitude.to_rad()).abs()
 }
 
-/// Degrees and radians by one multiplication or division, rounded as Redis rounds them; the methods
-/// of `f64` differ in the last digit.
+/// Converts between degrees and radians with the same rounding as Redis. The methods of `f64`
+/// differ in the last digit.
 trait Angle {
-    /// From degrees.
+    /// Converts degrees to radians.
     fn to_rad(self) -> f64;
-    /// To degrees.
+    /// Converts radians to degrees.
     fn to_deg(self) -> f64;
 }
 

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A hash begins as `Packed`, becomes `PackedEx` with the first expiry and `Packed` again when the
-//! last one goes. When it passes `hash-max-listpack-entries`, or a field or value passes
+//! last one is removed. When it exceeds `hash-max-listpack-entries`, or a field or value exceeds
 //! `hash-max-listpack-value`, its logical encoding turns from "listpack" to "hashtable"
 //! permanently; it becomes a `Table` when it is large as well (see [`crate::form`]).
 //!
@@ -37,7 +37,7 @@ use crate::packed::{self, Encoded, Entry};
 /// The latest expiry that a field can have, in milliseconds.
 pub const EXPIRE_AT_MS_MAX: u64 = (1 << 48) - 1;
 
-/// Elements of one field in a packed hash, without and with expiry.
+/// Packed elements per field in a hash without field TTLs.
 const PAIR: usize = 2;
 const TRIPLE: usize = 3;
 
@@ -55,7 +55,7 @@ pub enum Hash {
     Packed(Vec<u8>, Named),
     /// Triples of field, value and expiry, and the reported encoding.
     PackedEx(Vec<u8>, Named),
-    /// The large form.
+    /// A hash table, used for large hashes.
     Table(Box<HashTable>),
 }
 
@@ -71,7 +71,7 @@ impl Hash {
         Self::Packed(Vec::new(), Named::Small)
     }
 
-    /// The read view.
+    /// Borrows the hash as a read-only view.
     #[inline]
     pub fn view(&self) -> HashRef<'_> {
         match self {
@@ -213,8 +213,8 @@ impl Hash {
         }
     }
 
-    /// Lets the field `name` expire at `at_ms` (1 to [`EXPIRE_AT_MS_MAX`]). `false` when it is
-    /// absent; whether it has expired, and what NX, XX, GT and LT say, is decided by the caller from
+    /// Sets the expiry of field `name` to `at_ms` (1 to [`EXPIRE_AT_MS_MAX`]). Returns false if the
+    /// field is absent. The caller checks for expiration and evaluates NX, XX, GT and LT using
     /// [`HashRef::find`].
     pub fn set_expiry(&mut self, name: &[u8], at_ms: u64) -> bool {
         self.change_expiry(name, at_ms.clamp(1, EXPIRE_AT_MS_MAX))
@@ -255,7 +255,7 @@ impl Hash {
 
     /// Removes up to `most` fields that have expired, and calls `removed` with each one's name.
     /// Returns their number; fewer than `most` means that none is left. O(n) for the packed form;
-    /// for the table O(segments with something due).
+    /// for the table O(segments with expired fields).
     pub fn take_expired(
         &mut self,
         now_ms: u64,
@@ -337,7 +337,7 @@ impl Hash {
     }
 }
 
-/// Whether a field with this expiry (0: none) is gone at `now_ms`.
+/// Whether a field with this expiry (0: none) has expired at `now_ms`.
 #[inline]
 fn is_expired(expiry: u64, now_ms: u64) -> bool {
     expiry != 0 && expiry < now_ms
@@ -378,7 +378,7 @@ fn write_table(
     old.is_none_or(|old| is_expired(old, now_ms))
 }
 
-/// Pairs as triples without expiry.
+/// Converts packed pairs to triples with an expiry of 0.
 fn with_expiries(pairs: &[u8]) -> Vec<u8> {
     let none = Encoded::of_int(0);
     let elements: SmallVec<[Entry<'_>; 64]> = packed::iter(pairs).collect();

@@ -1,9 +1,10 @@
-//! HyperLogLog: how many different elements were added, to within 0.81 %, in at most 12 KB.
+//! HyperLogLog: estimates the number of distinct elements with a standard error of 0.81 %, in at
+//! most 12 KB.
 //!
 //! An element's hash chooses one of 16384 registers by its low 14 bits; the register keeps the
-//! longest run of zeros seen in the other 50 bits, plus one. From how often each value occurs, the
-//! number of elements follows ([`estimate`]). The bytes are a string that clients may copy with GET
-//! and SET, so the format matches Redis exactly:
+//! longest run of zeros seen in the other 50 bits, plus one. The cardinality is estimated from the
+//! histogram of register values ([`estimate`]). The bytes are a string that clients may copy with
+//! GET and SET, so the format matches Redis exactly:
 //!
 //! ```text
 //! offset  size   what
@@ -15,15 +16,16 @@
 //! 16      2..    sparse: runs of equal registers, see `sparse`
 //! ```
 //!
-//! A sketch begins sparse and becomes dense when a register exceeds 32 or the bytes a limit.
+//! A sketch begins sparse and becomes dense when a register exceeds 32 or the size exceeds
+//! `hll-sparse-max-bytes`.
 //!
 //! Invariants: a valid sketch has 16384 registers. Stored bytes are untrusted: [`form`] rejects a
 //! bad header, and runs that do not add up give [`Corrupt`]. Costs: adding is O(1) dense and
 //! O(bytes) sparse; counting and merging are O(registers).
 //!
-//! Source: Flajolet, Fusy, Gandouet, Meunier, "HyperLogLog" (2007); Heule, Nunkesser, Hall, "HyperLogLog
-//! in practice" (2013); Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (2017);
-//! the layout as redis-server 7.0.15 answers it to GET.
+//! Source: Flajolet, Fusy, Gandouet, Meunier, "HyperLogLog" (2007); Heule, Nunkesser, Hall,
+//! "HyperLogLog in practice" (2013); Ertl, "New cardinality estimation algorithms for HyperLogLog
+//! sketches" (2017); the layout as redis-server 7.0.15 returns it from GET.
 
 mod dense;
 pub mod estimate;
@@ -39,7 +41,7 @@ pub const REGISTERS: usize = 1 << INDEX_BITS;
 const INDEX_BITS: u32 = 14;
 /// Bits of the hash that are examined for a run of zeros.
 const RUN_BITS: u32 = 64 - INDEX_BITS;
-/// Bytes before the registers.
+/// Size of the header in bytes.
 const HEADER: usize = 16;
 /// Bytes of a dense sketch.
 const DENSE_LEN: usize = HEADER + REGISTERS * 6 / 8;
@@ -59,7 +61,7 @@ pub enum Form {
     Sparse,
 }
 
-/// Runs of a sparse sketch that do not add up to the registers.
+/// The run lengths of a sparse sketch do not add up to the number of registers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Corrupt;
 
@@ -122,7 +124,8 @@ pub fn add(bytes: &mut Vec<u8>, element: &[u8], sparse_max: usize) -> Result<boo
     raise(bytes, index, value, sparse_max)
 }
 
-/// Raises one register of a sketch of either form to `value`, if it is below.
+/// Raises one register of a sketch of either form to `value`, unless it is already at least that
+/// high.
 fn raise(bytes: &mut Vec<u8>, index: usize, value: u8, sparse_max: usize) -> Result<bool, Corrupt> {
     if form(bytes) == Some(Form::Dense) {
         return Ok(dense::raise(&mut bytes[HEADER..], index, value));
@@ -137,7 +140,7 @@ fn raise(bytes: &mut Vec<u8>, index: usize, value: u8, sparse_max: usize) -> Res
     }
 }
 
-/// Turns a sparse sketch into a dense one; a dense one stays.
+/// Converts a sparse sketch to the dense form. Does nothing if it is already dense.
 pub fn make_dense(bytes: &mut Vec<u8>) -> Result<(), Corrupt> {
     if form(bytes) == Some(Form::Dense) {
         return Ok(());
@@ -157,7 +160,7 @@ pub fn make_dense(bytes: &mut Vec<u8>) -> Result<(), Corrupt> {
     Ok(())
 }
 
-/// Counts the different elements that were added to a sketch.
+/// Estimates the number of distinct elements added to a sketch.
 pub fn count(bytes: &[u8]) -> Result<u64, Corrupt> {
     let mut histogram = Histogram::default();
     match form(bytes) {
@@ -167,13 +170,13 @@ pub fn count(bytes: &[u8]) -> Result<u64, Corrupt> {
     Ok(histogram.estimate())
 }
 
-/// The runs of a sparse sketch as text, as PFDEBUG DECODE has it: `Z:` a run of zeros with a short
-/// length, `X:` one with a long length, `v:` a value and its length.
+/// Formats the runs of a sparse sketch for PFDEBUG DECODE: `z:` is a short run of zeros, `Z:` a
+/// long one, and `v:` a value with its run length.
 pub fn describe(bytes: &[u8]) -> Result<String, Corrupt> {
     sparse::describe(bytes)
 }
 
-/// All registers of a sketch, a byte each; what several sketches are merged in.
+/// Unpacked registers, one byte each, used to merge sketches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registers(Box<[u8; REGISTERS]>);
 
@@ -184,7 +187,8 @@ impl Default for Registers {
 }
 
 impl Registers {
-    /// Raises each register to that of a sketch. On an error some may have been raised.
+    /// Merges a sketch by taking the maximum of each register. On an error some may have been
+    /// raised.
     pub fn merge(&mut self, bytes: &[u8]) -> Result<(), Corrupt> {
         let all = &mut self.0;
         match form(bytes) {
@@ -207,17 +211,17 @@ impl Registers {
         &self.0
     }
 
-    /// The number of different elements.
+    /// Estimates the number of distinct elements.
     pub fn estimate(&self) -> u64 {
         let mut histogram = Histogram::default();
         histogram.add(&self.0[..]);
         histogram.estimate()
     }
 
-    /// Raises the registers of a sketch to these, among which its own have been merged.
+    /// Writes these registers to a sketch, which must already have been merged into them.
     pub fn store(&self, bytes: &mut Vec<u8>, sparse_max: usize) -> Result<(), Corrupt> {
         let mut at = 0;
-        // Register by register while it is sparse, since it may become dense on the way.
+        // Update a sparse sketch one register at a time, because any update may make it dense.
         while form(bytes) == Some(Form::Sparse) {
             let Some(next) = self.0[at..].iter().position(|value| *value > 0) else {
                 return Ok(());

@@ -5,9 +5,9 @@
 //! - [`bitmap`], [`hyperloglog`]: types stored as strings;
 //! - [`form`]: which form a collection has, and which encoding it reports;
 //! - [`defrag`]: releasing the memory that removals leave unused;
-//! - [`geohash`]: places on the globe as scores;
+//! - [`geohash`]: geographic positions as scores;
 //! - [`sketch`]: Bloom and cuckoo filters, count-min, top-k, t-digest;
-//! - [`capture`]: giving the content of a large collection part by part while it changes;
+//! - [`capture`]: incremental snapshots of a large collection while it changes;
 //! - `packed`, `list`, `hash`, `set`, `zset`, `stream`: the collections built on them.
 
 pub mod arena;

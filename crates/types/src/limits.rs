@@ -1,13 +1,12 @@
 //! The thresholds at which a collection changes its logical encoding.
 //!
-//! The names are the directives' (with `_` for `-`), so that a reader of the configuration can find
-//! them; the defaults are what Redis 7.0, Redis 8.0 and Valkey 9.1 answer to `CONFIG GET`. They are
-//! arguments of the operations, never stored in a value: a changed directive shows with the next
-//! write, as in Redis and Valkey.
+//! The fields are named after the directives, with `_` for `-`. The defaults match `CONFIG GET` in
+//! Redis 7.0, Redis 8.0 and Valkey 9.1. Limits are passed to each operation and never stored in a
+//! value, so a change applies from the next write, as in Redis and Valkey.
 //!
-//! `list-max-listpack-size` has two readings, which [`PageLimit`] unfolds: -1 to -5 bound a page
-//! by bytes (4, 8, 16, 32, 64 KB), a positive number bounds it by elements, and then by
-//! 8 KB as well. Source: redis.conf, "Advanced config".
+//! `list-max-listpack-size` has two meanings, which [`PageLimit`] decodes: -1 to -5 bound a page by
+//! bytes (4, 8, 16, 32, 64 KB), a positive number bounds it by elements, and then by 8 KB as well.
+//! Source: redis.conf, "Advanced config".
 
 use crate::stream::BlockLimit;
 
@@ -77,17 +76,17 @@ impl Limits {
 /// The size limit of a list page; both bounds apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PageLimit {
-    /// Maximum bytes of elements.
+    /// Maximum total size of a page's elements, in bytes.
     pub bytes: u32,
-    /// Maximum elements.
+    /// Maximum number of elements per page.
     pub count: u32,
 }
 
 impl PageLimit {
-    /// Bytes of a page that is bounded by its count.
+    /// Byte limit of a page when the configured limit is an element count.
     const SAFETY_BYTES: u32 = 8192;
 
-    /// The meaning of a value of `list-max-listpack-size`: 0 counts as 1, and below -5 as -5.
+    /// Decodes `list-max-listpack-size`. Treats 0 as 1, and values below -5 as -5.
     #[inline]
     pub fn of(list_max_listpack_size: i32) -> Self {
         if list_max_listpack_size >= 0 {

@@ -8,21 +8,21 @@
 //!       0             start                         buf.len()       capacity
 //! ```
 //!
-//! Each page is a [`packed`] sequence of at most `list-max-listpack-size`; an element that is larger
-//! than that has a page of its own. The gap at the front makes a push there as cheap as one at the
-//! back: neither moves the page's bytes except when its side's room is used up, and then the other
-//! side keeps at most half of the room, so that any mix of pushes is amortised. Only pages that
-//! grow have room: a page is cut to size when the next one is begun.
+//! Each page is a [`packed`] sequence of at most `list-max-listpack-size`; an element that is
+//! larger than that has a page of its own. The gap at the front makes a push there as cheap as one
+//! at the back: neither moves the page's bytes except when its side's room is used up, and then the
+//! other side keeps at most half of the room, so that any mix of pushes is amortised. Only growing
+//! pages have spare capacity: a page shrinks to fit when the next one is started.
 //!
-//! `quick` is the logical encoding: "listpack" until a write would pass the limit (Redis and Valkey
-//! count a header of 7 bytes and the plain length of the new element, and so do we), "quicklist"
-//! then, and "listpack" again when a removal leaves one page of at most half the limit.
+//! `quick` is the logical encoding: "listpack" until a write would exceed the limit (Redis and
+//! Valkey count a header of 7 bytes and the plain length of the new element, and so do we), then
+//! "quicklist", and "listpack" again when a removal leaves one page of at most half the limit.
 //!
 //! Invariants: no page is empty; `len` is the sum of the pages' counts; more than one page implies
 //! `quick`. Removals inside the list merge neighbours that fit half a page together.
 //!
 //! Costs for n elements in p pages: ends O(1) amortised; by index O(p) over the nearer end and then
-//! one page; by value O(n). 16-byte elements take 18.1 bytes each at a million.
+//! one page; by value O(n). 16-byte elements take 18.1 bytes each in a list of a million.
 //!
 //! Source: Redis 7.2 documentation of the list commands and of OBJECT ENCODING.
 
@@ -38,7 +38,7 @@ use crate::defrag::{Cursor, Defrag, Progress};
 use crate::limits::PageLimit;
 use crate::packed::{self, Encoded, Entry};
 
-/// Header and terminator of Redis' listpack, which their thresholds count.
+/// Size of a Redis listpack's header and terminator, which count towards the thresholds.
 const LISTPACK_OVERHEAD: usize = 7;
 
 /// An end of a list.
@@ -50,7 +50,7 @@ pub enum End {
     Back,
 }
 
-/// On which side of the pivot [`List::insert`] puts its element.
+/// The side of the pivot on which [`List::insert`] puts its element.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
     /// Towards the head.
@@ -59,7 +59,7 @@ pub enum Side {
     After,
 }
 
-/// A place in a list: the element number `index` of a page, at `offset` of the page's bytes.
+/// An element's position: its page, and its index and byte offset within that page.
 #[derive(Debug, Clone, Copy)]
 struct Place {
     page: usize,
@@ -82,7 +82,7 @@ impl List {
         Self { pages: Pages::new(), len: 0, quick: false }
     }
 
-    /// The list whose elements are those of a packed sequence. Takes the buffer as it is.
+    /// Creates a list from a packed sequence, reusing the buffer.
     pub fn from_packed(bytes: Vec<u8>) -> Self {
         let node = Node::from_packed(bytes);
         let mut list = Self { pages: Pages::new(), len: node.count(), quick: false };
@@ -102,7 +102,7 @@ impl List {
         }
     }
 
-    /// The elements as one packed sequence; the list itself when they are in several pages.
+    /// Converts to a packed sequence. Returns the list as the error if it has several pages.
     pub fn into_packed(mut self) -> Result<Vec<u8>, Self> {
         if self.pages.len() > 1 {
             return Err(self);
@@ -126,7 +126,7 @@ impl List {
         self.len
     }
 
-    /// Whether there are no elements; such a list's key is to be deleted.
+    /// Whether the list is empty. The owner must then delete its key.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.len == 0
@@ -167,7 +167,7 @@ impl List {
         middle.map_or(0, Node::spare_bytes) * self.pages.len()
     }
 
-    /// The read view.
+    /// Borrows the list as a read-only view.
     #[inline]
     pub fn view(&self) -> ListRef<'_> {
         ListRef::Pages(self)
@@ -226,13 +226,13 @@ impl List {
         Some(answer)
     }
 
-    /// The element number `index` from the head.
+    /// The element at `index`, counted from the head.
     pub fn index(&self, index: usize) -> Option<Entry<'_>> {
         let place = self.locate(index)?;
         Some(packed::entry_at(self.pages.get(place.page)?.bytes(), place.offset)?.0)
     }
 
-    /// Makes `text` the element number `index`. `false` when there is no such element.
+    /// Replaces the element at `index` with `text`. Returns false if `index` is out of range.
     pub fn set(&mut self, limit: PageLimit, index: usize, text: &[u8]) -> bool {
         let Some(place) = self.locate(index) else {
             return false;
@@ -253,13 +253,12 @@ impl List {
         if self.pages.len() > 1 && element.len() < width {
             self.compact(place.page.saturating_sub(1), place.page + 2, limit);
         }
-        // LSET is the one command after which Redis and Valkey look at the whole limit, not at its
-        // half.
+        // Only after LSET do Redis and Valkey compare with the full limit instead of half of it.
         self.quick = !self.within(limit);
         true
     }
 
-    /// Adds `text` beside the first element that is `pivot`. `false` when there is none.
+    /// Inserts `text` next to the first element equal to `pivot`. Returns false if there is none.
     pub fn insert(&mut self, limit: PageLimit, side: Side, pivot: &[u8], text: &[u8]) -> bool {
         self.note_growth(limit, text.len());
         let wanted = Entry::of(pivot);
@@ -277,8 +276,8 @@ impl List {
         true
     }
 
-    /// Removes the first `most` elements that are `text`, seen from `end`; all of them when `most`
-    /// is 0. Returns the number removed.
+    /// Removes up to `most` elements equal to `text`, starting at `end`; 0 removes all matches.
+    /// Returns the number removed.
     pub fn remove(&mut self, limit: PageLimit, end: End, text: &[u8], most: usize) -> usize {
         let wanted = Entry::of(text);
         let most = if most == 0 { usize::MAX } else { most };
@@ -311,8 +310,8 @@ impl List {
         removed
     }
 
-    /// Keeps the `count` elements from number `start` on, and removes the others. Visits only the
-    /// pages it removes.
+    /// Keeps the `count` elements starting at index `start`, and removes the others. Visits only
+    /// the pages it removes.
     pub fn trim(&mut self, limit: PageLimit, start: usize, count: usize) {
         let start = start.min(self.len);
         let count = count.min(self.len - start);
@@ -323,13 +322,13 @@ impl List {
         self.note_shrink(limit);
     }
 
-    /// The `count` elements from number `start` on, towards the tail.
+    /// Iterates over `count` elements from index `start` towards the tail.
     #[inline]
     pub fn range(&self, start: usize, count: usize) -> Range<'_> {
         self.view().range(start, count)
     }
 
-    /// The `count` elements from number `start` on, towards the head.
+    /// Iterates over `count` elements from index `start` towards the head.
     #[inline]
     pub fn range_rev(&self, start: usize, count: usize) -> Range<'_> {
         self.view().range_rev(start, count)
@@ -436,7 +435,7 @@ impl List {
         }
     }
 
-    /// Begins a page at one end with its first element; the page that stood there is cut to size.
+    /// Starts a new page with `element` at one end, and shrinks the previous end page to fit.
     #[cold]
     fn begin_page(&mut self, limit: PageLimit, end: End, element: &Encoded<'_>) {
         let at = if end == End::Front { 0 } else { self.pages.len() };
@@ -452,7 +451,7 @@ impl List {
         self.pages.insert(at, node);
     }
 
-    /// Drops the empty ones of the pages `from..to` and merges neighbours that are small together.
+    /// Removes empty pages in `from..to` and merges small adjacent pages.
     fn compact(&mut self, from: usize, to: usize, limit: PageLimit) {
         let to = to.min(self.pages.len());
         let half = limit.half();
@@ -473,7 +472,7 @@ impl List {
         self.pages.drop_empty(from..to);
     }
 
-    /// Turns to "quicklist" when `extra` bytes of one more element pass the limit.
+    /// Switches to "quicklist" if a new element of `extra` bytes would exceed the limit.
     #[inline]
     fn note_growth(&mut self, limit: PageLimit, extra: usize) {
         if !self.quick {
@@ -482,7 +481,7 @@ impl List {
         }
     }
 
-    /// Turns back to "listpack" when what is left is one page of at most half the limit.
+    /// Switches back to "listpack" if a single page of at most half the limit remains.
     #[inline]
     fn note_shrink(&mut self, limit: PageLimit) {
         if self.quick && self.within(limit.half()) {
@@ -505,7 +504,7 @@ impl List {
         self.pages.end_capture()
     }
 
-    /// Whether the elements are one page within `limit`.
+    /// Whether the list is a single page within `limit`.
     fn within(&self, limit: PageLimit) -> bool {
         self.as_packed().is_some_and(|bytes| limit.holds(LISTPACK_OVERHEAD + bytes.len(), self.len))
     }

@@ -26,8 +26,8 @@
 //! has its own.
 //!
 //! Offsets are byte positions of an element's header. Functions given an offset that is not an
-//! element's, or a broken buffer, answer `None` or do nothing useful, but do not panic. A write
-//! moves all bytes after its position.
+//! element's, or a corrupt buffer, return `None` or an unspecified result, but do not panic. A
+//! write moves all bytes after its position.
 
 use ochre_base::{memory, num};
 
@@ -53,9 +53,9 @@ pub type IntText = [u8; 20];
 /// A borrowed element: a string, or an integer that represents its canonical text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Entry<'a> {
-    /// Bytes as they are.
+    /// A raw byte string.
     Str(&'a [u8]),
-    /// The integer whose canonical text the element is.
+    /// An integer that represents its canonical decimal text.
     Int(i64),
 }
 
@@ -109,7 +109,7 @@ impl<'a> Entry<'a> {
         self.len() == 0
     }
 
-    /// Whether the element's text is `text`, wherever either came from.
+    /// Whether the element's text equals `text`. The element need not be in canonical form.
     #[inline]
     pub fn is_text(self, text: &[u8]) -> bool {
         match self {
@@ -118,7 +118,7 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// The integer whose canonical text this is, also when it is held as bytes.
+    /// The element as an integer, parsing a string if it is canonical integer text.
     #[inline]
     pub fn to_int(self) -> Option<i64> {
         match self.canonical() {
@@ -133,7 +133,7 @@ impl<'a> Entry<'a> {
         out.extend_from_slice(self.text(&mut [0; 20]));
     }
 
-    /// The text in a buffer of its own.
+    /// Copies the element's text into a new vector.
     pub fn to_vec(self) -> Vec<u8> {
         self.text(&mut [0; 20]).to_vec()
     }
@@ -146,7 +146,7 @@ fn int_text_len(n: i64) -> usize {
     digits + usize::from(n < 0)
 }
 
-/// An element ready to be written: header and backlen are worked out, the data is borrowed.
+/// An element ready to be written: header and backlen are precomputed, the data is borrowed.
 #[derive(Debug, Clone, Copy)]
 pub struct Encoded<'a> {
     head: [u8; 9],
@@ -157,13 +157,13 @@ pub struct Encoded<'a> {
 }
 
 impl<'a> Encoded<'a> {
-    /// The element for `text`, as an integer when it is one's canonical text.
+    /// Encodes `text`, as an integer if it is canonical integer text.
     #[inline]
     pub fn new(text: &'a [u8]) -> Self {
         Self::of_entry(Entry::of(text))
     }
 
-    /// The element for `entry`, which must be as [`Entry::of`] or a read gives it.
+    /// Encodes `entry`, which must come from [`Entry::of`] or from a packed sequence.
     #[inline]
     pub fn of_entry(entry: Entry<'a>) -> Self {
         match entry {
@@ -197,7 +197,7 @@ impl<'a> Encoded<'a> {
         Self::with_head(head, head_len, body)
     }
 
-    /// The element for the integer `n`.
+    /// Encodes the integer `n`.
     #[inline]
     pub fn of_int(n: i64) -> Self {
         let mut head = [0; 9];
@@ -232,7 +232,7 @@ impl<'a> Encoded<'a> {
         Self { head, head_len, back, back_len: back_len as u8, body }
     }
 
-    /// Bytes of the whole element.
+    /// Encoded size in bytes, including header and backlen.
     #[inline]
     #[expect(clippy::len_without_is_empty, reason = "an element has at least two bytes")]
     pub fn len(&self) -> usize {
@@ -247,7 +247,8 @@ impl<'a> Encoded<'a> {
         out.extend_from_slice(&self.back[..self.back_len as usize]);
     }
 
-    /// Writes the element over the first [`len`](Self::len) bytes of `out`, which must have them.
+    /// Writes the element over the first [`len`](Self::len) bytes of `out`, which must be long
+    /// enough.
     #[inline]
     pub fn write_to(&self, out: &mut [u8]) {
         let (head, rest) = out.split_at_mut(self.head_len as usize);
@@ -270,7 +271,7 @@ fn backlen_width(size: usize) -> usize {
     }
 }
 
-/// The element at `at` and the bytes of its header and data.
+/// Decodes the element at `at`. Also returns the size of its header and data.
 #[inline]
 fn decode(buf: &[u8], at: usize) -> Option<(Entry<'_>, usize)> {
     let (&head, tail) = buf.get(at..)?.split_first()?;
@@ -321,8 +322,8 @@ pub fn next(buf: &[u8], at: usize) -> usize {
     entry_at(buf, at).map_or(buf.len(), |(_, after)| after)
 }
 
-/// The offset after `n` elements from `at`; the buffer's length when there are fewer, however large
-/// `n` is: it may come from a client.
+/// Skips `n` elements from `at` and returns the offset. Stops at the end of the buffer, so a huge
+/// `n` from a client is harmless.
 #[inline]
 pub fn skip(buf: &[u8], mut at: usize, n: usize) -> usize {
     for _ in 0..n {
@@ -350,7 +351,7 @@ pub fn prev(buf: &[u8], at: usize) -> Option<usize> {
     place.checked_sub(size)
 }
 
-/// Number of elements. Walks them all.
+/// Counts the elements. O(n).
 #[inline]
 pub fn count(buf: &[u8]) -> usize {
     let mut at = 0;
@@ -362,7 +363,7 @@ pub fn count(buf: &[u8]) -> usize {
     n
 }
 
-/// Whether `buf` is a whole sequence: every element ends where its backlen says.
+/// Whether `buf` is a valid sequence, in which each backlen matches its element's size.
 pub fn is_valid(buf: &[u8]) -> bool {
     let mut at = 0;
     while let Some((_, after)) = entry_at(buf, at) {
@@ -374,14 +375,14 @@ pub fn is_valid(buf: &[u8]) -> bool {
     at == buf.len()
 }
 
-/// Offset of the element with the number `index` from the front.
+/// Byte offset of the element at `index`.
 #[inline]
 pub fn offset_of(buf: &[u8], index: usize) -> Option<usize> {
     let at = skip(buf, 0, index);
     (at < buf.len()).then_some(at)
 }
 
-/// Offset of the element with the number `index` from the back; 0 is the last.
+/// Byte offset of the element at `index`, counted from the back; 0 is the last.
 #[inline]
 pub fn offset_from_back(buf: &[u8], index: usize) -> Option<usize> {
     let mut at = prev(buf, buf.len())?;
@@ -391,7 +392,7 @@ pub fn offset_from_back(buf: &[u8], index: usize) -> Option<usize> {
     Some(at)
 }
 
-/// Elements in order, from either end.
+/// A double-ended iterator over a packed sequence.
 #[derive(Debug, Clone)]
 pub struct Iter<'a> {
     buf: &'a [u8],
@@ -400,13 +401,13 @@ pub struct Iter<'a> {
 }
 
 impl<'a> Iter<'a> {
-    /// Offset of the element that `next` gives.
+    /// Offset of the element that `next` will return.
     #[inline]
     pub fn front(&self) -> usize {
         self.front
     }
 
-    /// Offset after the element that `next_back` gives.
+    /// Offset after the element that `next_back` will return.
     #[inline]
     pub fn back(&self) -> usize {
         self.back
@@ -450,15 +451,14 @@ pub fn iter_between(buf: &[u8], front: usize, back: usize) -> Iter<'_> {
     Iter { buf, front, back: back.min(buf.len()) }
 }
 
-/// Looks at each `stride`-th element, from the first on, for one whose text is `text`: its offset,
-/// or the number of elements examined.
+/// Searches every `stride`-th element for `text`. Returns its offset, or the number examined if
+/// absent.
 #[inline]
 pub fn find_or_count(buf: &[u8], text: &[u8], stride: usize) -> Result<usize, usize> {
     find_entry(buf, Entry::of(text), stride)
 }
 
-/// As [`find_or_count`], for an entry that is as [`Entry::of`] or a read of a packed sequence gives
-/// it.
+/// Like [`find_or_count`], for an entry from [`Entry::of`] or from a packed sequence.
 #[inline]
 pub fn find_entry(buf: &[u8], wanted: Entry<'_>, stride: usize) -> Result<usize, usize> {
     let mut at = 0;
@@ -473,7 +473,7 @@ pub fn find_entry(buf: &[u8], wanted: Entry<'_>, stride: usize) -> Result<usize,
     Err(looked_at)
 }
 
-/// Offset of the first of each `stride`-th element whose text is `text`.
+/// Searches every `stride`-th element for `text`. Returns the offset of the first match.
 #[inline]
 pub fn find(buf: &[u8], text: &[u8], stride: usize) -> Option<usize> {
     find_or_count(buf, text, stride).ok()
@@ -511,12 +511,12 @@ pub fn insert_encoded(buf: &mut Vec<u8>, at: usize, element: &Encoded<'_>) {
     element.write_to(&mut buf[at..]);
 }
 
-/// Makes the element at `at` have the text `text`. Does nothing when there is none.
+/// Replaces the element at `at` with `text`. Does nothing when there is none.
 pub fn replace_at(buf: &mut Vec<u8>, at: usize, text: &[u8]) {
     replace_encoded(buf, at, &Encoded::new(text));
 }
 
-/// Puts an element in the place of the one at `at`. Does nothing when there is none.
+/// Replaces the element at `at` with `element`. Does nothing when there is none.
 pub fn replace_encoded(buf: &mut Vec<u8>, at: usize, element: &Encoded<'_>) {
     let Some((_, after)) = entry_at(buf, at) else {
         return;
@@ -530,8 +530,8 @@ pub fn replace_encoded(buf: &mut Vec<u8>, at: usize, element: &Encoded<'_>) {
     element.write_to(&mut buf[at..]);
 }
 
-/// Cuts the bytes from offset `from` up to offset `to`, both at element borders, and gives memory
-/// back when much of the buffer is unused.
+/// Removes bytes `from..to`, which must be element boundaries. Shrinks the buffer if much of it is
+/// unused.
 pub fn remove_range(buf: &mut Vec<u8>, from: usize, to: usize) {
     let to = to.min(buf.len());
     if from >= to {
@@ -543,7 +543,7 @@ pub fn remove_range(buf: &mut Vec<u8>, from: usize, to: usize) {
     }
 }
 
-/// Cuts `n` elements from the one at `at` on.
+/// Removes `n` elements, starting at offset `at`.
 #[inline]
 pub fn remove(buf: &mut Vec<u8>, at: usize, n: usize) {
     let to = skip(buf, at, n);
@@ -567,7 +567,7 @@ pub(crate) fn shrink_to_class(buf: &mut Vec<u8>) {
     }
 }
 
-/// Moves the bytes from `at` on up by `width`.
+/// Opens a gap of `width` bytes at offset `at`.
 fn open(buf: &mut Vec<u8>, at: usize, width: usize) {
     grow(buf, width);
     let end = buf.len();
@@ -575,8 +575,7 @@ fn open(buf: &mut Vec<u8>, at: usize, width: usize) {
     buf.copy_within(at..end, at + width);
 }
 
-/// A number below `bound` from 64 random bits, by the high half of a product: the bias is below
-/// `bound` in 2^64.
+/// Maps 64 random bits to `0..bound` by multiply and shift. The bias is below `bound / 2^64`.
 #[inline]
 pub(crate) fn below(random_bits: u64, bound: usize) -> usize {
     ((u128::from(random_bits) * bound as u128) >> 64) as usize

@@ -1,4 +1,4 @@
-//! Packed sequences against a model, walked both ways.
+//! Model tests for packed sequences, iterated in both directions.
 
 use proptest::prelude::*;
 
@@ -16,7 +16,7 @@ fn texts(buf: &[u8]) -> Vec<Vec<u8>> {
     iter(buf).map(Entry::to_vec).collect()
 }
 
-/// Text of all kinds: short, at the borders of the header's forms, integers and near-integers.
+/// Generates short strings, strings at the header's length boundaries, integers and near-integers.
 pub(crate) fn any_text() -> impl Strategy<Value = Vec<u8>> {
     let lens = prop::sample::select(vec![0, 1, 16, 126, 127, 191, 192, 255, 256, 300, 16_382]);
     prop_oneof![

@@ -19,7 +19,7 @@ impl<T> Page<T> {
         Self(Box::new(node))
     }
 
-    /// The node, for writing. All mutation goes through here.
+    /// Mutably borrows the node. All mutation goes through here.
     #[inline]
     pub fn edit(&mut self) -> &mut T {
         &mut self.0

@@ -12,7 +12,7 @@ use ochre_base::memory::class;
 
 use crate::defrag::{Defrag, Progress};
 
-/// A vector whose vacant places are reused.
+/// A vector that reuses the indices of removed items.
 #[derive(Debug)]
 pub struct Pool<T> {
     items: Vec<Option<T>>,
@@ -43,7 +43,7 @@ impl<T> Pool<T> {
         self.items.get(index as usize)?.as_ref()
     }
 
-    /// The item at `index`, for writing.
+    /// Mutably borrows the item at `index`.
     #[inline]
     pub fn get_mut(&mut self, index: u32) -> Option<&mut T> {
         self.items.get_mut(index as usize)?.as_mut()
@@ -83,7 +83,8 @@ impl<T> Pool<T> {
         self.free.peek().map(|lowest| lowest.0).filter(|&lowest| lowest < limit)
     }
 
-    /// The index to which [`Pool::lower`] would move an item; none if a dense pool has it here too.
+    /// The index to which [`Pool::lower`] would move an item; `None` if moving it would not make
+    /// the pool denser.
     pub fn lower_index(&self, index: u32) -> Option<u32> {
         self.get(index).filter(|_| index >= self.len).and_then(|_| self.vacancy_below(index))
     }
@@ -96,7 +97,7 @@ impl<T> Pool<T> {
         Some(to)
     }
 
-    /// Releases the vacant places at the end.
+    /// Releases the vacant positions at the end.
     pub fn trim(&mut self, step: &mut Defrag<'_>) -> Progress {
         while self.items.pop_if(|item| item.is_none()).is_some() {
             step.check_time()?;
@@ -108,7 +109,7 @@ impl<T> Pool<T> {
         Ok(())
     }
 
-    /// Bytes of the vacant places, or 0 if they are too few to be worth moving items.
+    /// Bytes of the vacant positions, or 0 if they are too few to be worth moving items.
     pub fn spare_bytes(&self) -> usize {
         let vacant = self.items.len() - self.len as usize;
         if vacant > self.items.len() / 4 { vacant * size_of::<Option<T>>() } else { 0 }

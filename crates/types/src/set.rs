@@ -1,4 +1,4 @@
-//! A set of strings, of which integers are stored as such.
+//! A set of strings. Integer members are stored in binary form.
 //!
 //! ```text
 //! Ints     sorted integers of one width, see `set/intset.rs`        "intset"
@@ -9,8 +9,9 @@
 //! The logical encoding changes as with Redis 7.2: integers stay an intset up to
 //! `set-max-intset-entries` and turn to a hashtable beyond it; a member that is not a valid integer
 //! turns an intset into a listpack if it and the members fit `set-max-listpack-entries` and
-//! `set-max-listpack-value`, else into a hashtable; a listpack that passes them turns into a
-//! hashtable. Nothing turns back. A small hashtable is still packed: see [`crate::form`].
+//! `set-max-listpack-value`, else into a hashtable; a listpack that exceeds them turns into a
+//! hashtable. No conversion is ever reversed. A small hashtable is still packed: see
+//! [`crate::form`].
 //!
 //! Reading goes through [`SetRef`], because the keyspace also keeps the small forms' bytes inside a
 //! key's entry. Costs: an intset O(log n) to read, the packed form O(n) with n bounded by the limits,
@@ -27,7 +28,7 @@ use crate::form::{LONG_ELEMENTS_MAX, Named, stays_packed};
 use crate::limits::Limits;
 use crate::packed::{self, Encoded, Entry, below};
 
-/// Redis' bound of `set-max-intset-entries`, whatever the directive says.
+/// Hard limit on an intset's length, regardless of `set-max-intset-entries`, as in Redis.
 const INTSET_ENTRIES_MAX: usize = 1 << 30;
 
 /// A set value. The owner must delete it once it is empty.
@@ -37,13 +38,13 @@ pub enum Set {
     Ints(Vec<u8>),
     /// A packed sequence of members, and the encoding that is reported.
     Packed(Vec<u8>, Named),
-    /// The large form.
+    /// Hash tables, used for large sets.
     Table(Box<SetTable>),
 }
 
 impl Set {
-    /// An empty set in the form that suits `first`, when about `expected` members are to come: SADD
-    /// gives the number of its arguments.
+    /// Creates an empty set in the best form for member `first` and about `expected` members. SADD
+    /// passes its member count.
     pub fn for_first(limits: &Limits, first: &[u8], expected: usize) -> Self {
         if expected <= limits.set_max_intset_entries && matches!(Entry::of(first), Entry::Int(_)) {
             Self::Ints(Vec::new())
@@ -61,7 +62,7 @@ impl Set {
         Self::Ints(Vec::new())
     }
 
-    /// The read view.
+    /// Borrows the set as a read-only view.
     #[inline]
     pub fn view(&self) -> SetRef<'_> {
         match self {
@@ -97,7 +98,7 @@ impl Set {
         }
     }
 
-    /// Adds `member`. `false` when it is there.
+    /// Adds `member`. Returns false if it is already present.
     #[inline]
     pub fn add(&mut self, limits: &Limits, member: &[u8]) -> bool {
         self.add_canonical(limits, Entry::of(member))
@@ -127,7 +128,7 @@ impl Set {
             }
             return added;
         }
-        // The integers' texts must fit as well; the longest is that of one of the two ends.
+        // The integers must also fit as text. The longest is either the minimum or the maximum.
         let ends = [
             intset::nth(buf, 0),
             intset::len(buf).checked_sub(1).and_then(|i| intset::nth(buf, i)),
@@ -162,7 +163,7 @@ impl Set {
         self.add_canonical(limits, entry)
     }
 
-    /// Makes it report "hashtable", in the form that suits its size.
+    /// Switches the reported encoding to "hashtable", and chooses the form by size.
     fn name_large(&mut self) {
         match self {
             Self::Ints(buf) if intset::len(buf) <= LONG_ELEMENTS_MAX => {
@@ -216,8 +217,8 @@ impl Set {
         }
     }
 
-    /// Removes a member at random, and returns the result of `read` on it; `random` gives uniform
-    /// 64-bit numbers.
+    /// Removes a member at random, and returns the result of `read` on it; `random` must return
+    /// uniform 64-bit numbers.
     pub fn pop<R>(
         &mut self,
         mut random: impl FnMut() -> u64,

@@ -1,14 +1,14 @@
 //! Sketches: values that answer questions about many items in little memory, with a bounded error.
 //!
 //! - [`bloom`]: has this item been added? (no false negatives)
-//! - [`cuckoo`]: the same, with removal
+//! - [`cuckoo`]: membership, with removal
 //! - [`cms`]: how often was it added? (never too low)
 //! - [`topk`]: which items were added most often?
-//! - [`tdigest`]: which share of the numbers is below this one, and the other way round?
+//! - [`tdigest`]: quantiles and ranks of numeric samples
 //!
-//! All use [`hash`], which is the same in every process so that a dump works elsewhere, and
-//! [`pages`], cells that cost memory once they are used and are shared with a copy until one is
-//! changed. Nothing here draws random numbers from outside: the same commands give the same bytes.
+//! All sketches use [`hash`], which is the same in every process so that dumps are portable.
+//! [`pages`] provides lazily allocated, copy-on-write cells. No sketch uses external randomness, so
+//! the same commands produce the same bytes.
 //!
 //! A sketch as bytes ([`Sketch::encode`]), little-endian:
 //!
@@ -18,9 +18,10 @@
 //! 2  ..   the sketch's own fields, drawn in its file
 //! ```
 //!
-//! Invariant: what [`Sketch::decode`] accepts can be used without a panic and needs no more memory than
-//! [`BYTES_MAX`]; everything else it refuses as [`Corrupt`]. Source: the papers named in each file, and
-//! the documentation of the BF, CF, CMS, TOPK and TDIGEST commands on redis.io and valkey.io.
+//! Invariant: any sketch that [`Sketch::decode`] accepts can be used without a panic and needs no
+//! more memory than [`BYTES_MAX`]. Other input is rejected as [`Corrupt`]. Source: the papers named
+//! in each file, and the documentation of the BF, CF, CMS, TOPK and TDIGEST commands on redis.io
+//! and valkey.io.
 
 pub mod bloom;
 pub mod cms;
@@ -45,7 +46,7 @@ pub const BYTES_MAX: usize = 512 << 20;
 /// Version of the encodings.
 const VERSION: u8 = 1;
 
-/// The arguments ask for more than [`BYTES_MAX`].
+/// The requested sketch would exceed [`BYTES_MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooLarge;
 
@@ -53,7 +54,7 @@ pub struct TooLarge;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Corrupt;
 
-/// Which sketch a value is.
+/// The type of a sketch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SketchKind {
     /// A Bloom filter.
@@ -62,14 +63,14 @@ pub enum SketchKind {
     Cuckoo,
     /// A count-min sketch.
     Cms,
-    /// The most frequent items.
+    /// A top-k sketch, which tracks the most frequent items.
     TopK,
     /// A t-digest.
     TDigest,
 }
 
 impl SketchKind {
-    /// The name that TYPE answers: that of the type in Redis 8.
+    /// The name that TYPE reports, as in Redis 8.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Bloom => "MBbloom--",
@@ -101,7 +102,7 @@ pub enum Sketch {
     Cuckoo(Cuckoo),
     /// A count-min sketch.
     Cms(Cms),
-    /// The most frequent items.
+    /// A top-k sketch, which tracks the most frequent items.
     TopK(TopK),
     /// A t-digest.
     TDigest(TDigest),
@@ -148,7 +149,7 @@ impl Sketch {
         }
     }
 
-    /// Reads what [`Sketch::encode`] wrote; all of `bytes` must be used. O(size).
+    /// Decodes the output of [`Sketch::encode`]; all of `bytes` must be used. O(size).
     pub fn decode(bytes: &[u8]) -> Result<Self, Corrupt> {
         let mut from = Reader::new(bytes);
         let (kind, version) = (from.u8()?, from.u8()?);

@@ -11,13 +11,13 @@
 //! walks. See [`block`](Block) for the bytes of an entry, `group` for consumer groups, `trim` for
 //! removal. A stream without entries is a value like any other: its key stays.
 //!
-//! Invariants: ids ascend over all blocks and are at most `last_id`; no block is without a live entry;
+//! Invariants: ids ascend over all blocks and are at most `last_id`; every block has a live entry;
 //! `len` is the sum of the blocks' live entries; `first_id` is that of the first live entry, or
-//! [`StreamId::MIN`]; `entries_added` never falls.
+//! [`StreamId::MIN`]; `entries_added` never decreases.
 //!
 //! Costs for n entries in b blocks: append O(log b) amortised; lookup and deletion O(log b) and one
-//! block; range O(log b), one block and what it gives; 2 small fields and values take about 16
-//! bytes.
+//! block; range O(log b), one block and the entries returned; 2 small fields and values take about
+//! 16 bytes.
 //!
 //! For codecs: [`Stream::blocks`] with [`Block::listpack`], [`Stream::push_block`] with
 //! [`Block::from_listpack`], the public counters, and [`Group`]'s `add_consumer` and `pend`.
@@ -59,11 +59,11 @@ pub struct Stream {
     capture: Capture<ById>,
     len: u64,
     first_id: StreamId,
-    /// The highest id ever given: the next one is higher.
+    /// The highest entry ID assigned so far. New IDs must exceed it.
     pub last_id: StreamId,
     /// The highest id that was deleted (not trimmed).
     pub max_deleted_id: StreamId,
-    /// Entries ever added.
+    /// Number of entries added over the stream's lifetime.
     pub entries_added: u64,
 }
 
@@ -79,18 +79,18 @@ impl Stream {
         self.len
     }
 
-    /// The id of the first entry; the lowest id when there is none.
+    /// The ID of the first entry; `0-0` if the stream is empty.
     pub fn first_id(&self) -> StreamId {
         self.first_id
     }
 
-    /// The id that an entry added at `now_ms` gets; `None` when there is none left.
+    /// The ID for an entry added at `now_ms`; `None` if IDs are exhausted.
     pub fn next_id(&self, now_ms: u64) -> Option<StreamId> {
         if now_ms > self.last_id.ms { Some(StreamId::new(now_ms, 0)) } else { self.last_id.next() }
     }
 
-    /// Appends an entry. `pairs` are fields and values in turn. False when `id` is not higher than
-    /// all before.
+    /// Appends an entry. `pairs` alternates fields and values. Returns false unless `id` exceeds
+    /// the last ID.
     pub fn append(&mut self, id: StreamId, pairs: &[&[u8]], limit: BlockLimit) -> bool {
         if id <= self.last_id {
             return false;
@@ -126,8 +126,8 @@ impl Stream {
         true
     }
 
-    /// Appends a block as it was read from a file, which has to come after all others; counts its
-    /// entries. False, and nothing done, when it does not fit.
+    /// Appends a block loaded from a file and counts its entries. Returns false without changes if
+    /// the block has no live entry or does not follow the existing ones.
     pub fn push_block(&mut self, block: Block) -> bool {
         let behind =
             self.blocks.last_key_value().is_none_or(|(_, last)| last.last_id() < block.master());
@@ -154,7 +154,7 @@ impl Stream {
         range::index_nodes(&self.blocks)
     }
 
-    /// The entry with an id.
+    /// Looks up an entry by ID.
     pub fn entry(&self, id: StreamId) -> Option<StreamEntry<'_>> {
         let (_, block) = self.blocks.range(..=id).next_back()?;
         let place = block.find(id)?;
@@ -171,7 +171,7 @@ impl Stream {
         Range::new(&self.blocks, start, end, order)
     }
 
-    /// All entries.
+    /// Iterates over all entries in ID order.
     pub fn iter(&self) -> Range<'_> {
         Range::all(&self.blocks, Order::Ascending)
     }
@@ -186,7 +186,7 @@ impl Stream {
         Range::all(&self.blocks, Order::Descending).next()
     }
 
-    /// Creates a group; false when there is one of that name.
+    /// Adds a consumer group. Returns false if the name is taken.
     pub fn add_group(&mut self, name: &[u8], group: Group) -> bool {
         if self.groups.contains_key(name) {
             return false;
@@ -204,12 +204,12 @@ impl Stream {
         true
     }
 
-    /// A group.
+    /// Looks up a consumer group by name.
     pub fn group(&self, name: &[u8]) -> Option<&Group> {
         self.groups.get(name)
     }
 
-    /// A group, to be changed.
+    /// Mutably borrows the consumer group called `name`.
     pub fn group_mut(&mut self, name: &[u8]) -> Option<&mut Group> {
         self.groups.get_mut(name)
     }
@@ -283,7 +283,7 @@ impl Stream {
         last_id: StreamId,
         id: StreamId,
     ) -> Option<i64> {
-        // Whatever was trimmed is before the first entry.
+        // Trimming only removes entries before the current first entry.
         let is_whole = last_id >= self.first_id && !self.has_gap_from(last_id);
         match entries_read {
             Some(read) if is_whole => Some(read.saturating_add(1)),

@@ -16,24 +16,24 @@ use crate::zset::Zset;
 /// A value's type, as reported by TYPE.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Type {
-    /// A string.
+    /// The string type, which includes bitmaps and HyperLogLogs.
     String,
-    /// A list.
+    /// The list type.
     List,
-    /// A set.
+    /// The set type.
     Set,
-    /// A sorted set.
+    /// The sorted set type, which includes geospatial indexes.
     Zset,
-    /// A hash.
+    /// The hash type.
     Hash,
-    /// A stream.
+    /// The stream type.
     Stream,
-    /// A sketch of some kind.
+    /// A probabilistic type, such as a Bloom filter.
     Sketch(SketchKind),
 }
 
 impl Type {
-    /// The name that TYPE answers.
+    /// The name that TYPE reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::String => "string",
@@ -47,20 +47,21 @@ impl Type {
     }
 }
 
-/// A value. A stored collection is never empty; streams and sketches may be.
+/// An owned value of any data type. A stored collection is never empty; streams and sketches may
+/// be.
 #[derive(Debug)]
 pub enum Value {
     /// A string's bytes; reference-counted, so that a reply can send them without a copy.
     Str(Arc<Vec<u8>>),
-    /// A list.
+    /// A list of strings, stored in pages.
     List(List),
-    /// A set.
+    /// A set of distinct strings.
     Set(Set),
-    /// A sorted set.
+    /// A set of members ordered by score.
     Zset(Zset),
-    /// A hash.
+    /// A map from fields to values.
     Hash(Hash),
-    /// A stream.
+    /// A stream with its consumer groups.
     Stream(Box<Stream>),
     /// A probabilistic type, such as a Bloom filter.
     Sketch(Box<Sketch>),
@@ -87,8 +88,7 @@ impl Value {
         }
     }
 
-    /// Whether it is a collection without elements. Strings, streams and sketches never are, in this
-    /// sense.
+    /// Whether the value is an empty collection. Always false for strings, streams and sketches.
     #[inline]
     pub fn is_empty(&self) -> bool {
         match self {
@@ -137,7 +137,7 @@ impl Value {
         }
     }
 
-    /// A copy that shares nothing but string bytes. O(n).
+    /// Copies the value. Strings and sketch pages are shared until written (copy on write). O(n).
     pub fn duplicate(&self) -> Self {
         match self {
             Self::Str(blob) => Self::Str(Arc::clone(blob)),

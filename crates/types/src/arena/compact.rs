@@ -20,9 +20,9 @@ use super::{
 };
 use crate::defrag::{Cursor, Defrag, Progress};
 
-/// An arena is not compacted while less than one byte in this many is free.
+/// Compaction is skipped while less than `1 / DENSE` of the arena is free.
 const DENSE: usize = 32;
-/// Most chunks that are sorted within one step.
+/// Maximum number of chunks sorted in one step.
 const SORT_MAX: usize = 1024;
 
 /// The destination of a page's blocks.
@@ -32,12 +32,13 @@ enum Target {
     Page,
     /// A free small page. All blocks move without a pause, or rule 2 could move them back.
     SmallPage,
-    /// An allocation for each block.
+    /// A separate heap allocation for each block.
     Loose,
 }
 
 impl Arena {
-    /// Stages of a cursor that [`Arena::defrag`] uses. The owner numbers its own from here on.
+    /// Number of cursor stages that [`Arena::defrag`] uses. The owner's stages start at this
+    /// number.
     pub const STAGES: u8 = 5;
 
     /// Bytes of the chunks that no live block occupies.
@@ -137,7 +138,7 @@ impl Arena {
             .or_else(|| self.lower_small_page())
     }
 
-    /// Rule 1.
+    /// Plans a move from the highest 4-KB page to a lower page (rule 1).
     fn lower_top_page(&mut self) -> Option<(u32, Target)> {
         let chunk = self.last_chunk().filter(|&chunk| chunk > 0)?;
         let top = SMALL_PAGES + (chunk as u32 - 1) * PAGES + self.pages_in_use(chunk) - 1;
@@ -173,7 +174,7 @@ impl Arena {
         (lowest_free < self.pages_in_use(last as usize)).then_some(last)
     }
 
-    /// Rule 2.
+    /// Plans a move from the emptier to the fuller of two pages of one class (rule 2).
     fn merge_pages(&mut self) -> Option<(u32, Target)> {
         let first = self.first_pages().find(|&page| self.pages[page].next != NO_PAGE)?;
         let second = self.pages[first].next;
@@ -183,7 +184,7 @@ impl Arena {
         Some((source, Target::Page))
     }
 
-    /// Rule 3.
+    /// Plans a move from a class's last sparse page to separate allocations (rule 3).
     fn dissolve_page(&self) -> Option<(u32, Target)> {
         let page = self.first_pages().filter(|&page| page >= SMALL_PAGES).find(|&page| {
             let (class, live) = (usize::from(self.pages[page].class), self.pages[page].live);
@@ -200,7 +201,7 @@ impl Arena {
         Some((page, Target::Loose))
     }
 
-    /// Rule 4.
+    /// Plans a move from the highest small page to a lower free one (rule 4).
     fn lower_small_page(&mut self) -> Option<(u32, Target)> {
         let lowest_free = self.free_pages.first()?.trailing_zeros();
         let top = self.pages_in_use(0).checked_sub(1).filter(|&top| lowest_free < top)?;
@@ -214,7 +215,7 @@ impl Arena {
         self.partial.iter().copied().filter(|&page| page != NO_PAGE)
     }
 
-    /// Makes a page with room the first of its class.
+    /// Moves a page to the head of its class's list, so that the next allocation uses it.
     fn allocate_from(&mut self, page: u32) {
         let class = usize::from(self.pages[page].class);
         self.unlink(page, class);

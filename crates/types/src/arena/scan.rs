@@ -43,7 +43,7 @@ impl Blocks {
         self.0[number / 64] &= !(1 << (number % 64));
     }
 
-    /// Whether the collection is empty.
+    /// Whether the set contains no block.
     pub fn is_empty(&self) -> bool {
         *self == Self::NONE
     }
@@ -61,7 +61,7 @@ impl Blocks {
     }
 }
 
-/// A page, or a large block, which is the only one of its page.
+/// The blocks of one page. A large block counts as a page by itself.
 #[derive(Debug)]
 pub struct Page<'a> {
     /// All blocks that were ever in use, one after another.
@@ -123,7 +123,7 @@ impl Arena {
         Some((Page { bytes, step, live, start }, Ref(page_start(page + 1))))
     }
 
-    /// Memory from a page of a walk on: at most `len` bytes.
+    /// Up to `len` bytes of memory starting at scan cursor `start`, for prefetching.
     pub fn stretch(&self, start: Ref, len: usize) -> Stretch {
         let bytes = match self.chunks.get((start.0 >> CHUNK_SHIFT) as usize) {
             Some(chunk) if start.0 < LARGE_TAG => &chunk[..],

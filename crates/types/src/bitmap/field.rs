@@ -5,10 +5,10 @@
 //!                 ......ab  cde.....      value = abcde, the top bit first
 //! ```
 //!
-//! A field of at most 64 bits is in at most nine bytes, which are read into a 128-bit window, cut,
-//! and written back. Sums are formed in 128 bits, where nothing overflows, and then fitted to the
-//! field. Bits after the end of a string read as zero; writes after it are dropped, so writers make
-//! room first. All O(1). Source: documentation of BITFIELD of Redis 7.2.
+//! A field of at most 64 bits spans at most nine bytes, which are read into a 128-bit window,
+//! masked, and written back. Sums are formed in 128 bits, where nothing overflows, and then fitted
+//! to the field. Bits after the end of a string read as zero; writes after it are dropped, so
+//! writers extend the string first. All O(1). Source: documentation of BITFIELD of Redis 7.2.
 
 /// The type of a field: `i1` to `i64`, `u1` to `u63`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,14 +22,14 @@ pub struct Field {
 pub enum Overflow {
     /// Keep the low bits.
     Wrap,
-    /// The nearest value that fits.
+    /// Clamp to the field's minimum or maximum.
     Saturate,
-    /// Nothing is written.
+    /// Leave the field unchanged.
     Fail,
 }
 
 impl Field {
-    /// Reads `i16`, `u8` and so on; `None` for anything else.
+    /// Parses a field type such as `i16` or `u8`; `None` if invalid.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let (kind, width) = text.split_first()?;
         let signed = match kind {
@@ -100,7 +100,7 @@ impl Field {
         }
     }
 
-    /// The value that the low bits stand for.
+    /// Truncates `bits` to the field's width, sign-extending if the field is signed.
     #[inline]
     fn cut(self, bits: u128) -> i64 {
         let left = 64 - self.bits;
@@ -114,7 +114,7 @@ impl Field {
     }
 }
 
-/// The first nine bytes, and zeros.
+/// Loads the first nine bytes into a zero-padded 128-bit window.
 #[inline]
 fn window(bytes: &[u8]) -> u128 {
     let mut window = [0; 16];

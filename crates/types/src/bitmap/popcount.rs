@@ -18,7 +18,7 @@ use std::arch::{
     },
 };
 
-/// The number of bits that are set, on a CPU that has more than the baseline.
+/// Counts set bits with AVX-512, AVX2 or POPCNT; `None` if the CPU has none of them.
 #[inline]
 pub(super) fn count(bytes: &[u8]) -> Option<u64> {
     #[cfg(target_arch = "x86_64")]
@@ -50,7 +50,7 @@ fn with_avx512(bytes: &[u8]) -> u64 {
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "avx2,popcnt")]
 fn with_avx2(bytes: &[u8]) -> u64 {
-    // Functions, not closures with the instructions: the compiler then keeps more of them in registers.
+    // Calling the intrinsics from functions instead of closures keeps more vectors in registers.
     super::add_lines(
         bytes,
         _mm256_setzero_si256(),
@@ -68,7 +68,7 @@ fn read(line: &[u8; super::LINE]) -> __m256i {
     unsafe { _mm256_loadu_si256(line.as_ptr().cast()) }
 }
 
-/// Adds three lines bit by bit: their sums and their carries.
+/// Adds three vectors bitwise. Returns the sum bits and the carry bits.
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "avx2")]
 fn add(a: __m256i, b: __m256i, c: __m256i) -> (__m256i, __m256i) {
@@ -77,7 +77,7 @@ fn add(a: __m256i, b: __m256i, c: __m256i) -> (__m256i, __m256i) {
     (_mm256_xor_si256(half, c), carry)
 }
 
-/// Adds the number of bits in each quarter of a line to its sum, each byte's two nibbles looked up.
+/// Adds the popcount of each 64-bit lane of `line` to `sums`, using a nibble lookup table.
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "avx2")]
 fn tally(sums: __m256i, line: __m256i) -> __m256i {

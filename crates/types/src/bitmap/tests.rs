@@ -16,7 +16,7 @@ fn bytes(max: usize) -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-/// The bit of the result, by the number of sources that have it and whether the first does.
+/// The expected result bit if `set` of `count` sources have it; `first` is the first source's bit.
 fn expected(operation: Operation, set: usize, count: usize, first: bool) -> bool {
     let others = set - usize::from(first);
     match operation {
@@ -64,7 +64,7 @@ proptest! {
 
     #[test]
     fn combinations(sources in proptest::collection::vec(bytes(60), 1..5), stretch in 0usize..3) {
-        // Some runs go over several blocks.
+        // Some cases span several blocks.
         let sources: Vec<Vec<u8>> = sources.iter().map(|s| s.repeat(1 + stretch * 150)).collect();
         let slices: Vec<&[u8]> = sources.iter().map(Vec::as_slice).collect();
         let len = slices.iter().map(|s| s.len()).max().unwrap();

@@ -1,6 +1,5 @@
-//! Captures against models: whatever is done to a collection between two steps, the parts together
-//! are the collection as it was at the beginning, each element once, and the collection itself
-//! continues as ever.
+//! Model tests for captures. Despite changes between steps, a capture must yield each original
+//! element exactly once, and must not affect the live collection.
 
 use std::collections::BTreeMap;
 
@@ -14,14 +13,14 @@ use crate::packed;
 use crate::stream::{BlockLimit, Bound, Group, References, Stream, Trim};
 use crate::zset::{Entry, Order};
 
-/// Trials of each type; each begins with its number as the seed.
+/// Number of trials per type. Each trial uses its index as the seed.
 const TRIALS: u64 = 300;
 
-/// One type's values, as a trial needs them.
+/// The operations that a trial needs for one value type.
 trait Subject: Sized {
     /// The reference model of a value.
     type Model: Clone + PartialEq + std::fmt::Debug;
-    /// One random change to the value and its model.
+    /// Applies one random change to the value and its model.
     fn change(value: &mut Value, model: &mut Self::Model, rng: &mut Rng);
     /// Converts a value to its model.
     fn content(value: &Value) -> Self::Model;
@@ -52,7 +51,7 @@ fn trial<S: Subject>(seed: u64, empty: Value, mut model: S::Model) {
                 S::change(&mut value, &mut model, &mut rng);
             }
             if rng.below(8) == 0 {
-                // A copy has no capture, and does not disturb the one of its original.
+                // A copy has no capture and does not affect the original's capture.
                 let copy = value.duplicate();
                 assert_eq!(S::content(&copy), model, "seed {seed}: the copy");
             }
@@ -79,7 +78,7 @@ fn pairs_of(parts: &[Part]) -> impl Iterator<Item = Pair<'_>> {
     })
 }
 
-/// Elements by name, each of which must come once.
+/// Collects elements by name. Panics on a duplicate.
 fn unique<C>(pairs: impl Iterator<Item = (Vec<u8>, C)>) -> BTreeMap<Vec<u8>, C> {
     let mut all = BTreeMap::new();
     for (name, content) in pairs {
@@ -121,7 +120,7 @@ impl Subject for OfHash {
             }
             8 if rng.below(50) == 0 => finish(|cursor, step| hash.defrag(cursor, step)),
             9 if rng.below(100) == 0 => {
-                // Segments of the table merge.
+                // Remove most fields, so that table segments merge.
                 for (name, _) in model.extract_if(.., |_, _| rng.below(12) > 0) {
                     hash.remove(&name, 0);
                 }
@@ -174,7 +173,7 @@ impl Subject for OfSet {
         let n = rng.below(1500);
         let member = match n % 3 {
             0 => n.to_string(),
-            // Beyond the integers that are in the table itself.
+            // Too large to be stored inline in the integer table.
             1 => (n + 10_000_000_000).to_string(),
             _ => format!("member:{n}"),
         };

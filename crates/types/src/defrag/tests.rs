@@ -1,4 +1,5 @@
-//! A value that is defragmented between its changes stays equal to a twin that is not.
+//! Tests that a value defragmented between changes stays equal to a copy that is never
+//! defragmented.
 
 use ochre_base::rng::Rng;
 

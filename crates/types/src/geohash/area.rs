@@ -1,4 +1,5 @@
-//! Areas of the globe: which ranges of scores may hold places of one, and whether a place is in it.
+//! Search areas: the score ranges that cover an area, and the test for whether a position is
+//! inside.
 //!
 //! ```text
 //! 7 | 1 | 5        a cell about as large as the area and its eight neighbours; those that the
@@ -10,12 +11,12 @@
 //!
 //! A range of scores is one cell. The size of the cells follows from the radius and the latitude;
 //! one correction makes them twice as large where a neighbour does not reach far enough. Circles
-//! and boxes are searched exactly as in Redis, near the poles and the date line too, where it does
-//! not find all. A polygon's cells grow until they cover its bounds, and its places are those
-//! within it on the flat map, its edges being straight there.
+//! and boxes are searched exactly as in Redis, including the matches that Redis misses near the
+//! poles and the date line. A polygon's cells grow until they cover its bounds. Its edges are
+//! straight lines on the flat map.
 //!
-//! Costs: O(1) for a cover, O(1) for a test of a place, O(vertices) for a polygon. Source: GEOSEARCH
-//! documentation of Redis 7.2 and Valkey 9.1; answers of redis-server 7.0.15.
+//! Costs: O(1) for a cover, O(1) for testing a position, O(vertices) for a polygon. Source:
+//! GEOSEARCH documentation of Redis 7.2 and Valkey 9.1; answers of redis-server 7.0.15.
 
 use std::ops::Range;
 
@@ -28,37 +29,37 @@ use super::{
 
 /// Half of the map's width in metres, a bound of every radius.
 const HALF_MAP: f64 = 20_037_726.37;
-/// East and north of the cells of a cover, in the order of the search.
+/// East and north offsets of the nine covering cells, in search order.
 const AROUND: [(i32, i32); 9] =
     [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
 
-/// The form of an area; lengths are in metres.
+/// The shape of a search area. Lengths are in metres.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Shape {
-    /// All within a distance.
+    /// A circle around the centre.
     Circle {
-        /// The distance.
+        /// Radius in metres.
         radius: f64,
     },
-    /// All within half the width of the centre's meridian and half the height of its parallel.
+    /// An axis-aligned rectangle around the centre.
     Box {
-        /// From west to east.
+        /// West-east extent in metres.
         width: f64,
-        /// From south to north.
+        /// South-north extent in metres.
         height: f64,
     },
-    /// All within these corners.
+    /// A polygon with the given vertices.
     Polygon(Vec<Position>),
 }
 
-/// An area of the globe.
+/// A geographic search area: a shape and its centre.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Area {
     centre: Position,
     shape: Shape,
 }
 
-/// West, south, east and north.
+/// A bounding box, in degrees.
 #[derive(Clone, Copy, Debug)]
 struct Bounds {
     west: f64,
@@ -68,17 +69,17 @@ struct Bounds {
 }
 
 impl Area {
-    /// A circle or box around a place.
+    /// Creates a circular or rectangular area around `centre`.
     pub fn around(centre: Position, shape: Shape) -> Self {
         Self { centre, shape }
     }
 
-    /// A polygon; distances are from its centroid.
+    /// Creates a polygonal area. Distances are measured from its centroid.
     pub fn polygon(corners: Vec<Position>) -> Self {
         Self { centre: centroid(&corners), shape: Shape::Polygon(corners) }
     }
 
-    /// The distance of a place from the centre, when it is in the area.
+    /// Distance from the centre to `at` in metres; `None` if `at` is outside the area.
     pub fn distance(&self, at: Position) -> Option<f64> {
         let centre = self.centre;
         match &self.shape {
@@ -98,7 +99,7 @@ impl Area {
         }
     }
 
-    /// The ranges of scores that may hold places of the area, from the first to before the second.
+    /// The half-open score ranges to search for positions in the area.
     pub fn cover(&self) -> SmallVec<[Range<u64>; 9]> {
         let bounds = self.bounds();
         let mut steps = estimate_steps(self.reach(&bounds), self.centre.latitude);
@@ -158,7 +159,7 @@ impl Area {
         }
     }
 
-    /// Whether a neighbour of the cell ends before the area does.
+    /// Whether the bounds extend beyond the cell's neighbours.
     fn is_short(&self, cell: Cell, bounds: &Bounds) -> bool {
         let (_, [_, north]) = MAP.edges(cell.moved(0, 1));
         let (_, [south, _]) = MAP.edges(cell.moved(0, -1));
@@ -178,13 +179,13 @@ fn estimate_steps(radius: f64, latitude: f64) -> u32 {
         radius *= 2.0;
         steps += 1;
     }
-    // Two fewer cover most; towards the poles a degree is shorter.
+    // Two steps less precision covers most cases. Cells get narrower towards the poles.
     let far = latitude.abs();
     steps -= 2 + i32::from(far > 66.0) + i32::from(far > 80.0);
     steps.clamp(1, STEPS as i32) as u32
 }
 
-/// Whether a cell and its neighbours hold the bounds; towards the edges of the map there is nothing.
+/// Whether a cell and its neighbours cover the part of the bounds that is on the map.
 fn reaches(cell: Cell, bounds: &Bounds) -> bool {
     let ([west, east], [south, north]) = MAP.edges(cell);
     let (wide, high) = (east - west, north - south);
@@ -213,8 +214,8 @@ fn cells(cell: Cell, bounds: &Bounds) -> SmallVec<[Range<u64>; 9]> {
         let bits = cell.moved(way.0, way.1).bits();
         let shift = 2 * (STEPS - cell.steps);
         let range = bits << shift..(bits + 1) << shift;
-        // With few cells a neighbour is met from both sides. The first is not compared, as in
-        // Redis.
+        // On a coarse grid, neighbours can coincide. As in Redis, the centre cell is not
+        // deduplicated.
         if i > 1 && ranges.len() > 1 && ranges.last() == Some(&range) {
             continue;
         }

@@ -1,4 +1,4 @@
-//! Places, their numbers, and covers against plain tests of every place.
+//! Tests of geohash encoding, and of area covers against a brute-force search.
 
 use super::area::{Area, Shape};
 use super::*;
@@ -12,7 +12,7 @@ fn anywhere() -> impl Strategy<Value = Position> {
     (-180.0..180.0, -85.0..85.0).prop_map(|(longitude, latitude)| at(longitude, latitude))
 }
 
-/// Places and areas far from the poles and the date line, where covers are complete.
+/// Generates positions far from the poles and the date line, where covers are complete.
 fn inland() -> impl Strategy<Value = Position> {
     (-100.0..100.0, -50.0..50.0).prop_map(|(longitude, latitude)| at(longitude, latitude))
 }
@@ -46,7 +46,7 @@ proptest! {
     fn every_place_of_an_area_is_covered(
         centre in inland(), size in 1.0f64..3e6, flat in 0.2f64..5.0, east in -1.2f64..1.2, north in -1.2f64..1.2,
     ) {
-        // Places around the edge of the area.
+        // Positions around the edge of the area.
         let degrees = size / 111_000.0;
         let place = at(
             (centre.longitude + east * degrees / centre.latitude.to_rad().cos()).clamp(-180.0, 180.0),

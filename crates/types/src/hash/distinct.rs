@@ -1,19 +1,20 @@
-//! Choosing n different elements of a collection, each subset with the same chance.
+//! Uniform sampling of n distinct elements from a collection.
 //!
-//! When n is small against the collection, elements are drawn at random and repeats are thrown away;
-//! else one pass over all takes each with the chance (still wanted) / (still to come), which is
-//! Knuth's algorithm S (The Art of Computer Programming, 3.4.2). The first way needs a set of n
-//! small values; the second nothing.
+//! If n is small relative to the collection, elements are drawn at random and duplicates are
+//! rejected. This needs a set of n values. Otherwise, one pass selects each element with
+//! probability (still needed) / (remaining) and needs no memory. That is Knuth's algorithm S (The
+//! Art of Computer Programming, 3.4.2).
 
 use std::collections::HashSet;
 use std::hash::Hash;
 
 use crate::packed::below;
 
-/// Below a third of the collection, drawing costs less than passing over all of it.
+/// Random draws are used for samples below `1 / DRAW_UNTIL` of the collection, where they beat a
+/// full pass.
 const DRAW_UNTIL: usize = 3;
 
-/// One pass: emits `n` of the `len` items of `all`.
+/// Emits a random sample of `n` of the `len` items of `all`, in one pass.
 pub(crate) fn select<T>(
     n: usize,
     len: usize,
@@ -34,7 +35,7 @@ pub(crate) fn select<T>(
     }
 }
 
-/// Emits `n` different ones of the `len` items of `all`; `draw` gives one of them at random.
+/// Emits `n` distinct random items out of the `len` items of `all`. `draw` returns one random item.
 pub(crate) fn distinct<T: Copy + Eq + Hash, R: FnMut() -> u64>(
     n: usize,
     len: usize,
@@ -47,8 +48,8 @@ pub(crate) fn distinct<T: Copy + Eq + Hash, R: FnMut() -> u64>(
         return select(n, len, all, random, emit);
     }
     let mut seen = HashSet::with_capacity(n);
-    // A third at most are taken, so that a draw is new with a chance of two thirds; the bound only
-    // guards against a source that keeps repeating itself.
+    // At most a third of the items are selected, so at least two thirds of the draws are new. The
+    // bound only guards against a random source that repeats itself.
     for _ in 0..n * 8 + 64 {
         if seen.len() == n {
             return;

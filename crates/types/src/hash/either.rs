@@ -1,5 +1,5 @@
-//! One iterator that is one of two: a collection's small form or its large one. The choice is made
-//! once for each `fold` and `for_each`, and for each element with `next`.
+//! An iterator over either the small or the large form of a collection. `fold` and `for_each`
+//! dispatch once per call; `next` dispatches per element.
 
 /// One of two iterators.
 #[derive(Debug, Clone)]

@@ -7,9 +7,9 @@
 //! varint  7 bits for each byte, lowest first; bit 7 says that another one follows
 //! ```
 //!
-//! A block of 16 + 16 bytes takes 40, its place in the table about 8: 48 bytes for each field. A value
-//! is written over in place while it stays in its block's size class. What is due is found through
-//! the deadlines that the table's segments carry.
+//! A 16-byte field with a 16-byte value takes 48 bytes: 40 for the block and about 8 in the table.
+//! A value is overwritten in place if its size class is unchanged. The table's per-segment
+//! deadlines locate expired fields.
 //!
 //! Invariants: a value of the table is the reference of a block; flag bit 0 is set exactly for the
 //! values that the table counts as having a deadline. All operations but iteration are O(1).
@@ -35,7 +35,7 @@ pub struct HashTable {
     capture: Capture<ByHash>,
 }
 
-/// A block as it is read.
+/// A decoded field block.
 #[derive(Debug, Clone, Copy)]
 struct Block<'a> {
     /// Expiry in Unix milliseconds; 0 for none.
@@ -83,7 +83,7 @@ impl<'a> Block<'a> {
     }
 }
 
-/// Bytes of the block for these parts.
+/// Block size in bytes for the given name length, value length and expiry.
 #[inline]
 fn size_for(name: usize, value: usize, expiry: u64) -> usize {
     let expiry = if expiry == 0 { 0 } else { EXPIRY_BYTES };
@@ -105,7 +105,7 @@ fn write(out: &mut [u8], name: &[u8], value: &[u8], expiry: u64) {
     out[at..at + value.len()].copy_from_slice(value);
 }
 
-/// Bytes of `n` as a varint.
+/// Encoded size of `n` as a varint, in bytes.
 #[inline]
 pub(crate) fn varint_width(n: usize) -> usize {
     let mut width = 1;
@@ -129,7 +129,7 @@ pub(crate) fn write_varint(out: &mut [u8], mut at: usize, mut n: usize) -> usize
     at + 1
 }
 
-/// The number at `at` and the offset after it.
+/// Decodes the varint at `at`. Also returns the offset after it.
 #[inline]
 pub(crate) fn read_varint(bytes: &[u8], mut at: usize) -> Option<(usize, usize)> {
     let (mut n, mut shift) = (0, 0);
@@ -147,7 +147,7 @@ pub(crate) fn read_varint(bytes: &[u8], mut at: usize) -> Option<(usize, usize)>
     }
 }
 
-/// Gives the table the hashes and deadlines of its values.
+/// Adapter through which the table reads the hashes and deadlines of fields.
 struct Fields<'a>(&'a Arena);
 
 impl Fields<'_> {
@@ -198,7 +198,7 @@ impl HashTable {
         stage.note(&self.table, &self.arena, hash(name), lines);
     }
 
-    /// A time before which no field expires; `None` when none ever does. May be too early. O(segments).
+    /// A lower bound on the earliest field expiry; `None` if no field has a TTL. O(segments).
     pub fn earliest_expiry(&self) -> Option<u64> {
         self.table.earliest()
     }
@@ -213,32 +213,32 @@ impl HashTable {
         self.table.find(hash, |value| self.block(value).name == name)
     }
 
-    /// The field `name`, expired or not.
+    /// Looks up field `name`, even if it has expired.
     #[inline]
     pub(super) fn find(&self, name: &[u8]) -> Option<Field<'_>> {
         let slot = self.slot(hash(name), name)?;
         Some(self.field(self.table.value(slot)))
     }
 
-    /// The field that a value of the table stands for.
+    /// Decodes the field at block reference `value`.
     #[inline]
     pub(super) fn field(&self, value: u32) -> Field<'_> {
         self.block(value).field()
     }
 
-    /// The values of the table, in no order.
+    /// Iterates over the block references of all fields, in unspecified order.
     #[inline]
     pub(super) fn values(&self) -> impl Iterator<Item = u32> + '_ {
         self.table.iter()
     }
 
-    /// One value of the table, at random.
+    /// Returns the block reference of a random field.
     #[inline]
     pub(super) fn sample(&self, random: &mut impl FnMut() -> u64) -> Option<u32> {
         self.table.sample(random)
     }
 
-    /// One step of a scan.
+    /// Emits the fields at `cursor` and returns the next cursor.
     pub(super) fn scan<'a>(&'a self, cursor: u64, mut emit: impl FnMut(Field<'a>)) -> u64 {
         self.table.scan(cursor, Fields(&self.arena), |value| emit(self.field(value)))
     }
@@ -317,7 +317,7 @@ impl HashTable {
         true
     }
 
-    /// Removes the field `name`; its expiry when it was there.
+    /// Removes field `name`. Returns its expiry (0 for none) if it existed.
     pub(super) fn remove(&mut self, name: &[u8]) -> Option<u64> {
         let hash = hash(name);
         let slot = self.slot(hash, name)?;
@@ -363,13 +363,14 @@ impl HashTable {
                 }
             }
             n += due.len();
-            // A removal that merged segments has moved others: begin again.
+            // Restart if a removal merged segments, because that moves other fields.
             from = if self.table.segments() == segments { segment } else { 0 };
         }
         n
     }
 
-    /// Up to `most` expired values of a segment, whose bound is set to what remains.
+    /// Collects up to `most` expired fields of a segment, and recomputes its deadline bound from
+    /// the rest.
     fn due_in(&mut self, segment: usize, now_ms: u64, most: usize) -> SmallVec<[u32; 32]> {
         let mut due = SmallVec::new();
         let mut earliest = u64::MAX;

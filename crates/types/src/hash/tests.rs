@@ -1,4 +1,4 @@
-//! Hashes against a model, in every encoding, with and without expiries.
+//! Model tests for hashes, in every encoding, with and without expiries.
 
 use std::collections::{HashMap, HashSet};
 
@@ -12,7 +12,7 @@ fn limits(entries: usize) -> Limits {
     Limits { hash_max_listpack_entries: entries, ..Limits::default() }
 }
 
-/// A field of the model: value and expiry.
+/// Reference model: maps each field name to its value and expiry.
 type Model = HashMap<Vec<u8>, (Vec<u8>, Option<u64>)>;
 
 fn live(model: &Model, now: u64) -> HashMap<Vec<u8>, Vec<u8>> {
@@ -344,7 +344,7 @@ fn samples_are_even() {
         hash.view().sample_distinct(0, 5, || rng.next_u64(), &mut note);
         hash.view().sample_distinct(0, 25, || rng.next_u64(), &mut note);
     }
-    // 1200 expected for each, with a deviation of about 33.
+    // Each field is expected 1200 times, with a standard deviation of about 33.
     assert_eq!(hits.len(), 50);
     assert!(hits.values().all(|&n| (1000..1400).contains(&n)), "{hits:?}");
 }

@@ -1,4 +1,4 @@
-//! Reading a hash, whichever form it has and wherever its bytes are.
+//! Read-only access to a hash in any form.
 
 use smallvec::SmallVec;
 
@@ -37,7 +37,7 @@ pub enum HashRef<'a> {
     Packed(&'a [u8], Named),
     /// Triples of field, value and expiry, and the reported encoding.
     PackedEx(&'a [u8], Named),
-    /// The large form.
+    /// A hash table, used for large hashes.
     Table(&'a HashTable),
 }
 
@@ -91,7 +91,7 @@ impl<'a> HashRef<'a> {
         }
     }
 
-    /// The field `name`, expired or not.
+    /// Looks up field `name`, even if it has expired.
     #[inline]
     pub fn find_any(self, name: &[u8]) -> Option<Field<'a>> {
         let (buf, stride) = match self {
@@ -106,7 +106,7 @@ impl<'a> HashRef<'a> {
         Some(Field { name, value, expire_at_ms: (expiry != 0).then_some(expiry) })
     }
 
-    /// The field `name` with value and expiry.
+    /// Looks up field `name`; `None` if it is absent or expired.
     #[inline]
     pub fn find(self, name: &[u8], now_ms: u64) -> Option<Field<'a>> {
         self.find_any(name).filter(|field| !field.is_expired(now_ms))
@@ -118,7 +118,7 @@ impl<'a> HashRef<'a> {
         Some(self.find(name, now_ms)?.value)
     }
 
-    /// Whether the field `name` is there.
+    /// Whether field `name` exists and has not expired.
     #[inline]
     pub fn contains(self, name: &[u8], now_ms: u64) -> bool {
         self.find(name, now_ms).is_some()
@@ -133,15 +133,16 @@ impl<'a> HashRef<'a> {
         }
     }
 
-    /// All fields that have not expired: in order of insertion when packed, else in no order.
+    /// All fields that have not expired: in order of insertion when packed, otherwise in
+    /// unspecified order.
     #[inline]
     pub fn iter(self, now_ms: u64) -> impl Iterator<Item = Field<'a>> {
         self.iter_any().filter(move |field| !field.is_expired(now_ms))
     }
 
     /// One step of HSCAN: emits about ten fields, or all of a packed hash, and returns the next
-    /// cursor. 0 starts a scan, and 0 is returned when it is complete. A field that is there all
-    /// the time is emitted at least once.
+    /// cursor. 0 starts a scan, and 0 is returned when it is complete. A field that exists
+    /// throughout the scan is emitted at least once.
     pub fn scan(self, cursor: u64, now_ms: u64, mut emit: impl FnMut(Field<'a>)) -> u64 {
         let live = |field: Field<'a>| {
             if !field.is_expired(now_ms) {
@@ -157,8 +158,8 @@ impl<'a> HashRef<'a> {
         }
     }
 
-    /// Emits `n` fields at random, repeats allowed; nothing when no field is live. `random` gives
-    /// uniform 64-bit numbers.
+    /// Emits `n` random live fields, with repeats allowed. Emits nothing if no field is live.
+    /// `random` must return uniform 64-bit numbers.
     pub fn sample(
         self,
         now_ms: u64,
@@ -222,7 +223,7 @@ impl<'a> HashRef<'a> {
         }
     }
 
-    /// A time before which no field expires; `None` when none ever does. May be too early.
+    /// A lower bound on the earliest field expiry; `None` if no field has a TTL.
     pub fn earliest_expiry(self) -> Option<u64> {
         match self {
             Self::Packed(..) => None,
@@ -251,7 +252,7 @@ impl<'a> HashRef<'a> {
     }
 }
 
-/// A live field of the table at random; `None` after some draws that met only expired ones.
+/// Draws a random live field; `None` if `DRAWS_MAX` draws find only expired fields.
 fn draw_live<'a>(
     table: &'a HashTable,
     now_ms: u64,

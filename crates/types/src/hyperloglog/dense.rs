@@ -5,9 +5,9 @@
 //! bits      11000000  22221111  33333322      registers 0, 1, 2, 3; then the same again
 //! ```
 //!
-//! One register is a shift within two bytes. All of them are unpacked 64 at a time: six bytes are
-//! eight registers, which three steps spread over the eight bytes of a word, all halves at once; the
-//! loops have fixed lengths, so that they become vector code.
+//! A single register is read by shifting two bytes. Bulk reads unpack 64 registers at a time: three
+//! shift-and-mask steps spread each six bytes over an eight-byte word. The loops have fixed lengths
+//! so that the compiler vectorizes them.
 
 use super::REGISTERS;
 
@@ -16,11 +16,11 @@ const MAX: u16 = 63;
 /// Registers that are unpacked at a time.
 const BLOCK: usize = 64;
 
-/// Raises register `index` to `value`, if it is below; returns whether it was.
+/// Raises register `index` to at least `value`. Returns whether it changed.
 #[inline]
 pub(super) fn raise(registers: &mut [u8], index: usize, value: u8) -> bool {
     let (at, shift) = (index * 6 / 8, index * 6 % 8);
-    // The last register ends with the last byte, so that the pair is only short where it is not needed.
+    // Only the last register has no following byte, and it does not need one.
     let high = registers.get(at + 1).copied().unwrap_or(0);
     let pair = u16::from_le_bytes([registers[at], high]);
     let old = pair >> shift & MAX;
@@ -35,7 +35,7 @@ pub(super) fn raise(registers: &mut [u8], index: usize, value: u8) -> bool {
     true
 }
 
-/// Calls `visit` with blocks of registers, a byte each, and the number of the first of each.
+/// Calls `visit` with the starting index and the unpacked registers of each block.
 #[inline(always)]
 pub(super) fn each_block(registers: &[u8], mut visit: impl FnMut(usize, &[u8; BLOCK])) {
     let (blocks, _) = registers.as_chunks::<{ BLOCK * 6 / 8 }>();
@@ -51,7 +51,7 @@ pub(super) fn each_block(registers: &[u8], mut visit: impl FnMut(usize, &[u8; BL
     }
 }
 
-/// Eight values of six bits, from 48 bits to a byte each.
+/// Unpacks eight 6-bit values into one byte each.
 #[inline(always)]
 fn spread(packed: u64) -> u64 {
     let x = packed & 0xFF_FFFF | (packed & 0xFFFF_FF00_0000) << 8;

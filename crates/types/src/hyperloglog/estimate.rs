@@ -1,18 +1,19 @@
-//! From registers to the number of elements: Ertl's improved raw estimator.
+//! Cardinality estimation with Ertl's improved raw estimator.
 //!
 //! Only how often each value occurs matters. The estimate corrects the raw one for small numbers by
 //! `sigma` of the share of registers that are zero, and for large ones by `tau` of the share of
-//! registers that are full, with no table of biases and no change of method in between. The series are
-//! summed until they no longer change, so that the result is the same wherever doubles are.
+//! registers that are full, with no table of biases and no change of method in between. The series
+//! are summed until they no longer change, so that the result is the same on every IEEE 754
+//! platform.
 //!
 //! Cost: O(registers) for the histogram, about two hundred steps for the rest. Source: Ertl, "New
 //! cardinality estimation algorithms for HyperLogLog sketches" (2017), algorithms 6 and 8.
 
 use super::{REGISTERS, RUN_BITS};
 
-/// 1 / (2 ln 2): what the raw estimate is multiplied by when there are many registers.
+/// The asymptotic bias correction factor, 1 / (2 ln 2).
 const ALPHA: f64 = 0.721_347_520_444_481_7;
-/// Values that a byte of a histogram can have: registers have six bits.
+/// Number of possible values of a 6-bit register.
 const VALUES: usize = 64;
 /// Interleaved histogram tables, which avoid store-to-load stalls on equal neighbours.
 const TABLES: usize = 4;
@@ -28,7 +29,7 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// Adds registers, a byte each.
+    /// Adds unpacked registers to the histogram.
     #[inline]
     pub fn add(&mut self, registers: &[u8]) {
         let (turns, rest) = registers.as_chunks::<TABLES>();
@@ -52,7 +53,7 @@ impl Histogram {
         self.0.iter().map(|table| f64::from(table[value])).sum()
     }
 
-    /// The number of elements.
+    /// Estimates the number of distinct elements.
     pub fn estimate(&self) -> u64 {
         let m = REGISTERS as f64;
         let top = RUN_BITS as usize;
@@ -65,7 +66,7 @@ impl Histogram {
     }
 }
 
-/// x + x^2 + 2 x^4 + 4 x^8 and so on.
+/// The small-range correction: `x + x^2 + 2 x^4 + 4 x^8 + ...`.
 fn sigma(mut x: f64) -> f64 {
     if x >= 1.0 {
         return f64::INFINITY;
@@ -82,7 +83,7 @@ fn sigma(mut x: f64) -> f64 {
     }
 }
 
-/// A third of 1 - x - (1 - x^(1/2))^2 / 2 - (1 - x^(1/4))^2 / 4 and so on.
+/// The large-range correction: `(1 - x - (1 - x^(1/2))^2 / 2 - (1 - x^(1/4))^2 / 4 - ...) / 3`.
 fn tau(mut x: f64) -> f64 {
     if x <= 0.0 || x >= 1.0 {
         return 0.0;

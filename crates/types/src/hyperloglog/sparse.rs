@@ -1,4 +1,4 @@
-//! Sparse registers: runs of equal ones, from register 0 to the last.
+//! The sparse form: run-length encoded registers, in index order.
 //!
 //! ```text
 //! 00llllll            ZERO    l + 1 registers of value 0, at most 64
@@ -6,12 +6,12 @@
 //! 1vvvvvll            VAL     l + 1 registers of value v + 1, at most 4 of at most 32
 //! ```
 //!
-//! Raising a register cuts its run into at most three: what is before, the register, what is
-//! behind. Then equal neighbours among VAL runs near the cut are joined. Which pieces are joined,
-//! and that a cut which does not lengthen the bytes is never refused, shows in the bytes: both are
-//! as in Redis.
+//! Raising a register splits its run into at most three runs. Adjacent equal VAL runs near the
+//! split are then merged. A split that does not grow the encoding always succeeds. Both rules match
+//! Redis, because clients can read the bytes.
 //!
-//! Everything is O(bytes), which `hll-sparse-max-bytes` bounds for what was made here.
+//! All operations are O(bytes). `hll-sparse-max-bytes` bounds the size of sketches that this server
+//! builds.
 
 use std::fmt::Write;
 use std::ops::Range;
@@ -22,17 +22,17 @@ use super::{Corrupt, HEADER, REGISTERS};
 
 /// Longest run of zeros in one byte.
 const ZERO_MAX: usize = 64;
-/// Longest run of another value.
+/// Maximum length of a run of non-zero registers.
 const VALUE_RUN_MAX: usize = 4;
 /// Largest value that a run can have.
 const VALUE_MAX: u8 = 32;
-/// Runs that are examined for joining, from the one before the cut on.
+/// Number of runs examined for merging, starting with the run before the split.
 const JOIN_REACH: usize = 5;
 
 /// The outcome of [`raise`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Raised {
-    /// The register is that high already.
+    /// The register already had at least the requested value.
     No,
     /// The register was raised.
     Yes,
@@ -43,7 +43,7 @@ pub(super) enum Raised {
 /// A decoded run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Run {
-    /// 0 for runs of zeros.
+    /// The value of every register in the run.
     value: u8,
     /// Number of registers in the run.
     len: usize,
@@ -52,7 +52,7 @@ struct Run {
 }
 
 impl Run {
-    /// The run that begins at `at`; none at the end, and none where it is cut off.
+    /// Decodes the run at offset `at`; `None` at the end or if it is truncated.
     #[inline]
     fn read(bytes: &[u8], at: usize) -> Option<Self> {
         let head = *bytes.get(at)?;
@@ -94,7 +94,7 @@ pub(super) fn append_empty(bytes: &mut Vec<u8>) {
     bytes.extend_from_slice(&run);
 }
 
-/// Calls `visit` with the registers and the value of each run, as far as they are sound.
+/// Calls `visit` with the register range and value of each run. Stops at corrupt data.
 pub(super) fn each_run(
     bytes: &[u8],
     mut visit: impl FnMut(Range<usize>, u8),
@@ -112,7 +112,8 @@ pub(super) fn each_run(
     if first == REGISTERS { Ok(()) } else { Err(Corrupt) }
 }
 
-/// Raises register `index` to `value`, if it is below and the result has at most `max` bytes.
+/// Raises register `index` to at least `value`, unless that would grow the sketch beyond `max`
+/// bytes.
 pub(super) fn raise(
     bytes: &mut Vec<u8>,
     index: usize,
@@ -151,7 +152,7 @@ pub(super) fn raise(
     Ok(Raised::Yes)
 }
 
-/// Joins equal runs of values that follow each other, among the next few from `at` on.
+/// Merges adjacent equal VAL runs among the next few runs, starting at offset `at`.
 fn join(bytes: &mut Vec<u8>, mut at: usize) {
     for _ in 0..JOIN_REACH {
         let Some(run) = Run::read(bytes, at) else { return };

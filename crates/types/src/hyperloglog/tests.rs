@@ -1,11 +1,11 @@
-//! The two forms against plain registers, and estimates against exact counts.
+//! Compares both forms with a plain register array, and estimates with exact counts.
 
 use super::*;
 use proptest::prelude::*;
 
 const SPARSE_MAX: usize = 3000;
 
-/// Registers as the definition has them.
+/// Computes the expected registers directly from the definition.
 fn model(elements: &[u32]) -> Registers {
     let mut all = Registers::default();
     for element in elements {

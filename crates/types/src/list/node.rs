@@ -1,9 +1,9 @@
 //! A page of a list: a packed sequence with a gap in front and unused capacity behind.
 //!
 //! The layout is drawn in the file of [`List`](super::List). `start <= buf.len()`, the bytes from
-//! `start` on are a valid packed sequence of `count` elements, and what is in the gap means
-//! nothing. A page grows to the allocator's next size class. One with a gap, which is a queue,
-//! takes an eighth more, so that its bytes are not moved for every element.
+//! `start` on are a valid packed sequence of `count` elements, and the gap's content is
+//! unspecified. A page grows to the allocator's next size class. A page with a gap is used as a
+//! queue and grows by an extra eighth, so that its bytes are not moved for every element.
 
 use ochre_base::memory;
 
@@ -12,7 +12,7 @@ use crate::defrag::{Defrag, spare};
 use crate::limits::PageLimit;
 use crate::packed::{self, Encoded, Entry};
 
-/// One page. 32 bytes, and the buffer.
+/// A page of a list. Takes 32 bytes plus its buffer.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Node {
     buf: Vec<u8>,
@@ -62,7 +62,7 @@ impl Node {
         limit.holds(self.bytes().len() + element.len(), self.count() + 1)
     }
 
-    /// Offset of the element number `index`, walked to from the nearer end.
+    /// Byte offset of the element at `index`, found by scanning from the nearer end.
     pub(super) fn offset_of(&self, index: usize) -> Option<usize> {
         if index < self.count() / 2 {
             packed::offset_of(self.bytes(), index)
@@ -117,7 +117,7 @@ impl Node {
         self.count += 1;
     }
 
-    /// Puts an element in the place of the one from `offset` to `after`.
+    /// Replaces the element at bytes `offset..after`.
     pub(super) fn replace(
         &mut self,
         offset: usize,
@@ -195,7 +195,7 @@ impl Node {
         self.release();
     }
 
-    /// Moves the elements from `offset` on, of which the first has the number `index`, to a new page.
+    /// Splits the page at byte `offset`, which is element `index`. Returns the tail as a new page.
     pub(super) fn split_off(&mut self, offset: usize, index: usize) -> Self {
         let tail = self.bytes()[offset..].to_vec();
         let count = self.count - index as u32;
@@ -205,7 +205,7 @@ impl Node {
         Self { buf: tail, start: 0, count }
     }
 
-    /// Adds the elements of `other` behind the own ones.
+    /// Appends the elements of `other`.
     pub(super) fn append(&mut self, other: &Self) {
         let bytes = other.bytes();
         if self.buf.capacity() - self.buf.len() < bytes.len() {
@@ -258,8 +258,9 @@ impl Node {
         self.start = 0;
     }
 
-    /// Makes room for `width` bytes at one end: by moving the elements within the buffer when enough
-    /// of it stays free, else by growing it. The other end keeps what it has, up to half.
+    /// Makes room for `width` bytes at one end: by moving the elements within the buffer when
+    /// enough of it stays free, else by growing it. The other end keeps its spare capacity, up to
+    /// half of the total.
     #[cold]
     fn make_room(&mut self, end: End, width: usize, limit: PageLimit) {
         let (start, len, capacity) = (self.start as usize, self.bytes().len(), self.buf.capacity());

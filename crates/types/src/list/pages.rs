@@ -13,9 +13,8 @@
 //! unless the scan has passed it. Each original page is thus in exactly one place: a run, `early`,
 //! or already emitted.
 //!
-//! Costs while a capture is in progress: a change O(log r) for r runs, and for a page that is met
-//! for the first time a copy of it and O(r); r is at most the number of pages changed inside the
-//! list.
+//! Costs during a capture: a change is O(log r) for r runs. The first change to a page also copies
+//! it and is O(r). r is at most the number of interior pages changed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -95,7 +94,7 @@ impl Numbered {
         Some(run.at + (was - run.was))
     }
 
-    /// Discards runs that the walk is past, when they are more than half.
+    /// Discards already emitted runs once they are more than half of all runs.
     fn trim(&mut self) {
         let past = self.runs.partition_point(|run| run.was + run.len <= self.next);
         if past > self.runs.len() / 2 {
@@ -124,7 +123,7 @@ impl Pages {
         self.pages.get(at)
     }
 
-    /// The page at one end, with its number.
+    /// The page at one end, with its index.
     #[inline]
     pub(super) fn end(&self, end: End) -> Option<(usize, &Node)> {
         let at = match end {
@@ -162,8 +161,8 @@ impl Pages {
         }
     }
 
-    /// Adds a page before the one that has the number `at`. The directory grows by an eighth: it is moved
-    /// rarely anyway, and its slack counts against the 18.1 bytes.
+    /// Inserts a page at index `at`. The directory grows by only an eighth, because it rarely
+    /// reallocates and its slack adds to the memory per element.
     pub(super) fn insert(&mut self, at: usize, node: Node) {
         if self.pages.len() == self.pages.capacity() {
             self.pages.reserve_exact(self.pages.len() / 8 + 1);
@@ -210,20 +209,20 @@ impl Pages {
             self.pages.drain(kept..range.end);
             self.release();
         }
-        // A page that was emptied was changed: it is in no run.
+        // An emptied page has already been changed, so it belongs to no run.
         if let Some(capture) = &mut self.capture.0 {
             capture.removed(&gone);
         }
     }
 
-    /// Gives back the directory's memory when most of it is unused.
+    /// Shrinks the page directory if most of it is unused.
     pub(super) fn release(&mut self) {
         if self.pages.capacity() > 4 * self.pages.len() + 4 {
             self.pages.shrink_to(2 * self.pages.len());
         }
     }
 
-    /// Trims and moves the pages from number `next` on. A capture is not affected.
+    /// Trims and moves the pages starting at index `next`. A capture is not affected.
     pub(super) fn defrag(&mut self, next: &mut usize, step: &mut Defrag<'_>) -> Progress {
         step.each(next, self.pages.len(), |step, at| self.pages[at].defrag(step))?;
         step.deque(&mut self.pages);

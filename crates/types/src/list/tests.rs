@@ -1,4 +1,4 @@
-//! Lists against a model, with small and large pages.
+//! Model tests for lists, with small and large pages.
 
 use std::collections::VecDeque;
 
@@ -196,7 +196,7 @@ fn any_step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// LPOS over a vector, by its documentation.
+/// Reference implementation of LPOS.
 fn positions_in(
     model: &VecDeque<Vec<u8>>,
     text: &[u8],

@@ -1,8 +1,7 @@
 //! Reading a list: by index, as a range in either direction, by value.
 //!
-//! A reader does not care whether the elements are packed bytes inside a key's entry or pages:
-//! [`ListRef`] is both. A range finds its first element as [`List::index`] does and then walks the
-//! pages' bytes.
+//! [`ListRef`] covers both paged lists and packed bytes inside a key's entry. A range finds its
+//! first element as [`List::index`] does and then walks the pages' bytes.
 
 use super::{End, List};
 use crate::packed::{self, Entry};
@@ -43,7 +42,7 @@ impl<'a> ListRef<'a> {
         }
     }
 
-    /// The element number `index` from the head.
+    /// The element at `index`, counted from the head.
     pub fn index(self, index: usize) -> Option<Entry<'a>> {
         match self {
             Self::Packed(bytes) => {
@@ -53,13 +52,13 @@ impl<'a> ListRef<'a> {
         }
     }
 
-    /// The `count` elements from number `start` on, towards the tail.
+    /// Iterates over `count` elements from index `start` towards the tail.
     #[inline]
     pub fn range(self, start: usize, count: usize) -> Range<'a> {
         self.walk(start, count, End::Back)
     }
 
-    /// The `count` elements from number `start` on, towards the head.
+    /// Iterates over `count` elements from index `start` towards the head.
     #[inline]
     pub fn range_rev(self, start: usize, count: usize) -> Range<'a> {
         self.walk(start, count, End::Front)
@@ -90,9 +89,9 @@ impl<'a> ListRef<'a> {
         Range { list, page, current, left: count, towards }
     }
 
-    /// Calls `found` with the number of each element that is `text`, as LPOS: from the match number
-    /// `rank` on (1 is the first from the head, -1 the first from the tail), at most `most` matches
-    /// (0: all), looking at no more than `looks` elements (0: all).
+    /// Calls `found` with the index of each element equal to `text`, as LPOS does. Starts at match
+    /// `rank` (1 is the first from the head, -1 from the tail). Stops after `most` matches or
+    /// `looks` elements; 0 means no limit.
     pub fn positions(
         self,
         text: &[u8],
@@ -129,7 +128,7 @@ impl<'a> ListRef<'a> {
     }
 }
 
-/// Neighbouring elements of a list, in one direction.
+/// An iterator over consecutive list elements, in one direction.
 #[derive(Debug, Clone)]
 pub struct Range<'a> {
     list: Option<&'a List>,
@@ -140,7 +139,7 @@ pub struct Range<'a> {
 }
 
 impl<'a> Range<'a> {
-    /// Continues to the next page in the direction. `None` after the last.
+    /// Advances to the next page in iteration order. Returns `None` after the last page.
     fn turn_page(&mut self) -> Option<()> {
         let list = self.list?;
         self.page = match self.towards {

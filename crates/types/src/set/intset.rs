@@ -5,14 +5,14 @@
 //! ```
 //!
 //! An empty buffer is an empty set. The width grows with the first integer that needs it and never
-//! shrinks. Lookup is a binary search; writes move the integers above the place, which the limit of
-//! 512 members bounds to 4 KB.
+//! shrinks. Lookup is a binary search; writes move the integers after the changed position, which
+//! the limit of 512 members bounds to 4 KB.
 
 use crate::packed;
 
 const HEADER: usize = 1;
 
-/// Bytes that `n` needs.
+/// The smallest width that holds `n`, in bytes.
 fn width_for(n: i64) -> usize {
     if i16::try_from(n).is_ok() {
         2
@@ -23,7 +23,7 @@ fn width_for(n: i64) -> usize {
     }
 }
 
-/// Bytes of each integer of the set.
+/// Width of the set's integers, in bytes.
 #[inline]
 pub(super) fn width(buf: &[u8]) -> usize {
     buf.first().map_or(2, |&width| usize::from(width.clamp(2, 8)))
@@ -35,7 +35,7 @@ pub(super) fn len(buf: &[u8]) -> usize {
     buf.len().saturating_sub(HEADER) / width(buf)
 }
 
-/// The integer number `index`, which must exist.
+/// The integer at `index`, which must exist.
 #[inline]
 fn at(integers: &[u8], width: usize, index: usize) -> Option<i64> {
     let bytes = integers.get(index * width..)?;
@@ -46,7 +46,7 @@ fn at(integers: &[u8], width: usize, index: usize) -> Option<i64> {
     })
 }
 
-/// The integer number `index`, in ascending order.
+/// The integer at `index`, in ascending order.
 #[inline]
 pub(super) fn nth(buf: &[u8], index: usize) -> Option<i64> {
     at(buf.get(HEADER..)?, width(buf), index)
@@ -73,7 +73,7 @@ pub(super) fn search(buf: &[u8], n: i64) -> Result<usize, usize> {
     Err(low)
 }
 
-/// Adds `n`. `false` when it is there.
+/// Adds `n`. Returns false if it is already present.
 pub(super) fn insert(buf: &mut Vec<u8>, n: i64) -> bool {
     let Err(index) = search(buf, n) else {
         return false;
@@ -117,7 +117,7 @@ pub(super) fn remove(buf: &mut Vec<u8>, n: i64) -> bool {
     true
 }
 
-/// Whether `buf` is a set: a known width, whole integers, strictly ascending.
+/// Whether `buf` is a valid intset: a known width, whole integers, strictly ascending.
 #[cfg(test)]
 pub(super) fn is_valid(buf: &[u8]) -> bool {
     let whole = match buf.split_first() {

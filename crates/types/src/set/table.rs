@@ -5,9 +5,9 @@
 //! texts      a table of references to blocks   [ length:varint ][ bytes ]
 //! ```
 //!
-//! An integer member takes no block at all, about 8 bytes in sum; a member of 16 bytes takes a block
-//! of 24 and its place, 32. Since both tables are there from the start, and empty tables cost
-//! nothing, a string that joins a million integers converts nothing.
+//! An integer member needs no block and takes about 8 bytes. A 16-byte member takes 32, including
+//! its 24-byte block. Both tables always exist and cost nothing while empty, so adding a string to
+//! a million integers needs no conversion.
 //!
 //! Within this file a member is named by a [`Key`]: the table it is in, and its value there. All
 //! operations but iteration are O(1).
@@ -21,7 +21,7 @@ use crate::hash::table::{read_varint, varint_width, write_varint};
 use crate::packed::{Entry, below};
 use crate::table::{EntryRef, Lines, Stage, Table, position, prefetch};
 
-/// Set in a scan's cursor once it is in the table of texts; cursors of tables are below 2^48.
+/// Cursor bit that marks a scan as being in the text table. Table cursors are below 2^48.
 const IN_TEXTS: u64 = 1 << 48;
 
 /// The large form of a set.
@@ -33,7 +33,7 @@ pub struct SetTable {
     capture: Capture<ByHash>,
 }
 
-/// A member's table and value.
+/// Identifies a member by its table and the value stored there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Key {
     Integer(u32),
@@ -54,8 +54,8 @@ fn hash_integer(value: u32) -> u64 {
     hash(&value.to_le_bytes())
 }
 
-/// The bytes of the block that begins with `block`, and the block's size. Only blocks that
-/// [`SetTable::insert`] wrote are read.
+/// Decodes the block at the start of `block` into the member's text and the block's size. Only
+/// blocks that [`SetTable::insert`] wrote are read.
 #[inline]
 fn read(block: &[u8]) -> (&[u8], usize) {
     let (len, at) = read_varint(block, 0).unwrap_or((0, 1));
@@ -114,7 +114,7 @@ impl SetTable {
         self.text_slot(hash(text), text).is_some()
     }
 
-    /// Adds the canonical `entry`. `false` when it is there.
+    /// Adds the canonical `entry`. Returns false if it is already present.
     #[inline]
     pub(super) fn insert(&mut self, entry: Entry<'_>) -> bool {
         if let Some(value) = small_integer(entry) {
@@ -167,7 +167,7 @@ impl SetTable {
         self.arena.free(at, size);
     }
 
-    /// Removes the member `key`, which must be one.
+    /// Removes the member `key`, which must exist.
     pub(super) fn remove_key(&mut self, key: Key) {
         if self.capture.is_on() {
             let member = self.entry(key).to_vec();
@@ -197,13 +197,13 @@ impl SetTable {
         }
     }
 
-    /// All members, in no order.
+    /// Iterates over the keys of all members, in unspecified order.
     #[inline]
     pub(super) fn keys(&self) -> impl Iterator<Item = Key> + '_ {
         self.integers.iter().map(Key::Integer).chain(self.texts.iter().map(Key::Text))
     }
 
-    /// A member at random.
+    /// Returns the key of a random member.
     #[inline]
     pub(super) fn sample(&self, random: &mut impl FnMut() -> u64) -> Option<Key> {
         let integers = self.integers.len();
@@ -214,7 +214,7 @@ impl SetTable {
         }
     }
 
-    /// One step of a scan: the integers first, then the texts.
+    /// Emits the members at `cursor` and returns the next cursor. Integers come before strings.
     pub(super) fn scan<'a>(&'a self, cursor: u64, mut emit: impl FnMut(Entry<'a>)) -> u64 {
         if cursor & IN_TEXTS == 0 && !(cursor == 0 && self.integers.is_empty()) {
             let next = self.integers.scan(cursor, hash_integer, |value| {
@@ -276,7 +276,7 @@ impl SetTable {
     pub(crate) fn capture_step(&mut self) -> Step {
         let mut copied = Copied::new();
         let mut next = 0;
-        // Integers are in the table itself.
+        // Integers are stored inline in the table, so only strings need prefetching.
         if let Some(capture) = self.capture.0.as_ref().filter(|capture| capture.cursor >= IN_TEXTS)
         {
             self.texts.fetch_ahead(capture.cursor & !IN_TEXTS, |value| {

@@ -1,4 +1,4 @@
-//! Sets against a model, through every conversion.
+//! Model tests for sets, covering every conversion.
 
 use std::collections::{HashMap, HashSet};
 
@@ -198,7 +198,7 @@ fn samples_are_distinct_and_even() {
                 },
             );
         }
-        // 1000 expected for each, with a deviation of about 28.
+        // Each member is expected 1000 times, with a standard deviation of about 28.
         assert_eq!(hits.len(), 60);
         assert!(hits.values().all(|&n| (840..1160).contains(&n)), "{hits:?}");
     }

@@ -1,4 +1,4 @@
-//! Reading a set, whichever form it has and wherever its bytes are.
+//! Read-only access to a set in any form.
 
 use super::table::SetTable;
 use super::{Set, intset};
@@ -14,7 +14,7 @@ pub enum SetRef<'a> {
     Ints(&'a [u8]),
     /// A packed sequence of members, and the encoding that is reported.
     Packed(&'a [u8], Named),
-    /// The large form.
+    /// Hash tables, used for large sets.
     Table(&'a SetTable),
 }
 
@@ -71,7 +71,8 @@ impl<'a> SetRef<'a> {
         }
     }
 
-    /// All members: ascending for integers, in order of insertion when packed, else in no order.
+    /// All members: ascending for integers, in order of insertion when packed, otherwise in
+    /// unspecified order.
     #[inline]
     pub fn iter(self) -> impl Iterator<Item = Entry<'a>> {
         match self {
@@ -82,8 +83,8 @@ impl<'a> SetRef<'a> {
     }
 
     /// One step of SSCAN: emits about ten members, or all of a small set, and returns the next
-    /// cursor. 0 starts a scan, and 0 is returned when it is complete. A member that is there all
-    /// the time is emitted at least once. Cursors are below 2^49.
+    /// cursor. 0 starts a scan, and 0 is returned when it is complete. A member that exists
+    /// throughout the scan is emitted at least once. Cursors are below 2^49.
     pub fn scan(self, cursor: u64, emit: impl FnMut(Entry<'a>)) -> u64 {
         match self {
             Self::Table(table) => table.scan(cursor, emit),
@@ -94,7 +95,7 @@ impl<'a> SetRef<'a> {
         }
     }
 
-    /// A member at random; `random` gives uniform 64-bit numbers.
+    /// Returns a random member. `random` must return uniform 64-bit numbers.
     #[inline]
     pub fn random(self, mut random: impl FnMut() -> u64) -> Option<Entry<'a>> {
         match self {
@@ -104,7 +105,7 @@ impl<'a> SetRef<'a> {
         }
     }
 
-    /// Emits `n` members at random, repeats allowed; nothing when there are none.
+    /// Emits `n` random members, with repeats allowed. Emits nothing if the set is empty.
     pub fn sample(
         self,
         n: usize,

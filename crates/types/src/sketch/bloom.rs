@@ -1,10 +1,11 @@
 //! A Bloom filter that grows: membership with false positives of a bounded rate and no false negatives.
 //!
-//! A filter is a chain of sub-filters (layers), after Almeida, Baquero, Preguiça and Hutchison, "Scalable
-//! Bloom Filters" (2007). When the newest holds as many items as it was made for, one follows that is
-//! `expansion` times as large and whose own rate is `tightening` times lower. The first is made for
-//! `error * (1 - tightening)`, so that the sum of all rates stays below `error`, however many follow. A
-//! filter that does not scale has one layer, for `error` itself, and refuses new items when it is full.
+//! A filter is a chain of sub-filters (layers), after Almeida, Baquero, Preguiça and Hutchison,
+//! "Scalable Bloom Filters" (2007). When the newest layer is full, a new one is added with
+//! `expansion` times its capacity and `tightening` times its error rate. The first is sized for
+//! `error * (1 - tightening)`, so that the sum of all rates stays below `error`, however many
+//! follow. A filter that does not scale has one layer, for `error` itself, and refuses new items
+//! when it is full.
 //!
 //! A layer for `n` items at rate `e` has `n * ln(1/e) / ln(2)^2` bits, rounded up to 64, and sets
 //! `log2(1/e)` of them, rounded up, for an item: 1.44 log2(1/e) bits for each item (Bloom, 1970).
@@ -40,7 +41,7 @@ const LAYER_BYTES: usize = 40;
 pub struct Options {
     /// Rate of false positives, above 0 and below 1.
     pub error: f64,
-    /// Items of the first layer, at least 1.
+    /// Capacity of the first layer in items, at least 1.
     pub capacity: u64,
     /// Growth factor of each new layer; 0 for a non-scaling filter.
     pub expansion: u32,
@@ -64,7 +65,7 @@ pub enum AddError {
     TooLarge,
 }
 
-/// Numbers of a layer, for BF.DEBUG.
+/// Statistics of a layer, for BF.DEBUG.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LayerFacts {
     /// The layer's capacity in items.
@@ -75,7 +76,7 @@ pub struct LayerFacts {
     pub bits: u64,
     /// Rate of false positives.
     pub error: f64,
-    /// Bits set for an item.
+    /// Number of bits set per item.
     pub hashes: u32,
 }
 
@@ -87,13 +88,13 @@ struct Layer {
     /// Items added to the layer.
     items: u64,
     error: f64,
-    /// Bits set for an item.
+    /// Number of bits set per item.
     hashes: u32,
 }
 
 impl Layer {
     fn new(capacity: u64, error: f64, bytes_left: usize) -> Result<Self, TooLarge> {
-        // A rate that tightening has brought to zero is the smallest there is.
+        // If tightening made the rate underflow to zero, use the smallest positive double.
         let error = error.max(f64::from_bits(1));
         let bits_each = -error.ln() / (std::f64::consts::LN_2 * std::f64::consts::LN_2);
         let words = (capacity as f64 * bits_each / 64.0).ceil().max(1.0);
@@ -123,7 +124,7 @@ impl Layer {
 
     fn set(&mut self, item: Hash128) {
         for (word, mask) in self.places(item) {
-            // A bit that is set already does not unshare its page.
+            // Skip bits that are already set, to avoid copying a shared page.
             if self.bits.cell(word) & mask == 0 {
                 *self.bits.cell_mut(word) |= mask;
             }
@@ -142,7 +143,7 @@ pub struct Bloom {
 }
 
 impl Bloom {
-    /// An empty filter; refuses one whose first layer would be above [`BYTES_MAX`].
+    /// Creates an empty filter. Fails if its first layer would exceed [`BYTES_MAX`].
     pub fn new(options: Options) -> Result<Self, TooLarge> {
         let Options { error, capacity, expansion, tightening } = options;
         let first = if expansion == 0 { error } else { error * (1.0 - tightening) };
@@ -150,10 +151,10 @@ impl Bloom {
         Ok(Self { layers: vec![layer], error, tightening, expansion })
     }
 
-    /// Adds an item; false when it seems to be there already.
+    /// Adds an item. Returns false if it is probably already present.
     pub fn add(&mut self, item: &[u8]) -> Result<bool, AddError> {
         let hash = Hash128::of(item);
-        // Newest first: it holds the most.
+        // Probe the newest layer first, because it is the largest.
         if self.layers.iter().rev().any(|layer| layer.contains(hash)) {
             return Ok(false);
         }
@@ -185,18 +186,18 @@ impl Bloom {
         Ok(())
     }
 
-    /// Whether an item seems to have been added.
+    /// Whether the item may have been added. False positives are possible.
     pub fn contains(&self, item: &[u8]) -> bool {
         let hash = Hash128::of(item);
         self.layers.iter().rev().any(|layer| layer.contains(hash))
     }
 
-    /// Items that were added and were not there before.
+    /// Number of items added, excluding those reported as already present.
     pub fn items(&self) -> u64 {
         self.layers.iter().fold(0, |sum, layer| sum.saturating_add(layer.items))
     }
 
-    /// Items that fit before another layer is made.
+    /// Total capacity of the current layers, in items.
     pub fn capacity(&self) -> u64 {
         self.layers.iter().fold(0, |sum, layer| sum.saturating_add(layer.capacity))
     }
@@ -232,7 +233,7 @@ impl Bloom {
         self.expansion
     }
 
-    /// Items that fit when it has grown as far as [`BYTES_MAX`] lets it.
+    /// The largest capacity that the filter can reach within [`BYTES_MAX`].
     pub fn capacity_max(&self) -> u64 {
         let (mut capacity, mut last) = (self.capacity(), self.newest().capacity);
         let (mut error, mut left) = (self.newest().error, BYTES_MAX - self.bit_bytes());
@@ -246,7 +247,7 @@ impl Bloom {
         capacity
     }
 
-    /// Bytes of all bits, whether they are in memory or not.
+    /// Size of all bit arrays in bytes, including unallocated pages.
     fn bit_bytes(&self) -> usize {
         self.layers.iter().map(|layer| layer.bits.byte_len()).sum()
     }
@@ -280,7 +281,7 @@ impl Bloom {
         out
     }
 
-    /// A filter as a header describes it, without a bit set.
+    /// Creates a filter from a dump header, with all bits clear.
     pub fn from_header(bytes: &[u8]) -> Result<Self, Corrupt> {
         let mut from = Reader::new(bytes);
         let bloom = Self::read_header(&mut from)?;
@@ -313,8 +314,8 @@ impl Bloom {
         Ok(Self { layers, error, tightening, expansion })
     }
 
-    /// Copies up to `max` bytes of the bits from position `from` on, over all layers; empty at the end.
-    /// A chunk does not reach from one layer into the next.
+    /// Copies up to `max` bytes at offset `from` of the concatenated layers. A chunk never spans
+    /// two layers, and is empty at the end.
     pub fn chunk(&self, from: u64, max: usize) -> Vec<u8> {
         let mut out = Vec::new();
         let mut from = from;
@@ -378,8 +379,8 @@ mod tests {
         }
     }
 
-    /// At most 1.3 times the rate asked for (three deviations of the measurement aside), and bits within
-    /// a tenth of the theory.
+    /// The false positive rate is at most 1.3 times the requested one, plus three standard
+    /// deviations. The size is within 10 % of the theoretical size.
     #[test]
     fn keeps_its_rate_and_its_size() {
         for (error, items) in [(0.1, 20_000), (0.01, 20_000), (0.001, 20_000)] {
@@ -424,11 +425,11 @@ mod tests {
         assert!(Bloom::new(options).is_err());
         let options = Options { error: f64::from_bits(1), capacity: 1 << 30, ..Options::default() };
         assert!(Bloom::new(options).is_err());
-        // The largest costs little before it is used.
+        // A huge filter uses little memory until it is written.
         let large = filter(0.01, 300_000_000, 2);
         assert!(large.heap_bytes() < 2 << 20);
         assert!(large.capacity_max() < 1 << 30);
-        // Rates next to 0 and 1 work.
+        // Rates close to 0 and 1 work.
         for error in [f64::from_bits(1), 0.5, 0.999_999] {
             let mut bloom = filter(error, 1, 1);
             fill(&mut bloom, 60);

@@ -1,12 +1,13 @@
-//! A count-min sketch: how often an item was added, never too low, after Cormode and Muthukrishnan, "An
-//! Improved Data Stream Summary: The Count-Min Sketch and its Applications" (2005).
+//! A count-min sketch: an upper estimate of each item's frequency. See Cormode and Muthukrishnan,
+//! "An Improved Data Stream Summary: The Count-Min Sketch and its Applications" (2005).
 //!
-//! `depth` rows of `width` counters; an item adds to one counter of each row, and its count is the lowest
-//! of them. With `width = 2 / error` and `depth = log2(1 / probability)` a count is too high by more than
-//! `error` times the sum of all counts with at most that probability (by Markov's inequality a row is off
-//! by more than that with 1/2). Counters are of 32 bits and stop at the highest value.
+//! `depth` rows of `width` counters; an item adds to one counter of each row, and its count is the
+//! lowest of them. With `width = 2 / error` and `depth = log2(1 / probability)` a count is too high
+//! by more than `error` times the sum of all counts with at most that probability (by Markov's
+//! inequality a row is off by more than that with probability at most 1/2). Counters have 32 bits
+//! and saturate.
 //!
-//! As bytes, little-endian:
+//! Serialized layout, little-endian:
 //!
 //! ```text
 //! 0   u64  width   >= 1
@@ -35,14 +36,15 @@ pub struct Cms {
     total: u64,
 }
 
-/// Width and depth for an error and the probability of a larger one, both above 0 and below 1.
+/// Computes width and depth from an error bound and the probability of exceeding it. Both must be
+/// strictly between 0 and 1.
 pub fn dimensions(error: f64, probability: f64) -> (u64, u64) {
-    // Saturating: numbers too large are refused when the sketch is made.
+    // The casts saturate. `new` rejects oversized dimensions.
     ((2.0 / error).ceil() as u64, (-probability.log2()).ceil().max(1.0) as u64)
 }
 
 impl Cms {
-    /// A sketch of zeros.
+    /// Creates a sketch with all counters at zero.
     pub fn new(width: u64, depth: u64) -> Result<Self, TooLarge> {
         let counters = width.checked_mul(depth).ok_or(TooLarge)?;
         if counters == 0 || counters > (BYTES_MAX / size_of::<u32>()) as u64 {
@@ -51,7 +53,7 @@ impl Cms {
         Ok(Self { counters: Pages::new(counters as usize), width, depth, total: 0 })
     }
 
-    /// The places of an item's counters.
+    /// The indices of an item's counters, one per row.
     fn places(&self, item: &[u8]) -> impl Iterator<Item = usize> + use<> {
         let (hash, width) = (Hash128::of(item), self.width);
         (0..self.depth).map(move |row| (row * width + hash.place(row, width)) as usize)
@@ -92,8 +94,8 @@ impl Cms {
         self.total
     }
 
-    /// The weighted sum of sketches, all as wide and deep as the first. `None` when there is none,
-    /// or one differs. O(counters * sources).
+    /// Computes the weighted sum of sketches. Returns `None` if there are no sources or their
+    /// dimensions differ. O(counters * sources).
     pub fn merged(sources: &[(&Self, i64)]) -> Option<Result<Self, Overflow>> {
         let (width, depth) = sources.first().map(|(first, _)| (first.width, first.depth))?;
         if sources.iter().any(|(one, _)| (one.width, one.depth) != (width, depth)) {
@@ -108,7 +110,7 @@ impl Cms {
             let parts = sources
                 .iter()
                 .map(|(one, weight)| i128::from(one.counters.cell(at)) * i128::from(*weight));
-            // At most 2^32 sources of 2^95 each would be needed to overflow.
+            // Each term is below 2^95, so overflowing the i128 sum would take 2^32 sources.
             let sum = u32::try_from(parts.sum::<i128>()).map_err(|_| Overflow)?;
             if sum != 0 {
                 *merged.counters.cell_mut(at) = sum;
@@ -157,7 +159,8 @@ mod tests {
         assert!(Cms::new(width, depth).is_err());
     }
 
-    /// Too high by more than the error for at most the share that the probability allows; never too low.
+    /// Counts are never too low, and exceed the error bound with at most the configured
+    /// probability.
     #[test]
     fn keeps_its_error_bound() {
         let (error, probability) = (0.002, 0.05);
@@ -166,7 +169,7 @@ mod tests {
         let mut exact = BTreeMap::new();
         let mut rng = ochre_base::rng::Rng::new(3);
         for _ in 0..100_000 {
-            // Skewed, as counts are: the square of a uniform number.
+            // Square a uniform number to get a realistically skewed distribution.
             let unit = rng.unit_f64();
             let item = (unit * unit * 20_000.0) as u32;
             *exact.entry(item).or_insert(0u32) += 1;

@@ -18,12 +18,12 @@ impl<'a> Reader<'a> {
         self.bytes.is_empty()
     }
 
-    /// Bytes that are left.
+    /// Number of unread bytes.
     pub(crate) fn left(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The next `count` bytes.
+    /// Consumes and returns the next `count` bytes.
     pub(crate) fn take(&mut self, count: usize) -> Result<&'a [u8], Corrupt> {
         let (head, tail) = self.bytes.split_at_checked(count).ok_or(Corrupt)?;
         self.bytes = tail;

@@ -23,9 +23,9 @@
 //! 16  u64  buckets of each  a power of two
 //! ```
 //!
-//! Invariants: the number of slots that are not free is the sum of `items`; only the newest table
-//! may be without items besides the first. Costs: O(tables) for a lookup, O(tables +
-//! max_iterations) for an addition.
+//! Invariants: the number of slots that are not free is the sum of `items`; only the first and the
+//! newest table may be empty. Costs: O(tables) for a lookup, O(tables + max_iterations) for an
+//! addition.
 
 use super::codec::Reader;
 use super::hash::{Hash128, mix};
@@ -38,11 +38,11 @@ const TABLES_MAX: usize = 33;
 /// Parameters of a cuckoo filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Items of the first table; rounded up to a power of two of buckets.
+    /// Capacity of the first table in items. The bucket count is rounded up to a power of two.
     pub capacity: u64,
-    /// Slots of a bucket, 1 to 255.
+    /// Slots per bucket, 1 to 255.
     pub bucket_size: u16,
-    /// Moves before the table counts as full, at least 1.
+    /// Maximum relocations per insert before the table counts as full; at least 1.
     pub max_iterations: u16,
     /// Growth factor of each new table, rounded up to a power of two; 0 disables growth.
     pub expansion: u16,
@@ -70,7 +70,7 @@ struct Table {
     slots: Pages<u8>,
     /// Number of buckets: a power of two.
     buckets: u64,
-    /// Slots that are not free.
+    /// Number of occupied slots.
     items: u64,
 }
 
@@ -119,7 +119,7 @@ pub struct Cuckoo {
 }
 
 impl Cuckoo {
-    /// An empty filter; refuses one whose first table would be above [`BYTES_MAX`].
+    /// Creates an empty filter. Fails if its first table would exceed [`BYTES_MAX`].
     pub fn new(options: Options) -> Result<Self, TooLarge> {
         let bucket_size = options.bucket_size.clamp(1, 255);
         let buckets = options.capacity.div_ceil(u64::from(bucket_size)).max(1);
@@ -138,12 +138,12 @@ impl Cuckoo {
 
     fn slots(&self, bucket: u64) -> std::ops::Range<usize> {
         let size = usize::from(self.bucket_size);
-        // Within a table of at most BYTES_MAX slots.
+        // Cannot overflow: a table has at most `BYTES_MAX` slots.
         let start = bucket as usize * size;
         start..start + size
     }
 
-    /// Adds an item once more.
+    /// Adds one occurrence of an item, even if it is already present.
     pub fn add(&mut self, item: &[u8]) -> Result<(), AddError> {
         let print = Print::of(item);
         for at in (0..self.tables.len()).rev() {
@@ -214,7 +214,8 @@ impl Cuckoo {
         Ok(())
     }
 
-    /// Slots that hold the item's fingerprint where the item could be: (table, slot), newest first.
+    /// The (table, slot) positions of the item's fingerprint in its candidate buckets, newest table
+    /// first.
     fn matches(&self, item: &[u8]) -> impl Iterator<Item = (usize, usize)> {
         let print = Print::of(item);
         self.tables.iter().enumerate().rev().flat_map(move |(at, table)| {
@@ -227,7 +228,7 @@ impl Cuckoo {
         })
     }
 
-    /// Whether an item seems to be there.
+    /// Whether the item may be present. False positives are possible.
     pub fn contains(&self, item: &[u8]) -> bool {
         self.matches(item).next().is_some()
     }
@@ -237,8 +238,8 @@ impl Cuckoo {
         self.matches(item).count() as u64
     }
 
-    /// Removes an item once; false when it is absent. Removing what was never added may remove
-    /// another item with the same fingerprint.
+    /// Removes one occurrence of an item. Returns false if it is absent. Removing an item that was
+    /// never added may remove another item with the same fingerprint.
     pub fn remove(&mut self, item: &[u8]) -> bool {
         let Some((table, slot)) = self.matches(item).next() else { return false };
         let table = &mut self.tables[table];
@@ -251,10 +252,11 @@ impl Cuckoo {
         true
     }
 
-    /// Moves fingerprints of later tables into free slots of earlier ones, and drops the tables that this leaves
-    /// without any; true when anything moved. Nothing is lost: tables have powers of two of buckets that
-    /// never fall, so the low bits of a bucket are the bucket in an earlier table. Since those tell less,
-    /// other items may seem to be there than before. O(slots * tables).
+    /// Moves fingerprints into free slots of earlier tables, and drops emptied tables. Returns
+    /// whether any moved. O(slots * tables).
+    ///
+    /// No item is lost: bucket counts are non-decreasing powers of two, so a bucket's low bits are
+    /// its index in an earlier table. The set of false positives may change.
     pub fn compact(&mut self) -> bool {
         let size = usize::from(self.bucket_size);
         let mut moved = false;
@@ -293,12 +295,12 @@ impl Cuckoo {
         self.tables.iter().map(|table| table.items).sum()
     }
 
-    /// Items that were removed.
+    /// Number of items removed so far.
     pub fn removed(&self) -> u64 {
         self.removed
     }
 
-    /// Buckets of the first table.
+    /// Number of buckets in the first table.
     pub fn buckets(&self) -> u64 {
         self.tables.first().map_or(0, |table| table.buckets)
     }
@@ -308,7 +310,7 @@ impl Cuckoo {
         self.tables.len()
     }
 
-    /// Slots of a bucket.
+    /// Slots per bucket.
     pub fn bucket_size(&self) -> u16 {
         self.bucket_size
     }
@@ -318,7 +320,7 @@ impl Cuckoo {
         self.expansion
     }
 
-    /// Moves before a table counts as full.
+    /// Maximum relocations per insert before a table counts as full.
     pub fn max_iterations(&self) -> u16 {
         self.max_iterations
     }
@@ -351,7 +353,7 @@ impl Cuckoo {
         out
     }
 
-    /// A filter as a header describes it, with free slots only.
+    /// Creates a filter from a dump header, with all slots free.
     pub fn from_header(bytes: &[u8]) -> Result<Self, Corrupt> {
         let mut from = Reader::new(bytes);
         let cuckoo = Self::read_header(&mut from)?;
@@ -382,8 +384,8 @@ impl Cuckoo {
         Ok(Self { tables, bucket_size, max_iterations, expansion, removed })
     }
 
-    /// Copies up to `max` slots from position `from` on, over all tables; empty at the end. A chunk does
-    /// not reach from one table into the next.
+    /// Copies up to `max` slots at offset `from` of the concatenated tables. A chunk never spans
+    /// two tables, and is empty at the end.
     pub fn chunk(&self, from: u64, max: usize) -> Vec<u8> {
         let mut out = Vec::new();
         let mut from = from;
@@ -454,7 +456,7 @@ mod tests {
         (0..14_000).for_each(|n| cuckoo.add(&item(n)).unwrap());
         assert!((0..14_000).all(|n| cuckoo.contains(&item(n))));
         let wrong = (20_000..60_000).filter(|n| cuckoo.contains(&item(*n))).count();
-        // 2 * bucket size * tables / 255 at most.
+        // The false positive rate is at most 2 * bucket size * tables / 255.
         let bound = 4.0 / 255.0 * cuckoo.filters() as f64;
         assert!((wrong as f64) / 40_000.0 <= bound * 1.1, "{wrong} with {}", cuckoo.filters());
 
@@ -466,7 +468,7 @@ mod tests {
         assert!(!cuckoo.remove(b"item:1"));
     }
 
-    /// After many removals the rest fits fewer tables, and is all found there, once each.
+    /// After many removals, compaction frees tables and keeps each remaining item exactly once.
     #[test]
     fn compaction_takes_fewer_tables_and_loses_nothing() {
         for expansion in [1, 4] {
@@ -531,7 +533,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// Against a count for each item: never fewer, exact in sum.
+        /// Compared with a multiset, no item's count is too low and the total is exact.
         #[test]
         fn agrees_with_a_multiset(
             capacity in 2u64..100,

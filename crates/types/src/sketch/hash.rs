@@ -1,12 +1,12 @@
 //! The hash of an item: 128 bits, the same in every process and on every machine.
 //!
-//! The process' keyed hash ([`ochre_base::hash`]) will not do: a filter that was dumped here and
+//! The process' keyed hash ([`ochre_base::hash`]) is unsuitable: a filter that was dumped here and
 //! loaded elsewhere must find its items. This is MurmurHash3 in its 128-bit form for 64-bit
 //! machines (Austin Appleby, public domain), with the seed 0; its 16-byte blocks are read
 //! little-endian on every machine.
 //!
-//! A client that knows the function can choose colliding items and spoil its own sketch: that is so with
-//! every filter that can be moved.
+//! A client that knows the function can choose colliding items and degrade its own sketch. This
+//! applies to every portable filter.
 //!
 //! Cost: O(length).
 
@@ -17,9 +17,9 @@ const C2: u64 = 0x4CF5_AD43_2745_937F;
 /// The two halves of an item's hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hash128 {
-    /// First half.
+    /// The first 64 bits of the hash.
     pub a: u64,
-    /// Second half.
+    /// The second 64 bits of the hash.
     pub b: u64,
 }
 
@@ -35,7 +35,7 @@ impl Hash128 {
             b ^= high.wrapping_mul(C2).rotate_left(33).wrapping_mul(C1);
             b = b.rotate_left(31).wrapping_add(a).wrapping_mul(5).wrapping_add(0x3849_5AB5);
         }
-        // A short block is filled up with zeros, which change nothing.
+        // Pad the last block with zeros, which do not affect the hash.
         let mut last = [0; 16];
         last[..tail.len()].copy_from_slice(tail);
         let (low, high) = halves(last);
@@ -53,12 +53,12 @@ impl Hash128 {
         Self { a, b }
     }
 
-    /// The `n`-th of a sequence of hashes made of the two halves (Kirsch and Mitzenmacher, 2006: as
-    /// good as independent ones for Bloom filters and count-min sketches), in `0..range`.
+    /// Derives the `n`-th hash in `0..range` by double hashing. For Bloom filters and count-min
+    /// sketches, this is as good as independent hashes (Kirsch and Mitzenmacher, 2006).
     #[inline]
     pub fn place(self, n: u64, range: u64) -> u64 {
         let hash = self.a.wrapping_add(n.wrapping_mul(self.b | 1));
-        // The upper half of the product: as even as a remainder, without a division.
+        // Multiply and shift: as uniform as a remainder, without a division.
         ((u128::from(hash) * u128::from(range)) >> 64) as u64
     }
 }
@@ -68,7 +68,7 @@ fn halves(block: [u8; 16]) -> (u64, u64) {
     (whole as u64, (whole >> 64) as u64)
 }
 
-/// Spreads every bit over all others.
+/// The MurmurHash3 finalizer, which makes each input bit affect all output bits.
 pub fn mix(mut x: u64) -> u64 {
     x ^= x >> 33;
     x = x.wrapping_mul(0xFF51_AFD7_ED55_8CCD);
@@ -81,7 +81,7 @@ pub fn mix(mut x: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// The published values: a filter dumped by one build is read by the next.
+    /// The hash matches the published test vectors, so dumps are portable between builds.
     #[test]
     fn is_the_published_function() {
         let cases: [(&[u8], u64, u64); 3] = [

@@ -1,13 +1,13 @@
 //! A zero-initialized array of cells that allocates memory only where it is written.
 //!
-//! The cells are in pages of 4 KB behind counted references. A page that was never written is
-//! absent and reads as zeros, so that reserving a large filter costs 16 bytes for each page; the
-//! last page is as long as it has to be, so that a small filter costs what it holds. A copy shares
-//! all pages, and the first write to a shared page copies that page alone: duplicating a value for
-//! COPY or a snapshot is O(pages) and touches no cell.
+//! The cells are in reference-counted 4-KB pages. A page that was never written is absent and reads
+//! as zeros, so that reserving a large filter costs 16 bytes for each page. The last page is only
+//! as long as needed, which keeps small filters small. A copy shares all pages, and the first write
+//! to a shared page copies that page alone: duplicating a value for COPY or a snapshot is O(pages)
+//! and touches no cell.
 //!
-//! Invariant: `pages.len() == len.div_ceil(PER_PAGE)`; `filled_bytes` is the sum of the bytes of the pages
-//! that are there. Costs: O(1) for a cell; a position outside panics, as with a slice.
+//! Invariant: `pages.len() == len.div_ceil(PER_PAGE)`; `filled_bytes` is the sum of the bytes of
+//! the allocated pages. Costs: O(1) for a cell; an out-of-range index panics, as with a slice.
 
 use std::sync::Arc;
 
@@ -49,14 +49,14 @@ pub struct Pages<T> {
     pages: Vec<Option<Arc<[T]>>>,
     /// Number of cells.
     len: usize,
-    /// Bytes of the pages that are there.
+    /// Total size of the allocated pages, in bytes.
     filled_bytes: usize,
 }
 
 impl<T: Cell> Pages<T> {
     const PER_PAGE: usize = PAGE_BYTES / size_of::<T>();
 
-    /// `len` zeros.
+    /// Creates an array of `len` zero cells.
     pub fn new(len: usize) -> Self {
         Self { pages: vec![None; len.div_ceil(Self::PER_PAGE)], len, filled_bytes: 0 }
     }
@@ -76,7 +76,7 @@ impl<T: Cell> Pages<T> {
         self.len * size_of::<T>()
     }
 
-    /// Cell `at`.
+    /// Reads the cell at index `at`.
     #[inline]
     pub fn cell(&self, at: usize) -> T {
         match &self.pages[at / Self::PER_PAGE] {
@@ -85,7 +85,7 @@ impl<T: Cell> Pages<T> {
         }
     }
 
-    /// Cell `at`, to be changed.
+    /// Mutably borrows the cell at index `at`, allocating or unsharing its page if needed.
     #[inline]
     pub fn cell_mut(&mut self, at: usize) -> &mut T {
         let (page, within) = (at / Self::PER_PAGE, at % Self::PER_PAGE);
@@ -124,8 +124,8 @@ impl<T: Cell> Pages<T> {
         }
     }
 
-    /// Writes bytes over the cells from byte `from` on. Refuses what does not fit or does not fall on
-    /// whole cells. Zeros over an absent page leave it absent. O(length).
+    /// Overwrites cells starting at byte `from`. Fails if the range is out of bounds or not
+    /// cell-aligned. Writing only zeros does not allocate a page. O(length).
     pub fn write_bytes(&mut self, from: usize, bytes: &[u8]) -> Result<(), Corrupt> {
         let size = size_of::<T>();
         let end = from.checked_add(bytes.len()).ok_or(Corrupt)?;
@@ -163,7 +163,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// Cells are those of a vector, and a copy keeps what it had.
+        /// The array behaves like a vector, and later writes do not affect a copy.
         #[test]
         fn agrees_with_a_vector(
             len in 1usize..3000,

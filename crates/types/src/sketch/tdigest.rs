@@ -1,23 +1,24 @@
 //! A t-digest: quantiles of a stream of numbers, most precise at both ends, after Dunning and Ertl,
-//! "Computing Extremely Accurate Quantiles Using t-Digests" (2019), in the form that merges.
+//! "Computing Extremely Accurate Quantiles Using t-Digests" (2019), in the merging variant.
 //!
-//! Numbers gather in a buffer; when buffer and centroids together reach the capacity, all are sorted and
-//! neighbours are merged as long as the merged weight stays below, for `n` numbers, at quantile `q`,
+//! Samples accumulate in a buffer. When the buffer and the centroids reach the capacity, they are
+//! sorted and neighbours are merged. For `n` samples, the merged weight at quantile `q` stays
+//! below:
 //!
 //! ```text
 //! min(1, (ln(n / compression) + 6) * q (1 - q)) * n / compression
 //! ```
 //!
-//! The second part is the scale function k2 of the paper, in the form of its derivative, four times
-//! as fine as there; the first keeps the middle fine where numbers are skewed. The logarithm is
-//! taken from the bits of the number, so that only operations whose results every machine agrees on
-//! are used. No centroid at an end is ever larger than one number of the stream. That leaves about
-//! `3 * compression` centroids; where it leaves more than two thirds of the capacity (a low
-//! compression and very many numbers), the limit is raised until it does not. Queries are answered
-//! from centroids and buffer together, sorted but not merged: a digest that never filled its buffer
-//! answers exactly, and reading changes nothing, so that replicas stay equal byte by byte.
+//! The second term is the derivative form of the paper's scale function k2, at four times the
+//! resolution. The first term preserves resolution in the middle of skewed data. The logarithm is
+//! computed from the float's bits, so every machine gets the same result. The first and last
+//! centroids always hold a single sample. That leaves about `3 * compression` centroids; where it
+//! leaves more than two thirds of the capacity (a low compression and very many numbers), the limit
+//! is raised until it does not. Queries are answered from centroids and buffer together, sorted but
+//! not merged: a digest that never filled its buffer answers exactly, and reading changes nothing,
+//! so that replicas stay equal byte by byte.
 //!
-//! As bytes, little-endian:
+//! Serialized layout, little-endian:
 //!
 //! ```text
 //! 0   u64  compression      1 ..= COMPRESSION_MAX
@@ -34,11 +35,11 @@
 use super::codec::Reader;
 use super::{BYTES_MAX, Corrupt, TooLarge};
 
-/// Largest compression: its nodes take [`BYTES_MAX`].
+/// The largest compression whose nodes fit in [`BYTES_MAX`].
 const COMPRESSION_MAX: u64 = BYTES_MAX as u64 / 16 / 6 - 2;
 
-/// Maximum numbers that a merge may come to, so that no sum of weights overflows: a digest merged
-/// with itself doubles.
+/// Maximum sample count after a merge. Prevents overflow when a digest is repeatedly merged with
+/// itself.
 const WEIGHT_MAX: u64 = 1 << 61;
 
 /// A cluster of nearby samples.
@@ -67,7 +68,7 @@ pub struct TDigest {
 #[derive(Debug)]
 pub struct Sorted {
     nodes: Vec<Centroid>,
-    /// Weight in front of each node.
+    /// Cumulative weight before each node.
     before: Vec<u64>,
     count: u64,
     min: f64,
@@ -75,7 +76,7 @@ pub struct Sorted {
 }
 
 impl TDigest {
-    /// A digest without numbers.
+    /// Creates an empty digest.
     pub fn new(compression: u64) -> Result<Self, TooLarge> {
         if compression == 0 || compression > COMPRESSION_MAX {
             return Err(TooLarge);
@@ -96,7 +97,7 @@ impl TDigest {
         if self.centroids.len() + self.buffer.len() >= self.capacity() {
             self.compress();
         }
-        // -0 and 0 are one number, and a sum with 0 makes it 0.
+        // Adding 0 normalizes -0 to 0.
         let number = number + 0.0;
         self.min = self.min.min(number);
         self.max = self.max.max(number);
@@ -118,7 +119,7 @@ impl TDigest {
         *self = fresh;
     }
 
-    /// A digest of all that `sources` have seen; too large above 2^61 numbers. O(nodes log nodes).
+    /// Merges `sources` into a new digest. Fails above 2^61 samples. O(nodes log nodes).
     pub fn merged(compression: u64, sources: &[&Self]) -> Result<Self, TooLarge> {
         let mut merged = Self::new(compression)?;
         for source in sources {
@@ -131,7 +132,7 @@ impl TDigest {
             merged.centroids.extend_from_slice(&source.centroids);
             merged.buffer.extend_from_slice(&source.buffer);
         }
-        // Stable: what is equal stays in the order of the sources.
+        // A stable sort keeps equal means in source order.
         merged.centroids.sort_by(|a, b| a.mean.total_cmp(&b.mean));
         if merged.centroids.len() + merged.buffer.len() > merged.capacity() {
             merged.compress();
@@ -139,7 +140,7 @@ impl TDigest {
         Ok(merged)
     }
 
-    /// Centroids and buffer, by value.
+    /// The centroids and buffered samples, sorted by value.
     fn nodes(&self) -> Vec<Centroid> {
         let mut fresh = self.buffer.clone();
         fresh.sort_unstable_by(f64::total_cmp);
@@ -190,12 +191,12 @@ impl TDigest {
         self.weight.saturating_add(self.buffer.len() as u64)
     }
 
-    /// The lowest number; `None` without numbers.
+    /// The smallest sample; `None` if the digest is empty.
     pub fn min(&self) -> Option<f64> {
         (self.count() > 0).then_some(self.min)
     }
 
-    /// The highest number; `None` without numbers.
+    /// The largest sample; `None` if the digest is empty.
     pub fn max(&self) -> Option<f64> {
         (self.count() > 0).then_some(self.max)
     }
@@ -216,7 +217,7 @@ impl TDigest {
         self.centroids.len()
     }
 
-    /// Numbers in the buffer.
+    /// Number of buffered samples.
     pub fn unmerged_nodes(&self) -> usize {
         self.buffer.len()
     }
@@ -268,7 +269,7 @@ impl TDigest {
         for _ in 0..centroids {
             let one = Centroid { mean: from.f64()?, weight: from.u64()? };
             weight = weight.checked_add(one.weight).ok_or(Corrupt)?;
-            // A negative count could not be answered, nor one that overflows with the buffer.
+            // The count, including the buffer, must fit a signed integer reply.
             if !inside(one.mean) || one.mean < last || one.weight == 0 || weight > 2 * WEIGHT_MAX {
                 return Err(Corrupt);
             }
@@ -296,7 +297,7 @@ impl TDigest {
 fn joined_nodes(nodes: &[Centroid], total: u64, compression: f64, factor: f64) -> Vec<Centroid> {
     let unit = total as f64 / compression;
     let scale = limit_scale(unit);
-    // From whole numbers: a share next to 1 would round to it, and nothing could be merged there.
+    // Subtract as integers: a fraction close to 1 would round to 1 and prevent all merging there.
     let spread = |below: u64| {
         (below as f64 / total as f64) * (total.saturating_sub(below) as f64 / total as f64)
     };
@@ -319,14 +320,14 @@ fn joined_nodes(nodes: &[Centroid], total: u64, compression: f64, factor: f64) -
 
 /// The quantile-independent factor of the weight limit. `ratio` is samples / compression.
 fn limit_scale(ratio: f64) -> f64 {
-    // The exponent and, linearly, what is between two powers: within 0.06 of the logarithm.
+    // Use the exponent and interpolate linearly between powers of two. The error is within 0.06.
     let bits = ratio.max(1.0).to_bits();
     let exponent = ((bits >> 52) & 0x7FF) as f64 - 1023.0;
     let part = f64::from_bits((bits & ((1 << 52) - 1)) | (1023 << 52)) - 1.0;
     (exponent + part) * std::f64::consts::LN_2 + 6.0
 }
 
-/// Two centroids as one, without an overflow on the way, and between the two.
+/// Merges two centroids without overflow. The new mean is between the two means.
 fn joined(a: Centroid, b: Centroid) -> Centroid {
     let weight = a.weight + b.weight;
     let mean = between(a.mean, b.mean, b.weight as f64 / weight as f64);
@@ -341,9 +342,9 @@ fn between(low: f64, high: f64, part: f64) -> f64 {
     point.max(low).min(high)
 }
 
-/// Which part of the way from `low` to `high` a number between them is at.
+/// The relative position of `number` between `low` and `high`, from 0 to 1.
 fn part_of(low: f64, high: f64, number: f64) -> f64 {
-    // Halves cannot overflow.
+    // Halve the operands so that their differences cannot overflow.
     ((number / 2.0 - low / 2.0) / (high / 2.0 - low / 2.0)).clamp(0.0, 1.0)
 }
 
@@ -377,7 +378,7 @@ impl Sorted {
         // The last node that begins at or before the position.
         let at = self.before.partition_point(|before| *before as f64 <= position).max(1) - 1;
         let at = if position < self.left_edge(at) { at.wrapping_sub(1) } else { at };
-        // In front of the first node's middle: from the lowest number, which stands alone.
+        // Before the first node's middle, interpolate from the minimum, which is a single sample.
         if at > last {
             return between(
                 self.min,
@@ -398,7 +399,7 @@ impl Sorted {
         between(self.nodes[at].mean, self.nodes[at + 1].mean, part)
     }
 
-    /// Numbers below `number` and half of those equal to it, from 0 to the count.
+    /// Estimated number of samples below `number`, plus half of those equal to it.
     fn weight_below(&self, number: f64) -> f64 {
         if number < self.min || self.nodes.is_empty() {
             return 0.0;
@@ -413,7 +414,7 @@ impl Sorted {
             return self.before[start] as f64 + equal as f64 / 2.0;
         }
         if start == 0 {
-            // Between the lowest number, half of which is below itself, and the first mean.
+            // Interpolate between the minimum, whose weight counts as one half, and the first mean.
             let to = self.left_edge(0);
             return between(0.5, to.max(0.5), part_of(self.min, self.nodes[0].mean, number));
         }
@@ -426,7 +427,7 @@ impl Sorted {
         between(from, self.left_edge(start).max(from), part_of(low, high, number))
     }
 
-    /// The number at quantile `q`, 0 to 1; `None` without numbers.
+    /// Estimates the value at quantile `q`, from 0 to 1; `None` if the digest is empty.
     pub fn quantile(&self, q: f64) -> Option<f64> {
         match q {
             _ if self.count == 0 => None,
@@ -436,8 +437,8 @@ impl Sorted {
         }
     }
 
-    /// The share of numbers below `number`, half of those equal to it included; `None` without
-    /// numbers.
+    /// The fraction of samples below `number`, counting equal ones as half; `None` if the digest is
+    /// empty.
     pub fn cdf(&self, number: f64) -> Option<f64> {
         (self.count > 0).then(|| self.weight_below(number) / self.count as f64)
     }
@@ -463,7 +464,8 @@ impl Sorted {
         }
     }
 
-    /// The number with a rank: infinite from the count on; `None` without numbers.
+    /// Estimates the value at `rank`. Returns infinity if out of range, and `None` if the digest is
+    /// empty.
     pub fn by_rank(&self, rank: u64) -> Option<f64> {
         match self.count {
             0 => None,
@@ -472,8 +474,8 @@ impl Sorted {
         }
     }
 
-    /// The number with a rank from above: negatively infinite from the count on; `None` without
-    /// numbers.
+    /// Estimates the value at `rank`, counted from the maximum. Returns negative infinity if out of
+    /// range, and `None` if the digest is empty.
     pub fn by_reverse_rank(&self, rank: u64) -> Option<f64> {
         match self.count {
             0 => None,
@@ -482,7 +484,7 @@ impl Sorted {
         }
     }
 
-    /// The mean of the numbers from quantile `low` to quantile `high`; none without numbers there.
+    /// The mean of the samples between quantiles `low` and `high`; `None` if there are none.
     pub fn trimmed_mean(&self, low: f64, high: f64) -> Option<f64> {
         let from = (low * self.count as f64).floor();
         let to = (high * self.count as f64).ceil();

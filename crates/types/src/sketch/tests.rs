@@ -39,7 +39,7 @@ fn come_back_from_their_bytes() {
         assert_eq!(again.kind(), sketch.kind());
         assert_eq!(encoded(&again), bytes);
         assert_eq!(encoded(&sketch.clone()), bytes);
-        // Cut anywhere, or with something behind, it is refused.
+        // Truncated input and trailing bytes are rejected.
         assert!((0..bytes.len()).all(|at| Sketch::decode(&bytes[..at]).is_err()));
         assert!(Sketch::decode(&[&bytes[..], b"x"].concat()).is_err());
         assert!(sketch.heap_bytes() > 0 && sketch.free_effort() > 0);

@@ -2,19 +2,19 @@
 //! Algorithm for Finding Top-k Elephant Flows", 2018).
 //!
 //! `depth` rows of `width` buckets, each with a fingerprint and a count. An item raises the count
-//! of its bucket in each row; where the bucket is another's, the count decays instead, by one with
-//! the probability `decay ^ count`, and a count that reaches zero hands the bucket over. Frequent
-//! items hold their buckets, rare ones wear each other down. The highest of an item's counts is its
-//! estimate, which is (except for colliding fingerprints) never too high. The `k` items with the
-//! highest estimates are kept by name in a heap whose top is the lowest of them. Heap order breaks
-//! ties, and an item that ties with the lowest replaces it. This matches the documented examples,
-//! including reply order.
+//! of its bucket in each row. If another item owns the bucket, the count decays instead, by one
+//! with the probability `decay ^ count`, and a count that reaches zero transfers the bucket to the
+//! new item. Frequent items keep their buckets, while rare items evict each other. The highest of
+//! an item's counts is its estimate, which is (except for colliding fingerprints) never too high.
+//! The `k` items with the highest estimates are kept by name in a heap whose top is the lowest of
+//! them. Heap order breaks ties, and an item that ties with the lowest replaces it. This matches
+//! the documented examples, including reply order.
 //!
 //! Randomness for decay comes from a generator inside the value (SplitMix64), and powers of `decay`
 //! from repeated multiplication: the same commands give the same bytes here, on a replica and on
 //! replay.
 //!
-//! As bytes, little-endian:
+//! Serialized layout, little-endian:
 //!
 //! ```text
 //! 0   u32  k               >= 1
@@ -26,10 +26,10 @@
 //! ..  k items as the heap has them: u32 count (0: none yet), u32 length, the bytes
 //! ```
 //!
-//! Invariants: `heap` is a binary heap of `k` places by count, lowest first, without doubles; a count of zero is a
-//! place that nothing has taken.
-//! Costs: O(depth) for an item below the heap's lowest, O(depth + k) for one above it; an increment of `n`
-//! draws at most `n` random numbers a row. Limits: buckets within [`BYTES_MAX`]; `k` likewise.
+//! Invariants: `heap` is a min-heap of `k` entries by count, without duplicates; a count of zero
+//! marks an unused entry. Costs: O(depth) for an item below the heap's lowest, O(depth + k) for one
+//! above it; an increment of `n` draws at most `n` random numbers per row. Limits: buckets within
+//! [`BYTES_MAX`]; `k` likewise.
 
 use super::codec::Reader;
 use super::hash::{Hash128, mix};
@@ -38,14 +38,14 @@ use super::{BYTES_MAX, Corrupt, TooLarge};
 
 /// The arbitrary initial seed of every sketch's generator.
 const SEED: u64 = 0x0C42_E0DD_5EED_0001;
-/// Powers of `decay` that are kept: 0.9 ^ 256 is 2^-39.
+/// Number of precomputed powers of `decay`; 0.9 ^ 256 is about 2^-39.
 const POWERS: usize = 256;
 
-/// One of the k items.
+/// A heap entry: one of the top k items.
 #[derive(Clone, Debug, Default)]
 struct Kept {
     count: u32,
-    /// Fingerprint, to skip others quickly.
+    /// The item's fingerprint, compared first to reject mismatches quickly.
     print: u32,
     item: Box<[u8]>,
 }
@@ -59,7 +59,7 @@ pub struct TopK {
     width: u32,
     depth: u32,
     decay: f64,
-    /// The generator's state.
+    /// State of the random number generator.
     random: u64,
     /// `decay ^ count` as thresholds for 64 random bits.
     chances: Box<[u64]>,
@@ -72,7 +72,7 @@ fn bucket(print: u32, count: u32) -> u64 {
 }
 
 impl TopK {
-    /// A sketch without items; `decay` is above 0 and at most 1.
+    /// Creates an empty sketch. `decay` must be above 0 and at most 1.
     pub fn new(k: u32, width: u32, depth: u32, decay: f64) -> Result<Self, TooLarge> {
         let buckets = u64::from(width) * u64::from(depth);
         let most = BYTES_MAX as u64;
@@ -80,7 +80,7 @@ impl TopK {
             return Err(TooLarge);
         }
         let powers = std::iter::successors(Some(1.0), |power| Some(power * decay));
-        // A float becomes the nearest integer there is: 1.0 the highest.
+        // The cast saturates, so 1.0 becomes `u64::MAX`.
         let chances = powers.take(POWERS).map(|power| (power * u64::MAX as f64) as u64).collect();
         Ok(Self {
             buckets: Pages::new(buckets as usize),
@@ -107,7 +107,8 @@ impl TopK {
     fn chance(&self, count: u32) -> u64 {
         match self.chances.get(count as usize) {
             Some(chance) => *chance,
-            // The power is made of kept ones; it soon is zero, unless decay is next to 1.
+            // Multiply precomputed powers. The product soon reaches zero unless `decay` is close
+            // to 1.
             None => {
                 let last = POWERS - 1;
                 let (times, rest) = (count as usize / last, count as usize % last);
@@ -130,7 +131,7 @@ impl TopK {
     }
 
     fn print(hash: Hash128) -> u32 {
-        // Independent of the places, which the halves themselves give.
+        // Remix the hash so that the fingerprint is independent of the bucket indices.
         (mix(hash.a ^ hash.b.rotate_left(32)) >> 32) as u32
     }
 
@@ -220,7 +221,7 @@ impl TopK {
         }
     }
 
-    /// Whether an item is one of the k.
+    /// Whether the item is currently in the top k.
     pub fn contains(&self, item: &[u8]) -> bool {
         self.find(item, Self::print(Hash128::of(item))).is_some()
     }
@@ -236,7 +237,7 @@ impl TopK {
         cells.filter(|cell| (cell >> 32) as u32 == print).map(|cell| cell as u32).max().unwrap_or(0)
     }
 
-    /// The k items with their counts, most frequent first, equal ones as the heap has them. O(k log k).
+    /// The top k items with their counts, most frequent first, with ties in heap order. O(k log k).
     pub fn list(&self) -> Vec<(&[u8], u32)> {
         let taken = self.heap.iter().filter(|kept| kept.count > 0);
         let mut list: Vec<_> = taken.map(|kept| (&*kept.item, kept.count)).collect();
@@ -286,7 +287,7 @@ impl TopK {
     pub(super) fn decode(from: &mut Reader<'_>) -> Result<Self, Corrupt> {
         let (k, width, depth, decay) = (from.u32()?, from.u32()?, from.u32()?, from.f64()?);
         let random = from.u64()?;
-        // Each of the k takes eight bytes at the least.
+        // Each heap entry takes at least eight bytes.
         let fits = k as usize <= from.left() / 8;
         if k == 0 || width == 0 || depth == 0 || !fits || !(decay > 0.0 && decay <= 1.0) {
             return Err(Corrupt);
@@ -320,7 +321,8 @@ mod tests {
     use proptest::prelude::*;
     use std::collections::BTreeMap;
 
-    /// On a Zipf stream the heavy ones are found, with counts near the truth and never above it.
+    /// On a Zipf stream the most frequent items are found, with counts near the true count and
+    /// never above it.
     #[test]
     fn finds_the_heavy_ones() {
         const ITEMS: usize = 10_000;

@@ -1,4 +1,4 @@
-//! A block of a stream: up to some hundred entries in one run of bytes.
+//! A stream block: consecutive entries, typically up to a hundred, in one buffer.
 //!
 //! The first entry of a block is its master: ids are stored as differences from its id, and entries
 //! with the same fields, in the same order, leave the fields out. All parts are listpack elements:
@@ -11,14 +11,13 @@
 //!         flags & 1: deleted;  pieces: elements of the entry before this one, to walk backwards
 //! ```
 //!
-//! `live` and `dead` are kept outside the bytes, for they change with each write;
+//! `live` and `dead` are kept outside the bytes, because they change with each write;
 //! [`Block::listpack`] puts them in front. Deleting marks an entry; its bytes stay until the block
-//! goes, as in Redis and Valkey, so that blocks end at the same entries.
+//! is removed, as in Redis and Valkey, so that blocks end at the same entries.
 //!
-//! Invariants: ids ascend; `live + dead` entries are in `body` behind `start`; a block whose
-//! entries are all dead is dropped by its stream. A lookup scans the block, resuming from the
-//! previous lookup (`lately`) when possible: entries never move, and most readers advance
-//! sequentially.
+//! Invariants: ids ascend; `live + dead` entries are in `body` after `start`; a block whose entries
+//! are all dead is dropped by its stream. A lookup scans the block, resuming from the previous
+//! lookup (`lately`) when possible: entries never move, and most readers advance sequentially.
 //!
 //! Source: the stream values of RDB files of Redis 7.0.
 
@@ -32,9 +31,9 @@ use crate::packed::{self, Entry};
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
 
-/// Maximum bytes of an element beside its text: header and length after it.
+/// Maximum overhead of a listpack element in bytes: its header and backlen.
 const FRAME_MAX: usize = 10;
-/// Integers of an entry at most.
+/// Maximum number of integer metadata elements per entry.
 const INTEGERS: usize = 5;
 /// Initial capacity of a block in bytes, sized for the default limits.
 const FIRST_CAPACITY: usize = 512;
@@ -42,9 +41,9 @@ const FIRST_CAPACITY: usize = 512;
 /// The size limit of a block. A new block starts when an entry would exceed either bound.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BlockLimit {
-    /// Bytes of the listpack; 0 for no bound but the format's.
+    /// Maximum listpack size in bytes; 0 applies only the hard limit.
     pub bytes: usize,
-    /// Entries, dead ones included; 0 for no bound.
+    /// Maximum entries per block, including deleted ones; 0 for no limit.
     pub entries: usize,
 }
 
@@ -67,11 +66,11 @@ pub struct Block {
     body: Vec<u8>,
     /// Offset of the first entry in `body`.
     start: u32,
-    /// Fields of the master.
+    /// Number of fields in the master entry.
     fields: u32,
     live: u32,
     dead: u32,
-    /// Elements in `body`.
+    /// Number of listpack elements in `body`.
     elements: u32,
     /// Search hint: offset of a recently found entry.
     lately: Hint,
@@ -94,7 +93,7 @@ pub(super) struct Place {
     pub(super) at: usize,
     pub(super) next: usize,
     pub(super) deleted: bool,
-    /// First element behind the id's.
+    /// Offset of the first element after the entry's ID.
     data: usize,
     fields: usize,
     same: bool,
@@ -189,17 +188,17 @@ impl Block {
         self.master
     }
 
-    /// Entries that are not deleted.
+    /// Number of entries that are not deleted.
     pub fn live(&self) -> usize {
         self.live as usize
     }
 
-    /// Entries, deleted ones included.
+    /// Number of entries, including deleted ones.
     pub fn entries(&self) -> usize {
         self.live as usize + self.dead as usize
     }
 
-    /// Bytes of its listpack.
+    /// Size of the block as a listpack, in bytes.
     pub fn listpack_bytes(&self) -> usize {
         let counts =
             listpack::int_bytes(i64::from(self.live)) + listpack::int_bytes(i64::from(self.dead));
@@ -226,7 +225,7 @@ impl Block {
         step.vec(&mut self.body);
     }
 
-    /// Appends an entry; its id is higher than all before.
+    /// Appends an entry. Its ID must exceed all IDs in the block.
     pub(super) fn push(&mut self, id: StreamId, pairs: &[&[u8]]) {
         let same = self.has_fields(pairs);
         let fields = pairs.len() / 2;
@@ -296,7 +295,7 @@ impl Block {
         self.body.len()
     }
 
-    /// The entry that begins at `at`.
+    /// Decodes the header of the entry that starts at offset `at`.
     pub(super) fn place(&self, at: usize) -> Option<Place> {
         let body = &self.body;
         let (flags, after) = listpack::read_int(body, at)?;
@@ -319,7 +318,7 @@ impl Block {
         Some(Place { id, at, next, deleted: flags & DELETED != 0, data, fields, same })
     }
 
-    /// The entry that ends before `at`.
+    /// Decodes the header of the entry that ends at offset `at`.
     pub(super) fn place_before(&self, at: usize) -> Option<Place> {
         if at <= self.first_at() {
             return None;
@@ -332,7 +331,7 @@ impl Block {
         self.place(at)
     }
 
-    /// The entry at a place.
+    /// Borrows the entry at `place`.
     pub(super) fn entry(&self, place: &Place) -> StreamEntry<'_> {
         let Place { id, data, fields, same, .. } = *place;
         StreamEntry { id, block: self, data, fields, same }
@@ -343,7 +342,7 @@ impl Block {
         self.seek(id).filter(|place| place.id == id)
     }
 
-    /// The id of the last entry, dead or not.
+    /// The ID of the last entry, even if deleted.
     pub fn last_id(&self) -> StreamId {
         self.place_before(self.end_at()).map_or(self.master, |place| place.id)
     }
@@ -353,7 +352,7 @@ impl Block {
         if place.deleted {
             return false;
         }
-        // Flags are an integer below 128: the byte is the number.
+        // The flags are below 128, so they are encoded as one literal byte.
         self.body[place.at] |= DELETED as u8;
         self.live -= 1;
         self.dead += 1;
@@ -368,8 +367,8 @@ impl Block {
         listpack::frame(&[&counts, &self.body], self.elements as usize + 2)
     }
 
-    /// A block from Redis' format, all of it checked: counts, fields, that ids ascend and that
-    /// walking backwards meets the same entries. `None` when anything is wrong.
+    /// Parses a Redis listpack into a block. Validates counts, fields, ID order and backward links;
+    /// `None` if any is invalid.
     pub fn from_listpack(master: StreamId, bytes: &[u8]) -> Option<Self> {
         let elements = listpack::unframe(bytes)?;
         let (live, at) = listpack::read_int(elements, 0)?;

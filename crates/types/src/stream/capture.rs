@@ -5,8 +5,8 @@
 //! pre-images of its own pending entries. A removed group moves to `gone`, so that a new group with
 //! the same name is not mistaken for it. Counters, names and times are copied at the start.
 //!
-//! Costs: beginning O(consumers of all groups); a change O(log n) and for a block that is met for the
-//! first time a copy of it.
+//! Costs: starting is O(consumers of all groups). A change is O(log n), and the first change to a
+//! block copies it.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub(super) struct ById {
     /// Blocks that start above this ID are newer than the capture.
     last: StreamId,
     early: BTreeMap<StreamId, Block>,
-    /// Groups still to emit, the next one last.
+    /// Names of the groups still to emit, in reverse order.
     groups: Vec<Box<[u8]>>,
     /// The next group's header was emitted; its pending entries remain.
     is_in_group: bool,
@@ -74,7 +74,7 @@ impl ById {
         while bytes < STEP_BYTES
             && let Some(next) = self.next
         {
-            // BTreeMap::range refuses a range that ends before it begins.
+            // `BTreeMap::range` panics on an inverted range.
             let unchanged = live.range(next..=self.last.max(next)).next();
             let unchanged = unchanged.filter(|(master, _)| **master <= self.last);
             let early = self.early.first_key_value().map(|(master, _)| *master);
@@ -114,7 +114,7 @@ impl PendingById {
     }
 }
 
-/// The highest id below another; for the lowest one, itself, which no entry has.
+/// The ID before `id`, saturating at `0-0`, which no entry can have.
 fn before(id: StreamId) -> StreamId {
     match id.seq.checked_sub(1) {
         Some(seq) => StreamId { seq, ..id },
@@ -156,7 +156,7 @@ impl Group {
         self.capture.is_on()
     }
 
-    /// The next pending entries; ends the capture with the last ones.
+    /// Captures the next pending entries. Ends the group's capture after the last one.
     fn captured_pending(&mut self) -> Vec<(StreamId, Pending)> {
         let mut given = Vec::new();
         let Some(mut capture) = self.capture.0.take() else { return given };

@@ -9,8 +9,8 @@
 //! ```
 //!
 //! Invariants: an id is in a consumer's set exactly when the pending entry names it as owner, and
-//! in `by_time`, when that is there, with its time. An entry may be pending that the stream does
-//! not hold any more. All operations are O(log n) in pending entries and consumers.
+//! in `by_time`, if that index exists, with its time. An entry may remain pending after its removal
+//! from the stream. All operations are O(log n) in pending entries and consumers.
 //!
 //! Source: Redis 7.2, "Streams", consumer groups; Redis 8.8 for entries without owner (XNACK).
 
@@ -27,7 +27,7 @@ use crate::capture::Capture;
 pub struct ConsumerId(u32);
 
 impl ConsumerId {
-    /// The number itself.
+    /// The consumer ID as an integer.
     pub fn number(self) -> u32 {
         self.0
     }
@@ -75,7 +75,7 @@ impl Consumer {
 /// A consumer group with its consumers and pending entries.
 #[derive(Debug, Clone, Default)]
 pub struct Group {
-    /// The last entry that was delivered.
+    /// ID of the last entry delivered to the group.
     pub last_id: StreamId,
     /// Logical number of entries read up to `last_id`; `None` if unknown.
     pub entries_read: Option<i64>,
@@ -92,29 +92,29 @@ impl Group {
         Self { last_id, entries_read, ..Self::default() }
     }
 
-    /// The consumer with a name.
+    /// Looks up a consumer's ID by name.
     pub fn find(&self, name: &[u8]) -> Option<ConsumerId> {
         self.names.get(name).copied()
     }
 
-    /// A consumer by its number.
+    /// Looks up a consumer by ID.
     pub fn consumer(&self, id: ConsumerId) -> Option<&Consumer> {
         self.consumers.get(id.0 as usize)?.as_ref()
     }
 
-    /// A mutable consumer by its number.
+    /// Mutably borrows the consumer with this ID.
     pub fn consumer_mut(&mut self, id: ConsumerId) -> Option<&mut Consumer> {
         self.consumers.get_mut(id.0 as usize)?.as_mut()
     }
 
-    /// Creates a consumer; false when there is one of that name.
+    /// Creates a consumer unless it exists. Returns its ID and whether it is new.
     pub fn add_consumer(&mut self, name: &[u8], seen_ms: i64) -> (ConsumerId, bool) {
         if let Some(id) = self.find(name) {
             return (id, false);
         }
         let consumer =
             Some(Consumer { name: name.into(), seen_ms, active_ms: -1, pending: BTreeSet::new() });
-        // Holes are few: consumers are removed by hand, one by one.
+        // Vacancies are rare, because consumers are only removed explicitly, one at a time.
         let at = match self.consumers.iter().position(Option::is_none) {
             Some(hole) if self.consumers.len() > self.names.len() => {
                 self.consumers[hole] = consumer;
@@ -148,7 +148,7 @@ impl Group {
 
     /// Consumers in the order of their names.
     pub fn consumers(&self) -> impl ExactSizeIterator<Item = (ConsumerId, &Consumer)> {
-        // Every number in `names` has its consumer.
+        // Every ID in `names` refers to an existing consumer.
         let known = self.names.values().filter_map(|&id| Some((id, self.consumer(id)?)));
         known.collect::<Vec<_>>().into_iter()
     }
@@ -168,7 +168,7 @@ impl Group {
         &self,
         range: RangeInclusive<StreamId>,
     ) -> impl DoubleEndedIterator<Item = (StreamId, &Pending)> {
-        // BTreeMap::range refuses a range that ends before it begins.
+        // `BTreeMap::range` panics on an inverted range.
         let range =
             if range.start() <= range.end() { range } else { StreamId::MAX..=StreamId::MAX };
         let wanted = range.clone();
@@ -201,7 +201,7 @@ impl Group {
         }
     }
 
-    /// Removes a pending entry: it was acknowledged, or is gone. False when it is not pending.
+    /// Removes an acknowledged or deleted entry from the PEL. Returns false if it was not pending.
     pub fn acknowledge(&mut self, id: StreamId) -> bool {
         let Some(old) = self.pending.remove(&id) else { return false };
         if let Some(capture) = &mut self.capture.0 {
@@ -224,8 +224,8 @@ impl Group {
         }
     }
 
-    /// Up to `count` pending entries that were last delivered at `latest_ms` or before, the longest
-    /// ago first. The index that this needs is built by the first call: O(n log n), then O(count).
+    /// Up to `count` pending entries that were last delivered at `latest_ms` or before, oldest
+    /// first. The index that this needs is built by the first call: O(n log n), then O(count).
     pub fn oldest(&mut self, latest_ms: i64, count: usize) -> Vec<StreamId> {
         let pending = &self.pending;
         let times = self.by_time.get_or_insert_with(|| {
@@ -235,7 +235,7 @@ impl Group {
         due.take(count).map(|&(_, id)| id).collect()
     }
 
-    /// Whether [`Group::oldest`] would find any; false before its first call.
+    /// Whether [`Group::oldest`] would return an entry; false before its first call.
     pub fn has_due(&self, latest_ms: i64) -> bool {
         let oldest = self.by_time.as_ref().and_then(|times| times.first());
         oldest.is_some_and(|(ms, _)| *ms <= latest_ms)

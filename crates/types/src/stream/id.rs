@@ -1,14 +1,14 @@
-//! The id of an entry: milliseconds and a number within them.
+//! Stream entry IDs: a time in milliseconds and a sequence number.
 //!
-//! As text `ms-seq`, both decimal and unsigned; ids are ordered as the pair is. Source: Redis 7.2,
-//! "Streams", entry IDs.
+//! The text form is `ms-seq`, in unsigned decimal. IDs are ordered by `ms`, then by `seq`. Source:
+//! Redis 7.2, "Streams", entry IDs.
 
 /// An entry's id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Hash)]
 pub struct StreamId {
-    /// Unix time in milliseconds, or whatever the client says.
+    /// Unix time in milliseconds, unless the client supplied its own ID.
     pub ms: u64,
-    /// Number among the entries of the same millisecond.
+    /// Sequence number within the millisecond.
     pub seq: u64,
 }
 
@@ -44,7 +44,7 @@ impl StreamId {
         }
     }
 
-    /// Reads `ms-seq`, or `ms` alone with `missing_seq` for the rest.
+    /// Parses `ms-seq` or `ms`. The sequence number defaults to `missing_seq`.
     pub fn parse(text: &[u8], missing_seq: u64) -> Option<Self> {
         match text.iter().position(|&byte| byte == b'-') {
             Some(dash) => {
@@ -65,13 +65,13 @@ impl StreamId {
         &room[at..]
     }
 
-    /// The id as text in a buffer of its own.
+    /// Formats the ID into a new vector.
     pub fn to_vec(self) -> Vec<u8> {
         self.text(&mut [0; 41]).to_vec()
     }
 }
 
-/// A number in decimal; leading zeros are allowed, as in Redis and Valkey.
+/// Parses a decimal number; leading zeros are allowed, as in Redis and Valkey.
 fn number(text: &[u8]) -> Option<u64> {
     if text.is_empty() || text.len() > 100 {
         return None;
@@ -85,8 +85,7 @@ fn number(text: &[u8]) -> Option<u64> {
     })
 }
 
-/// Writes a number so that it ends before `at`; returns where it begins. Twenty digits are the
-/// most.
+/// Writes `n` as up to 20 digits that end at offset `at`. Returns their starting offset.
 fn digits_before(room: &mut IdText, mut at: usize, mut n: u64) -> usize {
     loop {
         at -= 1;

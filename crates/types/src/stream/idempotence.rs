@@ -1,9 +1,9 @@
 //! Deduplication of producers' messages, so that a repeated XADD adds nothing.
 //!
-//! For each producer the most recent message ids (`iid`) are kept with the entry that each became:
-//! at most `max_count` of them, and none older than `duration_s`. The age is that of the entry's
-//! id, whose milliseconds are the time it was made at; so a replayed log forgets at the same
-//! moments. Expired IDs are dropped when their producer adds the next message.
+//! For each producer the most recent message ids (`iid`) are kept with their entry IDs: at most
+//! `max_count` of them, and none older than `duration_s`. Age is measured from the entry ID's
+//! timestamp, so a replayed log expires the same IDs. Expired IDs are dropped when their producer
+//! adds the next message.
 //!
 //! Costs: a lookup or record O(log n) in the ids of its producer. Source: Redis 8.6, "Idempotent
 //! message processing"; XCFGSET.
@@ -17,14 +17,14 @@ use super::id::StreamId;
 const DEFAULT_DURATION_S: u32 = 100;
 const DEFAULT_MAX_COUNT: u32 = 100;
 
-/// The message ids that a stream remembers.
+/// A stream's recent message IDs, used to detect duplicates.
 #[derive(Debug, Clone)]
 pub struct Idempotence {
     /// Seconds that a message id is kept.
     pub duration_s: u32,
     /// Maximum message ids kept for one producer.
     pub max_count: u32,
-    /// Message ids ever recorded.
+    /// Total number of message IDs recorded.
     pub added: u64,
     /// Number of duplicate messages rejected.
     pub duplicates: u64,
@@ -50,14 +50,14 @@ impl Default for Idempotence {
 }
 
 impl Idempotence {
-    /// Sets the limits; forgets all message ids.
+    /// Sets the limits and discards all message IDs.
     pub fn configure(&mut self, duration_s: Option<u32>, max_count: Option<u32>) {
         self.duration_s = duration_s.unwrap_or(self.duration_s);
         self.max_count = max_count.unwrap_or(self.max_count);
         self.producers.clear();
     }
 
-    /// The entry that a producer's message became, if that is remembered at `now_ms`.
+    /// The entry ID of a producer's message; `None` if it is unknown or expired at `now_ms`.
     pub fn find(&self, producer: &[u8], message: &[u8], now_ms: i64) -> Option<StreamId> {
         let id = *self.producers.get(producer)?.entries.get(message)?;
         self.is_fresh(id, now_ms).then_some(id)
@@ -94,12 +94,12 @@ impl Idempotence {
         self.producers.len()
     }
 
-    /// Message ids that are remembered.
+    /// Number of message IDs currently stored.
     pub fn message_count(&self) -> usize {
         self.producers.values().map(|producer| producer.order.len()).sum()
     }
 
-    /// All that is remembered, by producer and then in the order of recording.
+    /// Iterates over (producer, message ID, entry ID), by producer and then in recording order.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8], StreamId)> {
         self.producers.iter().flat_map(|(name, producer)| {
             let ids = |message| producer.entries.get(message).copied();
@@ -107,7 +107,7 @@ impl Idempotence {
         })
     }
 
-    /// Heap bytes held, about.
+    /// An estimate of the heap bytes held.
     pub fn heap_bytes(&self) -> usize {
         let of = |producer: &Producer| {
             producer.order.iter().map(|message| message.len() + 72).sum::<usize>()
@@ -116,8 +116,8 @@ impl Idempotence {
     }
 }
 
-/// A message id made from the message's content (IDMPAUTO): the same in every process, whatever the
-/// order of the fields. 128 bits of FNV-1a for each field with its value, added up.
+/// Derives a message ID from the content (IDMPAUTO) by summing the 128-bit FNV-1a hashes of the
+/// field-value pairs. The result is independent of the process and of field order.
 pub fn message_id(pairs: &[&[u8]]) -> [u8; 16] {
     const PRIME: u128 = (1 << 88) + 0x13B;
     const BASIS: u128 = 0x6C62_272E_07BB_0142_62B8_2175_6295_C58D;

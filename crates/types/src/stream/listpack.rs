@@ -1,4 +1,4 @@
-//! The elements of a listpack: what a stream's blocks are made of.
+//! Listpack encoding, used by stream blocks.
 //!
 //! Streams use Redis' own format instead of this crate's [`packed`](crate::packed) one: the size of
 //! a block decides where the next one begins, which clients can see (approximate trimming removes
@@ -19,8 +19,8 @@
 //!           says that another one stands before it
 //! ```
 //!
-//! A text that is an integer's canonical form is stored as the integer. Nothing here panics on broken
-//! bytes: readers answer `None`.
+//! A text that is an integer's canonical form is stored as the integer. Nothing here panics on
+//! corrupt input: readers return `None`.
 //!
 //! Source: the listpack specification (antirez/listpack), and RDB files of Redis 7.0.
 
@@ -30,7 +30,7 @@ use crate::packed::Entry;
 pub const FRAME_BYTES: usize = 7;
 const END: u8 = 0xFF;
 
-/// Appends a text, as an integer if it is one's.
+/// Appends `text`, as an integer if it is canonical integer text.
 pub(super) fn push_text(out: &mut Vec<u8>, text: &[u8]) {
     match Entry::of(text) {
         Entry::Int(n) => push_int(out, n),
@@ -80,7 +80,7 @@ fn push_str(out: &mut Vec<u8>, bytes: &[u8]) {
         64..=4095 => out.extend_from_slice(&[0xE0 | (len >> 8) as u8, len as u8]),
         _ => {
             out.push(0xF0);
-            // Entries are limited to 1 GB in all before they get here.
+            // Callers limit an entry's total size to 1 GB.
             out.extend_from_slice(&(len as u32).to_le_bytes());
         }
     }
@@ -108,7 +108,8 @@ fn push_backlen(out: &mut Vec<u8>, len: usize) {
     }
 }
 
-/// The element at `at`, and where the next one begins. None at the end or in broken bytes.
+/// Decodes the element at `at` and returns the next offset too; `None` at the end or on corrupt
+/// input.
 pub(super) fn read(buf: &[u8], at: usize) -> Option<(Entry<'_>, usize)> {
     let rest = buf.get(at..)?;
     let first = *rest.first()?;
@@ -145,7 +146,7 @@ pub(super) fn read(buf: &[u8], at: usize) -> Option<(Entry<'_>, usize)> {
     (next <= buf.len()).then_some((entry, next))
 }
 
-/// The integer at `at`, and where the next element begins.
+/// Decodes the integer at `at`. Also returns the next element's offset.
 pub(super) fn read_int(buf: &[u8], at: usize) -> Option<(i64, usize)> {
     match read(buf, at)? {
         (Entry::Int(n), next) => Some((n, next)),
@@ -181,7 +182,7 @@ pub(super) fn frame(parts: &[&[u8]], count: usize) -> Vec<u8> {
     let bytes = FRAME_BYTES + parts.iter().map(|part| part.len()).sum::<usize>();
     let mut out = Vec::with_capacity(bytes);
     out.extend_from_slice(&(bytes as u32).to_le_bytes());
-    // 65535 says that the number is not known.
+    // 65535 means that the count is unknown.
     out.extend_from_slice(&u16::try_from(count).unwrap_or(u16::MAX).to_le_bytes());
     parts.iter().for_each(|part| out.extend_from_slice(part));
     out.push(END);

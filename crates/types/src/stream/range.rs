@@ -1,21 +1,20 @@
-//! Walking over entries in either direction.
+//! Iteration over stream entries in either direction.
 
 use std::collections::{BTreeMap, btree_map};
 
 use super::block::{Block, StreamEntry};
 use super::id::StreamId;
 
-/// Bytes of an id as the key of an index.
+/// Size of an ID as a radix tree key, in bytes.
 const KEY_BYTES: usize = 16;
 
-/// Nodes that a radix tree with compressed paths over the blocks' ids would have, which Redis and
-/// Valkey show: one for each key, each branching, and each run of bytes between two of those.
-/// O(blocks).
+/// Counts the nodes of the radix tree that Redis and Valkey would build over the block IDs: one per
+/// key, branch and compressed path. O(blocks).
 pub(super) fn index_nodes(blocks: &BTreeMap<StreamId, Block>) -> u64 {
     let bytes = |id: &StreamId| (u128::from(id.ms) << 64) | u128::from(id.seq);
     let common =
         |(a, b): (&StreamId, &StreamId)| ((bytes(a) ^ bytes(b)).leading_zeros() / 8) as usize;
-    // A run of bytes is above a node that is deeper than right below its parent.
+    // A node more than one byte below its parent needs an extra node for the compressed path.
     let with_run = |depth: usize, parent: Option<usize>| {
         1 + u64::from(depth > parent.map_or(0, |parent| parent + 1))
     };
@@ -40,17 +39,17 @@ pub(super) fn index_nodes(blocks: &BTreeMap<StreamId, Block>) -> u64 {
     nodes.max(1)
 }
 
-/// The direction of a walk.
+/// The direction of iteration over a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
-    /// By rising ids.
+    /// Lowest ID first.
     Ascending,
-    /// By falling ids.
+    /// Highest ID first.
     Descending,
 }
 
-/// Iterates over the live entries between two ids. A step costs the entry's elements; the first one
-/// also the walk over its block up to there.
+/// Iterates over the live entries between two ids. Each step is O(fields). The first step also
+/// scans its block for the start.
 #[derive(Debug, Clone)]
 pub struct Range<'a> {
     blocks: btree_map::Range<'a, StreamId, Block>,
@@ -70,7 +69,7 @@ impl<'a> Range<'a> {
     ) -> Self {
         // The block that begins at or before `start` may hold it.
         let first = blocks.range(..=start).next_back().map_or(start, |(&master, _)| master);
-        // BTreeMap::range refuses a range that ends before it begins.
+        // `BTreeMap::range` panics on an inverted range.
         let blocks = if first <= end { blocks.range(first..=end) } else { Default::default() };
         Self { blocks, block: None, at: 0, start, end, order }
     }

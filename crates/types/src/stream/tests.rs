@@ -1,4 +1,4 @@
-//! Streams and groups against simple models, and the edges of blocks, trims and codecs.
+//! Model tests for streams and groups, and edge cases of blocks, trimming and encoding.
 
 use std::collections::BTreeMap;
 

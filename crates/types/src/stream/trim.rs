@@ -1,4 +1,4 @@
-//! Removing entries: one by one, and from the old end.
+//! Deletion of single stream entries, and trimming of the oldest entries.
 //!
 //! Trimming removes whole blocks first and then, unless it is approximate, single entries. An
 //! approximate trim costs O(blocks) and keeps the same entries as Redis. [`References`] controls
@@ -24,7 +24,7 @@ pub enum References {
     Keep,
     /// Remove the references too (DELREF).
     Remove,
-    /// An entry that a group has still to read or to acknowledge stays.
+    /// Keep entries that any group has not yet read and acknowledged (ACKED).
     Respect,
 }
 
@@ -44,7 +44,7 @@ pub struct Trim {
 /// The result of a trim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Trimmed {
-    /// Entries removed.
+    /// Number of entries removed.
     pub count: u64,
     /// The ID at which a [`References::Respect`] trim stopped; an exact trim to this ID is
     /// equivalent. `None` if the removed entries were a prefix.
@@ -94,7 +94,7 @@ impl Stream {
         if self.delete(id) { Deleted::Gone } else { Deleted::Absent }
     }
 
-    /// Whether a group has still to read an entry, or to acknowledge it.
+    /// Whether any group has yet to read or acknowledge the entry.
     pub fn is_needed(&self, id: StreamId) -> bool {
         self.groups.values().any(|group| group.needs(id))
     }
@@ -105,8 +105,8 @@ impl Stream {
         }
     }
 
-    /// Removes old entries. O(blocks that go), and one block; with [`References::Respect`]
-    /// O(entries examined).
+    /// Removes old entries. O(blocks removed), plus a scan of one block; with
+    /// [`References::Respect`] O(entries examined).
     pub fn trim(&mut self, trim: &Trim) -> Trimmed {
         let respect = trim.references == References::Respect && !self.groups.is_empty();
         let trimmed = if respect { self.trim_unneeded(trim) } else { self.trim_front(trim) };

@@ -7,10 +7,10 @@
 //!          an earlier bucket; the upper eight count the values at home here that lie in a later one (away)
 //! ```
 //!
-//! The sixteen bytes from 48 on are loaded at once and compared by SSE2 where there is SSE2; the
+//! The sixteen bytes from 48 on are loaded at once and compared with SSE2 where available; the
 //! scalar version is [`matches_scalar`], and one test compares the two.
 
-/// Values in a bucket.
+/// Number of values that a bucket can hold.
 pub(super) const LANES: usize = 12;
 const ALL_LANES: u32 = (1 << LANES) - 1;
 
@@ -80,7 +80,7 @@ impl Bucket {
         self.values[lane] = value;
     }
 
-    /// Puts a value into a free lane; `None` when there is none.
+    /// Stores a value in a free lane and returns the lane; `None` if the bucket is full.
     #[inline]
     pub(super) fn put(&mut self, tag: u8, value: u32, is_guest: bool) -> Option<usize> {
         let free = !self.used() & ALL_LANES;

@@ -1,9 +1,9 @@
 //! The segmented hash table of the keyspace and of large collections: extendible hashing (Fagin
 //! et al. 1979) over segments of 64-byte buckets, after the Dash table (Lu et al., VLDB 2020).
 //!
-//! It stores 32-bit values that its owner can turn into keys (usually arena references) and never
-//! rehashes as a whole: a full segment splits alone, two sparse buddies merge again. The costs of
-//! growth are thus one segment's (at most 768 hashes), whatever the table's size.
+//! The table stores 32-bit values that its owner can turn into keys (usually arena references) and
+//! never rehashes as a whole: a full segment splits alone, two sparse buddies merge again. Growing
+//! thus rehashes only one segment (at most 768 hashes), whatever the table's size.
 //!
 //! ```text
 //! hash      bits 12..20  tag, compared in the bucket before a value is followed
@@ -19,15 +19,15 @@
 //! bytes per key stay within a few percent of their mean.
 //!
 //! **Scan.** The cursor is (home bucket, prefix), homes outermost. A value's home and prefix never
-//! change; split, merge and growth only change which segment holds a prefix. What was visited at
-//! any moment contains all (home', prefix') below the cursor, so a value that stays is emitted at
-//! least once; resuming inside a segment that merged repeats, never misses.
+//! change; split, merge and growth only change which segment holds a prefix. The scan has always
+//! visited every (home, prefix) below the cursor, so a value present throughout is emitted at least
+//! once. Resuming in a merged segment may repeat values, but never skips one.
 //!
 //! **Deadlines.** A segment counts its values with a deadline and keeps a lower bound of them, so
-//! that an owner finds what is due without an index (see [`Table::due_segment`]).
+//! that an owner finds expired values without an index (see [`Table::due_segment`]).
 //!
 //! Costs: find, insert, remove O(1) and about two cache lines; a split or merge O(768) at worst;
-//! memory 5.33 bytes a value at full load, about 8 on average.
+//! memory 5.33 bytes per value at full load, about 8 on average.
 
 mod bucket;
 mod prefetch;
@@ -39,13 +39,13 @@ use segment::{BUCKETS, Place, Segment};
 use crate::arena::Ref;
 use crate::defrag::{Defrag, Progress};
 
-/// Bits of the home bucket.
+/// Number of hash bits that select the home bucket.
 const HOME_BITS: u32 = 6;
 /// Steps of a scan that are prefetched together: about 90 values.
 const STEPS_AHEAD: usize = 10;
-/// A directory is at most this deep: the prefix has 32 bits, and 2^24 segments hold 10^10 values.
+/// Maximum directory depth. The prefix has 32 bits, and 2^24 segments hold 10^10 values.
 const DEPTH_MAX: u8 = 24;
-/// A segment and its buddy merge when both together fill less than this part of one.
+/// Buddy segments merge when together they fill less than `1 / MERGE_FILL` of a segment.
 const MERGE_FILL: usize = 4;
 
 #[inline]
@@ -74,8 +74,8 @@ fn phased(x: u32) -> u32 {
     prefix_of(u64::from(x) << 32)
 }
 
-/// The position of a hash in the order of [`Table::scan`]: a scan at a cursor has emitted every
-/// value at a lower position, and none at another that was not emitted before.
+/// The position of a hash in [`Table::scan`] order. A scan has emitted every value whose position
+/// is below its cursor.
 #[inline]
 pub fn position(hash: u64) -> u64 {
     (home_of(hash) as u64) << 32 | u64::from(prefix_of(hash))
@@ -104,7 +104,7 @@ impl<F: Fn(u32) -> u64> Keyed for F {
     }
 }
 
-/// A value's place; valid until the next mutation of the table.
+/// A value's position in a table, valid until the next mutation.
 #[derive(Clone, Copy, Debug)]
 pub struct EntryRef {
     segment: u32,
@@ -127,7 +127,7 @@ pub struct Table {
     segments: Vec<Segment>,
     depth: u8,
     len: usize,
-    /// Values with a deadline.
+    /// Number of values with a deadline.
     deadlines: usize,
 }
 
@@ -142,18 +142,18 @@ impl std::fmt::Debug for Table {
 }
 
 impl Table {
-    /// A table that holds no memory.
+    /// Creates an empty table without allocating.
     pub const fn new() -> Self {
         Self { directory: Vec::new(), segments: Vec::new(), depth: 0, len: 0, deadlines: 0 }
     }
 
-    /// Values in the table.
+    /// Number of values in the table.
     #[inline]
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether the collection is empty.
+    /// Whether the table is empty.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.len == 0
@@ -167,7 +167,7 @@ impl Table {
 
     #[inline]
     fn segment_index(&self, prefix: u32) -> usize {
-        // A shift by 32 is not defined: a directory of one entry takes the other way.
+        // Depth 0 is a special case, because a shift by 32 would overflow.
         if self.depth == 0 {
             0
         } else {
@@ -175,7 +175,7 @@ impl Table {
         }
     }
 
-    /// The place of the value with this hash that `eq` accepts. O(1).
+    /// Finds the position of the value with this hash that `eq` accepts. O(1).
     #[inline]
     pub fn find(&self, hash: u64, eq: impl FnMut(u32) -> bool) -> Option<EntryRef> {
         if self.len == 0 {
@@ -209,7 +209,7 @@ impl Table {
         self.segments[slot.segment as usize].value(slot.place)
     }
 
-    /// Puts another value of the same key at `slot`.
+    /// Replaces the value at `slot`. The new value must have the same key.
     #[inline]
     pub fn replace(&mut self, slot: EntryRef, value: u32) {
         self.segments[slot.segment as usize].replace(slot.place, value);
@@ -249,7 +249,7 @@ impl Table {
         }
     }
 
-    /// Doubles the buckets of a segment that is not full-grown.
+    /// Doubles the bucket count of a segment below the maximum size.
     fn grow(&mut self, index: usize, keyed: &impl Keyed) {
         let segment = &mut self.segments[index];
         let (depth, prefix) = (segment.depth, segment.prefix);
@@ -317,7 +317,8 @@ impl Table {
         let segment = &self.segments[index];
         if segment.depth == 0 {
             let half = segment.buckets.len() / 2;
-            // Halving at an eighth, to a quarter full: growth is far away again.
+            // Halving below one eighth full leaves it under a quarter full, so it will not regrow
+            // soon.
             if half > 0 && segment.count() * 8 < segment.capacity() {
                 self.halve(half, keyed);
             }
@@ -371,7 +372,7 @@ impl Table {
     }
 
     fn shrink_directory(&mut self) {
-        // Looked at only when it may help: half the entries of a directory that is too deep repeat.
+        // Try to shrink the directory only when it is much larger than the segment count.
         if self.directory.len() < 4 * self.segments.len() {
             return;
         }
@@ -383,13 +384,13 @@ impl Table {
         }
     }
 
-    /// Every value once, in no order.
+    /// Iterates over all values in unspecified order.
     pub fn iter(&self) -> impl Iterator<Item = u32> + '_ {
         self.segments.iter().flat_map(Segment::iter)
     }
 
-    /// The values whose hashes have upper 32 bits from `first` to `last`, and others that are in
-    /// the same segments. O(values given).
+    /// Iterates over the segments that cover hashes with upper 32 bits in `first..=last`. May also
+    /// yield values outside that range. O(values yielded).
     pub fn between(&self, first: u32, last: u32) -> impl Iterator<Item = u32> + '_ {
         let entry = |prefix: u32| match self.depth {
             0 => 0,
@@ -397,7 +398,7 @@ impl Table {
         };
         let entries =
             if self.len == 0 { &[][..] } else { &self.directory[entry(first)..=entry(last)] };
-        // A segment has neighbouring entries.
+        // A segment's directory entries are contiguous.
         let segments = entries.chunk_by(|a, b| a == b);
         segments.flat_map(|same| self.segments[same[0] as usize].iter())
     }
@@ -445,14 +446,14 @@ impl Table {
         ahead.into_iter().flatten().flat_map(segment::values_of).for_each(&mut fetch);
     }
 
-    /// One value, each with the same chance; `random` gives uniform 64-bit numbers.
+    /// Returns a uniformly random value. `random` must return uniform 64-bit numbers.
     pub fn sample(&self, mut random: impl FnMut() -> u64) -> Option<u32> {
         if self.len == 0 {
             return None;
         }
         // Every segment has the same number of positions except for spilled values, so a uniform
         // position, rejected when free, is a uniform value. Merging keeps a segment 1/8 full on
-        // average; after many misses (a table just emptied) the nearest value has to do.
+        // average; after many misses (a table just emptied) fall back to the nearest value.
         let longest = self.segments.iter().take(1).map(Segment::capacity).sum::<usize>() as u64;
         for _ in 0..256 {
             let bits = random();
@@ -469,7 +470,7 @@ impl Table {
         early.iter().chain(late).flat_map(Segment::iter).next()
     }
 
-    /// Number of segments; indices below are valid for [`Table::segment_values`].
+    /// Number of segments, which bounds the index for [`Table::segment_values`].
     pub fn segments(&self) -> usize {
         self.segments.len()
     }
@@ -525,14 +526,14 @@ impl Table {
         self.deadlines -= 1;
     }
 
-    /// Values with a deadline.
+    /// Number of values with a deadline.
     #[inline]
     pub fn deadlines(&self) -> usize {
         self.deadlines
     }
 
-    /// A time before which no deadline falls; `None` when there is no deadline, which is known at
-    /// once. O(segments).
+    /// A lower bound on the earliest deadline; `None` if there is none. O(segments), or O(1)
+    /// without deadlines.
     pub fn earliest(&self) -> Option<u64> {
         if self.deadlines == 0 {
             return None;
@@ -561,7 +562,7 @@ impl Table {
             + self.segments.iter().map(Segment::heap_bytes).sum::<usize>()
     }
 
-    /// Positions for values in all segments: what HTSTATS calls the table's size.
+    /// Total value capacity of all segments, which DEBUG HTSTATS reports as the table size.
     pub fn capacity(&self) -> usize {
         self.segments.iter().map(Segment::capacity).sum()
     }

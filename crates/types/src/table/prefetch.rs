@@ -17,8 +17,8 @@ fn fetch(at: *const u8) {
     #[cfg(target_arch = "x86_64")]
     {
         use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-        // SAFETY: a prefetch is a hint: it reads nothing in the language's sense, and does nothing when the address
-        // is of no use any more.
+        // SAFETY: a prefetch is only a hint. It is not a memory access in Rust's model, and an
+        // invalid address has no effect.
         unsafe { _mm_prefetch::<_MM_HINT_T0>(at.cast()) };
     }
     #[cfg(not(target_arch = "x86_64"))]
@@ -68,7 +68,7 @@ impl Stretch {
 #[inline]
 pub fn prefetch_for_write<T>(place: &T) {
     #[cfg(all(target_arch = "x86_64", not(miri)))]
-    // SAFETY: a hint, as in `fetch`. CPUs that do not have it take it for no operation (Intel SDM,
+    // SAFETY: a hint, as in `fetch`. CPUs without the instruction treat it as a no-op (Intel SDM,
     // PREFETCHW).
     unsafe {
         std::arch::asm!(
@@ -92,7 +92,7 @@ pub struct Lines {
     len: usize,
 }
 
-/// Lines that are fetched together: the entries of a batch of sixteen commands, of two lines each, and some more.
+/// Capacity in cache lines: two for each of a batch's 16 entries, plus headroom.
 const ROOM: usize = 48;
 
 impl Default for Lines {
@@ -120,13 +120,13 @@ impl Lines {
     }
 }
 
-/// A lookup touches a bucket, and then the block that the bucket points at. Prefetching for several
-/// lookups goes over them once for each, so that the second pass finds the buckets in the cache.
+/// A pass of a batched prefetch. The first pass loads the buckets, so that the second can read
+/// their block references without cache misses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stage {
-    /// The buckets.
+    /// First pass: prefetch the table buckets.
     Buckets,
-    /// The blocks.
+    /// Second pass: prefetch the arena blocks that the buckets refer to.
     Blocks,
 }
 

@@ -1,10 +1,10 @@
 //! A segment: up to 64 buckets that grow, split and merge on their own.
 //!
-//! A value's home is six bits of its hash; in a segment of fewer buckets (a small table) the home's
-//! high bits choose. When the home is full the next three buckets are tried, and the home counts
-//! its displaced values, so that a lookup leaves the home only when something may lie outside. A
-//! value that finds no room although the segment is sparse (unlucky hashes) goes to `spill`, a
-//! plain list, so an insert never fails.
+//! A value's home is six bits of its hash; in a segment of fewer buckets (a small table) only their
+//! high bits are used. When the home is full the next three buckets are tried, and the home counts
+//! its displaced values, so that a lookup probes further only if that count is non-zero. A value
+//! that finds no room although the segment is sparse (unlucky hashes) goes to `spill`, a plain
+//! list, so an insert never fails.
 
 use super::bucket::{Bucket, LANES};
 use super::{HOME_BITS, Keyed, home_of, tag_of};
@@ -12,20 +12,20 @@ use super::{HOME_BITS, Keyed, home_of, tag_of};
 /// Prefetch distance, in keys, while rehashing.
 const AHEAD: usize = 24;
 
-/// Buckets of a full-grown segment.
+/// Maximum number of buckets per segment.
 pub(super) const BUCKETS: usize = 1 << HOME_BITS;
-/// Buckets tried for one value: its home and the next ones.
+/// Number of buckets probed for a value, starting at its home bucket.
 const WINDOW: usize = 4;
 
 pub(super) struct Segment {
     pub(super) buckets: Box<[Bucket]>,
     spill: Vec<u32>,
     count: u16,
-    /// Leading bits of the phased hash that all values here share.
+    /// Number of leading prefix bits shared by all values in the segment.
     pub(super) depth: u8,
     /// The shared prefix, left-aligned in 32 bits.
     pub(super) prefix: u32,
-    /// Values with a deadline.
+    /// Number of values with a deadline.
     pub(super) deadlines: u16,
     /// Lower bound of the segment's deadlines, in the owner's time units.
     pub(super) earliest: u64,
@@ -70,13 +70,13 @@ impl Segment {
         &self.buckets[self.index(home_of(hash))]
     }
 
-    /// The bucket that values with this home are in, or near.
+    /// The first bucket to probe for values with this home.
     #[inline]
     pub(super) fn bucket_of(&self, home: usize) -> &Bucket {
         &self.buckets[self.index(home)]
     }
 
-    /// The first prefix behind this segment's; none after the last.
+    /// The first prefix of the next segment; `None` for the last segment.
     #[inline]
     pub(super) fn end(&self) -> Option<u32> {
         if self.depth == 0 {
@@ -108,7 +108,7 @@ impl Segment {
         self.spill.iter().position(|&v| eq(v)).map(|at| Place::Spill(at as u32))
     }
 
-    /// Up to four values whose tag matches: what a lookup will follow.
+    /// Visits the values in the home bucket whose tag matches `hash`, for prefetching.
     #[inline]
     pub(super) fn candidates(&self, hash: u64, mut visit: impl FnMut(u32)) {
         let bucket = self.home_bucket(hash);
@@ -125,7 +125,7 @@ impl Segment {
         (0..WINDOW.min(self.buckets.len())).map(move |step| (first + step) & mask)
     }
 
-    /// Adds a value that is not here; false when its window is full.
+    /// Inserts a value that must be absent. Returns false if its probe window is full.
     #[inline]
     pub(super) fn put(&mut self, hash: u64, value: u32) -> bool {
         let first = self.index(home_of(hash));
@@ -143,7 +143,7 @@ impl Segment {
 
     /// Adds a value whose window is full, by moving others towards their windows' ends (hopscotch
     /// hashing, Herlihy et al. 2008): the nearest free lane beyond the window hops back, one value
-    /// at a time, until it lies inside. False when no chain of hops gets there.
+    /// at a time, until it lies inside. Returns false if no sequence of moves succeeds.
     #[cold]
     pub(super) fn put_displacing(&mut self, hash: u64, value: u32, keyed: &impl Keyed) -> bool {
         let mask = self.buckets.len() - 1;
@@ -166,7 +166,7 @@ impl Segment {
         self.put(hash, value)
     }
 
-    /// Moves one value of the bucket `from` to the bucket `by` further on, if its window allows.
+    /// Moves one value from bucket `from` forward by `by` buckets, if it stays in its probe window.
     fn hop(&mut self, from: usize, by: usize, keyed: &impl Keyed) -> bool {
         let mask = self.buckets.len() - 1;
         let to = (from + by) & mask;
@@ -193,7 +193,7 @@ impl Segment {
         false
     }
 
-    /// Adds a value that finds no room although the segment is sparse.
+    /// Adds a value to the spill list, because its probe window is full in a sparse segment.
     #[cold]
     pub(super) fn put_aside(&mut self, hash: u64, value: u32) {
         let first = self.index(home_of(hash));
@@ -247,7 +247,7 @@ impl Segment {
         }
     }
 
-    /// Every value once.
+    /// Iterates over all values of the segment.
     pub(super) fn iter(&self) -> impl Iterator<Item = u32> + '_ {
         self.buckets
             .iter()
@@ -316,7 +316,7 @@ pub(super) fn values_of(bucket: &Bucket) -> impl Iterator<Item = u32> + '_ {
     values_in(bucket, bucket.used())
 }
 
-/// The values in some lanes of a bucket.
+/// The values in the lanes that the bit mask `some` selects.
 fn values_in(bucket: &Bucket, some: u32) -> impl Iterator<Item = u32> + '_ {
     lanes(some).map(|lane| bucket.value(lane))
 }

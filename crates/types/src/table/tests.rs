@@ -1,4 +1,4 @@
-//! The table against a model, with good and with degenerate hashes.
+//! Model tests for the table, with good and with degenerate hashes.
 
 use super::*;
 use ochre_base::rng::Rng;
@@ -11,7 +11,7 @@ fn mix(value: u32) -> u64 {
     x ^ (x >> 32)
 }
 
-/// Few homes and few prefixes: exercises windows, spills and deep splits.
+/// A poor hash with few homes and prefixes, to exercise probing, spills and deep splits.
 fn poor(value: u32) -> u64 {
     mix(value % 97) & 0xF000_0000_0FFF_FFFF
 }
@@ -83,7 +83,7 @@ fn follows_the_model() {
     }
 }
 
-/// R3: what is there throughout is scanned at least once while the table grows and shrinks.
+/// R3: a value present throughout is scanned at least once while the table grows and shrinks.
 #[test]
 fn scan_misses_nothing_across_splits_and_merges() {
     let (seeds, scale) = if cfg!(miri) { (1, 60) } else { (6, 6000) };
@@ -105,7 +105,7 @@ fn scan_misses_nothing_across_splits_and_merges() {
                 break;
             }
             steps += 1;
-            // Swings between twenty times the size and the size.
+            // Alternately grow the table twentyfold and shrink it back.
             let grow = (steps / 40) % 2 == 0;
             for _ in 0..rng.below(scale as u64 / 10) {
                 if grow {

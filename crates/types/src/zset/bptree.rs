@@ -2,14 +2,14 @@
 //! rank.
 //!
 //! The tree knows no scores and no arena: the position sought is a predicate `before(slot)`, true
-//! of every slot that precedes it, and monotone over the order. Comparing happens only on the way
-//! in ([`BpTree::rank_of`], [`BpTree::insert`]); removal and replacement go by rank, so a second
-//! descent reads nothing outside the nodes just touched. A separator refers to a live slot always,
+//! of every slot that precedes it, and monotone over the order. Only searches and inserts compare
+//! ([`BpTree::rank_of`], [`BpTree::insert`]); removal and replacement go by rank, so a second
+//! descent reads nothing outside the nodes just touched. A separator always refers to a live slot,
 //! because it equals the first slot of its subtree at every moment.
 //!
-//! Inserting at either end of the whole opens an empty leaf, so that ordered loading leaves full
-//! leaves; elsewhere a full leaf is relieved as `node` describes, and random loading fills leaves to
-//! 0.86.
+//! Inserting at either end of the tree starts an empty leaf, so that ordered loading leaves full
+//! leaves; elsewhere a full leaf is rebalanced as `node` describes, and random loading fills leaves
+//! to 86 %.
 //!
 //! Invariants (checked by `check` in tests): no node is empty; an inner root has at least two
 //! children; all leaves are equally deep; counts and separators are exact.
@@ -55,7 +55,7 @@ impl<const L: usize, const F: usize> Inner<L, F> {
         index.counts[i] += 1;
     }
 
-    /// Removes up to `max` slots from `rank` on, all of one leaf, and returns the count.
+    /// Removes up to `max` slots from a single leaf, starting at `rank`. Returns the count.
     fn remove_run(&mut self, rank: usize, max: usize, gone: &mut impl FnMut(Slot)) -> usize {
         let Self { index, kids } = self;
         let (i, rank) = index.child_at(rank);
@@ -135,7 +135,8 @@ enum Root<const L: usize, const F: usize> {
     Inner(Page<Inner<L, F>>),
 }
 
-/// The tree. `L` slots fill a leaf, `F` children an inner node; both at least 4.
+/// An order-statistic B+tree with `L` slots per leaf and `F` children per inner node, both at
+/// least 4.
 #[derive(Clone, Debug)]
 pub(super) struct BpTree<const L: usize, const F: usize> {
     root: Root<L, F>,
@@ -156,7 +157,7 @@ impl<const L: usize, const F: usize> BpTree<L, F> {
         self.len
     }
 
-    /// The number of slots of which `before` is true. O(log n) comparisons.
+    /// The number of slots for which `before` is true. O(log n) comparisons.
     #[inline]
     pub(super) fn rank_of(&self, before: impl Fn(Slot) -> bool) -> usize {
         let mut rank = 0;
@@ -177,8 +178,8 @@ impl<const L: usize, const F: usize> BpTree<L, F> {
         }
     }
 
-    /// The slots of the leaf that holds `rank`, and the rank within them; nothing when the rank is
-    /// beyond the end.
+    /// The slots of the leaf that holds `rank`, and the rank within them; the slice is empty if the
+    /// rank is beyond the end.
     #[inline]
     pub(super) fn leaf_at(&self, rank: usize) -> (&[Slot], usize) {
         if rank >= self.len {
@@ -245,8 +246,8 @@ impl<const L: usize, const F: usize> BpTree<L, F> {
         self.root = Root::Inner(Page::new(Inner { index, kids }));
     }
 
-    /// Removes up to `max` slots from `rank` on, as many as one leaf holds (one at least, when the
-    /// rank is within the tree), shows each to `gone`, and returns the count.
+    /// Removes up to `max` slots from a single leaf, starting at `rank`, and passes each to `gone`.
+    /// Returns the count, which is at least 1 if `rank` is in range.
     pub(super) fn remove_run(
         &mut self,
         rank: usize,
@@ -266,7 +267,7 @@ impl<const L: usize, const F: usize> BpTree<L, F> {
         removed
     }
 
-    /// Replaces roots of one child by that child, and an empty root by nothing.
+    /// Collapses single-child roots and removes an empty root.
     fn lower_thin_root(&mut self) {
         if self.len == 0 {
             self.root = Root::Empty;
@@ -282,7 +283,7 @@ impl<const L: usize, const F: usize> BpTree<L, F> {
         }
     }
 
-    /// Puts `slot` in the place of the one at `rank`, which it must not change the order of.
+    /// Replaces the slot at `rank`. The new slot must preserve the order.
     pub(super) fn set_at(&mut self, rank: usize, slot: Slot) {
         match &mut self.root {
             Root::Empty => {}

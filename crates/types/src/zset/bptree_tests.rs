@@ -1,5 +1,5 @@
-//! The B+tree alone, over numbers, against a `Vec`: every operation on tiny nodes, with the whole
-//! structure checked after each, and the fill that the balancing promises.
+//! Model tests of the B+tree against a `Vec`. Checks all invariants after each operation on tiny
+//! nodes, and the fill factor after rebalancing.
 
 use super::*;
 use crate::arena::Ref;
@@ -69,7 +69,7 @@ fn keys(slots: &[Slot]) -> Vec<u32> {
     slots.iter().map(|s| s.prefix).collect()
 }
 
-/// Fill of the leaves, 0 to 1.
+/// Average fill factor of the leaves, from 0 to 1.
 fn fill<const L: usize, const F: usize>(tree: &BpTree<L, F>) -> f64 {
     let (slots, leaves) = tree.check();
     slots.len() as f64 / (leaves * L) as f64

@@ -14,7 +14,7 @@
 //! scores in use are counters (2 or 4 bytes) and times in seconds (4) or milliseconds (6), so a
 //! 16-byte member takes one 24-byte block; other fractions take 8 and a block of 32.
 //!
-//! Bytes read here were written here; a malformed entry panics on an index, as any broken
+//! Only bytes written by this module are read; a malformed entry panics on an index, as any broken
 //! invariant does. Everything is O(length).
 
 use std::cmp::Ordering;
@@ -29,7 +29,7 @@ pub struct Entry<'a> {
 }
 
 impl Entry<'_> {
-    /// The set's order: the score as a number, then the member's bytes.
+    /// Compares entries by score, then by member bytes.
     #[inline]
     pub fn order(&self, other: &Entry<'_>) -> Ordering {
         if self.score < other.score {
@@ -167,7 +167,7 @@ fn read_score(at: &[u8], form: u8) -> f64 {
     }
 }
 
-/// The entry at the start of `bytes` (which may go on), and its size.
+/// Decodes the entry at the start of `bytes`. Also returns its size; trailing bytes are ignored.
 #[inline]
 pub(super) fn read(bytes: &[u8]) -> (Entry<'_>, usize) {
     let parts = parts(bytes);
@@ -175,25 +175,25 @@ pub(super) fn read(bytes: &[u8]) -> (Entry<'_>, usize) {
     (Entry { member: &bytes[parts.member_at..parts.end], score }, parts.end)
 }
 
-/// Only the score of the entry at the start of `bytes`.
+/// Decodes only the score of the entry at the start of `bytes`.
 #[inline]
 pub(super) fn score(bytes: &[u8]) -> f64 {
     let parts = parts(bytes);
     read_score(&bytes[parts.score_at..], parts.form)
 }
 
-/// Only the member of the entry at the start of `bytes`.
+/// Decodes only the member of the entry at the start of `bytes`.
 #[inline]
 pub(super) fn member(bytes: &[u8]) -> &[u8] {
     let parts = parts(bytes);
     &bytes[parts.member_at..parts.end]
 }
 
-/// The bits of 2^-64, where the prefix begins to tell magnitudes apart, and of 2^64, where it ends.
+/// Bit pattern of 2^-64. Score prefixes distinguish magnitudes from this value up to 2^64.
 const LOW: u64 = (1023 - 64) << 52;
 const HIGH: u64 = (1023 + 64) << 52;
 
-/// A 32-bit image of `score` that never falls as the score rises: what a slot compares first.
+/// Maps `score` to an order-preserving 32-bit prefix, which slots compare first.
 ///
 /// ```text
 /// bit 31      1: zero or positive; 0: negative, with the bits below complemented
@@ -202,8 +202,8 @@ const HIGH: u64 = (1023 + 64) << 52;
 /// bits 23..0  leading bits of the fraction
 /// ```
 ///
-/// Different for different integers below 2^25. An f64's own high half would spend 11 bits on the
-/// exponent and tell times in milliseconds apart by 17 minutes; this does by one.
+/// Integers below 2^25 get distinct prefixes. Millisecond timestamps resolve to about one minute.
+/// The high half of an f64, with its 11 exponent bits, would resolve only 17 minutes.
 #[inline]
 pub(super) fn prefix(score: f64) -> u32 {
     let magnitude = score.abs().to_bits().clamp(LOW, HIGH - 1);

@@ -1,4 +1,4 @@
-//! Walking a span of ranks, in either direction, over either form.
+//! Iteration over a range of ranks, in either direction and for either form.
 //!
 //! The tree's walk takes one descent per leaf (a hundred entries) instead of links between leaves,
 //! which every split would have to update; blocks are prefetched a few entries ahead. The packed
@@ -13,13 +13,13 @@ use super::tree::{FANOUT, LEAF, ZsetTree};
 use crate::table::prefetch;
 use std::ops::Range;
 
-/// Entries whose offsets a descending packed walk notes at a time.
+/// Number of entry offsets cached at a time when iterating a packed set in reverse.
 const AHEAD: usize = 16;
 
 /// Prefetch distance in entries, enough to cover a few memory latencies.
 const PREFETCH: usize = 6;
 
-/// The entries of a span of ranks. See [`super::ZsetRef::iter_span`].
+/// An iterator over the entries in a range of ranks. See [`super::ZsetRef::iter_span`].
 #[derive(Clone, Debug)]
 pub struct Iter<'a>(Form<'a>);
 
@@ -79,7 +79,7 @@ impl<'a> Iterator for Iter<'a> {
 
 impl ExactSizeIterator for Iter<'_> {}
 
-/// A packed set from the end of `span` down.
+/// A reverse iterator over a range of ranks in a packed set.
 #[derive(Clone, Debug)]
 struct PackedDown<'a> {
     bytes: &'a [u8],
@@ -111,7 +111,7 @@ impl<'a> PackedDown<'a> {
 
 const _: () = assert!(packed::BYTES_MAX <= u32::MAX as usize);
 
-/// A tree's span of ranks.
+/// An iterator over a range of ranks in a tree.
 #[derive(Clone, Debug)]
 pub(super) struct TreeIter<'a, const L: usize, const F: usize> {
     tree: &'a ZsetTree<L, F>,
@@ -128,7 +128,7 @@ impl<'a, const L: usize, const F: usize> TreeIter<'a, L, F> {
         Self { tree, span, order, leaf: &[] }
     }
 
-    /// Finds the leaf of the next rank to give.
+    /// Loads the leaf that holds the next rank to yield.
     fn load(&mut self) {
         self.leaf = match self.order {
             Order::Ascending => {

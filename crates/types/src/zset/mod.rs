@@ -1,9 +1,9 @@
 //! The sorted set: distinct members, each with a score, ordered by score and then by member bytes.
 //!
-//! Two forms. A small set is one packed buffer (see `packed`), which the keyspace may keep inside
-//! its own entry; a large one is [`ZsetTree`]: an order-statistic B+tree for everything that asks
-//! by order (rank, score, lex) and a hash table for everything that asks by member, both pointing
-//! at one block per member in an arena.
+//! There are two forms. A small set is one packed buffer (see `packed`), which the keyspace may
+//! keep inside its own entry; a large one is [`ZsetTree`]: an order-statistic B+tree for queries by
+//! order (rank, score, lex) and a hash table for lookups by member, both pointing at one block per
+//! member in an arena.
 //!
 //! ```text
 //!             member ──hash──> Table of Ref (4 B each)

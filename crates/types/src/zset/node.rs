@@ -8,9 +8,9 @@
 //! ```
 //!
 //! A full node first shifts items into half of a neighbour's free space; only when both neighbours
-//! are full do two nodes become three. A node below half joins a neighbour when both fit with an
-//! eighth to spare, and below a quarter takes from it otherwise. Leaves and inner nodes share this
-//! code through [`Child`].
+//! are full do two nodes become three. A node less than half full merges with a neighbour if an
+//! eighth stays free. Otherwise, it borrows from the neighbour once it is less than a quarter full.
+//! Leaves and inner nodes share this code through [`Child`].
 //!
 //! Costs: a comparison per step of a binary search, and copying within two or three nodes.
 
@@ -23,7 +23,7 @@ use smallvec::SmallVec;
 /// One element of the tree: a block reference and a score prefix that is compared first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Slot {
-    /// The score's 32-bit image, which never falls as scores rise.
+    /// An order-preserving 32-bit prefix of the score.
     pub(super) prefix: u32,
     /// The member's block.
     pub(super) at: Ref,
@@ -37,7 +37,7 @@ impl Default for Slot {
 
 const _: () = assert!(size_of::<Slot>() == 8);
 
-/// The number of slots of which `before` is true. All cache lines are prefetched at once, which
+/// The number of slots for which `before` is true. All cache lines are prefetched at once, which
 /// costs less than a binary search's four or five misses one after the other.
 #[inline]
 pub(super) fn position(slots: &[Slot], before: &impl Fn(Slot) -> bool) -> usize {
@@ -47,19 +47,19 @@ pub(super) fn position(slots: &[Slot], before: &impl Fn(Slot) -> bool) -> usize 
 
 /// The operations that rebalancing needs from a child node.
 pub(super) trait Child: Clone {
-    /// Slots or children that fit.
+    /// Maximum number of slots or children per node.
     const CAPACITY: usize;
-    /// Slots or children held.
+    /// Current number of slots or children.
     fn width(&self) -> usize;
-    /// The first slot of the subtree; the node is not empty.
+    /// The first slot of the subtree; the node must not be empty.
     fn first(&self) -> Slot;
-    /// The slots in the subtree.
+    /// Number of slots in the subtree.
     fn total(&self) -> u32;
     /// An empty node of the same level.
     fn empty_beside(&self) -> Self;
-    /// Moves the first `k` parts after the last of `to`.
+    /// Moves the first `k` items to the end of `to`.
     fn give_front(&mut self, k: usize, to: &mut Self);
-    /// Moves the last `k` parts before the first of `to`.
+    /// Moves the last `k` items to the front of `to`.
     fn give_back(&mut self, k: usize, to: &mut Self);
 }
 
@@ -259,8 +259,8 @@ pub(super) fn neighbours<C>(kids: &mut [Page<C>], i: usize) -> (&mut C, &mut C) 
     (left[i].edit(), right[0].edit())
 }
 
-/// Makes room in the full child `i`: by giving to a neighbour, or by splitting, for which the
-/// parent has room. Positions move between children: the caller looks its child up again.
+/// Makes room in the full child `i` by shifting items to a neighbour or by splitting. The parent
+/// must not be full. Items move, so the caller must look up its child again.
 #[cold]
 pub(super) fn relieve<C: Child, const F: usize>(
     index: &mut Index<F>,
@@ -271,8 +271,8 @@ pub(super) fn relieve<C: Child, const F: usize>(
     let room = |j: usize| C::CAPACITY - kids[j].width();
     let left = if i > 0 { room(i - 1) } else { 0 };
     let right = if i + 1 < children { room(i + 1) } else { 0 };
-    // Two at least, so that after giving half of it both have room; a sixteenth, so that the
-    // copying is paid for by several inserts.
+    // Require two free positions, so that both nodes have room afterwards, and a sixteenth of the
+    // capacity, to amortize the copy.
     if left.max(right) >= (C::CAPACITY / 16).max(2) {
         let from = if left >= right {
             let (to, full) = neighbours(kids, i - 1);
@@ -302,8 +302,8 @@ pub(super) fn relieve<C: Child, const F: usize>(
     kids.insert(from + 1, Page::new(middle));
 }
 
-/// Brings child `i` up to date after slots left it: drops it when empty, joins it with a neighbour
-/// or evens the two out when it is sparse.
+/// Rebalances child `i` after a removal. An empty child is dropped; a sparse one merges with or
+/// borrows from a neighbour.
 pub(super) fn mend<C: Child, const F: usize>(
     index: &mut Index<F>,
     kids: &mut Pages<C, F>,

@@ -7,8 +7,8 @@
 //! 2       ..    entries in the set's order, each as `entry` draws it, without gaps
 //! ```
 //!
-//! Everything walks from the front: with the default thresholds (128 entries of at most 64 bytes)
-//! that is at most a few KB. The bytes are trusted: they come from this module only.
+//! All operations scan from the front: with the default thresholds (128 entries of at most 64
+//! bytes) that is at most a few KB. The bytes are trusted: they come from this module only.
 
 use super::entry::{self, Entry};
 use super::range::{LexRange, ScoreRange};
@@ -18,13 +18,13 @@ use std::ops::Range;
 /// Offset of the first entry.
 pub(super) const HEAD: usize = 2;
 
-/// The count that stands for "too many for 16 bits".
+/// Sentinel for an entry count that does not fit in 16 bits.
 const UNCOUNTED: u16 = u16::MAX;
 
-/// The most bytes a packed set may take, whatever the thresholds say (as a listpack: 1 GiB).
+/// Hard size limit of a packed set, regardless of the thresholds: 1 GiB, as for a listpack.
 pub(super) const BYTES_MAX: usize = 1 << 30;
 
-/// Walks the entries in order, giving each with its offset.
+/// An iterator over the entries and their byte offsets, in order.
 #[derive(Clone, Debug)]
 pub(super) struct Walk<'a> {
     bytes: &'a [u8],
@@ -53,7 +53,7 @@ impl<'a> Iterator for Walk<'a> {
     }
 }
 
-/// A member's place: its rank, the offset of its entry, its score.
+/// The result of a member lookup: its rank, byte offset and score.
 pub(super) struct Found {
     pub(super) rank: usize,
     pub(super) at: usize,
@@ -126,7 +126,7 @@ pub(super) fn size_with(bytes: &[u8], score: f64, member_len: usize) -> usize {
     bytes.len().max(HEAD).saturating_add(entry::size(score, member_len))
 }
 
-/// Adds an entry whose member is absent, at its place.
+/// Inserts a new member at its sorted position.
 pub(super) fn insert(bytes: &mut Vec<u8>, score: f64, member: &[u8]) {
     let new = Entry { member, score };
     let at = Walk::new(bytes)
@@ -135,7 +135,7 @@ pub(super) fn insert(bytes: &mut Vec<u8>, score: f64, member: &[u8]) {
     insert_at(bytes, at, new);
 }
 
-/// Adds an entry that follows all others.
+/// Appends an entry that sorts after all existing ones.
 pub(super) fn push(bytes: &mut Vec<u8>, score: f64, member: &[u8]) {
     let at = bytes.len().max(HEAD);
     insert_at(bytes, at, Entry { member, score });
@@ -181,7 +181,7 @@ fn skip(entries: &[u8], n: usize) -> usize {
     at
 }
 
-/// Gives the found entry a new score, moving it where it belongs.
+/// Changes an entry's score and moves it to its new sorted position.
 pub(super) fn rescore(bytes: &mut Vec<u8>, found: &Found, score: f64, member: &[u8]) {
     remove(bytes, found.at);
     insert(bytes, score, member);

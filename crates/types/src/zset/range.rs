@@ -1,13 +1,13 @@
-//! Ranges by score and by member bytes, and the direction of a walk.
+//! Score ranges, lexicographic ranges and iteration order.
 //!
-//! A range says of a score (or member) whether it is before, in or after it; both are monotone in
-//! the set's order, which is what lets the tree and the packed form turn a range into ranks. Their
-//! text forms (`(1.5`, `-inf`, `[abc`, `+`) are parsed by the commands.
+//! A range tests whether a score or member is below or above it. Both tests are monotone in the
+//! set's order, which is what lets the tree and the packed form turn a range into ranks. Their text
+//! forms (`(1.5`, `-inf`, `[abc`, `+`) are parsed by the commands.
 //!
-//! Source: ZRANGE, ZRANGEBYSCORE, ZRANGEBYLEX, ZLEXCOUNT of Redis 7.2. A range whose ends cross is
-//! empty, not an error. Scores that are NaN never reach a bound: the parser refuses them.
+//! Source: ZRANGE, ZRANGEBYSCORE, ZRANGEBYLEX, ZLEXCOUNT of Redis 7.2. An inverted range is empty,
+//! not an error. Scores that are NaN never reach a bound: the parser refuses them.
 
-/// The direction of a walk or of a rank.
+/// The direction in which entries are iterated or ranked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     /// From the lowest score up.
@@ -19,23 +19,23 @@ pub enum Order {
 /// One end of a range of scores.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ScoreBound {
-    /// The end; infinities are allowed, NaN is not.
+    /// The bounding score. May be infinite, but not NaN.
     pub value: f64,
-    /// Whether the range stops short of the value itself.
+    /// Whether the range excludes `value` itself.
     pub exclusive: bool,
 }
 
 /// The scores from `min` to `max`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ScoreRange {
-    /// The low end.
+    /// The lower bound of the range.
     pub min: ScoreBound,
-    /// The high end.
+    /// The upper bound of the range.
     pub max: ScoreBound,
 }
 
 impl ScoreRange {
-    /// From `min` to `max`, both included.
+    /// Creates the range `min..=max`.
     pub const fn inclusive(min: f64, max: f64) -> Self {
         Self {
             min: ScoreBound { value: min, exclusive: false },
@@ -75,19 +75,19 @@ pub enum LexBound<'a> {
     NegInf,
     /// After every member (`+`).
     PosInf,
-    /// The member itself is in the range (`[member`).
+    /// An inclusive bound (`[member`).
     Incl(&'a [u8]),
-    /// The range stops short of the member (`(member`).
+    /// An exclusive bound (`(member`).
     Excl(&'a [u8]),
 }
 
-/// The members from `min` to `max`. Meaningful when all scores are equal; with mixed scores the
-/// answer is some span of the set, as in Redis, but which one is unspecified.
+/// A lexicographic range of members. As in Redis, results are unspecified unless all scores are
+/// equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LexRange<'a> {
-    /// The low end.
+    /// The lower bound of the range.
     pub min: LexBound<'a>,
-    /// The high end.
+    /// The upper bound of the range.
     pub max: LexBound<'a>,
 }
 

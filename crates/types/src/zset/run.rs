@@ -1,11 +1,11 @@
-//! A fixed-capacity vector inside its owner: the arrays of the B+tree's nodes.
+//! A fixed-capacity inline vector, used in B+tree nodes.
 //!
 //! Elements are `Copy`, so that moving between neighbours is a plain copy. Capacity is `N`, at
 //! most 65535; going beyond it panics on an index. Inserting and removing are O(N).
 
 use std::ops::{Deref, DerefMut, Range};
 
-/// At most `N` elements; `items[len..]` is content of no meaning.
+/// An inline vector of at most `N` elements. The content of `items[len..]` is unspecified.
 #[derive(Clone, Debug)]
 pub(super) struct Run<T, const N: usize> {
     len: u16,
@@ -36,7 +36,7 @@ impl<T: Copy + Default, const N: usize> Run<T, N> {
         self.len -= gone as u16;
     }
 
-    /// Moves the first `k` elements after the last of `to`.
+    /// Moves the first `k` elements to the end of `to`.
     pub(super) fn give_front(&mut self, k: usize, to: &mut Self) {
         let at = to.len();
         to.items[at..at + k].copy_from_slice(&self[..k]);
@@ -44,7 +44,7 @@ impl<T: Copy + Default, const N: usize> Run<T, N> {
         self.remove(0..k);
     }
 
-    /// Moves the last `k` elements before the first of `to`.
+    /// Moves the last `k` elements to the front of `to`.
     pub(super) fn give_back(&mut self, k: usize, to: &mut Self) {
         let (from, held) = (self.len() - k, to.len());
         to.items.copy_within(..held, k);

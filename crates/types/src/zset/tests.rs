@@ -1,5 +1,5 @@
-//! The sorted set against a sorted `Vec`: tiny nodes with every structure checked after each
-//! operation, both forms through every read operation, conversions, memory.
+//! Model tests of the sorted set against a sorted `Vec`. They cover tree invariants, reads in both
+//! forms, conversions and memory use.
 
 use super::*;
 use crate::arena::Ref;
@@ -55,7 +55,7 @@ fn owned<'a>(entries: impl Iterator<Item = Entry<'a>>) -> Vec<(f64, Vec<u8>)> {
     entries.map(|entry| (entry.score, entry.member.to_vec())).collect()
 }
 
-/// Few scores, so that ties are common; sums of prefixes that tie and scores that do not.
+/// Generates few distinct scores, so that ties are common. Some scores differ but share a prefix.
 fn score() -> impl Strategy<Value = f64> {
     prop_oneof![
         4 => (-3i32..4).prop_map(f64::from),
@@ -88,7 +88,7 @@ fn score_range() -> impl Strategy<Value = ScoreRange> {
 #[derive(Clone, Debug)]
 enum Op {
     Put(f64, Vec<u8>),
-    /// Moves a member a little, or not at all in rank.
+    /// Changes a member's score slightly, which may leave its rank unchanged.
     Nudge(usize, f64),
     Remove(Vec<u8>),
     RemoveAt(usize),
@@ -148,7 +148,7 @@ impl Subject for Limited {
     }
 }
 
-/// Applies `op` to both and compares the answers.
+/// Applies `op` to the subject and the model, and compares the results.
 fn apply(subject: &mut impl Subject, model: &mut Model, op: &Op) {
     match op {
         Op::Put(score, member) => {
@@ -179,7 +179,7 @@ fn apply(subject: &mut impl Subject, model: &mut Model, op: &Op) {
     }
 }
 
-/// Everything a tree promises of itself, and that it holds what the model holds.
+/// Checks the tree's invariants, and its content against the model.
 fn check_tree<const L: usize, const F: usize>(set: &ZsetTree<L, F>, model: &Model) {
     let (slots, _) = set.check_slots();
     assert_eq!(set.len(), model.0.len());
@@ -209,7 +209,7 @@ fn check_tree<const L: usize, const F: usize>(set: &ZsetTree<L, F>, model: &Mode
     }
 }
 
-/// Every read operation of the view against the model.
+/// Checks every read operation of the view against the model.
 fn check_view(set: ZsetRef<'_>, model: &Model, ranges: &[ScoreRange], rng: &mut Rng) {
     let (len, all) = (model.0.len(), &model.0);
     assert_eq!((set.len(), set.is_empty()), (len, len == 0));
@@ -432,12 +432,12 @@ fn a_tree_stays_a_tree_until_it_is_fitted() {
     assert_eq!(owned(set.view().iter()), [(1.0, b"b".to_vec()), (1.0, b"c".to_vec())]);
 }
 
-/// The count of a packed set has 16 bits; thresholds have more.
+/// The thresholds allow more entries than a packed set's 16-bit count can hold.
 #[test]
 fn packed_sets_beyond_sixteen_bits_count_by_walking() {
     let mut bytes = Vec::new();
     packed::insert(&mut bytes, 0.0, b"head");
-    // Built in one piece: an insert walks what is there.
+    // Build in bulk, because each single insert would scan the whole set.
     let entry = {
         let mut entry = vec![0; entry::size(1.0, 4)];
         entry::write(&mut entry, 1.0, b"xxxx");
@@ -454,7 +454,7 @@ fn packed_sets_beyond_sixteen_bits_count_by_walking() {
     assert_eq!((packed::len(&bytes), bytes[..2].to_vec()), (65_534, vec![0xFE, 0xFF]));
 }
 
-/// Every subset of two out of five comes equally often, in both forms.
+/// Every subset of two out of five is sampled equally often, in both forms.
 #[test]
 fn distinct_samples_are_uniform() {
     let packed = Limits::default();
@@ -489,7 +489,7 @@ fn bytes_per_member(mut score: impl FnMut(&mut Rng) -> f64) -> f64 {
     set.heap_bytes() as f64 / set.len() as f64
 }
 
-/// Invariant I6: what deletes leave behind is given back.
+/// Invariant I6: compaction releases the memory that deletions leave unused.
 #[test]
 fn compaction_gives_memory_back_and_changes_nothing() {
     let mut rng = Rng::new(9);

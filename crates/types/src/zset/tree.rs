@@ -1,9 +1,9 @@
-//! The large form of a sorted set: B+tree, member table and arena, kept in step.
+//! The large form of a sorted set: B+tree, member table and arena, kept consistent.
 //!
 //! Each member has one block in the arena (drawn in `entry`), one reference to it in the table,
 //! found by the member's hash, and one slot in the tree, found by score and member. The slot
-//! carries a 32-bit image of the score (`entry::prefix`), so that a search reads a block only where
-//! the images are equal: never for different integer scores below 2^25.
+//! carries a 32-bit prefix of the score (`entry::prefix`), so that a search reads a block only
+//! where the prefixes are equal: never for different integer scores below 2^25.
 //!
 //! Invariants: table, tree and arena hold the same references, each once; a slot's prefix is that
 //! of its block's score; the tree is ordered by [`Entry::order`]; no score is NaN. An emptied set
@@ -28,10 +28,10 @@ use ochre_base::hash::hash;
 use ochre_base::rng::Rng;
 use std::ops::Range;
 
-/// Slots of a leaf: 1020 bytes, the 1-KB size class of the allocator.
+/// Slots per leaf. A leaf takes 1020 bytes, which fits the allocator's 1-KB size class.
 pub(super) const LEAF: usize = 127;
 
-/// Children of an inner node: about 1.4 KB.
+/// Maximum children per inner node. A node takes about 1.4 KB.
 pub(super) const FANOUT: usize = 72;
 
 /// The large form of a sorted set. The parameters are the node sizes, which only tests change.
@@ -43,9 +43,9 @@ pub struct ZsetTree<const L: usize = LEAF, const F: usize = FANOUT> {
     capture: Capture<FromTop<L, F>>,
 }
 
-/// The capture of a sorted set: from the highest entry down, so that a reader of the file that
-/// keeps a list adds each at its head. An entry without a pre-image has been emitted exactly if it
-/// is above the cursor, because any move across the cursor saves one.
+/// Capture state of a sorted set. Entries are emitted highest first, so that a skip list loader
+/// inserts each at the head. An entry without a pre-image has been emitted exactly if it is above
+/// the cursor, because any move across the cursor saves one.
 #[derive(Debug)]
 struct FromTop<const L: usize, const F: usize> {
     /// The lowest entry emitted so far.
@@ -78,7 +78,7 @@ impl<const L: usize, const F: usize> FromTop<L, F> {
     }
 }
 
-/// The predicate "this slot precedes `key`", as the tree wants it.
+/// Builds the tree's search predicate: whether a slot precedes `key`.
 #[inline]
 fn precedes<'a>(arena: &'a Arena, key: Entry<'a>) -> impl Fn(Slot) -> bool + 'a {
     let prefix = entry::prefix(key.score);
@@ -91,7 +91,7 @@ fn precedes<'a>(arena: &'a Arena, key: Entry<'a>) -> impl Fn(Slot) -> bool + 'a 
     }
 }
 
-/// The hash of the member that a table's value stands for.
+/// Returns a function that hashes the member at a block reference.
 #[inline]
 fn hash_of(arena: &Arena) -> impl Fn(u32) -> u64 + '_ {
     |raw| hash(entry::member(arena.bytes(Ref::from_raw(raw))))
@@ -114,13 +114,13 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         self.tree.len()
     }
 
-    /// Whether there is no member.
+    /// Whether the set is empty.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.tree.len() == 0
     }
 
-    /// A member's block, from its start to beyond its end.
+    /// The bytes starting at a member's block. The slice may extend past the block.
     #[inline]
     pub(super) fn block(&self, at: Ref) -> &[u8] {
         self.arena.bytes(at)
@@ -177,7 +177,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         start..end.max(start)
     }
 
-    /// The ranks whose members are in `range`, all scores being equal. O(log n).
+    /// The ranks whose members are in `range`, assuming that all scores are equal. O(log n).
     pub fn lex_span(&self, range: &LexRange<'_>) -> Range<usize> {
         let member = |slot: Slot| entry::member(self.arena.bytes(slot.at));
         let start = self.tree.rank_of(|slot| range.is_above(member(slot)));
@@ -185,13 +185,13 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         start..end.max(start)
     }
 
-    /// The entries of the ranks in `span`, cut to the set, in `order`. O(log n + m).
+    /// Iterates over the ranks in `span`, clamped to the set, in `order`. O(log n + m).
     pub(super) fn iter_span(&self, span: Range<usize>, order: Order) -> TreeIter<'_, L, F> {
         TreeIter::new(self, cut(span, self.len()), order)
     }
 
-    /// Lets `decide` choose the score of `member`, given the present one; nothing, the same score
-    /// or NaN leave the set as it is. O(log n).
+    /// Sets the score of `member` to what `decide` returns for its current score. `None`, NaN or an
+    /// equal score changes nothing. O(log n).
     pub fn put_with(
         &mut self,
         member: &[u8],
@@ -219,7 +219,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         }
     }
 
-    /// Gives `member` the score, adding it when absent. NaN changes nothing. O(log n).
+    /// Sets the score of `member`, inserting it if absent. NaN changes nothing. O(log n).
     #[inline]
     pub fn insert_or_update(&mut self, score: f64, member: &[u8]) -> Change {
         debug_assert!(!score.is_nan(), "NaN is refused before it gets here");
@@ -235,7 +235,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         members.insert(hash, at.raw(), hash_of(arena));
     }
 
-    /// Adds an absent member that follows all others: no comparison is needed.
+    /// Appends a new member that sorts after all existing ones, without comparisons.
     pub(super) fn push(&mut self, score: f64, member: &[u8]) {
         debug_assert!(!self.capture.is_on(), "only a set that is being built is pushed to");
         let at = self.store(score, member);
@@ -323,7 +323,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         Some(score)
     }
 
-    /// Removes the entries of the ranks in `span`, cut to the set, and returns the count. O(m +
+    /// Removes the entries of the ranks in `span`, clamped to the set, and returns the count. O(m +
     /// m/100 log n).
     pub fn remove_span(&mut self, span: Range<usize>) -> usize {
         let span = cut(span, self.len());
@@ -357,8 +357,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         }
     }
 
-    /// Removes all members. O(1) while the set is captured, which then continues with what was
-    /// removed.
+    /// Removes all members. A running capture takes over the old content in O(1).
     fn remove_all(&mut self) {
         let capture = std::mem::take(&mut self.capture);
         let removed = std::mem::replace(self, Self { capture, ..Self::new() });
@@ -428,13 +427,13 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         self.capture.end()
     }
 
-    /// One member, uniformly. O(log n).
+    /// Returns a uniformly random entry. O(log n).
     pub fn random(&self, rng: &mut Rng) -> Option<Entry<'_>> {
         self.at_rank(rng.below(self.len() as u64) as usize)
     }
 
-    /// One step of a scan: emits about ten entries and returns the next cursor; 0 starts, 0
-    /// returned is the end. A member present throughout is emitted at least once.
+    /// One step of a scan: emits about ten entries and returns the next cursor. A scan starts and
+    /// ends with cursor 0. A member present throughout is emitted at least once.
     pub fn scan(&self, cursor: u64, mut emit: impl FnMut(Entry<'_>)) -> u64 {
         self.members.scan(cursor, hash_of(&self.arena), |raw| {
             emit(entry::read(self.arena.bytes(Ref::from_raw(raw))).0);
@@ -459,7 +458,7 @@ impl<const L: usize, const F: usize> ZsetTree<L, F> {
         self.arena.spare_bytes()
     }
 
-    /// Heap bytes of the three structures. O(n / 7000).
+    /// Heap bytes of the tree, table and arena. O(n / 7000).
     pub fn heap_bytes(&self) -> usize {
         self.tree.heap_bytes() + self.members.heap_bytes() + self.arena.held_bytes()
     }
@@ -480,7 +479,7 @@ pub(super) fn cut(span: Range<usize>, len: usize) -> Range<usize> {
 
 #[cfg(test)]
 impl<const L: usize, const F: usize> ZsetTree<L, F> {
-    /// The slots in order and the number of leaves, all invariants of the B+tree verified.
+    /// Verifies the B+tree's invariants. Returns the slots in order and the number of leaves.
     pub(super) fn check_slots(&self) -> (Vec<Slot>, usize) {
         self.tree.check()
     }

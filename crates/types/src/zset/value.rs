@@ -1,8 +1,8 @@
-//! The sorted set as a value: either form, the same operations, and the way from one to the other.
+//! The sorted set value: a common interface to both forms, and conversions between them.
 //!
-//! [`ZsetRef`] carries all reading, over a packed set that may lie anywhere (the keyspace keeps
-//! small ones inside its entries); [`Zset`] owns its form and carries all writing. To write to
-//! packed bytes that lie elsewhere, wrap a copy in [`Zset::Packed`] and store what comes out.
+//! [`ZsetRef`] provides all reads, including reads of packed bytes inside a keyspace entry.
+//! [`Zset`] owns its data and provides all writes. To modify borrowed packed bytes, wrap a copy in
+//! [`Zset::Packed`] and store the result.
 //!
 //! Conversions: an addition beyond the thresholds changes the reported encoding, and the form from
 //! packed to tree if the set is large (see [`crate::form`]); a change of score never does. The way
@@ -23,9 +23,9 @@ use std::ops::Range;
 /// The effect of a write on one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// The member was absent and is in the set now.
+    /// The member was newly inserted.
     Added,
-    /// The member has another score.
+    /// The member's score changed.
     Updated,
     /// Nothing changed.
     Unchanged,
@@ -50,12 +50,13 @@ impl ZsetEncoding {
     }
 }
 
-/// A sorted set, for reading. Ranks count from 0 at the lowest unless an [`Order`] says otherwise.
+/// A read-only view of a sorted set in either form. Ranks count from 0 at the lowest unless an
+/// [`Order`] says otherwise.
 #[derive(Clone, Copy, Debug)]
 pub enum ZsetRef<'a> {
     /// The bytes of a packed set and its reported encoding, as [`Zset::Packed`] holds them.
     Packed(&'a [u8], Named),
-    /// A tree.
+    /// A large set, stored as a B+tree and a hash table.
     Tree(&'a ZsetTree),
 }
 
@@ -69,7 +70,7 @@ impl<'a> ZsetRef<'a> {
         }
     }
 
-    /// Whether there is no member.
+    /// Whether the set is empty.
     #[inline]
     pub fn is_empty(self) -> bool {
         match self {
@@ -136,8 +137,7 @@ impl<'a> ZsetRef<'a> {
         }
     }
 
-    /// The ranks whose members are in `range`, all scores being equal (with mixed scores: some
-    /// span). O(log n).
+    /// The ranks whose members are in `range`. Unspecified unless all scores are equal. O(log n).
     pub fn lex_span(self, range: &LexRange<'_>) -> Range<usize> {
         match self {
             Self::Packed(bytes, _) => packed::lex_span(bytes, range),
@@ -145,8 +145,7 @@ impl<'a> ZsetRef<'a> {
         }
     }
 
-    /// The entries of the ranks in `span`, from its start up or from its end down. What is beyond
-    /// the set is omitted. O(log n + m).
+    /// Iterates over the ranks in `span`, clamped to the set, in `order`. O(log n + m).
     pub fn iter_span(self, span: Range<usize>, order: Order) -> Iter<'a> {
         match self {
             Self::Packed(bytes, _) => Iter::packed(bytes, cut(span, packed::len(bytes)), order),
@@ -154,7 +153,7 @@ impl<'a> ZsetRef<'a> {
         }
     }
 
-    /// At most `count` entries from the `start`th on, where `order` also counts the start: with
+    /// Iterates over up to `count` entries from rank `start`, counted in `order`: with
     /// [`Order::Descending`], 0 is the highest. O(log n + m).
     pub fn iter_from(self, start: usize, count: usize, order: Order) -> Iter<'a> {
         let len = self.len();
@@ -170,13 +169,13 @@ impl<'a> ZsetRef<'a> {
         self.iter_span(0..usize::MAX, Order::Ascending)
     }
 
-    /// One entry, uniformly. O(log n).
+    /// Returns a uniformly random entry. O(log n).
     pub fn random(self, rng: &mut Rng) -> Option<Entry<'a>> {
         self.at_rank(rng.below(self.len() as u64) as usize)
     }
 
-    /// Emits `count` entries drawn uniformly, each time from the whole set; none from an empty set.
-    /// O(count log n); a packed set is noted first, in O(n).
+    /// Emits `count` uniformly random entries, with repeats allowed. Emits nothing if the set is
+    /// empty. O(count log n); a packed set is first indexed in O(n).
     pub fn sample_repeating(self, count: usize, rng: &mut Rng, mut emit: impl FnMut(Entry<'a>)) {
         let len = self.len() as u64;
         match self {
@@ -202,7 +201,7 @@ impl<'a> ZsetRef<'a> {
             return self.iter().for_each(emit);
         }
         if count > len / 2 {
-            // Fewer to leave out than to take.
+            // Most entries are selected, so draw the ranks to omit instead.
             let mut left_out = distinct_ranks(len - count, len, rng).into_iter().peekable();
             for (rank, entry) in self.iter().enumerate() {
                 if left_out.next_if_eq(&rank).is_none() {
@@ -236,8 +235,8 @@ impl<'a> ZsetRef<'a> {
         }
     }
 
-    /// One step of a scan: a packed set emits all at once; a tree about ten entries. 0 starts, 0
-    /// returned is the end. A member present throughout is emitted at least once.
+    /// One step of a scan: a packed set emits all at once; a tree about ten entries. A scan starts
+    /// and ends with cursor 0. A member present throughout is emitted at least once.
     pub fn scan(self, cursor: u64, emit: impl FnMut(Entry<'_>)) -> u64 {
         match self {
             Self::Packed(..) => {
@@ -249,13 +248,13 @@ impl<'a> ZsetRef<'a> {
     }
 }
 
-/// `count` distinct ranks below `len`, ascending; `count` is at most half of `len`, so that a draw
-/// is new with probability one half at least and the expected number of rounds is logarithmic.
+/// Draws `count` distinct ranks below `len`, sorted ascending. `count` must be at most `len / 2`,
+/// which keeps the expected number of rounds logarithmic.
 fn distinct_ranks(count: usize, len: usize, rng: &mut Rng) -> Vec<usize> {
     let mut ranks = Vec::with_capacity(count);
     while ranks.len() < count {
-        // Draws that repeat are dropped and drawn again, never more than are missing, so that no
-        // choice among the drawn is made: the result is uniform.
+        // Redraw only as many ranks as are missing. No surplus is discarded, so the result stays
+        // uniform.
         ranks.extend((ranks.len()..count).map(|_| rng.below(len as u64) as usize));
         ranks.sort_unstable();
         ranks.dedup();
@@ -263,12 +262,12 @@ fn distinct_ranks(count: usize, len: usize, rng: &mut Rng) -> Vec<usize> {
     ranks
 }
 
-/// A sorted set that owns its form. Read it through [`Zset::view`].
+/// An owned sorted set in either form. Read it through [`Zset::view`].
 #[derive(Debug)]
 pub enum Zset {
     /// A small set: its packed bytes (empty for an empty set) and the reported encoding.
     Packed(Vec<u8>, Named),
-    /// A large set.
+    /// A large set, stored as a B+tree and a hash table.
     Tree(Box<ZsetTree>),
 }
 
@@ -284,8 +283,8 @@ impl Zset {
         Self::Packed(Vec::new(), Named::Small)
     }
 
-    /// An empty set for about `entries` members of at most `member_len` bytes, which is a skiplist
-    /// from the start when that is beyond the thresholds (as ZADD makes them since Redis 7.2).
+    /// Creates an empty set for about `entries` members of up to `member_len` bytes. It starts as a
+    /// skiplist if these exceed the thresholds, as with ZADD since Redis 7.2.
     pub fn with_hint(entries: usize, member_len: usize, limits: &Limits) -> Self {
         if entries <= limits.zset_max_listpack_entries
             && member_len <= limits.zset_max_listpack_value
@@ -308,9 +307,9 @@ impl Zset {
         }
     }
 
-    /// A set of the entries, which come in the set's order and with distinct members; what breaks
-    /// the order is still put in its place. Its encoding follows the thresholds. `longest`: bytes of the longest
-    /// member, 0 when that is not known. O(n).
+    /// Builds a set from sorted entries with distinct members, in O(n). Out-of-order entries are
+    /// still inserted correctly. The thresholds determine the encoding. `longest` is the longest
+    /// member's length, or 0 if unknown.
     pub fn from_sorted<'a>(
         entries: impl IntoIterator<Item = Entry<'a>>,
         longest: usize,
@@ -325,7 +324,7 @@ impl Zset {
         set
     }
 
-    /// A set of the entries in any order; of a repeated member the last score stays. Its encoding
+    /// Builds a set from unordered entries. The last score of a repeated member wins. Its encoding
     /// follows the thresholds. O(n log n).
     pub fn from_unsorted<'a>(
         entries: impl IntoIterator<Item = Entry<'a>>,
@@ -352,7 +351,7 @@ impl Zset {
         }
     }
 
-    /// The set, for reading.
+    /// Borrows the sorted set as a read-only view.
     #[inline]
     pub fn view(&self) -> ZsetRef<'_> {
         match self {
@@ -367,15 +366,14 @@ impl Zset {
         self.view().len()
     }
 
-    /// Whether there is no member: the owner then drops the set.
+    /// Whether the set is empty. The owner must then delete it.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.view().is_empty()
     }
 
-    /// Lets `decide` choose the score of `member`, given the present one: one search for ZADD with
-    /// all its conditions, ZINCRBY and the aggregates. Nothing, the same score or NaN leave the set
-    /// as it is. O(log n); linear while packed.
+    /// Sets the score of `member` to what `decide` returns for its current score, with a single
+    /// lookup. `None`, NaN or an equal score changes nothing. O(log n); O(n) while packed.
     pub fn put_with(
         &mut self,
         member: &[u8],
@@ -413,7 +411,7 @@ impl Zset {
         Change::Added
     }
 
-    /// Gives `member` the score, adding it when absent. NaN changes nothing.
+    /// Sets the score of `member`, inserting it if absent. NaN changes nothing.
     pub fn insert_or_update(&mut self, score: f64, member: &[u8], limits: &Limits) -> Change {
         debug_assert!(!score.is_nan(), "NaN is refused before it gets here");
         self.put_with(member, |_| Some(score), limits)
@@ -444,14 +442,14 @@ impl Zset {
         }
     }
 
-    /// Removes the entries whose members are in `range`, and says how many.
+    /// Removes the entries whose members are in `range`, and returns the count.
     pub fn remove_by_lex(&mut self, range: &LexRange<'_>) -> usize {
         let span = self.view().lex_span(range);
         self.remove_span(span)
     }
 
     /// Removes up to `count` entries from the low end ([`Order::Ascending`]) or the high end,
-    /// showing each to `emit` in that order before it goes, and returns the count.
+    /// passing each to `emit` in that order before its removal, and returns the count.
     pub fn pop(&mut self, count: usize, order: Order, emit: impl FnMut(Entry<'_>)) -> usize {
         self.view().iter_from(0, count, order).for_each(emit);
         let len = self.len();
@@ -462,8 +460,8 @@ impl Zset {
         }
     }
 
-    /// Gives the set the encoding and the form that its content calls for: for results about to be
-    /// stored, never for sets that shrank. O(n) for a small set.
+    /// Chooses the encoding and form from the current content. Use it for results about to be
+    /// stored, never after removals. O(n) for a small set.
     pub fn fit(&mut self, limits: &Limits) {
         let (view, len) = (self.view(), self.len());
         if len > limits.zset_max_listpack_entries.max(LONG_ELEMENTS_MAX) {
@@ -490,7 +488,7 @@ impl Zset {
         *self = Self::Packed(bytes, named);
     }
 
-    /// The set as a tree, made one if it is packed.
+    /// Converts to the tree form if necessary, and returns the tree.
     fn make_tree(&mut self) -> &mut ZsetTree {
         if let Self::Packed(bytes, _) = self {
             let mut tree = Box::<ZsetTree>::default();
@@ -534,8 +532,8 @@ impl Zset {
     }
 }
 
-/// The score as a packed set stores it: what is called a listpack forgets the sign of zero, as in
-/// Redis and Valkey, and a skiplist keeps it.
+/// Normalizes a score for a packed set. As in Redis and Valkey, "listpack" turns -0 into 0, and
+/// "skiplist" keeps the sign.
 #[inline]
 fn signed(score: f64, named: Named) -> f64 {
     if named == Named::Small { score + 0.0 } else { score }

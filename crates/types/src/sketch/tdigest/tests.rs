@@ -156,8 +156,8 @@ fn extreme_numbers_stay_finite() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Exact until the buffer fills; monotonous, within the range and within its bounds after that; and
-    /// the same through an encoding.
+    /// Quantiles are exact until the buffer fills, then monotonic, in range and within the error
+    /// bounds. A serialization round trip preserves them.
     #[test]
     fn agrees_with_a_sorted_vector(
         compression in 1u64..60,
