@@ -1,4 +1,5 @@
-//! CRC-64/REDIS: Jones' polynomial ad93d23594c935a9, reflected both ways, from 0, nothing xored.
+//! CRC-64/REDIS: Jones' polynomial ad93d23594c935a9, reflected input and output, initial value 0,
+//! no final XOR.
 //!
 //! Table-driven rather than carry-less multiplication. The library for the latter uses AVX-512,
 //! which on some CPUs slowed down request processing during snapshots.
@@ -24,18 +25,18 @@ impl Default for Crc64 {
 }
 
 impl Crc64 {
-    /// Adds bytes.
+    /// Updates the checksum with `bytes`.
     #[inline]
     pub fn add(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
 
-    /// The sum of all bytes so far.
+    /// The checksum of all bytes added so far.
     pub fn sum(&self) -> u64 {
         self.0.clone().finalize()
     }
 
-    /// The sum of `bytes`.
+    /// Computes the checksum of `bytes`.
     pub fn of(bytes: &[u8]) -> u64 {
         CRC.checksum(bytes)
     }

@@ -39,7 +39,7 @@ pub fn dump(value: ValueRef<'_>, dialect: &Dialect) -> Vec<u8> {
     payload
 }
 
-/// The version of a payload whose footer is right.
+/// Verifies a payload's version and checksum, and returns the version.
 pub fn check_footer(payload: &[u8]) -> Result<u16, RestoreError> {
     let (summed, sum) = payload.split_last_chunk::<8>().ok_or(RestoreError::Footer)?;
     let (value, version) = summed.split_last_chunk::<2>().ok_or(RestoreError::Footer)?;
@@ -48,7 +48,8 @@ pub fn check_footer(payload: &[u8]) -> Result<u16, RestoreError> {
     if right && sum == Crc64::of(summed) { Ok(version) } else { Err(RestoreError::Footer) }
 }
 
-/// The version of a payload whose checksum does not matter. It has at least one byte before the footer.
+/// Reads a payload's version without verifying the checksum. Requires at least one byte before the
+/// footer.
 fn version_of(payload: &[u8]) -> Result<u16, RestoreError> {
     let at = payload.len().checked_sub(FOOTER).filter(|at| *at > 0).ok_or(RestoreError::Footer)?;
     let version = payload[at..].first_chunk::<2>().ok_or(RestoreError::Footer)?;
@@ -75,7 +76,7 @@ pub fn kind_name(payload: &[u8]) -> &'static str {
     }
 }
 
-/// The value of a payload. Bytes between the value and the footer are refused.
+/// Decodes a DUMP payload. Rejects trailing bytes between the value and the footer.
 pub fn restore(payload: &[u8], limits: &Limits) -> Result<LoadedValue, RestoreError> {
     let version = check_footer(payload)?;
     let body = &payload[..payload.len() - FOOTER];
@@ -89,7 +90,7 @@ pub fn restore_unchecked(payload: &[u8], limits: &Limits) -> Result<LoadedValue,
     value_of(body, version, limits).map_err(RestoreError::Value)
 }
 
-/// The value of a payload without its footer.
+/// Decodes a payload whose footer has been removed.
 fn value_of(body: &[u8], version: u16, limits: &Limits) -> Result<LoadedValue, LoadError> {
     let mut input = Input::of_slice(body);
     let kind = input.byte()?;

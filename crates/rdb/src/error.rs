@@ -17,7 +17,7 @@ pub enum LoadError {
     /// An unsupported RDB version.
     #[error("can't handle RDB format version {version} of {family:?}")]
     Version {
-        /// Redis or Valkey.
+        /// The file's family: Redis or Valkey.
         family: Family,
         /// The version found.
         version: u16,
@@ -30,16 +30,16 @@ pub enum LoadError {
         /// The computed checksum.
         found: u64,
     },
-    /// A type that is not known.
+    /// An unknown value type byte.
     #[error("unknown type or opcode {0}")]
     UnknownType(u8),
-    /// A value of a module, by its name.
+    /// A value of an unsupported module type, with the type's name.
     #[error("the value belongs to module type '{0}', which is not there")]
     Module(String),
-    /// Functions as a release candidate of Redis 7.0 saved them.
+    /// A function library in the unsupported format of Redis 7.0 release candidates.
     #[error("pre-release function format not supported")]
     PreReleaseFunction,
-    /// A length that no value can have.
+    /// A length field exceeds the supported maximum.
     #[error("a length of {0} is beyond all limits")]
     TooLong(u64),
     /// A collection without elements.

@@ -19,21 +19,21 @@
 //! ```
 //!
 //! Numbers are little-endian unless noted. The checksum is CRC-64/REDIS (Jones' polynomial,
-//! reflected, from 0). Types 22 and 23 mean different things in the two families, which is why a
-//! value is read together with the version of its file or payload.
+//! reflected, initial value 0). Types 22 and 23 mean different things in the two families, which is
+//! why a value is read together with the version of its file or payload.
 //!
-//! Source: the RDB files and DUMP payloads of redis-server 7.0.15, Redis 8.0.6 and Valkey 9.1.2, taken
-//! apart; the published descriptions of the format for what those no longer write.
+//! Source: the RDB files and DUMP payloads of redis-server 7.0.15, Redis 8.0.6 and Valkey 9.1.2;
+//! the published descriptions of the format for the encodings that these servers no longer write.
 
 use ochre_base::compat::Compat;
 
 /// Opcodes, which appear in place of a type byte.
 pub mod opcode {
-    /// Valkey 9: a slot migration that comes in: `job:string count:length [first:length last:length]`.
+    /// Valkey 9: an incoming slot migration: `job:string count:length [first:length last:length]`.
     pub const SLOT_IMPORT: u8 = 243;
-    /// slot:length keys:length expires:length: hints.
+    /// Size hints for a cluster slot: `slot:length keys:length expires:length`.
     pub const SLOT_INFO: u8 = 244;
-    /// The source of a library of functions: string.
+    /// The source code of a function library, as a string.
     pub const FUNCTION: u8 = 245;
     /// A function library from Redis 7.0 release candidates; unsupported.
     pub const FUNCTION_PRE_RELEASE: u8 = 246;
@@ -45,71 +45,78 @@ pub mod opcode {
     pub const FREQUENCY: u8 = 249;
     /// An aux field: name:string value:string.
     pub const AUX: u8 = 250;
-    /// keys:length expires:length: hints for the database that follows.
+    /// Size hints for the current database: `keys:length expires:length`.
     pub const RESIZE_DB: u8 = 251;
     /// The expiry of the next key, in Unix milliseconds: i64.
     pub const EXPIRE_MS: u8 = 252;
     /// The expiry of the next key, in Unix seconds: i32.
     pub const EXPIRE_S: u8 = 253;
-    /// The following keys are in this database: length.
+    /// Selects the database of the following keys: `db:length`.
     pub const SELECT_DB: u8 = 254;
     /// End of file.
     pub const EOF: u8 = 255;
 }
 
-/// The types of values.
+/// The type bytes of values.
 pub mod kind {
-    /// string
+    /// A string value: raw, integer-encoded or compressed.
     pub const STRING: u8 = 0;
-    /// `count [element:string]`
+    /// A plain list: `count [element:string]`.
     pub const LIST: u8 = 1;
-    /// `count [member:string]`
+    /// A plain set: `count [member:string]`.
     pub const SET: u8 = 2;
-    /// `count [member:string score]`, the score as text behind its length:u8; 253 NaN, 254 inf, 255 -inf
+    /// A sorted set with text scores: `count [member:string score]`. A length byte precedes each
+    /// score; 253 means NaN, 254 inf and 255 -inf.
     pub const ZSET: u8 = 3;
-    /// `count [field:string value:string]`
+    /// A plain hash: `count [field:string value:string]`.
     pub const HASH: u8 = 4;
-    /// `count [member:string score:f64]`
+    /// A sorted set with binary scores: `count [member:string score:f64]`.
     pub const ZSET_2: u8 = 5;
-    /// A module's value in the release candidates of Redis 4.0: cannot be told apart, never read.
+    /// A module value from Redis 4.0 release candidates. Unsupported, because it is not
+    /// self-describing.
     pub const MODULE_PRE_RELEASE: u8 = 6;
-    /// `module:length [part:length ..]`: see the reader.
+    /// A module value made of tagged parts: `module:length [part:length ..]`.
     pub const MODULE: u8 = 7;
-    /// string: a zipmap
+    /// A hash, stored as a zipmap in a string.
     pub const HASH_ZIPMAP: u8 = 9;
-    /// string: a ziplist
+    /// A list, stored as a ziplist in a string.
     pub const LIST_ZIPLIST: u8 = 10;
-    /// string: an intset
+    /// A set, stored as an intset in a string.
     pub const SET_INTSET: u8 = 11;
-    /// string: a ziplist of members and scores
+    /// A sorted set, stored as a ziplist of members and scores in a string.
     pub const ZSET_ZIPLIST: u8 = 12;
-    /// string: a ziplist of fields and values
+    /// A hash, stored as a ziplist of fields and values in a string.
     pub const HASH_ZIPLIST: u8 = 13;
-    /// `count [ziplist:string]`
+    /// A list stored as ziplists: `count [ziplist:string]`.
     pub const LIST_QUICKLIST: u8 = 14;
-    /// A stream of Redis 5: see the stream writer.
+    /// A stream in the Redis 5 format. See `save/stream.rs` for the layout.
     pub const STREAM_1: u8 = 15;
-    /// string: a listpack of fields and values
+    /// A hash, stored as a listpack of fields and values in a string.
     pub const HASH_LISTPACK: u8 = 16;
-    /// string: a listpack of members and scores
+    /// A sorted set, stored as a listpack of members and scores in a string.
     pub const ZSET_LISTPACK: u8 = 17;
-    /// `count [container:length (1 an element as it is, 2 a listpack) string]`
+    /// A list stored as nodes: `count [container:length string]`. Container 1 is a raw element, and
+    /// 2 is a listpack.
     pub const LIST_QUICKLIST_2: u8 = 18;
-    /// A stream of Redis 7.0.
+    /// A stream in the Redis 7.0 format.
     pub const STREAM_2: u8 = 19;
-    /// string: a listpack of members
+    /// A set, stored as a listpack in a string.
     pub const SET_LISTPACK: u8 = 20;
-    /// A stream of Redis 7.2.
+    /// A stream in the Redis 7.2 format.
     pub const STREAM_3: u8 = 21;
-    /// Valkey 9: `count [field:string value:string expiry:i64, -1 for none]`
+    /// A Valkey 9 hash with field TTLs: `count [field:string value:string expiry:i64, -1 for none]`
     pub const VALKEY_HASH_EXPIRY: u8 = 22;
-    /// Release candidates of Redis 7.4: `count [expiry:length field:string value:string]`, 0 for none
+    /// A hash with field TTLs from Redis 7.4 release candidates: `count [expiry:length field:string
+    /// value:string]`. An expiry of 0 means none.
     pub const HASH_EXPIRY_PRE_RELEASE: u8 = 22;
-    /// Release candidates of Redis 7.4: string: a listpack of fields, values and expiries
+    /// A hash from Redis 7.4 release candidates: a listpack of fields, values and expiries in a
+    /// string.
     pub const HASH_LISTPACK_EXPIRY_PRE_RELEASE: u8 = 23;
-    /// `earliest:u64 count [1 + expiry - earliest:length, 0 for none, field:string value:string]`
+    /// A hash with field TTLs: `earliest:u64 count [ttl:length field:string value:string]`. `ttl`
+    /// is `1 + expiry - earliest`, or 0 for none.
     pub const HASH_EXPIRY: u8 = 24;
-    /// earliest:u64, string: a listpack of fields, values and expiries (0: none), by expiry, none last
+    /// A small hash with field TTLs: `earliest:u64`, then a listpack of fields, values and expiries
+    /// in a string. Fields are sorted by expiry; those without one (0) come last.
     pub const HASH_LISTPACK_EXPIRY: u8 = 25;
 }
 
@@ -117,7 +124,7 @@ pub mod kind {
 pub mod container {
     /// A single raw element.
     pub const PLAIN: u64 = 1;
-    /// A listpack.
+    /// A listpack that holds one or more elements.
     pub const PACKED: u64 = 2;
 }
 
@@ -131,7 +138,7 @@ pub enum Family {
 }
 
 impl Family {
-    /// The family of the server of that name.
+    /// The RDB family of the emulated server.
     pub fn of(compat: Compat) -> Self {
         if compat == Compat::Valkey9 { Self::Valkey } else { Self::Redis }
     }
@@ -150,9 +157,9 @@ impl Family {
     }
 }
 
-/// The newest version of Redis' line that is read.
+/// The newest Redis RDB version that can be read.
 pub const REDIS_VERSION_MAX: u16 = 12;
-/// The version of Valkey's line that is read and written.
+/// The Valkey RDB version that can be read and written.
 pub const VALKEY_VERSION: u16 = 80;
 
 /// Whether a file or payload of this version can be read.
@@ -204,7 +211,7 @@ impl Dialect {
         Self { compress, ..self }
     }
 
-    /// The version that is in the file or payload.
+    /// The RDB version number written to files and payloads.
     pub fn version(self) -> u16 {
         self.version
     }
@@ -226,7 +233,7 @@ impl Dialect {
         self.version > Self::REDIS_7_2.version
     }
 
-    /// The first bytes of a file.
+    /// The file header: magic string and version digits.
     pub fn magic(self) -> [u8; 9] {
         let mut magic = match self.family {
             Family::Redis => *b"REDIS0000",

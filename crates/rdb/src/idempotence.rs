@@ -31,10 +31,10 @@ const BROKEN: LoadError = LoadError::Corrupt("what a stream remembers of message
 pub(crate) const MISPLACED: LoadError =
     LoadError::Corrupt("what a stream remembers of messages, before no stream");
 
-/// The limits' ranges, those of XCFGSET.
+/// Maximum retention in seconds, as accepted by XCFGSET.
 const DURATION_S_MAX: u64 = 86_400;
 const COUNT_MAX: u64 = 10_000;
-/// Bytes that a message takes at least.
+/// Minimum encoded size of a message, in bytes.
 const LEAST: u64 = 4;
 
 /// Appends the aux field that precedes the stream's record.
@@ -189,7 +189,7 @@ mod tests {
     fn nonsense_is_refused() {
         let mut out = Vec::new();
         put(&mut out, &remembering(), &Dialect::REDIS_7_0);
-        // Behind the opcode, the name, and a length of one byte.
+        // Skip the opcode, the name and a one-byte length.
         let content = &out[1 + 1 + NAME.len() + 1..];
         assert!(read(content).is_ok());
         for end in 0..content.len() {

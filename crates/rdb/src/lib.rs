@@ -2,11 +2,12 @@
 //!
 //! - [`mod@format`]: layout, constants and output dialects;
 //! - [`record`]: a borrowed value and its key's metadata;
-//! - [`save`]: a value, or a key's whole record, as bytes;
-//! - [`writer`]: a file, record by record, to any sink;
-//! - [`load`]: a value from bytes of any published version of either family;
+//! - [`save`]: encodes a value or a key's whole record;
+//! - [`writer`]: writes a file, record by record, to any sink;
+//! - [`load`]: decodes a value of any published version of either family;
 //! - `idempotence`: a stream's deduplication state;
-//! - [`reader`]: a file, item by item, from any [`std::io::Read`], or piece by piece for others to decode;
+//! - [`reader`]: reads a file, item by item, from any [`std::io::Read`], or as raw records for
+//!   other threads to decode;
 //! - [`mod@dump`]: the payloads of DUMP and RESTORE.
 //!
 //! All input is untrusted: nested encodings are fully validated, a length field alone never causes

@@ -1,6 +1,6 @@
 //! Limits for untrusted input.
 
-/// Longest string, in bytes: what the packed encodings can hold. Redis' own bound is 512 MB unless
+/// Maximum string length in bytes, set by the packed encodings. Redis' own bound is 512 MB unless
 /// proto-max-bulk-len says otherwise.
 pub const STRING_MAX: u64 = u32::MAX as u64;
 

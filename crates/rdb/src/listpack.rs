@@ -15,9 +15,9 @@
 //!           says that another one stands before it
 //! ```
 //!
-//! 65535 elements in the head mean "count them". A text that is an integer's is stored as the integer.
-//! Reading checks everything as it goes: sizes, that each backlen agrees with its element, the count,
-//! the end. Source: the listpack specification (antirez/listpack).
+//! A header count of 65535 means that the count is unknown. Canonical integer text is stored as an
+//! integer. Reading checks everything as it goes: sizes, that each backlen agrees with its element,
+//! the count, the end. Source: the listpack specification (antirez/listpack).
 
 use ochre_types::packed::Entry;
 
@@ -43,7 +43,7 @@ impl Writer {
         Self { out, count: 0 }
     }
 
-    /// Appends an element; the entry is canonical.
+    /// Appends an element, which must be in canonical form.
     pub(crate) fn push(&mut self, entry: Entry<'_>) {
         match entry {
             Entry::Int(n) => self.push_int(n),
@@ -98,7 +98,7 @@ impl Writer {
         self.count += 1;
     }
 
-    /// The listpack.
+    /// Completes the header, appends the terminator and returns the bytes.
     pub(crate) fn finish(mut self) -> Vec<u8> {
         self.out.push(END);
         let bytes = self.out.len() as u32;
@@ -121,8 +121,8 @@ fn backlen_bytes(size: usize) -> usize {
     }
 }
 
-/// The elements of a listpack, each checked as it is reached; the last item is an error when the whole is
-/// broken. The entries are canonical.
+/// A validating iterator over a listpack. Yields canonical entries, and ends with an error if the
+/// listpack is corrupt.
 #[derive(Debug, Clone)]
 pub(crate) struct Walk<'a> {
     bytes: &'a [u8],
@@ -133,7 +133,7 @@ pub(crate) struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    /// Checks the frame.
+    /// Validates the header and terminator, and creates the iterator.
     pub(crate) fn new(bytes: &'a [u8]) -> Result<Self> {
         let head = bytes.first_chunk::<HEAD>().ok_or(BROKEN)?;
         let total = u32::from_le_bytes([head[0], head[1], head[2], head[3]]);
@@ -183,7 +183,7 @@ impl<'a> Iterator for Walk<'a> {
     }
 }
 
-/// The element at the start of `rest`, and the bytes of its header and data.
+/// Decodes the element at the start of `rest`. Also returns the size of its header and data.
 fn read(rest: &[u8]) -> Option<(Entry<'_>, usize)> {
     let first = *rest.first()?;
     let int = |bytes: usize| {
@@ -215,7 +215,7 @@ fn read(rest: &[u8]) -> Option<(Entry<'_>, usize)> {
     }
 }
 
-/// A signed integer of 1 to 8 bytes, little-endian.
+/// Decodes a signed integer of 1 to 8 bytes, little-endian.
 pub(crate) fn signed(data: &[u8]) -> i64 {
     let negative = data.last().is_some_and(|byte| byte & 0x80 != 0);
     let mut wide = [if negative { 0xFF } else { 0 }; 8];

@@ -1,12 +1,14 @@
 //! A streaming RDB file reader.
 //!
-//! Keys come decoded ([`RdbReader::next_item`]), or as the bytes of their records ([`RdbReader::next_piece`]),
-//! whose ends are found by the lengths alone, for other threads to decode with [`Records`].
+//! Keys are returned decoded ([`RdbReader::next_item`]), or as the bytes of their records
+//! ([`RdbReader::next_piece`]), whose ends are found by the lengths alone, for other threads to
+//! decode with [`Records`].
 //!
-//! After a failure the reader knows where it was: [`RdbReader::offset`], [`RdbReader::stage`] and the key.
+//! After a failure the reader reports its position: [`RdbReader::offset`], [`RdbReader::stage`] and
+//! the key.
 //!
-//! Memory: a buffer of 64 KB and the value at hand. Reading ends after the checksum; what was read
-//! ahead of it is given back by [`RdbReader::into_rest`], for files and connections in which more
+//! Memory: a buffer of 64 KB and the current value. Reading ends after the checksum; read-ahead
+//! bytes are returned by [`RdbReader::into_rest`], for files and connections in which more data
 //! follows. Keys without elements, which old servers could leave, are skipped and counted.
 
 use std::io::Read;
@@ -24,9 +26,9 @@ use crate::skip;
 
 /// The first RDB version with a checksum.
 const FIRST_WITH_CHECKSUM: u16 = 5;
-/// Bytes of the name of a slot migration.
+/// Length of a slot migration's name, in bytes.
 const JOB_BYTES: usize = 40;
-/// Slots of a cluster.
+/// Number of cluster hash slots.
 const SLOTS: u64 = 16_384;
 
 /// Options for reading an RDB file.
@@ -34,11 +36,11 @@ const SLOTS: u64 = 16_384;
 pub struct ReadOptions {
     /// Thresholds for the values' forms.
     pub limits: Limits,
-    /// Whether to compare the checksum: rdbchecksum.
+    /// Whether to verify the checksum (`rdbchecksum`).
     pub checksum: bool,
-    /// Whether to try versions that are not known: rdb-version-check relaxed.
+    /// Whether to try loading unknown RDB versions (`rdb-version-check relaxed`).
     pub relaxed: bool,
-    /// Bytes of the file, when they are known: lengths beyond them are refused at once.
+    /// File size in bytes, if known. Lengths that exceed it are rejected immediately.
     pub size: Option<u64>,
 }
 
@@ -48,7 +50,7 @@ impl Default for ReadOptions {
     }
 }
 
-/// A key as it was loaded.
+/// A decoded key with its value and metadata.
 #[derive(Debug)]
 pub struct Loaded {
     /// The key's name.
@@ -62,7 +64,7 @@ pub struct Loaded {
 /// One item of an RDB file.
 #[derive(Debug)]
 pub enum Item {
-    /// An aux field.
+    /// An auxiliary metadata field, such as `redis-ver`.
     Aux {
         /// The field's name.
         name: Vec<u8>,
@@ -80,25 +82,25 @@ pub enum Item {
     },
     /// Size hints for a cluster slot.
     SlotInfo {
-        /// The slot.
+        /// The cluster slot number.
         slot: u64,
         /// Number of keys.
         keys: u64,
         /// Number of keys with a TTL.
         expires: u64,
     },
-    /// A slot migration of Valkey that was coming in when the file was written.
+    /// A Valkey slot import that was in progress when the file was written.
     SlotImport {
         /// The migration's name.
         job: Vec<u8>,
         /// The migrating slots, as inclusive ranges.
         ranges: Vec<(u16, u16)>,
     },
-    /// The source of a library of functions.
+    /// The source code of a function library.
     Function(Vec<u8>),
-    /// A module's own data, skipped.
+    /// Skipped auxiliary data of the named module.
     ModuleAux(String),
-    /// A key.
+    /// A decoded key with its value.
     Key(Loaded),
     /// End of file, after any checksum verification.
     End,
@@ -107,7 +109,7 @@ pub enum Item {
 /// The result of [`RdbReader::next_piece`].
 #[derive(Debug)]
 pub enum Piece {
-    /// A key's record, whose bytes were appended.
+    /// A key's record, whose bytes were appended to the caller's buffer.
     Record,
     /// Any item other than a key.
     Item(Item),
@@ -116,23 +118,23 @@ pub enum Piece {
 /// The reader's current operation, for error messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// Magic and version.
+    /// Reading the magic string and version.
     Start,
-    /// A type byte or opcode.
+    /// Reading a type byte or opcode.
     Type,
-    /// The expiry or the access clock of a key.
+    /// Reading a key's expiry or access clock.
     Meta,
-    /// A key's name.
+    /// Reading a key's name.
     Key,
-    /// A key's value.
+    /// Reading a key's value.
     Value,
-    /// An aux field or other file metadata.
+    /// Reading an aux field or other file metadata.
     Fact,
-    /// A library of functions.
+    /// Reading a function library.
     Function,
-    /// A module's auxiliary data.
+    /// Reading a module's auxiliary data.
     ModuleAux,
-    /// The checksum.
+    /// Reading the trailing checksum.
     Checksum,
 }
 
@@ -167,7 +169,7 @@ pub struct RdbReader<R> {
     stage: Stage,
     /// The checksum that is in the file, once it was read.
     checksum: Option<u64>,
-    /// The type of the last key, and its name if it was decoded and failed.
+    /// Type byte of the most recent key, for error messages.
     kind: Option<u8>,
     failed_key: Option<Vec<u8>>,
 }
@@ -182,7 +184,7 @@ enum Walked {
     Fact(u8),
 }
 
-/// The name of the key whose record begins `bytes`.
+/// Decodes the key name from the record at the start of `bytes`.
 pub fn key_of(bytes: &[u8]) -> Result<Vec<u8>> {
     let mut input = Input::of_slice(bytes);
     loop {
@@ -200,7 +202,7 @@ pub fn key_of(bytes: &[u8]) -> Result<Vec<u8>> {
     }
 }
 
-/// The records of some keys, as [`RdbReader::next_piece`] gave them, decoded one by one.
+/// A decoder for raw key records from [`RdbReader::next_piece`].
 #[derive(Debug)]
 pub struct Records<'a>(RdbReader<&'a [u8]>);
 
@@ -223,12 +225,12 @@ impl<'a> Records<'a> {
         Ok(None)
     }
 
-    /// Bytes consumed.
+    /// Number of bytes consumed so far.
     pub fn offset(&self) -> u64 {
         self.0.offset()
     }
 
-    /// After a failure: the name and the type of the key.
+    /// The name and type byte of the key that failed to decode, if any.
     pub fn failed_key(&self) -> Option<(&[u8], u8)> {
         self.0.failed_key()
     }
@@ -298,12 +300,12 @@ impl<R: Read> RdbReader<R> {
         self.version
     }
 
-    /// Bytes consumed: for progress.
+    /// Number of bytes consumed so far, for progress reports.
     pub fn offset(&self) -> u64 {
         self.input.offset()
     }
 
-    /// Keys without elements that were skipped.
+    /// Number of empty collections skipped.
     pub fn skipped_empty(&self) -> u64 {
         self.skipped_empty
     }
@@ -314,8 +316,8 @@ impl<R: Read> RdbReader<R> {
         self.input.into_rest()
     }
 
-    /// The checksum that is at the end, 0 when it was written without one; `None` before it was
-    /// read, and in versions that have none.
+    /// The file's stored checksum; 0 if checksumming was disabled. `None` until it is read, and for
+    /// versions without checksums.
     pub fn checksum(&self) -> Option<u64> {
         self.checksum
     }
@@ -325,12 +327,12 @@ impl<R: Read> RdbReader<R> {
         self.stage
     }
 
-    /// After a failure within a value: the key's name and type.
+    /// The name and type byte of the key whose value failed to decode, if any.
     pub fn failed_key(&self) -> Option<(&[u8], u8)> {
         self.failed_key.as_deref().zip(self.kind)
     }
 
-    /// The next item; [`Item::End`] again and again after the end.
+    /// Reads the next item. Keeps returning [`Item::End`] after the end of the file.
     pub fn next_item(&mut self) -> Result<Item> {
         loop {
             if let Some(item) = self.step()? {
@@ -404,8 +406,8 @@ impl<R: Read> RdbReader<R> {
         }
     }
 
-    /// The next item without decoding: when it is a key its record is appended to `records`, with what goes
-    /// with the key. [`Item::End`] again and again after the end.
+    /// Reads the next item, but appends a key's raw record and metadata to `records` instead of
+    /// decoding it. Keeps returning [`Item::End`] after the end of the file.
     pub fn next_piece(&mut self, records: &mut Vec<u8>) -> Result<Piece> {
         if self.over {
             return Ok(Piece::Item(Item::End));
@@ -499,7 +501,7 @@ impl<R: Read> RdbReader<R> {
             if first > last || last >= SLOTS || ranges.len() as u64 >= SLOTS {
                 return Err(BROKEN);
             }
-            // Below 16,384, as was just seen.
+            // Both slots were just checked to be below 16,384.
             ranges.push((first as u16, last as u16));
         }
         Ok(Item::SlotImport { job, ranges })
@@ -511,7 +513,7 @@ impl<R: Read> RdbReader<R> {
             let sum = self.input.sum();
             let expected = u64::from_le_bytes(self.input.array()?);
             self.checksum = Some(expected);
-            // Zero: written without one.
+            // A stored checksum of 0 means that checksumming was disabled.
             if let Some(found) = sum
                 && expected != 0
                 && expected != found

@@ -14,24 +14,24 @@ use crate::format::Dialect;
 /// The type name used in errors for a hash with field TTLs.
 const HASH_WITH_EXPIRY: &str = "hash with fields that expire";
 
-/// A value, borrowed from wherever it lies.
+/// A borrowed value of any type, to be saved.
 #[derive(Debug, Clone, Copy)]
 pub enum ValueRef<'a> {
-    /// A string.
+    /// A string value as raw bytes.
     Text(&'a [u8]),
-    /// A string that is an integer's text.
+    /// A string value stored as an integer.
     Int(i64),
-    /// A list.
+    /// A view of a list.
     List(ListRef<'a>),
-    /// A set.
+    /// A view of a set.
     Set(SetRef<'a>),
-    /// A sorted set.
+    /// A view of a sorted set.
     Zset(ZsetRef<'a>),
-    /// A hash.
+    /// A view of a hash.
     Hash(HashRef<'a>),
-    /// A stream.
+    /// A stream with its consumer groups.
     Stream(&'a Stream),
-    /// A sketch.
+    /// A probabilistic value, such as a Bloom filter.
     Sketch(&'a Sketch),
 }
 
@@ -56,7 +56,7 @@ impl ValueRef<'_> {
         matches!(self, Self::Hash(hash) if hash.expiring() > 0)
     }
 
-    /// The type of a value that servers which read this dialect cannot load, if it is one.
+    /// The value's type name if servers of this dialect cannot load it; otherwise `None`.
     pub fn foreign_to(&self, dialect: &Dialect) -> Option<&'static str> {
         match self {
             Self::Sketch(sketch) => Some(sketch.kind().name()),
@@ -68,8 +68,7 @@ impl ValueRef<'_> {
     }
 }
 
-/// The type of a value that comes in parts, if servers which read this dialect cannot load it: see
-/// [`ValueRef::foreign_to`].
+/// Like [`ValueRef::foreign_to`], for a value that is captured in parts.
 pub fn head_foreign_to(head: &Head, dialect: &Dialect) -> Option<&'static str> {
     match head {
         Head::Hash { earliest: Some(_), .. } if !dialect.has_field_expiry() => {

@@ -1,9 +1,8 @@
-//! Sketches in the RDB format: as the value of a module that no other server has.
+//! RDB encoding of sketches, as values of a module type specific to Ochre.
 //!
-//! Redis and Valkey keep sketches in modules, whose layouts are their own and change with their
-//! versions. Ochre writes a module's value under a name of its own, so that a peer which is given
-//! the file says which type it lacks instead of misreading it, and tools that walk the file pass
-//! over it:
+//! Redis and Valkey implement sketches in modules, whose private layouts change between versions.
+//! Ochre uses its own module type name. Other servers then report the unknown type instead of
+//! misreading it, and RDB tools can skip it:
 //!
 //! ```text
 //! MODULE_ID:length   5:length (a string follows)   the sketch's bytes:string   0:length (the end)
@@ -21,12 +20,12 @@ use crate::format::{Dialect, kind};
 use crate::load::Input;
 use crate::save::{put_len, put_string};
 
-/// The name "ochre-skt", six bits a letter, and version 0 in the lower ten bits.
+/// The module type ID: "ochre-skt" at six bits per character, then version 0 in the low ten bits.
 pub(crate) const MODULE_ID: u64 = module_id(*b"ochre-skt");
 
-/// A string follows.
+/// Module data tag that precedes a string.
 const PART_STRING: u64 = 5;
-/// The value is over.
+/// Module data tag that ends the value.
 const PART_END: u64 = 0;
 
 const fn module_id(name: [u8; 9]) -> u64 {
@@ -45,7 +44,7 @@ const fn module_id(name: [u8; 9]) -> u64 {
     id << 10
 }
 
-/// Appends a sketch, and returns its type's number.
+/// Appends a sketch and returns its type byte.
 pub(crate) fn save(out: &mut Vec<u8>, sketch: &Sketch, dialect: &Dialect) -> u8 {
     let mut bytes = Vec::new();
     sketch.encode(&mut bytes);
@@ -56,7 +55,7 @@ pub(crate) fn save(out: &mut Vec<u8>, sketch: &Sketch, dialect: &Dialect) -> u8 
     kind::MODULE
 }
 
-/// Loads what follows the module's number.
+/// Loads a sketch whose module ID has already been read.
 pub(crate) fn load<R: Read>(input: &mut Input<R>) -> Result<Value> {
     const BROKEN: LoadError = LoadError::Corrupt("sketch");
     if input.len()? != PART_STRING {

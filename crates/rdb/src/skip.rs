@@ -1,13 +1,12 @@
 //! Skips one value, using only its length fields.
 //!
-//! Nothing is decoded, no compressed string is expanded and nothing is checked but that lengths
-//! make sense: the decoder validates the bytes later. That makes finding the ends of records so
-//! much cheaper than loading them that one thread can feed many. O(strings in the value) and no
-//! memory.
+//! Nothing is decoded, no compressed string is expanded and only lengths are checked: the decoder
+//! validates the bytes later. That makes finding the ends of records so much cheaper than loading
+//! them that one thread can feed many. O(strings in the value) and no memory.
 //!
-//! Failure: [`LoadError`] when the bytes end, a length is invalid, or the type is not known. Any
-//! type that [`crate::load`] refuses by its number is refused here too; what a value's bytes mean
-//! is not.
+//! Failure: [`LoadError`] when the input is truncated, a length is invalid, or the type is not
+//! known. Any type that [`crate::load`] refuses by its number is refused here too. Invalid content
+//! is not detected.
 //!
 //! Source: the layouts in [`mod@crate::format`] and in the files that save and load them.
 
@@ -17,9 +16,9 @@ use crate::error::{LoadError, Result};
 use crate::format::{Family, kind};
 use crate::load::{Input, module_name, skip_module};
 
-/// A 64-bit number, a date or a score.
+/// Size of a 64-bit integer, timestamp or score, in bytes.
 const WORD: u64 = 8;
-/// The id of an entry of a stream.
+/// Size of a raw stream ID, in bytes.
 const STREAM_ID: u64 = 16;
 
 /// Skips a value of type `kind`.
@@ -91,7 +90,7 @@ fn field_with_expiry<R: Read>(input: &mut Input<R>) -> Result<()> {
     input.skip_string()
 }
 
-/// A score of the oldest form: a length and a text, or one of three special lengths.
+/// Skips a legacy text score. Three special lengths represent NaN and the infinities.
 fn text_score<R: Read>(input: &mut Input<R>) -> Result<()> {
     match input.byte()? {
         253..=255 => Ok(()),

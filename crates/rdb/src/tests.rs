@@ -1,4 +1,4 @@
-//! Saving and loading together: every form there and back, old forms, files, and hostile bytes.
+//! Tests of round trips for every form, legacy encodings, whole files and malformed input.
 
 mod files;
 mod hostile;
@@ -23,7 +23,7 @@ use crate::{Dialect, LoadedValue, ValueRef};
 pub(crate) const DIALECTS: [Dialect; 4] =
     [Dialect::REDIS_7_0, Dialect::REDIS_7_2, Dialect::REDIS_8, Dialect::VALKEY_9];
 
-/// A value's contents as texts, in order, or sorted where order means nothing.
+/// A value's elements as strings. Unordered types are sorted.
 pub(crate) fn facts(value: ValueRef<'_>) -> Vec<Vec<u8>> {
     let mut all: Vec<Vec<u8>> = Vec::new();
     match value {
@@ -104,7 +104,7 @@ pub(crate) fn loaded(value: &LoadedValue) -> ValueRef<'_> {
     }
 }
 
-/// Thresholds that make everything large.
+/// Thresholds so low that every collection exceeds them.
 pub(crate) fn tiny() -> Limits {
     Limits {
         hash_max_listpack_entries: 1,
@@ -117,7 +117,7 @@ pub(crate) fn tiny() -> Limits {
     }
 }
 
-/// A stream of `n` entries, every third deleted, with two groups, and an entry given back.
+/// A stream of `n` entries, every third deleted, with two groups, and an unowned pending entry.
 pub(crate) fn stream(n: u64, limit: BlockLimit) -> Stream {
     let mut stream = Stream::new();
     for at in 1..=n {
@@ -209,7 +209,7 @@ fn every_form_in_every_dialect() {
             let back = back.unwrap_or_else(|e| panic!("{name} {value:?} {dialect:?}: {e:?}"));
             let (mut ours, mut theirs) = (facts(loaded(&back)), facts(value));
             if matches!(value, ValueRef::Stream(_)) && dialect.version() == 10 {
-                // That form has no time of activity.
+                // This encoding does not store a consumer's active time.
                 ours.truncate(1);
                 theirs.truncate(1);
             }
@@ -234,7 +234,7 @@ fn types_follow_form_and_dialect() {
     };
     let with = |kinds: &[u8], version: u16| kinds.iter().map(|&kind| (kind, version)).collect();
     let mut wanted: BTreeSet<(u8, u16)> = with(&[0, 2, 4, 5, 11, 16, 17, 18, 19], 10);
-    // No form before Redis 8's.
+    // Older dialects cannot store field TTLs, so Redis 8's encoding is used.
     wanted.extend([(24, 12), (25, 12)]);
     assert_eq!(kinds(Dialect::REDIS_7_0), wanted);
     let mut wanted: BTreeSet<(u8, u16)> = with(&[0, 2, 4, 5, 11, 16, 17, 18, 20, 21], 11);
@@ -267,7 +267,7 @@ fn footers_are_checked() {
     }
 }
 
-/// A payload from its type and value.
+/// Builds a payload by appending the version and checksum to `body`.
 pub(crate) fn with_footer(body: &[u8], version: u16) -> Vec<u8> {
     let mut payload = body.to_vec();
     payload.extend_from_slice(&version.to_le_bytes());

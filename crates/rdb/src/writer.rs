@@ -1,9 +1,9 @@
 //! A streaming RDB file writer.
 //!
-//! The order is the caller's: [`RdbWriter::header`] first, then functions, then for each database
-//! [`RdbWriter::select`] and its keys, [`RdbWriter::finish`] last. Records may be encoded elsewhere, in
-//! any number of threads, and come in any order within their database. The checksum runs along over all
-//! bytes.
+//! The caller must keep this order: [`RdbWriter::header`] first, then functions, then for each
+//! database [`RdbWriter::select`] and its keys, [`RdbWriter::finish`] last. Records may be encoded
+//! elsewhere, in any number of threads, and come in any order within their database. The checksum
+//! covers all bytes.
 
 use std::convert::Infallible;
 use std::io;
@@ -30,7 +30,7 @@ impl Sink for Vec<u8> {
     }
 }
 
-/// Anything that can be written to, as a sink. Give it a buffered writer: records are small.
+/// Adapts a `Write` to a sink. Use a buffered writer, because records are small.
 #[derive(Debug)]
 pub struct IoSink<W>(pub W);
 
@@ -47,7 +47,7 @@ impl<W: io::Write> Sink for IoSink<W> {
 pub struct RdbWriter<W> {
     sink: W,
     dialect: Dialect,
-    /// `None` when the file is to have no checksum.
+    /// The running checksum; `None` if checksumming is disabled.
     crc: Option<Crc64>,
     /// Buffer for encoding one record.
     scratch: Vec<u8>,
@@ -55,7 +55,7 @@ pub struct RdbWriter<W> {
 }
 
 impl<W: Sink> RdbWriter<W> {
-    /// A file of which nothing is written yet. `checksum`: rdbchecksum.
+    /// Creates a writer without writing anything. `checksum` is the `rdbchecksum` setting.
     pub fn new(sink: W, dialect: Dialect, checksum: bool) -> Self {
         let crc = checksum.then(Crc64::default);
         Self { sink, dialect, crc, scratch: Vec::new(), written: 0 }
@@ -96,7 +96,7 @@ impl<W: Sink> RdbWriter<W> {
         })
     }
 
-    /// Writes the source of a library of functions.
+    /// Writes the source code of a function library.
     pub fn function(&mut self, source: &[u8]) -> Result<(), W::Error> {
         self.record(|out, dialect| {
             out.push(opcode::FUNCTION);
@@ -104,7 +104,7 @@ impl<W: Sink> RdbWriter<W> {
         })
     }
 
-    /// Says that the following keys are in database `db`, and about how many they are.
+    /// Selects database `db` for the following keys, and writes its size hints.
     pub fn select(&mut self, db: u32, keys: u64, expires: u64) -> Result<(), W::Error> {
         self.record(|out, _| {
             out.push(opcode::SELECT_DB);
@@ -115,7 +115,7 @@ impl<W: Sink> RdbWriter<W> {
         })
     }
 
-    /// Continues with a database that was selected before.
+    /// Selects a previously used database again, without size hints.
     pub fn select_again(&mut self, db: u32) -> Result<(), W::Error> {
         self.record(|out, _| {
             out.push(opcode::SELECT_DB);
@@ -123,12 +123,12 @@ impl<W: Sink> RdbWriter<W> {
         })
     }
 
-    /// Writes a key.
+    /// Encodes and writes a key with its value and metadata.
     pub fn key(&mut self, key: &[u8], value: ValueRef<'_>, meta: &KeyMeta) -> Result<(), W::Error> {
         self.record(|out, dialect| encode_key(out, key, value, meta, dialect))
     }
 
-    /// Writes records as [`encode_key`] made them for the same dialect.
+    /// Writes records that [`encode_key`] produced for the same dialect.
     pub fn records(&mut self, records: &[u8]) -> Result<(), W::Error> {
         self.put(records)
     }

@@ -1,6 +1,6 @@
-//! Files of real servers, read and written again, and loaded by the server that wrote them: R4.1.
+//! R4.1: files from real servers are read, rewritten, and loaded back into the same server.
 //!
-//! Redis 7.0 is needed; the newer ones are compared with where they are installed.
+//! Requires Redis 7.0. Newer servers are tested if installed.
 
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
@@ -61,7 +61,7 @@ fn borrowed(value: &LoadedValue) -> ValueRef<'_> {
     }
 }
 
-/// Reads a file and writes what is in it to another; returns the number of keys, and the family.
+/// Reads a file and writes its content to another; returns the number of keys, and the family.
 fn rewrite(from: &std::path::Path, to: &std::path::Path, dialect: Dialect) -> (u64, Family) {
     let size = fs::metadata(from).unwrap().len();
     let options = ReadOptions { size: Some(size), ..ReadOptions::default() };
@@ -128,7 +128,7 @@ fn redis_8() {
     there_and_back(&Program::Redis8, Dialect::REDIS_8, &[]);
     let lru = ["--maxmemory-policy", "allkeys-lru", "--rdbchecksum", "no"];
     there_and_back(&Program::Redis8, Dialect::REDIS_8, &lru);
-    // It reads the older form as well.
+    // Redis 8 also reads the older dialect.
     there_and_back(&Program::Redis8, Dialect::REDIS_7_0, &[]);
 }
 

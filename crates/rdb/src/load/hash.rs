@@ -19,7 +19,7 @@ const TWICE: LoadError = LoadError::Corrupt("hash: a field stands twice");
 const ODD: LoadError = LoadError::Corrupt("hash: a field without value");
 const BAD_EXPIRY: LoadError = LoadError::Corrupt("hash: expiry out of range");
 
-/// Loads a hash of any type.
+/// Loads a hash in any RDB encoding.
 pub(super) fn load<R: Read>(
     input: &mut Input<R>,
     kind: u8,
@@ -39,7 +39,7 @@ pub(super) fn load<R: Read>(
         }
         kind::HASH_LISTPACK_EXPIRY | kind::HASH_LISTPACK_EXPIRY_PRE_RELEASE => {
             if kind == kind::HASH_LISTPACK_EXPIRY {
-                // The earliest expiry: a hint.
+                // Skip the earliest expiry, which is only a hint.
                 input.skip(8)?;
             }
             let bytes = input.string()?;
@@ -61,11 +61,11 @@ pub(super) fn load<R: Read>(
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Expiries {
     None,
-    /// Before the field, 0 for none.
+    /// An absolute expiry precedes each field; 0 means none.
     Absolute,
-    /// Before the field: 0 for none, else 1 plus the offset from this time.
+    /// Each field is preceded by 1 plus its expiry's offset from this time; 0 means none.
     Since(u64),
-    /// Behind the value, -1 for none.
+    /// An absolute expiry follows each value; -1 means none.
     Behind,
 }
 
@@ -128,22 +128,22 @@ const FIELDS_MAX: usize = 64;
 /// A hash being loaded.
 struct Builder<'a> {
     limits: &'a Limits,
-    /// Elements for each field in `packed`.
+    /// Number of elements per field in `packed`.
     stride: usize,
     packed: Vec<u8>,
-    /// The encoding that it reports.
+    /// The encoding that the hash will report.
     named: Named,
     /// Hashes of the field names in `packed`.
     hashes: Vec<u64>,
-    /// Fields in `packed` that expire.
+    /// Number of fields in `packed` that have a TTL.
     expiring: usize,
     /// The hash, once it is large; `packed` is empty then.
     large: Option<Hash>,
 }
 
 impl<'a> Builder<'a> {
-    /// For about `expected` fields of about `bytes` bytes in all. `stride` is [`TRIPLE`] when fields
-    /// may expire.
+    /// Creates a builder for about `expected` fields of about `bytes` bytes in total. `stride` is
+    /// [`TRIPLE`] when fields may expire.
     fn new(limits: &'a Limits, expected: usize, stride: usize, bytes: usize) -> Self {
         let packed_max = limits.hash_max_listpack_entries.max(LONG_ELEMENTS_MAX);
         let large = (expected > packed_max).then(|| Hash::Table(Box::default()));
@@ -156,7 +156,7 @@ impl<'a> Builder<'a> {
         self.add_entry(Entry::of(name), Entry::of(value), expiry)
     }
 
-    /// Adds a field; both entries are canonical. 0: it does not expire.
+    /// Adds a field. Both entries must be canonical. An expiry of 0 means none.
     fn add_entry(&mut self, name: Entry<'_>, value: Entry<'_>, expiry: u64) -> Result<()> {
         if expiry > EXPIRE_AT_MS_MAX || (expiry > 0 && self.stride == PAIR) {
             return Err(BAD_EXPIRY);
@@ -194,7 +194,7 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    /// Turns to the large form.
+    /// Converts the hash to the table form.
     fn grow(&mut self) -> Result<()> {
         let mut hash = self.take_packed()?;
         hash.convert_to_table();
@@ -234,7 +234,7 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// Triples without their third elements.
+/// Converts packed triples to pairs by dropping the expiries.
 fn without_expiries(triples: &[u8]) -> Vec<u8> {
     let mut pairs = Vec::with_capacity(triples.len());
     for (at, entry) in packed::iter(triples).enumerate() {

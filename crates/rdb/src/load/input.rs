@@ -1,10 +1,9 @@
-//! Bytes as they come in: a buffer over a reader, lengths, integers and strings of the format, and the
-//! checksum of what was consumed.
+//! Buffered input: decodes RDB lengths, integers and strings, and checksums the consumed bytes.
 //!
 //! Skipped bytes can be recorded verbatim ([`Input::keep`]), for another thread to decode.
 //!
-//! Nothing is allocated for more than [`STEP_BYTES`] beyond what has been read. When it is known how many
-//! bytes will come at most, a length beyond that is refused before anything is read.
+//! Nothing is allocated for more than [`STEP_BYTES`] beyond what has been read. If the input size
+//! is known, a length that exceeds it is refused before anything is read.
 
 use std::io::{ErrorKind, Read};
 
@@ -15,19 +14,19 @@ use crate::checksum::Crc64;
 use crate::error::{LoadError, Result};
 use crate::limits::{BUFFER_BYTES, STEP_BYTES, STRING_MAX};
 
-/// A length, or that a string follows in a special form.
+/// A decoded length prefix: either a length or the tag of a special string encoding.
 enum Head {
     Plain(u64),
     Int(i64),
     Compressed,
 }
 
-/// A string as it is in the format.
+/// A decoded RDB string.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Text {
-    /// Bytes.
+    /// A raw or decompressed byte string.
     Bytes(Vec<u8>),
-    /// The text of an integer.
+    /// An integer-encoded string.
     Int(i64),
 }
 
@@ -36,8 +35,7 @@ pub(crate) enum Text {
 pub(crate) struct Input<R> {
     read: R,
     buf: Vec<u8>,
-    /// `summed <= at <= buf.len()`; what is before `at` is consumed, before `summed` in the
-    /// checksum.
+    /// Read position in `buf`. Bytes before `summed` are checksummed; `summed <= at <= buf.len()`.
     at: usize,
     summed: usize,
     crc: Option<Crc64>,
@@ -71,7 +69,7 @@ impl<R: Read> Input<R> {
         Self { read, buf: Vec::new(), at: 0, summed: 0, crc, before: 0, total, kept: None }
     }
 
-    /// Bytes consumed.
+    /// Number of bytes consumed so far.
     pub(crate) fn offset(&self) -> u64 {
         self.before + self.at as u64
     }
@@ -82,13 +80,13 @@ impl<R: Read> Input<R> {
         (self.buf, self.read)
     }
 
-    /// The checksum of all bytes consumed; `None` when none is kept.
+    /// The checksum of all bytes consumed; `None` if checksumming is disabled.
     pub(crate) fn sum(&mut self) -> Option<u64> {
         self.note();
         self.crc.as_ref().map(Crc64::sum)
     }
 
-    /// Adds what was consumed to the checksum.
+    /// Adds newly consumed bytes to the checksum.
     fn note(&mut self) {
         if let Some(crc) = &mut self.crc {
             crc.add(&self.buf[self.summed..self.at]);
@@ -115,12 +113,12 @@ impl<R: Read> Input<R> {
         }
     }
 
-    /// Bytes that may still come.
+    /// Upper bound on the number of remaining input bytes.
     fn left(&self) -> u64 {
         self.total.map_or(u64::MAX, |total| total.saturating_sub(self.offset()))
     }
 
-    /// Reads ahead when everything read is consumed.
+    /// Refills the buffer once it is fully consumed.
     #[inline]
     fn fill(&mut self) -> Result<()> {
         if self.at < self.buf.len() { Ok(()) } else { self.refill() }
@@ -156,7 +154,7 @@ impl<R: Read> Input<R> {
         }
     }
 
-    /// One byte.
+    /// Reads one byte.
     #[inline]
     pub(crate) fn byte(&mut self) -> Result<u8> {
         self.fill()?;
@@ -187,7 +185,7 @@ impl<R: Read> Input<R> {
         if len > self.left() {
             return Err(LoadError::Truncated);
         }
-        // STRING_MAX fits 32 bits, and an index has as many at least.
+        // `STRING_MAX` fits in 32 bits, so the cast is lossless.
         let mut left = len as usize;
         out.reserve_exact(left.min(STEP_BYTES));
         while left > 0 {
@@ -205,8 +203,7 @@ impl<R: Read> Input<R> {
         Ok(())
     }
 
-    /// Reads past the buffer, which is empty, straight into `out`; returns how many of `most`
-    /// bytes.
+    /// Reads up to `most` bytes directly into `out`, bypassing the empty buffer. Returns the count.
     fn take_directly(&mut self, most: usize, out: &mut Vec<u8>) -> Result<usize> {
         debug_assert!(self.kept.is_none(), "what is kept is passed over, not taken");
         self.note();
@@ -240,7 +237,7 @@ impl<R: Read> Input<R> {
         })
     }
 
-    /// A length.
+    /// Reads a length-encoded integer.
     #[inline]
     pub(crate) fn len(&mut self) -> Result<u64> {
         match self.head()? {
@@ -258,7 +255,7 @@ impl<R: Read> Input<R> {
         }
     }
 
-    /// A string.
+    /// Reads a string, keeping an integer-encoded one as an integer.
     pub(crate) fn text(&mut self) -> Result<Text> {
         match self.head()? {
             Head::Int(n) => Ok(Text::Int(n)),
@@ -271,14 +268,14 @@ impl<R: Read> Input<R> {
         }
     }
 
-    /// A string's bytes in a buffer of their own.
+    /// Reads a string into a new vector.
     pub(crate) fn string(&mut self) -> Result<Vec<u8>> {
         let mut out = Vec::new();
         self.string_into(&mut out)?;
         Ok(out)
     }
 
-    /// A string's bytes, in place of what `out` holds.
+    /// Reads a string into `out`, replacing its content.
     #[inline]
     pub(crate) fn string_into(&mut self, out: &mut Vec<u8>) -> Result<()> {
         out.clear();
@@ -300,7 +297,7 @@ impl<R: Read> Input<R> {
         lzf::expand(&data, len as usize).ok_or(LoadError::Corrupt("compressed string"))
     }
 
-    /// Skips a string; what is compressed is not expanded.
+    /// Skips a string without decompressing it.
     pub(crate) fn skip_string(&mut self) -> Result<()> {
         let len = match self.head()? {
             Head::Int(_) => return Ok(()),
@@ -327,14 +324,14 @@ impl<R: Read> Input<R> {
         while len > 0 {
             self.fill()?;
             let part = ((self.buf.len() - self.at) as u64).min(len);
-            // Not more than the buffer holds.
+            // `part` is at most the buffer's length, so the cast is lossless.
             self.at += part as usize;
             len -= part;
         }
         Ok(())
     }
 
-    /// Whether everything is consumed, of bytes whose number is known.
+    /// Whether an input of known size is fully consumed.
     pub(crate) fn is_done(&self) -> bool {
         self.left() == 0
     }

@@ -9,7 +9,7 @@ use super::{Elements, Input, elements};
 use crate::error::{LoadError, Result};
 use crate::format::{container, kind};
 
-/// Loads a list of any type.
+/// Loads a list in any RDB encoding.
 pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8, limits: &Limits) -> Result<List> {
     let (mut list, page) = (List::new(), limits.list_page());
     let mut text = Vec::new();

@@ -1,9 +1,9 @@
 //! Loading one value, of any type that any published version wrote.
 //!
-//! The value is built with this server's own types, in the form that the thresholds say; a form
-//! that another server kept beyond them (an intset above `set-max-intset-entries`) is not kept. All
-//! nested encodings are checked whole: sizes, counts, backward lengths, the order of integers, that
-//! no member or field is duplicated, that scores are numbers and ids ascend.
+//! The local thresholds determine the value's form, regardless of its encoding in the file. For
+//! example, an intset above `set-max-intset-entries` is converted. All nested encodings are fully
+//! validated: sizes, counts, backward lengths, the order of integers, that no member or field is
+//! duplicated, that scores are numbers and ids ascend.
 //!
 //! Costs: O(n) for lists and strings, O(n log n) for the others at most. Failure: see
 //! [`LoadError`]; a collection without elements is [`LoadError::Empty`], which does not fail a file
@@ -31,14 +31,14 @@ use crate::error::{LoadError, Result};
 use crate::format::{Family, kind};
 use crate::listpack;
 
-/// A value as it was loaded.
+/// A value decoded from an RDB file or DUMP payload.
 #[derive(Debug)]
 pub enum LoadedValue {
-    /// A string.
+    /// A string value as raw bytes.
     Text(Vec<u8>),
     /// A string that was saved as an integer.
     Int(i64),
-    /// Anything else.
+    /// A value of any non-string type.
     Whole(Value),
 }
 
@@ -90,14 +90,14 @@ pub(crate) fn value<R: Read>(
     if whole.is_empty() { Err(LoadError::Empty) } else { Ok(LoadedValue::Whole(whole)) }
 }
 
-/// The name of a module's type: nine letters of six bits, then a version of ten bits.
+/// Decodes a module type's name from its ID: nine 6-bit characters, then a 10-bit version.
 pub(crate) fn module_name(id: u64) -> String {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let letter = |at: u32| char::from(LETTERS[(id >> (58 - 6 * at)) as usize & 0x3F]);
     (0..9).map(letter).collect()
 }
 
-/// Skips what a module saved: parts, each behind a number that says what it is.
+/// Skips a module's data, which is a sequence of tagged parts.
 pub(crate) fn skip_module<R: Read>(input: &mut Input<R>) -> Result<()> {
     loop {
         match input.len()? {
@@ -120,7 +120,7 @@ fn elements(bytes: &[u8], is_ziplist: bool) -> Result<Elements<'_>> {
     })
 }
 
-/// One of the two packed encodings, walked.
+/// An iterator over either a listpack or a ziplist.
 #[derive(Debug, Clone)]
 enum Elements<'a> {
     Listpack(listpack::Walk<'a>),

@@ -14,7 +14,7 @@ use crate::listpack::signed;
 
 const TWICE: LoadError = LoadError::Corrupt("set: a member stands twice");
 
-/// Loads a set of any type.
+/// Loads a set in any RDB encoding.
 pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8, limits: &Limits) -> Result<Set> {
     let mut text = Vec::new();
     match kind {
@@ -49,7 +49,7 @@ pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8, limits: &Limits) -> 
     }
 }
 
-/// `width:u32 count:u32`, then the integers, which have to ascend.
+/// Decodes an intset: `width:u32 count:u32`, then the integers, which must ascend.
 fn intset(bytes: &[u8], limits: &Limits) -> Result<Set> {
     const BROKEN: LoadError = LoadError::Corrupt("intset");
     let (head, integers) = bytes.split_first_chunk::<8>().ok_or(BROKEN)?;

@@ -1,4 +1,4 @@
-//! Loading streams; the layout is drawn in the file that saves them.
+//! Loading streams. See `save/stream.rs` for the layout.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -38,7 +38,7 @@ pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream> {
     if kind == kind::STREAM_1 {
         stream.entries_added = stream.len();
     } else {
-        // The first id follows from the entries.
+        // Skip the first ID, which is derived from the entries.
         id(input)?;
         stream.max_deleted_id = id(input)?;
         stream.entries_added = input.len()?;

@@ -1,4 +1,4 @@
-//! Ziplists: what Redis kept small collections in before listpacks.
+//! Ziplists: Redis' encoding of small collections before listpacks.
 //!
 //! ```text
 //! ziplist   [ bytes:u32 ][ offset of the last entry:u32 ][ entries:u16 ][ entry ]...[ FF ]
@@ -11,8 +11,8 @@
 //!           F1..FD                            the integer 0 to 12
 //! ```
 //!
-//! 65535 entries in the head mean "count them". Everything is checked as it is reached. Source: the
-//! published description of the format ("ziplist" in the RDB file format documents).
+//! A header count of 65535 means that the count is unknown. Everything is checked as it is reached.
+//! Source: the published description of the format ("ziplist" in the RDB file format documents).
 
 use ochre_types::packed::Entry;
 
@@ -22,11 +22,12 @@ use crate::listpack::signed;
 const HEAD: usize = 10;
 const END: u8 = 0xFF;
 const UNCOUNTED: u16 = u16::MAX;
-/// The size of the entry before is in four more bytes.
+/// Marks a previous-entry size that is stored in the next four bytes.
 const LONG: u8 = 0xFE;
 const BROKEN: LoadError = LoadError::Corrupt("ziplist");
 
-/// The entries of a ziplist; the last item is an error when the whole is broken. Entries are canonical.
+/// A validating iterator over a ziplist. Yields canonical entries, and ends with an error if the
+/// ziplist is corrupt.
 #[derive(Debug, Clone)]
 pub(super) struct Walk<'a> {
     bytes: &'a [u8],
@@ -40,7 +41,7 @@ pub(super) struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    /// Checks the frame.
+    /// Validates the header and terminator, and creates the iterator.
     pub(super) fn new(bytes: &'a [u8]) -> Result<Self> {
         let head = bytes.first_chunk::<HEAD>().ok_or(BROKEN)?;
         let total = u32::from_le_bytes([head[0], head[1], head[2], head[3]]);
@@ -92,7 +93,7 @@ impl<'a> Iterator for Walk<'a> {
     }
 }
 
-/// The entry whose header is at the start of `rest`, and the bytes of header and data.
+/// Decodes the entry at the start of `rest`. Also returns the size of its header and data.
 fn read(rest: &[u8]) -> Option<(Entry<'_>, usize)> {
     let first = *rest.first()?;
     let int = |bytes: usize| {
@@ -121,7 +122,7 @@ fn read(rest: &[u8]) -> Option<(Entry<'_>, usize)> {
 pub(crate) mod tests {
     use super::*;
 
-    /// A ziplist of texts, integers as such.
+    /// Builds a ziplist, encoding integer text as integers.
     pub(crate) fn build(texts: &[&[u8]]) -> Vec<u8> {
         let mut out = vec![0; HEAD];
         let mut before = 0;

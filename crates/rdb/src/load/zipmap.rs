@@ -1,4 +1,4 @@
-//! Zipmaps: what small hashes were before Redis 2.6.
+//! Zipmaps: the encoding of small hashes before Redis 2.6.
 //!
 //! ```text
 //! zipmap    [ fields:u8, 254 when not known ][ field ]...[ FF ]
@@ -14,7 +14,7 @@ const END: u8 = 0xFF;
 const LONG: u8 = 0xFE;
 const BROKEN: LoadError = LoadError::Corrupt("zipmap");
 
-/// Gives each field with its value to `each`.
+/// Calls `each` with every field and its value.
 pub(super) fn walk(bytes: &[u8], mut each: impl FnMut(&[u8], &[u8]) -> Result<()>) -> Result<()> {
     let (&said, mut rest) = bytes.split_first().ok_or(BROKEN)?;
     let mut seen = 0_usize;
@@ -30,7 +30,7 @@ pub(super) fn walk(bytes: &[u8], mut each: impl FnMut(&[u8], &[u8]) -> Result<()
     }
 }
 
-/// A string from the front; a value has unused bytes after it.
+/// Consumes one string from `rest`. For a value, also skips its trailing padding.
 fn take_string<'a>(rest: &mut &'a [u8], is_value: bool) -> Option<&'a [u8]> {
     let len = match take(rest, 1)? {
         [END] => return None,

@@ -13,7 +13,7 @@ use crate::format::kind;
 
 const BAD_SCORE: LoadError = LoadError::Corrupt("score");
 
-/// Loads a sorted set of any type.
+/// Loads a sorted set in any RDB encoding.
 pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8, limits: &Limits) -> Result<Zset> {
     let mut member = Vec::new();
     if matches!(kind, kind::ZSET_ZIPLIST | kind::ZSET_LISTPACK) {
@@ -69,7 +69,7 @@ fn add(zset: &mut Zset, member: &[u8], score: f64, limits: &Limits) -> Result<()
     Ok(())
 }
 
-/// A score of the oldest form: a length and a text, or one of three special lengths.
+/// Reads a legacy text score. Three special lengths represent NaN and the infinities.
 fn text_score<R: Read>(input: &mut Input<R>) -> Result<f64> {
     match input.byte()? {
         253 => Err(BAD_SCORE),

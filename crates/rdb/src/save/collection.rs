@@ -77,7 +77,7 @@ pub(super) fn set(out: &mut Vec<u8>, set: SetRef<'_>, dialect: &Dialect) -> u8 {
     }
 }
 
-/// `width:u32 count:u32`, then the integers in that width, ascending.
+/// Encodes an intset: `width:u32 count:u32`, then the integers in ascending order.
 fn intset(set: SetRef<'_>) -> Vec<u8> {
     let integers = || {
         set.iter().filter_map(|entry| match entry {
@@ -118,7 +118,7 @@ pub(super) fn zset(out: &mut Vec<u8>, zset: ZsetRef<'_>, dialect: &Dialect) -> u
         }
         ZsetRef::Packed(_, Named::Large) | ZsetRef::Tree(_) => {
             put_len(out, zset.len() as u64);
-            // From the highest down: readers that keep lists add each at the head.
+            // Write the highest first, so that a skip list loader inserts each entry at the head.
             for entry in zset.iter_span(0..usize::MAX, Order::Descending) {
                 put_string(out, entry.member, dialect);
                 out.extend_from_slice(&entry.score.to_le_bytes());
@@ -139,7 +139,7 @@ pub(super) fn hash(out: &mut Vec<u8>, hash: HashRef<'_>, dialect: &Dialect) -> u
             if hash.expiring() == 0 =>
         {
             put_len(out, hash.len() as u64);
-            // Nothing has expired at 0: all fields.
+            // No field has expired at time 0, so this yields all fields.
             for field in hash.iter(0) {
                 put_pair(out, &field, dialect);
             }
@@ -176,12 +176,13 @@ fn put_pair(out: &mut Vec<u8>, field: &Field<'_>, dialect: &Dialect) {
     put_entry(out, field.value, dialect);
 }
 
-/// The earliest expiry of all fields, exactly.
+/// The exact minimum of all field expiries.
 fn earliest(hash: HashRef<'_>) -> u64 {
     hash.iter(0).filter_map(|field| field.expire_at_ms).min().unwrap_or(0)
 }
 
-/// Appends the earliest expiry and a listpack of triples, by expiry, those without at the end.
+/// Appends the earliest expiry and a listpack of triples sorted by expiry. Fields without a TTL
+/// come last.
 fn put_triples(out: &mut Vec<u8>, hash: HashRef<'_>, about: usize, dialect: &Dialect) {
     let mut fields: Vec<Field<'_>> = hash.iter(0).collect();
     fields.sort_by_key(|field| field.expire_at_ms.unwrap_or(u64::MAX));

@@ -1,12 +1,12 @@
-//! Records of many keys, one after another: short strings are not compressed where that gains nothing.
+//! Encodes many keys in sequence, and stops compressing short strings when that saves no space.
 //!
 //! Failed attempts to compress short random strings can take much of a save's CPU time. So after
-//! [`VAIN_MAX`] short strings in a row that were not worth it, only one in [`TRY_EVERY`] is tried,
-//! until one is. Where one string in a hundred compresses, tries go on most of the time, and where
-//! fewer do there is little to gain. Long strings are always tried: compression steps over what
-//! does not repeat.
+//! [`VAIN_MAX`] short strings in a row fail to compress, only one in [`TRY_EVERY`] is tried, until
+//! one succeeds. If one string in a hundred compresses, compression stays on most of the time;
+//! below that, there is little to gain. Long strings are always tried, because LZF skips quickly
+//! over incompressible data.
 //!
-//! What is written is valid either way, and loads the same. O(size of the value); it does not fail.
+//! Compression does not affect the loaded value. Encoding is O(value size) and cannot fail.
 
 use super::{COMPRESS_ABOVE, encode_key, len_bytes, put_keyed, put_meta};
 use crate::format::Dialect;
@@ -23,9 +23,9 @@ const SHORT_MAX: usize = 128;
 #[derive(Debug)]
 pub struct KeysEncoder {
     dialect: Dialect,
-    /// Tries in a row that gained nothing.
+    /// Number of consecutive failed compression attempts.
     vain: u32,
-    /// Strings since the last try.
+    /// Number of strings since the last compression attempt.
     passed: u32,
 }
 
@@ -49,7 +49,7 @@ impl KeysEncoder {
         }
     }
 
-    /// Appends a short string with its key, compressed if that is tried and gains something.
+    /// Appends a key and its short string value, trying compression unless backed off.
     fn put_short(&mut self, out: &mut Vec<u8>, key: &[u8], text: &[u8]) {
         let value = ValueRef::Text(text);
         self.passed += 1;
@@ -86,7 +86,7 @@ mod tests {
         for _ in 0..VAIN_MAX {
             assert_eq!(size(&mut encoder, random), plain);
         }
-        // A few are written as they are until the next try, and then none.
+        // A few strings stay uncompressed until the next attempt. All later ones are compressed.
         let sizes: Vec<usize> = (0..3 * TRY_EVERY).map(|_| size(&mut encoder, &even)).collect();
         let passed = TRY_EVERY as usize - 1;
         assert!(sizes[..passed].iter().all(|&size| size == plain));

@@ -1,6 +1,6 @@
 //! Saving: one value, or the whole record of a key, appended to a buffer.
 //!
-//! Which type a value is saved as follows from its form and the dialect:
+//! A value's form and the dialect determine its RDB type:
 //!
 //! ```text
 //! string                       STRING           an integer of 32 bits as such; LZF above 20 bytes
@@ -43,9 +43,9 @@ use crate::record::{KeyMeta, ValueRef};
 
 /// Length of the longest 32-bit integer text.
 const INT_TEXT_MAX: usize = 11;
-/// Shortest string that is compressed, less one.
+/// Only strings longer than this many bytes are compressed.
 const COMPRESS_ABOVE: usize = 20;
-/// Bytes that compression has to save.
+/// Minimum number of bytes that compression must save.
 const COMPRESS_GAIN: usize = 4;
 
 /// Appends a key's record: expiry, idle time or frequency, type, key and value. May run in several
@@ -66,7 +66,7 @@ pub fn encode_key(
     put_keyed(out, key, value, dialect);
 }
 
-/// Appends a value's type, its key and itself.
+/// Appends the type byte, the key and the value.
 fn put_keyed(out: &mut Vec<u8>, key: &[u8], value: ValueRef<'_>, dialect: &Dialect) {
     let type_at = out.len();
     out.push(0);
@@ -109,7 +109,7 @@ pub fn save_value(out: &mut Vec<u8>, value: ValueRef<'_>, dialect: &Dialect) -> 
     }
 }
 
-/// Appends a length.
+/// Appends a length-encoded integer.
 pub(crate) fn put_len(out: &mut Vec<u8>, len: u64) {
     match len {
         0..=0x3F => out.push(len as u8),
@@ -125,7 +125,7 @@ pub(crate) fn put_len(out: &mut Vec<u8>, len: u64) {
     }
 }
 
-/// Appends a string: as an integer, compressed, or as it is.
+/// Appends a string in integer, compressed or raw encoding.
 pub(crate) fn put_string(out: &mut Vec<u8>, text: &[u8], dialect: &Dialect) {
     if text.len() <= INT_TEXT_MAX {
         if let Some(n) = parse_i64(text).and_then(|n| i32::try_from(n).ok()) {
@@ -162,8 +162,8 @@ fn put_small_int(out: &mut Vec<u8>, n: i32) {
     out.extend_from_slice(&bytes[..width]);
 }
 
-/// Appends a string compressed; false, and nothing done, when that gains nothing. The length of the
-/// data is before it and is known after it: room is left for the text's own length, and cut then.
+/// Appends an LZF-compressed string. Returns false without changes if that saves too little. The
+/// compressed length precedes the data, so space for it is reserved first and trimmed afterwards.
 fn put_compressed(out: &mut Vec<u8>, text: &[u8]) -> bool {
     let start = out.len();
     out.push(0xC3);
@@ -176,7 +176,7 @@ fn put_compressed(out: &mut Vec<u8>, text: &[u8]) -> bool {
         return false;
     }
     let size = (out.len() - data_at) as u64;
-    // A short text, as most are: there is room for it already, and nothing to move.
+    // Common case: the length fits the one reserved byte, so no data has to move.
     if guess == 1 {
         out[start + 1] = size as u8;
         return true;
@@ -190,7 +190,7 @@ fn put_compressed(out: &mut Vec<u8>, text: &[u8]) -> bool {
     true
 }
 
-/// Bytes that a length takes.
+/// Encoded size of a length, in bytes.
 fn len_bytes(len: u64) -> usize {
     match len {
         0..=0x3F => 1,
@@ -218,7 +218,7 @@ mod tests {
         out.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// As redis-server 7.0.15 writes them.
+    /// String encodings match those of redis-server 7.0.15.
     #[test]
     fn strings_as_the_peers_write_them() {
         for (text, wanted) in [
@@ -236,7 +236,7 @@ mod tests {
         }
         assert_eq!(hex(ValueRef::Int(12_345_678_901)), "0b3132333435363738393031");
         assert_eq!(hex(ValueRef::Int(1234)), "c1d204");
-        // Redis and Valkey take nine bytes for it: a byte as it is, a copy, and the end as it is.
+        // Redis and Valkey need nine bytes here: a literal, a back-reference and a literal tail.
         assert_eq!(hex(ValueRef::Text(&[b'a'; 100])), "c30540640061e05a00");
     }
 

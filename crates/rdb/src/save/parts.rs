@@ -1,4 +1,4 @@
-//! Saving a collection that comes in parts, see [`ochre_types::capture`].
+//! Saving a collection that is captured in parts: see [`ochre_types::capture`].
 //!
 //! The encoding matches that of a whole value, with two harmless differences. Elements of hashes,
 //! sets and sorted sets appear in capture order. Field expiries are stored relative to a lower
@@ -32,7 +32,7 @@ enum Form {
     Set,
     Zset,
     Hash,
-    /// With expiries: the differences from a moment, or Valkey's form.
+    /// A hash with field TTLs, stored as offsets from a base time or in Valkey's format.
     HashExpiring {
         from: u64,
     },
@@ -48,7 +48,7 @@ struct StreamForm {
     group: Option<OpenGroup>,
 }
 
-/// A group whose pending entries are coming.
+/// The consumer group whose pending entries are being encoded.
 #[derive(Debug)]
 struct OpenGroup {
     head: GroupHead,
@@ -57,7 +57,8 @@ struct OpenGroup {
 }
 
 impl PartsEncoder {
-    /// Begins a key's record: what [`encode_key`](super::encode_key) writes before elements.
+    /// Begins a key's record, with the header that [`encode_key`](super::encode_key) writes before
+    /// the elements.
     pub fn begin(
         out: &mut Vec<u8>,
         key: &[u8],
@@ -154,7 +155,7 @@ impl PartsEncoder {
                     out.extend_from_slice(&at.to_le_bytes());
                 }
             }
-            // Their parts are no elements.
+            // Lists and streams are not captured as single elements.
             Form::List | Form::Stream(_) => {}
         }
     }

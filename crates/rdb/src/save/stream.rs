@@ -12,11 +12,10 @@
 //!                                    pending:length [ id:16 bytes ]... ]... ]...
 //! ```
 //!
-//! Ids of 16 bytes have the high byte first. Every pending entry has to belong to a consumer, or
-//! Redis and Valkey refuse the whole; entries that were given back (XNACK) are therefore saved with
-//! a consumer without name that was never seen ([`NOBODY`]), which loading removes again.
-//! Deduplication state (XADD IDMP) has no published encoding; it is written before the record, see
-//! [`crate::idempotence`].
+//! Raw 16-byte IDs are big-endian. Every pending entry has to belong to a consumer, or Redis and
+//! Valkey reject the file. Unowned entries (XNACK) are therefore assigned to an unnamed placeholder
+//! consumer ([`NOBODY`]), which loading removes again. Deduplication state (XADD IDMP) has no
+//! published encoding; it is written before the record, see [`crate::idempotence`].
 
 use ochre_types::capture::{GroupHead, StreamHead};
 use ochre_types::stream::{Block, Group, Pending, Stream, StreamId};
@@ -108,7 +107,7 @@ fn put_group(out: &mut Vec<u8>, group: &Group, third: bool, dialect: &Dialect) {
     }
 }
 
-/// Appends a consumer with the ids of what it has not acknowledged.
+/// Appends a consumer and its pending IDs.
 pub(super) fn put_consumer(
     out: &mut Vec<u8>,
     name: &[u8],

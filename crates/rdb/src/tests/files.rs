@@ -1,4 +1,4 @@
-//! Whole files: written and read, cut and changed, byte by byte.
+//! Tests of whole files: round trips, truncation and corruption.
 
 use std::io::{self, Read};
 
@@ -21,7 +21,7 @@ fn meta(at: usize) -> KeyMeta {
     }
 }
 
-/// A file of all samples; half of the records are encoded apart.
+/// A file of all samples; half of the records are encoded separately.
 pub(super) fn file(dialect: Dialect, checksum: bool, skip: &str) -> Vec<u8> {
     let mut writer = RdbWriter::new(Vec::new(), dialect, checksum);
     let Ok(()) = writer.header(&[(b"redis-ver", b"7.2.4"), (b"redis-bits", b"64")]);
@@ -60,7 +60,7 @@ fn read_all<R: Read>(
     }
 }
 
-/// Gives one to three bytes at a time.
+/// A reader that returns one to three bytes per call.
 struct Drip<'a>(&'a [u8]);
 
 impl Read for Drip<'_> {
@@ -97,7 +97,7 @@ fn files_come_back() {
                     assert_eq!(found.meta, meta(keys));
                     let (ours, wanted) =
                         (facts(loaded(&found.value)), facts(ValueRef::from(&samples[keys].1)));
-                    // Redis 7.0's streams have no time of activity.
+                    // Redis 7.0's format does not store a consumer's active time.
                     assert!(ours == wanted || dialect.version() == 10 && ours[0] == wanted[0]);
                     keys += 1;
                 }
@@ -167,7 +167,7 @@ fn heads_are_checked() {
     for bad in [&b"REDIS001x"[..], b"REDIX0011", b"", b"REDIS", b"VALKEY08"] {
         assert!(matches!(head(bad, true), Err(LoadError::Signature)), "{bad:?}");
     }
-    // Before version 5 nothing is after the end.
+    // Before version 5, no checksum follows the EOF opcode.
     let (items, _) =
         read_all(&b"REDIS0004\xFE\0\0\x01k\x01v\xFF"[..], ReadOptions::default()).unwrap();
     assert_eq!(items.len(), 2);
@@ -185,11 +185,11 @@ fn rare_opcodes() {
     put_len(&mut bytes, 16_383);
     bytes.push(opcode::MODULE_AUX);
     put_len(&mut bytes, 0xFFFF_FFFF_FFFF_FFFF);
-    // When it is loaded; then an integer, a float, a double, a string, the end.
+    // The module's "when" field, then an integer, a float, a double, a string and the end tag.
     bytes.extend_from_slice(&[
         2, 1, 1, 0, 3, 1, 2, 3, 4, 4, 1, 2, 3, 4, 5, 6, 7, 8, 5, 2, b'a', b'b', 0,
     ]);
-    // A set without members, with an expiry that is not for the next key.
+    // An empty set, whose expiry must not carry over to the next key.
     bytes.extend_from_slice(&[opcode::EXPIRE_S, 1, 0, 0, 0, 2, 1, b'e', 0]);
     bytes.extend_from_slice(&[opcode::EXPIRE_S, 2, 0, 0, 0, 0, 1, b'k', 0xC0, 7]);
     bytes.extend_from_slice(&[0, 1, b'l', 0, opcode::EOF, 0, 0, 0, 0, 0, 0, 0, 0]);

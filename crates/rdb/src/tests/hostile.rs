@@ -1,4 +1,4 @@
-//! Broken payloads of every type: an error or some value, never a panic, and never for long.
+//! Corrupt payloads of every type must yield an error or a value, without a panic or a hang.
 
 #![expect(clippy::disallowed_methods, reason = "how long a broken payload takes is what is tested")]
 
@@ -12,12 +12,12 @@ use super::{DIALECTS, facts, loaded, samples, tiny, with_footer};
 use crate::ValueRef;
 use crate::dump::{dump, restore};
 
-/// Changes made to the payloads of each type.
+/// Number of mutations tried per type.
 const MUTATIONS: usize = 50_000;
-/// Bytes that mean something to one encoding or another.
+/// Byte values with a special meaning in at least one encoding.
 const ODD: [u8; 7] = [0, 0x7F, 0x80, 0xFF, 0xFE, 0xC3, 0x81];
 
-/// Payloads without footer, one of each type and version, short ones.
+/// One short payload per type and version, without the footer.
 fn bodies() -> Vec<(Vec<u8>, u16)> {
     let mut all: Vec<(Vec<u8>, u16)> = old_payloads();
     for (name, value) in samples() {
@@ -25,7 +25,7 @@ fn bodies() -> Vec<(Vec<u8>, u16)> {
             continue;
         }
         for dialect in DIALECTS {
-            // Compressed bytes hide what is in them.
+            // Disable compression, so that mutations reach the inner encoding.
             let payload = dump(ValueRef::from(&value), &dialect.compress(false));
             let body = payload[..payload.len() - 10].to_vec();
             if !all.iter().any(|(other, version)| {
@@ -39,7 +39,7 @@ fn bodies() -> Vec<(Vec<u8>, u16)> {
     all
 }
 
-/// Loads it, and when that works, reads and saves what came out.
+/// Loads a payload. On success, reads the value and saves it again.
 fn feed(body: &[u8], version: u16, limits: &Limits) {
     if let Ok(value) = restore(&with_footer(body, version), limits) {
         facts(loaded(&value));
@@ -72,7 +72,7 @@ fn random_changes_do_no_harm() {
         for round in 0..rounds(body[0]) {
             let mut broken = body.clone();
             for _ in 0..=rng.below(3) {
-                // The type stays in most rounds.
+                // Most rounds leave the type byte unchanged.
                 let from = u64::from(round % 16 != 0);
                 let at = (from + rng.below(broken.len() as u64 - from)) as usize;
                 match rng.below(4) {

@@ -24,7 +24,7 @@ fn listpack(texts: &[&str]) -> Vec<u8> {
     writer.finish()
 }
 
-/// Type, what the value holds (as [`facts`] gives it), the version and the body.
+/// Test cases: the expected content (as from [`facts`]), the RDB version and the payload body.
 fn cases() -> Vec<(Vec<&'static str>, u16, Vec<u8>)> {
     let mut all = Vec::new();
     let mut add = |facts: &[&'static str], version: u16, kind: u8, fill: &dyn Fn(&mut Vec<u8>)| {
@@ -87,14 +87,14 @@ fn cases() -> Vec<(Vec<&'static str>, u16, Vec<u8>)> {
     all
 }
 
-/// All of them, and a stream of Redis 5: bodies and versions.
+/// The bodies and versions of all legacy cases, plus a Redis 5 stream.
 pub(super) fn old_payloads() -> Vec<(Vec<u8>, u16)> {
     let mut all: Vec<_> = cases().into_iter().map(|(_, version, body)| (body, version)).collect();
     all.push((stream_1(), 9));
     all
 }
 
-/// A stream in the form of Redis 5: the later form without what came in between.
+/// Builds a Redis 5 stream by removing the newer fields from a later encoding.
 fn stream_1() -> Vec<u8> {
     let limit = BlockLimit { bytes: 4096, entries: 4 };
     let mut full = stream(7, limit);
@@ -103,7 +103,7 @@ fn stream_1() -> Vec<u8> {
     let mut body = vec![0];
     body[0] = save_value(&mut body, ValueRef::Stream(&full), &Dialect::REDIS_7_0);
     assert_eq!(body[0], kind::STREAM_2);
-    // Behind the last id stand two more ids, a count, and no groups.
+    // The last ID is followed by two more IDs, a count and a group count of 0.
     let mut tail = Vec::new();
     for id in [full.first_id(), full.max_deleted_id] {
         put_len(&mut tail, id.ms);
@@ -152,7 +152,7 @@ fn old_forms_are_read() {
     assert_eq!((consumer.seen_ms, consumer.active_ms, consumer.pending_count()), (11, 11, 1));
 }
 
-/// Whether a body is refused for its value.
+/// Whether a payload is rejected because its value is invalid.
 fn refused(kind: u8, version: u16, fill: impl Fn(&mut Vec<u8>)) -> bool {
     let mut body = vec![kind];
     fill(&mut body);
@@ -201,7 +201,7 @@ fn nonsense_inside_whole_frames_is_refused() {
 
 #[test]
 fn modules_are_named() {
-    // Nine letters of six bits and a version of ten.
+    // Nine 6-bit characters and a 10-bit version.
     let id = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let number = b"ReJSON-RL".iter().fold(0_u64, |n, letter| {
         n << 6 | id.iter().position(|other| other == letter).unwrap() as u64

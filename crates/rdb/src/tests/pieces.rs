@@ -1,5 +1,5 @@
-//! Files walked by the lengths alone: the same keys as when they are decoded at once, for every type and version,
-//! and no harm from hostile bytes.
+//! Splitting a file into raw records must yield the same keys as direct decoding, for every type
+//! and version, and must tolerate malformed input.
 
 use std::io::Read;
 
@@ -12,7 +12,8 @@ use super::{DIALECTS, facts, loaded};
 use crate::reader::key_of;
 use crate::{Item, LoadError, Loaded, Piece, RdbReader, ReadOptions, Records};
 
-/// All keys of a file, through records in batches of `batch`, and the number of non-key items.
+/// Decodes a file's keys from raw records in batches of `batch`. Also returns the number of non-key
+/// items.
 fn through_records(bytes: &[u8], batch: usize) -> Result<(Vec<Loaded>, usize), LoadError> {
     let options = ReadOptions { size: Some(bytes.len() as u64), ..ReadOptions::default() };
     let mut reader = RdbReader::new(bytes, options)?;
@@ -74,7 +75,7 @@ fn records_are_the_keys() {
     }
 }
 
-/// Types that are not written any more, each as the only key of a file.
+/// Skipping finds the end of each legacy type, stored as the only key of a file.
 #[test]
 fn old_types_end_where_they_end() {
     for (body, version) in old_payloads() {
@@ -107,7 +108,7 @@ fn changed_files_are_refused_by_both_or_neither() {
         let at = rng.below(changed.len() as u64) as usize;
         changed[at] ^= 1 << rng.below(8);
         let (one, other) = (at_once(&changed), through_records(&changed, 4));
-        // Bytes beyond the end, which only one of them looks at, are no part of the file.
+        // Trailing bytes, which only one reader examines, are not part of the file.
         assert_eq!(one.is_ok(), other.is_ok(), "byte {at}: {one:?} {other:?}");
     }
     for end in 0..bytes.len() {

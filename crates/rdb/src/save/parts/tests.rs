@@ -11,7 +11,7 @@ use crate::dump::{dump, restore};
 use crate::record::head_foreign_to;
 use crate::tests::{DIALECTS, facts, loaded, samples, with_footer};
 
-/// A value in parts as a payload for RESTORE; `None` when it is only saved whole.
+/// Builds a RESTORE payload from captured parts; `None` if the value can only be saved whole.
 fn payload_in_parts(value: &mut Value, dialect: &Dialect) -> Option<Vec<u8>> {
     let head = value.begin_capture()?;
     let mut out = Vec::new();
@@ -24,7 +24,7 @@ fn payload_in_parts(value: &mut Value, dialect: &Dialect) -> Option<Vec<u8>> {
         }
     }
     encoder.end(&mut out);
-    // The type, the empty key, the value.
+    // Remove the empty key between the type and the value.
     assert_eq!(out.remove(1), 0);
     let version = if out[0] == kind::HASH_EXPIRY { 12 } else { dialect.version() };
     Some(with_footer(&out, version))
