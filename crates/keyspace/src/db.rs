@@ -1,9 +1,9 @@
 //! One database of one shard. All access to keys goes through this module.
 //!
-//! A table of references, an arena of entries, and a slab of large values. All mutation passes
-//! [`Db::put`], [`Db::edit`], [`Db::set_expiry`], [`Db::set_access`] and [`Db::remove`], which keep
-//! the deadline counts and the accounting right, and which capture an entry for a snapshot before it changes
-//! (`db/walk`).
+//! A database consists of a table of references, an arena of entries, and a slab of large values.
+//! All mutation goes through [`Db::put`], [`Db::edit`], [`Db::set_expiry`], [`Db::set_access`] and
+//! [`Db::remove`], which keep the deadline counts and the accounting right, and which capture an
+//! entry for a snapshot before it changes (`db/walk`).
 //!
 //! Small values are stored inline in their entry. Editing a small collection copies it into a
 //! [`Value`] on a scratch buffer and back. Two copies of at most [`INLINE_MAX`] bytes cost less
@@ -39,9 +39,10 @@ use slots::SlotCounts;
 pub const INLINE_STRING_MAX: usize = 1536;
 /// Longest packed collection that stays in its entry after an edit, in bytes.
 pub const INLINE_MAX: usize = 512;
-/// Most elements of a list above [`INLINE_MAX`] in its entry, where LLEN has to count them.
+/// Maximum elements of an inline list larger than [`INLINE_MAX`]. Bounds the cost of LLEN, which
+/// must count them.
 const INLINE_LIST_ELEMENTS_MAX: usize = 64;
-/// Notes about hashes without fields that expire, after which [`Db::has_field_expiry`] looks no further.
+/// Maximum number of stale index items that [`Db::has_field_expiry`] examines.
 const STALE_MAX: usize = 1000;
 
 /// A key with its hash, so that it is hashed once for lock, prefetch and lookup.
@@ -64,9 +65,9 @@ impl<'a> Key<'a> {
 /// A borrowed string value.
 #[derive(Clone, Copy, Debug)]
 pub enum Text<'a> {
-    /// Bytes in the entry.
+    /// A string stored inline in the entry.
     Bytes(&'a [u8]),
-    /// An integer, whose text is its value.
+    /// A string stored as an integer.
     Int(i64),
     /// A large string, which a reply may share instead of copying.
     Blob(&'a Arc<Vec<u8>>),
@@ -75,11 +76,11 @@ pub enum Text<'a> {
 /// A value to be stored whole.
 #[derive(Debug)]
 pub enum NewValue<'a> {
-    /// A string; stored as an integer when it is one.
+    /// A string, stored as an integer if it is canonical integer text.
     Text(&'a [u8]),
     /// A string that is reported as `raw`.
     Raw(&'a [u8]),
-    /// An integer.
+    /// A string value given as an integer.
     Int(i64),
     /// Any value in its general form; stored inline if small.
     Whole(Value),
@@ -92,7 +93,7 @@ pub enum NewValue<'a> {
 pub enum Detached {
     /// A small value: its kind and its bytes.
     Inline(Kind, Vec<u8>),
-    /// A large value.
+    /// A large value, stored outside its entry.
     Object(Value),
     /// A large value that a snapshot is still capturing in parts.
     Open(Value, Arc<Ticket>),
@@ -103,7 +104,7 @@ pub enum Detached {
 pub enum Stored<'a> {
     /// A small value in its entry.
     Inline(Kind, &'a [u8]),
-    /// A large value.
+    /// A large value, stored outside its entry.
     Object(&'a Value),
 }
 
@@ -126,13 +127,13 @@ impl Keyed for Blocks<'_> {
     }
 }
 
-/// One database of one shard. See the module's head.
+/// One shard's part of a database: a hash table, an arena of entries and the large values.
 pub struct Db {
     table: Table,
     slots: SlotCounts,
     arena: Arena,
     objects: Pool<Value>,
-    /// Lent to edits of small collections.
+    /// Reusable buffer for editing small collections.
     scratch: Vec<u8>,
     /// Index of hashes with expiring fields.
     field_expiries: FieldExpiries,
@@ -173,7 +174,7 @@ impl Db {
         self.table.len()
     }
 
-    /// Whether there is no key.
+    /// Whether the database has no keys in this shard.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.table.is_empty()
@@ -185,7 +186,7 @@ impl Db {
         self.table.deadlines()
     }
 
-    /// The table: for walks by expiry, eviction, SCAN and statistics.
+    /// The underlying hash table, for expiry, eviction, SCAN and statistics.
     #[inline]
     pub fn table(&self) -> &Table {
         &self.table
@@ -239,7 +240,7 @@ impl Db {
         self.entry_of(self.table.value(slot))
     }
 
-    /// The entry that the table's `value` stands for.
+    /// Decodes the entry at block reference `value`.
     #[inline]
     pub fn entry_of(&self, value: u32) -> Entry<'_> {
         Entry::parse(self.arena.bytes(Ref::from_raw(value)))
@@ -425,7 +426,7 @@ impl Db {
         let (key, value) = copy.split_at(entry.key.len());
         let mut parts = Parts { kind, access, key, expiry, value, mark: self.mark };
         change(&mut parts);
-        // The hash is not examined when the slot is known.
+        // The hash is unused when the slot is known.
         let old = self.write(Some(slot), parts, 0);
         debug_assert!(old.is_none(), "a rewrite keeps the value");
         self.scratch = copy;
@@ -476,7 +477,7 @@ impl Db {
 
     fn store_back(&mut self, slot: EntryRef, mut value: Value) {
         let Some((kind, bytes)) = inline_form(&value, INLINE_MAX) else {
-            // It takes the scratch buffer with it, which may be much larger.
+            // The value keeps the scratch buffer, which may be much larger than needed.
             value.shrink_to_fit();
             let index = self.objects.add(value).to_le_bytes();
             self.rewrite_value(slot, Kind::Object, &index);
@@ -522,7 +523,7 @@ impl Db {
         }
         let index = entry.object();
         match self.objects.get_mut(index)? {
-            // A reply may still hold the old bytes: then they are copied, once.
+            // Copy on write: a pending reply may still share the old bytes.
             Value::Str(blob) => Some(Arc::make_mut(blob)),
             _ => None,
         }
@@ -649,12 +650,12 @@ impl Db {
         self.field_expiries.take_due(now.max(0) as u64)
     }
 
-    /// Bytes of the table, and of all that the arena holds.
+    /// Heap bytes held by the table and by the arena, in that order.
     pub fn heap_bytes(&self) -> (usize, usize) {
         (self.table.heap_bytes(), self.arena.held_bytes())
     }
 
-    /// Bytes that the key at `slot` takes, its value and its place in the table included.
+    /// Memory used by the key at `slot`, including its value and its table slot.
     pub fn key_bytes(&self, slot: EntryRef) -> usize {
         self.entry_bytes(&self.entry(slot))
     }
@@ -679,13 +680,13 @@ fn note_fields(index: &mut FieldExpiries, name: &[u8], value: &Value) {
     }
 }
 
-/// Expiries as the table's deadlines: unsigned, with everything before 1970 at 0.
+/// Converts an expiry to an unsigned table deadline, clamping times before 1970 to 0.
 #[inline]
 pub(crate) fn deadline(at: Millis) -> u64 {
     at.max(0) as u64
 }
 
-/// The bytes and kind under which a small value lies in its entry; none when it is large.
+/// The entry kind and bytes for storing a value inline; `None` if it is too large.
 fn inline_form(value: &Value, max: usize) -> Option<(Kind, &[u8])> {
     let (kind, bytes) = match value {
         Value::Str(blob) => {
@@ -696,8 +697,8 @@ fn inline_form(value: &Value, max: usize) -> Option<(Kind, &[u8])> {
     (bytes.len() <= max).then_some((kind, bytes))
 }
 
-/// Longest collection that is stored in its entry when it is written whole. Many are never edited,
-/// and save the cost of an object. The first edit moves one above [`INLINE_MAX`] out.
+/// Maximum inline size of a collection that is stored in one write. Many are never edited, so this
+/// saves an allocation. The first edit moves a collection above [`INLINE_MAX`] out of its entry.
 fn whole_inline_max(value: &Value) -> usize {
     match value {
         Value::List(list) if list.is_quicklist() || list.len() > INLINE_LIST_ELEMENTS_MAX => {
@@ -710,9 +711,10 @@ fn whole_inline_max(value: &Value) -> usize {
 /// The outcome of an edit.
 #[derive(Debug)]
 pub enum Edited {
-    /// The key is still there.
+    /// The key still exists.
     Kept,
-    /// The value became empty and the key is gone; here is its large value, to be freed.
+    /// The value became empty and the key was deleted. Holds any large value, for the caller to
+    /// free.
     Emptied(Option<Value>),
 }
 

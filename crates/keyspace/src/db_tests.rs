@@ -1,5 +1,4 @@
-//! A database against a model: every key keeps its value, expiry and clock, whatever the operations, and
-//! memory comes back.
+//! Model tests for a database: each key keeps its value, expiry and clock, and all memory is freed.
 
 use super::*;
 use ochre_base::rng::Rng;
@@ -135,7 +134,8 @@ fn defragmentation_keeps_keys_deadlines_and_a_running_scan() {
     assert_eq!(due.len(), db.expires());
 }
 
-/// A small collection moves out of its entry as it grows, and takes its key with it when emptied.
+/// A small collection moves out of its entry as it grows, and its key is deleted when it becomes
+/// empty.
 #[test]
 fn collections_grow_out_of_their_entry_and_vanish_when_empty() {
     let mut db = Db::default();
@@ -175,7 +175,7 @@ fn a_medium_collection_stays_in_its_entry_until_it_is_edited() {
     assert!(db.stored(&db.entry(db.find(key).unwrap())).set().unwrap().contains(&[b'm'; 1000]));
 }
 
-/// A small hash that reports "hashtable" does so wherever its bytes are moved.
+/// A small hash keeps reporting "hashtable" when its bytes move.
 #[test]
 fn a_small_value_keeps_its_encoding() {
     let (mut db, limits) = (Db::default(), Limits::default());

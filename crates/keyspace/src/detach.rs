@@ -86,7 +86,7 @@ impl Drop for Whole<'_> {
     }
 }
 
-/// Keys that are detached.
+/// A handle to the keys that one command has moved into a private shard.
 #[derive(Debug)]
 #[must_use = "keys that are not moved back are lost"]
 pub struct Detached<'k> {
@@ -97,7 +97,8 @@ pub struct Detached<'k> {
 }
 
 impl Shards {
-    /// Whether any key is detached. Under the lock of a key's shard, false means that this key is in its place.
+    /// Whether any key is detached. Under the lock of a key's shard, false means that this key is
+    /// not detached.
     #[inline]
     pub fn has_detached(&self) -> bool {
         self.desk.detached.load(Ordering::Relaxed) > 0
@@ -145,7 +146,7 @@ impl Shards {
 }
 
 impl Shards {
-    /// Waits until it is worth trying again. The caller holds no lock, and has detached no keys.
+    /// Waits until a retry may succeed. The caller holds no lock, and has detached no keys.
     pub fn wait_for(&self, obstacle: Obstacle) {
         while !self.is_clear(obstacle) {
             rest();
@@ -164,7 +165,7 @@ fn rest() {
 }
 
 impl<'k> Locked<'k> {
-    /// The first of these keys that is detached.
+    /// Returns an obstacle for the first detached key among `keys`, if any.
     pub fn missing(&self, keys: &[Key<'_>]) -> Option<Obstacle> {
         let key = keys.iter().find(|key| self.shard(key.hash).misses(key.hash))?;
         Some(Obstacle::Key(key.hash))
@@ -232,7 +233,7 @@ fn type_of(stored: &Stored<'_>) -> Type {
 }
 
 impl<'k> Detached<'k> {
-    /// The private shard with the keys, for the command to run on.
+    /// Locks the private shard that holds the detached keys.
     pub fn lock(&self) -> Locked<'static> {
         self.private.lock_private()
     }

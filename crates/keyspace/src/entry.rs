@@ -14,7 +14,7 @@
 
 use ochre_base::clock::{Millis, has_expired};
 
-/// 2020-01-01T00:00:00Z: five bytes reach from here to 2054.
+/// Epoch of five-byte expiries: 2020-01-01T00:00:00Z. They reach until 2054.
 const EXPIRY_BASE: Millis = 1_577_836_800_000;
 const KIND_MASK: u8 = 0x0F;
 const EXPIRY_SHIFT: u8 = 4;
@@ -27,7 +27,7 @@ const KEY_LEN_AT: usize = 4;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Kind {
-    /// A string's bytes, as they were set.
+    /// A string stored as plain bytes.
     Bytes = 0,
     /// A string's bytes after APPEND or SETRANGE: reported as `raw` whatever its length.
     RawBytes = 1,
@@ -86,17 +86,17 @@ pub struct Entry<'a> {
     pub kind: Kind,
     /// Access clock: the low 24 bits.
     pub access: u32,
-    /// The key.
+    /// The key's name.
     pub key: &'a [u8],
     /// Absolute expiry in Unix milliseconds.
     pub expiry: Option<Millis>,
-    /// The value's bytes; for an object its index.
+    /// The inline value's bytes, or the index of a large value.
     pub value: &'a [u8],
-    /// The whole entry.
+    /// The encoded bytes of the whole entry.
     pub bytes: &'a [u8],
 }
 
-/// Bytes of a length in LEB128.
+/// Encoded size of `len` in LEB128, in bytes.
 #[inline]
 const fn len_bytes(len: usize) -> usize {
     match len {
@@ -184,7 +184,7 @@ impl<'a> Entry<'a> {
         Entry { kind, access, key, expiry, value, bytes: &bytes[..at + value_len] }
     }
 
-    /// Appends a copy to `out`, with another value.
+    /// Appends a copy of the entry to `out`, with its kind and value replaced.
     pub fn append_with(&self, out: &mut Vec<u8>, kind: Kind, value: &[u8]) {
         let Self { access, key, expiry, .. } = *self;
         let parts = Parts { kind, access, key, expiry, value, mark: false };
@@ -193,7 +193,7 @@ impl<'a> Entry<'a> {
         parts.write(&mut out[start..]);
     }
 
-    /// Whether the entry at `bytes` has this key; touches as little of it as it can.
+    /// Whether the entry at `bytes` has this key. Reads as few bytes as possible.
     #[inline]
     pub fn has_key(bytes: &[u8], key: &[u8]) -> bool {
         let mut at = KEY_LEN_AT;
@@ -201,7 +201,7 @@ impl<'a> Entry<'a> {
         len == key.len() && &bytes[at..at + len] == key
     }
 
-    /// The key alone.
+    /// Reads an entry's key without parsing the rest.
     #[inline]
     pub fn key_of(bytes: &'a [u8]) -> &'a [u8] {
         let mut at = KEY_LEN_AT;
@@ -209,7 +209,7 @@ impl<'a> Entry<'a> {
         &bytes[at..at + len]
     }
 
-    /// The access clock alone.
+    /// Reads an entry's access clock without parsing the rest.
     #[inline]
     pub fn access_of(bytes: &[u8]) -> u32 {
         u32::from_le_bytes([bytes[1], bytes[2], bytes[3], 0])
@@ -243,7 +243,7 @@ pub(crate) struct Parts<'a> {
 }
 
 impl Parts<'_> {
-    /// Bytes the entry takes.
+    /// Encoded size of the entry, in bytes.
     #[inline]
     pub(crate) fn size(&self) -> usize {
         let value = self.value.len();
@@ -256,7 +256,7 @@ impl Parts<'_> {
             + value
     }
 
-    /// Writes the entry; `bytes` has room for [`Parts::size`].
+    /// Writes the entry; `bytes` must have room for [`Parts::size`].
     #[inline]
     pub(crate) fn write(&self, bytes: &mut [u8]) {
         let mut at = KEY_LEN_AT;
@@ -302,8 +302,8 @@ fn write_after_key(
     bytes[at..at + value.len()].copy_from_slice(value);
 }
 
-/// Replaces kind and value of the entry at `bytes`, which keeps its key, clock and expiry and has
-/// room for the new size.
+/// Replaces an entry's kind and value, keeping its key, clock and expiry. `bytes` must have room
+/// for the new size.
 #[inline]
 pub(crate) fn replace_value(bytes: &mut [u8], kind: Kind, value: &[u8]) {
     let Entry { access, expiry, key, .. } = Entry::parse(bytes);
@@ -331,7 +331,7 @@ pub(crate) fn set_access(bytes: &mut [u8], access: u32) {
     bytes[1..4].copy_from_slice(&access.to_le_bytes()[..3]);
 }
 
-/// An integer's bytes: the shortest of 1, 2, 4 and 8 that hold it.
+/// Encodes an integer in the smallest of 1, 2, 4 or 8 bytes.
 #[inline]
 pub(crate) fn int_bytes(n: i64, buffer: &mut [u8; 8]) -> &[u8] {
     *buffer = n.to_le_bytes();

@@ -1,11 +1,11 @@
 //! Eviction (R3.3): choosing keys to evict, and the LRU/LFU access clocks.
 //!
-//! Each entry has 24 bits. Under an LRU policy (and when there is none) they hold the clock of the
-//! last access in seconds; under an LFU policy the upper 16 hold minutes and the lower 8 a
-//! logarithmic counter of accesses that decays with time. Both are approximations in Redis' manner:
-//! a few random keys are sampled and the best candidates of several rounds are kept in a small
-//! pool, whose best one is evicted. Sampling takes one shard's lock at a time, and nothing is held
-//! when a command begins. Source: Redis' documentation, "Key eviction".
+//! Each entry has 24 bits of access data. Under an LRU policy (and when there is none) they hold
+//! the clock of the last access in seconds; under an LFU policy the upper 16 hold minutes and the
+//! lower 8 a logarithmic counter of accesses that decays with time. Both are approximations as in
+//! Redis: a few random keys are sampled and the best candidates of several rounds are kept in a
+//! small pool, whose best one is evicted. Sampling takes one shard's lock at a time, and no lock is
+//! held when a command begins. Source: Redis' documentation, "Key eviction".
 
 use ochre_base::clock::Millis;
 use ochre_base::rng::Rng;
@@ -19,7 +19,7 @@ use crate::log::{Effects, ReplicationLog};
 use crate::notify::{Class, Listener};
 use crate::shard::DbIndex;
 
-/// Candidates kept between rounds.
+/// Number of eviction candidates kept between rounds.
 const POOL: usize = 16;
 /// Initial LFU counter, so that a new key is not evicted first.
 const LFU_INIT: u32 = 5;
@@ -28,22 +28,22 @@ const CLOCK_MASK: u32 = (1 << 24) - 1;
 /// The eviction policy (`maxmemory-policy`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Policy {
-    /// Nothing: writes are refused.
+    /// Evicts nothing. Writes that need memory are rejected.
     #[default]
     NoEviction,
-    /// The least recently used key.
+    /// Evicts the least recently used key.
     AllKeysLru,
-    /// The least frequently used key.
+    /// Evicts the least frequently used key.
     AllKeysLfu,
-    /// Any key.
+    /// Evicts a random key.
     AllKeysRandom,
-    /// The least recently used key with a TTL.
+    /// Evicts the least recently used key with a TTL.
     VolatileLru,
-    /// The least frequently used key with a TTL.
+    /// Evicts the least frequently used key with a TTL.
     VolatileLfu,
-    /// Any key that expires.
+    /// Evicts a random key with a TTL.
     VolatileRandom,
-    /// The key that expires soonest.
+    /// Evicts the key that expires soonest.
     VolatileTtl,
 }
 
@@ -80,9 +80,9 @@ pub struct AccessClock {
     pub lfu: bool,
     /// Unix time in seconds.
     pub seconds: u32,
-    /// lfu-log-factor: how much more rarely a high counter grows.
+    /// `lfu-log-factor`: higher values make the access counter grow more slowly.
     pub log_factor: u32,
-    /// lfu-decay-time: minutes after which a counter loses one; 0: on every check.
+    /// `lfu-decay-time`: idle minutes per decrement of the access counter; 0 disables decay.
     pub decay_minutes: u32,
 }
 
@@ -98,8 +98,8 @@ impl AccessClock {
         (self.seconds / 60) & 0xFFFF
     }
 
-    /// The clock of a key that had `old` and is accessed now; equal to `old` when nothing changes,
-    /// so that a read need not dirty the entry's line.
+    /// Updates the clock `old` for an access now. If the result equals `old`, a read need not dirty
+    /// the entry's cache line.
     #[inline]
     pub fn touched(&self, old: u32, rng: &mut Rng) -> u32 {
         if !self.lfu {
@@ -159,7 +159,7 @@ pub struct Evictor {
     pool: Vec<Candidate>,
     rng: Rng,
     effects: Effects,
-    /// Keys that were evicted and that clients wait for: see [`crate::expire::ExpireCycle::gone`].
+    /// Evicted keys that have blocked clients: see [`crate::expire::ExpireCycle::gone`].
     pub gone: Gone,
 }
 
@@ -175,14 +175,14 @@ pub struct Order {
 }
 
 impl Evictor {
-    /// A new evictor with its own random numbers.
+    /// Creates an evictor whose random number generator starts from `seed`.
     pub fn new(seed: u64) -> Self {
         let (effects, gone) = Default::default();
         Self { pool: Vec::with_capacity(POOL), rng: Rng::new(seed), effects, gone }
     }
 
-    /// Evicts one key and tells `listener` of it. False when no key qualifies. No lock is held before or
-    /// after.
+    /// Evicts one key and notifies `listener`. Returns false if no key qualifies. No lock is held
+    /// before or after.
     pub fn evict_one(
         &mut self,
         shards: &Shards,
@@ -251,7 +251,7 @@ impl Evictor {
     }
 }
 
-/// Puts up to `order.samples` random keys of a database into the pool; returns how many it saw.
+/// Puts up to `order.samples` random keys of a database into the pool; returns the number examined.
 fn sample(
     data: &Db,
     db: DbIndex,
@@ -274,7 +274,7 @@ fn sample(
     if data.expires() == 0 {
         return 0;
     }
-    // A random segment that holds a deadline, then its keys that expire, from a random one on.
+    // Pick a random segment with TTLs, then sample its expiring keys from a random position.
     let segments = data.table().segments();
     let start = rng.below(segments as u64) as usize;
     let segment = data.table().due_segment(start, u64::MAX);
@@ -310,7 +310,7 @@ fn expiry_rank(expiry: Option<Millis>) -> u64 {
     expiry.map_or(u64::MAX, |at| at.max(0) as u64)
 }
 
-/// Keeps the pool sorted by score, best last, without repeats.
+/// Offers a candidate to the pool, which stays free of duplicates and sorted with the best last.
 fn consider(
     pool: &mut Vec<Candidate>,
     order: &Order,
@@ -349,7 +349,7 @@ mod tests {
         }
     }
 
-    /// Records what was evicted.
+    /// A listener that records evicted keys.
     #[derive(Default)]
     struct Gone(std::sync::Mutex<Vec<u32>>);
 

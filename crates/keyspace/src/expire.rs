@@ -32,21 +32,21 @@ pub struct ExpireCycle {
     pub gone: Gone,
 }
 
-/// Keys that are gone, with their databases.
+/// Names of deleted keys, with their databases.
 pub type Gone = Vec<(DbIndex, Vec<u8>)>;
 
 /// The result of one run of the expiry cycle.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Expired {
-    /// Keys deleted.
+    /// Number of expired keys deleted.
     pub keys: u64,
     /// The run hit its time limit with work remaining.
     pub out_of_time: bool,
 }
 
 impl ExpireCycle {
-    /// Deletes what is due in the shards `owner`, `owner + loops`, ..., from where the last run
-    /// stopped, until it has been round once or `out_of_time` says so.
+    /// Deletes expired keys in shards `owner`, `owner + loops` and so on, resuming where the last
+    /// run stopped. Ends after a full round, or when `out_of_time` returns true.
     #[expect(clippy::too_many_arguments, reason = "everything a cycle touches, once")]
     pub fn run(
         &mut self,
@@ -90,7 +90,7 @@ impl ExpireCycle {
         done
     }
 
-    /// Deletes one batch of the shard; false when nothing more is due in it.
+    /// Deletes one batch of expired keys. Returns false when the shard has no more.
     fn step(
         &mut self,
         shard: &mut Shard,
@@ -198,7 +198,8 @@ mod tests {
     use crate::db::NewValue;
     use crate::notify::Silent;
 
-    /// Otherwise an idle server with a large keyspace would run the cycle without a pause.
+    /// A round must end even if it spans several runs. Otherwise, an idle server with many keys
+    /// would run the cycle continuously.
     #[test]
     fn a_round_ends_although_no_run_has_time_for_all_of_it() {
         let (shards, log, bin) = (Shards::new(4), ReplicationLog::new(0), LazyFree::inline());

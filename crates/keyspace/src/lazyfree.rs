@@ -7,13 +7,14 @@ use ochre_types::value::Value;
 
 use crate::db::Db;
 
-/// Values of at most this many allocations are freed on the spot: cheaper than waking a thread.
+/// Values with at most this many allocations are freed immediately, which is cheaper than waking a
+/// thread.
 const EFFORT_MIN: usize = 64;
 
 /// An object queued for lazy freeing.
 #[derive(Debug)]
 pub enum Garbage {
-    /// A large value.
+    /// A deleted or overwritten large value.
     Value(Value),
     /// A database's part in one shard, after a flush.
     Db(Box<Db>),
@@ -25,24 +26,25 @@ pub struct LazyFree {
     queue: Option<Sender<Garbage>>,
 }
 
-/// Objects waiting to be freed, and freed so far: INFO's lazyfree fields.
+/// Number of objects waiting to be freed (`lazyfree_pending_objects` in INFO).
 static PENDING: AtomicU64 = AtomicU64::new(0);
 static FREED: AtomicU64 = AtomicU64::new(0);
 
 impl LazyFree {
-    /// A bin that drops at once, on the caller's thread.
+    /// Creates a handle that frees objects immediately, on the calling thread.
     pub fn inline() -> Self {
         Self { queue: None }
     }
 
-    /// A bin and the queue that its thread drains with [`drain`]. The queue has no limit of its own:
-    /// what waits in it is counted as used memory, which maxmemory bounds.
+    /// Creates a handle and the queue for [`drain`]. The queue is unbounded, but queued objects
+    /// count towards `maxmemory`.
     pub fn with_thread() -> (Self, Receiver<Garbage>) {
         let (queue, receiver) = channel();
         (Self { queue: Some(queue) }, receiver)
     }
 
-    /// Frees a value: on the spot when it is small or there is no thread.
+    /// Frees a value in the background, or immediately if it is small or there is no lazy-free
+    /// thread.
     pub fn free(&self, value: Option<Value>) {
         let Some(value) = value else { return };
         if value.free_effort() > EFFORT_MIN {
@@ -87,12 +89,12 @@ pub fn drain(queue: &Receiver<Garbage>) {
     }
 }
 
-/// Objects waiting to be freed.
+/// Number of objects waiting to be freed.
 pub fn pending() -> u64 {
     PENDING.load(Ordering::Relaxed)
 }
 
-/// Objects freed in the background so far.
+/// Number of objects freed in the background so far.
 pub fn freed() -> u64 {
     FREED.load(Ordering::Relaxed)
 }

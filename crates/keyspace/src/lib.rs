@@ -1,7 +1,7 @@
 //! The keyspace: shards and their locks, databases, expiry, eviction, and the replication log.
 //!
-//! It knows no commands. A command reaches data only through [`lock::Locked`], which the engine
-//! makes for it; see ARCHITECTURE.md for the order of locks and the invariants.
+//! This crate knows no commands. A command reaches data only through [`lock::Locked`], which the
+//! engine makes for it; see ARCHITECTURE.md for the order of locks and the invariants.
 
 #![forbid(unsafe_code)]
 

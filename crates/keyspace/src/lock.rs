@@ -25,7 +25,7 @@ use crate::detach::{Desk, Obstacle, Whole};
 use crate::shard::{DbIndex, Shard};
 use crate::sync::{Mutex, MutexGuard, is_taken, lock, lock_walking, try_lock};
 
-/// Number of a shard.
+/// The index of a shard.
 pub type ShardId = u16;
 
 /// A shard with its lock, on cache lines of its own.
@@ -35,7 +35,7 @@ struct Cell {
     shard: Mutex<Shard>,
 }
 
-/// All shards.
+/// All shards of the keyspace, each with its own lock.
 #[derive(Debug)]
 pub struct Shards {
     cells: Box<[Cell]>,
@@ -55,10 +55,10 @@ impl std::fmt::Debug for ScriptLock<'_> {
     }
 }
 
-/// A lock that is held.
+/// A shard's ID and its lock guard.
 type Guard<'k> = (ShardId, MutexGuard<'k, Shard>);
 
-/// Locks that are held, by ascending shard.
+/// The held lock guards, in ascending shard order.
 enum Held<'k> {
     /// A single lock: the common case.
     One([Guard<'k>; 1]),
@@ -98,9 +98,9 @@ impl Shards {
     /// Minimum and maximum number of shards.
     pub const RANGE: (usize, usize) = (64, 4096);
 
-    /// Shards for `loops` event loops: 64 for one, else 64 each and at least 512, as a power of
-    /// two. More shards reduce contention between multi-key commands, but each costs about 1 KB and
-    /// lengthens the snapshot cut.
+    /// Creates the shards for `loops` event loops: 64 for a single loop, otherwise 64 per loop and
+    /// at least 512, rounded to a power of two. More shards reduce contention between multi-key
+    /// commands, but each costs about 1 KB and lengthens the snapshot cut.
     pub fn for_loops(loops: usize) -> Self {
         let (least, most) = Self::RANGE;
         let least = if loops > 1 { 8 * least } else { least };
@@ -123,7 +123,7 @@ impl Shards {
         self.cells.len()
     }
 
-    /// The shard of a key by its hash.
+    /// The ID of the shard that owns a key hash.
     #[inline]
     pub fn of(&self, hash: u64) -> ShardId {
         (hash as usize & (self.cells.len() - 1)) as ShardId
@@ -165,7 +165,7 @@ impl Shards {
         })
     }
 
-    /// The first of these shards whose lock stays taken.
+    /// Returns an obstacle for the first of these shards whose lock stays busy, if any.
     pub fn find_taken(&self, mut ids: impl Iterator<Item = ShardId>) -> Option<Obstacle> {
         let is_held = |id: &ShardId| is_taken(&self.cells[usize::from(*id)].shard);
         let stays = |id: &ShardId| is_held(id) && self.look_for(*id).is_none();
@@ -178,7 +178,7 @@ impl Shards {
         Locked { shards: self, held, all: false, counted: false }
     }
 
-    /// Takes the locks of several shards; `ids` is sorted and without repeats.
+    /// Locks several shards. `ids` must be sorted and free of duplicates.
     pub fn lock_set(&self, ids: &[ShardId]) -> Locked<'_> {
         nesting::enter();
         debug_assert!(ids.is_sorted_by(|a, b| a < b), "a lock set is sorted: {ids:?}");
@@ -198,7 +198,7 @@ impl Shards {
         Locked { shards: self, held, all: true, counted: true }
     }
 
-    /// Takes the locks of `ids`, which ascend, and waits only while it holds none.
+    /// Locks the shards in `ids`, which must ascend. Blocks only while holding no lock.
     fn take(&self, ids: impl ExactSizeIterator<Item = ShardId> + Clone) -> Held<'_> {
         let mut held = Vec::with_capacity(ids.len());
         let Some(mut busy) = ids.clone().next() else { return Held::Set(held) };
@@ -224,7 +224,7 @@ impl Shards {
         }
     }
 
-    /// Tries a lock for a while.
+    /// Spins on a shard's lock for a bounded number of attempts.
     #[inline]
     fn insist(&self, id: ShardId) -> Option<MutexGuard<'_, Shard>> {
         let mutex = &self.cells[usize::from(id)].shard;
@@ -257,12 +257,12 @@ impl Shards {
         !is_taken(&self.script)
     }
 
-    /// Holds nothing: for a command that will visit shards one by one.
+    /// Returns an empty lock set, for a command that visits shards one at a time.
     pub fn lock_none(&self) -> Locked<'_> {
         Locked { shards: self, held: Held::Set(Vec::new()), all: false, counted: false }
     }
 
-    /// Runs `visit` under one shard's lock. The caller holds none.
+    /// Runs `visit` under one shard's lock. The caller must hold no shard lock.
     pub fn visit<R>(&self, id: ShardId, visit: impl FnOnce(&mut Shard) -> R) -> R {
         visit(&mut lock(&self.cells[usize::from(id)].shard))
     }
@@ -326,7 +326,7 @@ impl<'k> Locked<'k> {
         self.all
     }
 
-    /// The shard of a key, for reading. Its lock is among those held.
+    /// Borrows the shard that owns `hash`. Its lock must be in this set.
     #[inline]
     pub fn shard(&self, hash: u64) -> &Shard {
         let id = self.shards.of(hash);
@@ -336,7 +336,7 @@ impl<'k> Locked<'k> {
         }
     }
 
-    /// The shard of a key, for writing.
+    /// Mutably borrows the shard that owns `hash`. Its lock must be in this set.
     #[inline]
     pub fn shard_mut(&mut self, hash: u64) -> &mut Shard {
         let id = self.shards.of(hash);
@@ -347,24 +347,24 @@ impl<'k> Locked<'k> {
         &mut self.held.guards_mut()[at].1
     }
 
-    /// A key's database in its shard, for reading.
+    /// Borrows database `db` in the key's shard.
     #[inline]
     pub fn db(&self, db: DbIndex, key: Key<'_>) -> &Db {
         self.shard(key.hash).db(db)
     }
 
-    /// A key's database in its shard, for writing.
+    /// Mutably borrows database `db` in the key's shard.
     #[inline]
     pub fn db_mut(&mut self, db: DbIndex, key: Key<'_>) -> &mut Db {
         self.shard_mut(key.hash).db_mut(db)
     }
 
-    /// The shards held, in order.
+    /// Iterates over the locked shards in ascending order.
     pub fn each(&self) -> impl Iterator<Item = &Shard> {
         self.held.guards().iter().map(|(_, shard)| &**shard)
     }
 
-    /// The shards held, in order, for writing.
+    /// Iterates mutably over the locked shards in ascending order.
     pub fn each_mut(&mut self) -> impl Iterator<Item = &mut Shard> {
         self.held.guards_mut().iter_mut().map(|(_, shard)| &mut **shard)
     }
@@ -384,7 +384,7 @@ impl<'k> Locked<'k> {
         }
     }
 
-    /// Adds all locks that are missing.
+    /// Extends the lock set to all shards.
     pub fn widen_all(&mut self, _right: &ScriptLock<'_>) {
         if self.all {
             return;
@@ -436,7 +436,7 @@ fn undeclared(id: ShardId) -> ! {
     panic!("a command touched shard {id}, whose lock it did not take");
 }
 
-/// In debug builds: a thread holds at most one set of locks.
+/// Checks in debug builds that a thread holds at most one lock set.
 mod nesting {
     #[cfg(all(debug_assertions, not(feature = "shuttle")))]
     thread_local! {

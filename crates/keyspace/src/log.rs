@@ -34,14 +34,14 @@ const LIMIT_MIN: usize = 16 * 1024;
 #[derive(Debug, Default)]
 pub struct Effects {
     bytes: Vec<u8>,
-    /// Ends of the effects in `bytes`, with the database of each.
+    /// Each effect's end offset in `bytes`, and its database.
     ends: Vec<(usize, DbIndex)>,
     /// At least one effect is a write; expirations alone need no MULTI.
     done: bool,
 }
 
 impl Effects {
-    /// Adds one effect: a command that writes.
+    /// Records a write command as an effect.
     pub fn push<A: AsRef<[u8]>>(&mut self, db: DbIndex, args: impl ExactSizeIterator<Item = A>) {
         self.done = true;
         self.add(db, args);
@@ -127,7 +127,7 @@ pub enum ReadError {
 }
 
 impl ReplicationLog {
-    /// A log that is off, and will hold at most `limit` bytes (at least 16 KB).
+    /// Creates a disabled log with a backlog of `limit` bytes (at least 16 KB).
     pub fn new(limit: usize) -> Self {
         Self {
             on: AtomicBool::new(false),
@@ -154,7 +154,7 @@ impl ReplicationLog {
         self.unlinks.store(unlinks, Ordering::Relaxed);
     }
 
-    /// Whether effects are to be collected.
+    /// Whether commands must record their effects for the log.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.on.load(Ordering::Relaxed)
@@ -165,13 +165,13 @@ impl ReplicationLog {
         self.is_on() || lock(&self.window).follows
     }
 
-    /// Whether the bytes of a primary are appended.
+    /// Whether the log mirrors a primary's stream.
     pub fn follows(&self) -> bool {
         lock(&self.window).follows
     }
 
-    /// Turns the log on, unless it follows. The caller holds all shard locks, so that no command is
-    /// partly logged.
+    /// Turns the log on, unless it mirrors a primary. The caller holds all shard locks, so that no
+    /// command is partly logged.
     pub fn turn_on(&self) {
         let mut window = lock(&self.window);
         if !window.follows {
@@ -180,8 +180,8 @@ impl ReplicationLog {
         }
     }
 
-    /// Turns the log off. The caller holds all shard locks. Effects from now on are missing: offsets
-    /// must not be compared with those of before.
+    /// Turns the log off. The caller holds all shard locks. Later effects are not logged, so
+    /// offsets from before and after must not be compared.
     pub fn turn_off(&self) {
         self.on.store(false, Ordering::Relaxed);
     }
@@ -222,7 +222,7 @@ impl ReplicationLog {
     }
 
     /// Appends bytes from the primary, after which database `selected` is current. The caller holds
-    /// the locks of any shards they changed. Ignored unless the log follows.
+    /// the locks of any shards they changed. Ignored unless the log mirrors a primary.
     pub fn append_raw(&self, bytes: &[u8], selected: DbIndex) {
         let mut window = lock(&self.window);
         if window.follows {
@@ -338,8 +338,7 @@ impl ReplicationLog {
         lock(&self.window).start
     }
 
-    /// Appends to `out` the bytes from `offset` on, at most about `max` of them, and returns the
-    /// offset after them.
+    /// Appends up to about `max` bytes from `offset` to `out`. Returns the next offset to read.
     pub fn read(&self, offset: u64, max: usize, out: &mut Vec<u8>) -> Result<u64, ReadError> {
         let window = lock(&self.window);
         if offset < window.start {

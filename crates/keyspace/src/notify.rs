@@ -60,7 +60,7 @@ impl Interest {
         self.0 == 0
     }
 
-    /// Whether events of a class are wanted.
+    /// Whether events of a class are enabled.
     #[inline]
     pub fn has(self, class: Class) -> bool {
         self.0 & class as u32 != 0
@@ -73,14 +73,14 @@ impl Interest {
         self.0 & Self::PARTS != 0 && (self.has(class) || self.0 & Self::CLASSES == 0)
     }
 
-    /// Whether all changed keys are wanted.
+    /// Whether broadcast tracking is active, which needs every changed key.
     #[inline]
     pub fn has_prefixes(self) -> bool {
         self.0 & Self::PREFIXES != 0
     }
 }
 
-/// A client that has read a key and caches what it read.
+/// A tracking client that has read a key and may have cached it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reader {
     /// The client's event loop.
@@ -107,10 +107,10 @@ pub trait Listener: Sync {
     /// that changed it, 0 for the server.
     fn stale(&self, key: &[u8], readers: &[Reader], writer: u64);
 
-    /// Keys that changed, for the clients that cache by prefix.
+    /// Reports changed keys to clients that use broadcast (prefix) tracking.
     fn changed_keys(&self, keys: &[Vec<u8>], writer: u64);
 
-    /// All databases were flushed, by a client or the log.
+    /// Reports that all databases were flushed.
     fn flushed_all(&self) {}
 
     /// Logs a message for the operator about a client's input.

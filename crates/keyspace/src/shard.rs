@@ -19,7 +19,7 @@ use crate::key_hasher::KeyHasher;
 use crate::notify::Reader;
 use crate::snapshot::{Next, Place, Shared, Ticket};
 
-/// Number of a database, from 0.
+/// The zero-based index of a database.
 pub type DbIndex = u16;
 
 /// A client's WATCH flag, set when a watched key changes.
@@ -54,7 +54,7 @@ pub struct BlockedCommand {
     pub db: DbIndex,
     /// Protocol version of the reply: 2 or 3.
     pub protocol: u8,
-    /// Hashes of the keys, besides those waited on, that serving it will lock (a destination).
+    /// Hashes of additional keys to lock when serving the client, such as a destination key.
     pub also: Vec<u64>,
     /// The ACL version under which the command was permitted.
     pub allowed_by: u64,
@@ -66,7 +66,7 @@ impl Waiter {
         Self { event_loop, client, claimed: AtomicBool::new(false), command }
     }
 
-    /// True for exactly one caller, which then ends the wait.
+    /// Claims the right to end the wait. Returns true for exactly one caller.
     pub fn claim(&self) -> bool {
         !self.claimed.swap(true, Ordering::AcqRel)
     }
@@ -88,19 +88,19 @@ pub struct Shard {
     others: Vec<Option<Box<Db>>>,
     /// Flushed databases that a snapshot has still to capture.
     orphans: Vec<Db>,
-    /// Values of flushed databases that a snapshot has begun to take.
+    /// Values from flushed databases that a snapshot has partly captured.
     open_orphans: Vec<(Arc<Ticket>, Value)>,
     waiters: KeyMap<VecDeque<Arc<Waiter>>>,
     watches: KeyMap<Vec<WatchFlag>>,
-    /// Clients that cache a key of any database.
+    /// Tracking clients by key name, across all databases.
     readers: HashMap<Box<[u8]>, Vec<Reader>, BuildHasherDefault<KeyHasher>>,
     /// Keys currently detached by slow commands.
     pub(crate) missing: Vec<Missing>,
     /// Changed keys; recorded only in a private shard.
     pub(crate) changes: Option<Changes>,
-    /// Cluster slots that are being sent to another node, and which of their keys have changed since.
+    /// Slots migrating to another node, and their keys changed since the migration began.
     exports: Option<Box<Exports>>,
-    /// Times that a database was flushed or exchanged.
+    /// Number of database flushes and swaps so far.
     flushes: Cell<u64>,
 }
 
@@ -114,7 +114,7 @@ struct Exports {
 static EMPTY: std::sync::LazyLock<Db> = std::sync::LazyLock::new(Db::default);
 
 impl Shard {
-    /// A database, for reading.
+    /// Borrows this shard's part of database `index`.
     #[inline]
     pub fn db(&self, index: DbIndex) -> &Db {
         match usize::from(index).checked_sub(1) {
@@ -123,7 +123,7 @@ impl Shard {
         }
     }
 
-    /// A database, for writing. Creates it on first use.
+    /// Mutably borrows this shard's part of database `index`, creating it on first use.
     #[inline]
     pub fn db_mut(&mut self, index: DbIndex) -> &mut Db {
         match usize::from(index).checked_sub(1) {
@@ -138,18 +138,18 @@ impl Shard {
         }
     }
 
-    /// Numbers of the databases that may hold keys, and of those between them.
+    /// The range of indices that covers every database in use.
     pub fn numbers(&self) -> std::ops::Range<DbIndex> {
         0..self.others.len() as DbIndex + 1
     }
 
-    /// Databases that may hold keys, with their numbers.
+    /// Iterates over the allocated databases and their indices.
     pub fn dbs(&self) -> impl Iterator<Item = (DbIndex, &Db)> {
         let others = (1..).zip(&self.others).filter_map(|(at, db)| Some((at, db.as_deref()?)));
         std::iter::once((0, &self.first)).chain(others)
     }
 
-    /// Mutable databases that may hold keys, with their numbers.
+    /// Iterates mutably over the allocated databases and their indices.
     pub fn dbs_mut(&mut self) -> impl Iterator<Item = (DbIndex, &mut Db)> {
         let others = (1..).zip(&mut self.others);
         let others = others.filter_map(|(at, db)| Some((at, db.as_deref_mut()?)));
@@ -172,7 +172,7 @@ impl Shard {
         (taken, keys)
     }
 
-    /// Puts a database in the place of one that was taken out ([`Shard::take_db`]). O(1).
+    /// Installs a database at an index that [`Shard::take_db`] emptied. O(1).
     pub fn put_db(&mut self, index: DbIndex, db: Db) {
         *self.db_mut(index) = db;
     }
@@ -183,7 +183,7 @@ impl Shard {
         std::iter::once(self.first).chain(others).collect()
     }
 
-    /// The cut of a snapshot for this shard: see [`crate::snapshot`].
+    /// Takes the snapshot cut for this shard: see [`crate::snapshot`].
     pub(crate) fn begin_walk(&mut self, shared: &Arc<Shared>) {
         for (index, db) in self.dbs_mut() {
             db.begin_walk(index, shared);
@@ -202,7 +202,7 @@ impl Shard {
         self.orphans.pop()
     }
 
-    /// Any key that a snapshot has begun to take in parts.
+    /// Returns any key that a snapshot is capturing in parts.
     pub(crate) fn next_open(&mut self) -> Option<Next> {
         if let Some((ticket, value)) = self.open_orphans.pop() {
             return Some(Next::Taken(ticket, value));
@@ -230,14 +230,15 @@ impl Shard {
         self.db_mut(place.db).end_open(place, ticket)
     }
 
-    /// Exchanges two databases. Waiters and watches stay with their numbers.
+    /// Swaps two databases. Waiters and watches keep their database indices.
     pub fn swap_dbs(&mut self, a: DbIndex, b: DbIndex) {
         let held = std::mem::take(self.db_mut(a));
         let held = std::mem::replace(self.db_mut(b), held);
         *self.db_mut(a) = held;
     }
 
-    /// Whether no client waits, watches or caches here: the usual case, checked first by writers.
+    /// Whether the shard has no blocked, watching or tracking clients. Writers check this common
+    /// case first.
     #[inline]
     pub fn is_unobserved(&self) -> bool {
         let nobody = self.waiters.is_empty() && self.watches.is_empty() && self.readers.is_empty();
@@ -263,7 +264,7 @@ impl Shard {
         }
     }
 
-    /// Takes out the clients that cache a key.
+    /// Removes and returns the clients that track a key.
     pub fn take_readers(&mut self, key: &[u8]) -> Vec<Reader> {
         match self.readers.is_empty() {
             true => Vec::new(),
@@ -271,7 +272,7 @@ impl Shard {
         }
     }
 
-    /// Any key that a client caches.
+    /// The name of an arbitrary tracked key, if any.
     pub fn any_tracked(&self) -> Option<Box<[u8]>> {
         self.readers.keys().next().cloned()
     }
@@ -286,7 +287,7 @@ impl Shard {
         (self.readers.len(), self.readers.values().map(Vec::len).sum())
     }
 
-    /// Whether any client waits here.
+    /// Whether any client is blocked on a key of this shard.
     #[inline]
     pub fn has_waiters(&self) -> bool {
         !self.waiters.is_empty()
@@ -324,7 +325,7 @@ impl Shard {
         self.changes.is_some() || (!self.waiters.is_empty() && waits())
     }
 
-    /// Takes a waiter out of a key's queue. The order of the others stays.
+    /// Removes a waiter from a key's queue, preserving the order of the others.
     pub fn forget_waiter(&mut self, db: DbIndex, key: &[u8], waiter: &Arc<Waiter>) {
         let id = (db, key.into());
         if let Some(queue) = self.waiters.get_mut(&id) {
@@ -377,11 +378,11 @@ impl Shard {
         }
     }
 
-    /// Tells the watchers of a key that it changed.
+    /// Marks a key as changed for the clients that watch it.
     #[inline]
     pub fn mark_changed(&self, db: DbIndex, key: &[u8]) {
         if let Some(changes) = &self.changes {
-            // Once each: a script may change its keys millions of times.
+            // Record each key only once, because a script may change it millions of times.
             let mut changes = changes.borrow_mut();
             if !changes.iter().rev().any(|(at, name)| *at == db && **name == *key) {
                 changes.push((db, key.into()));
@@ -396,8 +397,8 @@ impl Shard {
         }
     }
 
-    /// Tells the watchers of a database that it was flushed or exchanged; `other` is what takes its
-    /// place. A key that is in neither has not changed.
+    /// Marks watched keys as changed when a database is flushed or swapped with `other`. A key that
+    /// exists in neither database is unchanged.
     pub fn mark_db_changed(&self, db: DbIndex, other: Option<&Db>, now: Millis) {
         self.flushes.set(self.flushes.get() + 1);
         for ((watched, key), flags) in &self.watches {
@@ -431,18 +432,18 @@ impl Shard {
         }
     }
 
-    /// Takes the names of keys that have changed, of slots that are `wanted`.
+    /// Removes and returns the changed keys of the migrating slots that `wanted` accepts.
     pub fn take_exported(&mut self, wanted: impl Fn(u16) -> bool) -> Changed {
         let Some(exports) = &mut self.exports else { return Changed::new() };
         exports.changed.get_mut().extract_if(.., |(_, name)| wanted(slot_of(name))).collect()
     }
 
-    /// Times that a database was flushed or exchanged.
+    /// Number of database flushes and swaps so far.
     pub fn flushes(&self) -> u64 {
         self.flushes.get()
     }
 
-    /// Records a change of a key of a slot that is being sent.
+    /// Records a change to a key in a migrating slot.
     #[inline]
     pub fn note_export(&self, db: DbIndex, key: &[u8]) {
         if let Some(exports) = &self.exports

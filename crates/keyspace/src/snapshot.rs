@@ -21,15 +21,14 @@
 //! all marks to agree again, so a cancelled snapshot is still scanned to its end, discarding the
 //! captures.
 //!
-//! Rejected alternatives: versions of the tables' buckets (memory beside every entry), and pages
-//! shared between a collection and its snapshot (an element that changes would copy its page, and
-//! in an arena of small blocks those around it: elements are cheaper, and need no counted
-//! references on the hot path).
+//! Two alternatives were rejected. Versioned table buckets would cost memory for every entry. Pages
+//! shared with the snapshot would copy a whole page per changed element, and need reference counts
+//! on the hot path.
 //!
-//! Costs: the cut O(shards x databases); a change O(1) or one small value the first time it hits an
-//! entry of the cut, and one element of an open collection. Memory: what captures hold until a sink
-//! has taken it, and what open collections keep. The snapshot thread holds a lock only to copy
-//! memory; [`Holds`] measures for how long.
+//! Costs: the cut is O(shards x databases). The first change to an entry copies at most one small
+//! value; a change to an open collection copies one element. Extra memory holds captured data until
+//! the sink takes it, and the pre-images of open collections. The snapshot thread holds a lock only
+//! to copy memory; [`Holds`] measures for how long.
 
 mod open;
 
@@ -133,11 +132,11 @@ pub const LONG_NS: u64 = 50_000;
 pub struct Holds {
     /// Number of lock acquisitions.
     pub count: u64,
-    /// Nanoseconds of the longest hold.
+    /// Longest lock hold time, in nanoseconds.
     pub longest_ns: u64,
     /// Total hold time in nanoseconds.
     pub total_ns: u64,
-    /// Holds longer than [`LONG_NS`], usually caused by preemption.
+    /// Number of holds longer than [`LONG_NS`], usually caused by preemption.
     pub long: u64,
 }
 
@@ -181,8 +180,8 @@ impl Turn<'_> {
 }
 
 impl Walker {
-    /// Captures all that is left of the cut. `between` runs between two holds of a lock, with none held;
-    /// `clock_ns` measures the holds.
+    /// Captures all remaining entries of the cut. `between` runs between lock acquisitions, with no
+    /// lock held. `clock_ns` measures hold times.
     pub fn walk(
         &self,
         shards: &Shards,
@@ -207,7 +206,7 @@ impl Walker {
         turn.holds
     }
 
-    /// Captures what is left of one database in one shard.
+    /// Captures the remaining entries of one database in one shard.
     fn walk_db(&self, db: DbIndex, id: ShardId, turn: &mut Turn<'_>) {
         loop {
             let (next, orphan) = turn.visit(id, |shard| (shard.walk(db), shard.take_orphan()));

@@ -29,7 +29,7 @@ pub(crate) fn try_lock<T>(mutex: &Mutex<T>) -> Option<MutexGuard<'_, T>> {
 #[cfg(not(feature = "shuttle"))]
 pub(crate) use ochre_base::word_lock::lock_walking;
 
-/// Shuttle counts no waits.
+/// Under shuttle, the snapshot thread uses the plain lock, because waits are not counted.
 #[cfg(feature = "shuttle")]
 pub(crate) use self::lock as lock_walking;
 

@@ -76,8 +76,8 @@ fn transfers_keep_the_sum() {
     );
 }
 
-/// A script that widens its locks in any order, sets in ascending order and readers of all: no
-/// interleaving deadlocks, and the sum stays.
+/// A script widens its lock set in any order while other threads lock sets or all shards. No
+/// interleaving deadlocks or changes the sum.
 #[test]
 fn widening_scripts_wait_for_nobody_who_waits() {
     shuttle::check_random(

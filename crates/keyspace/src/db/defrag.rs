@@ -27,7 +27,7 @@ pub struct DbCursor {
 /// The result of one step of [`Db::defrag`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Defragged {
-    /// The database is complete.
+    /// The database is fully defragmented.
     Done,
     /// The step has used up its time.
     Paused,
@@ -56,7 +56,7 @@ impl Db {
         self.objects.spare_bytes() + stride * values.map(|value| value.spare_bytes()).sum::<usize>()
     }
 
-    /// One step of defragmentation, from `cursor` on.
+    /// Runs one defragmentation step, resuming at `cursor`.
     pub fn defrag(&mut self, cursor: &mut DbCursor, step: &mut Defrag<'_>) -> Defragged {
         if self.is_captured() {
             return Defragged::Blocked;
@@ -99,8 +99,8 @@ impl Db {
         Ok(())
     }
 
-    /// Gives large values the lowest indices. Only its entry knows a value's index, so this walks
-    /// the arena; `next` is the reference of the next page.
+    /// Moves large values to the lowest indices. Only its entry knows a value's index, so this
+    /// walks the arena; `next` is the reference of the next page.
     fn lower_objects(&mut self, next: &mut usize, step: &Defrag<'_>) -> Progress {
         while self.objects.spare_bytes() > 0
             && let Some((page, following)) = self.arena.page(Ref::from_raw(*next as u32))

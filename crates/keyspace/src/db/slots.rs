@@ -18,7 +18,7 @@ pub(super) struct SlotCounts {
 }
 
 impl SlotCounts {
-    /// The count of a key's slot.
+    /// The key counter of the cluster slot that `hash` belongs to.
     #[inline]
     pub(super) fn of(&mut self, hash: u64) -> Option<&mut u32> {
         let place = slot::place_in_shard(hash)?;
@@ -40,13 +40,14 @@ impl Db {
         self.field_expiries.note(name, now.max(0) as u64 + 1000);
     }
 
-    /// Number of keys in a cluster slot of this shard, expired ones that are still there included. O(1).
+    /// Number of keys in a cluster slot of this shard, including expired ones not yet deleted.
+    /// O(1).
     pub fn slot_len(&self, slot: u16) -> usize {
         let place = slot::stretch(slot).and_then(|at| slot::place_in_shard(at.hash));
         place.and_then(|place| self.slots.keys.get(place)).map_or(0, |count| *count as usize)
     }
 
-    /// Number of keys, without those of some cluster slots. O(slots of the shard) if there are such slots.
+    /// Number of keys outside the `hidden` cluster slots. O(slots of the shard) if any are hidden.
     pub fn len_without(&self, hidden: Option<&SlotSet>) -> usize {
         let counts = self.slots.keys.iter().enumerate().filter(|(_, count)| **count > 0);
         let is_hidden = |place| {

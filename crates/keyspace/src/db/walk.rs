@@ -69,7 +69,7 @@ impl Db {
         self.walk.is_some() || self.opens.is_some()
     }
 
-    /// The number that the database had at the cut, while entries of the cut are still to be captured.
+    /// The database's index at the snapshot cut; `None` unless entries remain to be captured.
     pub(crate) fn walked_as(&self) -> Option<DbIndex> {
         self.walk.as_ref().map(|walk| walk.db)
     }
@@ -134,14 +134,14 @@ impl Db {
         Some(next)
     }
 
-    /// Any open key of this database, which is the one at position `db` of its shard.
+    /// Returns any key that is being captured in parts. `db` is this database's index in its shard.
     pub(crate) fn next_open(&mut self, db: DbIndex) -> Option<Next> {
         let next = self.opens.as_mut()?.next(db);
         self.forget_opens();
         next
     }
 
-    /// The open key of a ticket, if it is here.
+    /// Finds the open key with this ticket in the database.
     pub(crate) fn find_open(&mut self, db: DbIndex, ticket: &Arc<Ticket>) -> Option<Next> {
         let found = self.opens.as_mut()?.find(db, ticket);
         self.forget_opens();
@@ -154,7 +154,7 @@ impl Db {
         self.objects.get_mut(place.object).filter(|_| is_open)
     }
 
-    /// The next part of an open value, if it is still there.
+    /// Captures the next part of an open value, if it is still at `place`.
     pub(crate) fn step(&mut self, place: Place, ticket: &Arc<Ticket>) -> Option<Step> {
         let step = self.open_value(place, ticket)?.capture_step();
         if step.is_last {

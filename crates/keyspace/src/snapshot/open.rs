@@ -10,8 +10,8 @@
 //!                                    being freed it waits here for the snapshot thread
 //! ```
 //!
-//! On its way from one key to another (`Detached`) the value has its ticket with it. A flush moves what is
-//! open out of the database into its shard.
+//! A value keeps its ticket while it moves between keys (`Detached`). A flush moves open values
+//! from the database to its shard.
 //!
 //! Invariants: a value has a running capture exactly while it has a ticket, and the snapshot thread
 //! closes every ticket. Dropping an unclosed ticket means that its value is lost, which aborts the
@@ -125,7 +125,7 @@ impl Opens {
         self.live.get(&object).is_some_and(|known| Arc::ptr_eq(known, ticket))
     }
 
-    /// Any open key.
+    /// Returns any key that is still being captured in parts.
     pub(crate) fn next(&mut self, db: DbIndex) -> Option<Next> {
         if let Some((ticket, value)) = self.taken.pop() {
             return Some(Next::Taken(ticket, value));
@@ -134,7 +134,7 @@ impl Opens {
         Some(Next::Live(Arc::clone(ticket), Place { db, object: *object }))
     }
 
-    /// The open key of a ticket.
+    /// Finds the open key with this ticket.
     pub(crate) fn find(&mut self, db: DbIndex, ticket: &Arc<Ticket>) -> Option<Next> {
         let is_it = |(known, _): &(Arc<Ticket>, Value)| Arc::ptr_eq(known, ticket);
         if let Some(at) = self.taken.iter().position(is_it) {
@@ -145,7 +145,7 @@ impl Opens {
         Some(Next::Live(Arc::clone(ticket), Place { db, object: *object }))
     }
 
-    /// The numbers of all objects that are open.
+    /// The object indices of all values being captured in parts.
     pub(crate) fn objects(&self) -> Vec<u32> {
         self.live.keys().copied().collect()
     }

@@ -28,7 +28,7 @@ type State = BTreeMap<Id, Content>;
 #[derive(Default)]
 struct Taken {
     all: Mutex<Vec<(Id, Content)>>,
-    /// The key that comes in parts.
+    /// The key currently being captured in parts.
     open: Mutex<Option<(Id, Content, bool)>>,
     given_up: AtomicBool,
 }
@@ -169,7 +169,7 @@ fn state(shards: &Shards) -> State {
     all
 }
 
-/// Changes of all sorts: of a key, a value, an expiry, a whole database.
+/// Applies a generated change to a key, a value, an expiry or a whole database.
 fn change(shards: &Shards, (what, n, size): (u8, u16, u16)) {
     let name = format!("key:{}", n % 400).into_bytes();
     let key = Key::new(&name);
@@ -290,7 +290,7 @@ fn shrink(value: &mut Value, rng: &mut Rng) {
     }
 }
 
-/// A change to one of a few large collections: of an element, of all of it, of its key.
+/// Randomly changes a large collection: one element, the whole value, or its key.
 fn change_large(shards: &Shards, rng: &mut Rng) {
     let names = [rng.below(12), rng.below(12)].map(|n| format!("large:{n}").into_bytes());
     let keys = [Key::new(&names[0]), Key::new(&names[1])];
@@ -358,7 +358,7 @@ fn assert_holds(taken: &Taken, expected: &State, seed: u64) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
-    /// Small values, one snapshot after another.
+    /// Consecutive snapshots of small values each contain exactly their cut.
     #[test]
     fn holds_exactly_the_cut(
         before in proptest::collection::vec((0u8..10, any::<u16>(), any::<u16>()), 0..800),
@@ -380,8 +380,8 @@ proptest! {
 }
 
 /// Large collections that are changed, renamed, copied, deleted, overwritten, emptied and flushed
-/// between the snapshot thread's steps; some snapshots are aborted, and the next one is whole
-/// again.
+/// between the snapshot thread's steps; some snapshots are aborted, and the next one must be
+/// complete.
 #[test]
 fn holds_large_collections_of_the_cut() {
     for seed in 0..150 {
@@ -394,7 +394,7 @@ fn holds_large_collections_of_the_cut() {
             let (taken, walker) = begin(&shards);
             let pace = rng.below(4);
             let gives_up_after = if round == 1 { rng.below(200) } else { u64::MAX };
-            // Changes before the walk begins open keys all over.
+            // Changes before the scan starts leave open keys in many shards.
             (0..rng.below(40)).for_each(|_| change_large(&shards, &mut rng));
             let mut steps = 0;
             walker.walk(&shards, &|| 0, || {
@@ -422,7 +422,8 @@ fn holds_large_collections_of_the_cut() {
     }
 }
 
-/// One shard of many pages, with large values among the small ones, of which a compaction would move every other one.
+/// A snapshot stays complete when compaction is requested on a sparse shard of small and large
+/// values.
 #[test]
 fn holds_what_a_compaction_would_move() {
     let shards = Shards::new(64);
