@@ -3,7 +3,7 @@
 /// Milliseconds since the Unix epoch. Signed, as the protocol's absolute expiries are.
 pub type Millis = i64;
 
-/// Microseconds: of an unspecified monotonic clock, or a duration.
+/// Microseconds, either as a monotonic timestamp or as a duration.
 pub type Micros = u64;
 
 /// A command's view of the time. Sampled once for a command, script or transaction, so that all of

@@ -5,13 +5,14 @@
 /// The server to emulate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Compat {
-    /// Redis 7.0: small lists are named quicklist, small sets hashtable.
+    /// Emulates Redis 7.0, which reports small lists as quicklist and small string sets as
+    /// hashtable.
     Redis70,
-    /// Redis 7.2.
+    /// Emulates Redis 7.2.
     Redis72,
-    /// Redis 8.
+    /// Emulates Redis 8.
     Redis8,
-    /// Valkey 9.
+    /// Emulates Valkey 9.
     Valkey9,
 }
 
@@ -26,7 +27,7 @@ impl Compat {
         }
     }
 
-    /// The version of Redis that clients may count on. Valkey says 7.2.4, too.
+    /// The Redis version reported to clients. Valkey mode reports 7.2.4, as Valkey does.
     pub fn redis_version(self) -> &'static str {
         match self {
             Self::Redis70 => "7.0.15",

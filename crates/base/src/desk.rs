@@ -21,7 +21,7 @@ pub struct Desk<T>(Mutex<State<T>>);
 
 #[derive(Debug, Default)]
 struct State<T> {
-    /// `T`'s default unless `is_laid`.
+    /// The parked value if `is_laid` is set; otherwise `T::default()`.
     thing: T,
     is_laid: bool,
     /// Number of times the value was parked.

@@ -2,9 +2,9 @@
 //!
 //! | pattern | matches |
 //! |---|---|
-//! | `*` | any bytes, also none |
+//! | `*` | zero or more bytes |
 //! | `?` | one byte |
-//! | `[abc]`, `[a-z]`, `[^...]` | one byte of the class, or outside it; `\` takes the next byte as it is |
+//! | `[abc]`, `[a-z]`, `[^...]` | one byte of the class, or outside it; `\` escapes the next byte |
 //! | `\x` | the byte `x`; a backslash at the end is itself |
 //!
 //! Redis quirks that are preserved: a class that is not closed ends with the pattern; `[]` matches
@@ -12,11 +12,10 @@
 //! is an unclosed class from `]` to `a`); a byte escaped inside a class ignores the case option;
 //! the empty text is matched by the empty pattern only, not by `*`.
 //!
-//! The idea: of all stars only the last one passed need be retried, since an earlier one that takes
-//! more bytes can only leave less for the rest. Two positions are remembered, there is no
-//! recursion. Literals after a star are searched for: the first with `memchr`, a long run of them
-//! as a whole, in linear time. Cost: O(text * pattern) at worst, and only where a long part of the
-//! pattern has `?` or classes.
+//! Backtracking retries only the most recent star, because extending an earlier one cannot help.
+//! This needs two saved positions and no recursion. Literals after a star are searched for: the
+//! first with `memchr`, a long run of them as a whole, in linear time. Cost: O(text * pattern) at
+//! worst, and only where a long part of the pattern has `?` or classes.
 //!
 //! Source: behaviour of redis-server 7.0.15 (7.2 is the same).
 
@@ -30,10 +29,10 @@ pub enum Case {
 }
 
 /// Literal runs after a star that are longer than this use a substring search. Building a searcher
-/// costs more than it saves for fewer.
+/// costs more than it saves for shorter runs.
 const LONG: usize = 64;
 
-/// The last star that was passed.
+/// Backtracking state for the most recent `*` in the pattern.
 #[derive(Clone, Copy)]
 struct Star {
     /// Pattern index after the star.
@@ -103,8 +102,8 @@ pub fn matches(pattern: &[u8], text: &[u8], case: Case) -> bool {
     }
 }
 
-/// Whether the pattern is a lone star. KEYS and SCAN leave the test out then, so that there, and
-/// only there, it matches the empty text as well.
+/// Whether the pattern is a lone `*`. KEYS and SCAN then skip matching, so only for them does it
+/// also match the empty string.
 pub fn is_match_all(pattern: &[u8]) -> bool {
     pattern == b"*"
 }
@@ -160,7 +159,7 @@ fn class(pattern: &[u8], mut p: usize, byte: u8, case: Case) -> (bool, usize) {
     let mut found = false;
     loop {
         match pattern[p.min(pattern.len())..] {
-            // Not closed: it ends with the pattern.
+            // An unclosed class extends to the end of the pattern.
             [] => return (found != negated, pattern.len()),
             [b'\\', escaped, ..] => {
                 found |= escaped == byte;
@@ -275,7 +274,7 @@ mod tests {
         assert!(matches(&pattern(b"*"), &text, Case::Sensitive));
     }
 
-    /// The definition, by recursion.
+    /// A naive recursive matcher, used as the reference.
     fn model(pattern: &[u8], text: &[u8]) -> bool {
         match pattern.first() {
             None => text.is_empty(),

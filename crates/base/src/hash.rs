@@ -1,5 +1,5 @@
-//! The hash function: rapidhash with a secret of this process, so that a client that chooses keys
-//! cannot choose their buckets.
+//! The keyed hash function: rapidhash with a per-process secret, so that clients cannot choose
+//! their keys' buckets.
 //!
 //! rapidhash is "minimally" resistant to chosen-key attacks: enough against a client that cannot
 //! see hashes (SCAN cursors show bucket order of the client's own keys only). The key is set once,
@@ -21,7 +21,7 @@ pub fn hash(bytes: &[u8]) -> u64 {
     rapidhash::v3::rapidhash_v3_inline::<true, false, false>(bytes, secrets)
 }
 
-/// The key of a process that never called [`seed`]: from the standard library's random state.
+/// Derives a random hash key from the standard library, for a process that never called [`seed`].
 #[cold]
 fn unseeded() -> rapidhash::v3::RapidSecrets {
     use std::hash::{BuildHasher, Hasher};

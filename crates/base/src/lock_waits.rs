@@ -6,16 +6,17 @@
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Buckets: bucket n counts waits of less than 2^n microseconds that no earlier one counts; the last takes all others.
+/// Number of histogram buckets. Bucket n has an exclusive upper bound of 2^n microseconds; the last
+/// is unbounded.
 const BUCKETS: usize = 24;
 
 /// A histogram of lock waits.
 #[derive(Debug)]
 pub struct Waits([AtomicU64; BUCKETS]);
 
-/// Waits for commands and maintenance.
+/// Histogram of waits for locks held by commands and maintenance.
 pub static FOR_OTHERS: Waits = Waits::new();
-/// Waits for the snapshot thread.
+/// Histogram of waits for locks held by the snapshot thread.
 pub static FOR_WALKER: Waits = Waits::new();
 
 impl Waits {
@@ -34,7 +35,7 @@ impl Waits {
         self.0.iter().for_each(|count| count.store(0, Ordering::Relaxed));
     }
 
-    /// `<64=3,<1024=1`: the buckets that are not empty, by their bound in microseconds.
+    /// Formats the non-empty buckets by upper bound in microseconds, as in `<64=3,<1024=1`.
     pub fn text(&self) -> String {
         let mut text = String::new();
         for (bucket, count) in self.0.iter().enumerate() {

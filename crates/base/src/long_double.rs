@@ -101,7 +101,7 @@ fn normalized(text: &[u8]) -> Option<String> {
     is_number.then(|| format!("{whole}{decimals}e{exponent}"))
 }
 
-/// Decimals printed, and ten to that power.
+/// Number of decimal places printed.
 const DECIMALS: usize = 17;
 const DECIMALS_UNIT: u128 = 100_000_000_000_000_000;
 

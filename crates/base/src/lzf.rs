@@ -10,12 +10,12 @@
 //!
 //! A copy may overlap its own output. Compression looks for three equal bytes through a table of
 //! positions by the hash of three bytes; the table's size follows the input's, so that a string of
-//! 200 bytes does not pay for clearing 64 KB. Short strings have a separate fast path. Where
-//! nothing repeats, steps grow, which keeps random data cheap.
+//! 200 bytes does not pay for clearing 64 KB. Short strings have a separate fast path. The search
+//! step grows while no match is found, which keeps random data cheap.
 //!
-//! Cost: O(n) both ways. Failure: [`compress`] says that the result is not small enough; [`expand`]
-//! answers `None` for anything that is not a compressed form of exactly as many bytes as was said,
-//! and never allocates more than 88 times its input.
+//! Cost: O(n) both ways. Failure: [`compress`] returns false if the result is not small enough;
+//! [`expand`] returns `None` unless the input decompresses to exactly the stated length, and never
+//! allocates more than 88 times its input.
 //!
 //! Source: the format as described in liblzf's documentation.
 
@@ -25,19 +25,19 @@ use std::ops::Range;
 const SHORT_MAX: usize = 128;
 /// Maximum literal bytes per run.
 const LITERALS_MAX: usize = 32;
-/// Minimum bytes that are worth a copy.
+/// Minimum length of a back-reference, in bytes.
 const COPY_MIN: usize = 3;
-/// Maximum bytes of one copy.
+/// Maximum length of a back-reference, in bytes.
 const COPY_MAX: usize = 264;
 /// Maximum back-reference distance.
 const DISTANCE_MAX: usize = 1 << 13;
-/// Bytes that one compressed byte can stand for: a copy of 264 takes three.
+/// Maximum expansion ratio: three compressed bytes can encode 264 bytes.
 const EXPANSION_MAX: usize = COPY_MAX / 3;
 /// The search step grows by one for every 2^`PATIENCE_BITS` bytes without a match.
 const PATIENCE_BITS: u32 = 7;
 
-/// Appends the compressed form of `input` to `out`, if that takes at most `limit` bytes; else false, and
-/// `out` is as before.
+/// Appends the compressed `input` to `out`. Returns false, leaving `out` unchanged, if that needs
+/// more than `limit` bytes.
 pub fn compress(input: &[u8], out: &mut Vec<u8>, limit: usize) -> bool {
     let start = out.len();
     let fits = match input.len() {
@@ -52,11 +52,11 @@ pub fn compress(input: &[u8], out: &mut Vec<u8>, limit: usize) -> bool {
     fits
 }
 
-/// Three bytes of `bytes` as a number.
+/// Reads the three bytes at `at` as an integer.
 #[inline]
 fn three(bytes: &[u8], at: usize) -> Option<u32> {
     let rest = bytes.get(at..)?;
-    // One read of four where there are four.
+    // Use a single four-byte load if four bytes remain.
     if let Some(four) = rest.first_chunk::<4>() {
         return Some(u32::from_le_bytes(*four) & 0xFF_FFFF);
     }
@@ -98,7 +98,7 @@ fn compress_short(input: &[u8], out: &mut Vec<u8>, limit: usize) -> bool {
         push_copy(at - before - 1, len, out);
         at += len;
         copied = at;
-        // The end of what was copied is the likeliest start of the next one.
+        // Index the end of this match, where the next match is most likely to start.
         seen[slot(four(at - 1))] = at as u8 - 1;
     }
     push_short(&text, copied..input.len(), out, end) && out.len() <= end
@@ -134,11 +134,12 @@ fn push_short(text: &Roomy, range: Range<usize>, out: &mut Vec<u8>, end: usize) 
     true
 }
 
-/// `SLOTS` is a power of two. Not inlined: the largest table would make every caller touch 64 KB of its stack.
+/// Compresses with a hash table of `SLOTS` entries, which must be a power of two. Not inlined: the
+/// largest table would make every caller touch 64 KB of its stack.
 #[inline(never)]
 fn compress_with<const SLOTS: usize>(input: &[u8], out: &mut Vec<u8>, limit: usize) -> bool {
     let slot = |n: u32| (n.wrapping_mul(0x9E37_79B1) >> 16) as usize & (SLOTS - 1);
-    // Positions plus one.
+    // The table stores each position plus one, so that 0 means empty.
     let mut seen = [0_u32; SLOTS];
     let end = out.len() + limit;
     let (mut at, mut copied) = (0, 0);
@@ -159,7 +160,7 @@ fn compress_with<const SLOTS: usize>(input: &[u8], out: &mut Vec<u8>, limit: usi
         }
         at += len;
         copied = at;
-        // The end of what was copied is the likeliest start of the next one.
+        // Index the end of this match, where the next match is most likely to start.
         for near in [at - 2, at - 1] {
             if let Some(bytes) = three(input, near) {
                 seen[slot(bytes)] = near as u32 + 1;
@@ -181,7 +182,8 @@ fn push_literals(bytes: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// `offset` is below [`DISTANCE_MAX`], `len` from [`COPY_MIN`] to [`COPY_MAX`].
+/// Appends a back-reference. `offset` must be below [`DISTANCE_MAX`], and `len` from [`COPY_MIN`]
+/// to [`COPY_MAX`].
 fn push_copy(offset: usize, len: usize, out: &mut Vec<u8>) {
     let (high, low) = ((offset >> 8) as u8, offset as u8);
     match len - 2 {
@@ -222,7 +224,8 @@ pub fn expand(input: &[u8], len: usize) -> Option<Vec<u8>> {
     (out.len() == len).then_some(out)
 }
 
-/// Appends `count` bytes from `distance` back; `None` when that passes either end.
+/// Copies `count` bytes from `distance` back. Returns `None` if that starts before the output or
+/// extends it beyond `len`.
 fn copy_back(out: &mut Vec<u8>, distance: usize, count: usize, len: usize) -> Option<()> {
     let from = out.len().checked_sub(distance)?;
     if count > len - out.len() {

@@ -6,13 +6,13 @@
 //! stays with the arena. All that a single value holds counts, its spare capacity included.
 //!
 //! Each thread owns one padded counter (plain load and store, no locked instruction); threads past
-//! the last slot share one, with atomic adds. A block freed by another thread than its owner makes
-//! single counters negative; only the sum means something.
+//! the last slot share one, with atomic adds. A block freed by a different thread can make
+//! individual counters negative; only the sum is meaningful.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
-/// Counters; the last one is shared. More than the threads of a server at its largest.
+/// Number of per-thread counters, more than a server has threads. The last counter is shared.
 const SLOTS: usize = 128;
 
 #[repr(align(128))]
@@ -20,7 +20,7 @@ struct Slot(AtomicI64);
 
 static COUNTERS: [Slot; SLOTS] = [const { Slot(AtomicI64::new(0)) }; SLOTS];
 static NEXT: AtomicUsize = AtomicUsize::new(0);
-/// The highest sum that [`note_peak`] has seen.
+/// Peak memory use in bytes, as sampled by [`note_peak`].
 static PEAK: AtomicI64 = AtomicI64::new(0);
 
 thread_local! {
@@ -66,9 +66,9 @@ pub fn sub(bytes: usize) {
     change(-(bytes as i64));
 }
 
-/// The size class of `size`, to which a buffer grows. jemalloc has steps of 16
-/// bytes up to 128, and then four classes to a doubling. A buffer that grows takes all of its class,
-/// which costs nothing and is still geometric.
+/// The size class of `size`, to which a buffer grows. jemalloc has steps of 16 bytes up to 128, and
+/// then four classes per doubling. A buffer that grows takes all of its class, which costs nothing
+/// and is still geometric.
 #[inline]
 pub const fn class(size: usize) -> usize {
     if size <= 128 {
@@ -94,14 +94,14 @@ pub fn used() -> usize {
     sum.max(0) as usize
 }
 
-/// Records the present sum for [`peak`], and returns it.
+/// Samples the current memory use for [`peak`], and returns it in bytes.
 pub fn note_peak() -> usize {
     let now = used();
     PEAK.fetch_max(now as i64, Ordering::Relaxed);
     now
 }
 
-/// The highest sum noted so far, in bytes.
+/// The highest memory use sampled so far, in bytes.
 pub fn peak() -> usize {
     PEAK.load(Ordering::Relaxed).max(0) as usize
 }

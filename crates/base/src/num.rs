@@ -5,9 +5,10 @@
 //!
 //! * integers: one canonical spelling each; nothing else is an integer (`parse_i64`), so that a
 //!   value may be stored as a machine integer and given back byte for byte;
-//! * doubles in: what C's `strtod` takes over the whole text, hexadecimal and `inf` included, but
-//!   no NaN, no blank in front, and no overflow or underflow to zero (`parse_f64`);
-//! * doubles out: the shortest digits that round-trip, laid out as Redis 7.2 does
+//! * parsing doubles: anything that C's `strtod` accepts as the whole text, hexadecimal and `inf`
+//!   included, but no NaN, no leading whitespace, and no overflow or underflow to zero
+//!   (`parse_f64`);
+//! * formatting doubles: the shortest digits that round-trip, laid out as Redis 7.2 does
 //!   (`format_f64`), which is not C's `%g`: see the table at that function;
 //! * sizes: `1gb`, `100mb`, `1k` (`parse_memory`).
 //!
@@ -18,7 +19,7 @@
 pub const I64_TEXT_MAX: usize = 20;
 
 /// Buffer size for any text that [`format_f64`] makes. The longest is 25 bytes: sign, 17 digits,
-/// point, and `e-308`, or sign and 24 digits; 32 leaves the compiler a round number.
+/// point, and `e-308`, or sign and 24 digits. This is rounded up to 32.
 pub const F64_TEXT_MAX: usize = 32;
 
 /// Reads a canonical decimal `i64`: an optional `-`, then digits without leading zero. No plus, no
@@ -79,7 +80,7 @@ pub fn format_i64(n: i64, buf: &mut [u8; I64_TEXT_MAX]) -> &[u8] {
     used
 }
 
-/// Appends a line of the protocol (RESP) that begins a value: its kind, a number, CRLF.
+/// Appends a RESP header line: type byte, number and CRLF.
 // HOT PATH: most numbers are lengths of one or two digits, whose lines have a size that the compiler knows.
 #[inline]
 pub fn push_header(out: &mut Vec<u8>, kind: u8, n: i64) {
@@ -97,7 +98,7 @@ pub fn push_header(out: &mut Vec<u8>, kind: u8, n: i64) {
 
 /// Reads a double as Redis does: the whole text must be a number for C's `strtod` (decimal with
 /// optional exponent, hexadecimal with optional binary exponent, `inf`, `infinity`, any case, an
-/// optional sign), without blanks in front. NaN is refused, and so is a number that overflows or
+/// optional sign), without leading whitespace. NaN is refused, and so is a number that overflows or
 /// that is not zero but rounds to zero. Correctly rounded.
 pub fn parse_f64(text: &[u8]) -> Option<f64> {
     let (negative, body) = split_sign(text);
@@ -120,7 +121,7 @@ pub fn parse_f64(text: &[u8]) -> Option<f64> {
     Some(if negative { -magnitude } else { magnitude })
 }
 
-/// Takes one sign off the front: `(negative, rest)`.
+/// Strips an optional leading sign. Returns `(negative, rest)`.
 pub(crate) fn split_sign(text: &[u8]) -> (bool, &[u8]) {
     match text {
         [b'-', rest @ ..] => (true, rest),
@@ -129,7 +130,7 @@ pub(crate) fn split_sign(text: &[u8]) -> (bool, &[u8]) {
     }
 }
 
-/// Whether the text is one of the two words that mean infinity, in any case.
+/// Whether the text is `inf` or `infinity`, ignoring case.
 pub(crate) fn is_infinity_word(text: &[u8]) -> bool {
     text.eq_ignore_ascii_case(b"inf") || text.eq_ignore_ascii_case(b"infinity")
 }
@@ -150,8 +151,8 @@ pub(crate) struct HexNumber {
     pub(crate) inexact: bool,
 }
 
-/// Reads what follows `0x`: hexadecimal digits with an optional point, then an optional `p` with
-/// a decimal exponent. `None` unless the whole text is that.
+/// Parses the text after `0x`: hexadecimal digits with an optional point, then an optional `p` with
+/// a decimal exponent. `None` unless the whole text matches.
 pub(crate) fn parse_hex(text: &[u8]) -> Option<HexNumber> {
     let (mut mantissa, mut exponent, mut inexact) = (0u128, 0i64, false);
     let (mut digits, mut after_point) = (0usize, false);
@@ -283,7 +284,7 @@ const WHOLE_MAX: f64 = 4_611_686_018_427_387_904.0;
 
 struct Cursor<'a> {
     buf: &'a mut [u8; F64_TEXT_MAX],
-    /// `0 <= len <= F64_TEXT_MAX`.
+    /// Number of bytes written, at most `F64_TEXT_MAX`.
     len: usize,
 }
 
@@ -306,7 +307,7 @@ fn layout_shortest(value: f64, out: &mut Cursor<'_>) {
     if value < 0.0 {
         out.put(b"-");
     }
-    // `power` is that of the last digit, `first_power` that of the first.
+    // `power` is the decimal exponent of the last digit, and `first_power` that of the first.
     let first_power = power + count as i32 - 1;
     if power >= 0 && first_power < count as i32 + 7 {
         out.put(digits);
@@ -347,7 +348,7 @@ fn decompose(text: &[u8]) -> ([u8; 20], usize, i32) {
             }
             _ => {
                 power -= i32::from(after_point);
-                // Zeros in front are not significant. More than 20 digits occur only as trailing
+                // Leading zeros are not significant. More than 20 digits occur only as trailing
                 // zeros of a number printed without exponent.
                 if byte != b'0' || count > 0 {
                     if count < digits.len() {
@@ -367,8 +368,8 @@ fn decompose(text: &[u8]) -> ([u8; 20], usize, i32) {
     (digits, count, power)
 }
 
-/// Reads an amount of memory: digits, then a unit in any case: none or `b` (1), `k` (1000), `kb`
-/// (1024), `m`, `mb`, `g`, `gb`. No digits mean zero, as for Redis and Valkey
+/// Reads an amount of memory: digits, then a case-insensitive unit: none or `b` (1), `k` (1000),
+/// `kb` (1024), `m`, `mb`, `g`, `gb`. No digits mean zero, as for Redis and Valkey
 /// (`CONFIG SET maxmemory ""`). `None` on anything else and on overflow.
 pub fn parse_memory(text: &[u8]) -> Option<u64> {
     let split = text.iter().position(|b| !b.is_ascii_digit()).unwrap_or(text.len());

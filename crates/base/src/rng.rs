@@ -1,15 +1,16 @@
 //! A small seedable generator (xoshiro256**, Blackman and Vigna 2018), for sampling and jitter.
 //!
-//! Not for secrets. Every user is given a seed, so that a test replays.
+//! The generator is not cryptographically secure. Callers supply the seed, so tests are
+//! reproducible.
 
-/// The generator's state: 32 bytes, never all zero.
+/// A xoshiro256** pseudorandom number generator. Its state is never all zero.
 #[derive(Clone, Debug)]
 pub struct Rng {
     state: [u64; 4],
 }
 
 impl Rng {
-    /// A generator whose whole stream is a function of `seed` (spread by SplitMix64).
+    /// Creates a deterministic generator from `seed`, expanded with SplitMix64.
     pub fn new(seed: u64) -> Self {
         let mut x = seed;
         let mut next = || {
@@ -22,7 +23,7 @@ impl Rng {
         Self { state: [next(), next(), next(), next() | 1] }
     }
 
-    /// 64 uniform bits.
+    /// Returns 64 uniformly random bits.
     #[inline]
     pub fn next_u64(&mut self) -> u64 {
         let s = &mut self.state;

@@ -1,18 +1,18 @@
-//! The cluster's hash slot of a key, and hashes that begin with it.
+//! Cluster hash slots, and key hashes that embed the slot number.
 //!
 //! In cluster mode the hash of a key carries its slot, so that all keys of a slot are in one shard
 //! and in one contiguous range of its table:
 //!
 //! | bits | single server | cluster |
 //! |---|---|---|
-//! | 0..12: the shard is their lowest ones | hash | the slot's lower 12 bits |
-//! | 26..28: no table looks at them | hash | the slot's upper 2 bits |
+//! | 0..12: the lowest select the shard | hash | the slot's lower 12 bits |
+//! | 26..28: unused by tables | hash | the slot's upper 2 bits |
 //! | the top k | hash | the slot's bits above those of the shard, in reverse |
 //! | the others | hash | hash |
 //!
 //! With 2^b shards k is 14 - b. The reverse order spreads a contiguous range of slots over the whole table.
 //!
-//! Which of the two applies is decided once, by the first server of a process ([`choose`]), before it has keys.
+//! The layout is chosen once, by the first server of a process ([`choose`]), before it has keys.
 //!
 //! Source: cluster specification at redis.io: CRC16 (XMODEM) modulo 16384, of the text between the
 //! first `{` and the next `}` if that is not empty.
@@ -26,20 +26,21 @@ use crate::hash::hash;
 
 /// Number of hash slots.
 pub const SLOTS: usize = 16_384;
-/// Bits of a slot's number.
+/// Number of bits in a slot number.
 const SLOT_BITS: u32 = 14;
-/// Bits of the slot at the low end of a hash.
+/// Number of slot bits stored at the low end of a key hash.
 const LOW_BITS: u32 = 12;
-/// Lowest bit of the slot's other two bits in a hash.
+/// Position of the slot's upper two bits within a key hash.
 const HIGH_AT: u32 = 26;
 
 static CRC16: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&CRC_16_XMODEM);
 
-/// The layout of hashes: 0 for none yet, 1 for plain hashes, else the bits of a shard's number plus 2.
+/// The key hash layout: 0 if not yet chosen, 1 outside cluster mode, otherwise the number of shard
+/// bits plus 2.
 static LAYOUT: AtomicU32 = AtomicU32::new(0);
 const PLAIN: u32 = 1;
 
-/// The slot of a key.
+/// Computes the cluster hash slot of a key.
 pub fn slot_of(key: &[u8]) -> u16 {
     CRC16.checksum(hashed_part(key)) & (SLOTS as u16 - 1)
 }
@@ -53,23 +54,23 @@ fn hashed_part(key: &[u8]) -> &[u8] {
     tag.filter(|tag| !tag.is_empty()).unwrap_or(key)
 }
 
-/// Decides how the keys of this process are hashed. `shards`: in cluster mode the number of shards,
-/// a power of two from 4 to 4096; `None` for a single server. False if another server of the
-/// process has chosen otherwise.
+/// Chooses the process-wide key hash layout. `shards` is the shard count in cluster mode (a power
+/// of two from 4 to 4096), otherwise `None`. Returns false if a different layout was already
+/// chosen.
 pub fn choose(shards: Option<usize>) -> bool {
     let layout = shards.map_or(PLAIN, |shards| shards.trailing_zeros() + 2);
     let chosen = LAYOUT.compare_exchange(0, layout, Ordering::AcqRel, Ordering::Acquire);
     chosen.is_ok() || chosen == Err(layout)
 }
 
-/// Bits of a shard's number in cluster mode.
+/// Number of bits in a shard index; `None` outside cluster mode.
 #[inline]
 fn shard_bits() -> Option<u32> {
     let layout = LAYOUT.load(Ordering::Relaxed);
     (layout > PLAIN).then(|| layout - 2)
 }
 
-/// The hash of a key.
+/// Hashes a key. In cluster mode, the hash embeds the key's slot.
 #[inline]
 pub fn hash_key(key: &[u8]) -> u64 {
     let hash = hash(key);
@@ -121,7 +122,7 @@ pub fn stretch(slot: u16) -> Option<Stretch> {
     Some(Stretch { hash, prefixes: first..=first | u32::MAX >> (SLOT_BITS - bits) })
 }
 
-/// Slots of one shard in cluster mode; 0 outside cluster mode.
+/// Number of cluster slots per shard; 0 outside cluster mode.
 pub fn slots_of_shard() -> usize {
     shard_bits().map_or(0, |bits| SLOTS >> bits)
 }
@@ -148,7 +149,7 @@ mod tests {
 
     #[test]
     fn hashes_carry_the_slot() {
-        // The layout of the process stays as it is: other tests hash keys, too.
+        // Leave the process-wide layout unchanged, because other tests also hash keys.
         for bits in [6, 9, 12] {
             for slot in [0, 1, 63, 64, 4095, 4096, 8191, 12_739, 16_383] {
                 for hash in [0, u64::MAX, 0x0123_4567_89AB_CDEF] {
@@ -161,7 +162,7 @@ mod tests {
                     assert_eq!(top, with_slot(!hash, slot, bits) >> (64 - (SLOT_BITS - bits)));
                     let other = with_slot(hash, slot ^ 1 << bits, bits);
                     assert_ne!(top, other >> (64 - (SLOT_BITS - bits)));
-                    // Tag and home bucket are the hash's own.
+                    // The tag and home bucket bits are unchanged.
                     assert_eq!(hashed >> 12 & 0x3FFF, hash >> 12 & 0x3FFF);
                 }
             }

@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 
 use crate::slot::SLOTS;
 
-/// Bytes of a set.
+/// Size of a slot bitmap, in bytes.
 pub const SET_BYTES: usize = SLOTS / 8;
 
 /// A set of hash slots: 2 KB, shared by its clones until one of them changes.
@@ -16,7 +16,7 @@ pub struct SlotSet {
     len: u16,
 }
 
-/// All empty sets share this one: most nodes of a cluster are replicas.
+/// The bitmap shared by all empty sets. These are common, because replicas own no slots.
 static EMPTY: LazyLock<Arc<[u8; SET_BYTES]>> = LazyLock::new(|| Arc::new([0; SET_BYTES]));
 
 impl Default for SlotSet {
@@ -25,20 +25,20 @@ impl Default for SlotSet {
     }
 }
 
-/// The bits in pieces of 64: bit `s % 64` of piece `s / 64` is slot `s`.
+/// Iterates over the bitmap as 64-bit words. Slot `s` is bit `s % 64` of word `s / 64`.
 fn words(bits: &[u8; SET_BYTES]) -> impl Iterator<Item = u64> {
     let word = |bytes: &[u8]| bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
     bits.chunks_exact(8).map(word)
 }
 
 impl SlotSet {
-    /// The set in its wire form.
+    /// Creates a set from a bitmap in wire format.
     pub fn from_bytes(bytes: &[u8; SET_BYTES]) -> Self {
         let len = words(bytes).map(u64::count_ones).sum::<u32>() as u16;
         if len == 0 { Self::default() } else { Self { bits: Arc::new(*bytes), len } }
     }
 
-    /// The wire form.
+    /// The set as a bitmap in wire format.
     pub fn as_bytes(&self) -> &[u8; SET_BYTES] {
         &self.bits
     }
@@ -49,7 +49,7 @@ impl SlotSet {
         self.bits[usize::from(slot / 8)] & (1 << (slot % 8)) != 0
     }
 
-    /// Adds a slot; false if it was there.
+    /// Adds a slot. Returns false if it was already present.
     pub fn insert(&mut self, slot: u16) -> bool {
         let is_new = !self.contains(slot);
         if is_new {
@@ -59,7 +59,7 @@ impl SlotSet {
         is_new
     }
 
-    /// Takes a slot out; false if it was not there.
+    /// Removes a slot. Returns false if it was absent.
     pub fn remove(&mut self, slot: u16) -> bool {
         let was_there = self.contains(slot);
         if was_there {
@@ -79,7 +79,7 @@ impl SlotSet {
         self.len == 0
     }
 
-    /// Whether a slot is in both sets.
+    /// Whether the two sets have any slot in common.
     pub fn intersects(&self, other: &Self) -> bool {
         let is_common = |(a, b): (u64, u64)| a & b != 0;
         !self.is_empty()

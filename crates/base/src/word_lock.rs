@@ -36,7 +36,7 @@ const FREE: u32 = 0;
 const HELD: u32 = 1;
 /// A waiter is asleep or about to sleep.
 const AWAITED: u32 = 2;
-/// Held by the snapshot thread.
+/// Flag set while the snapshot thread holds the lock.
 const WALKS: u32 = 4;
 /// Spin iterations before a waiter sleeps.
 const SPINS: u32 = if cfg!(feature = "shuttle") { 1 } else { 4000 };
@@ -62,9 +62,10 @@ pub fn lock_walking<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     guard
 }
 
-// SAFETY: `lock` and a `try_lock` that succeeds set HELD in a word that was FREE in one atomic step, and
-// no other thread's step out of FREE can succeed before `unlock`, which only the holder may call, makes it FREE.
-// The steps in are Acquire and those out are Release, so that a holder sees all that earlier ones wrote.
+// SAFETY: `lock` and a `try_lock` that succeeds set HELD in a word that was FREE in one atomic
+// step, and no other thread's step out of FREE can succeed before `unlock`, which only the holder
+// may call, makes it FREE. Locking uses Acquire and unlocking uses Release, so that a holder sees
+// all writes of earlier holders.
 unsafe impl RawMutex for WordLock {
     const INIT: Self = Self(AtomicU32::new(FREE));
     type GuardMarker = GuardNoSend;
@@ -137,7 +138,7 @@ fn now_us() -> Option<u64> {
     Some(now.tv_sec.cast_unsigned() * 1_000_000 + now.tv_nsec.cast_unsigned() / 1000)
 }
 
-/// Waits are not measured here.
+/// Always `None`: this build does not measure lock waits.
 #[cfg(any(not(target_os = "linux"), miri, feature = "shuttle"))]
 fn now_us() -> Option<u64> {
     None
@@ -221,7 +222,7 @@ mod tests {
         let held = super::lock_walking(&lock);
         thread::scope(|scope| {
             scope.spawn(|| drop(lock.lock()));
-            // Until the other thread sleeps, however long it takes to start.
+            // Wait until the other thread sleeps, however long it takes to start.
             // SAFETY: the word is only read.
             let word = unsafe { lock.raw() };
             while word.0.load(super::Ordering::Relaxed) & super::AWAITED == 0 {

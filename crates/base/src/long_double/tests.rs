@@ -1,6 +1,6 @@
-//! Sums as redis-server 7.0.15 (x86-64) gives them for `SET k A`, `INCRBYFLOAT k B`. Forty thousand
-//! random pairs, halfway cases, cancellations and both ends of the range among them, were compared
-//! by hand; this table is a sample of them.
+//! Expected results of `SET k A`, `INCRBYFLOAT k B`, from redis-server 7.0.15 (x86-64). The table
+//! is a sample from a one-off comparison of 40,000 random pairs, including halfway cases,
+//! cancellations and both ends of the range.
 
 use super::*;
 use proptest::prelude::*;
@@ -16,7 +16,7 @@ fn shown(value: LongDouble) -> String {
     String::from_utf8(out).unwrap()
 }
 
-/// First number, second number, the peer's answer; `None` for an error.
+/// Test cases: two operands and Redis' result, or `None` for an error.
 const SUMS: &[(&str, &str, Option<&str>)] = &[
     ("10.5", "0.1", Some("10.6")),
     ("3.0e3", "200", Some("3200")),
