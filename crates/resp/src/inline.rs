@@ -9,8 +9,8 @@
 //! never passes the read position, nothing is allocated, and the words are ranges of the same
 //! buffer. One pass, linear.
 //!
-//! Source: behaviour of redis-server 7.0.15 (its configuration file uses the same rules). Valkey
-//! 9 lets a word go on after a closing quote; this follows 7.2, which refuses it.
+//! Source: behaviour of redis-server 7.0.15 (its configuration file uses the same rules). Valkey 9
+//! lets a word continue after a closing quote; this follows 7.2, which refuses it.
 
 use crate::request::{ArgRange, Args};
 
@@ -19,7 +19,7 @@ use crate::request::{ArgRange, Args};
 pub struct UnbalancedQuotes;
 
 /// Splits `line` (without its line feed) into words and appends their ranges to `args`. The line
-/// must be shorter than 4 GB. On an error `args` and the line's bytes are left half-way.
+/// must be shorter than 4 GB. On an error `args` and the line's bytes may be partly modified.
 pub fn split_in_place(line: &mut [u8], args: &mut Args) -> Result<(), UnbalancedQuotes> {
     let end = memchr::memchr(0, line).unwrap_or(line.len());
     let line = &mut line[..end];
@@ -54,7 +54,7 @@ enum Quote {
     Single,
 }
 
-/// Unquotes the word that starts at `start`, in place: `(length, index after it)`.
+/// Unquotes the word at `start` in place. Returns its new length and the index after it.
 fn word(line: &mut [u8], start: usize) -> Result<(usize, usize), UnbalancedQuotes> {
     let (mut read, mut write, mut quote) = (start, start, Quote::None);
     loop {
@@ -92,7 +92,7 @@ fn word(line: &mut [u8], start: usize) -> Result<(usize, usize), UnbalancedQuote
     }
 }
 
-/// Reads an escape inside double quotes, at its backslash: the byte it stands for and its length.
+/// Decodes a backslash escape inside double quotes. Returns the byte and the escape's length.
 fn escape(text: &[u8]) -> (Option<u8>, usize) {
     match *text {
         [_, b'x', high, low, ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {

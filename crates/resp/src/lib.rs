@@ -1,10 +1,10 @@
 //! The wire codec of the Redis protocols, RESP2 and RESP3, without I/O.
 //!
-//! * [`request`]: bytes of a connection in, commands out, resumable, no allocation on the way;
+//! * [`request`]: a resumable, zero-copy parser of commands;
 //! * [`inline`]: the line form of a command and its quoting, also that of `redis.conf`;
 //! * [`reply`]: writers of replies for both protocol versions;
-//! * [`parse`]: the client's side, replies into owned values (tests, replicas, tools);
-//! * [`limits`]: every limit with where its number comes from.
+//! * [`parse`]: parses replies into owned values (tests, replicas, tools);
+//! * [`limits`]: protocol limits and their origins.
 //!
 //! Nothing here reads a socket or a clock, so any split of a byte stream can be tried in a test.
 //!

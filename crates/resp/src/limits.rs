@@ -17,12 +17,12 @@ pub const BULK_BYTES_MAX_UNAUTHENTICATED: u64 = 16 * 1024;
 /// Default of `proto-max-bulk-len`, in bytes. Redis and Valkey: 512 MB.
 pub const BULK_BYTES_MAX_DEFAULT: u64 = 512 * 1024 * 1024;
 
-/// Room for argument ranges that a count in a header may reserve before any argument arrived, so
-/// that a hostile count of two thousand million costs nothing. Peers: 1024.
+/// Maximum argument ranges preallocated from a header's count, so that a huge count costs little
+/// memory. Redis and Valkey also use 1024.
 pub const ARGS_RESERVE_MAX: usize = 1024;
 
-/// End of the furthest argument in one request, in bytes from its start: ranges are held in 32
-/// bits. Redis has no such limit; `client-query-buffer-limit` (1 GB) cuts long before.
+/// Maximum request size in bytes, because argument ranges use 32 bits. Redis has no such limit, but
+/// `client-query-buffer-limit` (1 GB) applies much earlier.
 pub const REQUEST_BYTES_MAX: u64 = u32::MAX as u64;
 
 /// Deepest nesting of aggregates that the client-side parser follows. The deepest known reply,

@@ -33,13 +33,13 @@ impl Output {
         &mut self.buffer
     }
 
-    /// Splices `blob` in at position `at` of the buffer, which is not before an earlier blob's.
+    /// Splices `blob` in at position `at` of the buffer, which must not precede an earlier blob.
     pub fn splice(&mut self, at: usize, blob: Arc<Vec<u8>>) {
         self.blob_bytes += blob.len();
         self.blobs.push_back((at, blob));
     }
 
-    /// Takes back all that was appended since the buffer's length was `len`.
+    /// Discards everything appended since the buffer's length was `len`.
     pub fn retract(&mut self, len: usize) {
         self.buffer.truncate(len);
         while let Some((at, blob)) = self.blobs.back()
@@ -56,7 +56,7 @@ impl Output {
         self.buffer.len() - self.sent + self.blob_bytes
     }
 
-    /// Whether all is written.
+    /// Whether no output is pending.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.sent == self.buffer.len() && self.blobs.is_empty()
@@ -67,7 +67,7 @@ impl Output {
         self.buffer.capacity() + self.blob_bytes
     }
 
-    /// The only pending bytes when no blob is spliced in: the usual case, one plain write.
+    /// The pending bytes as one slice; `None` if a blob is spliced in.
     #[inline]
     pub fn plain(&self) -> Option<&[u8]> {
         self.blobs.is_empty().then(|| &self.buffer[self.sent..])

@@ -1,9 +1,9 @@
-//! The client's side: replies, RESP2 and RESP3, into owned values.
+//! A client-side parser that decodes RESP2 and RESP3 replies into owned values.
 //!
-//! Incremental by element: each call takes whole elements (a scalar, or an aggregate's header) off
+//! Parsing is incremental: each call takes whole elements (a scalar, or an aggregate's header) off
 //! the front of the buffer and keeps unfinished aggregates on a stack of its own. Hence a long
-//! reply is never parsed twice, nesting cannot exhaust the machine's stack, and the caller may
-//! drop the bytes reported as consumed at once.
+//! reply is never parsed twice, nesting cannot exhaust the machine's stack, and the caller may drop
+//! the bytes reported as consumed at once.
 //!
 //! Cost: O(bytes). A claimed element count reserves at most `RESERVE_MAX` elements.
 //!
@@ -16,18 +16,18 @@ use crate::limits::{REPLY_DEPTH_MAX, REPLY_ELEMENTS_MAX};
 use ochre_base::num::{parse_f64, parse_i64};
 use std::fmt;
 
-/// Elements that a header may reserve before they arrived.
+/// Maximum elements preallocated from an aggregate's header.
 const RESERVE_MAX: usize = 1024;
 
 /// Longest line of a reply in bytes (errors and statuses are lines).
 const LINE_MAX: usize = 1 << 20;
 
-/// One reply.
+/// A decoded RESP2 or RESP3 reply.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
     /// A simple string (`+`).
     Status(Vec<u8>),
-    /// `-`, without the sign: error code and text.
+    /// A simple error (`-`): the error code and message, without the prefix.
     Error(Vec<u8>),
     /// An integer (`:`).
     Integer(i64),
@@ -66,7 +66,7 @@ pub enum Value {
     Attributed {
         /// The attribute's pairs.
         attribute: Vec<(Value, Value)>,
-        /// The reply itself.
+        /// The reply that the attribute annotates.
         value: Box<Value>,
     },
 }
@@ -94,7 +94,7 @@ impl Value {
         }
     }
 
-    /// The number of an integer reply.
+    /// The value of an integer reply; `None` for other types.
     pub fn integer(&self) -> Option<i64> {
         match self {
             Value::Integer(n) => Some(*n),
@@ -151,11 +151,11 @@ impl std::error::Error for ReplyError {}
 /// Limits on the replies that a client accepts.
 #[derive(Debug, Clone, Copy)]
 pub struct ReplyLimits {
-    /// Longest string in bytes.
+    /// Maximum length of a bulk string, in bytes.
     pub bulk_bytes: u64,
     /// Maximum elements of one aggregate (a map's pair counts as two).
     pub elements: u64,
-    /// Deepest nesting.
+    /// Maximum nesting depth of aggregates.
     pub depth: usize,
 }
 
@@ -187,7 +187,7 @@ struct Frame {
     items: Vec<Value>,
 }
 
-/// One element off the buffer.
+/// A parsed scalar or aggregate header.
 enum Element {
     Scalar(Value),
     Aggregate(Kind, u64),
@@ -271,8 +271,7 @@ fn pairs(items: Vec<Value>) -> Vec<(Value, Value)> {
     pairs
 }
 
-/// Reads one element at the front of `buf`, with its length in bytes; `None` when it has not all
-/// arrived.
+/// Reads one element at the front of `buf`, with its length in bytes; `None` if it is incomplete.
 fn element(buf: &[u8], limits: &ReplyLimits) -> Result<Option<(Element, usize)>, ReplyError> {
     let Some(&kind) = buf.first() else {
         return Ok(None);
@@ -325,7 +324,7 @@ fn double(text: &[u8]) -> Option<f64> {
     }
 }
 
-/// Reads a string of stated length whose line ended before `start`.
+/// Parses the body of a length-prefixed string, which begins at `start`.
 fn string(
     kind: u8,
     line: &[u8],

@@ -6,9 +6,9 @@
 //! %n CRLF pairs  ~n CRLF items  >n CRLF items  |n CRLF pairs                        RESP3
 //! ```
 //!
-//! A handler says what it means (a map, a double, a null) and the writer picks the form that the
-//! client's protocol has: in RESP2 maps and sets are flat arrays, doubles are bulks, booleans are
-//! 0 and 1. What was written is never read back, except by the patching of a deferred length.
+//! A handler names the logical type (a map, a double, a null) and the writer picks the encoding for
+//! the client's protocol: in RESP2 maps and sets are flat arrays, doubles are bulks, booleans are 0
+//! and 1. Output is never read back, except by the patching of a deferred length.
 //!
 //! Everything is amortised O(bytes written). The frequent replies are constants.
 //!
@@ -20,10 +20,10 @@ use ochre_base::num::{F64_TEXT_MAX, I64_TEXT_MAX, format_f64, format_i64, push_h
 /// The protocol version that a client has chosen with HELLO.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Protocol {
-    /// Version 2, until HELLO says otherwise.
+    /// RESP2, the default until a client switches with HELLO.
     #[default]
     Resp2,
-    /// Version 3.
+    /// RESP3, selected with `HELLO 3`.
     Resp3,
 }
 
@@ -67,8 +67,8 @@ impl<'a> Reply<'a> {
         Reply { out, protocol, limit: usize::MAX }
     }
 
-    /// Leaves strings out once the reply has `room` bytes or more. It is broken then: the caller drops it and closes
-    /// the connection. So no command can make a reply that is much larger than the client's limit.
+    /// Omits strings once the reply reaches `room` bytes, so that it cannot far exceed the client's
+    /// limit. Such a reply is invalid: the caller must discard it and close the connection.
     #[must_use]
     pub fn within(mut self, room: usize) -> Self {
         self.limit = self.out.len().saturating_add(room);
@@ -87,7 +87,7 @@ impl<'a> Reply<'a> {
         self.protocol
     }
 
-    /// Switches the protocol from here on (HELLO answers in the one it has chosen).
+    /// Switches the protocol for subsequent writes. HELLO replies in the newly chosen protocol.
     pub fn switch_protocol(&mut self, protocol: Protocol) {
         self.protocol = protocol;
     }
@@ -114,42 +114,42 @@ impl<'a> Reply<'a> {
         self.out.truncate(len);
     }
 
-    /// The output buffer, for what is already encoded.
+    /// The output buffer, for appending pre-encoded data.
     pub fn buffer(&mut self) -> &mut Vec<u8> {
         self.out
     }
 
-    /// Appends bytes that are a reply already.
+    /// Appends an already encoded reply.
     #[inline]
     pub fn raw(&mut self, encoded: &[u8]) {
         self.out.extend_from_slice(encoded);
     }
 
-    /// `+OK`.
+    /// Writes the `+OK` status reply.
     #[inline]
     pub fn ok(&mut self) {
         self.raw(b"+OK\r\n");
     }
 
-    /// `+QUEUED`.
+    /// Writes the `+QUEUED` status reply.
     #[inline]
     pub fn queued(&mut self) {
         self.raw(b"+QUEUED\r\n");
     }
 
-    /// `+PONG`.
+    /// Writes the `+PONG` status reply.
     #[inline]
     pub fn pong(&mut self) {
         self.raw(b"+PONG\r\n");
     }
 
-    /// A status line. Line ends in the text become blanks.
+    /// Writes a simple string, replacing CR and LF with spaces.
     pub fn status(&mut self, text: impl AsRef<[u8]>) {
         self.line(b'+', text.as_ref());
     }
 
-    /// An error: error code and text, without the `-`. Line ends become blanks, since they would
-    /// break the frame (the text may quote what the client sent).
+    /// Writes an error. `text` is the code and message, without the `-`. CR and LF become spaces,
+    /// because quoted client input could otherwise break the framing.
     pub fn error(&mut self, text: impl AsRef<[u8]>) {
         self.line(b'-', text.as_ref());
     }
@@ -168,7 +168,7 @@ impl<'a> Reply<'a> {
         self.out.extend_from_slice(b"\r\n");
     }
 
-    /// An integer.
+    /// Writes an integer reply.
     #[inline]
     pub fn integer(&mut self, n: i64) {
         match n {
@@ -178,13 +178,13 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// A type byte, a number, CRLF.
+    /// Writes a header line: type byte, number and CRLF.
     #[inline]
     fn header(&mut self, kind: u8, n: i64) {
         push_header(self.out, kind, n);
     }
 
-    /// A binary-safe string.
+    /// Writes a binary-safe bulk string.
     // HOT PATH: one reservation, three copies.
     #[inline]
     pub fn bulk(&mut self, bytes: impl AsRef<[u8]>) {
@@ -198,27 +198,27 @@ impl<'a> Reply<'a> {
         self.raw(b"\r\n");
     }
 
-    /// The header of a string of `len` bytes, which the caller appends with CRLF behind, or sends
-    /// from elsewhere.
+    /// Writes the header of a bulk string of `len` bytes. The caller supplies the body and the
+    /// final CRLF.
     #[inline]
     pub fn bulk_header(&mut self, len: usize) {
         self.header(b'$', len as i64);
     }
 
-    /// An integer as a string.
+    /// Writes an integer as a bulk string.
     #[inline]
     pub fn bulk_i64(&mut self, n: i64) {
         let mut buf = [0; I64_TEXT_MAX];
         self.bulk(format_i64(n, &mut buf));
     }
 
-    /// A double as a string, in both protocols.
+    /// Writes a double as a bulk string, in both protocols.
     pub fn bulk_f64(&mut self, value: f64) {
         let mut buf = [0; F64_TEXT_MAX];
         self.bulk(format_f64(value, &mut buf));
     }
 
-    /// The absence of a value: `$-1` or `_`.
+    /// Writes a null: `$-1` in RESP2, `_` in RESP3.
     #[inline]
     pub fn null(&mut self) {
         match self.protocol {
@@ -227,7 +227,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// The absence of an array: `*-1` or `_`.
+    /// Writes a null array: `*-1` in RESP2, `_` in RESP3.
     #[inline]
     pub fn null_array(&mut self) {
         match self.protocol {
@@ -236,19 +236,19 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// The header of an array of `count` items.
+    /// Writes the header of an array of `count` items.
     #[inline]
     pub fn array(&mut self, count: usize) {
         self.header(b'*', count as i64);
     }
 
-    /// An array without items.
+    /// Writes an empty array.
     #[inline]
     pub fn empty_array(&mut self) {
         self.raw(b"*0\r\n");
     }
 
-    /// The header of a map of `pairs` keys and values; in RESP2 an array of twice as many.
+    /// Writes the header of a map with `pairs` entries. RESP2 uses an array of twice that length.
     #[inline]
     pub fn map(&mut self, pairs: usize) {
         match self.protocol {
@@ -257,20 +257,20 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// The header of a set; in RESP2 an array.
+    /// Writes the header of a set. RESP2 uses an array.
     #[inline]
     pub fn set(&mut self, count: usize) {
         self.header(if self.is_resp3() { b'~' } else { b'*' }, count as i64);
     }
 
-    /// The header of an out-of-band message; in RESP2 an array.
+    /// Writes the header of an out-of-band push message. RESP2 uses an array.
     #[inline]
     pub fn push(&mut self, count: usize) {
         self.header(if self.is_resp3() { b'>' } else { b'*' }, count as i64);
     }
 
-    /// The header of an attribute before a reply. RESP2 has none: then nothing is written and the
-    /// answer is `false`, and the caller leaves the pairs out.
+    /// Writes the header of an attribute. In RESP2, writes nothing and returns false; the caller
+    /// must then omit the pairs.
     #[must_use]
     pub fn attribute(&mut self, pairs: usize) -> bool {
         if self.is_resp3() {
@@ -279,7 +279,7 @@ impl<'a> Reply<'a> {
         self.is_resp3()
     }
 
-    /// A double; in RESP2 a string.
+    /// Writes a double. RESP2 uses a bulk string.
     pub fn double(&mut self, value: f64) {
         let mut buf = [0; F64_TEXT_MAX];
         let text = format_f64(value, &mut buf);
@@ -293,7 +293,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// A truth value; in RESP2 1 or 0.
+    /// Writes a boolean. RESP2 uses the integer 1 or 0.
     pub fn boolean(&mut self, value: bool) {
         self.raw(match (self.protocol, value) {
             (Protocol::Resp2, false) => b":0\r\n",
@@ -303,7 +303,7 @@ impl<'a> Reply<'a> {
         });
     }
 
-    /// An integer of any size, as decimal text; in RESP2 a string.
+    /// Writes a big number from its decimal digits. RESP2 uses a bulk string.
     pub fn big_number(&mut self, digits: impl AsRef<[u8]>) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(digits),
@@ -311,7 +311,8 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// A text with its format (`txt`, `mkd`); in RESP2 a string without the format.
+    /// Writes a verbatim string with its format (`txt`, `mkd`). RESP2 uses a bulk string without
+    /// the format.
     pub fn verbatim(&mut self, format: [u8; 3], text: impl AsRef<[u8]>) {
         let text = text.as_ref();
         match self.protocol {
@@ -335,13 +336,13 @@ impl<'a> Reply<'a> {
         Deferred { at }
     }
 
-    /// Makes the deferred aggregate an array of `count` items. O(1) below ten items, otherwise what
-    /// was written after the mark moves by a few bytes.
+    /// Completes a deferred aggregate as an array of `count` items. O(1) below ten items; a longer
+    /// header shifts the bytes after it.
     pub fn finish_array(&mut self, mark: Deferred, count: usize) {
         self.finish(mark, b'*', count as i64);
     }
 
-    /// Makes the deferred aggregate a map of `pairs` keys and values.
+    /// Completes a deferred aggregate as a map with `pairs` entries.
     pub fn finish_map(&mut self, mark: Deferred, pairs: usize) {
         match self.protocol {
             Protocol::Resp2 => self.finish(mark, b'*', pairs as i64 * 2),
@@ -349,13 +350,14 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Makes the deferred aggregate a set of `count` members.
+    /// Completes a deferred aggregate as a set of `count` members.
     pub fn finish_set(&mut self, mark: Deferred, count: usize) {
         let kind = if self.is_resp3() { b'~' } else { b'*' };
         self.finish(mark, kind, count as i64);
     }
 
-    /// Makes the deferred aggregate a null array, dropping what was written after the mark.
+    /// Completes a deferred aggregate as a null array, discarding everything written after the
+    /// mark.
     #[expect(clippy::needless_pass_by_value, reason = "a mark is used up by finishing it")]
     pub fn finish_null_array(&mut self, mark: Deferred) {
         self.out.truncate(mark.at);

@@ -1,4 +1,4 @@
-//! Commands out of a connection's bytes.
+//! Parses commands from a connection's input bytes.
 //!
 //! ```text
 //! *2 CR LF  $3 CR LF  GET CR LF  $1 CR LF  k CR LF      multibulk form: count, then arguments
@@ -7,21 +7,20 @@
 //!
 //! The parser copies nothing: arguments are ranges of the caller's buffer. It is resumable: after
 //! `Incomplete` the same bytes are given again with more after them, and work continues where it
-//! stopped, so a command costs O(its bytes + its arguments) however it is cut up.
+//! stopped, so a command costs O(its bytes + its arguments) however the input is split.
 //!
 //! ```text
 //! buffer   [ *3 .. $3 SET .. $1 k .. $900000 | part of the value ]
 //!                                            ^ at                 `wanted` = at + 900000 + 2
 //! ```
 //!
-//! When the bulk that is being received is known to be long, `Incomplete::wanted` tells how many
-//! bytes the request will have up to its end, so that the reader makes room once and the argument
-//! is never moved again.
+//! While a long argument is being received, `Incomplete::wanted` reports the request's size up to
+//! that argument's end. The reader can then allocate once, and never moves the argument.
 //!
 //! Invariants: between commands `at == 0` and `left == 0`; inside one, `left > 0`,
 //! `at <= buf.len()`, and `partial` holds the ranges so far. What is accepted does not depend on
-//! how the stream is cut (Redis' limit on lines does, slightly: it checks it only when no line end
-//! has arrived).
+//! how the stream is split (Redis' limit on lines does, slightly: it checks it only when no line
+//! end has arrived).
 //!
 //! Failure: [`ProtocolError`], after which the connection must be closed. As in redis 7.2 the two
 //! bytes after an argument are skipped unread (Valkey 9 checks them).
@@ -78,7 +77,7 @@ impl Default for Limits {
     }
 }
 
-/// The result of one step.
+/// The result of trying to parse one command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Parsed {
     /// A complete command with at least one argument, stored in `args`.
@@ -97,7 +96,7 @@ pub enum Parsed {
         /// current argument, once that has begun.
         wanted: usize,
     },
-    /// The stream is broken: answer with the error, then close.
+    /// A protocol error. The caller must send the error reply and close the connection.
     Error(ProtocolError),
 }
 
@@ -130,8 +129,8 @@ pub enum ProtocolError {
 }
 
 impl ProtocolError {
-    /// Appends Redis' text, from `Protocol error: ` on, byte for byte (the byte found may be any,
-    /// so the text need not be UTF-8).
+    /// Appends Redis' exact message, starting with `Protocol error: `. It may quote an arbitrary
+    /// byte, so it need not be UTF-8.
     pub fn append_text(self, out: &mut Vec<u8>) {
         out.extend_from_slice(b"Protocol error: ");
         let text: &str = match self {
@@ -164,7 +163,7 @@ impl fmt::Display for ProtocolError {
 
 impl std::error::Error for ProtocolError {}
 
-/// The state of one connection's stream between calls.
+/// A resumable request parser for one connection.
 #[derive(Debug, Default)]
 pub struct Parser {
     /// Parse position in the request: the next argument's header or content. For an inline command,
@@ -198,9 +197,7 @@ impl Parser {
         self.left == 0 && self.at == 0
     }
 
-    /// Length in bytes of the argument in progress, once known. From
-    /// [`BIG_ARG_BYTES`](crate::limits::BIG_ARG_BYTES) on it is worth reading it into a buffer of
-    /// its own.
+    /// Length in bytes of the argument being received, once its header has been parsed.
     pub fn bulk_under_way(&self) -> Option<u32> {
         self.bulk
     }
@@ -310,17 +307,18 @@ impl Parser {
     }
 }
 
-/// Reads the line `$<length>` at `at`: `(length, index after the line)`, or `None` when it has not
-/// all arrived.
+/// Reads the line `$<length>` at `at`: `(length, index after the line)`, or `None` if it is
+/// incomplete.
 #[inline]
 fn bulk_length(
     buf: &[u8],
     at: usize,
     limits: &Limits,
 ) -> Result<Option<(usize, usize)>, ProtocolError> {
-    // Redis and Valkey look at the first byte only once the line is complete, and so does this.
+    // As in Redis and Valkey, check the first byte only once the line is complete.
     let (len, after) = match number_line(buf, at + 1) {
-        // A line that begins with its end is complete, though the rest looks like a length that is not.
+        // A line that starts with CR is complete, although what follows looks like a partial
+        // length.
         Line::Partial if buf.len() > at + 1 && buf[at] == b'\r' => {
             return Err(ProtocolError::ExpectedDollar(b'\r'));
         }
@@ -369,11 +367,11 @@ pub fn short_command(buf: &[u8], at: usize, args: &mut Vec<ArgRange>) -> Option<
     (count > 0 && end <= u32::MAX as usize).then_some(end)
 }
 
-/// Reads the line at `at` when it holds `kind` and a number of one or two digits: the number, and the index after
-/// the line.
+/// Parses a header line of type `kind` with one or two digits. Returns the number and the index
+/// after the line.
 #[inline]
 fn short_line(buf: &[u8], at: usize, kind: u8) -> Option<(usize, usize)> {
-    // After the shortest line four bytes more follow, or the command is not complete.
+    // Five bytes are always available here if the command is complete.
     let &[first, tens, ones, end, last] = buf.get(at..)?.first_chunk()?;
     let (tens, digit) = (tens.wrapping_sub(b'0'), ones.wrapping_sub(b'0'));
     if first != kind || tens > 9 {
@@ -387,8 +385,8 @@ fn short_line(buf: &[u8], at: usize, kind: u8) -> Option<(usize, usize)> {
     }
 }
 
-/// Reads a number that begins at `from`, one behind the line's first byte, and ends at CR; the byte
-/// after the CR belongs to the line and is not examined.
+/// Reads a number that begins at `from`, just after the type byte, and ends at CR; the byte after
+/// the CR belongs to the line and is not examined.
 #[inline]
 fn number_line(buf: &[u8], from: usize) -> Line {
     // Up to nine digits cannot overflow and cover every length below a gigabyte.
@@ -424,7 +422,7 @@ fn number_line_slowly(buf: &[u8], from: usize) -> Line {
         None if buf.len() - start > LINE_BYTES_MAX => Line::TooLong,
         None => Line::Partial,
         Some(found) if start + found + 1 == buf.len() => Line::Partial,
-        // The line's first byte is itself the CR: nothing was sent.
+        // The first byte is the CR, so the line is empty.
         Some(0) => Line::NotANumber,
         Some(found) => match ochre_base::num::parse_i64(&buf[from..start + found]) {
             Some(value) => Line::Number(value, start + found + 2),
@@ -433,7 +431,7 @@ fn number_line_slowly(buf: &[u8], from: usize) -> Line {
     }
 }
 
-/// Appends a command as clients send it.
+/// Appends a command as a RESP array of bulk strings.
 pub fn push_command<A: AsRef<[u8]>>(out: &mut Vec<u8>, args: &[A]) {
     out.extend_from_slice(format!("*{}\r\n", args.len()).as_bytes());
     for arg in args {

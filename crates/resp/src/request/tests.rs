@@ -128,7 +128,7 @@ fn long_lines_are_refused() {
     }
 }
 
-/// The reader learns the whole size of a big argument as soon as its line is there.
+/// The reader learns the whole size of a big argument as soon as its header arrives.
 #[test]
 fn big_arguments_announce_themselves() {
     let mut parser = Parser::new();
@@ -147,7 +147,7 @@ fn big_arguments_announce_themselves() {
     assert!(parser.is_idle());
 }
 
-/// A count is only a claim: it reserves little before arguments arrive.
+/// A huge argument count reserves little memory before the arguments arrive.
 #[test]
 fn a_hostile_count_costs_nothing() {
     let mut parser = Parser::new();
