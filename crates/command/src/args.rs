@@ -80,7 +80,7 @@ impl<'a> Cursor<'a> {
         Self { args, at }
     }
 
-    /// Arguments left.
+    /// Number of arguments not yet consumed.
     pub fn left(&self) -> usize {
         self.args.len().saturating_sub(self.at)
     }
@@ -97,7 +97,7 @@ impl<'a> Cursor<'a> {
         Some(arg)
     }
 
-    /// Takes the next argument; a syntax error at the end.
+    /// Consumes the next argument. Returns a syntax error if none is left.
     pub fn need(&mut self) -> Result<&'a [u8]> {
         self.take_next().ok_or(outcome::SYNTAX)
     }
@@ -107,7 +107,7 @@ impl<'a> Cursor<'a> {
         int(self.need()?)
     }
 
-    /// Takes the next argument when it is this word.
+    /// Consumes the next argument if it equals `word`, ignoring case. Returns whether it did.
     pub fn take(&mut self, word: &str) -> bool {
         let matches = self.args.get(self.at).is_some_and(|arg| is(arg, word));
         self.at += usize::from(matches);

@@ -48,7 +48,7 @@ pub struct Ctx<'a> {
     pub spec: &'a CommandSpec,
     /// Access to the command's locked keys.
     pub data: Data<'a>,
-    /// The reply.
+    /// The writer for the command's reply.
     pub reply: Reply<'a>,
     /// Whether the command may block. False in a transaction or script.
     pub may_block: bool,
@@ -57,7 +57,7 @@ pub struct Ctx<'a> {
 }
 
 impl<'a> Ctx<'a> {
-    /// Argument `at`, which the arity guarantees.
+    /// The argument at index `at`. The command's arity must guarantee that it exists.
     #[inline]
     pub fn arg(&self, at: usize) -> &'a [u8] {
         self.args[at]

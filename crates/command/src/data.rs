@@ -3,7 +3,7 @@
 //!
 //! All consequences of a write are handled here: notifying watchers, counting the change, listing
 //! keys with blocked clients, and collecting effects for the log. A handler calls [`Data::changed`]
-//! once for each key it changed; its arguments are logged as they are unless it gives other effects
+//! once for each key it changed; its arguments are logged verbatim unless it supplies other effects
 //! ([`Data::effect`]).
 
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub struct Env<'a> {
     pub log: &'a ReplicationLog,
     /// The lazy-free queue for large values.
     pub bin: &'a LazyFree,
-    /// Conversion thresholds.
+    /// Size thresholds at which collections change their encoding.
     pub limits: &'a Limits,
     /// The LRU/LFU access clock.
     pub clock: AccessClock,
@@ -50,22 +50,23 @@ pub struct Env<'a> {
     pub keeps_expired: bool,
     /// Number of databases.
     pub databases: DbIndex,
-    /// Longest string in bytes: proto-max-bulk-len.
+    /// Maximum string length in bytes (`proto-max-bulk-len`).
     pub string_max: usize,
-    /// Reads leave the access clock alone: CLIENT NO-TOUCH.
+    /// Whether reads skip updating the access clock (CLIENT NO-TOUCH).
     pub no_touch: bool,
-    /// DEL frees as UNLINK does: lazyfree-lazy-user-del.
+    /// Whether DEL frees values in the background, like UNLINK (`lazyfree-lazy-user-del`).
     pub lazy_user_del: bool,
-    /// FLUSHDB and FLUSHALL free in the background: lazyfree-lazy-user-flush.
+    /// Whether FLUSHDB and FLUSHALL free in the background by default (`lazyfree-lazy-user-flush`).
     pub lazy_user_flush: bool,
-    /// The server whose texts and names to use where they differ.
+    /// The server to emulate where messages and names differ.
     pub compat: Compat,
     /// Reply size at which the client is disconnected, so handlers can stop writing; `usize::MAX`
     /// if unlimited.
     pub reply_max: usize,
-    /// Strings in the payloads of DUMP and MIGRATE are compressed: rdbcompression.
+    /// Whether DUMP and MIGRATE payloads compress strings (`rdbcompression`).
     pub compress: bool,
-    /// The server that the payloads of DUMP and MIGRATE are for: save-format. None: any.
+    /// The target server of DUMP and MIGRATE payloads (`save-format`); `None` for the most
+    /// compatible format.
     pub save_format: Option<Compat>,
     /// Migrating cluster slots, whose keys are hidden from whole-keyspace commands. `None` outside
     /// cluster mode.
@@ -79,34 +80,34 @@ pub struct Env<'a> {
 /// Counters that commands update and the event loop collects.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Counts {
-    /// Keyspace hits.
+    /// Number of lookups that found their key.
     pub hits: u64,
-    /// Keyspace misses.
+    /// Number of lookups that did not find their key.
     pub misses: u64,
-    /// Keys that a lookup found expired.
+    /// Number of keys that lookups found expired.
     pub expired: u64,
-    /// Hash fields found expired.
+    /// Number of hash fields found expired.
     pub expired_fields: u64,
-    /// Changes to the data.
+    /// Number of changes made to the dataset.
     pub dirty: u64,
 }
 
-/// The mutable state that commands of one loop share.
+/// Effects, notifications and counters that one event loop's commands accumulate.
 #[derive(Debug)]
 pub struct PendingEffects {
-    /// Effects of the command or transaction that runs.
+    /// Effects of the running command or transaction.
     pub effects: Effects,
-    /// Keys that changed and that clients wait for.
+    /// Changed keys that have blocked clients.
     pub ready: Vec<(DbIndex, Vec<u8>)>,
-    /// Counters.
+    /// Statistics for the event loop to collect.
     pub counts: Counts,
-    /// Random numbers for sampling.
+    /// Random number generator for sampling.
     pub rng: Rng,
-    /// Keys that changed and that clients cache, with those clients.
+    /// Changed keys to invalidate, each with its tracking clients.
     pub stale: Vec<(Vec<u8>, Vec<Reader>)>,
-    /// Keys that changed, when there are clients that cache by prefix.
+    /// Changed keys, collected only while broadcast tracking is active.
     pub changed_keys: Vec<Vec<u8>>,
-    /// The database, or all of them, was flushed.
+    /// Whether at least one database was flushed.
     pub flushed: bool,
     /// All databases were flushed; the RDB file must be updated before the reply.
     pub flushed_all: bool,
@@ -114,14 +115,14 @@ pub struct PendingEffects {
     pub writer: u64,
     /// The running command may write.
     pub writes: bool,
-    /// The primary's bytes of the command or transaction that runs, on a replica: logged in place of
-    /// effects.
+    /// On a replica, the running command or transaction as received from the primary. Logged
+    /// instead of its effects.
     pub raw: Vec<u8>,
     /// The log offset after the last record; 0 if not yet recorded.
     pub logged_to: u64,
     /// Large strings to be written at a position of the reply without a copy.
     pub blobs: Vec<(usize, Arc<Vec<u8>>)>,
-    /// The running command has given its effects itself, or has none.
+    /// The running command supplied or suppressed its own effects, so it is not logged verbatim.
     own_effects: bool,
 }
 
@@ -134,7 +135,7 @@ impl PendingEffects {
         }
     }
 
-    /// Fresh state with a seed for its random numbers.
+    /// Creates empty state and seeds its random number generator.
     pub fn new(seed: u64) -> Self {
         Self {
             effects: Effects::default(),
@@ -183,8 +184,8 @@ impl<'a> Data<'a> {
         Data { locked: self.locked, db, env: self.env, work: self.work, keys: &[] }
     }
 
-    /// Runs `visit` on one shard: under the lock that is held when the command holds all, else under
-    /// that shard's lock alone. For commands that walk the keyspace shard by shard.
+    /// Runs `visit` on one shard, locking it unless the command already holds all locks. For
+    /// commands that walk the keyspace shard by shard.
     pub fn with_shard<R>(&mut self, id: ShardId, visit: impl FnOnce(&mut Shard) -> R) -> R {
         if self.locked.holds_all() {
             return visit(self.locked.shard_mut(u64::from(id)));
@@ -231,7 +232,7 @@ impl<'a> Data<'a> {
                     dropped += 1;
                 }
             }
-            // Under the lock: a later change of the key must not come before its deletion.
+            // Log under the lock, so that a later write to the key cannot precede its deletion.
             if !effects.is_empty() {
                 env.log.append(&effects);
             }
@@ -247,13 +248,13 @@ impl<'a> Data<'a> {
         first.copied().unwrap_or_else(|| Key::new(name))
     }
 
-    /// The database of `key` in its shard, for reading.
+    /// Borrows the current database in the shard of `key`.
     #[inline]
     pub fn db_of(&self, key: Key<'_>) -> &Db {
         self.locked.db(self.db, key)
     }
 
-    /// The database of `key` in its shard, for writing. Changes must be reported to
+    /// Mutably borrows the current database in the shard of `key`. Changes must be reported to
     /// [`Data::changed`].
     #[inline]
     pub fn db_mut(&mut self, key: Key<'_>) -> &mut Db {
@@ -336,7 +337,7 @@ impl<'a> Data<'a> {
         type_of(&db.stored(&db.entry(entry_ref)))
     }
 
-    /// A string, for reading. O(1).
+    /// Reads the string at `key`. Returns `None` if absent, or WRONGTYPE for another type. O(1).
     #[inline]
     pub fn text(&mut self, key: Key<'_>) -> Result<Option<Text<'_>>> {
         let Some(entry_ref) = self.look(key) else {
@@ -369,8 +370,8 @@ impl<'a> Data<'a> {
     }
 
     /// Reads a key's value through a shared borrow, so that several keys can be read at once. Call
-    /// [`Data::look`] on all of them first: it deletes, counts and touches, which this does not. An
-    /// expired key counts as absent.
+    /// [`Data::look`] on all of them first: only that call deletes expired keys, counts hits and
+    /// updates clocks. An expired key counts as absent.
     pub fn view(&self, key: Key<'_>) -> Option<Stored<'_>> {
         let db = self.locked.db(self.db, key);
         let entry = db.entry(db.find(key)?);
@@ -539,7 +540,7 @@ impl<'a> Data<'a> {
         }
     }
 
-    /// Logs this instead of the command's arguments; may be called several times.
+    /// Logs `args` instead of the command's own arguments. May be called several times.
     pub fn effect<A: AsRef<[u8]>>(&mut self, args: impl ExactSizeIterator<Item = A>) {
         self.work.own_effects = true;
         if self.env.log.is_on() {
@@ -560,8 +561,8 @@ impl<'a> Data<'a> {
         self.work.counts.dirty
     }
 
-    /// After a command: collects its arguments as an effect, if it changed something and gave no
-    /// effects of its own. `before` is what [`Data::begin`] returned.
+    /// Records a finished command verbatim if it changed data and supplied no effects. `before` is
+    /// the result of [`Data::begin`].
     #[inline]
     pub fn finish(&mut self, before: u64, args: &[&[u8]]) {
         if self.work.counts.dirty != before && !self.work.own_effects && self.env.log.is_on() {
@@ -573,11 +574,11 @@ impl<'a> Data<'a> {
 /// The state of a key after an edit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Left {
-    /// A value that was there before.
+    /// The key existed before the edit and still exists.
     Changed,
-    /// A new value.
+    /// The edit created the key.
     Created,
-    /// Nothing: the collection is empty, or was never made.
+    /// The key does not exist: its collection was emptied or never created.
     Nothing,
 }
 

@@ -47,28 +47,28 @@ impl std::fmt::Display for ReplyError {
 
 impl std::error::Error for ReplyError {}
 
-/// The key holds another type.
+/// Error for an operation on a key of the wrong type.
 pub const WRONG_TYPE: ReplyError =
     ReplyError::fixed("WRONGTYPE Operation against a key holding the wrong kind of value");
-/// The arguments make no sense together.
+/// Error for unknown, missing or conflicting options.
 pub const SYNTAX: ReplyError = ReplyError::fixed("ERR syntax error");
-/// An integer was expected.
+/// Error for a value that is not an integer or is out of range.
 pub const NOT_INTEGER: ReplyError =
     ReplyError::fixed("ERR value is not an integer or out of range");
-/// A number was expected.
+/// Error for a value that is not a valid floating-point number.
 pub const NOT_FLOAT: ReplyError = ReplyError::fixed("ERR value is not a valid float");
 /// A positive number was expected.
 pub const NOT_POSITIVE: ReplyError =
     ReplyError::fixed("ERR value is out of range, must be positive");
-/// The command needs a key that exists.
+/// Error for a required key that does not exist.
 pub const NO_SUCH_KEY: ReplyError = ReplyError::fixed("ERR no such key");
-/// The position is outside the value.
+/// Error for an element index that is out of range.
 pub const INDEX_OUT_OF_RANGE: ReplyError = ReplyError::fixed("ERR index out of range");
-/// A database number that does not exist.
+/// Error for a database index that is out of range.
 pub const DB_OUT_OF_RANGE: ReplyError = ReplyError::fixed("ERR DB index is out of range");
-/// The result would not fit 64 bits.
+/// Error for an increment or decrement that overflows 64 bits.
 pub const OVERFLOW: ReplyError = ReplyError::fixed("ERR increment or decrement would overflow");
-/// A score that is not a number.
+/// Error for an operation whose resulting score is NaN.
 pub const NAN_SCORE: ReplyError = ReplyError::fixed("ERR resulting score is not a number (NaN)");
 /// The string would grow beyond proto-max-bulk-len.
 pub const STRING_TOO_LONG: ReplyError =
@@ -80,20 +80,22 @@ pub const TIMEOUT_NOT_FLOAT: ReplyError =
 pub const TIMEOUT_NEGATIVE: ReplyError = ReplyError::fixed("ERR timeout is negative");
 /// A blocking command's timeout is too large.
 pub const TIMEOUT_RANGE: ReplyError = ReplyError::fixed("ERR timeout is out of range");
-/// A scan cursor that is not a valid number.
+/// Error for a scan cursor that is not a valid number.
 pub const BAD_CURSOR: ReplyError = ReplyError::fixed("ERR invalid cursor");
 
-/// Too few or too many arguments. `name` is the command's full name, as in `config|get`.
+/// Builds the error for a wrong number of arguments. `name` is the command's full name, as in
+/// `config|get`.
 pub fn wrong_arity(name: &str) -> ReplyError {
     ReplyError::new(format!("ERR wrong number of arguments for '{name}' command"))
 }
 
-/// An expiry that is zero, negative or too large. `name` as in [`wrong_arity`].
+/// Builds the error for an expiry that is zero, negative or too large. `name` is as in
+/// [`wrong_arity`].
 pub fn bad_expiry(name: &str) -> ReplyError {
     ReplyError::new(format!("ERR invalid expire time in '{name}' command"))
 }
 
-/// An unknown subcommand of a container.
+/// Builds the error for an unknown subcommand of `container`.
 pub fn unknown_subcommand(container: &str, given: &[u8]) -> ReplyError {
     let given = String::from_utf8_lossy(&given[..given.len().min(128)]);
     ReplyError::new(format!(

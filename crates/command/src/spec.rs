@@ -20,51 +20,52 @@ bitflags! {
     /// A command's properties and the contexts in which it may run.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Flags: u32 {
-        /// May change data.
+        /// The command may modify data.
         const WRITE = 1 << 0;
-        /// Reads data.
+        /// The command reads data without modifying it.
         const READONLY = 1 << 1;
-        /// Refused when memory is low.
+        /// The command is rejected while memory use exceeds `maxmemory`.
         const DENYOOM = 1 << 2;
-        /// For operators.
+        /// The command is administrative.
         const ADMIN = 1 << 3;
-        /// Belongs to publish/subscribe.
+        /// The command is part of publish/subscribe.
         const PUBSUB = 1 << 4;
         /// Not allowed in scripts.
         const NOSCRIPT = 1 << 5;
         /// May block the client.
         const BLOCKING = 1 << 6;
-        /// Allowed while loading.
+        /// Allowed while the dataset is loading.
         const LOADING = 1 << 7;
         /// Allowed on a replica with stale data.
         const STALE = 1 << 8;
         /// Not shown to MONITOR.
         const SKIP_MONITOR = 1 << 9;
-        /// Not noted in the slow log.
+        /// Not recorded in the slow log.
         const SKIP_SLOWLOG = 1 << 10;
         /// Acts as if ASKING had been sent.
         const ASKING = 1 << 11;
-        /// O(1) or O(log n).
+        /// The command runs in O(1) or O(log n) time.
         const FAST = 1 << 12;
         /// Allowed before authentication.
         const NO_AUTH = 1 << 13;
-        /// Reads, but may write.
+        /// The command is not flagged as a write, but may produce replicated effects.
         const MAY_REPLICATE = 1 << 14;
         /// Not allowed inside MULTI.
         const NO_MULTI = 1 << 15;
         /// Key positions depend on the arguments.
         const MOVABLEKEYS = 1 << 16;
-        /// Allowed while a script runs too long.
+        /// Allowed while a long-running script keeps the server busy.
         const ALLOW_BUSY = 1 << 17;
         /// Not allowed during asynchronous loading.
         const NO_ASYNC_LOADING = 1 << 18;
         /// May run without any key.
         const NO_MANDATORY_KEYS = 1 << 19;
-        /// Needs enable-debug-command or the like.
+        /// The command must be enabled by a directive such as `enable-debug-command`.
         const PROTECTED = 1 << 20;
         /// Touches keys that it does not declare: takes all locks.
         const ALL_KEYS = 1 << 21;
-        /// Walks all shards one by one: takes no lock beforehand, and all of them in a transaction.
+        /// The command locks shards one at a time as it visits them. In a transaction, it takes all
+        /// locks.
         const WALKS_SHARDS = 1 << 23;
         /// Runs in the engine before any lock is taken: session and server commands.
         const SESSION = 1 << 22;
@@ -72,60 +73,60 @@ bitflags! {
 }
 
 bitflags! {
-    /// ACL categories beyond those that follow from flags and group.
+    /// A set of ACL categories.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Categories: u32 {
-        /// `@keyspace`
+        /// The `@keyspace` ACL category.
         const KEYSPACE = 1 << 0;
-        /// `@read`
+        /// The `@read` ACL category.
         const READ = 1 << 1;
-        /// `@write`
+        /// The `@write` ACL category.
         const WRITE = 1 << 2;
-        /// `@set`
+        /// The `@set` ACL category.
         const SET = 1 << 3;
-        /// `@sortedset`
+        /// The `@sortedset` ACL category.
         const SORTEDSET = 1 << 4;
-        /// `@list`
+        /// The `@list` ACL category.
         const LIST = 1 << 5;
-        /// `@hash`
+        /// The `@hash` ACL category.
         const HASH = 1 << 6;
-        /// `@string`
+        /// The `@string` ACL category.
         const STRING = 1 << 7;
-        /// `@bitmap`
+        /// The `@bitmap` ACL category.
         const BITMAP = 1 << 8;
-        /// `@hyperloglog`
+        /// The `@hyperloglog` ACL category.
         const HYPERLOGLOG = 1 << 9;
-        /// `@geo`
+        /// The `@geo` ACL category.
         const GEO = 1 << 10;
-        /// `@stream`
+        /// The `@stream` ACL category.
         const STREAM = 1 << 11;
-        /// `@pubsub`
+        /// The `@pubsub` ACL category.
         const PUBSUB = 1 << 12;
-        /// `@admin`
+        /// The `@admin` ACL category.
         const ADMIN = 1 << 13;
-        /// `@fast`
+        /// The `@fast` ACL category.
         const FAST = 1 << 14;
-        /// `@slow`
+        /// The `@slow` ACL category.
         const SLOW = 1 << 15;
-        /// `@blocking`
+        /// The `@blocking` ACL category.
         const BLOCKING = 1 << 16;
-        /// `@dangerous`
+        /// The `@dangerous` ACL category.
         const DANGEROUS = 1 << 17;
-        /// `@connection`
+        /// The `@connection` ACL category.
         const CONNECTION = 1 << 18;
-        /// `@transaction`
+        /// The `@transaction` ACL category.
         const TRANSACTION = 1 << 19;
-        /// `@scripting`
+        /// The `@scripting` ACL category.
         const SCRIPTING = 1 << 20;
-        /// `@bloom`
+        /// The `@bloom` ACL category.
         const BLOOM = 1 << 21;
-        /// `@cuckoo`
+        /// The `@cuckoo` ACL category.
         const CUCKOO = 1 << 22;
-        /// `@cms`
+        /// The `@cms` ACL category.
         const CMS = 1 << 23;
-        /// `@topk`
+        /// The `@topk` ACL category.
         const TOPK = 1 << 24;
-        /// `@tdigest`
+        /// The `@tdigest` ACL category.
         const TDIGEST = 1 << 25;
     }
 }
@@ -134,21 +135,21 @@ bitflags! {
     /// The kind of access to the keys of one key spec.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct KeyFlags: u16 {
-        /// Reads the value.
+        /// The command only reads the key.
         const RO = 1 << 0;
-        /// Reads and writes.
+        /// The command reads and modifies the key's value.
         const RW = 1 << 1;
-        /// Overwrites.
+        /// The command overwrites the key's value.
         const OW = 1 << 2;
-        /// Removes.
+        /// The command deletes the key.
         const RM = 1 << 3;
         /// Returns data from the value to the client.
         const ACCESS = 1 << 4;
         /// Updates the value based on its current content.
         const UPDATE = 1 << 5;
-        /// Adds data.
+        /// The command adds data to the value.
         const INSERT = 1 << 6;
-        /// Removes data.
+        /// The command removes data from the value.
         const DELETE = 1 << 7;
         /// Not a key, but routed like one.
         const NOT_KEY = 1 << 8;
@@ -162,39 +163,39 @@ bitflags! {
 /// The group under which COMMAND DOCS lists a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Group {
-    /// generic
+    /// Commands for keys of any type.
     Generic,
-    /// string
+    /// String commands.
     String,
-    /// list
+    /// List commands.
     List,
-    /// set
+    /// Set commands.
     Set,
-    /// sorted-set
+    /// Sorted set commands.
     SortedSet,
-    /// hash
+    /// Hash commands.
     Hash,
-    /// pubsub
+    /// Publish/subscribe commands.
     Pubsub,
-    /// transactions
+    /// Transaction commands.
     Transactions,
-    /// connection
+    /// Connection management commands.
     Connection,
-    /// server
+    /// Server management commands.
     Server,
-    /// scripting
+    /// Script and function commands.
     Scripting,
-    /// hyperloglog
+    /// HyperLogLog commands.
     Hyperloglog,
-    /// cluster
+    /// Cluster management commands.
     Cluster,
-    /// geo
+    /// Geospatial commands.
     Geo,
-    /// stream
+    /// Stream commands.
     Stream,
-    /// bitmap
+    /// Bitmap commands.
     Bitmap,
-    /// module: the types that are modules elsewhere
+    /// Commands for types that Redis and Valkey implement as modules.
     Module,
 }
 
@@ -226,23 +227,23 @@ impl Group {
 /// The start of a key spec's search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Begin {
-    /// At this argument; the command's name is 0.
+    /// Start at this argument index. The command name has index 0.
     Index(i32),
-    /// After this keyword, searched from the given index (negative: backwards from the end).
+    /// Start after this keyword, searched from the given index (negative: backwards from the end).
     Keyword(&'static str, i32),
 }
 
 /// The rule for finding keys from the search start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Find {
-    /// From the first to `last` (relative; -1 is the last argument) by `step`; `limit` > 1 stops after
-    /// that part of the arguments.
+    /// Keys occur at regular intervals, from the search start to `last`.
     Range {
-        /// Last key, relative to the first; negative from the end.
+        /// Index of the last key, relative to the first. Negative values count from the end: -1 is
+        /// the last argument.
         last: i32,
-        /// Arguments from key to key.
+        /// Distance between consecutive keys, in arguments.
         step: i32,
-        /// 0 or 1: no limit; 2: the first half; and so on.
+        /// Restricts keys to the first `1 / limit` of the remaining arguments; 0 or 1 for no limit.
         limit: i32,
     },
     /// The key count is at `count` and the first key at `first`, both relative to the search start.
@@ -251,12 +252,12 @@ pub enum Find {
         count: i32,
         /// Relative index of the first key.
         first: i32,
-        /// Arguments from key to key.
+        /// Distance between consecutive keys, in arguments.
         step: i32,
     },
 }
 
-/// One key specification.
+/// Describes where a group of keys is in a command's arguments, and how they are accessed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeySpec {
     /// The start of the search.
@@ -268,17 +269,18 @@ pub struct KeySpec {
 }
 
 impl KeySpec {
-    /// One key, at argument `index`.
+    /// Creates a spec for a single key at argument `index`.
     pub const fn one(index: i32, flags: KeyFlags) -> Self {
         Self::range(index, 0, 1, flags)
     }
 
-    /// Keys from `index` on to `last` (relative to the first, negative from the end) by `step`.
+    /// Creates a spec for keys at every `step`-th argument from `index` to `last`. `last` is
+    /// relative to `index`, or to the end if negative.
     pub const fn range(index: i32, last: i32, step: i32, flags: KeyFlags) -> Self {
         Self { begin: Begin::Index(index), find: Find::Range { last, step, limit: 0 }, flags }
     }
 
-    /// A key count at argument `index`, followed by the keys.
+    /// Creates a spec for a key count at argument `index`, followed by the keys.
     pub const fn counted(index: i32, flags: KeyFlags) -> Self {
         let find = Find::Count { count: 0, first: 1, step: 1 };
         Self { begin: Begin::Index(index), find, flags }
@@ -301,10 +303,9 @@ pub struct CommandSpec {
     pub group: Group,
     /// ACL categories besides those that follow from flags and group.
     pub extra: Categories,
-    /// The key specs.
+    /// The positions and access modes of the command's keys.
     pub keys: &'static [KeySpec],
-    /// The argument that names the element of a collection that the command looks up first; 0: none.
-    /// Only for prefetching.
+    /// Index of the argument that names the field or member to prefetch; 0 for none.
     pub element: u8,
     /// The handler. Session commands run in the engine instead.
     pub handler: Handler,
@@ -320,7 +321,7 @@ pub struct CommandSpec {
     pub deprecated: Option<(&'static str, &'static str)>,
     /// Hints to proxies and clients.
     pub tips: &'static [&'static str],
-    /// Subcommands, when it is a container.
+    /// The subcommands of a container command; otherwise empty.
     pub subcommands: &'static [CommandSpec],
 }
 
@@ -385,7 +386,7 @@ impl CommandSpec {
         self
     }
 
-    /// Further ACL categories.
+    /// Sets the ACL categories that the flags and group do not imply.
     pub const fn also(mut self, extra: Categories) -> Self {
         self.extra = extra;
         self
@@ -397,13 +398,13 @@ impl CommandSpec {
         self
     }
 
-    /// Hints to proxies and clients.
+    /// Sets the command tips for proxies and clients.
     pub const fn tips(mut self, tips: &'static [&'static str]) -> Self {
         self.tips = tips;
         self
     }
 
-    /// A container's subcommands.
+    /// Sets the subcommands of a container command.
     pub const fn subcommands(mut self, rows: &'static [CommandSpec]) -> Self {
         self.subcommands = rows;
         self
@@ -415,7 +416,7 @@ impl CommandSpec {
         if self.arity >= 0 { count == self.arity as usize } else { count >= -self.arity as usize }
     }
 
-    /// All ACL categories.
+    /// The command's ACL categories, both implied and explicit.
     pub fn categories(&self) -> Categories {
         let flags = self.flags;
         let mut all = self.extra;
@@ -436,7 +437,7 @@ impl CommandSpec {
         }
         all |= if flags.contains(Flags::FAST) { Categories::FAST } else { Categories::SLOW };
         all | match self.group {
-            // WAIT and WAITAOF look at no key.
+            // WAIT and WAITAOF access no keys.
             Group::Generic if flags.contains(Flags::BLOCKING) => Categories::empty(),
             Group::Generic => Categories::KEYSPACE,
             Group::String => Categories::STRING,
