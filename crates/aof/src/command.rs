@@ -12,9 +12,9 @@ use std::ops::Range;
 
 use crate::notes;
 
-/// Longest line that holds a number, with its end: more digits than a length may have.
+/// Maximum length of a count or length line, including CRLF. Enough for any valid number.
 const LINE_MAX: usize = 24;
-/// Longest argument, in bytes: more than any server takes.
+/// Maximum length of an argument, in bytes.
 const ARGUMENT_MAX: usize = 1 << 31;
 
 /// The result of parsing one record.

@@ -1,9 +1,8 @@
-//! The append-only file as a format: which files make it up, and what is in them. Nothing here
-//! opens a file.
+//! The append-only file format: its manifest and records. This crate opens no files.
 //!
-//! - [`manifest`]: which files there are, in which order;
+//! - [`manifest`]: the ordered list of files;
 //! - [`command`]: parses one command or annotation;
-//! - [`walk`]: the commands of a file one after the other, and where a torn one is to be cut;
+//! - [`walk`]: iterates over a file's commands and finds where to truncate a torn write;
 //! - [`notes`]: annotations between commands.
 
 #![forbid(unsafe_code)]

@@ -5,12 +5,12 @@
 //! file appendonly.aof.4.incr.aof seq 4 type i
 //! ```
 //!
-//! One line a file: its name (in double quotes and with escapes when it has blanks or what cannot
-//! be printed), its sequence number, and its type: `b` the base (at most one), `i` an increment
-//! (ascending numbers, applied in that order), `h` history, which a rewrite has replaced and which
-//! may be deleted. Other pairs of words may follow and are skipped. Lines that begin with `#` are
-//! comments. One comment has a meaning here ([`OUTDATED`]). A line has at most 1022 bytes; an empty
-//! line or a text without lines is no manifest, since either tells of a file that was damaged.
+//! Each line describes one file: its name (in double quotes and with escapes if it contains spaces
+//! or unprintable characters), its sequence number, and its type: `b` the base (at most one), `i`
+//! an increment (ascending numbers, applied in that order), `h` history, which a rewrite has
+//! replaced and which may be deleted. Other pairs of words may follow and are skipped. Lines that
+//! begin with `#` are comments. One comment has a meaning here ([`OUTDATED`]). A line has at most
+//! 1022 bytes. An empty line or an empty manifest is rejected as a sign of corruption.
 //!
 //! Source: the documentation of Redis 7's multi-part append-only file, and files of redis-server 7.0.15.
 
@@ -32,7 +32,7 @@ pub enum Part {
     Base,
     /// An incremental file of commands.
     Increment,
-    /// Replaced by a rewrite.
+    /// An obsolete file that a rewrite has replaced.
     History,
 }
 
@@ -46,7 +46,7 @@ impl Part {
     }
 }
 
-/// One file.
+/// A file listed in the manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     /// The file name, without a directory.
@@ -60,9 +60,9 @@ pub struct Entry {
 /// The list of files that make up a multi-part AOF.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Manifest {
-    /// The base, if there is one.
+    /// The base file, if any.
     pub base: Option<Entry>,
-    /// Increments by ascending number.
+    /// The incremental files, in ascending sequence order.
     pub increments: Vec<Entry>,
     /// Files to be deleted.
     pub history: Vec<Entry>,
@@ -123,20 +123,20 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// The highest number of an increment.
+    /// The highest sequence number of any incremental file, including history; 0 if there is none.
     pub fn last_increment(&self) -> u64 {
         let kept = self.increments.last().map_or(0, |entry| entry.seq);
         let gone = self.history.iter().filter(|e| e.name.contains(".incr.")).map(|e| e.seq).max();
         kept.max(gone.unwrap_or(0))
     }
 
-    /// The number of the base.
+    /// The highest sequence number of any base file, including history; 0 if there is none.
     pub fn base_number(&self) -> u64 {
         let gone = self.history.iter().filter(|e| e.name.contains(".base.")).map(|e| e.seq).max();
         self.base.as_ref().map_or(0, |base| base.seq).max(gone.unwrap_or(0))
     }
 
-    /// Adds the next increment of `stem`, and returns its name.
+    /// Adds the next incremental file, named after `stem`, and returns its name.
     pub fn add_increment(&mut self, stem: &str) -> String {
         let seq = self.last_increment() + 1;
         let name = format!("{stem}.{seq}.incr.aof");
@@ -144,13 +144,13 @@ impl Manifest {
         name
     }
 
-    /// The name of the next base of `stem`.
+    /// Builds the entry for the next base file, named after `stem`.
     pub fn next_base(&self, stem: &str) -> Entry {
         let seq = self.base_number() + 1;
         Entry { name: format!("{stem}.{seq}.base.rdb"), seq, part: Part::Base }
     }
 
-    /// A new base takes the place of the old one and of the increments before number `from`, which
+    /// Installs a new base file. The old base and the incremental files numbered below `from`
     /// become history.
     pub fn replace_base(&mut self, base: Entry, from: u64) {
         self.is_outdated = false;
@@ -158,7 +158,7 @@ impl Manifest {
         let (gone, kept) = self.increments.drain(..).partition(|entry| entry.seq < from);
         self.increments = kept;
         let gone: Vec<Entry> = gone;
-        // The newest in front, as Redis and Valkey list them.
+        // List the newest first, as Redis and Valkey do.
         let gone = gone.into_iter().rev().chain(old);
         let gone = gone.map(|entry| Entry { part: Part::History, ..entry });
         self.history.splice(..0, gone);
@@ -191,7 +191,7 @@ fn quoted(name: &str) -> String {
             '\t' => out.push_str("\\t"),
             '\u{7}' => out.push_str("\\a"),
             '\u{8}' => out.push_str("\\b"),
-            // Writing to a text cannot fail.
+            // Writing to a `String` cannot fail.
             c if c.is_ascii_control() => drop(write!(out, "\\x{:02x}", u32::from(c))),
             c => out.push(c),
         }
@@ -223,7 +223,7 @@ fn entry(line: &str) -> Result<Entry, &'static str> {
                     _ => return Err("Unknown AOF file type"),
                 });
             }
-            // Offsets of the replication stream, by Redis 8: of no use here.
+            // Ignore other fields, such as Redis 8's replication offsets.
             _ => {}
         }
     }
@@ -323,7 +323,7 @@ mod tests {
         }
         assert!(Manifest::parse(&format!("file a seq 1 type b{}", " k v".repeat(300))).is_err());
         assert_eq!(Manifest::parse("# a comment\n"), Ok(Manifest::default()));
-        // Redis 8 writes more about a file.
+        // Redis 8 writes additional fields.
         let manifest = Manifest::parse("file a seq 3 type i startoffset 17\n").unwrap();
         assert_eq!((manifest.increments.len(), manifest.last_increment()), (1, 3));
     }

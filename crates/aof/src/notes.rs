@@ -1,8 +1,9 @@
 //! Annotations between the commands of an append-only file: lines that begin with `#` and are not
 //! commands.
 //!
-//! The one that is written is the time, `#TS:<unix seconds>\r\n`, for recovery to a point in time
-//! (aof-timestamp-enabled). Others are skipped. They occur at the start of a record only.
+//! Ochre writes only timestamps, `#TS:<unix seconds>\r\n`, for point-in-time recovery
+//! (aof-timestamp-enabled). Other annotations are skipped. Annotations occur at the start of a
+//! record only.
 
 /// Encodes a timestamp annotation.
 pub fn time(unix_s: i64) -> Vec<u8> {

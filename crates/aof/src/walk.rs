@@ -2,7 +2,7 @@
 //!
 //! A run is all complete commands in the buffer up to the next annotation, so that they can execute
 //! as a batch. The parser tracks transactions: [`Walk::good`] is always a record boundary outside
-//! any. A file that ends elsewhere is truncated ([`Step::Cut`]).
+//! any transaction. A file that ends elsewhere is truncated ([`Step::Cut`]).
 //!
 //! Memory: a block of 1 MB, and the largest command. O(bytes).
 
@@ -12,13 +12,13 @@ use std::ops::Range;
 use crate::command::{Record, record};
 use crate::notes;
 
-/// Bytes read at once.
+/// Size of each file read, in bytes.
 const BLOCK: usize = 1 << 20;
 
 /// The result of one parser step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Commands: [`Walk::run`].
+    /// One or more complete commands, available from [`Walk::run`].
     Commands,
     /// An annotation, with its Unix time if it is a timestamp.
     Note(Option<i64>),
@@ -43,7 +43,7 @@ pub struct Walk<R> {
     base: u64,
     /// File offset at which to stop.
     stop: u64,
-    /// The arguments of the last command, from `last` on.
+    /// Argument ranges of the last command, relative to `last`.
     args: Vec<Range<usize>>,
     /// File offset of the open transaction's MULTI.
     multi: Option<u64>,
@@ -52,7 +52,8 @@ pub struct Walk<R> {
 }
 
 impl<R: Read> Walk<R> {
-    /// From offset `at` on, which is the start of a record; `ahead` was read already.
+    /// Creates a parser at file offset `at`, which must start a record. `ahead` holds bytes already
+    /// read from that offset.
     pub fn new(read: R, ahead: Vec<u8>, at: u64) -> Self {
         Self {
             read,
@@ -69,7 +70,7 @@ impl<R: Read> Walk<R> {
         }
     }
 
-    /// Ends before the first record that begins at this offset or after it.
+    /// Makes the parser stop before the first record that starts at or after `offset`.
     pub fn stop_at(mut self, offset: u64) -> Self {
         self.stop = offset;
         self
@@ -85,7 +86,7 @@ impl<R: Read> Walk<R> {
         &self.bytes[self.from..self.to]
     }
 
-    /// Offset in the file of a command of the last step, by its number from 0.
+    /// File offset of the last step's command with zero-based index `number`.
     pub fn offset_of(&self, number: usize) -> u64 {
         let (mut at, mut args) = (self.from, Vec::new());
         for _ in 0..number {
@@ -127,7 +128,7 @@ impl<R: Read> Walk<R> {
         self.lines
     }
 
-    /// Takes the next step, of at most `most` commands.
+    /// Parses the next annotation or run of up to `most` commands.
     pub fn step(&mut self, most: usize) -> io::Result<Step> {
         (self.from, self.last) = (self.to, self.to);
         let mut count = 0;
@@ -147,7 +148,7 @@ impl<R: Read> Walk<R> {
                 Record::Command(length) => {
                     if let Some(why) = self.follow_transaction() {
                         if count > 0 {
-                            // It comes first in the next step.
+                            // Return the commands so far. The next step handles this record.
                             return Ok(Step::Commands);
                         }
                         return Ok(Step::Broken(why));
@@ -196,7 +197,7 @@ impl<R: Read> Walk<R> {
         None
     }
 
-    /// Reads on; false at the end of the file.
+    /// Reads more input into the buffer. Returns false at the end of the file.
     fn refill(&mut self) -> io::Result<bool> {
         self.bytes.drain(..self.to);
         self.base += self.to as u64;
@@ -224,7 +225,7 @@ mod tests {
         b"#TS:7\r\n*1\r\n$4\r\nPING\r\n*1\r\n$5\r\nMULTI\r\n*2\r\n$4\r\nINCR\r\n$1\r\na\r\n\
                           *1\r\n$4\r\nEXEC\r\n#TS:9\r\n*1\r\n$4\r\nPING\r\n";
 
-    /// Gives a byte at a time.
+    /// A reader that returns one byte per call.
     struct Slow<'a>(&'a [u8]);
 
     impl Read for Slow<'_> {
