@@ -1,46 +1,46 @@
-//! The latency monitor: for each kind of event the latest times that took longer than the threshold.
+//! The latency monitor: recent latencies above the threshold, for each kind of event.
 //!
 //! Source: Redis' documentation, "Latency monitoring".
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// Samples kept for an event, as in Redis and Valkey.
+/// Maximum samples kept per event, as in Redis and Valkey.
 const SAMPLES: usize = 160;
 
-/// One second's worst.
+/// The highest latency of an event within one second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sample {
-    /// Unix seconds.
+    /// Time of the sample, in Unix seconds.
     pub unix_s: i64,
-    /// Milliseconds.
+    /// Latency in milliseconds.
     pub ms: u64,
 }
 
-/// The history of one event.
+/// The latency samples and totals of one kind of event.
 #[derive(Debug, Clone, Default)]
 pub struct History {
     samples: VecDeque<Sample>,
-    /// The worst ever, in milliseconds.
+    /// Highest latency recorded, in milliseconds.
     pub max_ms: u64,
-    /// All times added up, and how many there were.
+    /// Sum of all recorded latencies, in milliseconds.
     pub sum_ms: u64,
-    /// Times noted.
+    /// Number of latencies recorded.
     pub count: u64,
 }
 
 impl History {
-    /// Oldest first.
+    /// Iterates over the samples, oldest first.
     pub fn samples(&self) -> impl ExactSizeIterator<Item = &Sample> {
         self.samples.iter()
     }
 
-    /// The newest.
+    /// The most recent sample, if any.
     pub fn latest(&self) -> Option<Sample> {
         self.samples.back().copied()
     }
 }
 
-/// All events.
+/// The latency histories of all events, by event name.
 #[derive(Debug, Default)]
 pub struct LatencyMonitor {
     events: BTreeMap<&'static str, History>,
@@ -64,13 +64,13 @@ impl LatencyMonitor {
         }
     }
 
-    /// An event's history.
+    /// Looks up an event's latency history by name.
     pub fn history(&self, event: &[u8]) -> Option<&History> {
         let name = std::str::from_utf8(event).ok()?;
         self.events.get(name)
     }
 
-    /// All events by name.
+    /// Iterates over all event names and their histories.
     pub fn events(&self) -> impl ExactSizeIterator<Item = (&'static str, &History)> {
         self.events.iter().map(|(name, history)| (*name, history))
     }

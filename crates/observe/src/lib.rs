@@ -1,4 +1,4 @@
-//! The numbers of a running server: counters, command statistics, slow log, latency monitor.
+//! Metrics of a running server: counters, command statistics, slow log, latency monitor.
 //!
 //! Each event loop accumulates its own [`stats::LoopStats`] under a lock shared only with INFO and
 //! similar commands, which merge them.

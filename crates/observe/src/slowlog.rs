@@ -6,14 +6,14 @@ use std::collections::VecDeque;
 const ARGS_MAX: usize = 32;
 const ARG_BYTES_MAX: usize = 128;
 
-/// One remarkable command.
+/// A logged command that exceeded a duration or size threshold.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Rises by one with each entry of its log.
+    /// The entry's sequential ID within its log.
     pub id: u64,
-    /// Execution time, in Unix seconds.
+    /// Time at which the command ran, in Unix seconds.
     pub unix_s: i64,
-    /// Microseconds that it took, or bytes.
+    /// Duration in microseconds for the slow log; size in bytes for the request and reply logs.
     pub value: u64,
     /// The command's arguments, truncated.
     pub args: Vec<Vec<u8>>,
@@ -23,7 +23,7 @@ pub struct Entry {
     pub name: String,
 }
 
-/// One log: a bounded queue, newest first.
+/// A bounded log of slow or large commands, newest first.
 #[derive(Debug, Default)]
 pub struct CommandLog {
     entries: VecDeque<Entry>,
@@ -57,17 +57,17 @@ impl CommandLog {
         self.entries.iter().take(count)
     }
 
-    /// Entries held.
+    /// Number of entries in the log.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether the collection is empty.
+    /// Whether the log has no entries.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Discards all entries; ids go on.
+    /// Discards all entries without resetting the ID counter.
     pub fn reset(&mut self) {
         self.entries.clear();
     }

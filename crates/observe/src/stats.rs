@@ -10,15 +10,15 @@ const LATENCY_NS_MAX: u64 = 1_000_000_000;
 /// One command's statistics.
 #[derive(Debug, Clone, Default)]
 pub struct CommandStats {
-    /// Calls that ran.
+    /// Number of calls executed.
     pub calls: u64,
-    /// Time spent in them, in nanoseconds.
+    /// Total execution time, in nanoseconds.
     pub time_ns: u64,
-    /// Calls refused before they ran.
+    /// Number of calls rejected before execution.
     pub rejected: u64,
-    /// Calls that ran and answered with an error.
+    /// Number of executed calls that returned an error.
     pub failed: u64,
-    /// Distribution of the time of a call in nanoseconds; made with the first call.
+    /// Histogram of call latencies in nanoseconds, allocated on first use.
     pub latency: Option<Box<Histogram<u32>>>,
 }
 
@@ -46,7 +46,7 @@ impl CommandStats {
         }
     }
 
-    /// Adds another loop's numbers.
+    /// Adds another event loop's statistics to these.
     pub fn merge(&mut self, other: &Self) {
         self.calls += other.calls;
         self.time_ns += other.time_ns;
@@ -54,84 +54,86 @@ impl CommandStats {
         self.failed += other.failed;
         let Some(theirs) = &other.latency else { return };
         match &mut self.latency {
-            // Both have the same bounds, which is all that adding can fail for.
+            // Adding cannot fail, because both histograms have the same bounds.
             Some(mine) => drop(mine.add(&**theirs)),
             None => self.latency = Some(theirs.clone()),
         }
     }
 }
 
-/// Error codes counted apart; more are counted together, since a script can make them up.
+/// Maximum number of error codes counted separately. Further codes share one counter, because
+/// scripts can invent any number.
 const ERROR_CODES_MAX: usize = 128;
-/// The name that they are counted under.
+/// The name under which error codes beyond the limit are counted.
 const ERRORS_OVERFLOW: &str = "ERRORSTATS_OVERFLOW";
 
-/// Everything that a loop counts.
+/// The statistics of one event loop.
 #[derive(Debug, Clone, Default)]
 pub struct LoopStats {
     /// Statistics by command table index.
     pub commands: Vec<CommandStats>,
-    /// Error replies by their error code.
+    /// Number of error replies per error code.
     pub errors: BTreeMap<String, u64>,
-    /// Error replies.
+    /// Total number of error replies.
     pub error_replies: u64,
-    /// Commands run.
+    /// Number of commands executed.
     pub total_commands: u64,
-    /// Connections accepted.
+    /// Number of connections accepted.
     pub connections: u64,
-    /// Connections refused for maxclients.
+    /// Number of connections rejected because of `maxclients`.
     pub rejected_connections: u64,
-    /// TLS connections that ended before the handshake did.
+    /// Number of TLS connections that closed before completing the handshake.
     pub tls_handshake_failures: u64,
-    /// Bytes read.
+    /// Bytes read from the network.
     pub net_in: u64,
-    /// Bytes written.
+    /// Bytes written to the network.
     pub net_out: u64,
-    /// Reads from sockets.
+    /// Number of socket reads.
     pub reads: u64,
-    /// Writes to sockets.
+    /// Number of socket writes.
     pub writes: u64,
-    /// Commands that waited for a lock or a key which a slow command used.
+    /// Number of commands that waited for a lock or key held by a slow command.
     pub held_up_commands: u64,
     /// Total wait of held-up commands, in microseconds.
     pub held_up_us: u64,
-    /// The longest of these waits.
+    /// Longest wait of a held-up command, in microseconds.
     pub held_up_us_max: u64,
-    /// Lookups that hit.
+    /// Number of lookups that found their key.
     pub keyspace_hits: u64,
-    /// Lookups that missed.
+    /// Number of lookups that did not find their key.
     pub keyspace_misses: u64,
-    /// Keys expired, by lookups and by the active cycle.
+    /// Number of keys deleted by lazy or active expiry.
     pub expired_keys: u64,
-    /// Hash fields expired.
+    /// Number of hash fields that expired.
     pub expired_fields: u64,
-    /// Active expiry stopped for lack of time.
+    /// Number of times that active expiry reached its time limit.
     pub expire_time_cap_reached: u64,
     /// Time in active expiry, in microseconds.
     pub expire_cycle_us: u64,
-    /// Keys evicted.
+    /// Number of keys evicted because of `maxmemory`.
     pub evicted_keys: u64,
-    /// Clients evicted.
+    /// Number of clients evicted because of `maxmemory-clients`.
     pub evicted_clients: u64,
-    /// Clients closed for their query buffer.
+    /// Number of clients disconnected for exceeding the query buffer limit.
     pub query_limit_disconnections: u64,
-    /// Clients closed for their output buffer.
+    /// Number of clients disconnected for exceeding an output buffer limit.
     pub output_limit_disconnections: u64,
-    /// Event loop iterations.
+    /// Number of event loop iterations.
     pub cycles: u64,
-    /// Time in iterations, in microseconds, sleep omitted.
+    /// Time spent in event loop iterations, excluding sleep, in microseconds.
     pub cycle_us: u64,
-    /// Time in commands, in microseconds.
+    /// Time spent executing commands, in microseconds.
     pub command_us: u64,
-    /// Changes to the data.
+    /// Number of changes made to the dataset.
     pub dirty: u64,
     /// Time above maxmemory, in milliseconds.
     pub eviction_exceeded_ms: u64,
-    /// Active defragmentation. Only loop 0 runs it, so [`LoopStats::merge`] leaves it out.
+    /// Statistics of active defragmentation. Only loop 0 runs it, so [`LoopStats::merge`] leaves it
+    /// out.
     pub defrag: DefragStats,
 }
 
-/// The work of active defragmentation.
+/// Statistics of active defragmentation.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct DefragStats {
     /// Blocks and allocations moved or trimmed.
@@ -151,7 +153,7 @@ pub struct DefragStats {
 }
 
 impl LoopStats {
-    /// Zeroed numbers for `rows` commands.
+    /// Creates zeroed statistics for a table of `rows` commands.
     pub fn new(rows: usize) -> Self {
         Self { commands: vec![CommandStats::default(); rows], ..Self::default() }
     }
@@ -169,7 +171,7 @@ impl LoopStats {
         }
     }
 
-    /// Adds another loop's numbers.
+    /// Adds another event loop's statistics to these.
     pub fn merge(&mut self, other: &Self) {
         for (mine, theirs) in self.commands.iter_mut().zip(&other.commands) {
             mine.merge(theirs);
@@ -211,7 +213,7 @@ impl LoopStats {
         self.held_up_us_max = self.held_up_us_max.max(other.held_up_us_max);
     }
 
-    /// Back to zero (CONFIG RESETSTAT); the commands stay known.
+    /// Resets the statistics for CONFIG RESETSTAT, keeping one entry per command.
     pub fn reset(&mut self) {
         *self = Self::new(self.commands.len());
     }
