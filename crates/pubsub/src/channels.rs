@@ -1,9 +1,9 @@
 //! The registry of channels, patterns and shard channels.
 //!
 //! Three maps from a name to its subscribers, behind one lock. Publishing delivers *under* the
-//! lock, so that all subscribers of a channel see its messages in one order; what delivering does
-//! is to put a message into a mailbox, which comes last in the order of locks. A channel without
-//! subscribers costs two loads.
+//! lock, so that all subscribers of a channel see its messages in one order. Delivery only puts a
+//! message into a mailbox, which comes last in the order of locks. A channel without subscribers
+//! costs two loads.
 //!
 //! Subscribers are sorted by their loop, so that one message goes to each loop, however many of its
 //! clients listen. Costs: subscribe and unsubscribe O(log N) with N subscribers of the name; publish
@@ -18,15 +18,15 @@ use ochre_base::glob::{self, Case};
 /// The kind of subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A channel of SUBSCRIBE.
+    /// A subscription to one channel (SUBSCRIBE).
     Channel = 0,
-    /// A pattern of PSUBSCRIBE.
+    /// A subscription to a glob pattern (PSUBSCRIBE).
     Pattern = 1,
-    /// A channel of SSUBSCRIBE, which belongs to a slot.
+    /// A subscription to a shard channel, which belongs to a cluster slot (SSUBSCRIBE).
     Shard = 2,
 }
 
-/// A client that listens.
+/// A subscribed client and its event loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subscriber {
     /// The client's event loop.
@@ -35,7 +35,7 @@ pub struct Subscriber {
     pub client: u64,
 }
 
-/// The subscribers of one name, ordered by event loop.
+/// The subscribers of one channel or pattern, ordered by event loop.
 pub type Subscribers = BTreeSet<Subscriber>;
 
 type Table = HashMap<Box<[u8]>, Subscribers>;
@@ -53,7 +53,7 @@ impl Channels {
         self.tables.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a subscriber to a name.
+    /// Subscribes a client to a channel or pattern.
     pub fn subscribe(&self, kind: Kind, name: &[u8], subscriber: Subscriber) {
         let table = &mut self.tables()[kind as usize];
         match table.get_mut(name) {
@@ -67,7 +67,7 @@ impl Channels {
         }
     }
 
-    /// Takes a subscriber from a name.
+    /// Unsubscribes a client from a channel or pattern.
     pub fn unsubscribe(&self, kind: Kind, name: &[u8], subscriber: Subscriber) {
         let table = &mut self.tables()[kind as usize];
         if let Some(subscribers) = table.get_mut(name) {
@@ -79,8 +79,8 @@ impl Channels {
         }
     }
 
-    /// Calls `deliver` for the subscribers of a channel, and of each pattern that matches it with that
-    /// pattern. Returns how many subscriptions there were.
+    /// Calls `deliver` for the channel's subscribers, and for each matching pattern and its
+    /// subscribers. Returns the number of matching subscriptions.
     pub fn publish(
         &self,
         channel: &[u8],
@@ -116,24 +116,24 @@ impl Channels {
         subscribers.len()
     }
 
-    /// Number of names of this kind that have subscribers.
+    /// Number of channels or patterns of this kind that have subscribers.
     pub fn count(&self, kind: Kind) -> usize {
         self.counts[kind as usize].load(Ordering::Relaxed)
     }
 
-    /// Shows the names of a kind with their subscribers, under the registry's lock.
+    /// Visits each channel or pattern of this kind with its subscribers, under the registry's lock.
     pub fn each(&self, kind: Kind, mut visit: impl FnMut(&[u8], &Subscribers)) {
         for (name, subscribers) in &self.tables()[kind as usize] {
             visit(name, subscribers);
         }
     }
 
-    /// Number of subscribers of a name.
+    /// Number of subscribers to a channel or pattern.
     pub fn subscribers(&self, kind: Kind, name: &[u8]) -> usize {
         self.tables()[kind as usize].get(name).map_or(0, Subscribers::len)
     }
 
-    /// The names of a kind that have subscribers and that `pattern` matches, if there is one.
+    /// Lists the subscribed channels or patterns of this kind, optionally filtered by `pattern`.
     pub fn names(&self, kind: Kind, pattern: Option<&[u8]>) -> Vec<Box<[u8]>> {
         let matches =
             |name: &[u8]| pattern.is_none_or(|it| glob::matches(it, name, Case::Sensitive));
@@ -149,7 +149,7 @@ mod tests {
         Subscriber { event_loop, client }
     }
 
-    /// The pattern, if there is one, and the clients.
+    /// One recorded delivery: the matching pattern, if any, and the client IDs.
     type Heard = (Option<Vec<u8>>, Vec<u64>);
 
     fn heard(channels: &Channels, channel: &[u8]) -> (usize, Vec<Heard>) {

@@ -1,6 +1,6 @@
 //! Pub/sub subscription registries.
 //!
-//! It knows names and subscribers, and nothing of sockets or encodings: the engine delivers.
+//! This crate tracks names and subscribers only. The engine encodes and delivers the messages.
 
 #![forbid(unsafe_code)]
 

@@ -1,14 +1,14 @@
 //! The prefix table for broadcast tracking (CLIENT TRACKING with BCAST).
 //!
-//! A client is notified of every change to a key that begins with one of its prefixes, read or not.
-//! No keys are stored, so the table grows with the prefixes only. Looking up the prefixes of a key
-//! is O(P) with P prefixes of all clients: there are few.
+//! A client is notified of every change to a key that begins with one of its prefixes, even if it
+//! never read the key. No keys are stored, so the table grows with the prefixes only. Looking up
+//! the prefixes of a key is O(P) with P prefixes of all clients, which is usually small.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// A client that caches by prefix.
+/// Delivery settings of a client that uses broadcast tracking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Target {
     /// The client's event loop.
@@ -31,14 +31,14 @@ impl Prefixes {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a client to a prefix, the empty one being that of all keys.
+    /// Registers a client for a prefix. The empty prefix matches all keys.
     pub fn add(&self, prefix: &[u8], client: u64, target: Target) {
         let mut table = self.table();
         table.entry(prefix.into()).or_default().insert(client, target);
         self.count.store(table.len(), Ordering::Release);
     }
 
-    /// Takes a client from a prefix.
+    /// Unregisters a client from a prefix.
     pub fn remove(&self, prefix: &[u8], client: u64) {
         let mut table = self.table();
         if let Some(clients) = table.get_mut(prefix) {
