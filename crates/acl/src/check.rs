@@ -1,10 +1,10 @@
-//! May a user run a command?
+//! Checks whether a user may run a command.
 //!
 //! A command is allowed if any selector permits all of it. Otherwise the reported reason comes from
 //! the selector that got furthest: channel over key, key over command, and a later argument over an
 //! earlier one.
 //!
-//! Cost: O(selectors * (keys * patterns)); for a user without restrictions the caller asks nothing.
+//! Cost: O(selectors * (keys * patterns)); callers skip the check for unrestricted users.
 
 use ochre_base::glob::{Case, matches};
 use ochre_command::args::is;
@@ -31,13 +31,14 @@ pub struct Request<'a> {
 /// The reason for a denial, with the offending argument. Later variants take precedence in reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denied {
-    /// The command itself.
+    /// Access to the command was denied.
     Command,
-    /// A database: the argument that names it, or 0 for the selected one.
+    /// Access to the database at this argument index was denied. Index 0 means the selected
+    /// database.
     Database(usize),
-    /// A key.
+    /// Access to the key at this argument index was denied.
     Key(usize),
-    /// A channel.
+    /// Access to the channel at this argument index was denied.
     Channel(usize),
 }
 
@@ -57,7 +58,8 @@ impl User {
         Err(told)
     }
 
-    /// Whether it may run a command and read keys of any name in it: what BY and GET of SORT need.
+    /// Whether the user may run the command with read access to all keys, as SORT's BY and GET
+    /// options require.
     pub fn reads_everything(&self, request: &Request<'_>) -> bool {
         self.is_unrestricted()
             || self
@@ -102,8 +104,8 @@ impl Selector {
         refused.map_or(Ok(()), |at| Err(Denied::Key(at)))
     }
 
-    /// Whether one pattern allows all that is done with a key. A command that neither gives data of
-    /// the value nor changes it (EXISTS, TYPE, STRLEN) needs any permission at all.
+    /// Whether a single pattern grants all the access that `flags` needs. Commands that neither
+    /// return nor change data (EXISTS, TYPE, STRLEN) need either read or write permission.
     fn allows_key(&self, key: &[u8], flags: KeyFlags) -> bool {
         const CHANGES: KeyFlags = KeyFlags::INSERT.union(KeyFlags::DELETE).union(KeyFlags::UPDATE);
         let (reads, writes) = (flags.contains(KeyFlags::ACCESS), flags.intersects(CHANGES));
@@ -137,7 +139,8 @@ impl Selector {
         Ok(())
     }
 
-    /// Whether a channel is allowed; a pattern (`literal`) only by the same pattern.
+    /// Whether a channel is allowed. With `literal`, `name` is a pattern and must equal an allowed
+    /// pattern.
     pub(crate) fn allows_channel(&self, name: &[u8], literal: bool) -> bool {
         let allows = |glob: &[u8]| match literal {
             true => glob == name,
@@ -147,8 +150,8 @@ impl Selector {
     }
 }
 
-/// Whether the databases that a command acts on are among `allowed`. Numbers that cannot be read are
-/// for the handler to refuse.
+/// Checks that the databases that a command acts on are among `allowed`. Invalid numbers are left
+/// for the handler to reject.
 fn check_databases(request: &Request<'_>, allowed: &[u32]) -> Result<(), Denied> {
     let Request { spec, args, db, .. } = *request;
     let named = |at: usize| {

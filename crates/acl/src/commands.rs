@@ -53,7 +53,7 @@ pub const CATEGORIES: &[(Categories, &str)] = &[
     (Categories::TDIGEST, "tdigest"),
 ];
 
-/// The category of a name without its `@`, in any case, with the name as it is written.
+/// Looks up a category by its case-insensitive name, without `@`. Also returns the canonical name.
 pub fn category(name: &[u8]) -> Option<(Categories, &'static str)> {
     CATEGORIES.iter().copied().find(|(_, known)| name.eq_ignore_ascii_case(known.as_bytes()))
 }

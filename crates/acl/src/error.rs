@@ -1,25 +1,25 @@
-//! The reason a rule is refused, in Redis' words.
+//! Errors for invalid ACL rules, with Redis' messages.
 
 use std::fmt;
 
 /// An invalid ACL rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RuleError {
-    /// No rule reads like this.
+    /// The rule has invalid syntax.
     Syntax,
-    /// A command, subcommand or category that is absent.
+    /// The rule names an unknown command, subcommand or category.
     Unknown,
-    /// A first argument behind a subcommand.
+    /// The rule restricts the first argument of a subcommand, which is unsupported.
     FirstArgOfSubcommand,
-    /// A key pattern where all keys are allowed.
+    /// A key pattern was added although all keys are already allowed.
     KeyAfterAll,
-    /// A channel pattern where all channels are allowed.
+    /// A channel pattern was added although all channels are already allowed.
     ChannelAfterAll,
-    /// A password to remove that is absent.
+    /// The password to remove is not one of the user's passwords.
     NoSuchPassword,
-    /// A digest that is not 64 digits.
+    /// A password hash is not 64 lowercase hexadecimal digits.
     BadHash,
-    /// A database number that no server has.
+    /// A database index is out of range.
     DatabaseRange,
 }
 

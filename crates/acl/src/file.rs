@@ -1,12 +1,12 @@
-//! All users, and the file that holds them.
+//! The user registry and the ACL file format.
 //!
 //! ```text
 //! user alice on #<64 digits> ~app:* resetchannels &news -@all +@read (~tmp:* resetchannels +set)
 //! ```
 //!
-//! One user a line; words are separated by single blanks and are not quoted; empty lines are
-//! skipped. Loading is atomic, and reports all errors in one message. The user `default` is always
-//! there; a file that does not name it gives it all rights.
+//! Each line describes one user; words are separated by single spaces and are not quoted; empty
+//! lines are skipped. Loading is atomic, and reports all errors in one message. The user `default`
+//! always exists; a file that does not name it gives it all rights.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,17 +25,17 @@ pub struct Users {
     next_id: u64,
 }
 
-/// The reason a line of users in the configuration is refused.
+/// An error in a `user` line of the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LineError {
-    /// Number of the line among those given, from 0.
+    /// Zero-based index of the invalid line among the `user` lines.
     pub at: usize,
     /// The error message.
     pub message: String,
 }
 
 impl Users {
-    /// Only the user `default`, with all rights. `first_id` is the first number for users.
+    /// Creates a registry with only the unrestricted `default` user. User IDs start at `first_id`.
     pub fn new(context: Context<'_>, first_id: u64) -> Self {
         let mut users = Self { by_name: BTreeMap::new(), next_id: first_id };
         let id = users.new_id();
@@ -48,12 +48,12 @@ impl Users {
         self.next_id
     }
 
-    /// The number that the next user gets, at least.
+    /// A lower bound on the next user ID to be assigned.
     pub fn next_id(&self) -> u64 {
         self.next_id
     }
 
-    /// A user.
+    /// Looks up a user by name.
     pub fn find(&self, name: &[u8]) -> Option<&Arc<User>> {
         self.by_name.get(name)
     }
@@ -76,12 +76,12 @@ impl Users {
         user
     }
 
-    /// Removes a user. The caller keeps the user `default`.
+    /// Removes a user. The caller must not remove `default`.
     pub fn remove(&mut self, name: &[u8]) -> Option<Arc<User>> {
         self.by_name.remove(name)
     }
 
-    /// A copy of a user to change, or a new one.
+    /// Returns an editable copy of the named user, or a new user if none exists.
     pub fn draft(&mut self, name: &[u8], context: Context<'_>) -> User {
         match self.find(name) {
             Some(user) => User::clone(user),
@@ -97,18 +97,18 @@ impl Users {
         self.by_name.len() == 1 && self.iter().all(|user| text(user) == text(&plain))
     }
 
-    /// The users' lines: each starts with `user `.
+    /// Formats each user as an ACL file line, starting with `user `.
     pub fn lines(&self, compat: Compat) -> Vec<Vec<u8>> {
         self.iter().map(|user| [b"user ", &*user.text(compat)].concat()).collect()
     }
 
-    /// The text of the file.
+    /// Formats all users as the content of an ACL file.
     pub fn file_text(&self, compat: Compat) -> Vec<u8> {
         self.lines(compat).iter().flat_map(|line| line.iter().chain(b"\n")).copied().collect()
     }
 
-    /// Reads an ACL file; `path` is its name in messages. Users that `before` has, too, keep their
-    /// number.
+    /// Reads an ACL file; `path` is its name in messages. Users that also exist in `before` keep
+    /// their IDs.
     pub fn parse_file(
         text: &[u8],
         path: &str,
@@ -156,7 +156,8 @@ impl Users {
         Ok(users)
     }
 
-    /// A user without rights: also `default`, when a line is about to describe it.
+    /// Creates a user without permissions, even for `default`, so that a line's rules can be
+    /// applied.
     fn fresh(&mut self, name: &[u8], context: Context<'_>) -> User {
         let id = self.find(name).map(|user| user.id).unwrap_or_else(|| self.new_id());
         User::new(id, name, context)
@@ -170,7 +171,8 @@ impl Users {
         }
     }
 
-    /// Adds the users of `user` lines of the configuration, each as its words without `user`.
+    /// Adds users from the configuration's `user` lines. Each line is given as its words after
+    /// `user`.
     pub fn add_lines(
         &mut self,
         lines: &[Vec<Vec<u8>>],
@@ -196,7 +198,8 @@ impl Users {
             let rules = merged(rules).map_err(|at| in_rule(&rules[at], "Wrong format"))?;
             let mut user = self.fresh(name, context);
             if name == DEFAULT {
-                // It is there already, so the line begins with this; 7.0 shows the difference.
+                // This user already exists, so the line starts with an implicit `reset`, which
+                // Redis 7.0 makes visible.
                 let applied = user.apply(b"reset", context);
                 debug_assert!(applied.is_ok());
             }
@@ -210,13 +213,14 @@ impl Users {
     }
 }
 
-/// Whether a user may have this name: no blanks, which would end it in a file.
+/// Whether a user name is valid. Whitespace is forbidden, because it would end the name in the ACL
+/// file.
 pub fn is_valid_name(name: &[u8]) -> bool {
     !name.iter().any(|byte| byte.is_ascii_whitespace() || matches!(byte, 0 | 0x0B))
 }
 
-/// Applies a line's rules; what is wrong with them. Unknown commands are all named, of other mistakes
-/// only the first, since the rest may follow from it.
+/// Applies a line's rules and returns the error messages. Reports every unknown command, but only
+/// the first other error, since it may cause the rest.
 fn user_of_line(user: &mut User, rules: &[&[u8]], place: &str, context: Context<'_>) -> String {
     let Ok(rules) = merged(rules) else {
         return format!("{place}: Unmatched parenthesis in selector definition. ");

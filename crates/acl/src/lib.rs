@@ -1,11 +1,11 @@
-//! Users and what each may do: rules as text, their compiled form, the check of one command, the
-//! ACL file, the log of refusals. No locks, no sockets, no clock.
+//! Access control lists: users, rule parsing, permission checks, the ACL file and the ACL log. This
+//! crate uses no locks, sockets or clocks.
 //!
-//! A user has one root [`Selector`] and any number of further ones; a command runs when at least one
-//! of them allows all of it: the command (a bit for each row of the command table, with first
-//! arguments for some), the database, each key with what is done to it, each channel. Rules are
+//! A user has one root [`Selector`] and any number of further ones; a command runs when at least
+//! one of them allows all of it: the command (a bit for each row of the command table, with first
+//! arguments for some), the database, each key with its access mode, each channel. Rules are
 //! compiled when they are set, so that a check reads bits and matches patterns and nothing else. A
-//! user that may do everything says so in one flag.
+//! single flag marks an unrestricted user.
 //!
 //! The command table is reached through [`Commands`], since it spans several crates.
 //!

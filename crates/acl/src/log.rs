@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-/// Refusals of the same kind within this time are one entry.
+/// Similar denials within this many milliseconds are merged into one entry.
 const GROUPED_MS: i64 = 60_000;
 /// Number of recent entries searched for one to merge with.
 const LOOKED_AT: usize = 10;
@@ -10,17 +10,17 @@ const LOOKED_AT: usize = 10;
 /// The kind of denied access.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
-    /// A log-in.
+    /// An authentication attempt failed.
     Auth,
-    /// A command.
+    /// Access to a command was denied.
     Command,
-    /// A key.
+    /// Access to a key was denied.
     Key,
-    /// A channel.
+    /// Access to a channel was denied.
     Channel,
-    /// A database.
+    /// Access to a database was denied.
     Database,
-    /// A certificate that names no user who may log in.
+    /// A TLS client certificate did not name an enabled user.
     TlsCert,
 }
 
@@ -38,7 +38,7 @@ impl Reason {
     }
 }
 
-/// One entry.
+/// An ACL LOG entry, covering one or more similar denials.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     /// Number of occurrences.
@@ -47,17 +47,17 @@ pub struct Entry {
     pub reason: Reason,
     /// The command's context: `toplevel`, `multi` or `lua`.
     pub context: &'static str,
-    /// The command's name, the key, the channel.
+    /// Name of the denied object, such as a command, key or channel.
     pub object: Vec<u8>,
     /// The denied user.
     pub username: Vec<u8>,
-    /// The client, as CLIENT LIST shows it, the last time.
+    /// The client of the most recent denial, in CLIENT LIST format.
     pub client: String,
-    /// Number of the entry since the start.
+    /// The entry's sequential ID since the server started.
     pub id: u64,
-    /// The first time, in Unix milliseconds.
+    /// Time of the first occurrence, in Unix milliseconds.
     pub created_ms: i64,
-    /// The last time.
+    /// Time of the most recent occurrence, in Unix milliseconds.
     pub updated_ms: i64,
 }
 
@@ -69,7 +69,7 @@ pub struct Log {
 }
 
 impl Log {
-    /// Records a refusal (`count` and `id` are set here), and keeps at most `max` entries.
+    /// Records a denial (`count` and `id` are set here), and keeps at most `max` entries.
     pub fn note(&mut self, mut new: Entry, max: usize) {
         let like = |old: &Entry| {
             old.reason == new.reason
@@ -100,7 +100,7 @@ impl Log {
         self.entries.iter().take(most).cloned().collect()
     }
 
-    /// Discards all.
+    /// Discards all log entries.
     pub fn clear(&mut self) {
         self.entries.clear();
     }

@@ -16,7 +16,7 @@ impl Digest {
         Self(Sha256::digest(password).into())
     }
 
-    /// A digest from its 64 digits; upper case is refused, as Redis and Valkey do.
+    /// Parses 64 hexadecimal digits. Rejects uppercase, as Redis and Valkey do.
     pub fn parse(text: &[u8]) -> Option<Self> {
         if text.len() != 64 {
             return None;
@@ -29,12 +29,12 @@ impl Digest {
         Some(Self(bytes))
     }
 
-    /// Whether it is one of `known`. The time depends on their number only: each is compared, and
-    /// each to its end.
+    /// Whether this digest is in `known`. Compares every digest in full, so timing depends only on
+    /// their number.
     pub fn is_among(&self, known: &[Digest]) -> bool {
         known.iter().fold(0u8, |found, other| {
             let differs = self.0.iter().zip(other.0).fold(0u8, |acc, (a, b)| acc | (a ^ b));
-            // 1 when nothing differs, without a branch.
+            // Yields 1 if the digests are equal, without branching.
             found | (u16::from(differs).wrapping_sub(1) >> 15) as u8
         }) != 0
     }

@@ -2,13 +2,14 @@
 //!
 //! Permissions are one bit per command (`allowed`), plus lists of allowed first arguments. The
 //! rules are also kept as text, since a category may mean other commands in the next release:
-//! `base` (`+@all` or `-@all`) and the rules after it in order. A rule makes earlier ones that it
-//! covers whole disappear: the same command or category, a command's subcommands and first
-//! arguments, and all of them for `@all`.
+//! `base` (`+@all` or `-@all`) and the rules after it in order. A rule removes earlier rules that
+//! it fully covers: the same command or category, a command's subcommands and first arguments, and
+//! all of them for `@all`.
 //!
 //! Invariant: applying [`Selector::text`] to an empty selector gives the same selector.
 //!
-//! Cost: a command's rule O(its subcommands), a category's O(rows), both at the time of ACL SETUSER.
+//! Cost: applying a command rule is O(subcommands) and a category rule O(commands), both during ACL
+//! SETUSER.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,10 +19,10 @@ use crate::commands::{Commands, RowId, category};
 use crate::error::RuleError;
 use crate::user::Context;
 
-/// A pattern of keys, and what may be done with those that match.
+/// A key pattern with its read and write permissions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyPattern {
-    /// The glob.
+    /// The glob pattern that key names must match.
     pub glob: Box<[u8]>,
     /// Matching keys may be read.
     pub read: bool,
@@ -34,9 +35,10 @@ pub struct KeyPattern {
 pub struct Selector {
     /// The last rule for all commands was `+@all`.
     base_all: bool,
-    /// The rules after it, as `+get`, `-@write`, `+config|get`, `+select|0`; names in lower case.
+    /// The command rules after the last `@all` rule, in lower case: `+get`, `-@write`,
+    /// `+config|get`, `+select|0`.
     rules: Vec<Box<[u8]>>,
-    /// One bit for each command.
+    /// Bitmap of allowed commands, indexed by command table row.
     allowed: Vec<u64>,
     /// The allowed first arguments of each command, in lower case.
     first_args: BTreeMap<RowId, BTreeSet<Box<[u8]>>>,
@@ -49,8 +51,8 @@ pub struct Selector {
 }
 
 impl Selector {
-    /// Nothing is allowed, except all channels if `all_channels` (directive acl-pubsub-default), and
-    /// all databases.
+    /// Creates a selector that allows all databases, but no commands or keys. Channels are allowed
+    /// only with `all_channels` (`acl-pubsub-default`).
     pub fn new(commands: &dyn Commands, all_channels: bool) -> Self {
         Self {
             base_all: false,
@@ -65,7 +67,7 @@ impl Selector {
         }
     }
 
-    /// Whether nothing is forbidden.
+    /// Whether the selector allows all commands, keys, channels and databases.
     pub fn is_unrestricted(&self) -> bool {
         self.base_all
             && self.rules.is_empty()
@@ -95,7 +97,7 @@ impl Selector {
         }
         let mut changed = self.clone();
         changed.apply_rule(rule, context.commands)?;
-        // First arguments of a command that is allowed anyway mean nothing.
+        // First-argument rules have no effect on a fully allowed command.
         let state = |s: &Self| {
             let mut args = s.first_args.clone();
             args.retain(|row, _| !s.allows_row(*row));
@@ -165,7 +167,7 @@ impl Selector {
         self.first_args.remove(&row);
     }
 
-    /// Puts a rule after the others, and takes out those that it covers.
+    /// Appends a rule and removes the earlier rules that it covers.
     fn note(&mut self, sign: u8, name: &[u8]) {
         self.rules.retain(|rule| {
             let covered = rule[1..].strip_prefix(name);
@@ -198,7 +200,7 @@ impl Selector {
         Ok(())
     }
 
-    /// `+command`, `+command|subcommand` or `+command|first-argument`.
+    /// Applies a rule of the form `+command`, `+command|subcommand` or `+command|first-argument`.
     fn allow(&mut self, name: &[u8], commands: &dyn Commands) -> Result<(), RuleError> {
         if let Some(row) = commands.by_name(name) {
             self.change_command(true, row, commands);
@@ -270,7 +272,7 @@ impl Selector {
         Ok(())
     }
 
-    /// The command rules, from `+@all` or `-@all` on.
+    /// Formats the command rules, starting with `+@all` or `-@all`.
     pub fn commands_text(&self) -> Vec<u8> {
         let mut out = if self.base_all { b"+@all".to_vec() } else { b"-@all".to_vec() };
         for rule in &self.rules {
@@ -280,7 +282,7 @@ impl Selector {
         out
     }
 
-    /// The key rules; empty when no key is allowed.
+    /// Formats the key rules; empty when no key is allowed.
     pub fn keys_text(&self) -> Vec<u8> {
         if self.all_keys {
             return b"~*".to_vec();
@@ -296,7 +298,7 @@ impl Selector {
         rules.collect::<Vec<_>>().join(&b' ')
     }
 
-    /// The channel rules; empty when no channel is allowed.
+    /// Formats the channel rules; empty when no channel is allowed.
     pub fn channels_text(&self) -> Vec<u8> {
         if self.all_channels {
             return b"&*".to_vec();
@@ -304,7 +306,7 @@ impl Selector {
         self.channels.iter().map(|glob| [b"&", &**glob].concat()).collect::<Vec<_>>().join(&b' ')
     }
 
-    /// The databases: `alldbs`, `db=0,2`, or empty when none is allowed.
+    /// Formats the database rule: `alldbs`, `db=0,2`, or empty when none is allowed.
     pub fn databases_text(&self) -> String {
         match &self.databases {
             None => "alldbs".to_owned(),
@@ -321,7 +323,7 @@ impl Selector {
         self.databases.is_none()
     }
 
-    /// All of it, as ACL LIST shows it.
+    /// Formats all of the selector's rules, as ACL LIST shows them.
     pub fn text(&self) -> Vec<u8> {
         let mut parts = Vec::new();
         let keys = self.keys_text();
@@ -344,12 +346,12 @@ impl Selector {
     }
 }
 
-/// Whether a pattern or an argument holds what would end it in the ACL file.
+/// Whether a pattern or argument contains a byte that would end it in the ACL file.
 fn has_blank(glob: &[u8]) -> bool {
     glob.iter().any(|byte| matches!(byte, b' ' | b'\t' | b'\n' | 0x0B | 0x0C | b'\r' | 0))
 }
 
-/// Reads `0,2`: sorted, each once.
+/// Parses a list such as `0,2` into sorted, distinct database indices.
 fn databases(list: &[u8]) -> Result<Vec<u32>, RuleError> {
     let mut found = Vec::new();
     for word in list.split(|byte| *byte == b',') {

@@ -15,10 +15,10 @@ use crate::selector::Selector;
 pub struct Context<'a> {
     /// The command table.
     pub commands: &'a dyn Commands,
-    /// acl-pubsub-default: new users and selectors may use all channels.
+    /// Whether new users and selectors may use all channels (`acl-pubsub-default`).
     pub all_channels: bool,
-    /// Rules for commands that change nothing are forgotten, as Redis 7.0 forgets them; later ones
-    /// keep them.
+    /// Whether to drop command rules that change nothing, as Redis 7.0 does. Later versions keep
+    /// them.
     pub terse: bool,
 }
 
@@ -31,7 +31,7 @@ impl std::fmt::Debug for Context<'_> {
 /// An ACL user: name, passwords and selectors.
 #[derive(Debug, Clone)]
 pub struct User {
-    /// Tells a user from a later one of the same name.
+    /// Unique ID that distinguishes this user from a later one with the same name.
     pub id: u64,
     /// The user's name.
     pub name: Box<[u8]>,
@@ -46,7 +46,7 @@ pub struct User {
 }
 
 impl User {
-    /// A user that is disabled and may do nothing.
+    /// Creates a disabled user that may run no commands.
     pub fn new(id: u64, name: &[u8], context: Context<'_>) -> Self {
         Self {
             id,
@@ -61,8 +61,7 @@ impl User {
         }
     }
 
-    /// The user `default` as it is before anything is said of it: it needs no password and may do
-    /// everything.
+    /// Creates the initial `default` user, which needs no password and has all permissions.
     pub fn default_user(id: u64, context: Context<'_>) -> Self {
         let mut user = Self::new(id, b"default", context);
         for rule in [&b"on"[..], b"nopass", b"~*", b"&*", b"+@all"] {
@@ -72,33 +71,33 @@ impl User {
         user
     }
 
-    /// Whether it may log in.
+    /// Whether the user is enabled and may authenticate.
     pub fn is_enabled(&self) -> bool {
         self.enabled
     }
 
-    /// Whether any password will do.
+    /// Whether the user accepts any password (`nopass`).
     pub fn needs_no_password(&self) -> bool {
         self.no_password
     }
 
-    /// Whether connections need not log in to be this user.
+    /// Whether connections can act as this user without authenticating.
     pub fn is_open(&self) -> bool {
         self.enabled && self.no_password
     }
 
-    /// Whether it may do everything.
+    /// Whether the user has all permissions.
     #[inline]
     pub fn is_unrestricted(&self) -> bool {
         self.unrestricted
     }
 
-    /// Digests of its passwords.
+    /// The SHA-256 digests of the user's passwords.
     pub fn passwords(&self) -> &[Digest] {
         &self.passwords
     }
 
-    /// Whether it may log in with a password of this digest.
+    /// Whether the user may authenticate with the password that has this digest.
     pub fn accepts(&self, password: &Digest) -> bool {
         let known = password.is_among(&self.passwords);
         self.enabled & (self.no_password | known)
@@ -114,12 +113,12 @@ impl User {
         &self.selectors
     }
 
-    /// All selectors.
+    /// Iterates over the root selector and the additional selectors.
     pub fn all_selectors(&self) -> impl Iterator<Item = &Selector> {
         std::iter::once(&self.root).chain(&self.selectors)
     }
 
-    /// Applies one rule; a selector in brackets is one rule. A failure changes nothing.
+    /// Applies one rule; a selector in parentheses is one rule. A failure changes nothing.
     pub fn apply(&mut self, rule: &[u8], context: Context<'_>) -> Result<(), RuleError> {
         let done = self.apply_rule(rule, context);
         let unrestricted = self.all_selectors().any(Selector::is_unrestricted);
@@ -170,7 +169,7 @@ impl User {
         Ok(())
     }
 
-    /// Makes one password the only one; an empty one means that none is needed.
+    /// Replaces all passwords with `password`. An empty password sets `nopass`.
     pub fn set_password(&mut self, password: &[u8]) {
         self.passwords.clear();
         self.no_password = password.is_empty();
@@ -198,7 +197,7 @@ impl User {
         if self.no_password {
             flags.push("nopass");
         }
-        // 7.0 shows what was said; 7.2 always says one of both; Valkey shows none.
+        // Redis 7.0 shows the sanitize flag only if set explicitly, 7.2 always, and Valkey never.
         let shown = match compat {
             Compat::Redis70 => self.sanitize,
             Compat::Redis72 | Compat::Redis8 => Some(self.sanitize.unwrap_or(true)),
@@ -220,8 +219,8 @@ impl User {
         parts.join(&b' ')
     }
 
-    /// Whether every channel that `before` could use is one of this user's: by the patterns' texts,
-    /// as Redis and Valkey compare them.
+    /// Whether this user retains all channel permissions of `before`. Patterns are compared as
+    /// text, as in Redis and Valkey.
     pub fn keeps_channels_of(&self, before: &User) -> bool {
         let all = |user: &User| user.all_selectors().any(|selector| selector.all_channels);
         if all(self) {
@@ -232,14 +231,14 @@ impl User {
         !all(before) && before.all_selectors().flat_map(|s| &s.channels).all(|glob| kept(glob))
     }
 
-    /// Whether it may listen to a channel, or with `literal` to a pattern.
+    /// Whether the user may subscribe to a channel, or to a pattern if `literal` is set.
     pub fn may_listen(&self, name: &[u8], literal: bool) -> bool {
         self.all_selectors().any(|selector| selector.allows_channel(name, literal))
     }
 }
 
-/// Puts the words of each selector together: `(~a`, `+get)` become `(~a +get)`. Failure: the place of
-/// the word that opens a bracket and finds no end.
+/// Joins the words of each selector: `(~a`, `+get)` become `(~a +get)`. On error, returns the index
+/// of the word with an unclosed parenthesis.
 pub fn merged<W: AsRef<[u8]>>(words: &[W]) -> Result<Vec<Vec<u8>>, usize> {
     let mut rules: Vec<Vec<u8>> = Vec::with_capacity(words.len());
     let mut open: Option<usize> = None;

@@ -109,7 +109,7 @@ fn reading_everything_needs_all_keys_in_one_selector() {
     }
 }
 
-/// Commands of the model: a read, a write, and whether both keys of a copy.
+/// Reference permission check for a read, a write or a copy between two keys.
 fn model(read: &[char], write: &[char], line: &[&str]) -> bool {
     let may = |list: &[char], key: &str| list.iter().any(|c| key.starts_with(*c));
     match line[0] {

@@ -1,4 +1,4 @@
-//! The ACL file: whole or not at all, with Redis' messages.
+//! Tests that ACL files load atomically and report Redis' error messages.
 
 use super::*;
 use crate::testing::Table;

@@ -1,4 +1,4 @@
-//! Rules become text and back; Redis' texts and errors.
+//! Tests of rule round trips through text, and of Redis' output and error messages.
 
 use proptest::prelude::*;
 
@@ -100,7 +100,7 @@ fn wrong_rules_are_refused_and_change_nothing() {
         ("", "+config|get|a", RuleError::FirstArgOfSubcommand),
         ("", "+config|none", RuleError::Unknown),
         ("", "+get|", RuleError::Syntax),
-        // It would break the ACL file.
+        // A newline in a rule would corrupt the ACL file.
         ("", "+get|a\nuser b", RuleError::Syntax),
         ("", "+|x", RuleError::Unknown),
         ("", "+@nosuch", RuleError::Unknown),
@@ -206,7 +206,7 @@ proptest! {
         let table = Table::new();
         let mut user = User::new(1, b"u", table.context());
         for rule in &rules {
-            // Rules that do not fit the ones before are refused, which changes nothing.
+            // A rule that conflicts with earlier ones is rejected and changes nothing.
             let _ = user.apply(rule.as_bytes(), table.context());
         }
         let line = user.text(Compat::Redis72);
