@@ -12,22 +12,22 @@ use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::{Key, Reply};
 use ochre_types::packed::Entry;
 
-/// A number of keys that is zero, negative, or no number.
+/// The error for a key count that is not a positive integer.
 pub(crate) const NUMKEYS: ReplyError = ReplyError::fixed("ERR numkeys should be greater than 0");
-/// A count that is zero, negative, or no number.
+/// The error for a count that is not a positive integer.
 pub(crate) const COUNT: ReplyError = ReplyError::fixed("ERR count should be greater than 0");
-/// A number whose sign cannot be changed.
+/// The error for an integer whose negation would overflow.
 const NOT_NEGATABLE: ReplyError = ReplyError::fixed(
     "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
 );
-/// A sample that no reply can hold.
+/// The error for a sample count too large for any reply.
 const SAMPLE_TOO_LARGE: ReplyError = ReplyError::fixed("ERR value is out of range");
 /// Maximum elements that a sample with repeats may have. Redis and Valkey take any number, and run
 /// out of memory.
 const SAMPLE_MAX: u64 = 1 << 26;
-/// Bytes of the shortest element in a reply: an integer of one digit.
+/// Minimum encoded size of a reply element in bytes: a one-digit integer.
 const ELEMENT_MIN: usize = 4;
-/// Steps of a scan for each element of COUNT, so that a sparse table does not hold a shard's lock.
+/// Maximum scan steps per unit of COUNT, which bounds the lock hold time on a sparse table.
 const STEPS_PER_COUNT: usize = 10;
 
 /// Writes an element as a string.
@@ -55,7 +55,7 @@ pub(crate) fn changed(
     }
 }
 
-/// An integer whose sign can be changed.
+/// Parses an integer that can be negated without overflow.
 pub(crate) fn negatable(arg: &[u8]) -> Result<i64> {
     match args::int(arg)? {
         i64::MIN => Err(NOT_NEGATABLE),
@@ -135,7 +135,7 @@ impl<'a> ScanOptions<'a> {
         Ok(parsed)
     }
 
-    /// Whether MATCH lets an element through.
+    /// Whether an element matches the MATCH pattern, if any.
     #[inline]
     pub(crate) fn admits(&self, entry: Entry<'_>) -> bool {
         self.pattern
@@ -143,7 +143,7 @@ impl<'a> ScanOptions<'a> {
     }
 
     /// Calls `step` with a cursor, beginning with `cursor`, until COUNT elements were visited or
-    /// the scan is complete; returns the next cursor. `step` answers the next cursor and the number
+    /// the scan is complete; returns the next cursor. `step` returns the next cursor and the number
     /// of elements it visited.
     pub(crate) fn run(&self, mut cursor: u64, mut step: impl FnMut(u64) -> (u64, usize)) -> u64 {
         let mut seen = 0;
@@ -174,7 +174,7 @@ pub(crate) fn scan_cursor(arg: &[u8]) -> Result<u64> {
     })
 }
 
-/// The reply to a scan of a key that is absent.
+/// Writes the scan reply for an absent key.
 pub(crate) fn empty_scan(reply: &mut Reply<'_>) {
     reply.array(2);
     reply.bulk("0");

@@ -1,4 +1,4 @@
-//! DUMP and RESTORE: a value as bytes that another server, or this one later, can take in.
+//! DUMP and RESTORE: serialization of single values.
 //!
 //! The bytes are those of the RDB format (see `ochre_rdb`), in the oldest version that holds the
 //! value, or in that of `save-format`. RESTORE validates the whole payload first. It is logged with
@@ -88,7 +88,7 @@ pub fn value_ref<'a>(stored: &Stored<'a>) -> ValueRef<'a> {
     }
 }
 
-/// An entry's integer: 1 to 8 bytes, little-endian.
+/// Decodes an entry's little-endian integer of 1 to 8 bytes.
 fn integer(bytes: &[u8]) -> i64 {
     let negative = bytes.last().is_some_and(|byte| byte & 0x80 != 0);
     let mut wide = [if negative { 0xFF } else { 0 }; 8];
@@ -97,7 +97,7 @@ fn integer(bytes: &[u8]) -> i64 {
     i64::from_le_bytes(wide)
 }
 
-/// Which servers a payload is for.
+/// The target format of a DUMP payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
     /// The server named by `save-format`. By default, the most compatible format in the family of
@@ -175,7 +175,7 @@ impl Options {
         Ok(given)
     }
 
-    /// The access clock that is asked for, as far as the policy keeps one.
+    /// The access clock for IDLETIME or FREQ, if the eviction policy uses the given option.
     fn access(self, clock: &ochre_keyspace::evict::AccessClock) -> Option<u32> {
         if clock.lfu {
             return self.frequency.map(|frequency| clock.with_frequency(frequency));

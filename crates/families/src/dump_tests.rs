@@ -1,16 +1,16 @@
-//! DUMP and RESTORE within one process; the conformance tests hold them to other servers.
+//! DUMP and RESTORE within one process; the conformance tests check them against other servers.
 
 use crate::testing::Bench;
 use ochre_keyspace::evict::AccessClock;
 
-/// A payload as DUMP gave it, out of its reply.
+/// Runs DUMP on `key` and returns the payload.
 fn dump(bench: &mut Bench, key: &str) -> Vec<u8> {
     let reply = bench.run_raw(&[b"DUMP", key.as_bytes()]);
     let head = reply.iter().position(|&byte| byte == b'\n').expect("a head");
     reply[head + 1..reply.len() - 2].to_vec()
 }
 
-/// One of each form.
+/// Creates one key of each type and form, and returns their names.
 fn fill(bench: &mut Bench) -> Vec<String> {
     let long = "y".repeat(3000);
     for line in [

@@ -1,7 +1,7 @@
 //! Expiry of keys: EXPIRE and similar, TTL and similar, PERSIST.
 //!
-//! Expiries are absolute Unix milliseconds everywhere, and are logged so. One that has passed already
-//! deletes the key at once.
+//! Expiries are stored and logged as absolute Unix milliseconds. An expiry in the past deletes the
+//! key immediately.
 
 use ochre_base::clock::Millis;
 use ochre_base::compat::Compat;
@@ -133,7 +133,7 @@ impl Conditions {
         Ok(given)
     }
 
-    /// Whether `new` may be set over `old`; no expiry counts as one that never comes.
+    /// Whether the expiry `new` may replace `old`. No expiry counts as an infinite TTL.
     fn meets(self, old: Option<Millis>, new: Millis) -> bool {
         (!self.nx || old.is_none())
             && (!self.xx || old.is_some())
@@ -142,7 +142,7 @@ impl Conditions {
     }
 }
 
-/// Sets the expiry that is argument 2 in `unit` milliseconds from `base` on.
+/// Sets the key's expiry to `base` plus argument 2 times `unit`, in milliseconds.
 fn expire_at(ctx: &mut Ctx<'_>, unit: i64, base: Millis) -> Result {
     let conditions = Conditions::parse(&ctx.args[3..])?;
     let at = int(ctx.args[2])?

@@ -177,7 +177,7 @@ fn move_name(ctx: &mut Ctx<'_>, overwrite: Overwrite) -> Result<bool> {
     Ok(true)
 }
 
-/// A value on its way from one key to another.
+/// A value removed from its key, to be stored under another.
 struct Taken {
     value: Detached,
     expiry: Option<Millis>,
@@ -191,7 +191,7 @@ fn take(data: &mut Data<'_>, key: Key<'_>) -> Option<Taken> {
     Some(Taken { value, expiry, access })
 }
 
-/// Puts a value under a key, over what was there.
+/// Stores a value under `key`, replacing any existing value.
 fn give(data: &mut Data<'_>, key: Key<'_>, taken: Taken) {
     let entry_ref = data.find(key);
     let value = NewValue::Detached(taken.value);
@@ -199,7 +199,7 @@ fn give(data: &mut Data<'_>, key: Key<'_>, taken: Taken) {
     data.env.bin.free(old);
 }
 
-/// The database whose number is `arg`.
+/// Parses and validates a database index.
 fn database(ctx: &Ctx<'_>, arg: &[u8]) -> Result<DbIndex> {
     let index = int_within(arg, i64::from(i32::MIN), i64::from(i32::MAX))?;
     DbIndex::try_from(index)
@@ -239,7 +239,7 @@ fn copy(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Copies a value with its expiry over what is under the target.
+/// Copies a value and its expiry to `target`, replacing any existing value.
 fn copy_to(ctx: &mut Ctx<'_>, source: Key<'_>, db: DbIndex, target: Key<'_>) -> bool {
     let Some(entry_ref) = ctx.data.find(source) else { return false };
     let value = ctx.data.db_of(source).copy(entry_ref);

@@ -2,8 +2,8 @@
 //!
 //! A sketch is a string (see [`ochre_types::hyperloglog`]). A dense one is changed in place; a
 //! sparse one, which is small, is changed in a copy that is stored when it differs. PFCOUNT of one
-//! key notes the count in the sketch, which is a change of the string: it is logged like one,
-//! although the command counts as a read.
+//! key caches the count in the sketch. This modifies the string and is logged, although the command
+//! counts as a read.
 //!
 //! Source: documentation of the commands of Redis 7.2; texts, order of checks and every byte of a
 //! sketch as redis-server 7.0.15.
@@ -20,7 +20,7 @@ use ochre_types::table::EntryRef;
 
 use crate::bitmap::{lend_bytes, put_raw, text_bytes};
 
-/// PFCOUNT keeps its result in the value.
+/// Flags of PFCOUNT, which may replicate because it caches its result in the value.
 const COUNTS: Flags = Flags::READONLY.union(Flags::MAY_REPLICATE);
 
 /// Specs of the commands in this file.
@@ -81,17 +81,17 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
-/// A string that is not a valid sketch.
+/// The error for a string that is not a HyperLogLog.
 const NO_SKETCH: ReplyError =
     ReplyError::fixed("WRONGTYPE Key is not a valid HyperLogLog string value.");
-/// A sketch whose registers do not add up.
+/// The error for a HyperLogLog with corrupt register data.
 const CORRUPT: ReplyError = ReplyError::fixed("INVALIDOBJ Corrupted HLL object detected");
 
 fn corrupt(_: Corrupt) -> ReplyError {
     CORRUPT
 }
 
-/// The bytes of a sketch and its form.
+/// Validates a string as a HyperLogLog and returns its bytes and encoding.
 fn checked<'a>(text: Text<'a>, room: &'a mut [u8; I64_TEXT_MAX]) -> Result<(&'a [u8], Form)> {
     let bytes = text_bytes(text, room);
     let form = sketch::form(bytes).ok_or(NO_SKETCH)?;
@@ -204,7 +204,7 @@ fn pfcount(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Merges a key's sketch; says which form it has.
+/// Merges a sketch into `all`. Returns the sketch's encoding.
 fn merge(all: &mut Registers, text: Text<'_>) -> Result<Form> {
     let mut room = [0; I64_TEXT_MAX];
     let (bytes, form) = checked(text, &mut room)?;
@@ -242,7 +242,7 @@ fn pfdebug(ctx: &mut Ctx<'_>) -> Result {
     const NO_KEY: ReplyError = ReplyError::fixed("ERR The specified key does not exist");
     let word = ctx.args[1];
     if is(word, "simd") {
-        // The kernels are what the compiler makes of them: there is nothing to switch.
+        // The compiler decides on vectorization, so this switch has no effect.
         let on = is(ctx.args[2], "on");
         if !on && !is(ctx.args[2], "off") {
             return Err(ReplyError::fixed("ERR Argument must be ON or OFF"));
@@ -280,7 +280,7 @@ fn pfdebug(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Makes a sketch dense; returns whether it was not.
+/// Converts a sketch to the dense encoding. Returns true if it was sparse.
 fn to_dense(ctx: &mut Ctx<'_>, key: Key<'_>, entry_ref: EntryRef, bytes: &[u8]) -> Result<bool> {
     if sketch::form(bytes) == Some(Form::Dense) {
         return Ok(false);

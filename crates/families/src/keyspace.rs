@@ -78,8 +78,7 @@ fn shard_ids(ctx: &Ctx<'_>) -> impl Iterator<Item = ShardId> + use<> {
     (0..ctx.data.env.shards.count()).map(|id| id as ShardId)
 }
 
-/// Whether clients see a key: not if it is expired, nor while its cluster slot moves from or to
-/// another node.
+/// A filter that hides expired keys, and keys of cluster slots that are moving between nodes.
 #[derive(Clone, Copy)]
 struct Shown<'a> {
     now: Millis,
@@ -140,7 +139,7 @@ fn keys(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Types that TYPE may name; one that exists nowhere matches nothing.
+/// Implements SCAN, which iterates over the shards in order.
 fn scan(ctx: &mut Ctx<'_>) -> Result {
     let cursor: u64 = ochre_base::num::parse_u64(ctx.args[1]).ok_or(BAD_CURSOR)?;
     let (mut pattern, mut count, mut wanted) = (None, 10, None);
@@ -184,8 +183,7 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
                 }
             }
             let db = shard.db(db);
-            // A shard without keys is skipped at once, and not a step: a small database is one
-            // call's work.
+            // Empty shards do not count as steps, so one call can scan a small database.
             let steps = steps + u64::from(!db.is_empty());
             let next = db.scan(inner, |entry| {
                 seen += 1;
@@ -200,7 +198,8 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
             });
             (next, steps)
         });
-        // Not before the walk leaves the shard: a table that shrinks under it would show keys twice.
+        // Defer deletions until the scan leaves the shard; a shrinking table would return keys
+        // twice.
         if (inner == 0 || is_enough(seen, steps)) && !expired.is_empty() {
             ctx.data.drop_expired(shard as ShardId, &expired);
             expired.clear();
@@ -227,10 +226,10 @@ fn is_type(name: &[u8]) -> bool {
     [String, List, Set, Zset, Hash, Stream].iter().any(|kind| is(name, kind.name()))
 }
 
-/// A cursor is the place within a shard times this, plus the shard: more than there can be shards.
+/// The multiplier in a SCAN cursor, `position * SHARD_SPAN + shard`. Exceeds every shard ID.
 const SHARD_SPAN: u64 = 4096;
 
-/// Random keys that are examined before all are walked over.
+/// Random keys that RANDOMKEY tries before it falls back to a full scan.
 const RANDOM_TRIES: usize = 100;
 
 /// RANDOMKEY skips and deletes expired keys. If nearly all are expired, it returns the first live
@@ -289,7 +288,7 @@ fn randomkey(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Whether a flush frees in the background: what the argument says, else lazyfree-lazy-user-flush.
+/// Whether a flush frees memory in the background. Defaults to `lazyfree-lazy-user-flush`.
 fn is_async(ctx: &Ctx<'_>) -> Result<bool> {
     match ctx.args[1..] {
         [] => Ok(ctx.data.env.lazy_user_flush),
@@ -324,7 +323,7 @@ fn flush(ctx: &mut Ctx<'_>, chosen: impl Fn(DbIndex) -> bool, lazy: bool) -> Res
                 continue;
             }
             shard.mark_db_changed(index, None, now);
-            // Readers in a consumer group are told that their key is gone.
+            // Blocked consumer group readers get an error for their deleted key.
             let readers = shard
                 .waiters()
                 .filter(|(db, _, waiter)| *db == index && waiter.command.wants == Type::Stream);
@@ -371,7 +370,7 @@ fn swapdb(ctx: &mut Ctx<'_>) -> Result {
             shard.mark_db_changed(b, Some(shard.db(a)), now);
             shard.swap_dbs(a, b);
             let awaited = shard.waiters().filter(|(db, _, _)| *db == a || *db == b);
-            // A key that is gone matters too, to readers of a consumer group.
+            // A key that disappears also unblocks consumer group readers.
             ready.extend(awaited.map(|(db, name, _)| (db, name.to_vec())));
         }
         ctx.data.work.ready.append(&mut ready);
@@ -392,7 +391,7 @@ mod tests {
         }
     }
 
-    /// R3: SCAN gives every key at least once and ends.
+    /// R3: SCAN returns every key at least once and terminates.
     #[test]
     fn scan_gives_every_key() {
         let mut bench = Bench::new();

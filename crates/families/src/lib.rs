@@ -1,4 +1,4 @@
-//! Command handlers that act on keys and values, one file for each noun.
+//! Command handlers that act on keys and values, grouped by data type.
 //!
 //! A command is a spec in its file's `COMMANDS`, its handler under it, and its tests under that. A
 //! handler parses its arguments, looks keys up through [`ochre_command::Data`], calls one operation
@@ -31,7 +31,7 @@ mod testing;
 pub mod throttle;
 pub mod zset;
 
-/// All tables of this crate.
+/// All command tables of this crate.
 pub const TABLES: &[&[CommandSpec]] = &[
     bitmap::bits::COMMANDS,
     bitmap::combine::COMMANDS,

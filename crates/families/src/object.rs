@@ -55,7 +55,7 @@ fn unknown(ctx: &mut Ctx<'_>) -> Result {
     Err(outcome::unknown_subcommand("object", ctx.args[1]))
 }
 
-/// The place of the key at argument 2; writes null when there is none.
+/// Looks up the key at argument 2. Replies with null if it is absent.
 fn place(ctx: &mut Ctx<'_>) -> Option<EntryRef> {
     let key = ctx.key(2);
     let entry_ref = ctx.data.probe(key);
@@ -125,8 +125,8 @@ fn idletime(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// A value belongs to one key: there is nothing to count. Small integers are said to be shared, as
-/// they are by Redis and Valkey.
+/// Implements OBJECT REFCOUNT. Each value belongs to one key, but small integers are reported as
+/// shared, as in Redis and Valkey.
 fn refcount(ctx: &mut Ctx<'_>) -> Result {
     const SHARED: std::ops::Range<i64> = 0..10_000;
     let Some(entry_ref) = place(ctx) else { return Ok(()) };

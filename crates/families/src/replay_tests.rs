@@ -1,7 +1,7 @@
-//! I7: replaying the log gives the same state, whatever the commands were (R4.5 leans on it).
+//! I7: replaying the log gives the same state, whatever the commands were (R4.5 depends on it).
 //!
-//! Random commands of all families run on one keyspace; its log runs on a second one, whose clock stands
-//! still so that nothing expires there but by the log; then both are read back at the same moment.
+//! Random commands of all families run on one keyspace; its log runs on a second one, whose clock
+//! is frozen so that only the log deletes keys; then both are read back at the same moment.
 
 use crate::testing::Bench;
 use ochre_base::rng::Rng;
@@ -189,7 +189,7 @@ fn command(rng: &mut Rng) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Everything that a client can see.
+/// Collects all state that is visible to clients.
 fn state(bench: &mut Bench) -> Vec<String> {
     let keys = bench.run("KEYS *");
     let mut names: Vec<&str> = keys.split('|').filter(|word| word.starts_with("key")).collect();

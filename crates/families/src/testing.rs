@@ -1,5 +1,4 @@
-//! Runs commands against a keyspace of its own, without an engine or a socket: for the tests beside
-//! the handlers.
+//! A test bench that runs handlers against a private keyspace, without an engine or sockets.
 
 use ochre_base::clock::Now;
 use ochre_command::ctx::Block;
@@ -13,22 +12,22 @@ use ochre_keyspace::log::ReplicationLog;
 use ochre_resp::Protocol;
 use ochre_types::limits::Limits;
 
-/// A keyspace with a clock that a test moves.
+/// A test keyspace with a manually controlled clock.
 pub(crate) struct Bench {
     shards: &'static Shards,
     log: ReplicationLog,
     work: PendingEffects,
-    /// Thresholds, for a test to change.
+    /// Encoding thresholds, which a test may change.
     pub(crate) limits: Limits,
     /// The time of the next command in Unix milliseconds.
     pub(crate) now_ms: i64,
     /// Protocol of the replies.
     pub(crate) protocol: Protocol,
-    /// Whether the last command asked to wait.
+    /// Whether the last command requested to block.
     pub(crate) blocked: bool,
     /// The last command's blocking request.
     pub(crate) block: Option<Box<Block>>,
-    /// Whether commands may wait.
+    /// Whether commands may block.
     pub(crate) may_block: bool,
     /// The database of the next command.
     pub(crate) db: u16,

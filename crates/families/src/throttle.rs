@@ -1,7 +1,8 @@
-//! CL.THROTTLE: rate limiting by the generic cell rate algorithm (GCRA), as the module redis-cell has it.
+//! CL.THROTTLE: rate limiting by the generic cell rate algorithm (GCRA), compatible with the
+//! redis-cell module.
 //!
-//! A bucket of `max_burst + 1` tokens fills evenly by `count` tokens each `period` seconds. All that is
-//! kept is one time, at which the bucket will be full again (the "theoretical arrival time"):
+//! A bucket of `max_burst + 1` tokens fills evenly by `count` tokens each `period` seconds. The
+//! only state is the time at which the bucket will be full again (the "theoretical arrival time"):
 //!
 //! ```text
 //!            interval = period / count          room = interval * (max_burst + 1)
@@ -12,17 +13,17 @@
 //!    |<------------------------ room ----------------------------->|   it fits: allowed
 //! ```
 //!
-//! The time is a string: nanoseconds since 1970, under a key that expires when the bucket is full, for
-//! a full one needs no state. An allowed request is logged as `SET key time PXAT ms`, a refused one
-//! changes nothing; so replicas and the log compute nothing.
+//! The time is a string: nanoseconds since 1970, under a key that expires when the bucket is full,
+//! because a full bucket needs no state. An allowed request is logged as `SET key time PXAT ms`, a
+//! refused one changes nothing; so replicas and the log compute nothing.
 //!
-//! The answer is five integers: 1 when refused, else 0; the tokens of a full bucket; those left;
-//! the seconds until the request could succeed (-1: it did, or it never can); the seconds until the
-//! bucket is full. Seconds are rounded up, so that no client retries too early.
+//! The reply has five integers: 1 if refused, else 0; the bucket's capacity; the remaining tokens;
+//! the seconds until a retry can succeed (-1 if the request succeeded or never can); and the
+//! seconds until the bucket is full. Seconds are rounded up, so that no client retries too early.
 //!
-//! Failure: parameters that are no integers or out of range, and those whose room does not fit 64 bits
-//! of nanoseconds (292 years), are refused; so is a key that holds no such time. Cost: O(1).
-//! Source: documentation of redis-cell and of CL.THROTTLE in Dragonfly.
+//! Failure: the command rejects non-integer or out-of-range parameters, a refill time beyond 64
+//! bits of nanoseconds (292 years), and a key that does not hold a timestamp. Cost: O(1). Source:
+//! documentation of redis-cell and of CL.THROTTLE in Dragonfly.
 
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::Ctx;
@@ -57,11 +58,11 @@ const NANOS_PER_MILLI: i64 = 1_000_000;
 /// A token bucket's rate and size. Times are in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Bucket {
-    /// Tokens of a full bucket.
+    /// The bucket's capacity, in tokens.
     size: i64,
-    /// The time in which one token flows in; at least 1.
+    /// Nanoseconds to refill one token; at least 1.
     interval: i64,
-    /// The time in which an empty bucket becomes full.
+    /// Nanoseconds to refill an empty bucket.
     room: i64,
 }
 
@@ -70,7 +71,7 @@ struct Bucket {
 struct Outcome {
     /// The time at which the bucket is full again, if tokens were taken.
     full_at: Option<i64>,
-    /// Tokens left.
+    /// Number of tokens remaining in the bucket.
     left: i64,
     /// Time until a retry can succeed; `None` if the request succeeded or never can.
     retry_after: Option<i64>,
@@ -82,7 +83,7 @@ impl Bucket {
     fn new(max_burst: i64, count: i64, period: i64) -> Result<Self> {
         let size = max_burst.checked_add(1).ok_or(TOO_LARGE)?;
         let period = period.checked_mul(NANOS_PER_SECOND).ok_or(TOO_LARGE)?;
-        // More than a token each nanosecond counts as one.
+        // The rate is capped at one token per nanosecond.
         let interval = period.checked_div(count).ok_or(TOO_LARGE)?.max(1);
         let room = interval.checked_mul(size).ok_or(TOO_LARGE)?;
         Ok(Self { size, interval, room })
@@ -152,7 +153,7 @@ fn throttle(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// A time that is not negative in a larger unit, rounded up.
+/// Divides a non-negative time by `unit`, rounding up.
 const fn up(time: i64, unit: i64) -> i64 {
     time / unit + (time % unit != 0) as i64
 }
@@ -252,7 +253,7 @@ mod tests {
         assert_eq!(bench.log_text(), "SELECT 0; ZADD z 1 a; SET t abc");
     }
 
-    /// A bucket agrees with one that counts its tokens.
+    /// GCRA gives the same results as a reference bucket that counts tokens.
     #[test]
     fn agrees_with_counted_tokens() {
         let bucket = Bucket::new(4, 1, 1).unwrap();

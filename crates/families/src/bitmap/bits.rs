@@ -1,6 +1,6 @@
-//! Bits one by one, counted and searched: SETBIT, GETBIT, BITCOUNT, BITPOS.
+//! Setting, reading, counting and searching bits: SETBIT, GETBIT, BITCOUNT, BITPOS.
 //!
-//! A range has its ends in bytes or bits, both included, and counted from the end when negative.
+//! Range bounds are inclusive, in bytes or bits. Negative bounds count from the end.
 
 use std::ops::Range;
 
@@ -81,14 +81,14 @@ fn getbit(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// The part of a string that is examined.
+/// The range arguments of BITCOUNT or BITPOS.
 #[derive(Clone, Copy, Debug)]
 struct Part {
     start: i64,
     end: i64,
-    /// The end was given.
+    /// Whether the range has an explicit end.
     bounded: bool,
-    /// Bits of a unit: 8 or 1.
+    /// Bits per range unit: 8 for BYTE, 1 for BIT.
     unit: u64,
 }
 
@@ -126,7 +126,7 @@ impl Part {
 
 fn bitcount(ctx: &mut Ctx<'_>) -> Result {
     if ctx.args.len() == 3 && ctx.data.env.compat != Compat::Valkey9 {
-        // A start without an end came with Valkey 8.
+        // A start without an end is allowed only since Valkey 8.
         return Err(outcome::SYNTAX);
     }
     let part = Part::parse(ctx.args, 2)?;
@@ -152,7 +152,7 @@ fn bitpos(ctx: &mut Ctx<'_>) -> Result {
     let part = Part::parse(ctx.args, 3)?;
     let key = ctx.key(1);
     let Some(text) = ctx.data.text(key)? else {
-        // An absent key is zeros without end.
+        // An absent key is treated as an infinite string of zeros.
         ctx.reply.integer(if wanted { -1 } else { 0 });
         return Ok(());
     };

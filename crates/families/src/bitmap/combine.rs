@@ -29,7 +29,7 @@ pub const COMMANDS: &[CommandSpec] =
             "<AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key [key ...]",
         )];
 
-/// The operations by their words.
+/// The BITOP keywords and their operations.
 const OPERATIONS: [(&str, Operation); 8] = [
     ("and", Operation::And),
     ("or", Operation::Or),

@@ -1,7 +1,7 @@
 //! Integers of any width within a string: BITFIELD, BITFIELD_RO.
 //!
-//! All operations are read before any runs. A command that only reads makes no key; one that writes
-//! first makes the string long enough for all its writes, then runs its operations in order.
+//! All operations are parsed before any runs. A command that only reads creates no key; one that
+//! writes first makes the string long enough for all its writes, then runs its operations in order.
 
 use ochre_base::num::I64_TEXT_MAX;
 use ochre_command::Ctx;
@@ -51,7 +51,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
-/// The action on a field.
+/// The action of a BITFIELD operation.
 #[derive(Clone, Copy, Debug)]
 enum Action {
     Get,
@@ -59,7 +59,7 @@ enum Action {
     Add(i64, Overflow),
 }
 
-/// One operation.
+/// One parsed GET, SET or INCRBY operation of BITFIELD.
 #[derive(Clone, Copy, Debug)]
 struct Operation {
     action: Action,

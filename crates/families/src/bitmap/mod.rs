@@ -1,8 +1,8 @@
 //! Bitmap commands: single bits, counts and searches ([`bits`]), combinations ([`combine`]) and integers
 //! of any width ([`field`]), all on the bytes of a string.
 //!
-//! A write edits the string in place, as APPEND and SETRANGE do: a large one in place with spare
-//! capacity, a small one in its entry. Whatever was written to is `raw` from then on.
+//! A write edits the string in place, as APPEND and SETRANGE do. A modified string reports the
+//! `raw` encoding.
 //!
 //! Source: documentation of the bitmap commands of Redis 8.2; texts and order of checks as
 //! redis-server 7.0.15, and as valkey-server 9.1 where that checks more before it looks at the key.
@@ -23,7 +23,7 @@ pub mod bits;
 pub mod combine;
 pub mod field;
 
-/// A position of a bit that is not a valid number, or beyond the longest string.
+/// The error for a bit offset that is invalid or exceeds the maximum string length.
 const BAD_OFFSET: ReplyError =
     ReplyError::fixed("ERR bit offset is not an integer or out of range");
 /// A growing large string reserves 1/`SPARE_PART` of its length as spare capacity.
@@ -40,7 +40,7 @@ pub(crate) fn text_bytes<'a>(text: Text<'a>, room: &'a mut [u8; I64_TEXT_MAX]) -
     }
 }
 
-/// A position of a bit, within the longest string.
+/// Parses a bit offset and checks it against the maximum string length.
 #[inline]
 fn bit_offset(ctx: &Ctx<'_>, arg: &[u8]) -> Result<u64> {
     scaled_offset(ctx, arg, 1)
@@ -88,7 +88,7 @@ pub(crate) fn lend_bytes<R>(
     Ok(make(data, key, Some(entry_ref), &old, len, change))
 }
 
-/// Stores a string put together from an old one.
+/// Builds and stores a new string from a copy of the old value.
 fn make<R>(
     data: &mut Data<'_>,
     key: Key<'_>,

@@ -1,6 +1,6 @@
-//! Places one by one: GEOADD, GEODIST, GEOHASH, GEOPOS.
+//! Commands on individual geo members: GEOADD, GEODIST, GEOHASH, GEOPOS.
 //!
-//! GEOADD is logged as the ZADD that it amounts to, so that no reader of the log has to compute.
+//! GEOADD is logged as the equivalent ZADD, so replay does not recompute geohashes.
 
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::Ctx;
@@ -56,7 +56,7 @@ struct Options {
     ch: bool,
 }
 
-/// A member and the score of its place.
+/// A geohash score and its member.
 type Place<'a> = (u64, &'a [u8]);
 
 fn geoadd(ctx: &mut Ctx<'_>) -> Result {
@@ -132,7 +132,7 @@ fn log(ctx: &mut Ctx<'_>, options: Options, places: &[Place<'_>]) {
     ctx.data.effect(args.into_iter());
 }
 
-/// The scores of members, from the sorted set of the first argument. Writes the replies.
+/// Looks up each requested member in the sorted set at argument 1 and writes its reply.
 fn each_member(
     ctx: &mut Ctx<'_>,
     mut write: impl FnMut(&mut ochre_command::Reply<'_>, Option<f64>),

@@ -1,7 +1,7 @@
-//! Geo commands: places as members of a sorted set whose scores are geohashes. Members one by one
-//! ([`members`]) and all those within an area ([`search`]).
+//! Geo commands, which store locations as sorted set members with geohash scores. [`members`]
+//! handles individual members, and [`search`] handles area queries.
 //!
-//! Coordinates are answered with up to 17 decimals and distances with 4, as Redis and Valkey print
+//! Coordinates are returned with up to 17 decimals and distances with 4, as Redis and Valkey print
 //! them.
 //!
 //! Source: documentation of the geo commands of Redis 7.2, and of BYPOLYGON of Valkey 9.1; texts,
@@ -22,7 +22,7 @@ pub(crate) fn as_zset(stored: Stored<'_>) -> Result<ZsetRef<'_>> {
     stored.zset().ok_or(WRONG_TYPE)
 }
 
-/// A longitude and a latitude on the map.
+/// Parses and validates a longitude and a latitude.
 fn position(longitude: &[u8], latitude: &[u8]) -> Result<Position> {
     let at = Position { longitude: float(longitude)?, latitude: float(latitude)? };
     if at.is_on_map() {
@@ -34,7 +34,7 @@ fn position(longitude: &[u8], latitude: &[u8]) -> Result<Position> {
     )))
 }
 
-/// The metres of a unit.
+/// Parses a distance unit and returns its length in metres.
 fn unit(word: &[u8]) -> Result<f64> {
     let units = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
     let found = units.into_iter().find(|(name, _)| is(word, name));
@@ -43,7 +43,7 @@ fn unit(word: &[u8]) -> Result<f64> {
         .ok_or(ReplyError::fixed("ERR unsupported unit provided. please use M, KM, FT, MI"))
 }
 
-/// Writes a distance.
+/// Writes a distance with four decimals.
 fn write_distance(reply: &mut Reply<'_>, distance: f64) {
     reply.bulk(format!("{distance:.4}"));
 }

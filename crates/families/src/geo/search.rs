@@ -1,17 +1,17 @@
-//! All members within an area: GEOSEARCH, GEOSEARCHSTORE, and the older GEORADIUS, GEORADIUSBYMEMBER
-//! with their read-only forms.
+//! Area searches: GEOSEARCH, GEOSEARCHSTORE, and the older GEORADIUS, GEORADIUSBYMEMBER with their
+//! read-only forms.
 //!
-//! An area gives up to nine ranges of scores ([`ochre_types::geohash::area`]); the members in each are
-//! tested one by one. Without an order they are answered in that of the ranges. COUNT takes the
-//! nearest, found by selection before the sort; COUNT ANY stops at the first.
+//! An area maps to at most nine ranges of scores ([`ochre_types::geohash::area`]); the members in
+//! each are tested one by one. Without ASC or DESC, results are in range order. COUNT takes the
+//! nearest, found by selection before the sort; COUNT ANY stops as soon as it has enough matches.
 //!
 //! Every form is parsed by one loop, with the checks in the order of Redis: the source's type, the
-//! fixed arguments, the options, and what they exclude. The destination of GEORADIUS is where its
-//! key specification finds it: a command whose STORE is hidden behind another word "store" is
+//! fixed arguments, the options, and option conflicts. The destination of GEORADIUS must be the key
+//! that its key spec finds; a command with an earlier argument "store" that masks the keyword is
 //! refused.
 //!
-//! Cost: O(N + log M), N members in the cells and M in the set. Reading only, except for the
-//! stores, which are logged as they are.
+//! Cost: O(N + log M) for N members in the cells and M in the set. The storing variants are logged
+//! verbatim; the others are read-only.
 
 use ochre_base::compat::Compat;
 use ochre_base::num::parse_f64;
@@ -116,24 +116,24 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
 ];
 
-/// Minimum corners of a polygon.
+/// Minimum number of vertices in a polygon.
 const CORNERS_MIN: usize = 3;
 
 /// The search command variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
-    /// GEORADIUS; whether it may store.
+    /// GEORADIUS or its read-only variant. The flag is true if STORE is allowed.
     Radius(bool),
-    /// GEORADIUSBYMEMBER; whether it may store.
+    /// GEORADIUSBYMEMBER or its read-only variant. The flag is true if STORE is allowed.
     ByMember(bool),
-    /// GEOSEARCH.
+    /// GEOSEARCH, which returns the matches.
     Search,
-    /// GEOSEARCHSTORE.
+    /// GEOSEARCHSTORE, which stores the matches.
     Store,
 }
 
 impl Form {
-    /// The argument that names the source.
+    /// Argument index of the source key.
     fn source(self) -> usize {
         if self == Self::Store { 2 } else { 1 }
     }
@@ -171,14 +171,14 @@ fn geosearchstore(ctx: &mut Ctx<'_>) -> Result {
 #[derive(Debug, Default)]
 struct Query {
     centre: Option<Position>,
-    /// The centre was given as a member, whose set may not be there.
+    /// The centre was given as a member name. The source key may be absent.
     from_member: bool,
-    /// The centre was given as a place.
+    /// The centre was given as coordinates.
     from_place: bool,
     /// The server whose error texts are expected.
     compat: Option<Compat>,
     shape: Option<Shape>,
-    /// Metres of the unit of answers.
+    /// Metres per distance unit in the reply.
     metres: f64,
     with_distance: bool,
     with_hash: bool,
@@ -186,9 +186,9 @@ struct Query {
     any: bool,
     count: Option<usize>,
     order: Option<Order>,
-    /// The argument that names the destination.
+    /// Argument index of the destination key, if any.
     target: Option<usize>,
-    /// Distances are stored, not places.
+    /// Whether distances are stored as scores instead of geohashes.
     stores_distance: bool,
 }
 
@@ -202,7 +202,7 @@ impl Query {
                 query.circle(&mut cursor)?;
             }
             Form::ByMember(_) if set.is_none() => {
-                // Only the form of the answer is still of interest.
+                // Skip these arguments; only the reply format still matters.
                 cursor.take_slice(3)?;
                 query.from_member = true;
                 query.shape = Some(Shape::Circle { radius: 0.0 });
@@ -249,7 +249,7 @@ impl Query {
         Ok(())
     }
 
-    /// STORE and STOREDIST of the older commands; the last one holds.
+    /// Parses STORE or STOREDIST of the GEORADIUS commands. The last occurrence wins.
     fn store(&mut self, cursor: &mut Cursor<'_>, args: &[&[u8]], from: usize) -> Result {
         let at = cursor.position();
         let word = if cursor.take("storedist") {
@@ -260,7 +260,7 @@ impl Query {
             return Err(outcome::SYNTAX);
         };
         cursor.need()?;
-        // The locks were taken for the key after the first such word.
+        // The locked key is the one after the keyword's first occurrence.
         let first = (from..args.len()).find(|at| is(args[*at], word));
         if first != Some(at) {
             return Err(outcome::SYNTAX);
@@ -299,7 +299,7 @@ impl Query {
         Ok(())
     }
 
-    /// The centre is a member's place.
+    /// Sets the search centre to a member's position.
     fn member(&mut self, name: &[u8], set: Option<ZsetRef<'_>>) -> Result {
         self.from_member = true;
         if let Some(set) = set {
@@ -375,7 +375,7 @@ impl Query {
             )));
         }
         if self.shape.is_none() {
-            // Redis' texts are older than polygons.
+            // Redis' error messages do not mention polygons.
             let shapes = match compat {
                 Compat::Valkey9 => "BYRADIUS, BYBOX and BYPOLYGON",
                 _ => "BYRADIUS and BYBOX",
@@ -393,7 +393,7 @@ impl Query {
         Ok(())
     }
 
-    /// The area; `None` when nothing can be in it.
+    /// Takes the search area; `None` if no member can match.
     fn take_area(&mut self) -> Option<Area> {
         match self.shape.take()? {
             Shape::Polygon(corners) => Some(Area::polygon(corners)),
@@ -417,7 +417,7 @@ struct Match<'a> {
     found: usize,
 }
 
-/// The members within an area, in the order asked for, at most as many as asked for.
+/// Finds the members within `area`, sorted and limited as `query` requests.
 fn matches<'a>(set: ZsetRef<'a>, area: &Area, query: &Query) -> Vec<Match<'a>> {
     let count = query.count.unwrap_or(usize::MAX);
     let enough = if query.any { count } else { usize::MAX };

@@ -1,4 +1,4 @@
-//! Every form of a search, its options and its refusals.
+//! Tests of all geo search variants, with their options and errors.
 
 use crate::testing::Bench;
 

@@ -1,17 +1,17 @@
 //! Expiries of fields: HEXPIRE, HPEXPIRE, HEXPIREAT, HPEXPIREAT, HTTL, HPTTL, HEXPIRETIME,
 //! HPEXPIRETIME, HPERSIST.
 //!
-//! Each answers an array with one number for each field:
+//! Each command replies with one integer per field:
 //!
 //! ```text
-//! set       1 set   0 refused by NX, XX, GT or LT   2 removed, its time being past   -2 absent
+//! set       1 set   0 refused by NX, XX, GT or LT   2 deleted (time in the past)   -2 absent
 //! ask       the time   -1 no expiry   -2 absent
 //! persist   1 done     -1 no expiry   -2 absent
 //! ```
 //!
-//! A time is absolute once it is parsed, and what is logged is absolute: HPEXPIREAT for fields that
-//! will expire, HDEL for those whose time had passed already. Times beyond
-//! [`EXPIRE_AT_MS_MAX`] (the year 10889) are refused.
+//! A time is absolute once it is parsed, and is logged that way: HPEXPIREAT for fields that will
+//! expire, HDEL for those whose time had passed already. Times beyond [`EXPIRE_AT_MS_MAX`] (the
+//! year 10889) are refused.
 
 use ochre_base::clock::Millis;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
@@ -100,7 +100,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
-/// A number of fields that does not fit the arguments.
+/// The error for a field count that does not match the arguments.
 pub(super) const NUMFIELDS: ReplyError = ReplyError::fixed(
     "ERR numfields should be greater than 0 and match the provided number of fields",
 );
@@ -164,7 +164,8 @@ impl TimeForm {
         Self { unit_ms, relative }
     }
 
-    /// Reads a time, as absolute milliseconds. `name` is the command's.
+    /// Parses a time argument into Unix milliseconds. `name` is the command name for error
+    /// messages.
     pub(super) fn parse(self, arg: &[u8], now_ms: Millis, name: &str) -> Result<Millis> {
         let bad = || outcome::bad_expiry(name);
         let time = args::int(arg)?;
@@ -179,7 +180,7 @@ impl TimeForm {
     }
 }
 
-/// NX, XX, GT and LT.
+/// The NX, XX, GT and LT conditions on a field's current TTL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Condition {
     nx: bool,
@@ -218,7 +219,7 @@ impl Condition {
         Ok(parsed)
     }
 
-    /// Whether a field that has the expiry `old` may get the expiry `at`. No expiry is later than any.
+    /// Whether the expiry `at` may replace `old`. No expiry counts as an infinite TTL.
     fn allows(self, old: Option<u64>, at: u64) -> bool {
         !(self.nx && old.is_some()
             || self.xx && old.is_none()
@@ -296,7 +297,7 @@ fn set_expiries(ctx: &mut Ctx<'_>, form: TimeForm) -> Result {
     Ok(())
 }
 
-/// Answers the same number for each field.
+/// Replies with `number` once per field.
 fn write_all(ctx: &mut Ctx<'_>, fields: usize, number: i64) {
     ctx.reply.array(fields);
     for _ in 0..fields {
@@ -304,7 +305,7 @@ fn write_all(ctx: &mut Ctx<'_>, fields: usize, number: i64) {
     }
 }
 
-/// Logs that fields expire at a time.
+/// Logs an HPEXPIREAT for `fields`.
 pub(super) fn log_expiry(data: &mut Data<'_>, key: Key<'_>, at: Millis, fields: &[&[u8]]) {
     let (mut at_room, mut count_room) = ([0; I64_TEXT_MAX], [0; I64_TEXT_MAX]);
     let at = format_i64(at, &mut at_room);
@@ -327,7 +328,7 @@ pub(super) fn log_persist(data: &mut Data<'_>, key: Key<'_>, fields: &[&[u8]]) {
 
 fn httl(ctx: &mut Ctx<'_>) -> Result {
     let now = ctx.now().unix_ms;
-    // Half a second more, so that the answer is the nearest number of seconds.
+    // Round to the nearest second.
     ask(ctx, |at| (at - now + 500) / 1000)
 }
 

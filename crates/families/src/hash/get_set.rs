@@ -1,4 +1,4 @@
-//! Fields together with their expiries: HGETEX, HSETEX, HGETDEL.
+//! Commands that access fields and their TTLs together: HGETEX, HSETEX, HGETDEL.
 //!
 //! These commands are logged as HSET, HPEXPIREAT, HPERSIST and HDEL. Only a write that keeps a TTL
 //! is logged as HSETEX with KEEPTTL.
@@ -57,24 +57,24 @@ pub const COMMANDS: &[CommandSpec] = &[
 /// The effect on the fields' TTLs. The text of a time is parsed after the key's type is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Expiry<'a> {
-    /// No option.
+    /// No expiry option was given.
     Unsaid,
-    /// EX and similar.
+    /// Set a new expiry (EX, PX, EXAT or PXAT).
     At(TimeForm, &'a [u8]),
-    /// PERSIST.
+    /// Remove the TTL (PERSIST).
     Persist,
-    /// KEEPTTL.
+    /// Keep the existing TTL (KEEPTTL).
     Keep,
 }
 
 /// An existence condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Only {
-    /// No condition.
+    /// Write unconditionally.
     Always,
-    /// NX, FNX.
+    /// Write only if the key or field is absent (NX, FNX).
     IfAbsent,
-    /// XX, FXX.
+    /// Write only if the key or field exists (XX, FXX).
     IfPresent,
 }
 
@@ -106,7 +106,7 @@ enum Verb {
 }
 
 impl<'a> Options<'a> {
-    /// Reads the words before FIELDS.
+    /// Parses the options before FIELDS.
     fn parse(words: &'a [&'a [u8]], verb: Verb) -> Result<Self> {
         let mut options = Self { expiry: Expiry::Unsaid, key: Only::Always, fields: Only::Always };
         let mut rest = Cursor::new(words, 0);
@@ -152,7 +152,7 @@ impl<'a> Options<'a> {
         Ok(())
     }
 
-    /// The absolute time, if one is given.
+    /// The requested expiry in Unix milliseconds, if any.
     fn time(&self, ctx: &Ctx<'_>) -> Result<Option<Millis>> {
         match self.expiry {
             Expiry::At(form, given) => form.parse(given, ctx.now().unix_ms, ctx.name()).map(Some),
@@ -272,7 +272,7 @@ fn fields_allow(hash: Option<HashRef<'_>>, only: Only, pairs: &[&[u8]], now: u64
     }
 }
 
-/// The names among pairs of name and value.
+/// Extracts the field names from alternating names and values.
 fn names<'a>(pairs: &[&'a [u8]]) -> Names<'a> {
     pairs.chunks_exact(2).map(|pair| pair[0]).collect()
 }

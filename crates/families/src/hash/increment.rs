@@ -37,11 +37,11 @@ pub const COMMANDS: &[CommandSpec] = &[
 /// The state of a field before a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Before {
-    /// Nothing, or a value that does not expire.
+    /// The field is absent or has no TTL.
     Lasting,
-    /// A value that will expire, and keeps doing so.
+    /// The field has a TTL, which the write preserves.
     Expiring,
-    /// An expired value.
+    /// The field has expired but has not been removed yet.
     Expired,
 }
 

@@ -7,7 +7,8 @@
 //! of the log needs a clock.
 //!
 //! Source: documentation of the hash commands of Redis 7.2; of the commands for fields that expire,
-//! Valkey 9.1, whose texts, order of checks, rounding and events hold where Redis 8.0 differs.
+//! Valkey 9.1, whose texts, order of checks, rounding and events take precedence where Redis 8.0
+//! differs.
 
 use ochre_base::clock::Millis;
 use ochre_command::data::{Class, Data, Left};
@@ -25,20 +26,20 @@ pub mod increment;
 pub mod read;
 pub mod write;
 
-/// Reads in constant time for each field.
+/// Flags of a read that takes constant time per field.
 const READ_FAST: Flags = Flags::READONLY.union(Flags::FAST);
-/// Removes, or changes expiries, in constant time for each field.
+/// Flags of a deletion or TTL change that takes constant time per field.
 const WRITE_FAST: Flags = Flags::WRITE.union(Flags::FAST);
-/// Adds in constant time for each field.
+/// Flags of an insert that takes constant time per field.
 const GROW_FAST: Flags = WRITE_FAST.union(Flags::DENYOOM);
 
-/// A key whose fields are read.
+/// Key flags of a command that reads fields.
 const READS: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
-/// A key whose fields are changed.
+/// Key flags of a command that changes fields.
 const UPDATES: KeyFlags = KeyFlags::RW.union(KeyFlags::UPDATE);
-/// A key whose fields are changed and returned.
+/// Key flags of a command that changes and returns fields.
 const UPDATES_READS: KeyFlags = UPDATES.union(KeyFlags::ACCESS);
-/// A key that fields are added to.
+/// Key flags of a command that adds fields.
 const INSERTS: KeyFlags = KeyFlags::RW.union(KeyFlags::INSERT);
 
 /// Names of fields that a command touched.
@@ -63,7 +64,8 @@ fn new_hash() -> Value {
     Value::Hash(Hash::new())
 }
 
-/// The hash under argument 1, for reading; counts and touches. `None` when it is absent.
+/// Looks up a hash for reading, updating hit statistics and the access clock. Returns `None` if the
+/// key is absent.
 #[inline]
 fn read_hash<'d>(data: &'d mut Data<'_>, key: Key<'_>) -> Result<Option<HashRef<'d>>> {
     data.stored(key).map(hash_view).transpose()
@@ -97,9 +99,9 @@ fn log_values(data: &mut Data<'_>, key: Key<'_>, pairs: &[&[u8]]) {
     data.effect(effect.iter());
 }
 
-/// Removes up to `most` fields that have expired from the hash under `key`, tells and logs it, and
-/// returns their number. Does nothing to keys that are absent or hold something else. O(n) for a
-/// packed hash, O(segments with something due) for a table. For the active expiry cycle.
+/// Removes up to `most` expired fields from the hash at `key`, for active expiry. Sends
+/// notifications, logs the deletion and returns the count. Ignores absent keys and other types.
+/// O(n) for a packed hash, O(segments with expired fields) for a table.
 pub fn drop_expired_fields(data: &mut Data<'_>, key: Key<'_>, most: usize) -> usize {
     let now = as_field_time(data.env.expiry_now);
     let mut names: Vec<Vec<u8>> = Vec::new();
@@ -107,7 +109,7 @@ pub fn drop_expired_fields(data: &mut Data<'_>, key: Key<'_>, most: usize) -> us
         hash_mut(value)?.take_expired(now, most, |name| names.push(name.to_vec()));
         Ok(())
     });
-    // Anything but a hash has no fields that expire.
+    // Only hashes have expiring fields.
     let Ok(Some(((), left))) = edited else {
         return 0;
     };

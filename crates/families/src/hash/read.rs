@@ -157,7 +157,7 @@ fn hvals(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Writes an array of what `write` makes of each field.
+/// Writes an array by calling `write` for each field.
 fn write_column(
     reply: &mut Reply<'_>,
     hash: Option<HashRef<'_>>,
@@ -180,7 +180,7 @@ fn write_column(
     reply.finish_array(mark, count);
 }
 
-/// The number of live fields where it is known without a walk.
+/// The number of live fields; `None` if counting them would require a scan.
 #[inline]
 fn known_len(hash: HashRef<'_>) -> Option<usize> {
     match hash {
@@ -225,7 +225,7 @@ fn hrandfield(ctx: &mut Ctx<'_>) -> Result {
         4 if args::is(ctx.arg(3), "withvalues") => true,
         _ => return Err(outcome::SYNTAX),
     };
-    // Twice the count has to be a number, too.
+    // Doubling the count must not overflow.
     if let Some(Sample::Distinct(n) | Sample::Repeating(n)) = sample
         && with_values
         && n > (i64::MAX / 2) as usize

@@ -469,7 +469,7 @@ fn conditions_of_hsetex() {
         ] {
             assert_eq!(bench.run(line), ":1|", "{line}");
         }
-        // Set and gone at once.
+        // An expiry in the past deletes the fields immediately.
         assert_eq!(bench.run("HSETEX h PXAT 1 FIELDS 2 a 9 z 9"), ":1|");
         assert_eq!(bench.run("HSETEX nil PXAT 1 FIELDS 1 a 9"), ":1|");
         assert_eq!(bench.run("HSETEX new EX 0 FIELDS 1 c 9"), ":1|");
@@ -516,7 +516,7 @@ fn a_field_whose_time_has_passed_is_absent() {
         assert_eq!(bench.run("HPERSIST h FIELDS 1 a"), "*1|:-2|");
         assert_eq!(bench.run("HGETEX h EX 9 FIELDS 1 a"), "*1|$-1|");
         assert_eq!(bench.run("HLEN h"), ":4|");
-        // Nothing was removed or logged so far; these do.
+        // Reads removed and logged nothing; the following writes do.
         assert_eq!(bench.run("HDEL h a"), ":0|");
         assert_eq!(bench.run("HSETNX h b 9"), ":1|");
         assert_eq!(bench.run("HGETDEL h FIELDS 2 c d"), "*2|$-1|$1|4|");
@@ -613,7 +613,7 @@ fn expired_fields_are_dropped_in_portions() {
             Ok(())
         });
         assert!(made.is_ok());
-        // 996 to 999 are past, 1000 is not.
+        // Times 996 to 999 have expired; 1000 has not.
         assert_eq!(drop_expired_fields(&mut data, key, 3), 3);
         assert_eq!(drop_expired_fields(&mut data, key, 3), 1);
         assert_eq!(drop_expired_fields(&mut data, key, 3), 0);

@@ -1,6 +1,5 @@
-//! List commands that wait for an element: BLPOP, BRPOP, BLMPOP, BLMOVE, BRPOPLPUSH; and for
-//! several: BLMOVEM, which with EXACTLY is not served before there are enough ([`is_enough`]),
-//! while those after it are.
+//! Blocking list commands: BLPOP, BRPOP, BLMPOP, BLMOVE, BRPOPLPUSH and BLMOVEM. BLMOVEM with
+//! EXACTLY waits for enough elements ([`is_enough`]) and does not delay later waiters.
 //!
 //! A handler first tries to reply. If all keys are empty, it blocks and supplies a command to run
 //! once a key is ready. That command runs in queue order through the same handler. Where blocking
@@ -80,16 +79,16 @@ pub const COMMANDS: &[CommandSpec] = &[
 struct Wait<'a> {
     keys: &'a [&'a [u8]],
     also: &'a [&'a [u8]],
-    /// The command to run, with an empty word for the key that became ready.
+    /// The command to run when a key is ready. An empty argument is the placeholder for that key.
     serve: &'a [&'a [u8]],
     key_at: usize,
     deadline: Option<i64>,
-    /// The answer where no wait is allowed. At the end of a wait it is always the null array: Redis
-    /// and Valkey differ there from the documentation of BLMOVE.
+    /// The reply when blocking is not allowed. A timeout always returns a null array, as in Redis
+    /// and Valkey, although the BLMOVE documentation differs.
     refused: OnTimeout,
 }
 
-/// Waits, or answers that there is nothing where no wait is allowed.
+/// Blocks the client, or replies with null if blocking is not allowed.
 fn wait(ctx: &mut Ctx<'_>, wait: &Wait<'_>) {
     if !ctx.may_block {
         match wait.refused {
@@ -119,7 +118,7 @@ fn brpop(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn pop(ctx: &mut Ctx<'_>, end: End, name: &[u8]) -> Result {
-    // The arity says that there is a key and a timeout.
+    // The arity check guarantees a key and a timeout.
     let last = ctx.args.len() - 1;
     let deadline = args::deadline(ctx.arg(last), ctx.now().unix_ms)?;
     let keys = &ctx.args[1..last];
@@ -217,8 +216,8 @@ fn blmovem(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Whether the list under `key` holds what a waiting command wants: its claim cannot be taken back. Only
-/// BLMOVEM wants more than one element.
+/// Whether the list at `key` has enough elements for a blocked command. Checked first because
+/// claiming a waiter is irreversible. Only BLMOVEM needs more than one.
 pub fn is_enough(data: &mut Data<'_>, key: Key<'_>, args: &[Vec<u8>]) -> bool {
     if !args.first().is_some_and(|name| args::is(name, "blmovem")) {
         return true;

@@ -151,8 +151,8 @@ fn pop_counted(ctx: &mut Ctx<'_>, key: Key<'_>, end: End, count: usize) -> Resul
     Ok(())
 }
 
-/// Pops one element to the reply. `false` when there is no list, and nothing is written then.
-// HOT PATH: one edit, no copy of the element but to the reply.
+/// Pops one element into the reply. Returns false and writes nothing if the key is absent.
+// HOT PATH: one edit; the element is copied only into the reply.
 #[inline]
 pub(super) fn pop_one(
     data: &mut Data<'_>,
@@ -171,8 +171,8 @@ pub(super) fn pop_one(
     Ok(true)
 }
 
-/// Pops up to `count` elements to the reply, as an array, and returns their number. `None` when
-/// there is no list, and nothing is written then. `count` is not zero.
+/// Pops up to `count` elements into an array reply and returns their number. Returns `None` and
+/// writes nothing if the key is absent. `count` must be positive.
 pub(super) fn pop_many(
     data: &mut Data<'_>,
     reply: &mut Reply<'_>,
@@ -209,7 +209,7 @@ pub(super) struct MultiPop<'a> {
 }
 
 impl<'a> MultiPop<'a> {
-    /// Reads the arguments from the number of keys on, which is at `at`.
+    /// Parses the arguments, starting with the key count at index `at`.
     pub(super) fn parse(args: &'a [&'a [u8]], at: usize) -> Result<Self> {
         let mut rest = Cursor::new(args, at);
         let keys = match args::int_or(rest.need()?, collection::NUMKEYS)? {
@@ -231,7 +231,8 @@ impl<'a> MultiPop<'a> {
         Ok(Self { keys, end, count })
     }
 
-    /// Pops from the first list that is there; `false` when none is. Logs the pop that it was.
+    /// Pops from the first existing list and logs the equivalent LPOP or RPOP. Returns false if no
+    /// list exists.
     pub(super) fn run(self, ctx: &mut Ctx<'a>) -> Result<bool> {
         for name in self.keys {
             let key = ctx.data.key(name);

@@ -27,15 +27,15 @@ const GROW: Flags = Flags::WRITE.union(Flags::DENYOOM);
 /// Flags of a constant-time insert.
 const GROW_FAST: Flags = GROW.union(Flags::FAST);
 
-/// A key whose elements are read.
+/// Key flags of a command that reads elements.
 const READS: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
-/// A key that elements are added to.
+/// Key flags of a command that adds elements.
 const INSERTS: KeyFlags = KeyFlags::RW.union(KeyFlags::INSERT);
-/// A key that elements are removed from.
+/// Key flags of a command that removes elements.
 const DELETES: KeyFlags = KeyFlags::RW.union(KeyFlags::DELETE);
-/// A key that elements are changed in.
+/// Key flags of a command that changes elements.
 const UPDATES: KeyFlags = KeyFlags::RW.union(KeyFlags::UPDATE);
-/// A key that elements are taken from.
+/// Key flags of a command that removes and returns elements.
 const TAKES: KeyFlags = DELETES.union(KeyFlags::ACCESS);
 
 /// Views a stored value as a list, or fails with WRONGTYPE.
@@ -61,7 +61,7 @@ fn new_list() -> Value {
     Value::List(List::new())
 }
 
-/// LEFT or RIGHT.
+/// Parses LEFT or RIGHT as a list end.
 fn end(arg: &[u8]) -> Result<End> {
     if args::is(arg, "left") {
         Ok(End::Front)
@@ -72,7 +72,7 @@ fn end(arg: &[u8]) -> Result<End> {
     }
 }
 
-/// The word for an end.
+/// The keyword for a list end: LEFT or RIGHT.
 const fn end_word(end: End) -> &'static [u8] {
     match end {
         End::Front => b"LEFT",

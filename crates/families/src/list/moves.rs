@@ -1,16 +1,16 @@
 //! Moving elements from list to list: LMOVE, RPOPLPUSH, and several at once: LMOVEM. Both lists may be
 //! the same one.
 //!
-//! LMOVEM takes all its elements before it puts any back, so that within one list it turns a block
-//! around (OBO) or leaves it (BULK):
+//! LMOVEM pops all its elements before it pushes any. At the same end of one list, it therefore
+//! reverses a block (OBO) or leaves it unchanged (BULK):
 //!
 //! ```text
 //! source  1 2 3 4          LEFT LEFT   OBO  2 1 ...     pushed one by one, the last lies outermost
 //!         COUNT 2          LEFT LEFT   BULK 1 2 ...     the order they had
 //! ```
 //!
-//! It is logged by commands that every release knows. Source: documentation of Redis 7.2; of LMOVEM,
-//! Redis 8.10. Cost: O(1) for each element.
+//! LMOVEM is logged as commands that every Redis version supports. Source: documentation of Redis
+//! 7.2; of LMOVEM, Redis 8.10. Cost: O(1) for each element.
 
 use ochre_command::args::{Cursor, int_or};
 use ochre_command::data::Class;
@@ -70,8 +70,8 @@ fn rpoplpush(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Moves an element from the list at argument 1 to that at argument 2 and answers it. `false` when
-/// there is no source, and nothing is written then.
+/// Moves an element from the list at argument 1 to the list at argument 2, and replies with it.
+/// Returns false and writes nothing if the source is absent.
 pub(super) fn move_element(ctx: &mut Ctx<'_>, from: End, to: End) -> Result<bool> {
     let (source, target) = (ctx.key(1), ctx.key(2));
     match ctx.data.peek(source) {
@@ -116,14 +116,14 @@ pub(super) struct Several {
     pub(super) from: End,
     pub(super) to: End,
     pub(super) count: usize,
-    /// Fewer than `count` are not moved.
+    /// EXACTLY: move nothing unless `count` elements are available.
     pub(super) exactly: bool,
-    /// One by one, else as a block.
+    /// Whether elements are pushed one by one (OBO) instead of as a block (BULK).
     one_by_one: bool,
 }
 
 impl Several {
-    /// The ends are at 3 and 4, the options from `options` on.
+    /// Parses the list ends at arguments 3 and 4, and the options starting at index `options`.
     pub(super) fn parse(args: &[&[u8]], options: usize) -> Result<Self> {
         let (from, to) = (end(args[3])?, end(args[4])?);
         let mut cursor = Cursor::new(args, options);
@@ -155,7 +155,7 @@ impl Several {
         ]
     }
 
-    /// Whether a list of the given number of elements is enough.
+    /// Whether a list of `len` elements can satisfy the request.
     pub(super) fn fits(self, len: usize) -> bool {
         len > 0 && (!self.exactly || len >= self.count)
     }
@@ -190,8 +190,8 @@ fn lmovem(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Moves elements from the list at argument 1 to that at argument 2 and answers them. `false` when there
-/// are not enough, and nothing is written then.
+/// Moves elements from the list at argument 1 to the list at argument 2, and replies with them.
+/// Returns false and writes nothing if there are too few.
 pub(super) fn move_several(ctx: &mut Ctx<'_>, several: Several) -> Result<bool> {
     let (source, target) = (ctx.key(1), ctx.key(2));
     let len = match ctx.data.peek(source) {
@@ -372,7 +372,7 @@ mod tests {
                 assert_eq!(words(&bench.run("LRANGE a 0 -1")).trim_end(), source, "{line}");
                 assert_eq!(words(&bench.run("LRANGE b 0 -1")).trim_end(), target, "{line}");
                 assert_eq!(bench.run("EXISTS a"), format!(":{}|", u8::from(!source.is_empty())));
-                // What was logged does the same.
+                // Replaying the log gives the same result.
                 let log = bench.log_text();
                 let mut replica = Bench::new();
                 for command in

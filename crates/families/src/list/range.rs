@@ -95,14 +95,15 @@ fn lindex(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// The position that `index` means: negative ones count from the end. None outside the list.
+/// Resolves a list index, where negative values count from the end. Returns `None` if it is out of
+/// range.
 fn position(index: i64, len: usize) -> Option<usize> {
     let index = if index < 0 { index.checked_add(len as i64)? } else { index };
     usize::try_from(index).ok().filter(|&index| index < len)
 }
 
-/// The first position and the number of elements from `start` to `stop`, both included, negative ones
-/// counting from the end.
+/// Resolves an inclusive range to its start position and length. Negative indices count from the
+/// end.
 #[inline]
 fn span(start: i64, stop: i64, len: usize) -> (usize, usize) {
     let len = len as i64;
@@ -130,7 +131,7 @@ fn lrange(ctx: &mut Ctx<'_>) -> Result {
 /// The options of LPOS.
 #[derive(Clone, Copy, Debug)]
 struct Search {
-    /// Which match comes first; negative from the tail.
+    /// RANK: the ordinal of the first match to return. A negative rank searches from the tail.
     rank: i64,
     /// COUNT: matches to return, 0 for all. `None` returns one, not in an array.
     count: Option<usize>,
@@ -301,7 +302,7 @@ mod tests {
     const INTEGER: &str = "-ERR value is not an integer or out of range|";
     const SYNTAX: &str = "-ERR syntax error|";
 
-    /// Runs a check on a list in its entry, on one of pages, and on one of many pages.
+    /// Runs a check on an inline list, a paged list and a list with many pages.
     fn in_each_form(check: impl Fn(&mut Bench)) {
         for size in [-2, 1, 3] {
             let mut bench = Bench::new();

@@ -3,12 +3,12 @@
 //!
 //! - Intersection: the members of the smallest set that all others have. O(n * m) for n members of
 //!   the smallest of m sets.
-//! - Union: all members go through a set made for the purpose. O(n) for n members of all sets.
+//! - Union: all members are added to a temporary set. O(n) for n members of all sets.
 //! - Difference: either every member of the first set is looked up in the others, or the others'
-//!   members are removed from a copy of the first; whichever looks at fewer members (the first way is
-//!   counted by half, because it stops at the first set that has the member).
-//! - A size stops at its LIMIT. That of a union needs the union, or with APPROX only the registers of a
-//!   HyperLogLog: 16 KB whatever the size, with a standard error of 0.81 %.
+//!   members are removed from a copy of the first. The cheaper method is chosen (the first method's
+//!   cost is halved, because it stops at the first set that has the member).
+//! - Counting stops at LIMIT. Counting a union needs a temporary set, or with APPROX only the
+//!   registers of a HyperLogLog: 16 KB whatever the size, with a standard error of 0.81 %.
 //!
 //! A stored result replaces whatever was under the destination; an empty one deletes it. All sources'
 //! types are checked before anything else. Source: documentation of Redis 7.2 and 8.10.
@@ -33,7 +33,7 @@ use crate::collection::{self, write_entry};
 
 const COUNTS: Flags = Flags::READONLY.union(Flags::MOVABLEKEYS);
 const STORES: Flags = Flags::WRITE.union(Flags::DENYOOM);
-/// The destination of a STORE form, and its sources.
+/// Key specs of the STORE commands: the destination, then the sources.
 const STORE_KEYS: &[KeySpec] =
     &[KeySpec::one(1, KeyFlags::OW.union(KeyFlags::UPDATE)), KeySpec::range(2, -1, 1, READS)];
 const READ_KEYS: &[KeySpec] = &[KeySpec::range(1, -1, 1, READS)];
@@ -112,7 +112,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
 ];
 
-/// Source sets in the order of the command; none where the key is absent.
+/// The source sets in argument order; `None` for an absent key.
 type Sources<'d> = SmallVec<[Option<SetRef<'d>>; 8]>;
 
 /// A set operation.
@@ -124,7 +124,7 @@ enum Operation {
 }
 
 impl Operation {
-    /// The event of a stored result.
+    /// The keyspace event name for a stored result.
     const fn event(self) -> &'static str {
         match self {
             Self::Intersection => "sinterstore",
@@ -162,12 +162,12 @@ fn sources<'d, 'a>(data: &'d mut Data<'a>, names: &'a [&'a [u8]]) -> Result<Sour
     keys.into_iter().map(|key| data.view(key).map(set_view).transpose()).collect()
 }
 
-/// Calls `emit` with each member that all sets have, until it breaks off.
+/// Calls `emit` for each member of the intersection, until it returns `Break`.
 fn intersect<'d>(sets: &Sources<'d>, mut emit: impl FnMut(Entry<'d>) -> ControlFlow<()>) {
     let Some(mut sets) = sets.iter().copied().collect::<Option<Vec<_>>>() else {
         return;
     };
-    // Most members are thrown out soonest by the smallest sets.
+    // Check the smallest sets first, because they reject the most members.
     sets.sort_by_cached_key(|set| set.len());
     let Some((smallest, others)) = sets.split_first() else {
         return;
@@ -179,7 +179,7 @@ fn intersect<'d>(sets: &Sources<'d>, mut emit: impl FnMut(Entry<'d>) -> ControlF
     }
 }
 
-/// The union as a set of its own.
+/// Builds the union as a new set.
 fn union(sets: &Sources<'_>, limits: &Limits) -> Set {
     let mut all = Set::new();
     for set in sets.iter().flatten() {
@@ -190,7 +190,7 @@ fn union(sets: &Sources<'_>, limits: &Limits) -> Set {
     all
 }
 
-/// Calls `emit` with each member of the first set that no other has, until it breaks off.
+/// Calls `emit` for each member of the difference, until it returns `Break`.
 fn subtract(sets: &Sources<'_>, mut emit: impl FnMut(Entry<'_>) -> ControlFlow<()>) {
     let Some((Some(first), others)) = sets.split_first() else {
         return;
@@ -217,7 +217,7 @@ fn subtract(sets: &Sources<'_>, mut emit: impl FnMut(Entry<'_>) -> ControlFlow<(
             return;
         }
     }
-    // Broken off or not, nothing follows.
+    // Nothing follows, so an early break needs no handling.
     let _ = rest.view().iter().try_for_each(emit);
 }
 
@@ -287,7 +287,7 @@ fn store(ctx: &mut Ctx<'_>, operation: Operation) -> Result {
     Ok(())
 }
 
-/// The arguments of a command that counts.
+/// The arguments of SINTERCARD, SUNIONCARD or SDIFFCARD.
 struct Counted<'a> {
     names: &'a [&'a [u8]],
     /// LIMIT: the count at which to stop; 0 for no limit.
@@ -296,7 +296,7 @@ struct Counted<'a> {
 }
 
 impl<'a> Counted<'a> {
-    /// `may_approx`: whether the command knows APPROX.
+    /// Parses the keys and options. APPROX is accepted only if `may_approx` is set.
     fn parse(args: &'a [&'a [u8]], may_approx: bool) -> Result<Self> {
         const TOO_MANY: ReplyError =
             ReplyError::fixed("ERR Number of keys can't be greater than number of args");
@@ -321,7 +321,7 @@ impl<'a> Counted<'a> {
         Ok(counted)
     }
 
-    /// Counts one more member, and says to stop at the limit.
+    /// Increments `count`, and returns `Break` at the limit.
     fn count(&self, count: &mut u64) -> ControlFlow<()> {
         *count += 1;
         if *count == self.limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -351,7 +351,7 @@ fn sunioncard(ctx: &mut Ctx<'_>) -> Result {
     let limits = ctx.data.env.limits;
     let sets = sources(&mut ctx.data, counted.names)?;
     let cap = if counted.limit == 0 { u64::MAX } else { counted.limit };
-    // The union has at least as many members as the largest set, which may decide at once.
+    // The union has at least as many members as the largest set, which may already reach the limit.
     let largest = sets.iter().flatten().map(|set| set.len() as u64).max().unwrap_or(0);
     let count = if largest >= cap {
         cap
@@ -367,7 +367,7 @@ fn sunioncard(ctx: &mut Ctx<'_>) -> Result {
 /// The size of the union, at most `cap`.
 fn count_union(sets: &Sources<'_>, limits: &Limits, cap: u64) -> u64 {
     let mut present: SmallVec<[SetRef<'_>; 8]> = sets.iter().copied().flatten().collect();
-    // The largest set is looked up in where it is; only what it lacks goes into a set of its own.
+    // Query the largest set in place, and copy only the members that it lacks.
     present.sort_by_cached_key(|set| std::cmp::Reverse(set.len()));
     let Some((largest, others)) = present.split_first() else {
         return 0;
@@ -385,10 +385,10 @@ fn count_union(sets: &Sources<'_>, limits: &Limits, cap: u64) -> u64 {
     count.min(cap)
 }
 
-/// The size of the union by a HyperLogLog.
+/// Estimates the union's size with a HyperLogLog.
 fn estimate_union(sets: &Sources<'_>) -> u64 {
     let mut log = hyperloglog::empty();
-    // The form that never changes again. An empty one is sound, and adding to it is O(1).
+    // Use the dense encoding, which needs no further conversion and has O(1) inserts.
     if hyperloglog::make_dense(&mut log).is_err() {
         return 0;
     }
@@ -445,7 +445,7 @@ mod tests {
                 ("SDIFF a no c", "1 2 x"),
                 ("SDIFF no a", ""),
                 ("SDIFF a a", ""),
-                // Many keys make the copy the cheaper way.
+                // With many keys, subtracting from a copy is cheaper.
                 ("SDIFF a c c c c c c c c c c c", "1 2 x"),
                 ("SDIFF c a b b b b b b b b b b b b b", "5"),
             ] {
@@ -522,7 +522,7 @@ mod tests {
                 ("SDIFFCARD 2 a b LIMIT 1", 1),
                 ("SDIFFCARD 2 a b LIMIT 0", 2),
                 ("SDIFFCARD 2 a b LIMIT 3", 2),
-                // Many keys make the copy the cheaper way.
+                // With many keys, subtracting from a copy is cheaper.
                 ("SDIFFCARD 12 a c c c c c c c c c c c", 3),
                 ("SDIFFCARD 12 a c c c c c c c c c c c LIMIT 2", 2),
             ] {

@@ -1,4 +1,4 @@
-//! Members one by one: SADD, SREM, SMOVE, SCARD, SISMEMBER, SMISMEMBER, SMEMBERS, SSCAN.
+//! Basic set commands: SADD, SREM, SMOVE, SCARD, SISMEMBER, SMISMEMBER, SMEMBERS, SSCAN.
 
 use ochre_command::Ctx;
 use ochre_command::data::Class;
@@ -70,7 +70,8 @@ pub const COMMANDS: &[CommandSpec] = &[
         .tips(&["nondeterministic_output"]),
 ];
 
-/// Turns a set to the form that suits what is about to come: one conversion instead of several.
+/// Converts a set in advance to the form that `members` will need, which avoids repeated
+/// conversions.
 fn prepare(set: &mut Set, limits: &Limits, members: &[&[u8]]) {
     match members.first() {
         Some(first) if set.is_empty() => *set = Set::for_first(limits, first, members.len()),
@@ -180,7 +181,7 @@ fn smembers(ctx: &mut Ctx<'_>) -> Result {
     };
     let set = set_view(stored)?;
     if let SetRef::Packed(..) = set {
-        // The packed form does not know its length: one walk instead of two.
+        // The packed form stores no length, so a deferred header saves a second pass.
         let mark = reply.deferred();
         let mut count = 0;
         set.iter().for_each(|entry| {

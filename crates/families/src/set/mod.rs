@@ -1,5 +1,5 @@
-//! Set commands: members one by one ([`members`]), at random ([`random`]), and unions, intersections
-//! and differences ([`algebra`]).
+//! Set commands: basic operations ([`members`]), random sampling ([`random`]), and unions,
+//! intersections and differences ([`algebra`]).
 //!
 //! Source: documentation of the set commands of Redis 7.2; texts and order of checks as redis-server
 //! 7.0.15 and valkey-server 9.1.
@@ -14,16 +14,16 @@ pub mod algebra;
 pub mod members;
 pub mod random;
 
-/// Reads in constant time.
+/// Flags of a constant-time read.
 const READ_FAST: Flags = Flags::READONLY.union(Flags::FAST);
-/// Removes in constant time.
+/// Flags of a constant-time removal.
 const WRITE_FAST: Flags = Flags::WRITE.union(Flags::FAST);
 
-/// A key whose members are read.
+/// Key flags of a command that reads members.
 const READS: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
-/// A key that members are added to.
+/// Key flags of a command that adds members.
 const INSERTS: KeyFlags = KeyFlags::RW.union(KeyFlags::INSERT);
-/// A key that members are taken from.
+/// Key flags of a command that removes and returns members.
 const TAKES: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE);
 
 /// Views a stored value as a set, or fails with WRONGTYPE.

@@ -1,4 +1,4 @@
-//! Members at random: SPOP and SRANDMEMBER.
+//! Random set members: SPOP and SRANDMEMBER.
 //!
 //! SPOP is logged as batches of SREM, or as DEL if it removes all members.
 
@@ -35,7 +35,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .tips(&["nondeterministic_output"]),
 ];
 
-/// Members in one logged SREM at most, so that no logged command is too long for a peer.
+/// Maximum members per logged SREM, which keeps the command acceptable to Redis and Valkey.
 const LOGGED_MEMBERS_MAX: usize = 1024;
 
 fn spop(ctx: &mut Ctx<'_>) -> Result {
@@ -98,7 +98,7 @@ fn pop_counted(ctx: &mut Ctx<'_>, count: usize) -> Result {
 
     let logs = ctx.data.env.log.is_on();
     let reply = &mut ctx.reply;
-    // The members' bytes, one behind the other, and where each ends.
+    // The concatenated members and their end offsets.
     let (mut bytes, mut ends) = (Vec::new(), Vec::new());
     reply.set(count);
     ctx.data.edit(key, None, |value, _, work| {

@@ -1,13 +1,14 @@
 //! BF commands: Bloom filters.
 //!
-//! A filter is made by BF.RESERVE, or by the first addition with the defaults (rate 0.01, 100 items,
-//! expansion 2). Expansion 0 is another way to say NONSCALING. When several items are added and the filter
-//! fills up, the reply ends with the error of the first item that found no room, as in both families.
+//! A filter is created by BF.RESERVE, or by the first addition with the defaults (rate 0.01, 100
+//! items, expansion 2). Expansion 0 is another way to say NONSCALING. When several items are added
+//! and the filter fills up, the reply ends with the error of the first item that did not fit, as in
+//! Redis and Valkey.
 //!
 //! Source: documentation of the BF commands of Redis 8.0 and valkey-bloom 1.0, which agree except
-//! for BF.INFO: under `compat valkey` it names the rate, the tightening and the furthest capacity,
-//! too. BF.INSERT takes Valkey's TIGHTENING and VALIDATESCALETO everywhere; its SEED, which only a
-//! filter with another hash could use, is not known.
+//! for BF.INFO: under `compat valkey` it also reports the error rate, tightening ratio and maximum
+//! capacity. BF.INSERT takes Valkey's TIGHTENING and VALIDATESCALETO everywhere; its SEED, which
+//! only a filter with another hash could use, is not supported.
 
 use ochre_base::compat::Compat;
 use ochre_base::num::{F64_TEXT_MAX, format_f64, parse_f64};
@@ -112,7 +113,7 @@ const SCALE_TO: ReplyError =
     ReplyError::fixed("ERR provided VALIDATESCALETO causes bloom object to exceed memory limit");
 const SCALE_TO_FIXED: ReplyError =
     ReplyError::fixed("ERR cannot use NONSCALING and VALIDATESCALETO options together");
-/// Largest expansion: that of Redis' bf-expansion-factor.
+/// Maximum expansion factor, matching Redis' `bf-expansion-factor`.
 const EXPANSION_MAX: i64 = 32_768;
 
 fn rate(arg: &[u8]) -> Result<f64> {
@@ -132,7 +133,7 @@ fn expansion(arg: &[u8]) -> Result<u32> {
     if n > EXPANSION_MAX { Err(BAD_EXPANSION) } else { u32::try_from(n).map_err(|_| BAD_EXPANSION) }
 }
 
-/// The expansion that is left when a filter is said not to scale.
+/// Validates and returns the expansion factor of a NONSCALING filter.
 fn fixed(given: Option<u32>) -> Result<u32> {
     if given.unwrap_or(0) > 0 { Err(NO_EXPANSION) } else { Ok(0) }
 }
@@ -170,7 +171,7 @@ fn reserve(ctx: &mut Ctx<'_>) -> Result {
 
 type Added = std::result::Result<bool, AddError>;
 
-/// Adds items up to the first that finds no room.
+/// Adds items in order, stopping at the first that does not fit.
 fn add_all(bloom: &mut Bloom, items: &[&[u8]]) -> Vec<Added> {
     let mut results = Vec::with_capacity(items.len());
     for item in items {
@@ -183,7 +184,7 @@ fn add_all(bloom: &mut Bloom, items: &[&[u8]]) -> Vec<Added> {
     results
 }
 
-/// Adds items to the filter under a key; `options` make one that is absent.
+/// Adds items to the filter at `key`. An absent filter is created from `options`, if given.
 fn add_to(
     ctx: &mut Ctx<'_>,
     key: Key<'_>,
@@ -356,7 +357,7 @@ fn info(ctx: &mut Ctx<'_>) -> Result {
     let bloom: &Bloom = read(&mut ctx.data, key)?.ok_or(NOT_FOUND)?;
     let mut facts = facts(bloom);
     if is_valkey {
-        // There the rate is before the expansion.
+        // Valkey lists the error rate before the expansion.
         facts.swap(4, 5);
     } else {
         facts.truncate(5);

@@ -1,8 +1,8 @@
 //! CMS commands: count-min sketches.
 //!
-//! A sketch is made by CMS.INITBYDIM or CMS.INITBYPROB only. A counter that would overflow stops at its
-//! highest value, and CMS.INCRBY answers an error for that item; CMS.MERGE refuses instead and changes
-//! nothing. Source: documentation of the CMS commands of Redis 8.0.
+//! A sketch is created by CMS.INITBYDIM or CMS.INITBYPROB only. A counter that would overflow stops
+//! at its highest value, and CMS.INCRBY returns an error for that item; CMS.MERGE refuses instead
+//! and changes nothing. Source: documentation of the CMS commands of Redis 8.0.
 
 use ochre_base::num::{parse_f64, parse_i64};
 use ochre_command::args::{int_or, is};
@@ -142,13 +142,13 @@ fn sources<'a>(args: &[&'a [u8]]) -> Result<Vec<(&'a [u8], i64)>> {
     let rest = &args[3..];
     let has_weights = rest.iter().skip(count).any(|arg| is(arg, "weights"));
     if !has_weights {
-        // None at all is a wrong number, too.
+        // The count must match the number of remaining arguments.
         if rest.len() != count {
             return Err(WRONG_KEYS);
         }
         return Ok(rest.iter().map(|name| (*name, 1)).collect());
     }
-    // A position in `rest`, which ends after it: no overflow.
+    // `count` is bounded by the length of `rest`, so this cannot overflow.
     let fits = count > 0 && rest.len() == 2 * count + 1 && is(rest[count], "weights");
     if !fits {
         return Err(WRONG_WEIGHTS);
@@ -174,7 +174,7 @@ fn merge(ctx: &mut Ctx<'_>) -> Result {
 
 fn merged(data: &Data<'_>, to: Key<'_>, keys: &[(Key<'_>, i64)]) -> Result<Cms> {
     let target: &Cms = view(data, to)?.ok_or(NO_KEY)?;
-    // With weight zero, for its dimensions alone.
+    // Include the target with weight zero, only to check its dimensions.
     let mut all = vec![(target, 0)];
     for (key, weight) in keys {
         all.push((view(data, *key)?.ok_or(NO_KEY)?, *weight));

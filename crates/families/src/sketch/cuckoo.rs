@@ -1,11 +1,12 @@
 //! CF commands: cuckoo filters.
 //!
-//! A filter is made by CF.RESERVE, or by the first addition with the defaults (1024 items, buckets
-//! of 2, 20 moves, further tables of the same size). Adding an item that is there adds it once
-//! more, except for CF.ADDNX and CF.INSERTNX.
+//! A filter is created by CF.RESERVE, or by the first addition with the defaults (1024 items,
+//! buckets of 2, 20 moves, further tables of the same size). Adding an existing item inserts a
+//! duplicate, except for CF.ADDNX and CF.INSERTNX.
 //!
-//! Source: documentation of the CF commands of Redis 8.0. In RESP3, CF.INSERT answers truth values and
-//! CF.INSERTNX integers, since only the latter tells three cases apart; -1 stands for no room in both.
+//! Source: documentation of the CF commands of Redis 8.0. In RESP3, CF.INSERT returns booleans and
+//! CF.INSERTNX integers, since only the latter tells three cases apart; -1 means that the filter is
+//! full.
 
 use ochre_command::args::{Cursor, int_or, is};
 use ochre_command::data::Class;
@@ -124,14 +125,14 @@ const GROWN_OUT: ReplyError = ReplyError::fixed("Maximum expansions reached");
 const NOTHING_TO_DELETE: ReplyError = ReplyError::fixed("Not found");
 const NOTHING_TO_COMPACT: ReplyError = ReplyError::fixed("Cuckoo filter was not found");
 
-/// Whether an item that is there is added once more.
+/// Whether an existing item is inserted again.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Repeat {
     Again,
     Never,
 }
 
-/// An option's number, from `min` to `max`.
+/// Parses an option's integer value, which must be between `min` and `max`.
 fn within(arg: Option<&[u8]>, min: i64, max: u16, error: ReplyError) -> Result<u16> {
     let n = int_or(arg.unwrap_or_default(), error.clone())?;
     let fits = n >= min && n <= i64::from(max);
@@ -186,7 +187,7 @@ fn add_all(cuckoo: &mut Cuckoo, items: &[&[u8]], repeat: Repeat) -> Vec<Added> {
     items.iter().map(add).collect()
 }
 
-/// Adds items to the filter under a key; `options` make one that is absent.
+/// Adds items to the filter at `key`. An absent filter is created from `options`, if given.
 fn add_to(
     ctx: &mut Ctx<'_>,
     key: Key<'_>,

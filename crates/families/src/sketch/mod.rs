@@ -5,7 +5,7 @@
 //!
 //! Source: the documentation of the commands on redis.io (Redis 8.0) and valkey.io (valkey-bloom
 //! 1.0), down to the texts that clients' tests rely on. Several of these errors carry no error code
-//! there, and so here.
+//! in those servers, and Ochre matches that.
 
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result, WRONG_TYPE};
@@ -23,10 +23,10 @@ pub mod tdigest;
 mod tests;
 pub mod topk;
 
-/// Commands that read.
+/// Flags of a command that reads a sketch.
 const READS: Flags = Flags::READONLY;
 const READS_FAST: Flags = Flags::READONLY.union(Flags::FAST);
-/// Commands that may make a sketch larger.
+/// Flags of a command that may grow a sketch.
 const GROWS: Flags = Flags::WRITE.union(Flags::DENYOOM);
 const GROWS_FAST: Flags = GROWS.union(Flags::FAST);
 
@@ -34,22 +34,22 @@ const KEY_READ: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCE
 const KEY_INSERT: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::INSERT))];
 const KEY_UPDATE: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE))];
 const KEY_DELETE: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::DELETE))];
-/// A destination, a number of keys, and the given number of sources.
+/// Key specs of the merge commands: a destination and a counted list of sources.
 const KEYS_MERGE: &[KeySpec] = &[
     KeySpec::one(1, KeyFlags::RW.union(KeyFlags::INSERT)),
     KeySpec::counted(2, KeyFlags::RO.union(KeyFlags::ACCESS)),
 ];
 
-/// Maximum bytes of a chunk of a dump: a reply that is copied under a lock.
+/// Maximum size of a SCANDUMP chunk in bytes, which bounds the copy made under a lock.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// A filter that is absent.
+/// The error for a filter that does not exist.
 const NOT_FOUND: ReplyError = ReplyError::fixed("ERR not found");
-/// The filter to create already exists.
+/// The error for creating a filter that already exists.
 const ITEM_EXISTS: ReplyError = ReplyError::fixed("ERR item exists");
-/// A chunk that does not belong where it is put.
+/// The error for a LOADCHUNK chunk that is invalid at its position.
 const BAD_DATA: ReplyError = ReplyError::fixed("ERR received bad data");
-/// An iterator that is not a valid number.
+/// The error for a non-numeric iterator argument.
 const BAD_ITERATOR: ReplyError = ReplyError::fixed("ERR Second argument must be numeric");
 
 /// Builds the spec of a sketch command.
@@ -57,13 +57,13 @@ const fn row(name: &'static str, arity: i32, flags: Flags, run: Handler) -> Comm
     CommandSpec::new(name, arity, flags, Group::Module, run)
 }
 
-/// One kind of sketch within the values.
+/// Conversions between a concrete sketch type and the `Sketch` enum.
 trait Kind: Sized {
     /// The sketch, if it is of this kind.
     fn of(sketch: &Sketch) -> Option<&Self>;
     /// The mutable sketch, if it is of this kind.
     fn of_mut(sketch: &mut Sketch) -> Option<&mut Self>;
-    /// As a sketch of any kind.
+    /// Wraps this sketch in the `Sketch` enum.
     fn whole(self) -> Sketch;
 }
 
@@ -100,12 +100,12 @@ fn as_kind<K: Kind>(stored: Stored<'_>) -> Result<&K> {
     }
 }
 
-/// The sketch under a key, for reading.
+/// Looks up the sketch at `key` for reading; `None` if the key is absent.
 fn read<'d, K: Kind>(data: &'d mut Data<'_>, key: Key<'_>) -> Result<Option<&'d K>> {
     data.stored(key).map(as_kind).transpose()
 }
 
-/// The sketch under a key, for several reads at once: see [`Data::view`].
+/// Borrows the sketch at `key`, so that several can be read at once; see [`Data::view`].
 fn view<'d, K: Kind>(data: &'d Data<'_>, key: Key<'_>) -> Result<Option<&'d K>> {
     data.view(key).map(as_kind).transpose()
 }
@@ -132,7 +132,7 @@ fn put<K: Kind>(data: &mut Data<'_>, key: Key<'_>, sketch: K, event: &'static st
     data.changed(key, Class::Module, event);
 }
 
-/// Whether a key of this kind is there; another type is an error.
+/// Whether `key` holds this kind of sketch. Fails with WRONGTYPE for another type.
 fn is_there<K: Kind>(data: &mut Data<'_>, key: Key<'_>) -> Result<bool> {
     match data.peek(key) {
         Some(stored) => as_kind::<K>(stored).map(|_| true),
@@ -140,7 +140,7 @@ fn is_there<K: Kind>(data: &mut Data<'_>, key: Key<'_>) -> Result<bool> {
     }
 }
 
-/// Writes one step of a dump: where the next one continues, 0 at the end, and the bytes.
+/// Writes a SCANDUMP reply: the next iterator (0 at the end) and the chunk.
 fn reply_chunk(ctx: &mut Ctx<'_>, next: u64, chunk: &[u8]) {
     ctx.reply.array(2);
     // At most 1 + BYTES_MAX.
@@ -148,19 +148,19 @@ fn reply_chunk(ctx: &mut Ctx<'_>, next: u64, chunk: &[u8]) {
     ctx.reply.bulk(chunk);
 }
 
-/// The iterator argument of a dump's commands.
+/// Parses the iterator argument of SCANDUMP or LOADCHUNK.
 fn iterator(ctx: &Ctx<'_>) -> Result<u64> {
     let n = ochre_command::args::int_or(ctx.arg(2), BAD_ITERATOR)?;
     u64::try_from(n).map_err(|_| BAD_DATA)
 }
 
-/// A dump's position: the header is step 0 and answers 1, a chunk from byte `n` is step `n + 1` and
-/// answers where it ended, plus one.
+/// Returns the SCANDUMP iterator that follows `chunk`. Iterator 0 is the header; iterator `n + 1`
+/// is the data at byte offset `n`.
 fn next_step(step: u64, chunk: &[u8]) -> u64 {
     if chunk.is_empty() { 0 } else { step + chunk.len() as u64 }
 }
 
-/// The position that a chunk which came with `step` belongs to.
+/// Computes a chunk's starting byte offset from the iterator returned with it.
 fn chunk_start(step: u64, chunk: &[u8]) -> Result<u64> {
     (step - 1).checked_sub(chunk.len() as u64).ok_or(BAD_DATA)
 }

@@ -1,7 +1,7 @@
 //! TDIGEST commands: quantiles of a stream of numbers.
 //!
-//! A digest is made by TDIGEST.CREATE, or by TDIGEST.MERGE, whose result has the compression that is given,
-//! else that of the destination it adds to, else the highest of the sources. Questions change nothing.
+//! TDIGEST.CREATE or TDIGEST.MERGE creates a digest. A merge uses the given compression, or else
+//! the existing destination's, or else the highest of the sources. Queries do not modify a digest.
 //!
 //! Source: documentation of the TDIGEST commands of Redis 8.0.
 
@@ -136,7 +136,7 @@ const CUT_RANGE: ReplyError = ReplyError::fixed(
 const CUT_ORDER: ReplyError =
     ReplyError::fixed("ERR T-Digest: low_cut_percentile should be lower than high_cut_percentile");
 
-/// The compression when none is given.
+/// The default t-digest compression.
 const COMPRESSION: u64 = 100;
 
 fn compression(arg: &[u8]) -> Result<u64> {
@@ -226,7 +226,7 @@ fn merged(
     given: Option<u64>,
     replaces: bool,
 ) -> Result<TDigest> {
-    // Even one that is replaced has to be a digest.
+    // The destination must be a t-digest even if it is overwritten.
     let target = view::<TDigest>(data, to)?.filter(|_| !replaces);
     let mut all: Vec<&TDigest> = target.into_iter().collect();
     for key in keys {
@@ -235,7 +235,7 @@ fn merged(
     let compression = given.or(target.map(TDigest::compression)).unwrap_or_else(|| {
         all.iter().map(|digest| digest.compression()).max().unwrap_or(COMPRESSION)
     });
-    // The one thing that can be too large besides the number of nodes is the number of numbers.
+    // Check the compression first, so that a failed merge can only mean too many observations.
     TDigest::new(compression).map_err(|TooLarge| NO_MEMORY)?;
     TDigest::merged(compression, &all).map_err(|TooLarge| TOO_MANY)
 }

@@ -1,10 +1,10 @@
-//! Replies of all five kinds in both protocols, each option and each error, and that a dump in steps and a
-//! copy are the value they came from.
+//! Tests of all five sketch types: replies in both protocols, options, errors, chunked dumps and
+//! copies.
 
 use crate::testing::Bench;
 use ochre_resp::Protocol;
 
-/// Runs lines and compares each reply with what is behind `=>`.
+/// Runs each line and compares its reply with the text after `=>`.
 fn check(bench: &mut Bench, script: &str) {
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (command, expected) = line.split_once(" => ").expect("a line is command => reply");
@@ -336,7 +336,7 @@ fn dumps_in_steps() {
     dump_and_load("CF.ADD", "CF.SCANDUMP", "CF.LOADCHUNK");
 }
 
-/// A copy does not follow its origin, and RESTORE takes what DUMP gave; an expiry stays over a merge.
+/// A copy is independent of its source, DUMP and RESTORE round-trip, and a merge preserves the TTL.
 #[test]
 fn copies_stand_alone() {
     let mut bench = Bench::new();

@@ -1,7 +1,7 @@
 //! TOPK commands: the most frequent items.
 //!
-//! A sketch is made by TOPK.RESERVE only. Whether a count decays is drawn from a generator inside the
-//! value, so that the log can carry the commands as they are.
+//! Only TOPK.RESERVE creates a sketch. Decay uses a random generator stored in the value, so the
+//! commands can be logged verbatim.
 //!
 //! Source: documentation of the TOPK commands of Redis 8.0.
 
@@ -80,12 +80,12 @@ const BAD_INCREMENT: ReplyError = ReplyError::fixed(
 );
 const BAD_OPTION: ReplyError = ReplyError::fixed("WITHCOUNT keyword expected");
 
-/// Width, depth and decay when they are not given.
+/// The default width, depth and decay.
 const DEFAULTS: (u32, u32, f64) = (8, 7, 0.9);
 /// Largest increment: each unit may cost a random number in each row.
 const INCREMENT_MAX: u32 = 100_000;
 
-/// A number of at least 1 that fits 32 bits.
+/// Parses a positive 32-bit integer.
 fn size(arg: &[u8], error: ReplyError) -> Result<u32> {
     parse_i64(arg).and_then(|n| u32::try_from(n).ok()).filter(|n| *n > 0).ok_or(error)
 }
@@ -110,7 +110,8 @@ fn reserve(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Counts items, and answers for each which one left the list.
+/// Increments item counts. For each item, replies with the item that it displaced from the top-k
+/// list, if any.
 fn raise<'i>(
     ctx: &mut Ctx<'_>,
     key: Key<'_>,

@@ -9,9 +9,9 @@
 //! takes all locks if its key specs find more than one key. The specs therefore include the
 //! arguments after BY, GET and STORE, and a plain SORT takes one lock.
 //!
-//! STORE is logged as the list that comes out, since what patterns find may depend on the time. A set
-//! that is not to be sorted is sorted by bytes when it is stored or read by a transaction or script,
-//! as documented: its own order means nothing.
+//! STORE is logged as the resulting list, because pattern lookups may depend on the time. A set
+//! that is not to be sorted is sorted by bytes when it is stored or read by a transaction or
+//! script, as documented: its own order is not deterministic.
 //!
 //! Source: documentation of SORT of Redis 7.2; texts and order of checks as redis-server 7.0.15.
 
@@ -48,7 +48,7 @@ const fn behind(word: &'static str, flags: KeyFlags) -> KeySpec {
     KeySpec { begin: Begin::Keyword(word, 2), find, flags }
 }
 
-/// The last STORE counts. It is searched for from the end, as Redis' key search has it.
+/// The key spec for STORE. The last occurrence wins, so the search starts at the end, as in Redis.
 const STORE: KeySpec = KeySpec {
     begin: Begin::Keyword("STORE", -2),
     ..behind("", KeyFlags::OW.union(KeyFlags::UPDATE))
@@ -90,14 +90,14 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
-/// Elements of one RPUSH in the log.
+/// Maximum elements per logged RPUSH.
 const LOGGED_AT_ONCE: usize = 512;
 
 /// A parsed SORT command.
 #[derive(Debug)]
 struct Query<'a> {
     by: Option<Pattern<'a>>,
-    /// The elements keep the order they have: some BY was without a star.
+    /// Sorting is skipped because a BY pattern has no `*`.
     keeps_order: bool,
     gets: Vec<Pattern<'a>>,
     descending: bool,
@@ -201,7 +201,7 @@ fn run(ctx: &mut Ctx<'_>, may_store: bool) -> Result {
     Ok(())
 }
 
-/// Copies the elements out; returns whether they are those of a set.
+/// Copies the collection's elements. Also returns whether the collection is a set.
 fn load(ctx: &mut Ctx<'_>, key: Key<'_>, backwards: bool) -> Result<(Elements, bool)> {
     let mut elements = Elements::default();
     let Some(stored) = ctx.data.stored(key) else {
@@ -248,7 +248,7 @@ fn answer(ctx: &mut Ctx<'_>, query: &Query<'_>, elements: &Elements, chosen: &[u
     }
 }
 
-/// Puts the result under `target`, what was not found as empty strings, and answers its length.
+/// Stores the result at `target` and replies with its length. Missing values become empty strings.
 fn store(ctx: &mut Ctx<'_>, query: &Query<'_>, elements: &Elements, chosen: &[u32], target: &[u8]) {
     let page = ctx.data.env.limits.list_page();
     let (mut list, mut value) = (List::new(), Vec::new());

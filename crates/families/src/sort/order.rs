@@ -1,11 +1,11 @@
-//! Elements, their weights, and the sorted order of a part of them.
+//! Partial sorting of elements for SORT.
 //!
-//! Elements are bytes one after another with their ends. Sorting works on their numbers: it selects the
-//! part that is asked for by two selections, then sorts that. Order: by weight, equal weights by bytes,
-//! or by texts that a pattern found, elements without one first; whatever is equal then stays in the
-//! order it had. Descending turns all of it round but the last.
+//! Elements are concatenated, and only their indices are sorted. Two selections isolate the
+//! requested range, which is then sorted. Numeric order compares weights, then bytes. Order by
+//! pattern text puts missing values first. Remaining ties keep their original order, even with
+//! DESC.
 //!
-//! Cost: O(n) and O(m log m) for a part of m.
+//! Cost: O(n + m log m) for a range of m out of n elements.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -13,7 +13,7 @@ use std::ops::Range;
 use ochre_base::num::parse_f64;
 use ochre_types::zset::Order;
 
-/// Byte strings, one after another.
+/// A list of byte strings stored in one buffer.
 #[derive(Debug, Default)]
 pub(super) struct Elements {
     bytes: Vec<u8>,
@@ -30,7 +30,7 @@ impl Elements {
         self.ends.len()
     }
 
-    /// Element number `at`, which is below their number.
+    /// Returns the element at index `at`, which must be in range.
     pub(super) fn at(&self, at: u32) -> &[u8] {
         let at = at as usize;
         let start = if at == 0 { 0 } else { self.ends[at - 1] };
@@ -41,12 +41,12 @@ impl Elements {
         (0..self.len() as u32).map(|at| self.at(at))
     }
 
-    /// A part of the order by bytes.
+    /// Returns the element indices at positions `range` when sorted bytewise.
     pub(super) fn by_bytes(&self, range: Range<usize>, order: Order) -> Vec<u32> {
         self.sorted(range, order, |a, b| self.at(a).cmp(self.at(b)))
     }
 
-    /// A part of the order by weights, then by bytes.
+    /// Returns the element indices at positions `range` when sorted by weight, then bytewise.
     pub(super) fn by_weight(&self, weights: &[f64], range: Range<usize>, order: Order) -> Vec<u32> {
         self.sorted(range, order, |a, b| {
             let (left, right) = (weights[a as usize], weights[b as usize]);
@@ -56,7 +56,7 @@ impl Elements {
         })
     }
 
-    /// A part of the order by texts.
+    /// Returns the element indices at positions `range` when sorted by `texts`.
     pub(super) fn by_texts(&self, texts: &Texts, range: Range<usize>, order: Order) -> Vec<u32> {
         self.sorted(range, order, |a, b| texts.at(a).cmp(&texts.at(b)))
     }
@@ -97,7 +97,7 @@ pub(super) struct Texts {
 }
 
 impl Texts {
-    /// Asks for the text of each element.
+    /// Looks up the sort key of each element.
     pub(super) fn load(
         elements: &Elements,
         mut append: impl FnMut(&[u8], &mut Vec<u8>) -> bool,
@@ -111,14 +111,14 @@ impl Texts {
         all
     }
 
-    /// None sorts before all texts.
+    /// Returns the sort key of element `at`. A missing key is `None` and sorts first.
     fn at(&self, at: u32) -> Option<&[u8]> {
         self.found[at as usize].then(|| self.texts.at(at))
     }
 }
 
-/// The number that a text is for C's `strtod`: blanks in front are skipped, an empty text is 0, and
-/// a zero byte ends it. `None` when something is left over.
+/// Parses a weight like C's `strtod`: skips leading whitespace, treats empty text as 0 and stops at
+/// NUL. Returns `None` if other characters remain.
 pub(super) fn weight(text: &[u8]) -> Option<f64> {
     let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
     if text.is_empty() {

@@ -1,4 +1,4 @@
-//! The patterns of BY and GET: where the weight or a value of an element stands.
+//! The BY and GET patterns of SORT, which locate an element's weight or value.
 //!
 //! ```text
 //! weight_*        the string under the key that has the element in place of the star
@@ -16,18 +16,18 @@ use ochre_command::{Data, Key};
 
 use crate::bitmap::text_bytes;
 
-/// A pattern.
+/// A parsed BY or GET pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pattern<'a> {
-    /// The element itself.
+    /// The pattern `#`, which yields the element itself.
     Element,
-    /// Nothing at all.
+    /// A pattern without `*`, which yields no value.
     Nothing,
     /// The value of a key or hash field.
     Key {
         before: &'a [u8],
         behind: &'a [u8],
-        /// The field, when the key is one of a hash.
+        /// The hash field after `->`, if any.
         field: Option<&'a [u8]>,
     },
 }

@@ -43,7 +43,7 @@ fn xack(ctx: &mut Ctx<'_>) -> Result {
         Ok(ids(args)?.into_iter().filter(|id| group.acknowledge(*id)).count())
     })?;
     let count = done.map_or(0, |(count, _)| count);
-    // No event: the entries are as they were.
+    // No keyspace event is sent, because the entries are unchanged.
     ctx.data.work.counts.dirty += count as u64;
     ctx.reply.integer(count as i64);
     Ok(())
@@ -79,7 +79,7 @@ fn xackdel(ctx: &mut Ctx<'_>) -> Result {
 /// The effect of XNACK on the delivery count.
 #[derive(Debug, Clone, Copy)]
 enum Mode {
-    /// The delivery did not count.
+    /// The last delivery is not counted.
     Silent,
     Fail,
     /// The entry should never be delivered again.
@@ -150,7 +150,7 @@ fn xnack(ctx: &mut Ctx<'_>) -> Result {
         Ok(count)
     })?;
     if count > 0 {
-        // Readers that claim may be waiting for what was given back.
+        // Readers blocked with CLAIM may be waiting for the released entries.
         ctx.data.work.counts.dirty += count - 1;
         ctx.data.changed_aside(key, Class::Stream, "xnack");
     }

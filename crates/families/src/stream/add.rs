@@ -1,8 +1,8 @@
-//! XADD, and what makes it idempotent: XCFGSET, XIDMPRECORD.
+//! XADD, and the commands for idempotent producers: XCFGSET, XIDMPRECORD.
 //!
-//! An entry is logged with the id it got. Its trim is logged exactly: as a length, or, where groups'
-//! references were respected, as the id that the trim looked up to. A message that a producer named is
-//! logged as XADD and XIDMPRECORD, and one that was there already as nothing.
+//! An entry is logged with its assigned ID. A trim is logged in exact form: as a length, or as the
+//! ID at which it stopped if it honored group references. An idempotent add is logged as XADD and
+//! XIDMPRECORD; a duplicate is not logged.
 
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int_or};
@@ -90,7 +90,7 @@ fn xadd(ctx: &mut Ctx<'_>) -> Result {
     let (id, trimmed) = match added {
         Added::Known(id) => {
             write_id(&mut ctx.reply, id);
-            // The count of repeats is no change that a log has to carry.
+            // The duplicate counter is not replicated.
             ctx.data.no_effect();
             return Ok(());
         }
@@ -111,7 +111,7 @@ fn xadd(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// The entry that a producer's message became; counts the repeat.
+/// Returns the entry ID of a message that the producer has already added, and counts the duplicate.
 fn known(stream: &mut Stream, producer: &[u8], message: &[u8], now_ms: i64) -> Option<StreamId> {
     let id = stream.idempotence()?.find(producer, message, now_ms)?;
     stream.idempotence_mut().duplicates += 1;

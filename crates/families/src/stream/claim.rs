@@ -1,6 +1,7 @@
 //! Taking over pending entries of other consumers: XCLAIM, XAUTOCLAIM.
 //!
-//! An entry that is pending but gone from the stream is dropped on the way, which is logged as XACK.
+//! A pending entry that was deleted from the stream is dropped when encountered, and logged as
+//! XACK.
 
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int, int_or, is};
@@ -86,7 +87,7 @@ enum Outcome {
 }
 
 impl Claimer<'_> {
-    /// Creates the consumer if need be, and notes that it was seen.
+    /// Creates the consumer if necessary and updates its seen time.
     fn appear(
         stream: &mut Stream,
         group: &[u8],

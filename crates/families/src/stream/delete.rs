@@ -98,7 +98,7 @@ fn xdelex(ctx: &mut Ctx<'_>) -> Result {
     if codes.contains(&Deleted::Gone) {
         ctx.data.changed(key, Class::Stream, "xdel");
     } else if is_there && references == References::Remove {
-        // References to entries that were not there may have gone.
+        // References to already deleted entries may have been removed.
         ctx.data.work.counts.dirty += 1;
     }
     ctx.reply.array(codes.len());

@@ -1,8 +1,8 @@
 //! The logged effects of consumer group commands.
 //!
-//! A delivery is logged as the claim that has the same result, with its absolute time and count, and
-//! is applied by XCLAIM with FORCE; how far a group has read is logged as XGROUP SETID. Entries with
-//! the same time and count share one XCLAIM.
+//! A delivery is logged as the claim that has the same result, with its absolute time and count,
+//! and is applied by XCLAIM with FORCE; a group's read position is logged as XGROUP SETID. Entries
+//! with the same time and count share one XCLAIM.
 
 use ochre_command::{Data, Key};
 use ochre_types::stream::StreamId;
@@ -43,7 +43,7 @@ pub(super) fn claims(
     }
 }
 
-/// Logs that pending entries are gone.
+/// Logs an XACK for the given pending entries.
 pub(super) fn acknowledged(data: &mut Data<'_>, key: Key<'_>, group: &[u8], ids: &[StreamId]) {
     if ids.is_empty() || !data.env.log.is_on() {
         return;
@@ -54,7 +54,7 @@ pub(super) fn acknowledged(data: &mut Data<'_>, key: Key<'_>, group: &[u8], ids:
     data.effect(words.iter());
 }
 
-/// Logs how far a group has read.
+/// Logs a group's read position as XGROUP SETID.
 pub(super) fn position(
     data: &mut Data<'_>,
     key: Key<'_>,

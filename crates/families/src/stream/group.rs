@@ -1,4 +1,4 @@
-//! XGROUP: making, moving and removing consumer groups and their consumers.
+//! XGROUP: creating, repositioning and deleting consumer groups, and managing their consumers.
 
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int};
@@ -68,7 +68,7 @@ pub const COMMANDS: &[CommandSpec] =
             ),
         ])];
 
-/// The key has to be there, unless MKSTREAM makes it.
+/// The error for XGROUP on a missing key without MKSTREAM.
 const NO_KEY: ReplyError = ReplyError::fixed(
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use \
      the MKSTREAM option to create an empty stream automatically.",
@@ -107,7 +107,8 @@ impl Options {
     }
 }
 
-/// The id that a group is set to; `$` is the stream's last. Only SETID takes `-` and `+`.
+/// Parses a group's last-delivered ID. `$` means the stream's last ID. Only SETID accepts `-` and
+/// `+`.
 fn position(arg: &[u8], stream: &Stream, signs: bool) -> Result<StreamId> {
     match arg {
         b"$" => Ok(stream.last_id),
@@ -125,7 +126,7 @@ fn create(ctx: &mut Ctx<'_>) -> Result {
     let is_there = ctx.data.find(key).is_some();
     edit(&mut ctx.data, key, absent, |stream, _, _| {
         if args.len() > 8 {
-            // An option twice, which Redis and Valkey see no sooner than here.
+            // An option is repeated. Redis and Valkey detect that only at this point.
             return Err(bad_subcommand("XGROUP", args[1]));
         }
         let group = Group::new(position(at, stream, false)?, options.entries_read);
@@ -141,7 +142,7 @@ fn create(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Lends out the stream for a subcommand; `needed` is the group that has to be there.
+/// Edits the stream for an XGROUP subcommand. `needed` names a group that must exist.
 fn change<R>(
     ctx: &mut Ctx<'_>,
     needed: Option<&[u8]>,

@@ -16,7 +16,7 @@ use super::{
 const KEY: KeySpec = KeySpec::one(2, READS);
 const HELP: Flags = Flags::LOADING.union(Flags::STALE);
 
-/// Entries that FULL shows of each thing, unless it says otherwise.
+/// The default COUNT of XINFO STREAM FULL.
 const SHOWN: usize = 10;
 
 /// Specs of the commands in this file.

@@ -1,9 +1,8 @@
-//! Stream commands, one file for each thing that is done to a stream.
+//! Stream commands, with one file per operation.
 //!
-//! Reading goes through `read`, writing through `edit`, which lends the stream out. A stream whose
-//! entries are all gone stays. Effects are logged: generated IDs, exact trims, and the owner and
-//! delivery time of pending entries (XCLAIM, XACK, XGROUP SETID), so that a replayed log gives the
-//! same pending lists.
+//! Reading goes through `read`, writing through `edit`. An empty stream is not deleted. Effects are
+//! logged: generated IDs, exact trims, and the owner and delivery time of pending entries (XCLAIM,
+//! XACK, XGROUP SETID), so that a replayed log gives the same pending lists.
 //!
 //! Source: documentation of the stream commands of Redis 7.2, Valkey 9.1 and Redis 8.10; errors and
 //! edges by comparison with redis-server 7.0.15.
@@ -41,11 +40,11 @@ const DELETES: KeyFlags = KeyFlags::RW.union(KeyFlags::DELETE);
 const UPDATE: KeySpec = KeySpec::one(1, UPDATES);
 const DELETE: KeySpec = KeySpec::one(1, DELETES);
 
-/// An argument is not a valid id.
+/// The error for an invalid stream ID.
 const INVALID_ID: ReplyError =
     ReplyError::fixed("ERR Invalid stream ID specified as stream command argument");
 
-/// The stream under a key, for reading.
+/// Looks up the stream at `key` for reading; `None` if the key is absent.
 fn read<'d>(data: &'d mut Data<'_>, key: Key<'_>) -> Result<Option<&'d Stream>> {
     data.stored(key).map(as_stream).transpose()
 }
@@ -69,7 +68,7 @@ enum Absent {
     Leave,
 }
 
-/// Edits the stream under a key; `None` when the key is absent and is left so.
+/// Edits the stream at `key`. Returns `None` if the key is absent and is not created.
 fn edit<R>(
     data: &mut Data<'_>,
     key: Key<'_>,
@@ -86,12 +85,12 @@ fn edit<R>(
     })
 }
 
-/// An id in full, or its milliseconds alone with `missing_seq` for the rest.
+/// Parses a stream ID. `missing_seq` is used if the sequence number is omitted.
 fn id(arg: &[u8], missing_seq: u64) -> Result<StreamId> {
     StreamId::parse(arg, missing_seq).ok_or(INVALID_ID)
 }
 
-/// An id, or one of the signs for the lowest and the highest.
+/// Parses a stream ID, or `-` and `+` for the minimum and maximum.
 fn id_or_sign(arg: &[u8], missing_seq: u64) -> Result<StreamId> {
     match arg {
         b"-" => Ok(StreamId::MIN),
@@ -100,7 +99,7 @@ fn id_or_sign(arg: &[u8], missing_seq: u64) -> Result<StreamId> {
     }
 }
 
-/// The ids of all arguments.
+/// Parses each argument as a stream ID.
 fn ids(args: &[&[u8]]) -> Result<Vec<StreamId>> {
     args.iter().map(|arg| id(arg, 0)).collect()
 }
@@ -149,19 +148,19 @@ fn shown(text: &[u8]) -> std::borrow::Cow<'_, str> {
     String::from_utf8_lossy(text)
 }
 
-/// The key or its group is absent.
+/// The NOGROUP error for a missing key or group.
 fn no_group(key: &[u8], group: &[u8]) -> ReplyError {
     let (key, group) = (shown(key), shown(group));
     ReplyError::new(format!("NOGROUP No such key '{key}' or consumer group '{group}'"))
 }
 
-/// The group is absent, but its key is.
+/// The NOGROUP error for a missing group of an existing key.
 fn no_group_for_key(key: &[u8], group: &[u8]) -> ReplyError {
     let (key, group) = (shown(key), shown(group));
     ReplyError::new(format!("NOGROUP No such consumer group '{group}' for key name '{key}'"))
 }
 
-/// A subcommand with arguments that it does not know.
+/// The error for a subcommand with invalid arguments.
 fn bad_subcommand(container: &str, given: &[u8]) -> ReplyError {
     let given = shown(&given[..given.len().min(128)]);
     ReplyError::new(format!(
@@ -169,7 +168,7 @@ fn bad_subcommand(container: &str, given: &[u8]) -> ReplyError {
     ))
 }
 
-/// Lends out a stream with one of its groups; the error is that of a missing key or group.
+/// Edits a stream and one of its groups. Fails if the key or group is missing.
 fn edit_group<R>(
     data: &mut Data<'_>,
     key: Key<'_>,
@@ -191,13 +190,13 @@ fn owner_name(group: &Group, owner: Option<ConsumerId>) -> &[u8] {
     owner.and_then(|owner| group.consumer(owner)).map_or(b"", |consumer| consumer.name())
 }
 
-/// A help text, as every container's HELP gives it.
+/// Writes `lines` as a standard HELP reply.
 fn write_help(reply: &mut Reply<'_>, lines: &[&str]) {
     reply.array(lines.len());
     lines.iter().for_each(|line| reply.status(line));
 }
 
-/// The part of a stream command that names ids: `IDS count id [id ...]`, which may stand anywhere.
+/// Parses the `IDS count id [id ...]` clause, which may appear anywhere among the options.
 fn counted_ids(options: &mut Cursor<'_>) -> Result<Vec<StreamId>> {
     const BAD_COUNT: ReplyError = ReplyError::fixed("ERR Number of IDs must be a positive integer");
     const MISMATCH: ReplyError =
@@ -208,7 +207,7 @@ fn counted_ids(options: &mut Cursor<'_>) -> Result<Vec<StreamId>> {
     ids(words)
 }
 
-/// Whether an argument is one of the words, in any case.
+/// Whether `arg` equals one of `words`, ignoring case.
 fn is_any(arg: &[u8], words: &[&str]) -> bool {
     words.iter().any(|word| is(arg, word))
 }

@@ -7,7 +7,7 @@ use ochre_types::stream::{Bound, References, StreamId, Trim};
 
 use super::id;
 
-/// Entries that an approximate trim without LIMIT may remove: this many blocks' worth.
+/// The default limit of an approximate trim, in blocks.
 const BLOCKS_PER_TRIM: u64 = 100;
 /// The default limit of an approximate trim when blocks have no entry limit.
 const UNBOUNDED_TRIM: u64 = 10_000;
@@ -16,11 +16,11 @@ const TRIM_MAX: u64 = 1_000_000;
 /// The ID argument of XADD.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NewId {
-    /// `*`
+    /// `*`: generate the whole ID.
     Auto,
-    /// `ms-*`
+    /// `ms-*`: generate only the sequence number.
     Within(u64),
-    /// `ms-seq`
+    /// `ms-seq`: use this explicit ID.
     Given(StreamId),
 }
 
@@ -38,14 +38,14 @@ pub(super) struct Options<'a> {
     pub(super) create: bool,
     pub(super) trim: Option<Trim>,
     pub(super) message: Option<Message<'a>>,
-    /// XADD: the id, and where the fields begin.
+    /// For XADD, the requested ID and the argument index of the first field.
     pub(super) new_id: Option<(NewId, usize)>,
     references: Option<References>,
     limit: Option<u64>,
 }
 
 impl<'a> Options<'a> {
-    /// Reads the options from argument 2 on; `adding` for XADD, which stops at the id.
+    /// Parses the options starting at argument 2. With `adding` (XADD), parsing stops at the ID.
     pub(super) fn parse(args: &[&'a [u8]], adding: bool, limits: &Limits) -> Result<Self> {
         let mut options = Self {
             create: true,
@@ -88,7 +88,7 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// Reads `[= | ~] threshold`; returns how many arguments that were.
+    /// Parses `[= | ~] threshold`. Returns the number of arguments consumed.
     fn bound(&mut self, by_count: bool, rest: &[&[u8]]) -> Result<usize> {
         const BOTH: ReplyError = ReplyError::fixed(
             "ERR syntax error, MAXLEN and MINID options at the same time are not compatible",
@@ -190,7 +190,7 @@ fn limit(arg: &[u8]) -> Result<u64> {
 
 fn new_id(arg: &[u8]) -> Result<NewId> {
     match arg.strip_suffix(b"-*") {
-        // Milliseconds alone: `id` would also take a number behind a dash.
+        // Accept only milliseconds here; `id` would also accept a sequence number.
         Some(ms) if !ms.contains(&b'-') => Ok(NewId::Within(id(ms, 0)?.ms)),
         _ => Ok(NewId::Given(id(arg, 0)?)),
     }

@@ -1,4 +1,4 @@
-//! XPENDING: what was delivered and not acknowledged.
+//! XPENDING: lists entries that were delivered but not acknowledged.
 
 use ochre_command::Ctx;
 use ochre_command::args::{int, is};
@@ -24,7 +24,7 @@ pub const COMMANDS: &[CommandSpec] =
             "key group [[IDLE min-idle-time] start end count [consumer]]",
         )];
 
-/// The long form's arguments.
+/// The arguments of the extended form of XPENDING.
 struct Filter<'a> {
     min_idle_ms: i64,
     start: StreamId,
@@ -56,7 +56,7 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// Milliseconds since an entry was delivered; -1 when it was given back.
+/// Milliseconds since an entry was delivered; -1 if XNACK released it.
 pub(super) fn idle_ms(pending: &Pending, now_ms: i64) -> i64 {
     match pending.owner {
         None => -1,

@@ -1,4 +1,4 @@
-//! Reading what is new: XREAD and XREADGROUP.
+//! Reading new stream entries: XREAD and XREADGROUP.
 //!
 //! XREAD returns entries after an ID. XREADGROUP with `>` returns the group's unread entries and
 //! marks them pending; with an ID it returns the consumer's pending entries after it. CLAIM first
@@ -55,24 +55,24 @@ pub const COMMANDS: &[CommandSpec] = &[
 /// The start position of a stream read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum From {
-    /// Behind this id; with a group, in the consumer's pending entries.
+    /// Read after this ID. With a group, read the consumer's pending entries.
     After(StreamId),
-    /// `>`: what the group has not read.
+    /// `>`: read entries not yet delivered to the group.
     Unread,
 }
 
-/// A command's arguments.
+/// The parsed arguments of XREAD or XREADGROUP.
 #[derive(Debug, Clone)]
 pub(super) struct Request<'a> {
-    /// Group and consumer.
+    /// The group and consumer names; `None` for XREAD.
     pub(super) group: Option<(&'a [u8], &'a [u8])>,
     pub(super) keys: &'a [&'a [u8]],
     pub(super) ids: &'a [&'a [u8]],
-    /// Entries of one stream; `usize::MAX` for all.
+    /// Maximum entries per stream; `usize::MAX` for no limit.
     count: usize,
     /// BLOCK timeout in milliseconds; 0 blocks forever.
     block_ms: Option<i64>,
-    /// Milliseconds that a pending entry is left with its consumer.
+    /// CLAIM: minimum idle time in milliseconds before a pending entry is taken over.
     pub(super) claim_ms: Option<i64>,
     noack: bool,
 }
@@ -159,7 +159,7 @@ impl<'a> Request<'a> {
         Ok(request)
     }
 
-    /// The command to run when one of the keys is ready, with the ids as they are by now.
+    /// Builds the command to run when a key is ready, with its start IDs already resolved.
     fn serve(&self, from: &[From]) -> Vec<Vec<u8>> {
         let mut words: Vec<Vec<u8>> = match self.group {
             None => vec![b"XREAD".to_vec()],
@@ -195,7 +195,7 @@ fn block_ms(arg: &[u8]) -> Result<i64> {
     }
 }
 
-/// Waits, or answers that there is nothing.
+/// Blocks the client if requested and allowed; otherwise replies with null.
 fn wait(ctx: &mut Ctx<'_>, request: &Request<'_>, from: &[From]) -> Result {
     let Some(ms) = request.block_ms.filter(|_| ctx.may_block) else {
         ctx.reply.null_array();
@@ -218,7 +218,7 @@ fn wait(ctx: &mut Ctx<'_>, request: &Request<'_>, from: &[From]) -> Result {
     Ok(())
 }
 
-/// Streams' names with their entries: a map in RESP3, an array of pairs in RESP2.
+/// Builds the reply of stream names and entries: a map in RESP3, an array of pairs in RESP2.
 struct Served {
     mark: ochre_resp::reply::Deferred,
     start: usize,
@@ -239,7 +239,7 @@ impl Served {
         self.count += 1;
     }
 
-    /// False, with nothing written, when no stream had anything.
+    /// Completes the reply. Returns false and writes nothing if no stream had entries.
     fn finish(self, reply: &mut Reply<'_>) -> bool {
         match (self.count, reply.is_resp3()) {
             (0, _) => reply.truncate(self.start),
@@ -262,7 +262,7 @@ fn xread(ctx: &mut Ctx<'_>) -> Result {
         let stream = peek(&mut ctx.data, key)?;
         from.push(match arg {
             b"$" => stream.map_or(StreamId::MIN, |stream| stream.last_id),
-            // The last entry: what is behind the id before it.
+            // To return the last entry, start just before its ID.
             b"+" => match stream.and_then(Stream::last) {
                 Some(last) => last.id.previous().unwrap_or(StreamId::MIN),
                 None => stream.map_or(StreamId::MIN, |stream| stream.last_id),
@@ -337,9 +337,9 @@ fn xreadgroup(ctx: &mut Ctx<'_>) -> Result {
 #[derive(Debug, Default)]
 struct Delivery {
     consumer_made: bool,
-    /// Pending entries as they are now.
+    /// The updated state of the delivered pending entries.
     claimed: Vec<Claimed>,
-    /// Pending entries that are no more: their entries were deleted.
+    /// Pending IDs that were dropped because their stream entries were deleted.
     dropped: Vec<StreamId>,
     /// The group's new last ID and entries-read counter.
     position: Option<(StreamId, Option<i64>)>,
@@ -365,7 +365,8 @@ fn deliver(
             && request.claim_ms.is_none()
             && newest.is_none_or(|newest| newest <= readers.last_id)
         {
-            // Redis 7.0 makes a consumer when there is something for it, later releases at once.
+            // Redis 7.0 creates a consumer on its first delivery; later versions create it
+            // immediately.
             return Ok(delivery);
         }
         let (owner, made) = readers.add_consumer(consumer, now_ms);
@@ -441,7 +442,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// One more delivery of a pending entry, to this consumer.
+    /// Assigns a pending entry to this consumer and increments its delivery count.
     fn take_over(&mut self, id: StreamId, delivery: &mut Delivery) {
         let Some(group) = self.stream.group_mut(self.group) else { return };
         let before = group.pending(id).map_or(0, |pending| pending.deliveries);
@@ -513,8 +514,8 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// Entries that CLAIM takes over, the longest pending first. Those that are gone from the stream
-    /// are dropped.
+    /// Returns the entries that CLAIM takes over, longest idle first. Drops pending IDs that were
+    /// deleted from the stream.
     fn due(&mut self, delivery: &mut Delivery) -> Vec<StreamId> {
         let Some(ms) = self.request.claim_ms else { return Vec::new() };
         let latest_ms = self.now_ms.saturating_sub(ms);

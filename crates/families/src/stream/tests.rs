@@ -1,4 +1,4 @@
-//! Stream commands beside an empty keyspace: what they answer, log and wait for.
+//! Tests of the stream commands: replies, logged effects and blocking.
 
 use ochre_resp::Protocol;
 use ochre_types::value::Type;

@@ -1,19 +1,17 @@
 //! Helpers for the engine to serve blocked stream readers after a key changes.
 //!
-//! A waiting XREAD or XREADGROUP names several keys, each with an id of its own, so it is cut down to
-//! the keys that may have changed; and it takes nothing away, so a change may serve any number of waiters, or
-//! none. [`is_ready`] says beforehand whether running the command would answer: with entries, or with
-//! an error because the group it waits for is gone.
+//! A blocked XREAD or XREADGROUP has one ID per key, so it is narrowed to the keys that may have
+//! changed. Reading removes no entries, so one change may serve any number of waiters. [`is_ready`]
+//! predicts whether the command would reply, with entries or with an error for a deleted group.
 
 use ochre_command::{Data, Key};
 
 use super::read::Request;
 use super::{id, peek};
 
-/// A waiting command cut down to those of its keys that are chosen; `None` when it names none of
-/// them.
+/// Restricts a blocked command to the keys that satisfy `chosen`; `None` if there are none.
 pub fn narrow<'a>(args: &[&'a [u8]], chosen: impl Fn(&[u8]) -> bool) -> Option<Vec<&'a [u8]>> {
-    // Behind the names of group and consumer, which may be any words.
+    // Skip the group and consumer names, which may look like keywords.
     let from = if args.first()?.eq_ignore_ascii_case(b"XREADGROUP") { 4 } else { 1 };
     let keys = from + args.get(from..)?.iter().position(|word| *word == b"STREAMS")? + 1;
     let count = (args.len() - keys) / 2;
@@ -26,7 +24,7 @@ pub fn narrow<'a>(args: &[&'a [u8]], chosen: impl Fn(&[u8]) -> bool) -> Option<V
     (narrowed.len() > keys).then_some(narrowed)
 }
 
-/// Whether a command that [`narrow`] made would answer now.
+/// Whether a command built by [`narrow`] would reply now instead of blocking.
 pub fn is_ready(data: &mut Data<'_>, key: Key<'_>, args: &[&[u8]]) -> bool {
     let is_group = args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"XREADGROUP"));
     let Ok(request) = Request::parse(args, is_group) else { return false };
@@ -39,7 +37,7 @@ pub fn is_ready(data: &mut Data<'_>, key: Key<'_>, args: &[&[u8]]) -> bool {
         };
         return stream.last().is_some_and(|last| last.id > after);
     };
-    // A key that is gone or of another type answers too: with the error that says so.
+    // A deleted key or a wrong type also ends the wait, with an error.
     let Ok(Some(stream)) = stream else { return true };
     let Some(group) = stream.group(group) else { return true };
     let due = request.claim_ms.is_some_and(|ms| group.has_due(now_ms.saturating_sub(ms)));

@@ -1,7 +1,7 @@
 //! Changing a part of a string: APPEND, SETRANGE.
 //!
 //! A large string grows in place, with spare capacity so that repeated appends are amortised O(1);
-//! a small one is put together anew in its entry. Either is `raw` from then on.
+//! a small one is rebuilt in its entry. Either is `raw` from then on.
 
 use std::sync::Arc;
 
@@ -96,14 +96,14 @@ fn setrange(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// The end of `len` bytes at `at`, unless a string cannot be so long.
+/// Returns `at + len`, or an error if that exceeds the maximum string length.
 fn within_limit(ctx: &Ctx<'_>, at: usize, len: usize) -> Result<usize> {
     at.checked_add(len)
         .filter(|end| *end <= ctx.data.env.string_max)
         .ok_or(outcome::STRING_TOO_LONG)
 }
 
-/// Writes `part` at `offset` of the string at `entry_ref`, which grows as far as it must.
+/// Writes `part` at `offset` of the string at `entry_ref`, extending the string if necessary.
 fn overwrite(
     ctx: &mut Ctx<'_>,
     key: Key<'_>,

@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::bytes;
 
-/// Digits of a digest.
+/// Length of a digest, in hexadecimal digits.
 pub(super) const LEN: usize = 16;
 
 /// Specs of the commands in this file.

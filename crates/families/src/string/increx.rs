@@ -1,4 +1,4 @@
-//! INCREX: counting within bounds and with an expiry, in one step. A rate limiter of fixed windows is
+//! INCREX: an atomic increment with bounds and an expiry. A rate limiter of fixed windows is
 //! `INCREX key UBOUND 100 EX 60 ENX`.
 //!
 //! ```text
@@ -8,9 +8,9 @@
 //!                                     outside:            nothing happens, answered with 0
 //! ```
 //!
-//! A bound that is not given is that of the type: 64-bit integers, or `long double` with BYFLOAT. A
-//! refused increment leaves an absent key absent and an expiry alone. Decimals are computed in 80 bits
-//! as INCRBYFLOAT does; a number is compared with a bound to the 17 decimals that are stored.
+//! Bounds default to the limits of the type: 64-bit integers, or `long double` with BYFLOAT. A
+//! refused increment leaves an absent key absent and an expiry alone. Decimals are computed in 80
+//! bits as INCRBYFLOAT does; a number is compared with a bound to the 17 decimals that are stored.
 //!
 //! The result is logged as SET, so that replicas compute nothing. Cost: O(1). Source: documentation
 //! of INCREX in Redis 8.8; texts of errors as proposed for Valkey 9.2.
@@ -67,7 +67,7 @@ struct Options<'a> {
     high: Option<&'a [u8]>,
     saturate: bool,
     expiry: Expiry<'a>,
-    /// Only a key without expiry gets one.
+    /// ENX: set the expiry only if the key has none.
     only_new: bool,
 }
 
@@ -87,7 +87,7 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// Takes one option; each may be given once.
+    /// Parses one option. Each option may appear only once.
     fn take(&mut self, word: &[u8], cursor: &mut Cursor<'a>) -> Result {
         if is(word, "saturate") {
             self.saturate = true;
@@ -137,7 +137,7 @@ fn by_int(ctx: &mut Ctx<'_>, options: &Options<'_>, step: i64, expiry: Option<Mi
         Some(entry_ref) => parse_i64(bytes(ctx.data.text_at(key, entry_ref)?, &mut room))
             .ok_or(outcome::NOT_INTEGER)?,
     };
-    // The sum of two 64-bit integers, and what of it is within the bounds, which is one again.
+    // Add in 128 bits to avoid overflow. The clamped result fits in 64 bits again.
     let sum = i128::from(old) + i128::from(step);
     let new = sum.clamp(i128::from(low), i128::from(high)) as i64;
     let applies = i128::from(new) == sum || options.saturate;
@@ -182,7 +182,7 @@ fn by_float(
         return Err(NO_NUMBER);
     }
     let (sum, bound) = match old.value.checked_add(step.value) {
-        // A sum that no long double holds is beyond the bound that the step leads to.
+        // On `long double` overflow, the increment's sign determines which bound was crossed.
         None => (None, if step.is_negative { low } else { high }),
         Some(sum) if high.is_some_and(|high| is_above(sum, high.minus)) => (None, high),
         Some(sum) if low.is_some_and(|low| is_below(sum, low)) => (None, low),
@@ -223,7 +223,7 @@ struct Change<'c, 'a> {
     entry_ref: Option<EntryRef>,
     event: &'static str,
     options: &'c Options<'a>,
-    /// The expiry that was given.
+    /// The requested expiry in Unix milliseconds, if any.
     expiry: Option<Millis>,
 }
 
@@ -259,7 +259,7 @@ impl Change<'_, '_> {
     }
 }
 
-/// A number with its negative, which its text gives exactly.
+/// A `long double` and its exact negation, both parsed from text.
 #[derive(Clone, Copy, Debug)]
 struct Number {
     value: LongDouble,
@@ -278,12 +278,12 @@ impl Number {
         Some(Self { value, minus, is_negative: text.starts_with(b"-") })
     }
 
-    /// A bound.
+    /// Parses a bound, which must be finite.
     fn finite(text: &[u8]) -> Result<Self> {
         Self::parse(text).filter(|n| !n.value.is_infinite()).ok_or(outcome::NOT_FLOAT)
     }
 
-    /// The least or the largest `long double`: 64 ones, as far up as the exponent goes.
+    /// Returns the largest finite `long double`, or its negation if `least` is set.
     fn limit(least: bool) -> Result<Self> {
         let text: &[u8] =
             if least { b"-0xffffffffffffffffp16320" } else { b"0xffffffffffffffffp16320" };
@@ -291,16 +291,16 @@ impl Number {
     }
 }
 
-/// Whether `a` is more than the number whose negative is `minus_b`, by at least what is stored.
+/// Whether `a` is greater than `b` at the stored precision. `minus_b` is the negation of `b`.
 fn is_above(a: LongDouble, minus_b: LongDouble) -> bool {
     match a.checked_add(minus_b) {
         Some(difference) => !matches!(text_of(difference).as_slice(), [b'-', ..] | b"0"),
-        // Two finite numbers that are so far apart have different signs.
+        // The difference overflowed, so the two numbers have opposite signs.
         None => !text_of(a).starts_with(b"-"),
     }
 }
 
-/// Whether `n` is less than `bound`, by at least what is stored.
+/// Whether `n` is less than `bound` at the stored precision.
 fn is_below(n: LongDouble, bound: Number) -> bool {
     match n.checked_add(bound.minus) {
         Some(difference) => text_of(difference).starts_with(b"-"),
@@ -352,7 +352,7 @@ mod tests {
         assert_eq!(bench.run("INCREX k UBOUND 100 LBOUND 100 BYINT -7 SATURATE"), "*2|:100|:0|");
         assert_eq!(bench.run("INCREX k LBOUND 90 BYINT -11"), "*2|:100|:0|");
         assert_eq!(bench.run("INCREX k LBOUND 90 BYINT -11 SATURATE"), "*2|:90|:-10|");
-        // Nearer to the bound is still outside.
+        // A result that is closer to the bound but still outside it is refused.
         assert_eq!(bench.run("INCREX k UBOUND 10 BYINT -1"), "*2|:90|:0|");
         assert_eq!(bench.run("INCREX new LBOUND 3 SATURATE"), "*2|:3|:3|");
         bench.run("SET low -9223372036854775808");

@@ -115,7 +115,7 @@ fn reply_runs(ctx: &mut Ctx<'_>, options: &Options, runs: &[Run], total: u32) {
     reply.integer(i64::from(total));
 }
 
-/// A run of common bytes: where it begins in either string.
+/// A run of matching bytes, with its start offset in each string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Run {
     a: usize,
@@ -123,14 +123,14 @@ struct Run {
     len: usize,
 }
 
-/// The length of the longest common subsequence of each pair of beginnings.
+/// The LCS lengths for all pairs of prefixes of two strings.
 struct Table {
     lengths: Vec<u32>,
     width: usize,
 }
 
 impl Table {
-    /// The table of two strings; `None` when it would take more than `bytes_max` bytes.
+    /// Builds the LCS table for two strings; `None` when it would take more than `bytes_max` bytes.
     fn new(a: &[u8], b: &[u8], bytes_max: usize) -> Option<Self> {
         let width = b.len() + 1;
         let cells = (a.len() + 1).checked_mul(width)?;

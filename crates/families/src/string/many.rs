@@ -87,7 +87,7 @@ fn mset(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Keys and values after the command's name.
+/// Returns the arguments after the command name as key-value pairs.
 fn pairs<'a>(ctx: &Ctx<'a>) -> Result<&'a [[&'a [u8]; 2]]> {
     match ctx.args[1..].as_chunks() {
         (pairs, []) => Ok(pairs),
@@ -130,7 +130,7 @@ fn msetex(ctx: &mut Ctx<'_>) -> Result {
         match options.condition {
             Condition::Absent => !exists(),
             Condition::Present => exists(),
-            // The syntax of this command has no other.
+            // MSETEX accepts no other condition.
             _ => true,
         }
     });
@@ -147,7 +147,7 @@ fn msetex(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Logs an MSETEX without expiry by commands that every version knows.
+/// Logs an MSETEX without a new expiry as commands that every Redis version supports.
 fn log_plain(ctx: &mut Ctx<'_>, pairs: &[[&[u8]; 2]], keep: bool) {
     if keep {
         for [name, value] in pairs {

@@ -1,9 +1,9 @@
-//! String commands, one file for each thing that is done to a string.
+//! String commands, with one file per operation.
 //!
-//! A string is read as [`Text`]: bytes in the key's entry, an integer, or a large string behind a
-//! count. Large strings (above `SHARED_MIN`) are not copied into a reply: the reply gets the
-//! header and the line end, and `PendingEffects::blobs` the place between them with the shared bytes, which
-//! the engine sends from where they are.
+//! A string is read as [`Text`]: bytes in the key's entry, an integer, or a reference-counted large
+//! string. Large strings (above `SHARED_MIN`) are not copied into a reply: the reply gets the
+//! header and the line end, and `PendingEffects::blobs` records where the engine inserts the shared
+//! bytes.
 //!
 //! Source: documentation of the string commands of Redis 8.8 and Valkey 9.1.
 
@@ -23,14 +23,14 @@ mod options;
 pub mod read;
 pub mod set;
 
-/// From this many bytes on a value is sent from storage instead of being copied.
+/// Minimum size in bytes of a value that is sent without copying.
 const SHARED_MIN: usize = 16 * 1024;
 
 /// A large string that is to be sent without a copy.
 type Blob = Arc<Vec<u8>>;
 
-/// Writes a string, unless it is so large that it is given back for [`share`]: by then the data is no
-/// longer borrowed.
+/// Writes a string to the reply. A large string is returned instead, for the caller to pass to
+/// [`share`] after the borrow ends.
 #[inline]
 fn write(reply: &mut Reply<'_>, text: Text<'_>) -> Option<Blob> {
     match text {
@@ -42,7 +42,7 @@ fn write(reply: &mut Reply<'_>, text: Text<'_>) -> Option<Blob> {
     None
 }
 
-/// Records a large string to be sent at this place of the reply.
+/// Records a large string to be sent at the current position of the reply.
 #[cold]
 fn share(ctx: &mut Ctx<'_>, blob: Blob) {
     ctx.reply.bulk_header(blob.len());

@@ -1,7 +1,7 @@
 //! Strings as numbers: INCR, DECR, INCRBY, DECRBY, INCRBYFLOAT.
 //!
-//! An integer is stored as one, so that counting neither reads nor writes text. INCRBYFLOAT computes
-//! in 80-bit precision and is logged as the SET of its result: replicas need not compute the same.
+//! Integers are stored in binary, so increments need no parsing or formatting. INCRBYFLOAT uses
+//! 80-bit precision and is logged as a SET of its result, so replicas do not recompute it.
 
 use ochre_base::long_double::LongDouble;
 use ochre_base::num::parse_i64;
@@ -83,7 +83,7 @@ fn add(ctx: &mut Ctx<'_>, increment: i64) -> Result {
             let entry = db.entry(entry_ref);
             let old = match db.text(&entry).ok_or(outcome::WRONG_TYPE)? {
                 Text::Int(n) => n,
-                // What APPEND and SETRANGE left may read as an integer without being stored as one.
+                // After APPEND or SETRANGE, a raw string may hold a valid integer.
                 Text::Bytes(bytes) => parse_i64(bytes).ok_or(outcome::NOT_INTEGER)?,
                 Text::Blob(_) => return Err(outcome::NOT_INTEGER),
             };

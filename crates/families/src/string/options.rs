@@ -10,7 +10,7 @@ use ochre_command::outcome::{self, ReplyError, Result};
 
 use super::digest;
 
-/// A digest that cannot be one.
+/// The error for a digest of the wrong length.
 const BAD_DIGEST: ReplyError = ReplyError::fixed("ERR must be exactly 16 hexadecimal characters");
 
 /// The unit and base of a time argument.
@@ -27,7 +27,7 @@ pub(super) enum Unit {
 }
 
 impl Unit {
-    /// The unit that an option's word stands for.
+    /// Parses EX, PX, EXAT or PXAT; `None` for other keywords.
     pub(super) fn of(word: &[u8]) -> Option<Self> {
         let unit = match word.len() {
             2 if is(word, "ex") => Self::Seconds,
@@ -39,7 +39,7 @@ impl Unit {
         Some(unit)
     }
 
-    /// The moment that `text` gives, in Unix milliseconds. `command` is for the error text.
+    /// Converts a time argument to Unix milliseconds. `command` is for the error text.
     pub(super) fn resolve(self, text: &[u8], now: Millis, command: &str) -> Result<Millis> {
         let n = int(text)?;
         let ms = match self {
@@ -60,9 +60,9 @@ pub(super) enum Expiry<'a> {
     /// No expiry option.
     #[default]
     Unsaid,
-    /// KEEPTTL.
+    /// Keep the existing TTL (KEEPTTL).
     Keep,
-    /// PERSIST.
+    /// Remove the TTL (PERSIST).
     Persist,
     /// A new expiry, not yet parsed.
     New(Unit, &'a [u8]),
@@ -81,30 +81,30 @@ impl Expiry<'_> {
 /// The condition for setting a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(super) enum Condition<'a> {
-    /// In any case.
+    /// Set the value unconditionally.
     #[default]
     Always,
-    /// NX: when there is no key.
+    /// NX: the key must not exist.
     Absent,
-    /// XX: when there is one.
+    /// XX: the key must exist.
     Present,
-    /// IFEQ: when the key holds this string.
+    /// IFEQ: the current value must equal this string.
     Equals(&'a [u8]),
-    /// IFNE: when it does not; an absent key holds nothing.
+    /// IFNE: the key must be absent or hold a different string.
     Differs(&'a [u8]),
-    /// IFDEQ: when this is the digest of what the key holds.
+    /// IFDEQ: the current value must have this digest.
     Digests(&'a [u8]),
-    /// IFDNE: when it is not; an absent key has no digest.
+    /// IFDNE: the key must be absent or have a different digest.
     DigestsNot(&'a [u8]),
 }
 
 impl<'a> Condition<'a> {
-    /// Whether a word begins a condition on the string that the key holds.
+    /// Whether `word` is IFEQ, IFNE, IFDEQ or IFDNE.
     pub(super) fn is_comparison(word: &[u8]) -> bool {
         ["ifeq", "ifne", "ifdeq", "ifdne"].iter().any(|known| is(word, known))
     }
 
-    /// The condition of a word and what is after it; `None` if it is no such word.
+    /// Builds a comparison from its keyword and operand; `None` for other keywords.
     pub(super) fn comparison(word: &[u8], wanted: &'a [u8]) -> Option<Self> {
         Some(match () {
             () if is(word, "ifeq") => Self::Equals(wanted),
@@ -126,7 +126,7 @@ impl<'a> Condition<'a> {
         }
     }
 
-    /// Whether the condition looks at the string that the key holds.
+    /// Whether the condition depends on the key's current value.
     pub(super) fn compares(self) -> bool {
         matches!(self, Self::Equals(_) | Self::Differs(_) | Self::Digests(_) | Self::DigestsNot(_))
     }
@@ -149,18 +149,18 @@ impl<'a> Condition<'a> {
     }
 }
 
-/// Which command's options are read.
+/// The command whose options are being parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Syntax {
-    /// SET: all but PERSIST.
+    /// SET accepts every option except PERSIST.
     Set,
-    /// GETEX: a time or PERSIST.
+    /// GETEX accepts an expiry or PERSIST.
     GetEx,
-    /// MSETEX: NX, XX, KEEPTTL or a time.
+    /// MSETEX accepts NX, XX, KEEPTTL and an expiry.
     MsetEx,
 }
 
-/// The options of one command.
+/// The parsed options of SET, GETEX or MSETEX.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub(super) struct Options<'a> {
     /// The condition for setting the value.

@@ -68,8 +68,8 @@ fn get(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Writes the string under `key`, or null when there is no key (the first result says which), or
-/// gives back a large string.
+/// Replies with the string at `key`, or null. Returns whether the key exists, and any large string
+/// that the caller must still send.
 #[inline]
 fn reply_value(ctx: &mut Ctx<'_>, key: Key<'_>) -> Result<(bool, Option<super::Blob>)> {
     let Some(text) = ctx.data.text(key)? else {
@@ -92,7 +92,8 @@ fn getrange(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// The positions from `start` to `end`, both included, where negative ones count from the end.
+/// Resolves inclusive `start` and `end` offsets to a byte range. Negative offsets count from the
+/// end.
 fn part(len: usize, start: i64, end: i64) -> Range<usize> {
     if start < 0 && end < 0 && start > end {
         return 0..0;

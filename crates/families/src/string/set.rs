@@ -1,5 +1,5 @@
-//! Setting one string: SET with its options, SETNX, SETEX, PSETEX, GETSET, and its undoing on a
-//! condition: DELIFEQ of Valkey and DELEX of Redis 8.4.
+//! Setting one string: SET with its options, SETNX, SETEX, PSETEX, GETSET, and conditional
+//! deletion: DELIFEQ of Valkey and DELEX of Redis 8.4.
 //!
 //! SET is logged with an absolute expiry, without GET and comparisons. A value whose expiry has
 //! passed already is not stored; a key that was there is deleted.
@@ -109,7 +109,7 @@ fn set_with_options(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Whether the key is as the condition wants it.
+/// Whether `key` satisfies `condition`.
 fn meets(ctx: &mut Ctx<'_>, key: Key<'_>, condition: Condition<'_>) -> Result<bool> {
     if condition == Condition::Always {
         return Ok(true);
@@ -134,8 +134,8 @@ fn reply_old(ctx: &mut Ctx<'_>, key: Key<'_>) -> Result {
     Ok(())
 }
 
-/// Stores a value with an expiry, logged as SET with an absolute time; with none, the caller says what
-/// is logged.
+/// Stores a value. With an expiry, logs a SET with the absolute time; otherwise logging is left to
+/// the caller.
 pub(crate) fn store(
     ctx: &mut Ctx<'_>,
     key: Key<'_>,
@@ -161,7 +161,7 @@ pub(crate) fn store(
     }
 }
 
-/// Logs the SET that runs without its GET and its comparison: the answers are known.
+/// Logs the current SET without its GET and comparison options, which replay does not need.
 fn log_without_questions(ctx: &mut Ctx<'_>) {
     let mut kept: Vec<&[u8]> = ctx.args[..3].to_vec();
     let mut options = ctx.args[3..].iter();
@@ -230,7 +230,7 @@ fn delex(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Deletes a key that is there if `met`, and answers whether it did.
+/// Deletes `key` if `met` is true, and replies with the number of deleted keys.
 fn delete_if(ctx: &mut Ctx<'_>, key: Key<'_>, met: bool) {
     if met {
         ctx.data.delete(key);

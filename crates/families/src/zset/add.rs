@@ -1,7 +1,7 @@
 //! Adding members and changing scores: ZADD, ZINCRBY.
 //!
-//! All scores are read before anything changes. Both are logged as they are: a replay has the same
-//! set and computes the same sums.
+//! All scores are parsed before any change. Both commands are deterministic and are logged
+//! verbatim.
 
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, float};
@@ -78,7 +78,7 @@ impl Options {
         Err(ReplyError::fixed(error))
     }
 
-    /// The score that a member with the score `old` is to have; `None`: as it is.
+    /// Returns a member's new score, given its `old` one; `None` to leave the member unchanged.
     #[inline]
     fn decide(self, old: Option<f64>, given: f64) -> Option<f64> {
         let Some(old) = old else {
@@ -162,7 +162,7 @@ fn add_all(
             },
             limits,
         );
-        // Only INCR, which has one pair, can meet this: nothing has changed yet.
+        // Only INCR can produce NaN. It takes a single pair, so nothing has changed yet.
         if decided.is_some_and(f64::is_nan) {
             return Err(outcome::NAN_SCORE);
         }

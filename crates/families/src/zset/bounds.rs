@@ -1,4 +1,4 @@
-//! The texts of bounds: scores (`1.5`, `(1.5`, `-inf`), members (`[a`, `(a`, `-`, `+`), ranks.
+//! Parsing of range bounds: scores (`1.5`, `(1.5`, `-inf`), members (`[a`, `(a`, `-`, `+`), ranks.
 
 use std::ops::Range;
 
@@ -10,7 +10,7 @@ use ochre_types::zset::{LexBound, LexRange, Order, ScoreBound, ScoreRange, ZsetR
 const NOT_A_SCORE: ReplyError = ReplyError::fixed("ERR min or max is not a float");
 const NOT_A_MEMBER: ReplyError = ReplyError::fixed("ERR min or max not valid string range item");
 
-/// The range of scores from `min` to `max`.
+/// Parses `min` and `max` as a score range.
 pub(super) fn score_range(min: &[u8], max: &[u8]) -> Result<ScoreRange> {
     Ok(ScoreRange { min: score_bound(min)?, max: score_bound(max)? })
 }
@@ -34,7 +34,7 @@ fn lenient(text: &[u8]) -> Option<f64> {
     (!value.is_nan()).then_some(value)
 }
 
-/// The range of members from `min` to `max`.
+/// Parses `min` and `max` as a lexicographic range.
 pub(super) fn lex_range<'a>(min: &'a [u8], max: &'a [u8]) -> Result<LexRange<'a>> {
     Ok(LexRange { min: lex_bound(min)?, max: lex_bound(max)? })
 }
@@ -49,7 +49,7 @@ fn lex_bound(text: &[u8]) -> Result<LexBound<'_>> {
     }
 }
 
-/// Ranks from the first to the second, both included; negative ones count from the end.
+/// An inclusive range of ranks. Negative ranks count from the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ranks {
     first: i64,
@@ -78,7 +78,7 @@ impl Ranks {
     }
 }
 
-/// A range of one of the three kinds.
+/// A range by rank, by score or in lexicographic order.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Bounds<'a> {
     Ranks(Ranks),

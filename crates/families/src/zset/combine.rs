@@ -2,13 +2,13 @@
 //! forms, and ZINTERCARD. A plain set counts as a sorted set whose scores are all 1.
 //!
 //! The inputs are read in place, and the result is a list of borrowed members that is sorted once
-//! at the end and then answered or stored. Scores are summed over the inputs from the smallest to
-//! the largest, as Redis does: with fractions the order shows in the last digit.
+//! at the end and then returned or stored. Scores are summed over the inputs from the smallest to
+//! the largest, as Redis does: the order affects floating-point rounding.
 //!
 //! ```text
 //! union   all members, sorted by member, runs of equal ones merged      O(N log N), N their number
-//! inter   the smallest input, the others asked for each member          O(N K)
-//! diff    the first input, the others asked for each member, or         O(N K)
+//! inter   the smallest input, the others probed for each member         O(N K)
+//! diff    the first input, the others probed for each member, or        O(N K)
 //!         the first sorted by member and the others struck out of it    O((N + L) log N)
 //! ```
 
@@ -102,12 +102,12 @@ enum Aggregate {
     Sum,
     Min,
     Max,
-    /// The number of inputs that have the member: the sum of their weights.
+    /// COUNT: the sum of the weights of the inputs that contain the member.
     Count,
 }
 
 impl Aggregate {
-    /// Infinities of both signs add up to 0, as in Redis.
+    /// Aggregates two scores. Opposite infinities sum to 0, as in Redis.
     fn of(self, a: f64, b: f64) -> f64 {
         match self {
             Self::Sum | Self::Count if (a + b).is_nan() => 0.0,
@@ -191,8 +191,8 @@ fn zintercard(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// The names of the inputs, whose number is at argument `at`. Looks all of them up: afterwards none
-/// is expired, and each is a set, a sorted set or absent.
+/// Returns the input key names, whose count is argument `at`. Looks up each key to expire it if due
+/// and to check that it is a set, a sorted set or absent.
 fn inputs<'a>(ctx: &mut Ctx<'a>, at: usize) -> Result<&'a [&'a [u8]]> {
     let count = int(ctx.args[at])?;
     if count < 1 {
@@ -208,7 +208,7 @@ fn inputs<'a>(ctx: &mut Ctx<'a>, at: usize) -> Result<&'a [&'a [u8]]> {
     Ok(names)
 }
 
-/// Which options a command knows.
+/// The set of options that a command accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Syntax {
     Read(Operation),
@@ -218,7 +218,7 @@ enum Syntax {
 
 /// The options that follow the keys.
 struct Options {
-    /// One for each input, or none at all.
+    /// One weight per input; empty without WEIGHTS.
     weights: SmallVec<[f64; 8]>,
     aggregate: Aggregate,
     scores: Scores,
@@ -226,7 +226,7 @@ struct Options {
 }
 
 impl Options {
-    /// Reads what is behind `inputs` keys, the first of which is argument `first`.
+    /// Parses the options after the `inputs` keys that start at argument `first`.
     fn parse(args: &[&[u8]], first: usize, inputs: usize, syntax: Syntax) -> Result<Self> {
         let mut options = Self {
             weights: SmallVec::new(),
@@ -271,7 +271,7 @@ fn aggregate(word: &[u8]) -> Result<Aggregate> {
     }
 }
 
-/// The most members that are counted; 0 is no limit.
+/// Parses the LIMIT of ZINTERCARD, where 0 means no limit.
 fn limit(text: &[u8]) -> Result<usize> {
     const NEGATIVE: ReplyError = ReplyError::fixed("ERR LIMIT can't be negative");
     match int_or(text, NEGATIVE)? {
@@ -280,7 +280,7 @@ fn limit(text: &[u8]) -> Result<usize> {
     }
 }
 
-/// The members of an input, in place.
+/// A borrowed view of an input's members.
 #[derive(Clone, Copy, Debug)]
 enum Members<'a> {
     Absent,
@@ -304,7 +304,7 @@ struct Source<'a> {
     members: Members<'a>,
     len: usize,
     weight: f64,
-    /// The weight stands for the score.
+    /// Whether the weight replaces the score (AGGREGATE COUNT).
     is_counted: bool,
 }
 
@@ -339,7 +339,7 @@ fn sources<'d>(
     sources
 }
 
-/// The texts of all integer members that will be walked over, in that order.
+/// Formats all integer members that the operation will visit, in iteration order.
 fn int_texts(sources: &[Source<'_>], operation: Operation) -> Vec<IntText> {
     let walked = match operation {
         Operation::Union => sources,
@@ -360,7 +360,8 @@ fn int_texts(sources: &[Source<'_>], operation: Operation) -> Vec<IntText> {
 }
 
 impl<'a> Source<'a> {
-    /// The members with their own scores; `texts` goes on to what [`int_texts`] has for them.
+    /// Iterates over the members with unweighted scores. Integer members consume their text from
+    /// `texts`; see [`int_texts`].
     fn entries<'t>(
         &self,
         texts: &'t mut std::slice::Iter<'a, IntText>,
@@ -384,7 +385,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// The score of a member, if it is one.
+    /// The score of `member`; `None` if it is absent.
     fn score(&self, member: &[u8]) -> Option<f64> {
         match self.members {
             Members::Absent => None,
@@ -403,7 +404,7 @@ impl<'a> Source<'a> {
     }
 }
 
-/// The result in the order of a sorted set.
+/// Computes the operation's result, sorted by score and then by member.
 fn combine<'a>(
     sources: &[Source<'a>],
     texts: &'a [IntText],
@@ -618,7 +619,7 @@ mod tests {
         }
     }
 
-    /// Sets of integers and of strings are inputs too; both ways to subtract give the same.
+    /// Plain sets are valid inputs, and both difference algorithms give the same result.
     #[test]
     fn plain_sets_count_one_each() {
         use ochre_types::limits::Limits;
@@ -655,7 +656,7 @@ mod tests {
         assert_eq!(shown(Operation::Union, &sources), all);
         assert_eq!(shown(Operation::Inter, &sources), ["7=7"]);
         assert_eq!(shown(Operation::Diff, &sources), ["-12=1", "300=1"]);
-        // Many small others: the first is sorted and they are struck out of it.
+        // With many small inputs, the first is sorted and the others' members are removed from it.
         let mut many = vec![sources[0]];
         many.extend([source(Members::Absent, 0); 20]);
         many.push(sources[1]);

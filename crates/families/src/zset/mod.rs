@@ -1,10 +1,10 @@
-//! Sorted-set commands, one file for each thing that is done to a set.
+//! Sorted set commands, with one file per operation.
 //!
-//! Reading goes through [`ZsetRef`], writing through [`Data::edit`], which lends the set out and drops
-//! the key when it is left empty. Everything by order (rank, score, member) is first turned into a span
-//! of ranks by the set; counting, replying, storing and removing then work on spans alone.
+//! Reading goes through [`ZsetRef`], writing through [`Data::edit`], which deletes the key when it
+//! is left empty. Every range (by rank, score or member) is first converted to a span of ranks;
+//! counting, replying, storing and removing then work on spans alone.
 //!
-//! Scores are doubles: RESP3 has them as such, RESP2 as text.
+//! Scores are sent as doubles in RESP3 and as strings in RESP2.
 //!
 //! Source: documentation of the sorted-set commands of Redis 7.2 and Valkey 9.1.
 
@@ -32,13 +32,13 @@ fn as_zset(stored: Stored<'_>) -> Result<ZsetRef<'_>> {
     stored.zset().ok_or(WRONG_TYPE)
 }
 
-/// The sorted set under a key, for reading.
+/// Looks up the sorted set at `key` for reading; `None` if the key is absent.
 #[inline]
 fn read<'d>(data: &'d mut Data<'_>, key: Key<'_>) -> Result<Option<ZsetRef<'d>>> {
     data.stored(key).map(as_zset).transpose()
 }
 
-/// The sorted set under a key, for a write that looks first.
+/// Looks up the sorted set at `key` for inspection before a write.
 fn peek<'d>(data: &'d mut Data<'_>, key: Key<'_>) -> Result<Option<ZsetRef<'d>>> {
     data.peek(key).map(as_zset).transpose()
 }
@@ -59,7 +59,7 @@ fn edit<R>(
     })
 }
 
-/// Records that members were removed, and with the last of them the key.
+/// Reports a removal of members, and the key's deletion if the set became empty.
 fn removed(data: &mut Data<'_>, key: Key<'_>, event: &'static str, left: Left) {
     data.changed(key, Class::Zset, event);
     if left == Left::Nothing {
@@ -67,7 +67,7 @@ fn removed(data: &mut Data<'_>, key: Key<'_>, event: &'static str, left: Left) {
     }
 }
 
-/// Whether members are answered with their scores.
+/// Whether the reply includes scores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Scores {
     With,
@@ -85,13 +85,13 @@ fn write_entries<'e>(
     entries.for_each(|entry| write_entry(reply, entry, scores));
 }
 
-/// The head of an array of `count` entries.
+/// Writes the array header for `count` sorted set entries.
 fn begin_entries(reply: &mut Reply<'_>, count: usize, scores: Scores) {
     let flat = scores == Scores::With && !reply.is_resp3();
     reply.array(if flat { count.saturating_mul(2) } else { count });
 }
 
-/// One entry of such an array.
+/// Writes one sorted set entry, with its score if requested.
 #[inline]
 fn write_entry(reply: &mut Reply<'_>, entry: Entry<'_>, scores: Scores) {
     if scores == Scores::With && reply.is_resp3() {

@@ -1,5 +1,5 @@
-//! Taking the lowest or highest members: ZPOPMIN, ZPOPMAX, ZMPOP, and the forms that wait: BZPOPMIN,
-//! BZPOPMAX, BZMPOP.
+//! Popping the lowest or highest members: ZPOPMIN, ZPOPMAX, ZMPOP, and the blocking variants:
+//! BZPOPMIN, BZPOPMAX, BZMPOP.
 //!
 //! A blocked client supplies a single-key command that runs on its behalf once the key is ready.
 //! The resulting single-key pop is logged.
@@ -100,7 +100,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
-/// Which end is popped, as the commands name it.
+/// The end of a sorted set to pop from: MIN or MAX.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Min,
@@ -122,7 +122,7 @@ impl End {
         }
     }
 
-    /// The command that pops one key at this end.
+    /// The name of the single-key pop command for this end.
     fn command(self) -> &'static str {
         match self {
             Self::Min => "ZPOPMIN",
@@ -148,7 +148,7 @@ fn zpop(ctx: &mut Ctx<'_>, end: End) -> Result {
     let key = ctx.key(1);
     let available = peek(&mut ctx.data, key)?.map_or(0, |set| set.len());
     let taken = available.min(count.unwrap_or(1));
-    // Without a count RESP3 has no pair around the only entry.
+    // Without a count, RESP3 does not nest the single entry in a pair.
     let flat = count.is_none() && ctx.reply.is_resp3();
     if flat {
         ctx.reply.array(2 * taken);
@@ -161,11 +161,11 @@ fn zpop(ctx: &mut Ctx<'_>, end: End) -> Result {
 /// The reply format of popped entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
-    /// Member, score, member, score.
+    /// A flat array of alternating members and scores.
     Flat,
-    /// As the protocol has entries with scores.
+    /// Member-score pairs in RESP3, and a flat array in RESP2.
     Entries,
-    /// Pairs in both protocols.
+    /// Member-score pairs in both RESP2 and RESP3.
     Pairs,
 }
 
@@ -194,8 +194,8 @@ fn pop(ctx: &mut Ctx<'_>, key: Key<'_>, end: End, count: usize, form: Form) -> R
     Ok(())
 }
 
-/// The first of several keys that holds a set, with the number of its members. Another type before it
-/// is an error.
+/// Finds the first key that holds a sorted set, and its size. Fails if an earlier key has another
+/// type.
 fn first_set<'a>(ctx: &mut Ctx<'a>, names: &'a [&'a [u8]]) -> Result<Option<(Key<'a>, usize)>> {
     for name in names {
         let key = ctx.data.key(name);
@@ -235,7 +235,7 @@ struct Request<'a> {
     names: &'a [&'a [u8]],
     end: End,
     count: usize,
-    /// Everything after the keys.
+    /// The arguments that follow the keys.
     options: &'a [&'a [u8]],
 }
 
@@ -290,7 +290,7 @@ fn bzmpop(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Pops the first set that there is; returns whether there is one.
+/// Pops from the first existing sorted set. Returns false if none exists.
 fn mpop<'a>(ctx: &mut Ctx<'a>, request: &Request<'a>) -> Result<bool> {
     let Some((key, available)) = first_set(ctx, request.names)? else {
         return Ok(false);
@@ -307,7 +307,7 @@ fn mpop<'a>(ctx: &mut Ctx<'a>, request: &Request<'a>) -> Result<bool> {
     Ok(true)
 }
 
-/// Waits for one of the keys, or answers as on timeout where waiting is not allowed.
+/// Blocks on the keys, or sends the timeout reply if blocking is not allowed.
 fn wait(
     ctx: &mut Ctx<'_>,
     names: &[&[u8]],

@@ -1,4 +1,4 @@
-//! Members in no order: ZRANDMEMBER and ZSCAN.
+//! Sampling and scanning of sorted sets: ZRANDMEMBER and ZSCAN.
 
 use ochre_base::glob::{Case, matches};
 use ochre_base::num::parse_u64;
@@ -37,7 +37,7 @@ pub const COMMANDS: &[CommandSpec] = &[
 
 fn zrandmember(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
-    // The generator is a copy while the data is borrowed.
+    // Use a copy of the generator while the data is borrowed.
     let mut rng = ctx.data.work.rng.clone();
     if ctx.args.len() == 2 {
         match read(&mut ctx.data, key)?.and_then(|set| set.random(&mut rng)) {
@@ -75,7 +75,7 @@ fn random_options(args: &[&[u8]]) -> Result<(i64, Scores)> {
     let count = int_within(args[2], -i64::MAX, i64::MAX)?;
     match args.get(3..) {
         None | Some([]) => Ok((count, Scores::Without)),
-        // Twice as many items are answered.
+        // WITHSCORES doubles the number of reply items.
         Some([word]) if is(word, "withscores") => {
             if count.unsigned_abs() > i64::MAX as u64 / 2 {
                 return Err(ReplyError::fixed("ERR value is out of range"));
@@ -117,7 +117,7 @@ impl<'a> Scan<'a> {
 fn zscan(ctx: &mut Ctx<'_>) -> Result {
     let mut position = parse_u64(ctx.args[2]).ok_or(outcome::BAD_CURSOR)?;
     let key = ctx.key(1);
-    // Upstream does not look at the options when there is no key.
+    // Redis does not parse the options if the key is absent.
     let Some(set) = read(&mut ctx.data, key)? else {
         ctx.reply.array(2);
         ctx.reply.bulk("0");

@@ -1,4 +1,4 @@
-//! Ranges: ZRANGE with all its options, ZRANGESTORE, and the older commands that ZRANGE unites.
+//! Ranges: ZRANGE with all its options, ZRANGESTORE, and the older commands that ZRANGE replaces.
 
 use std::ops::Range;
 
@@ -102,7 +102,7 @@ enum By {
 struct Form {
     by: Option<By>,
     order: Option<Order>,
-    /// Whether WITHSCORES is known.
+    /// Whether WITHSCORES is accepted.
     scores: bool,
 }
 
@@ -162,7 +162,7 @@ fn zrangestore(ctx: &mut Ctx<'_>) -> Result {
 struct Query<'a> {
     bounds: Bounds<'a>,
     order: Order,
-    /// Members of the range to skip, and to take then; negative: all.
+    /// The LIMIT offset and count. A negative count means all remaining members.
     limit: Option<(i64, i64)>,
     scores: Scores,
 }

@@ -1,4 +1,4 @@
-//! Storing a result: what ZRANGESTORE, ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE have in common.
+//! Result storage shared by ZRANGESTORE, ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE.
 
 use ochre_command::data::Class;
 use ochre_command::{Ctx, Key};
@@ -6,7 +6,7 @@ use ochre_keyspace::db::NewValue;
 use ochre_types::value::Value;
 use ochre_types::zset::Zset;
 
-/// Puts `result` under a key, whatever was there, and answers how many members it has. An empty result
+/// Stores `result` at `target`, replacing any value, and replies with its size. An empty result
 /// deletes the key.
 pub(super) fn store(ctx: &mut Ctx<'_>, target: Key<'_>, result: Zset, event: &'static str) {
     let len = result.len();
