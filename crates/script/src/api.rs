@@ -1,4 +1,4 @@
-//! The `redis` table: what its functions do in Rust. How they look to a script is the prelude's part.
+//! The Rust implementation of the `redis` table. The Lua prelude exposes it to scripts.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -17,10 +17,10 @@ use crate::random::Random;
 use crate::vm::{Host, Shared};
 use crate::{luau, source, wording};
 
-/// Names and numbers of the `redis` table.
+/// The constants exposed in the `redis` table.
 #[derive(Debug, Clone)]
 pub struct Constants {
-    /// The version that is reported: `7.2.0`.
+    /// The reported Redis version, such as `7.2.0`.
     pub version: &'static str,
     /// The reported server name.
     pub server_name: &'static str,
@@ -30,7 +30,7 @@ pub struct Constants {
     pub compat: Compat,
 }
 
-/// `a.b.c` as `0xaabbcc`.
+/// Encodes the version `a.b.c` as `0xaabbcc`.
 fn version_number(version: &str) -> u32 {
     version
         .split('.')
@@ -59,7 +59,7 @@ fn constants(lua: &Lua, of: &Constants) -> Result<Table> {
     Ok(table)
 }
 
-/// The native functions that the prelude is given.
+/// Builds the native functions that are passed to the prelude.
 pub(crate) fn natives<H: Host>(
     lua: &Lua,
     shared: &Rc<RefCell<Shared<H>>>,
@@ -150,8 +150,8 @@ fn raised(lua: &Lua, names: &Names, fault: Fault) -> Result<Value> {
     }
 }
 
-/// `redis.call`, and `redis.pcall`, which gives errors instead of raising them.
-// HOT PATH: arguments are copied into one kept buffer; the reply is read where it was written.
+/// Implements `redis.call` and `redis.pcall`. The latter returns errors instead of raising them.
+// HOT PATH: arguments are copied into a reused buffer, and the reply is parsed in place.
 fn call<H: Host>(
     lua: &Lua,
     shared: &RefCell<Shared<H>>,
@@ -215,7 +215,7 @@ fn call<H: Host>(
     answer
 }
 
-/// Steps that a command counts as.
+/// Number of execution steps charged per command call.
 const COMMAND_STEPS: usize = 8;
 
 /// Capacity that the buffers of arguments and replies keep between calls, in bytes.
@@ -351,7 +351,8 @@ fn random<H: Host>(_: &Lua, shared: &mut Shared<H>, args: &MultiValue) -> Checke
     Ok(Some(Value::Number(value)))
 }
 
-/// `loadstring`: a function with the globals that its caller has, or nil and the error.
+/// Implements `loadstring`. Returns a function that shares the caller's globals, or nil and the
+/// error.
 fn compile(lua: &Lua, (code, name): (LuaString, LuaString)) -> Result<(Option<Function>, Value)> {
     match source::compile(lua, &code.as_bytes(), &name.to_string_lossy()) {
         Ok(function) => Ok((Some(function), Value::Nil)),
@@ -359,7 +360,8 @@ fn compile(lua: &Lua, (code, name): (LuaString, LuaString)) -> Result<(Option<Fu
     }
 }
 
-/// `string.find` for a long text without special characters: the place before the first match.
+/// Implements plain `string.find` for long strings. Returns the zero-based offset of the first
+/// match.
 fn find(_: &Lua, (text, what, from): (LuaString, LuaString, usize)) -> Result<Option<usize>> {
     let (text, what) = (text.as_bytes(), what.as_bytes());
     luau::add_steps(text.len() / STEP_BYTES);
@@ -383,7 +385,7 @@ fn frame(lua: &Lua, level: usize) -> Option<(&'static str, String, i64)> {
 /// The source and line of the error being handled. For a native or prelude function, uses its
 /// caller.
 fn position(lua: &Lua) -> (Option<String>, Option<i64>) {
-    // 0 is this function, 1 the handler, 2 what raised the error.
+    // Level 0 is this function, 1 is the handler, and 2 is the function that raised the error.
     let mut level = 2;
     let mut native = false;
     loop {

@@ -1,4 +1,4 @@
-//! Replies to Lua values, and Lua values to replies.
+//! Converts between RESP replies and Lua values.
 //!
 //! ```text
 //! reply                 Lua                        Lua                     reply
@@ -12,8 +12,8 @@
 //!                       {verbatim_string} {map} {set}                      other table: * up to the first nil
 //! ```
 //!
-//! The commands' replies are our own bytes, so they are read without a parser's state: straight into
-//! Lua values, one at a time.
+//! Command replies come from this server and are trusted, so they are converted directly, without a
+//! stateful parser.
 //!
 //! Source: the tables of "Lua API reference" of the Redis documentation; redis-server 7.0.15.
 
@@ -24,14 +24,14 @@ use ochre_base::compat::Compat;
 use ochre_base::num::{parse_f64, parse_i64};
 use ochre_resp::Reply;
 
-/// Deepest nesting of a reply.
+/// Maximum nesting depth of a reply.
 const DEPTH_MAX: usize = 512;
 
 /// Reply size at which conversion stops following tables. A table that contains itself twice would
 /// double at every level.
 const REPLY_MAX: usize = 1 << 30;
 
-/// The names of fields, made once: looking them up costs no hashing.
+/// Interned Lua strings for reply field names, so that lookups need no hashing.
 #[derive(Debug)]
 pub(crate) struct Names {
     /// The server whose error texts are used.
@@ -48,7 +48,7 @@ pub(crate) struct Names {
     verbatim: LuaString,
     string: LuaString,
     format: LuaString,
-    /// The status that most writes answer with.
+    /// The interned status string `OK`.
     ok_text: LuaString,
     pub(crate) keys: LuaString,
     pub(crate) argv: LuaString,
@@ -78,7 +78,7 @@ impl Names {
     }
 }
 
-/// Reads the one reply in `bytes`.
+/// Converts the single RESP reply in `bytes` to a Lua value.
 pub(crate) fn read(lua: &Lua, names: &Names, bytes: &[u8]) -> Result<Value> {
     let reader = Reader { lua, names, bytes, at: Cell::new(0) };
     if bytes == b"+OK\r\n" {
@@ -87,7 +87,7 @@ pub(crate) fn read(lua: &Lua, names: &Names, bytes: &[u8]) -> Result<Value> {
     reader.value(0)
 }
 
-/// A place in the bytes of a reply.
+/// A cursor over an encoded reply.
 struct Reader<'a> {
     lua: &'a Lua,
     names: &'a Names,
@@ -95,7 +95,7 @@ struct Reader<'a> {
     at: Cell<usize>,
 }
 
-/// An element that is read when Lua takes it.
+/// A reply element that is parsed lazily, when it is converted to a Lua value.
 struct Element<'r, 'a> {
     reader: &'r Reader<'a>,
     depth: usize,
@@ -117,7 +117,7 @@ impl<'a> Reader<'a> {
         &rest[..len]
     }
 
-    /// `len` bytes and the line end after them.
+    /// Reads `len` bytes and skips the following line terminator.
     fn bulk(&self, len: usize) -> &'a [u8] {
         let start = self.at.get().min(self.bytes.len());
         let end = start.saturating_add(len).min(self.bytes.len());
@@ -250,7 +250,7 @@ fn write_table(
         reply.status(&*text.as_bytes());
         return Ok(());
     }
-    // The interpreter's binding tells whole numbers from others; Lua does not.
+    // The Rust binding distinguishes integers from floats; Lua does not.
     match table.raw_get(&names.double)? {
         Value::Number(n) => {
             reply.double(n);
@@ -319,7 +319,7 @@ fn write_array(
     Ok(())
 }
 
-/// An error's text without line ends after it.
+/// Strips trailing line terminators from an error message.
 pub(crate) fn trim(text: &[u8]) -> &[u8] {
     let end = text.iter().rposition(|b| !matches!(b, b'\r' | b'\n')).map_or(0, |at| at + 1);
     &text[..end]

@@ -6,27 +6,27 @@
 //! code compressed: C3  compressed length  length  LZF bytes
 //! ```
 //!
-//! The checksum covers all before it: polynomial ad93d23594c935a9 (Jones), reflected, start 0. A
-//! version above what this reader knows is refused, as Redis and Valkey do.
+//! The checksum covers all preceding bytes: polynomial ad93d23594c935a9 (Jones), reflected,
+//! start 0. A version above what this reader knows is refused, as Redis and Valkey do.
 //!
 //! Source: rdb.h and the DUMP format of Redis 7; payloads of redis-server 7.0.15.
 
-/// A library with its code: `RDB_OPCODE_FUNCTION2`.
+/// The opcode that precedes a library's source (`RDB_OPCODE_FUNCTION2`).
 const FUNCTION2: u8 = 245;
 
-/// The version written: that of Redis 7.0, which all newer ones read.
+/// The RDB version written. It is that of Redis 7.0, which all newer servers can read.
 const VERSION: u16 = 10;
 
-/// The highest version read.
+/// The highest RDB version accepted in a payload.
 const VERSION_MAX: u16 = 80;
 
-/// Bytes of the footer.
+/// Size of the version and checksum footer, in bytes.
 const FOOTER: usize = 10;
 
-/// Longest code that a payload may claim, against bombs of the compression.
+/// Maximum declared length of a library's source, to guard against decompression bombs.
 const CODE_MAX: usize = 512 << 20;
 
-/// The payload of these libraries.
+/// Encodes library sources as a FUNCTION DUMP payload.
 pub fn encode<'a>(codes: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut out = Vec::new();
     for code in codes {
@@ -56,13 +56,13 @@ pub fn encode<'a>(codes: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
 /// The reason a payload is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Error {
-    /// The footer is wrong.
+    /// The payload's version or checksum is invalid.
     Checksum,
     /// The payload does not contain libraries.
     Content,
 }
 
-/// The codes of a payload's libraries.
+/// Decodes a FUNCTION DUMP payload into library sources.
 pub fn decode(payload: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
     let end = payload.len().checked_sub(FOOTER).ok_or(Error::Checksum)?;
     let (body, footer) = payload.split_at(end);
@@ -124,7 +124,7 @@ impl<'a> Reader<'a> {
                 }
                 lzf(self.take(packed)?, len)
             }
-            // Integers in place of strings: code is never one.
+            // An integer-encoded string cannot be library source.
             0xC0..=0xC2 => Err(Error::Content),
             first => {
                 let len = self.length_from(first)?;
@@ -134,8 +134,9 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Unpacks LZF: a byte below 32 begins that many and one literal bytes; above, the top three bits are
-/// a length (7: one more byte of it) and the rest with the next byte a distance back.
+/// Decompresses LZF data. A control byte `n` below 32 precedes `n + 1` literal bytes. Otherwise its
+/// top three bits are a match length (7 adds a length byte), and its low bits and the next byte are
+/// the distance.
 fn lzf(mut bytes: &[u8], len: usize) -> Result<Vec<u8>, Error> {
     let mut out = Vec::with_capacity(len.min(1 << 20));
     let mut take = |count: usize| -> Result<&[u8], Error> {
@@ -162,7 +163,7 @@ fn lzf(mut bytes: &[u8], len: usize) -> Result<Vec<u8>, Error> {
     if out.len() == len { Ok(out) } else { Err(Error::Content) }
 }
 
-/// CRC-64 of Jones, bit by bit from a table made at compile time.
+/// Computes the CRC-64 (Jones) checksum with a table built at compile time.
 fn crc64(bytes: &[u8]) -> u64 {
     const TABLE: [u64; 256] = {
         let mut table = [0u64; 256];

@@ -1,17 +1,17 @@
-//! Lua scripts and functions: the interpreter's sandbox, its libraries, and what a server keeps of
-//! scripts, without the engine that runs their commands.
+//! Lua scripts and functions: the sandbox, its libraries and the script cache. The engine runs the
+//! commands that scripts call.
 //!
 //! * [`vm`]: one interpreter: compiling, running, limits; commands go out through [`Host`];
 //! * [`api`]: the `redis` table; [`convert`]: replies to Lua values and back;
 //! * [`lib_cjson`], [`lib_cmsgpack`], [`lib_struct`], [`lib_bit`]: the libraries, our own code;
-//! * `source`: a script's text as Luau reads it; `luau`: number texts and the counting of steps;
-//! * [`proof`]: finds scripts that cannot leave their declared keys; `tokens`: their text;
+//! * `source`: translation of script source for Luau; `luau`: number formatting and step counting;
+//! * [`proof`]: finds scripts that access only their declared keys; `tokens`: the tokenizer;
 //! * [`shebang`]: the first line; [`store`]: scripts and libraries by name; [`dump`]: FUNCTION DUMP;
 //! * [`wording`]: Valkey's variants of error texts.
 //!
 //! Source: the behaviour of EVAL and FUNCTION of Redis 7.0 to 7.2, observed on redis-server 7.0.15.
 
-// Only `luau` has any.
+// Only the `luau` module contains unsafe code.
 #![deny(unsafe_code)]
 
 pub mod api;
@@ -35,7 +35,7 @@ pub mod wording;
 
 pub use vm::{Function, Host, Limits, Tick, Vm};
 
-/// The SHA1 of a script in lower-case hexadecimal: its name.
+/// Returns the SHA1 that identifies a script, in lowercase hexadecimal.
 pub fn sha1_hex(text: &[u8]) -> [u8; 40] {
     use sha1::Digest;
     const HEX: &[u8; 16] = b"0123456789abcdef";

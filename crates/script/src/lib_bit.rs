@@ -9,8 +9,8 @@ use mlua::{Lua, MultiValue, Result, Table, Value};
 
 use crate::lua::{Native, int, lower, number, results};
 
-/// A number as 32 bits: the low ones of its mantissa once this sum has shifted it to whole numbers.
-/// Beyond 2^51 they are not the number's own any more, but the same as in Redis and Valkey.
+/// Converts a number to 32 bits by adding a bias and taking the low mantissa bits. Above 2^51 the
+/// result is inexact, but matches Redis and Valkey.
 fn bits(n: f64) -> u32 {
     const SHIFT: f64 = 6_755_399_441_055_744.0;
     (n + SHIFT).to_bits() as u32
@@ -68,7 +68,8 @@ pub(crate) fn table(lua: &Lua) -> Result<Table> {
     Ok(table)
 }
 
-/// Digits of the second argument's number, 8 by default; in capitals when it is negative.
+/// Implements `bit.tohex`. The second argument is the digit count (default 8); a negative count
+/// selects uppercase.
 fn tohex(lua: &Lua, args: &MultiValue) -> Native<MultiValue> {
     let value = operand(args, 1, "tohex")?;
     let digits = if args.len() < 2 { 8 } else { int(args, 2, "tohex")? };

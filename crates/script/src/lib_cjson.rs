@@ -1,10 +1,10 @@
 //! The `cjson` library: JSON to Lua values and back.
 //!
 //! A table whose keys are all positive integers is an array (unless it is too sparse), any other an
-//! object; `cjson.null` is a light userdata without address. Nesting is bounded by settings, and by
-//! a depth of 1000 whatever they say, since the machine's stack bounds it too.
+//! object; `cjson.null` is a light userdata with a null pointer. Nesting is bounded by the settings
+//! and by a hard limit of 1000, which protects the native stack.
 //!
-//! Costs: O(bytes). Errors are texts with the position of the character.
+//! Cost: O(bytes). Error messages include the character position.
 //!
 //! Source: RFC 8259; the manual of lua-cjson 2.1; texts and edges of redis-server 7.0.15.
 
@@ -20,7 +20,7 @@ use crate::lua::{
     to_number, type_name,
 };
 
-/// Deepest nesting, whatever the settings: a level takes some hundred bytes of the stack.
+/// Hard limit on nesting depth. Each level uses a few hundred bytes of stack.
 const DEPTH_MAX: i32 = 1000;
 
 /// The handling of NaN and infinities, which JSON lacks.
@@ -148,7 +148,7 @@ fn at_most(args: &MultiValue, max: usize, function: &str) -> Native<()> {
     Ok(())
 }
 
-/// An optional integer within a range.
+/// Parses an optional integer argument and checks its range.
 fn count(
     args: &MultiValue,
     at: usize,
@@ -168,7 +168,7 @@ fn count(
     Ok(n as i32)
 }
 
-/// An optional truth value, or `on` and `off`.
+/// Parses an optional boolean argument, also accepting `on` and `off`.
 fn flag(args: &MultiValue, at: usize, function: &str, now: bool) -> Native<bool> {
     match args.get(at - 1) {
         None | Some(Value::Nil) => Ok(now),

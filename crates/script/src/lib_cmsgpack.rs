@@ -6,9 +6,9 @@
 //! d9 da db str 8/16/32   dc dd array 16/32   de df map 16/32   e0..ff negative int
 //! ```
 //!
-//! A number without fraction is an integer; others are floats when that loses nothing, else doubles.
-//! A table with the keys 1 to n is an array. What nests deeper than sixteen levels, and what has no
-//! form (functions), is nil.
+//! A number without fraction is an integer; others are floats when that loses nothing, else
+//! doubles. A table with the keys 1 to n is an array. Values nested deeper than 16 levels and
+//! unsupported types, such as functions, are encoded as nil.
 //!
 //! Source: the MessagePack specification; texts and edges of redis-server 7.0.15.
 
@@ -16,10 +16,10 @@ use mlua::{Lua, MultiValue, Result, Table, Value};
 
 use crate::lua::{Fault, Native, Work, bad_argument, broken, int, lower, made, results, string};
 
-/// Deepest nesting that is packed.
+/// Maximum nesting depth when packing.
 const PACK_DEPTH: usize = 16;
 
-/// Deepest nesting that is unpacked: what the machine's stack allows.
+/// Maximum nesting depth when unpacking, which protects the native stack.
 const UNPACK_DEPTH: usize = 1000;
 
 /// The library's table of native functions.
@@ -228,7 +228,7 @@ impl<'a> Reader<'a> {
         Ok(self.take(len)?.iter().fold(0, |n, &byte| n << 8 | u64::from(byte)))
     }
 
-    /// A signed integer of `len` bytes.
+    /// Reads a signed integer of `len` bytes.
     fn int(&mut self, len: usize) -> Native<i64> {
         let shift = 64 - 8 * len as u32;
         Ok((self.uint(len)? << shift) as i64 >> shift)
@@ -279,7 +279,7 @@ impl<'a> Reader<'a> {
     }
 
     fn array(&mut self, len: u64, depth: usize) -> Native<Value> {
-        // A claimed length reserves nothing: each item takes a byte at least.
+        // Do not preallocate from the untrusted length. Each item consumes at least one input byte.
         let table = self.lua.create_table().map_err(broken)?;
         for at in 1..=len {
             let value = self.value(depth)?;

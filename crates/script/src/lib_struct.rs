@@ -13,7 +13,7 @@ use mlua::{Lua, MultiValue, Result, Table, Value};
 
 use crate::lua::{Fault, Native, bad_argument, broken, int, lower, number, results, string};
 
-/// Largest integer in bytes.
+/// Maximum width of a packed integer, in bytes.
 const INT_MAX_BYTES: i32 = 32;
 
 /// The alignment of `!` without a number.
@@ -32,7 +32,7 @@ pub(crate) fn table(lua: &Lua) -> Result<Table> {
     Ok(table)
 }
 
-/// Walks over a format and keeps its state.
+/// A parser for `struct` format strings.
 struct Format<'a> {
     text: &'a [u8],
     at: usize,
@@ -44,7 +44,7 @@ struct Format<'a> {
 struct Item {
     option: u8,
     size: usize,
-    /// Bytes to skip before it.
+    /// Alignment padding before the item, in bytes.
     padding: usize,
 }
 
@@ -53,7 +53,8 @@ impl<'a> Format<'a> {
         Self { text, at: 0, big: false, align: 1 }
     }
 
-    /// The next option that is not control; `total` bytes are behind.
+    /// Returns the next data item, applying any control options. `total` is the number of bytes
+    /// processed so far.
     fn next(&mut self, total: usize, function: &str) -> Native<Option<Item>> {
         while let Some(&option) = self.text.get(self.at) {
             self.at += 1;
@@ -81,7 +82,7 @@ impl<'a> Format<'a> {
         Ok(if self.at == start { default } else { n })
     }
 
-    /// Bytes of an option; `None` for control options.
+    /// Size of a format option's data in bytes; `None` for control options.
     fn size(&mut self, option: u8) -> Native<Option<usize>> {
         Ok(Some(match option {
             b'B' | b'b' | b'x' => 1,
@@ -190,7 +191,7 @@ fn pack(lua: &Lua, args: &MultiValue) -> Native<MultiValue> {
     Ok(results([Value::String(lua.create_string(&out).map_err(broken)?)]))
 }
 
-/// Redis and Valkey see a nil after the last argument.
+/// Reads a number argument. A missing argument is reported as nil, as in Redis and Valkey.
 fn number_or_nil(args: &MultiValue, at: usize) -> Native<f64> {
     if at > args.len() {
         return Err(bad_argument(at, "pack", "number expected, got nil"));
@@ -206,8 +207,8 @@ fn string_or_nil(args: &MultiValue, at: usize) -> Native<Vec<u8>> {
 }
 
 fn put_int(n: f64, size: usize, big: bool, out: &mut Vec<u8>) {
-    // Beyond the range of signed numbers the unsigned one has the bits. What is above them is zero,
-    // for negative numbers too, as Redis and Valkey do it.
+    // Cast non-negative values as unsigned to keep their full range. Bytes beyond 64 bits are zero
+    // even for negative values, as in Redis and Valkey.
     let bits = if n < 0.0 { n as i64 as u64 } else { n as u64 };
     let low = bits.to_le_bytes();
     let byte = |at: usize| low.get(at).copied().unwrap_or(0);
@@ -274,7 +275,8 @@ fn unpack(lua: &Lua, args: &MultiValue) -> Native<MultiValue> {
     Ok(results(values))
 }
 
-/// The string of `c0`, whose size is the number unpacked before it, and where it ends.
+/// Unpacks a `c0` string, whose length is the previously unpacked number. Also returns its end
+/// offset.
 fn counted<'d>(values: &mut Vec<Value>, data: &'d [u8], at: usize) -> Native<(&'d [u8], usize)> {
     let size = match values.pop() {
         Some(Value::Number(n)) if n >= 0.0 => n as usize,
@@ -285,7 +287,7 @@ fn counted<'d>(values: &mut Vec<Value>, data: &'d [u8], at: usize) -> Native<(&'
     Ok((&data[at..end], end))
 }
 
-/// The low 64 bits of an unsigned integer.
+/// Decodes an unsigned integer, keeping its low 64 bits.
 fn take_uint(bytes: &[u8], big: bool) -> u64 {
     let fold = |n: u64, byte: &u8| n << 8 | u64::from(*byte);
     if big { bytes.iter().fold(0, fold) } else { bytes.iter().rev().fold(0, fold) }

@@ -13,9 +13,9 @@ use mlua::{Lua, MultiValue, Result, Value};
 /// An error of a native function.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// A text, to which the caller's position is added.
+    /// An error message that is prefixed with the caller's position.
     Text(Vec<u8>),
-    /// A table with this as its `err`; whether the failure has been counted already.
+    /// An error reply, raised as a table with an `err` field.
     Reply {
         /// Error code and text.
         text: Vec<u8>,
@@ -48,17 +48,17 @@ impl From<&str> for Fault {
 /// The result of a native function.
 pub(crate) type Native<T> = std::result::Result<T, Fault>;
 
-/// The results of a native function.
+/// Collects the return values of a native function.
 pub(crate) fn results(values: impl IntoIterator<Item = Value>) -> MultiValue {
     values.into_iter().collect()
 }
 
-/// Raises what a native function could not do. A text gets its caller's position, as `luaL_error`
-/// adds it: `None` when the caller is native too.
+/// Converts a native function's fault to a Lua error. Like `luaL_error`, adds the caller's position
+/// to a message unless the caller is also native.
 pub(crate) fn lower<T>(lua: &Lua, done: Native<T>) -> Result<T> {
     done.map_err(|mut fault| {
         if let Fault::Text(text) = &mut fault {
-            // 0 is the native function.
+            // Stack level 0 is the native function itself.
             let place = lua.inspect_stack(1, |debug| {
                 let source = debug.source().short_src.map(|text| text.into_owned());
                 source.zip(debug.current_line())
@@ -85,31 +85,32 @@ pub(crate) fn translate(error: &mlua::Error) -> Fault {
     }
 }
 
-/// An error of the interpreter itself (memory, stack) as a fault of the native function.
+/// Converts an interpreter error, such as memory or stack exhaustion, to a fault.
 pub(crate) fn broken(error: mlua::Error) -> Fault {
     translate(&error)
 }
 
-/// Bytes that a native function handles in the time of one step.
+/// Bytes processed by a native function that count as one execution step.
 pub(crate) const STEP_BYTES: usize = 64;
 
-/// Longest text that a native function makes. The interpreter's own memory limit does not count it.
+/// Maximum length of a string built by a native function. The interpreter's memory limit does not
+/// cover such buffers.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TextMax(pub(crate) usize);
 
 impl TextMax {
     /// The text limit for a memory limit, where 0 means unlimited.
     pub(crate) fn within(memory: usize) -> Self {
-        // As long as a value of a key can be.
+        // The maximum size of a string value.
         const MAX: usize = 512 << 20;
         Self(if memory == 0 { MAX } else { memory.min(MAX) })
     }
 }
 
-/// Asks whether the script continues.
+/// A callback that returns an error if the script must stop.
 pub(crate) type LookFn = dyn Fn(&Lua) -> Result<()>;
 
-/// The interrupt function, for native functions that work long.
+/// The interrupt callback, which long-running native functions poll.
 #[derive(Clone)]
 pub(crate) struct Look(pub(crate) Rc<LookFn>);
 
@@ -127,7 +128,7 @@ impl<'l> Work<'l> {
         Self { lua, values: 0, text_max }
     }
 
-    /// Called for each value, with the text so far.
+    /// Accounts for one value and checks the limits. `text` is the output so far.
     pub(crate) fn step(&mut self, text: &[u8]) -> Native<()> {
         const LOOK_EVERY: usize = 4096;
         if text.len() > self.text_max {
@@ -145,7 +146,7 @@ impl<'l> Work<'l> {
     }
 }
 
-/// The string that a native function has made.
+/// Converts a native function's output to a Lua string result.
 pub(crate) fn made(lua: &Lua, text: &[u8]) -> Native<MultiValue> {
     crate::luau::add_steps(text.len() / STEP_BYTES);
     Ok(results([Value::String(lua.create_string(text).map_err(broken)?)]))
@@ -161,12 +162,12 @@ pub(crate) fn type_name(value: Option<&Value>) -> &'static str {
     }
 }
 
-/// `bad argument #at to 'function' (text)`.
+/// Builds the error `bad argument #at to 'function' (text)`.
 pub(crate) fn bad_argument(at: usize, function: &str, text: &str) -> Fault {
     format!("bad argument #{at} to '{function}' ({text})").into()
 }
 
-/// An argument as a number, as `luaL_checknumber`: strings that are numbers count.
+/// Reads a number argument like `luaL_checknumber`, accepting numeric strings.
 pub(crate) fn number(args: &MultiValue, at: usize, function: &str) -> Native<f64> {
     let value = args.get(at - 1);
     value.and_then(to_number).ok_or_else(|| {
@@ -175,7 +176,7 @@ pub(crate) fn number(args: &MultiValue, at: usize, function: &str) -> Native<f64
     })
 }
 
-/// A value as a number.
+/// Coerces a Lua value to a number, if possible.
 pub(crate) fn to_number(value: &Value) -> Option<f64> {
     match value {
         Value::Number(n) => Some(*n),
@@ -185,7 +186,7 @@ pub(crate) fn to_number(value: &Value) -> Option<f64> {
     }
 }
 
-/// Lua's reading of a number: blanks around it, decimal or hexadecimal.
+/// Parses a decimal or hexadecimal number as Lua does, ignoring surrounding whitespace.
 fn parse_number(text: &[u8]) -> Option<f64> {
     let text = std::str::from_utf8(text).ok()?.trim_matches(|c: char| c.is_ascii_whitespace());
     let (sign, digits) = match text.strip_prefix('-') {
@@ -201,12 +202,12 @@ fn parse_number(text: &[u8]) -> Option<f64> {
         .map(|n: f64| sign * n)
 }
 
-/// An argument as an integer, as `luaL_checkint`: cut to 32 bits.
+/// Reads an integer argument like `luaL_checkint`, truncated to 32 bits.
 pub(crate) fn int(args: &MultiValue, at: usize, function: &str) -> Native<i32> {
     Ok(number(args, at, function)? as i64 as i32)
 }
 
-/// An argument as a string, as `luaL_checkstring`: numbers count.
+/// Reads a string argument like `luaL_checkstring`, accepting numbers.
 pub(crate) fn string(args: &MultiValue, at: usize, function: &str) -> Native<Vec<u8>> {
     let value = args.get(at - 1);
     match value {
@@ -224,7 +225,7 @@ pub(crate) fn string(args: &MultiValue, at: usize, function: &str) -> Native<Vec
     }
 }
 
-/// A number as C's `%.{precision}g` writes it.
+/// Formats a number like C's `%.{precision}g`.
 pub(crate) fn format_g(value: f64, precision: usize) -> String {
     if value.is_nan() {
         return if value.is_sign_negative() { "-nan" } else { "nan" }.to_owned();

@@ -1,9 +1,10 @@
 //! Two places where Luau is adapted below its Rust interface, and the only unsafe code of this crate.
 //!
-//! **Number texts.** Lua 5.1 writes a number with 14 significant digits, Luau with as many as it takes. Scripts
-//! build key names from numbers, so the text has to be the same. Luau calls two functions for this; the ones here take
-//! their place, because the linker leaves a library's object file out when its symbols are defined already. A test
-//! and [`crate::Vm::new`] compare a text, so that a release of Luau that renames them is noticed.
+//! **Number formatting.** Lua 5.1 writes a number with 14 significant digits, Luau with as many as
+//! it takes. Scripts build key names from numbers, so the text has to be the same. Luau calls two
+//! functions for this; the ones here take their place, because the linker leaves a library's object
+//! file out when its symbols are defined already. A test and [`crate::Vm::new`] check a formatted
+//! number, so that a release of Luau that renames them is noticed.
 //!
 //! **Safe points.** Luau calls an interrupt function at every loop pass, call and step of a pattern. The function of
 //! the Rust interface costs more than a short loop pass. The one here counts, and calls that one only after
@@ -27,18 +28,18 @@ const NUMBER_TEXT_MAX: usize = 48;
 /// `to` points to at least `NUMBER_TEXT_MAX` writable bytes.
 unsafe fn put(to: *mut c_char, text: &[u8]) -> *mut c_char {
     let len = text.len().min(NUMBER_TEXT_MAX - 1);
-    // SAFETY: `len` bytes fit, by the caller's promise; `text` is no part of them.
+    // SAFETY: the caller guarantees that `len` bytes fit, and `text` does not overlap them.
     unsafe {
         std::ptr::copy_nonoverlapping(text.as_ptr(), to.cast::<u8>(), len);
         to.add(len)
     }
 }
 
-/// `char* luai_num2str(char* buf, double n)`
+/// Replaces Luau's `char* luai_num2str(char* buf, double n)` to format numbers as Lua 5.1 does.
 ///
 /// # Safety
 ///
-/// Luau calls it with a buffer of `LUAI_MAXNUM2STR` (48) bytes.
+/// `to` must hold `LUAI_MAXNUM2STR` (48) bytes, which Luau guarantees.
 #[unsafe(export_name = "_Z12luai_num2strPcd")]
 unsafe extern "C" fn num2str(to: *mut c_char, number: f64) -> *mut c_char {
     let whole = number as i64;
@@ -51,8 +52,8 @@ unsafe extern "C" fn num2str(to: *mut c_char, number: f64) -> *mut c_char {
     unsafe { put(to, format_g(number, 14).as_bytes()) }
 }
 
-/// `char* luai_int2str(char* buf, int64_t n)`: for Luau's integer type, which scripts cannot make. It is defined in
-/// the same object file as the other.
+/// Replaces Luau's `char* luai_int2str(char* buf, int64_t n)`. Scripts cannot create Luau integers,
+/// but this symbol shares an object file with `luai_num2str`.
 ///
 /// # Safety
 ///
@@ -67,11 +68,11 @@ unsafe extern "C" fn num2str(to: *mut c_char, number: f64) -> *mut c_char {
 )]
 unsafe extern "C" fn int2str(to: *mut c_char, number: i64) -> *mut c_char {
     let mut digits = [0; ochre_base::num::I64_TEXT_MAX];
-    // SAFETY: see above.
+    // SAFETY: the integer's text has at most 20 bytes, and Luau's buffer has 30.
     unsafe { put(to, ochre_base::num::format_i64(number, &mut digits)) }
 }
 
-/// Keeps the two functions in programs that do not name them.
+/// Prevents the linker from discarding the replacement functions.
 #[used]
 static NUM2STR: unsafe extern "C" fn(*mut c_char, f64) -> *mut c_char = num2str;
 #[used]
@@ -90,19 +91,20 @@ thread_local! {
     static LOOK: Cell<Option<Interrupt>> = const { Cell::new(None) };
 }
 
-/// Adds the work of a native function or command. The next safe point looks at the clock when it is much.
+/// Charges execution steps for a native function or command. Enough steps make the next safe point
+/// check the clock.
 pub(crate) fn add_steps(steps: usize) {
     STEPS.set(STEPS.get().saturating_add(u32::try_from(steps).unwrap_or(u32::MAX)));
 }
 
-/// The steps since the last call of this function.
+/// Returns the step count and resets it.
 pub(crate) fn take_steps() -> u32 {
     STEPS.replace(0)
 }
 
-/// Puts the counting interrupt function before the one that `lua` has.
+/// Wraps the interrupt callback of `lua` in the step-counting callback.
 pub(crate) fn count_steps(lua: &Lua) {
-    // SAFETY: the interpreter lives, and `lua_callbacks` gives a place within it.
+    // SAFETY: the interpreter is alive, and `lua_callbacks` returns a pointer into it.
     unsafe {
         let callbacks = lua_callbacks(lua.state());
         LOOK.set((*callbacks).interrupt);
@@ -115,7 +117,7 @@ pub(crate) fn count_steps(lua: &Lua) {
 ///
 /// # Safety
 ///
-/// Luau calls it with a living state.
+/// `state` must be a live Lua state, which Luau guarantees.
 unsafe extern "C-unwind" fn interrupt(state: *mut lua_State, collecting: c_int) {
     let steps = STEPS.get().saturating_add(if collecting < 0 { 1 } else { WINDOW / 4 });
     STEPS.set(steps);
@@ -123,8 +125,8 @@ unsafe extern "C-unwind" fn interrupt(state: *mut lua_State, collecting: c_int) 
         && collecting < 0
         && let Some(look) = LOOK.get()
     {
-        // SAFETY: the function was made for this very call. It may raise an error, which unwinds through here:
-        // nothing has to be dropped.
+        // SAFETY: `look` is an interrupt callback and receives Luau's arguments unchanged. It may
+        // raise an error that unwinds through this frame, which has nothing to drop.
         unsafe { look(state, collecting) }
     }
 }

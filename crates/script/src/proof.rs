@@ -1,14 +1,14 @@
 //! Static analysis that proves a script touches only KEYS. Such scripts lock only their declared
 //! keys and run concurrently.
 //!
-//! The analysis is of the text, and conservative: what it does not understand is not proven. Every
-//! use of `redis` (or `server`) has to be a harmless member, or `redis.call(` and `redis.pcall(`
-//! with a literal command; where the command's spec has a key, the argument has to be `KEYS[...]`;
-//! and nothing may rebind or alias `redis`, `server`, `KEYS` or `unpack`, write to an element of
-//! KEYS, or name a function that reaches globals or compiles text.
+//! The analysis is lexical and conservative: any unrecognized construct fails the proof. Every use
+//! of `redis` (or `server`) has to be a harmless member, or `redis.call(` and `redis.pcall(` with a
+//! literal command; where the command's spec has a key, the argument has to be `KEYS[...]`; and
+//! nothing may rebind or alias `redis`, `server`, `KEYS` or `unpack`, write to an element of KEYS,
+//! or name a function that reaches globals or compiles text.
 //!
-//! Arguments are counted exactly: any expression but the last gives one value, and the last may
-//! give several (a call, `...`), which then are behind all that was counted.
+//! Argument positions are exact. Every expression except the last yields one value. The last (a
+//! call or `...`) may yield several, which follow all counted arguments.
 //!
 //! Costs: O(text), once for each script.
 
@@ -68,7 +68,7 @@ impl Checker<'_, '_, '_> {
         }
     }
 
-    /// A command's arguments from `at` on: whether each key among them is of KEYS.
+    /// Whether every key argument of the call starting at token `at` comes from KEYS.
     fn command(&self, at: usize) -> bool {
         let Some(arguments) = self.code.arguments(at) else { return false };
         let literal = |index: usize| match arguments
@@ -103,7 +103,7 @@ impl Checker<'_, '_, '_> {
         }
         let count = arguments.len();
         let open = last < 0;
-        // Keys up to the end: what the last argument expands to counts too.
+        // If keys extend to the last argument, its expanded values are keys too.
         let end = if open { count } else { first + last as usize + 1 };
         if open && last != -1 {
             return false;
@@ -123,13 +123,13 @@ impl Checker<'_, '_, '_> {
         self.code.name(from) == Some(b"KEYS") && self.code.element(from) == Some(to)
     }
 
-    /// `unpack(KEYS)`
+    /// Whether an argument is exactly `unpack(KEYS)`.
     fn is_all_keys(&self, (from, to): (usize, usize)) -> bool {
         let name = |at| self.code.name(at);
         to == from + 4 && name(from) == Some(b"unpack") && name(from + 2) == Some(b"KEYS")
     }
 
-    /// Whether an argument may give several values.
+    /// Whether an argument may expand to several values.
     fn may_expand(&self, (from, to): (usize, usize)) -> bool {
         let one_name = to == from + 1 && self.code.name(from).is_some();
         let one_value = from < to

@@ -1,5 +1,5 @@
-//! The generator behind `math.random`: the 48-bit linear congruence of `drand48`, with its
-//! documented state at the start. As with Redis and Valkey, the sequence continues from script to
+//! The generator behind `math.random`: the 48-bit linear congruential generator of `drand48`, with
+//! its documented initial state. As with Redis and Valkey, the sequence continues from script to
 //! script.
 //!
 //! ```text
@@ -20,12 +20,12 @@ impl Random {
         Self { x: 0x1234_ABCD_330E }
     }
 
-    /// A generator with a seed.
+    /// Creates a generator from `seed`.
     pub(crate) fn new(seed: i32) -> Self {
         Self { x: u64::from(seed as u32) << 16 | 0x330E }
     }
 
-    /// The next number from 0 to 1, 1 excluded.
+    /// Returns the next random number in `[0, 1)`.
     pub(crate) fn next(&mut self) -> f64 {
         const MODULUS: u64 = (1 << 48) - 1;
         self.x = self.x.wrapping_mul(0x5_DEEC_E66D).wrapping_add(0xB) & MODULUS;

@@ -42,17 +42,17 @@ const NAMES: &[(&str, Flags)] = &[
 pub const BAD_NAME: &str = "Library names can only contain letters, numbers, or underscores(_) and \
                             must be at least one character long";
 
-/// A flag by its name.
+/// Looks up a script flag by name.
 pub fn flag(name: &[u8]) -> Option<Flags> {
     NAMES.iter().find(|(known, _)| known.as_bytes() == name).map(|(_, flag)| *flag)
 }
 
-/// Whether a library or function may be called so.
+/// Whether `name` is a valid library or function name.
 pub fn is_name(name: &[u8]) -> bool {
     !name.is_empty() && name.iter().all(|b| b.is_ascii_alphanumeric() || *b == b'_')
 }
 
-/// The first line and the rest, which begins with the line end so that lines keep their numbers.
+/// Splits off the shebang line. The remainder keeps the newline, which preserves line numbers.
 fn split(text: &[u8]) -> Option<(&[u8], &[u8])> {
     let end = text.iter().position(|&b| b == b'\n')?;
     Some((&text[..end], &text[end..]))
@@ -66,7 +66,8 @@ fn lossy(text: &[u8]) -> String {
     String::from_utf8_lossy(text).into_owned()
 }
 
-/// An EVAL script's flags (none: it has no such line, and runs by the old rules) and its code.
+/// Parses an EVAL script into its flags and code. The flags are `None` without a shebang, which
+/// selects the legacy rules.
 pub fn script(text: &[u8]) -> Result<(Option<Flags>, &[u8]), String> {
     if !text.starts_with(b"#!") {
         return Ok((None, text));
@@ -92,13 +93,13 @@ pub fn script(text: &[u8]) -> Result<(Option<Flags>, &[u8]), String> {
     Ok((Some(flags), body))
 }
 
-/// A library's name and code.
+/// Parses a library's shebang. Returns the library's name and code.
 pub fn library(text: &[u8]) -> Result<(String, &[u8]), String> {
     if !text.starts_with(b"#!") {
         return Err("ERR Missing library metadata".into());
     }
     let (line, body) = split(text).ok_or("ERR Invalid library metadata")?;
-    // A blank after the mark leaves the engine's name empty.
+    // A space after `#!` makes the engine name empty.
     let mut words = words(line);
     let engine = words.next().unwrap_or_default();
     let engine = engine.strip_prefix(b"#!").unwrap_or_default();
@@ -107,7 +108,7 @@ pub fn library(text: &[u8]) -> Result<(String, &[u8]), String> {
         let Some(value) = word.strip_prefix(b"name=") else {
             return Err(format!("ERR Invalid metadata value given: {}", lossy(word)));
         };
-        // Quotes may stand around it.
+        // The value may be quoted.
         let value =
             value.strip_prefix(b"\"").and_then(|inner| inner.strip_suffix(b"\"")).unwrap_or(value);
         if name.replace(value).is_some() {

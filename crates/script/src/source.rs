@@ -1,9 +1,8 @@
-//! The text of a script of Lua 5.1 as Luau reads it, and its compilation.
+//! Adapts Lua 5.1 source for Luau and compiles it.
 //!
-//! Luau knows the escapes `\x41`, `\u{41}` and `\z`, which are the plain letters x, u and z in Lua
-//! 5.1: the backslash is taken away. Luau takes a zero byte for the end of the text: in a string it
-//! is written as an escape, in a comment as a blank, and elsewhere it is refused, so that no part
-//! of a script is omitted in silence.
+//! Luau treats `\x41`, `\u{41}` and `\z` as escapes, but Lua 5.1 reads plain x, u and z, so the
+//! backslash is removed. Luau also stops at a NUL byte. To prevent silent truncation, a NUL is
+//! escaped in strings, replaced by a space in comments, and rejected elsewhere.
 
 use std::borrow::Cow;
 
@@ -12,7 +11,7 @@ use mlua::chunk::ChunkMode;
 
 use crate::tokens::{long_bracket, long_end};
 
-/// Compiles code for the globals that the interpreter has. The error is a text.
+/// Compiles code against the interpreter's current globals. On failure, returns the error message.
 pub(crate) fn compile(lua: &Lua, code: &[u8], name: &str) -> Result<mlua::Function, Vec<u8>> {
     let code = adapted(code).ok_or("the script has a zero byte outside of quotes")?;
     crate::luau::add_steps(code.len() / 16);
@@ -25,7 +24,7 @@ pub(crate) fn compile(lua: &Lua, code: &[u8], name: &str) -> Result<mlua::Functi
     })
 }
 
-/// `None` for a text that Luau cannot be given.
+/// Rewrites Lua 5.1 source for Luau; `None` if it cannot be represented.
 fn adapted(code: &[u8]) -> Option<Cow<'_, [u8]>> {
     let differs = |pair: &[u8]| matches!(pair, [b'\\', b'x' | b'u' | b'z'] | [0, _] | [_, 0]);
     if !code.windows(2).any(differs) {
@@ -56,7 +55,7 @@ fn adapted(code: &[u8]) -> Option<Cow<'_, [u8]>> {
     Some(Cow::Owned(out))
 }
 
-/// Copies a string in quotes, and returns its length.
+/// Copies a quoted string literal to `out`. Returns the number of input bytes consumed.
 fn quoted(text: &[u8], out: &mut Vec<u8>) -> usize {
     out.push(text[0]);
     let mut at = 1;
@@ -74,7 +73,7 @@ fn quoted(text: &[u8], out: &mut Vec<u8>) -> usize {
             }
             _ => {
                 out.push(byte);
-                // The line's end ends a string that has no other.
+                // An unterminated string ends at the end of the line.
                 if byte == text[0] || matches!(byte, b'\n' | b'\r') {
                     break;
                 }

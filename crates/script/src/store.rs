@@ -1,11 +1,11 @@
 //! The script and library store, shared by all event loops. Holds sources and metadata, not
 //! compiled code.
 //!
-//! Scripts cached by EVAL (not SCRIPT LOAD) are evicted in LRU order beyond [`EVAL_MAX`]. Loops
-//! that have it compiled see [`Script::dropped`]. Libraries have an epoch: a loop that saw an older
-//! one loads them anew.
+//! Scripts cached by EVAL (not SCRIPT LOAD) are evicted in LRU order beyond [`EVAL_MAX`]. Threads
+//! with a compiled copy detect eviction through [`Script::dropped`]. A thread reloads the libraries
+//! when their epoch changes.
 //!
-//! Costs: lookups O(1); dropping looks at all scripts, which are few.
+//! Cost: lookups are O(1); eviction scans all cached scripts.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -16,15 +16,15 @@ use crate::shebang::Flags;
 /// Maximum scripts cached by EVAL, as in Redis 7.4 and Valkey.
 pub const EVAL_MAX: usize = 500;
 
-/// A script's name: 40 hexadecimal digits.
+/// A script's SHA1, as 40 hexadecimal digits.
 pub type Sha = [u8; 40];
 
-/// A script.
+/// A cached script's source and metadata.
 #[derive(Debug)]
 pub struct Script {
     /// The script's SHA1.
     pub sha: Sha,
-    /// The full source.
+    /// The script's source, including any shebang line.
     pub source: Vec<u8>,
     /// The shebang flags; `None` without a shebang.
     pub flags: Option<Flags>,
@@ -40,11 +40,11 @@ pub struct Script {
     pub used: AtomicU64,
 }
 
-/// All scripts.
+/// The script cache, keyed by SHA1.
 #[derive(Debug, Default)]
 pub struct Scripts {
     by_sha: HashMap<Sha, Arc<Script>>,
-    /// Scripts dropped to make room, ever.
+    /// Total number of scripts evicted from the cache.
     pub evicted: u64,
 }
 
@@ -52,12 +52,13 @@ pub struct Scripts {
 const SCRIPT_OVERHEAD: usize = size_of::<Script>() + size_of::<Sha>() + size_of::<usize>() * 3;
 
 impl Scripts {
-    /// A script by its name.
+    /// Looks up a cached script by its SHA1.
     pub fn find(&self, sha: &Sha) -> Option<Arc<Script>> {
         self.by_sha.get(sha).cloned()
     }
 
-    /// Adds a script, or gives the one that is there. Makes room when EVAL brought too many.
+    /// Caches a script, or returns the existing entry. Evicts a script if the limit for EVAL is
+    /// exceeded.
     pub fn add(&mut self, script: Script) -> Arc<Script> {
         if let Some(known) = self.by_sha.get(&script.sha) {
             if script.loaded.load(Ordering::Relaxed) {
@@ -86,7 +87,7 @@ impl Scripts {
         }
     }
 
-    /// Drops all.
+    /// Removes all cached scripts.
     pub fn clear(&mut self) {
         for (_, script) in self.by_sha.drain() {
             script.dropped.store(true, Ordering::Release);
@@ -98,7 +99,7 @@ impl Scripts {
         self.by_sha.len()
     }
 
-    /// Whether the collection is empty.
+    /// Whether no script is cached.
     pub fn is_empty(&self) -> bool {
         self.by_sha.is_empty()
     }
@@ -109,7 +110,7 @@ impl Scripts {
     }
 }
 
-/// A library's function.
+/// The metadata of a library function.
 #[derive(Debug)]
 pub struct FunctionFacts {
     /// The function's name.
@@ -122,29 +123,29 @@ pub struct FunctionFacts {
     pub widened: AtomicBool,
 }
 
-/// A library.
+/// A function library's source and metadata.
 #[derive(Debug)]
 pub struct Library {
     /// The library's name.
     pub name: String,
-    /// The full source.
+    /// The library's source, including its shebang line.
     pub code: Vec<u8>,
     /// The library's functions, in registration order.
     pub functions: Vec<Arc<FunctionFacts>>,
 }
 
-/// All libraries.
+/// The registry of loaded function libraries.
 #[derive(Debug, Default)]
 pub struct Libraries {
     by_name: BTreeMap<String, Arc<Library>>,
-    /// From a function's name in lower case to its library's name.
+    /// Maps a lowercase function name to its library's name and its metadata.
     by_function: HashMap<String, (String, Arc<FunctionFacts>)>,
-    /// Grows with every change.
+    /// A counter that increases whenever the libraries change.
     pub epoch: u64,
 }
 
 impl Libraries {
-    /// Adds a library. The error is a reply; then nothing is changed.
+    /// Adds a library. On failure, returns the error reply and changes nothing.
     pub fn add(&mut self, library: Library, replace: bool) -> Result<(), String> {
         let old = self.by_name.get(&library.name);
         if old.is_some() && !replace {
@@ -166,7 +167,7 @@ impl Libraries {
         Ok(())
     }
 
-    /// Removes a library; false when there is none of that name.
+    /// Removes a library. Returns false if it does not exist.
     pub fn remove(&mut self, name: &str) -> bool {
         let removed = self.by_name.remove(name).is_some();
         if removed {
@@ -176,19 +177,19 @@ impl Libraries {
         removed
     }
 
-    /// Removes all.
+    /// Removes all libraries.
     pub fn clear(&mut self) {
         self.by_name.clear();
         self.by_function.clear();
         self.epoch += 1;
     }
 
-    /// All libraries, by name.
+    /// Iterates over the libraries in name order.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Library>> {
         self.by_name.values()
     }
 
-    /// Libraries and functions.
+    /// Returns the number of libraries and the number of functions.
     pub fn counts(&self) -> (usize, usize) {
         (self.by_name.len(), self.by_function.len())
     }

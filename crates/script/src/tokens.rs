@@ -1,17 +1,17 @@
 //! A Lua tokenizer with local context queries, sufficient for conservative analysis.
 
-/// A token; strings only when they have no escapes.
+/// A lexical token of Lua source.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Token<'a> {
     Name(&'a [u8]),
-    /// A plain string's text; `None` for one that would have to be decoded.
+    /// A string literal's content; `None` if it would need decoding.
     Text(Option<&'a [u8]>),
     Number,
     /// An operator or bracket.
     Sign(&'a [u8]),
 }
 
-/// Names that reach globals, compile text, or write past metatables.
+/// Names that reach globals, compile text, or bypass metatables.
 const FORBIDDEN: &[&[u8]] = &[
     b"_G",
     b"getfenv",
@@ -31,7 +31,7 @@ const FORBIDDEN: &[&[u8]] = &[
 pub(crate) struct Code<'t>(Vec<Token<'t>>);
 
 impl<'t> Code<'t> {
-    /// `None` for a text that cannot be read: it does not compile either.
+    /// Tokenizes a script; `None` if the text is not lexically valid Lua 5.1.
     pub(crate) fn new(text: &'t [u8]) -> Option<Self> {
         tokens(text).map(Self)
     }
@@ -40,7 +40,7 @@ impl<'t> Code<'t> {
         &self.0
     }
 
-    /// The names that are no fields or methods, with their places.
+    /// Iterates over identifiers and their token indices, excluding field and method names.
     pub(crate) fn names(&self) -> impl Iterator<Item = (usize, &'t [u8])> {
         let named = (0..self.0.len()).filter_map(|at| self.name(at).map(|name| (at, name)));
         named.filter(|(at, _)| !self.is_field(*at))
@@ -50,8 +50,8 @@ impl<'t> Code<'t> {
     pub(crate) fn is_tame(&self, at: usize) -> bool {
         match self.name(at) {
             Some(b"unpack") => self.sign(at + 1, b"(") && !self.is_bound(at),
-            // `table.insert` and similar, with a list that cannot be KEYS: that stands only before
-            // `[`.
+            // `table.insert` and similar cannot receive KEYS, because uses of KEYS are checked
+            // separately.
             Some(b"table") => self.sign(at + 1, b".") && !self.is_bound(at),
             Some(name) => !FORBIDDEN.contains(&name),
             None => true,
@@ -63,7 +63,7 @@ impl<'t> Code<'t> {
         matches!(self.0.get(at), Some(Token::Sign(found)) if *found == sign)
     }
 
-    /// The name or word at `at`.
+    /// The identifier or keyword at token index `at`, if any.
     pub(crate) fn name(&self, at: usize) -> Option<&'t [u8]> {
         match self.0.get(at) {
             Some(Token::Name(name)) => Some(name),
@@ -71,7 +71,7 @@ impl<'t> Code<'t> {
         }
     }
 
-    /// Whether the name at `at` is one of a field or method, `x.redis`.
+    /// Whether the name at `at` is a field or method name, as in `x.redis`.
     pub(crate) fn is_field(&self, at: usize) -> bool {
         at > 0 && (self.sign(at - 1, b".") || self.sign(at - 1, b":"))
     }
@@ -81,7 +81,7 @@ impl<'t> Code<'t> {
         at > 0 && matches!(self.name(at - 1), Some(b"local" | b"function" | b"for"))
     }
 
-    /// Whether the list named at `at` is only read, and not given away: its length, an element, or all of it in
+    /// Whether the list at `at` is only read and does not escape. Allows its length, indexing and
     /// `unpack(KEYS)`.
     pub(crate) fn reads_list(&self, at: usize) -> bool {
         if at > 0 && self.sign(at - 1, b"#") {
@@ -93,7 +93,7 @@ impl<'t> Code<'t> {
         self.element(at).is_some_and(|end| self.reads(at, end))
     }
 
-    /// Whether what stands from `at` to `end`, `KEYS[i]` or `redis.REPL_ALL`, is read.
+    /// Whether the expression from `at` to `end`, such as `KEYS[i]`, is read rather than assigned.
     pub(crate) fn reads(&self, at: usize, end: usize) -> bool {
         // `KEYS[i] = x` and `KEYS[i], y = ...` write; so may a statement that begins with it.
         if self.sign(end, b"=") || self.sign(end, b".") || self.sign(end, b"[") {
@@ -125,7 +125,7 @@ impl<'t> Code<'t> {
         }
     }
 
-    /// The token behind `NAME[...]`.
+    /// The index of the token after `NAME[...]`.
     pub(crate) fn element(&self, at: usize) -> Option<usize> {
         if !self.sign(at + 1, b"[") {
             return None;
@@ -146,8 +146,8 @@ impl<'t> Code<'t> {
         None
     }
 
-    /// Whether the innermost bracket around `at` is one of arguments or items, without a block
-    /// (a function's body) between.
+    /// Whether `at` is directly inside an argument list or table constructor, not in a nested
+    /// function body.
     pub(crate) fn is_argument(&self, at: usize) -> bool {
         let mut depth = 0usize;
         for token in self.0[..at].iter().rev() {
@@ -168,7 +168,7 @@ impl<'t> Code<'t> {
         false
     }
 
-    /// Whether the list that `at` ends is one of values: `local a, b = x, KEYS[1]`, `return x, KEYS[1]`.
+    /// Whether `at` ends a list of values, as in `local a, b = x, KEYS[1]` or `return x, KEYS[1]`.
     fn follows_values(&self, at: usize) -> bool {
         let mut depth = 0usize;
         for (index, token) in self.0[..at].iter().enumerate().rev() {
@@ -177,8 +177,8 @@ impl<'t> Code<'t> {
                 Token::Sign(b"(" | b"[" | b"{") if depth == 0 => return false,
                 Token::Sign(b"(" | b"[" | b"{") => depth -= 1,
                 Token::Sign(b"=") | Token::Name(b"return") if depth == 0 => {
-                    // `y = 2 x, KEYS[1] = 1, 2` begins a statement without a sign: two values in a
-                    // row are only there.
+                    // In `y = 2 x, KEYS[1] = 1, 2`, only the two adjacent values reveal the start
+                    // of a new statement.
                     return is_one_list(&self.0[index + 1..at]);
                 }
                 Token::Name(
@@ -192,7 +192,7 @@ impl<'t> Code<'t> {
         false
     }
 
-    /// The arguments' tokens up to the closing bracket.
+    /// Returns the token range of each argument, up to the closing bracket.
     pub(crate) fn arguments(&self, at: usize) -> Option<Vec<(usize, usize)>> {
         let (mut all, mut start, mut depth) = (Vec::new(), at, 0usize);
         for (index, token) in self.0.iter().enumerate().skip(at) {
@@ -258,7 +258,7 @@ fn tokens(code: &[u8]) -> Option<Vec<Token<'_>>> {
 }
 
 /// The length of an operator or bracket. `None` for those that only Luau has: `+=`, `//`, types,
-/// strings with expressions in them.
+/// interpolated strings.
 fn sign_len(text: &[u8]) -> Option<usize> {
     const FOREIGN: &[&[u8]] =
         &[b"+=", b"-=", b"*=", b"/=", b"%=", b"^=", b"..=", b"//", b"::", b"->"];
@@ -272,7 +272,8 @@ fn sign_len(text: &[u8]) -> Option<usize> {
     b"+-*/%^#<>=(){}[];:,.".contains(&text[0]).then_some(1)
 }
 
-/// Digits and dots, an exponent with its sign, and letters: `0xe+1` is three tokens.
+/// Returns the length of the numeric literal at the start of `text`. `0xe+1` counts as three
+/// tokens.
 fn number_len(text: &[u8]) -> usize {
     let run = |from: usize, part: fn(&u8) -> bool| {
         from + text[from..].iter().take_while(|b| part(b)).count()
@@ -300,14 +301,14 @@ fn short_string(text: &[u8]) -> Option<(Option<&[u8]>, usize)> {
     }
 }
 
-/// The number of `=` in `[==[`, when the text begins so.
+/// The number of `=` signs if `text` starts with a long bracket such as `[==[`.
 pub(crate) fn long_bracket(text: &[u8]) -> Option<usize> {
     let rest = text.strip_prefix(b"[")?;
     let level = rest.iter().take_while(|b| **b == b'=').count();
     (rest.get(level) == Some(&b'[')).then_some(level)
 }
 
-/// Bytes of a long bracket with its end.
+/// Length of a long-bracket string in bytes, including its closing bracket.
 pub(crate) fn long_end(text: &[u8], level: usize) -> Option<usize> {
     let end = [b"]".as_slice(), &vec![b'='; level], b"]"].concat();
     let from = level + 2;
@@ -315,7 +316,7 @@ pub(crate) fn long_end(text: &[u8], level: usize) -> Option<usize> {
     Some(from + found + end.len())
 }
 
-/// Whether no two values stand side by side in a list: then no statement began within it.
+/// Whether the tokens form a single list. Two adjacent values would indicate a new statement.
 fn is_one_list(list: &[Token<'_>]) -> bool {
     let ends_value = |token: &Token<'_>| match token {
         Token::Name(word) => !matches!(*word, b"and" | b"or" | b"not"),
@@ -325,9 +326,9 @@ fn is_one_list(list: &[Token<'_>]) -> bool {
     let begins_value = |token: &Token<'_>| match token {
         Token::Name(word) => !matches!(*word, b"and" | b"or"),
         Token::Number => true,
-        // Behind a value a string is its argument; no statement begins with one.
+        // A string after a value is a call argument; it cannot start a statement.
         Token::Text(_) => false,
-        // A call, mostly; but a statement may begin so too.
+        // A parenthesis usually starts a call, but it may also start a statement.
         Token::Sign(sign) => matches!(*sign, b"..." | b"("),
     };
     !list.windows(2).any(|pair| ends_value(&pair[0]) && begins_value(&pair[1]))

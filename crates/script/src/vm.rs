@@ -1,19 +1,19 @@
-//! One interpreter: compiling, running, limits.
+//! The Luau interpreter wrapper: compilation, execution and resource limits.
 //!
-//! An event loop has one of its own; no other thread touches it. Commands go out through [`Host`],
-//! which the runner owns for the time of a run: a script's functions are made once, and find the
-//! running script in a shared cell, so nothing is made or registered per call.
+//! Each thread has its own interpreter. Scripts call commands through a [`Host`], which the runner
+//! owns during a run. Native functions are created once and find the running script in a shared
+//! cell, so calls need no setup.
 //!
 //! **Limits.** At safe points (loop passes, calls, steps of a pattern) the interpreter calls an
-//! interrupt function, which asks the host now and then whether to continue. Once the host says no,
-//! the function raises an error at every safe point, so that `pcall` cannot keep the script alive.
-//! The work of native functions and commands counts, too. Memory is bounded by the interpreter's
-//! allocator; running out is an ordinary error.
+//! interrupt function, which asks the host periodically whether to continue. Once the host requests
+//! a stop, the function raises an error at every safe point, so that `pcall` cannot keep the script
+//! alive. The work of native functions and commands counts, too. Memory is bounded by the
+//! interpreter's allocator; running out is an ordinary error.
 //!
 //! **Globals.** The tables that scripts share are frozen. KEYS and ARGV are the only globals that change, and only
 //! the runner sets them.
 //!
-//! Failure: a run gives an error text; the interpreter stays usable after any of them.
+//! Failure: a failed run returns an error message, and the interpreter remains usable.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -30,7 +30,7 @@ use crate::random::Random;
 use crate::shebang::{self, Flags};
 use crate::{luau, source, wording};
 
-/// Instructions that a safe point stands for.
+/// Number of instructions charged per safe point.
 const STEP_INSTRUCTIONS: u64 = 10;
 
 /// Allocated bytes that count as one instruction.
@@ -42,9 +42,9 @@ const LOAD_INSTRUCTIONS: u64 = 500_000_000;
 /// Resource limits of a script.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of the interpreter; 0: no limit.
+    /// The interpreter's memory limit in bytes; 0 for no limit.
     pub memory: usize,
-    /// Instructions of a run; 0: no limit.
+    /// Maximum instructions per run; 0 for no limit.
     pub instructions: u64,
 }
 
@@ -62,7 +62,7 @@ pub trait Host: 'static {
     /// Runs a command and appends its reply, an error included, to `out`.
     fn call(&mut self, args: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>);
 
-    /// Asked every few microseconds: whether to continue.
+    /// Decides whether the script may continue. Called frequently during a run.
     fn tick(&mut self) -> Tick;
 
     /// Writes a line to the server's log; levels are 0 (debug) to 3 (warning).
@@ -71,7 +71,7 @@ pub trait Host: 'static {
     /// Whether the script's user may run a command; `None` when there is no such command.
     fn allows(&mut self, args: &[&[u8]]) -> Option<bool>;
 
-    /// Whether the effects of the commands that follow go to the log: `set_repl`.
+    /// Sets whether the effects of subsequent commands are logged, for `redis.set_repl`.
     fn set_logged(&mut self, logged: bool);
 
     /// CPU time used by the process, in seconds: `os.clock`.
@@ -82,21 +82,21 @@ pub trait Host: 'static {
 pub(crate) struct Shared<H> {
     /// The running script's host.
     pub(crate) host: Option<H>,
-    /// Arguments of the command in progress, one after the other.
+    /// The current command's arguments, concatenated.
     pub(crate) args: Vec<u8>,
     /// The current command's reply.
     pub(crate) out: Vec<u8>,
-    /// The protocol whose types replies have: `setresp`.
+    /// The RESP version of command replies, as set by `redis.setresp`.
     pub(crate) protocol: Protocol,
-    /// `math.random`.
+    /// The generator behind `math.random`.
     pub(crate) random: Random,
-    /// Instructions left; `None`: no limit.
+    /// The remaining instruction budget; `None` for no limit.
     left: Option<u64>,
     /// The interpreter's memory at the last check, in bytes.
     used: usize,
     /// The reason the script is being ended, with source and line.
     ended: Option<(&'static str, String, i64)>,
-    /// The text when `left` is used up.
+    /// The error message for an exhausted instruction budget.
     exhausted: &'static str,
 }
 
@@ -104,12 +104,12 @@ pub(crate) struct Shared<H> {
 #[derive(Debug, Clone)]
 pub struct Function(mlua::Function);
 
-/// Which way a function is entered.
+/// The calling convention of a script or function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Entry {
     /// A script: KEYS and ARGV are globals.
     Script,
-    /// A library's function: they are its arguments.
+    /// A library function: keys and arguments are passed as parameters.
     Function,
 }
 
@@ -129,9 +129,9 @@ pub struct Registered {
 /// The outcome of a run.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Done {
-    /// The reply is written.
+    /// The script succeeded and its reply has been written.
     Replied,
-    /// The script gave this error.
+    /// The script ended with an error.
     Failed {
         /// Error code and text.
         text: Vec<u8>,
@@ -143,9 +143,9 @@ pub enum Done {
 /// The values exported by the prelude.
 #[derive(Debug)]
 struct Prelude {
-    /// Luau's `xpcall`, which runs everything.
+    /// Luau's `xpcall`, through which all user code runs.
     xpcall: mlua::Function,
-    /// Makes a table of an error that ends a script.
+    /// The error handler that converts an uncaught error to a table.
     handler: mlua::Function,
     /// The globals of scripts.
     eval_globals: Table,
@@ -177,7 +177,8 @@ impl Prelude {
         Ok(made)
     }
 
-    /// Gives the globals of libraries these contents. `lasting`: code that is compiled now may rely on them.
+    /// Fills the libraries' globals with `contents`. With `lasting`, newly compiled code may assume
+    /// that they do not change.
     fn fill(&self, contents: &Table, lasting: bool) -> mlua::Result<()> {
         let globals = &self.function_globals;
         globals.set_readonly(false);
@@ -210,7 +211,7 @@ impl<H: Host> std::fmt::Debug for Vm<H> {
 }
 
 impl<H: Host> Vm<H> {
-    /// An interpreter with its libraries.
+    /// Creates an interpreter and loads its built-in libraries.
     pub fn new(constants: &Constants) -> Result<Self, String> {
         Self::make(constants).map_err(|error| error.to_string())
     }
@@ -250,7 +251,7 @@ impl<H: Host> Vm<H> {
         })
     }
 
-    /// Sets what scripts may use.
+    /// Sets the memory and instruction limits for scripts.
     pub fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
         self.limit_memory(limits.memory);
@@ -258,7 +259,7 @@ impl<H: Host> Vm<H> {
     }
 
     fn limit_memory(&self, bytes: usize) {
-        // Only an interpreter with a foreign allocator cannot be limited.
+        // Setting the limit fails only for an interpreter with an external allocator.
         let _ = self.lua.set_memory_limit(bytes);
     }
 
@@ -267,8 +268,8 @@ impl<H: Host> Vm<H> {
         self.lua.used_memory()
     }
 
-    /// Whether what the interpreter keeps leaves little of its memory limit to scripts: then a new one has to take its
-    /// place. Collects garbage first, when there may be much.
+    /// Whether retained memory is so close to the limit that the interpreter must be replaced. May
+    /// collect garbage first.
     pub fn is_exhausted(&self) -> bool {
         let limit = self.limits.memory;
         let used = self.lua.used_memory();
@@ -281,7 +282,7 @@ impl<H: Host> Vm<H> {
         collected.is_err() || self.settled.get() > limit / 4 * 3
     }
 
-    /// Compiles a script's code, without its first line. The error is a reply.
+    /// Compiles a script whose shebang has been removed. On failure, returns the error reply.
     pub fn compile(&self, code: &[u8]) -> Result<Function, Vec<u8>> {
         self.chunk(code, "@user_script", Entry::Script).map(Function).map_err(|text| {
             [b"ERR Error compiling script (new function): ", text.as_slice()].concat()
@@ -293,7 +294,8 @@ impl<H: Host> Vm<H> {
         source::compile(&self.lua, code, name)
     }
 
-    /// Makes the globals of scripts or of libraries the interpreter's: code gets those when it is compiled.
+    /// Activates the globals for scripts or for libraries. Code binds to the active globals when it
+    /// is compiled.
     fn use_globals(&self, entry: Entry) -> mlua::Result<()> {
         if self.globals.get() != Some(entry) {
             self.lua.set_globals(match entry {
@@ -305,7 +307,8 @@ impl<H: Host> Vm<H> {
         Ok(())
     }
 
-    /// Runs a library's code and returns the functions it registers. The error is a reply.
+    /// Runs a library's code and returns the functions it registers. On failure, returns the error
+    /// reply.
     pub fn load_library(&self, code: &[u8]) -> Result<Vec<Registered>, Vec<u8>> {
         let chunk = self
             .chunk(code, "@user_function", Entry::Function)
@@ -332,11 +335,12 @@ impl<H: Host> Vm<H> {
         }
     }
 
-    /// Runs a library's code among the globals that it may use, and puts the others back, whatever it does.
+    /// Runs a library's code with the load-time globals, then restores the normal globals even on
+    /// failure.
     fn register(&self, chunk: &mlua::Function) -> mlua::Result<Result<Vec<Registered>, Value>> {
         let Prelude { loading, load_own, function_own, .. } = &self.prelude;
         let functions = self.lua.create_table()?;
-        // The library's own use is limited, not this.
+        // The memory limit applies to the library's code, not to this setup.
         self.limit_memory(0);
         let prepared = loading
             .raw_set("functions", &functions)
@@ -352,8 +356,8 @@ impl<H: Host> Vm<H> {
         if ok { registered(&functions).map(Ok) } else { Ok(Err(value)) }
     }
 
-    /// Runs a script or function, and writes its reply when it gives one. `name` is what error texts
-    /// call it. The host is lent to the script, and comes back.
+    /// Runs a script or function and writes its reply on success. `name` identifies it in error
+    /// messages. The host is returned after the run.
     pub fn run(
         &mut self,
         host: H,
@@ -394,7 +398,7 @@ impl<H: Host> Vm<H> {
         (host, done)
     }
 
-    /// Runs a function, and returns whether it came to its end, with its result or error.
+    /// Runs a function. Returns whether it succeeded, and its result or error.
     fn enter(
         &self,
         Function(code): &Function,
@@ -420,7 +424,7 @@ impl<H: Host> Vm<H> {
         }
     }
 
-    /// Calls `xpcall` with a function, the handler that makes a table of its error, and arguments.
+    /// Calls `xpcall`. `call` holds the function, the error handler and the arguments.
     fn protect(&self, call: impl mlua::IntoLuaMulti) -> mlua::Result<(bool, Value)> {
         let result = self.prelude.xpcall.call(call);
         if !matches!(result, Ok((true, _))) {
@@ -430,7 +434,7 @@ impl<H: Host> Vm<H> {
         result
     }
 
-    /// A table that a script returned, or what it failed with.
+    /// Converts a table that the script returned, or its error, to the outcome of the run.
     fn finish(
         &self,
         ok: bool,
@@ -441,7 +445,7 @@ impl<H: Host> Vm<H> {
         let table = match value {
             Value::Table(table) => table,
             other => {
-                // Memory ran out: there is no room for a table either.
+                // Out of memory: the handler could not even allocate an error table.
                 let text = match other {
                     Value::String(text) => text.as_bytes().to_vec(),
                     _ => b"unknown error".to_vec(),
@@ -476,7 +480,7 @@ impl<H: Host> Vm<H> {
         Ok(Done::Failed { text, counted })
     }
 
-    /// An error's text with the script and the place. Valkey leaves the script's name out.
+    /// Appends the script name and source position to an error message. Valkey mode omits the name.
     fn located(&self, text: &[u8], name: &[u8], source: &str, line: i64) -> Vec<u8> {
         let place = format!("on {source}:{line}.");
         match self.names.compat {
@@ -501,7 +505,7 @@ impl<H: Host> Vm<H> {
     }
 }
 
-/// A string for the interpreter: text goes there by a shorter way than other bytes.
+/// Prepares bytes for conversion to a Lua string. Valid UTF-8 takes a faster path.
 fn text(item: &[u8]) -> Either<&str, impl IntoLua + '_> {
     match std::str::from_utf8(item) {
         Ok(text) => Either::Left(text),
@@ -510,11 +514,12 @@ fn text(item: &[u8]) -> Either<&str, impl IntoLua + '_> {
 }
 
 fn compiler() -> Compiler {
-    // A builtin function is looked up after its arguments: then another name is missing first where both are.
+    // A builtin is looked up after its arguments, which would change which undefined name an error
+    // reports.
     Compiler::new().set_mutable_globals(["KEYS", "ARGV"]).set_disabled_builtins(["getmetatable"])
 }
 
-/// The text of an error that left the interpreter.
+/// Extracts the message from an interpreter error.
 fn text_of(error: &mlua::Error) -> Vec<u8> {
     crate::lua::translate(error).to_string().into_bytes()
 }
@@ -549,7 +554,7 @@ fn watch<H: Host>(lua: &Lua, shared: &Rc<RefCell<Shared<H>>>) {
             let (source, line) = api::interrupted(lua);
             shared.ended = Some((text, source, line));
         }
-        // From here on at every safe point: `pcall` catches one error, not all.
+        // Raise the error at every later safe point, so that `pcall` cannot suppress it.
         luau::add_steps(luau::WINDOW as usize);
         Err(mlua::Error::runtime(shared.ended.as_ref().map_or("", |(text, ..)| text)))
     });
@@ -559,7 +564,8 @@ fn watch<H: Host>(lua: &Lua, shared: &Rc<RefCell<Shared<H>>>) {
 }
 
 impl<H: Host> Shared<H> {
-    /// The text of an error when the script is to end. `used`: the interpreter's memory.
+    /// Returns an error message if the script must stop. `used` is the interpreter's memory in
+    /// bytes.
     fn stop(&mut self, used: usize) -> Option<&'static str> {
         let steps = luau::take_steps();
         let allocated = used.saturating_sub(std::mem::replace(&mut self.used, used));

@@ -1,4 +1,4 @@
-//! Error texts in the words of the server that a client expects.
+//! Adapts error messages to the wording of the emulated server.
 //!
 //! Texts in this crate use Redis' wording. In Valkey mode they are reworded before they reach the
 //! script or client.
@@ -9,7 +9,7 @@ use std::borrow::Cow;
 
 use ochre_base::compat::Compat;
 
-/// Parts of Redis' texts with what Valkey has in their place, in this order.
+/// Phrases of Redis' error messages and their Valkey replacements, applied in order.
 const REWORDED: &[(&str, &str)] = &[
     ("Lua redis lib command arguments", "Command arguments"),
     ("for this redis lib call", "for this call"),
@@ -55,8 +55,7 @@ pub(crate) fn of_registering(compat: Compat, text: &[u8]) -> Vec<u8> {
     [b"ERR Error registering functions: ", text.as_slice()].concat()
 }
 
-/// An error text of Luau in the words of Lua 5.1, where only words differ; `None` when it is the
-/// same.
+/// Rewords a Luau error message as Lua 5.1 would; `None` if no change is needed.
 pub(crate) fn of_luau(text: &[u8]) -> Option<Vec<u8>> {
     const READ_ONLY: &str = "attempt to modify a readonly table";
     let text = std::str::from_utf8(text).ok()?;

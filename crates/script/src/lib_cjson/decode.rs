@@ -1,4 +1,4 @@
-//! JSON to Lua values: tokens as Redis' parser names them in its errors, and `strtod`'s numbers.
+//! Decodes JSON to Lua values. Errors use Redis' token names, and numbers are parsed like `strtod`.
 //!
 //! Nesting is bounded by the library's settings and by its own limit. Costs: O(bytes).
 //!
@@ -9,7 +9,7 @@ use mlua::{Lua, MultiValue, Table, Value};
 use super::{DEPTH_MAX, Settings, Shared};
 use crate::lua::{Fault, Native, Work, bad_argument, broken, results, string};
 
-/// `cjson.decode`.
+/// Implements `cjson.decode`.
 pub(super) fn decode(lua: &Lua, shared: &Shared, args: &MultiValue) -> Native<MultiValue> {
     if args.len() != 1 {
         return Err(bad_argument(1, "decode", "expected 1 argument"));
@@ -47,7 +47,7 @@ enum Token {
 }
 
 impl Token {
-    /// As error texts call it.
+    /// The token's name in error messages.
     fn name(&self) -> &'static str {
         match self {
             Self::ObjectBegin => "T_OBJ_BEGIN",
@@ -153,7 +153,8 @@ impl Decoder<'_> {
         }
     }
 
-    /// The next token and where it starts; of a broken string, where it breaks.
+    /// Returns the next token and its offset. For an invalid string, the offset is that of the
+    /// error.
     fn token(&mut self) -> Native<(Token, usize)> {
         while matches!(self.peek(0), b' ' | b'\t' | b'\n' | b'\r') {
             self.at += 1;
@@ -174,7 +175,7 @@ impl Decoder<'_> {
         Ok((single, start))
     }
 
-    /// A number or a literal.
+    /// Scans a number or a literal such as `true`.
     fn word(&mut self) -> Token {
         let rest = &self.text[self.at..];
         if matches!(rest[0], b'-' | b'0'..=b'9') {
@@ -254,7 +255,7 @@ impl Decoder<'_> {
         Ok(())
     }
 
-    /// The character of a `\u` escape, or of two that are surrogates, and their length.
+    /// Decodes a `\u` escape or a surrogate pair. Returns the character and the escape's length.
     fn unicode(&self) -> Option<(char, usize)> {
         let first = self.hex4(2)?;
         if !(0xD800..0xE000).contains(&first) {
@@ -279,8 +280,8 @@ impl Decoder<'_> {
     }
 }
 
-/// Whether these bytes begin with a number that JSON does not have: hexadecimal, with a leading zero,
-/// infinite, or not a number.
+/// Whether `text` starts with a number that JSON forbids: hexadecimal, with a leading zero,
+/// infinite or NaN.
 fn is_invalid_number(text: &[u8]) -> bool {
     let digits = match text {
         [b'+' | b'-', rest @ ..] => rest,
@@ -297,7 +298,7 @@ fn is_invalid_number(text: &[u8]) -> bool {
     }
 }
 
-/// The number that these bytes begin with, as C's `strtod` takes it, and its length.
+/// Parses a leading number like C's `strtod`. Returns the value and its length in bytes.
 fn parse_number(text: &[u8]) -> Option<(f64, usize)> {
     let (sign, start) = match text.first()? {
         b'-' => (-1.0, 1),

@@ -1,4 +1,4 @@
-//! Scripts that stay within KEYS, and the ways out that must not be missed.
+//! Tests of scripts that stay within KEYS, and of escapes that the analysis must detect.
 
 use super::*;
 use ochre_command::spec::Group;

@@ -1,4 +1,4 @@
-//! The interpreter with a host of its own: conversions, the sandbox, the libraries, limits.
+//! Tests of the interpreter with a fake host: conversions, sandbox, libraries and limits.
 
 mod functions;
 mod libraries;
@@ -269,14 +269,14 @@ fn the_sandbox_holds() {
         ("return coroutine.wrap(function() return redis.call('echo', 'in') end)()", "$2 in"),
         ("coroutine.yield(1)", "!ERR attempt to yield across metamethod/C-call boundary @1"),
     ]);
-    // Nothing of one run is seen by the next.
+    // No state leaks from one run to the next.
     let mut vm = vm();
     eval_in(&mut vm, Fake::default(), "KEYS.x = 1; ARGV[9] = 2; return 1", &[], &[]);
     let got = eval_in(&mut vm, Fake::default(), "return {KEYS.x or 0, #ARGV}", &[], &[]);
     assert_eq!(got, "*2 :0 :0");
 }
 
-/// Each of these reached the tables that scripts share when a guard in Lua stood before them.
+/// Scripts cannot modify shared tables. Each case bypassed an earlier guard written in Lua.
 #[test]
 fn no_script_changes_what_others_use() {
     let mut vm = vm();
@@ -307,7 +307,7 @@ fn no_script_changes_what_others_use() {
     assert_eq!(eval_in(&mut vm, Fake::default(), code, &[], &[]), "*4 $1 x $2 aa $3 [1] :1");
 }
 
-/// Each of these ended the process in the interpreter of Lua 5.1.
+/// Scripts that crashed the Lua 5.1 interpreter do not crash the process.
 #[test]
 fn no_script_ends_the_process() {
     let deep = |inner: &str| {
@@ -471,7 +471,7 @@ fn what_luau_does_otherwise_is_as_in_lua() {
     ]);
 }
 
-/// Lua 5.1 hashed one byte in 32 of a long string: such values shared one place in its table.
+/// Lua 5.1 hashed only a sample of a long string's bytes, so similar values collided.
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the time that it takes is what is tested")]
 fn long_values_that_differ_little_are_told_apart_quickly() {
@@ -483,7 +483,7 @@ fn long_values_that_differ_little_are_told_apart_quickly() {
     assert!(start.elapsed().as_secs() < 5);
 }
 
-/// All references of Rust shared 8,000 places in Lua 5.1.
+/// With Lua 5.1, Rust could hold only 8,000 references at once.
 #[test]
 fn many_scripts_are_kept_at_once() {
     let mut vm = vm();
@@ -512,7 +512,7 @@ fn refused_memory_is_an_error_of_one_script() {
     let around = "__redis__err__handler('x') return #('x'):rep(8e6)";
     let got = eval_in(&mut vm, Fake::default(), around, &[], &[]);
     assert!(got.starts_with("!ERR not enough memory"), "{got}");
-    // Garbage of one script is not in the way of the next.
+    // One script's garbage does not exhaust the next script's memory limit.
     vm.set_limits(Limits { memory: 16 << 20, instructions: 0 });
     for _ in 0..3 {
         let got = eval_in(&mut vm, Fake::default(), code, &[], &[b"a"]);

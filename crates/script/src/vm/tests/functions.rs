@@ -1,4 +1,4 @@
-//! Libraries of functions: what they may do while they are loaded.
+//! Tests of the operations allowed while a function library loads.
 
 use super::*;
 

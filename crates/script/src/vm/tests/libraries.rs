@@ -1,4 +1,4 @@
-//! The libraries that scripts have beside Lua's own: cjson, cmsgpack, struct and bit.
+//! Tests of the bundled libraries: cjson, cmsgpack, struct and bit.
 
 use super::*;
 
