@@ -47,13 +47,13 @@ impl Context<'_> {
         }
     }
 
-    /// The reply of the running command.
+    /// Returns the reply writer for the running command.
     #[inline]
     pub fn reply(&mut self) -> Reply<'_> {
         Reply::new(self.out.buffer(), self.session.protocol)
     }
 
-    /// The configuration.
+    /// Returns the worker's copy of the runtime configuration.
     pub fn runtime(&self) -> &RuntimeConfig {
         &self.worker.runtime
     }
@@ -110,8 +110,7 @@ impl Context<'_> {
         self.worker.errors.push((row.map(|row| row.counts_as), rejected, error.code().to_owned()));
     }
 
-    /// Records that a call failed for an error that has been noted already: that of a command
-    /// within a script.
+    /// Counts a failed call whose error was already counted for a command inside the script.
     #[cold]
     pub(crate) fn count_failure(&mut self, row: &Row) {
         self.worker.errors.push((Some(row.counts_as), false, String::new()));

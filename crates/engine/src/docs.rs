@@ -15,7 +15,7 @@ use ochre_command::Reply;
 
 use crate::state::registry::{Registry, Row};
 
-/// One argument.
+/// An argument description in COMMAND DOCS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Argument {
     name: String,
@@ -23,15 +23,15 @@ pub(crate) struct Argument {
     token: Option<String>,
     optional: bool,
     multiple: bool,
-    /// The token is before each value, not only before the first.
+    /// The token precedes every repeated value, not only the first.
     repeats_token: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Kind {
-    /// A value, of a type that its name tells.
+    /// A value whose type is inferred from its name.
     Value(&'static str),
-    /// A word that stands for itself.
+    /// A literal keyword without a value.
     PureToken,
     OneOf(Vec<Argument>),
     Block(Vec<Argument>),
@@ -47,7 +47,7 @@ pub(crate) fn parse(syntax: &str) -> Vec<Argument> {
     }
 }
 
-/// Brackets and bars apart, words at blanks.
+/// Splits a syntax string into words, brackets and bars.
 fn tokens(syntax: &str) -> Vec<&str> {
     let mut words = Vec::new();
     for word in syntax.split_whitespace() {
@@ -116,7 +116,8 @@ fn sequence(words: &[&str], at: &mut usize) -> Vec<Argument> {
     items
 }
 
-/// `[a b ...]` behind `a b`: those items repeat, as one block when there are several.
+/// Handles `[a b ...]` after `a b` by marking the items as repeatable. Several items form one
+/// block.
 fn repeat(items: &mut Vec<Argument>, words: &[&str]) {
     let count = sequence(words, &mut 0).len().min(items.len()).max(1);
     if count == 1 {
@@ -178,12 +179,13 @@ fn block(items: Vec<Argument>) -> Argument {
     }
 }
 
-/// A token with the names that follow it directly.
+/// Parses a keyword and the value names directly after it.
 fn with_token(word: &str, words: &[&str], at: &mut usize) -> Argument {
     let mut values = Vec::new();
     while let Some(&next) = words.get(*at) {
         if next == "<" && values.is_empty() {
-            // A token before a required choice (AGGREGATE <SUM | MIN | MAX>) is before all of it.
+            // A token before a required choice (AGGREGATE <SUM | MIN | MAX>) applies to the whole
+            // choice.
             *at += 1;
             let choice = one_of(alternatives(words, at));
             *at += 1;
@@ -221,7 +223,7 @@ fn value(name: &str) -> Argument {
     }
 }
 
-/// The type that COMMAND DOCS names, by the name of the argument.
+/// Infers an argument's COMMAND DOCS type from its name.
 fn type_of(name: &str) -> &'static str {
     match name {
         "key" | "key1" | "key2" | "newkey" | "source" | "destination" | "src" | "dst" => "key",

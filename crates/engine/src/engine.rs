@@ -33,28 +33,28 @@ use crate::state::tracking::TrackingTables;
 /// The three command logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogKind {
-    /// By the time a command took.
+    /// Commands that exceeded the duration threshold.
     Slow = 0,
-    /// By the bytes of its arguments.
+    /// Commands that exceeded the request size threshold.
     LargeRequest = 1,
-    /// By the bytes of its reply.
+    /// Commands that exceeded the reply size threshold.
     LargeReply = 2,
 }
 
 /// Per-second rates over about the last second.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Rates {
-    /// Commands.
+    /// Commands per second.
     pub commands: u64,
-    /// Bytes read.
+    /// Network bytes read per second.
     pub net_in: u64,
-    /// Bytes written.
+    /// Network bytes written per second.
     pub net_out: u64,
-    /// Event loop iterations.
+    /// Event loop iterations per second.
     pub cycles: u64,
 }
 
-/// The totals at an earlier time, and the rates since the time before.
+/// The totals at the last measurement, and the rates computed then.
 #[derive(Debug, Default)]
 struct Meter {
     at_us: u64,
@@ -64,15 +64,15 @@ struct Meter {
 
 /// One server's state, shared by all of its threads.
 pub struct Engine {
-    /// The data.
+    /// The sharded keyspace.
     pub shards: Shards,
     /// The replication log.
     pub log: ReplicationLog,
     /// The command table.
     pub registry: &'static Registry,
-    /// All clients.
+    /// The registry of connected clients.
     pub clients: Clients,
-    /// One for each loop.
+    /// One mailbox per event loop.
     pub mailboxes: Vec<Mailbox>,
     /// Statistics per event loop. Locked by the loop to flush its counts, and by INFO and similar.
     stats: Vec<Mutex<LoopStats>>,
@@ -87,57 +87,57 @@ pub struct Engine {
     runtime_version: AtomicU64,
     /// CLIENT PAUSE, and the other reasons for which writes wait.
     pub pauses: Pauses,
-    /// Users and what they may do.
+    /// ACL users and their permissions.
     pub acl: crate::state::acl::Acl,
-    /// Scripts and functions.
+    /// The cached scripts and function libraries.
     pub scripts: crate::state::scripts::ScriptEngine,
-    /// Clients in MONITOR mode.
+    /// Number of clients in MONITOR mode.
     pub monitors: AtomicU32,
-    /// Clients blocked in a command.
+    /// Number of blocked clients.
     pub blocked: AtomicU32,
-    /// DEBUG SLOW-COMMANDS.
+    /// Whether DEBUG SLOW-COMMANDS makes all commands count as slow.
     pub(crate) all_are_slow: AtomicBool,
-    /// Times that a watchdog took over an event loop during a slow command.
+    /// Number of times that a watchdog took over an event loop during a slow command.
     pub handovers: AtomicU64,
     /// The process is shutting down: no new commands.
     pub stopping: AtomicBool,
-    /// DEBUG SET-ACTIVE-EXPIRE.
+    /// Whether active expiry is enabled (DEBUG SET-ACTIVE-EXPIRE).
     pub active_expire: AtomicBool,
     /// DEBUG SET-DISABLE-DENY-SCRIPTS: scripts may run every command.
     pub(crate) scripts_run_all: AtomicBool,
     /// DEBUG PAUSE-CRON: suspends the once-per-second tasks.
     pub cron_paused: AtomicBool,
-    /// DEBUG AOF-FLUSH-SLEEP: microseconds that a write to the append-only file waits first.
+    /// Delay before each AOF write, in microseconds (DEBUG AOF-FLUSH-SLEEP).
     pub aof_flush_sleep_us: AtomicU64,
-    /// RESTORE takes payloads with wrong checksums: a switch of DEBUG.
+    /// Whether RESTORE skips checksum validation. Set through DEBUG.
     pub skips_checksums: AtomicBool,
     /// Pub/Sub subscriptions.
     pub channels: Channels,
     /// Number of clients with subscriptions.
     pub pubsub_clients: AtomicU32,
-    /// Snapshots.
+    /// The status of RDB saves and AOF rewrites.
     pub saves: SnapshotStatus,
     /// Whether data is being loaded.
     pub loading: Loading,
-    /// Replicas.
+    /// The replicas connected to this server.
     pub replicas: Replicas,
     /// The link to the primary, if this server is a replica.
     pub primary_link: PrimaryLink,
-    /// FAILOVER.
+    /// The progress of FAILOVER.
     pub failover: Failover,
-    /// SHUTDOWN, and signals of its kind.
+    /// The progress of a shutdown requested by SHUTDOWN or a signal.
     pub shutdown: Shutdown,
-    /// HOTKEYS.
+    /// The tracking state and counters of HOTKEYS.
     pub hotkeys: HotKeys,
     /// Keys that MIGRATE is moving.
     pub migrations: Migrations,
-    /// Client-side caching.
+    /// The shared state of client-side caching.
     pub tracking: TrackingTables,
     /// Keyspace events to collect: notify-keyspace-events, and whether clients cache by prefix.
     pub(crate) interest: AtomicU32,
-    /// The cluster.
+    /// The shared state of cluster mode.
     pub cluster: Cluster,
-    /// The process.
+    /// The interface to files, sockets, threads and the clock.
     pub host: &'static dyn Host,
 }
 
@@ -148,7 +148,7 @@ impl std::fmt::Debug for Engine {
 }
 
 impl Engine {
-    /// An engine for as many loops as there are mailboxes.
+    /// Creates an engine with one event loop per mailbox.
     pub fn new(
         mailboxes: Vec<Mailbox>,
         runtime: RuntimeConfig,
@@ -265,7 +265,7 @@ impl Engine {
         }
     }
 
-    /// One loop's statistics.
+    /// Locks and returns one event loop's statistics.
     pub fn stats(&self, event_loop: u16) -> MutexGuard<'_, LoopStats> {
         self.stats[usize::from(event_loop)].lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -324,8 +324,8 @@ impl Engine {
         }
     }
 
-    /// End of the log when no command is in progress. While writes are held back nothing follows
-    /// it. The caller holds no lock.
+    /// Returns the log's end offset once no command is running. The offset is final while writes
+    /// are paused. The caller holds no lock.
     pub(crate) fn settled_end(&self) -> u64 {
         let _all = self.shards.lock_all();
         self.log.end()

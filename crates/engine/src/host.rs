@@ -24,20 +24,21 @@ pub trait Host: Send + Sync {
     /// the first directive that cannot be applied is named with the reason.
     fn apply(&self, settings: &Settings, changed: &[Id]) -> Result<(), (Id, String)>;
 
-    /// Replaces a file by what `rewrite` makes of it, durably: temporary file, fsync, rename.
+    /// Durably replaces a file's content with the result of `rewrite`: temporary file, fsync,
+    /// rename.
     fn rewrite_file(&self, path: &Path, rewrite: &dyn Fn(&[u8]) -> Vec<u8>) -> io::Result<()>;
 
-    /// The content of a file.
+    /// Reads a whole file.
     fn read_file(&self, path: &Path) -> io::Result<Vec<u8>>;
 
     /// Process information for INFO.
     fn facts(&self) -> Facts;
 
-    /// Memory figures of the process. Refreshing those of the allocator is slow.
+    /// Returns process memory statistics. Refreshing the allocator's statistics is slow.
     fn memory_facts(&self) -> MemoryFacts;
 
-    /// Takes a snapshot into the configured file, on the calling thread. The right to do so was claimed
-    /// ([`SnapshotStatus::begin`]), and is given back.
+    /// Saves a snapshot to the configured file on the calling thread. Releases the claim that the
+    /// caller made with [`SnapshotStatus::begin`].
     fn save(&self, engine: &'static Engine) -> Result<(), String>;
 
     /// Saves a snapshot on a background thread. The cut is now, or with `holds_locks` after the
@@ -59,8 +60,8 @@ pub trait Host: Send + Sync {
     /// No lock is held.
     fn write_log(&self, engine: &Engine, settings: &Settings, now_s: i64);
 
-    /// Rewrites the append-only file, on a thread of its own. The right to do so was claimed
-    /// ([`SnapshotStatus::begin_rewrite`]).
+    /// Rewrites the AOF on a background thread. The caller must have claimed the rewrite with
+    /// [`SnapshotStatus::begin_rewrite`].
     fn rewrite_aof(&self, engine: &'static Engine) -> io::Result<()>;
 
     /// Reads the append-only file again: DEBUG LOADAOF.
@@ -72,24 +73,24 @@ pub trait Host: Send + Sync {
     /// The replication offset up to which the append-only file is on disk; `None` when it is off.
     fn aof_synced(&self) -> Option<u64>;
 
-    /// Sends the keys of a round to its target, on a thread of the process, and posts the result to
-    /// the round's loop (`Message::Migrated`).
+    /// Sends the keys of a MIGRATE round to its target, on a background thread, and posts the
+    /// result to the round's loop (`Message::Migrated`).
     fn migrate(&self, engine: &'static Engine, round: Box<Round>);
 
-    /// Sends slots to another node, on a thread of the process.
+    /// Exports slots to another node on a background thread.
     fn export_slots(&self, engine: &'static Engine, job: Arc<Move>) -> io::Result<()>;
 
     /// Runs blocking work on a new thread with this name.
     fn run_aside(&self, name: &'static str, work: Box<dyn FnOnce() + Send>) -> io::Result<()>;
 
-    /// Sends a command to another node of the cluster and waits for the answer. An error is the reason why there is none, or
-    /// the node's error.
+    /// Sends a command to another cluster node and waits for the reply. The error describes a
+    /// connection failure or holds the node's error reply.
     fn ask_node(&self, engine: &Engine, node: &NodeId, command: &[&str]) -> Result<Value, String>;
 
-    /// Connections to targets of MIGRATE that are kept open.
+    /// Number of cached connections to MIGRATE targets.
     fn migrate_connections(&self) -> usize;
 
-    /// Gives unused memory back to the system: MEMORY PURGE.
+    /// Returns unused memory to the operating system, for MEMORY PURGE.
     fn purge_memory(&self);
 
     /// The allocator's report: MEMORY MALLOC-STATS.
@@ -114,7 +115,7 @@ pub trait Host: Send + Sync {
 pub struct Facts {
     /// Process id.
     pub pid: u32,
-    /// Forty hexadecimal digits, new with each start.
+    /// The run ID: 40 hexadecimal digits, generated at each start.
     pub run_id: String,
     /// Operating system and release.
     pub os: String,
@@ -124,13 +125,13 @@ pub struct Facts {
     pub started_s: i64,
     /// TCP port.
     pub port: u16,
-    /// Addresses listened to, as `name=tcp,bind=127.0.0.1,port=6379`.
+    /// Listening addresses, formatted like `name=tcp,bind=127.0.0.1,port=6379`.
     pub listeners: Vec<String>,
     /// The supervision mode.
     pub supervised: String,
     /// Memory of the machine in bytes.
     pub system_memory: usize,
-    /// Used memory after the start.
+    /// Memory in use just after startup, in bytes.
     pub startup_memory: usize,
     /// CPU time of the process in the kernel and in user mode, in seconds.
     pub cpu: (f64, f64),
@@ -141,10 +142,10 @@ pub struct Facts {
 pub struct MemoryFacts {
     /// Resident memory in bytes.
     pub resident: usize,
-    /// Bytes that the allocator handed out, holds in active pages, and has resident.
+    /// Bytes in live allocations.
     pub allocated: usize,
-    /// See `allocated`.
+    /// Bytes in the allocator's active pages.
     pub active: usize,
-    /// See `allocated`.
+    /// Bytes in the allocator's resident pages.
     pub allocator_resident: usize,
 }

@@ -23,9 +23,9 @@ use crate::state::transfer::{SnapshotKind, StreamReader};
 /// Commands queued since MULTI.
 #[derive(Debug, Default)]
 pub struct Multi {
-    /// Each command's spec and arguments, in one buffer of bytes.
+    /// The queued commands, in order.
     pub queue: Vec<Queued>,
-    /// Bytes of all arguments.
+    /// Total size of the queued arguments, in bytes.
     pub bytes: usize,
     /// A command could not be queued: EXEC will refuse.
     pub aborted: bool,
@@ -99,9 +99,9 @@ pub struct ReplicaSays {
 pub enum Supply {
     /// Nothing: the snapshot has not started.
     Nothing,
-    /// The rest of a file.
+    /// The remainder of an RDB file.
     File(std::fs::File),
-    /// The rest of a snapshot as it is made.
+    /// The remainder of a snapshot that is streamed as it is produced.
     Stream(StreamReader),
     /// Nothing until the replica acknowledges that it has loaded the snapshot.
     Acknowledgement {
@@ -115,7 +115,7 @@ pub enum Supply {
 /// The replication state of a client that is a replica.
 #[derive(Debug)]
 pub struct ReplicaState {
-    /// The shared part.
+    /// The replica state that other threads can read.
     pub replica: Arc<Replica>,
     /// The replication offset sent so far.
     pub offset: u64,
@@ -129,7 +129,7 @@ pub struct ReplicaState {
     pub rdb_only: bool,
 }
 
-/// CLIENT REPLY.
+/// The reply mode set by CLIENT REPLY.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ReplyMode {
     /// Replies are sent.
@@ -146,7 +146,7 @@ pub enum ReplyMode {
 /// A client's session.
 #[derive(Debug)]
 pub struct Session {
-    /// The shared part.
+    /// The client state that other threads can read.
     pub info: Arc<ClientInfo>,
     /// Selected database.
     pub db: DbIndex,
@@ -165,7 +165,7 @@ pub struct Session {
     pub watch_flag: WatchFlag,
     /// Set while the client is blocked.
     pub blocked: Option<Blocked>,
-    /// The blocked command; `None` when no log would take it.
+    /// The blocked command, kept for the command logs; `None` if no log needs it.
     pub waiting_call: Option<WaitingCall>,
     /// The client's commands wait for the end of CLIENT PAUSE.
     pub paused: bool,
@@ -175,21 +175,21 @@ pub struct Session {
     pub held_up_since_ns: Option<u64>,
     /// The atomic slot migration of which this client is the source. Its commands get no replies.
     pub import: Option<Arc<Move>>,
-    /// Which replies are sent.
+    /// The reply mode set by CLIENT REPLY.
     pub reply_mode: ReplyMode,
     /// Close the connection once the output is written.
     pub close_after_reply: bool,
     /// The client is in MONITOR mode.
     pub monitor: bool,
-    /// ASKING: its next command may use a slot that this node is receiving.
+    /// The client sent ASKING, so its next command may access an importing slot.
     pub asking: bool,
-    /// CLIENT NO-TOUCH.
+    /// Whether CLIENT NO-TOUCH suppresses updates of keys' access clocks.
     pub no_touch: bool,
     /// CLIENT IMPORT-SOURCE: in import mode, the client sees expired keys.
     pub imports: bool,
     /// The client's subscriptions, if any.
     pub subscriptions: Option<Box<Subscriptions>>,
-    /// CLIENT TRACKING.
+    /// The CLIENT TRACKING options; `None` if tracking is off.
     pub tracking: Option<Box<Tracking>>,
     /// The options announced with REPLCONF.
     pub replica_says: ReplicaSays,
@@ -253,7 +253,7 @@ impl Session {
         self.subscriptions.is_some() && self.protocol == Protocol::Resp2
     }
 
-    /// Sets the protocol of its replies.
+    /// Sets the RESP version of the session's replies.
     pub fn set_protocol(&mut self, protocol: Protocol) {
         self.protocol = protocol;
         self.info.protocol.store(protocol.version() as u16, Ordering::Relaxed);
@@ -275,9 +275,9 @@ pub struct Access {
     pub(crate) version: u64,
     /// The user has all permissions.
     pub(crate) unrestricted: bool,
-    /// The client has logged in, or need not.
+    /// The client has authenticated, or no authentication is required.
     pub(crate) authenticated: bool,
-    /// The client has logged in, or could do without when it connected.
+    /// The client has authenticated, or needed no password when it connected.
     pub(crate) logged_in: bool,
 }
 
@@ -304,7 +304,7 @@ pub struct Tracking {
     pub optout: bool,
     /// The client's own writes send it no invalidations.
     pub noloop: bool,
-    /// The client that gets the invalidations; 0: itself.
+    /// ID of the client that receives the invalidations; 0 for no redirection.
     pub redirect: u64,
     /// CLIENT CACHING, for the next command or transaction.
     pub caching: Option<bool>,
@@ -340,12 +340,12 @@ impl Subscriptions {
         self.names[kind as usize].len()
     }
 
-    /// The names of a kind.
+    /// Returns the subscribed channels or patterns of the given kind.
     pub fn names(&self, kind: Kind) -> Vec<Box<[u8]>> {
         self.names[kind as usize].iter().cloned().collect()
     }
 
-    /// Heap bytes held.
+    /// Heap memory used by the subscriptions, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

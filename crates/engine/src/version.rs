@@ -1,6 +1,6 @@
 //! Versions that the server reports.
 
-/// The version of Redis whose behaviour clients may count on, unless `compat` names another.
+/// The Redis version reported to clients, unless `compat` selects another.
 pub const REPORTED: &str = "7.2.4";
-/// Our own version.
+/// The version of Ochre.
 pub const OCHRE: &str = env!("CARGO_PKG_VERSION");

@@ -19,12 +19,12 @@ use crate::state::config::RuntimeConfig;
 use crate::state::pause::Pause;
 use crate::state::registry::RowId;
 
-/// One event loop's own state; no other thread touches it.
+/// The private state of one thread that runs commands.
 #[derive(Debug)]
 pub struct Worker {
-    /// Number of the loop.
+    /// Index of the event loop that this worker serves.
     pub index: u16,
-    /// The configuration as this loop sees it.
+    /// This worker's copy of the runtime configuration.
     pub runtime: Arc<RuntimeConfig>,
     /// Version of `runtime`.
     pub runtime_version: u64,
@@ -48,9 +48,9 @@ pub struct Worker {
     pub attention: Vec<u64>,
     /// Clients of this loop that have become replicas in this iteration.
     pub new_replicas: Vec<u64>,
-    /// This server follows a primary, as the loop knows.
+    /// Whether this server is a replica, as last seen by this worker.
     pub follows: bool,
-    /// Version of the role that `follows` is of.
+    /// The role version at which `follows` was read.
     pub role_version: u64,
     /// The role version that this event loop last acknowledged.
     pub(crate) confirmed_role: Option<u64>,
@@ -58,17 +58,17 @@ pub struct Worker {
     pub own_keys: OwnKeys,
     /// The source of the commands that run here.
     pub source: Source,
-    /// The current command did not run, and why.
+    /// The reason the current command was put back, if it was.
     pub(crate) put_back: Option<PutBack>,
-    /// DEBUG SLOW-COMMANDS: every command on data is taken for a slow one.
+    /// Whether DEBUG SLOW-COMMANDS makes every data command count as slow.
     pub(crate) all_are_slow: bool,
-    /// A command that finds its locks or keys in use is put back. Else the thread waits.
+    /// Whether a command is put back when its locks or keys are busy. If false, the thread blocks.
     pub backs_off: bool,
-    /// The map of the cluster, in the version that was last examined.
+    /// This worker's cached view of the cluster.
     pub(crate) cluster_view: Option<Arc<View>>,
     /// Outcome of commands that must be obeyed.
     pub(crate) obeyed: Obeyed,
-    /// The commands that run here are an import source's (CLIENT IMPORT-SOURCE).
+    /// Whether the current commands come from an import source (CLIENT IMPORT-SOURCE).
     pub imports: bool,
     /// The event loop flushes the counts itself, once per iteration, before it sends replies.
     pub defers_counts: bool,
@@ -76,11 +76,11 @@ pub struct Worker {
     pub(crate) arg_ranges: Vec<ArgRange>,
 }
 
-/// The longest value that an obeyed command may make: as long as a request can be. The limit that was configured
-/// when the value was made is not known any more.
+/// Maximum length of a value created by an obeyed command. Equals the protocol limit, because the
+/// limit configured at the original write is unknown.
 const STRING_MAX: usize = u32::MAX as usize;
 
-/// The source of the commands that a loop state runs.
+/// The source of the commands that a worker runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Source {
     /// Clients: the gate checks each command.
@@ -95,11 +95,11 @@ pub enum Source {
 /// Outcome of the obeyed commands of one call.
 #[derive(Debug, Default)]
 pub(crate) struct Obeyed {
-    /// Commands that ran.
+    /// Number of commands that ran.
     pub(crate) count: usize,
-    /// Reason for which the replay of a file ends.
+    /// The error that aborts the replay of a file, if any.
     pub(crate) refusal: Option<String>,
-    /// Error of the last command, if it gave one.
+    /// The error of the last command, if it failed.
     pub(crate) error: Option<String>,
 }
 
@@ -153,7 +153,7 @@ impl Worker {
         self.confirmed_role = None;
     }
 
-    /// At the start of an iteration: takes the time, and a new configuration if there is one.
+    /// Updates the cached time and configuration at the start of an iteration.
     pub fn begin_iteration(&mut self, engine: &Engine, now: Now) {
         self.now = now;
         if engine.runtime_version() != self.runtime_version {
@@ -215,7 +215,7 @@ impl Worker {
         stats.dirty += counts.dirty;
     }
 
-    /// Counts an error if the `reply` that ended a blocking command is one.
+    /// Counts the final `reply` of a blocking command in the error statistics if it is an error.
     pub fn count_served(&mut self, row: RowId, reply: &[u8]) {
         let Some((b'-', text)) = reply.split_first() else { return };
         let code = text.split(|byte| byte.is_ascii_whitespace()).next().unwrap_or_default();
@@ -252,19 +252,19 @@ impl Worker {
         }
     }
 
-    /// Whether clients may not write: a replica whose replica-read-only is on.
+    /// Whether this server is a replica with `replica-read-only` enabled.
     #[inline]
     pub(crate) fn is_read_only(&self) -> bool {
         self.follows && !self.must_obey() && self.runtime.settings.replica.read_only
     }
 
-    /// Whether the commands are the primary's or a file's.
+    /// Whether the commands come from the primary or a file.
     #[inline]
     pub fn must_obey(&self) -> bool {
         self.source != Source::Clients
     }
 
-    /// The longest value that a command may make, in bytes.
+    /// Maximum length of a value that a command may create, in bytes.
     #[inline]
     pub fn string_max(&self) -> usize {
         if self.must_obey() { STRING_MAX } else { self.runtime.string_max }

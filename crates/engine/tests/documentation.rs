@@ -1,6 +1,7 @@
-//! COMPAT.md, every command of Redis and Valkey and whether Ochre has it, is written from the
-//! command table; this test fails when it is out of date. `OCHRE_UPDATE_DOCS=1 cargo test -p
-//! ochre-engine --test documentation` writes it anew.
+//! COMPAT.md lists the supported Redis and Valkey commands and is generated from the command table.
+//! This test fails if it is out of date. To regenerate it, run:
+//!
+//! `OCHRE_UPDATE_DOCS=1 cargo test -p ochre-engine --test documentation`
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -85,7 +86,7 @@ fn document() -> String {
     out
 }
 
-/// Commands that no peer has, by name.
+/// Commands that neither Redis nor Valkey has, sorted by name.
 fn own(registry: &Registry) -> Vec<&Row> {
     let peers: BTreeSet<String> =
         PEERS.lines().filter_map(|line| Some(line.split(',').nth(1)?.replace(' ', "|"))).collect();

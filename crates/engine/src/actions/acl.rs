@@ -83,7 +83,7 @@ pub(crate) fn refresh(cx: &mut Context<'_>) {
     }
 }
 
-/// AUTH and HELLO AUTH. `word` is the command's name as it was sent.
+/// Authenticates the session for AUTH or HELLO AUTH. `word` is the command name as sent.
 pub(crate) fn log_in(cx: &mut Context<'_>, name: &[u8], password: &[u8], word: &[u8]) -> Result {
     // Hash for unknown users too, so that timing does not reveal which users exist.
     let digest = Digest::of(password);
@@ -185,7 +185,7 @@ fn object<'a>(denied: Denied, row: &'a Row, args: &[&'a [u8]]) -> &'a [u8] {
     }
 }
 
-/// Records a refusal of the session's user.
+/// Records an ACL denial for the session's user.
 #[cold]
 fn note_denied(cx: &Context<'_>, denied: Denied, row: &Row, args: &[&[u8]], context: &'static str) {
     cx.session.info.last_row.store(row.id + 1, Ordering::Relaxed);
@@ -398,7 +398,7 @@ pub(crate) fn kill(cx: &mut Context<'_>, victims: impl IntoIterator<Item = Arc<C
         }
         victim.is_killed.store(true, Ordering::Release);
         victim.claim_wait();
-        // No loop knows the link to the primary; its thread looks at `is_killed` now and then.
+        // No event loop owns the link to the primary; its thread polls `is_killed`.
         if !victim.has_flag(FLAG_PRIMARY) {
             cx.engine.send_to(victim.event_loop, Message::Kill { client: victim.id });
         }

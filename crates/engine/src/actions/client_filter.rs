@@ -17,7 +17,7 @@ use crate::state::clients::{
     FLAG_REPLICA, FLAG_TRACKING, FLAG_TRACKING_BCAST, FLAG_TRACKING_BROKEN,
 };
 
-/// One condition, and whether it must hold or must not.
+/// A filter condition, possibly negated.
 #[derive(Debug, Clone)]
 struct Rule {
     test: Test,
@@ -54,12 +54,12 @@ enum Kind {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Filter {
     rules: Vec<Rule>,
-    /// This client is omitted (SKIPME yes).
+    /// ID of the client to exclude (SKIPME yes).
     skip: Option<u64>,
 }
 
 impl Filter {
-    /// The old form of CLIENT KILL.
+    /// Creates the filter for the legacy `CLIENT KILL addr:port` form.
     pub(crate) fn by_address(address: &[u8]) -> Self {
         let rule = Rule { test: Test::Addr(address.to_vec()), negated: false };
         Self { rules: vec![rule], skip: None }
@@ -86,7 +86,7 @@ impl Filter {
         Ok(filter)
     }
 
-    /// The options of CLIENT KILL: the caller is omitted unless SKIPME says no.
+    /// Parses the options of CLIENT KILL. The caller is excluded unless SKIPME is `no`.
     pub(crate) fn parse_kill(
         args: &[&[u8]],
         me: u64,
@@ -107,7 +107,7 @@ impl Filter {
             let test = match word {
                 b"id" => {
                     let mut ids = vec![client_id(value, compat)?];
-                    // LIST and newer KILL take several.
+                    // CLIENT LIST and newer versions of CLIENT KILL accept several IDs.
                     while let Some(id) = args.get(at).and_then(|arg| parse_i64(arg)) {
                         ids.push(u64::try_from(id).map_err(|_| BAD_ID)?);
                         at += 1;
@@ -171,10 +171,10 @@ impl Filter {
 
 const BAD_ID: ReplyError = ReplyError::fixed("ERR client-id should be greater than 0");
 
-/// Letters of a client's flags that Valkey 9.1 knows.
+/// Client flag characters that Valkey 9.1 accepts.
 const CLIENT_FLAGS: &[u8] = b"bcdeirtuxABEIMNOPRSTU";
 
-/// The letters of a filter, which must all be `known`.
+/// Parses a filter's flag characters. Each must be in `known`.
 fn letters(value: &[u8], negated: bool, what: &str, known: &[u8]) -> Result<Vec<u8>> {
     if value.iter().all(|letter| known.contains(letter)) {
         return Ok(value.to_vec());
@@ -286,7 +286,7 @@ fn flags_of(info: &ClientInfo) -> String {
     flags
 }
 
-/// Appends the line of a client; `now` in Unix seconds.
+/// Appends a client's CLIENT LIST line. `now` is in Unix seconds.
 pub(crate) fn describe(engine: &Engine, info: &ClientInfo, now: i64, out: &mut String) {
     let load = |n: &std::sync::atomic::AtomicU64| n.load(Ordering::Relaxed);
     let names = info.names();

@@ -1,9 +1,10 @@
 //! DEBUG DIGEST: a fingerprint of the data set that does not depend on the order of keys, computed
 //! as Redis and Valkey compute it, so that data of different servers can be compared.
 //!
-//! Two operations on a 160-bit sum: *xor in* the SHA-1 of some bytes (for parts whose order means nothing),
-//! and *mix in*, which afterwards replaces the sum by its own SHA-1 (for parts in order). Source: found by
-//! comparing with redis-server 7.0.15; the conformance tests hold it to that.
+//! Two operations on a 160-bit sum: *xor in* the SHA-1 of some bytes (for parts whose order is
+//! irrelevant), and *mix in*, which afterwards replaces the sum by its own SHA-1 (for parts in
+//! order). Source: found by comparing with redis-server 7.0.15; the conformance tests verify the
+//! match.
 
 use ochre_base::slot::slot_of;
 use ochre_base::slot_set::SlotSet;
@@ -20,10 +21,10 @@ use ochre_types::value::{Type, Value};
 use ochre_types::zset::ZsetRef;
 use sha1::{Digest as _, Sha1};
 
-/// A fingerprint.
+/// A 160-bit digest of the data set or of one value.
 pub(crate) type Digest = [u8; 20];
 
-/// A fingerprint as forty hexadecimal digits.
+/// Formats a digest as 40 hexadecimal digits.
 pub(crate) fn hex(digest: &Digest) -> String {
     digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -71,7 +72,7 @@ pub(crate) fn of_key(locked: &Locked<'static>, index: DbIndex, name: &[u8], now_
     sum.0
 }
 
-/// A sum in progress.
+/// An accumulator for computing a digest.
 #[derive(Default)]
 struct Sum(Digest);
 
@@ -162,7 +163,7 @@ fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, no
     }
 }
 
-/// A number as C prints it with `%.17g`.
+/// Formats a number like C's `%.17g`.
 fn seventeen_digits(n: f64) -> String {
     if !n.is_finite() {
         return if n > 0.0 { "inf".into() } else { "-inf".into() };

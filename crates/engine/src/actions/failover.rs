@@ -5,10 +5,10 @@
 //! failover-in-progress   that replica is followed; its PSYNC says FAILOVER, on which it becomes a primary
 //! ```
 //!
-//! Writes are held back by a bit beside CLIENT PAUSE's (`Engine::hold_writes`), so that neither
-//! ends the other. They resume when the new primary has answered: this server is a replica then,
-//! and refuses them. A loop drives it at least every 100 ms ([`tick`]); the link's thread reports
-//! the result.
+//! Writes are paused with a separate bit from CLIENT PAUSE (`Engine::hold_writes`), so neither
+//! pause ends the other. The pause ends when the new primary replies; this server is then a replica
+//! and refuses writes. An event loop calls [`tick`] at least every 100 ms, and the link thread
+//! reports the result.
 //!
 //! Failure: without a replica that catches up before the timeout the failover is aborted, unless
 //! FORCE names one. A target that refuses leaves this server a primary. When the link breaks before
@@ -67,7 +67,7 @@ pub fn end(engine: &Engine, how: &str) -> bool {
     was.is_some()
 }
 
-/// FAILOVER ABORT: false when there is none. A hand-over in progress is called off.
+/// Aborts the failover, even during the handover. Returns false if none is in progress.
 pub(crate) fn abort(engine: &'static Engine) -> bool {
     if engine.failover.is_in_progress() {
         lead_again(engine);

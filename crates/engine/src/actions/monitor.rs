@@ -23,7 +23,7 @@ pub(crate) fn is_shown_late(row: &Row) -> bool {
     matches!(row.run, Run::Server) && matches!(row.spec.name, "exec" | "select")
 }
 
-/// Sends the line of a command.
+/// Sends a client's command to all monitors.
 #[cold]
 pub(crate) fn feed(cx: &Context<'_>, row: &Row, args: &[&[u8]]) {
     if is_hidden(row) {
@@ -40,7 +40,7 @@ pub(crate) fn feed(cx: &Context<'_>, row: &Row, args: &[&[u8]]) {
     send(cx, args, &source);
 }
 
-/// Sends the line of a command that a script runs.
+/// Sends a command called by a script to all monitors.
 #[cold]
 pub(crate) fn feed_script(cx: &Context<'_>, row: &Row, args: &[&[u8]]) {
     if !is_hidden(row) {
@@ -72,7 +72,7 @@ fn send(cx: &Context<'_>, args: &[&[u8]], source: &str) {
     cx.engine.send_to_all(|| Message::Monitor(Arc::clone(&line)));
 }
 
-/// Appends `bytes` in double quotes, with what is not printable escaped.
+/// Appends `bytes` in double quotes, escaping unprintable bytes.
 pub fn quote(bytes: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
     for &byte in bytes {

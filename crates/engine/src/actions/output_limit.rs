@@ -1,9 +1,9 @@
 //! Disconnects clients whose pending output reaches the hard limit
 //! (`client-output-buffer-limit normal`).
 //!
-//! The limit is examined after each command, before anything of the reply is written: the output is
-//! dropped and the connection closed, however much the socket would take. A transaction or script
-//! has run to its end by then. Commands that return many elements stop as soon as it is certain
+//! The limit is checked after each command, before any part of the reply is written: the output is
+//! dropped and the connection closed, even if the socket could accept it. A transaction or script
+//! has completed by then. Commands that return many elements stop as soon as they exceed the limit
 //! (`Env::reply_max`). Subscribers and replicas have limits of their own, which the event loop
 //! checks when it writes; a primary's commands have none.
 //!

@@ -57,7 +57,7 @@ pub(crate) fn wait(engine: &Engine, waiter: Arc<Waiter>, wait: AckWait) {
     serve_waiting(engine);
 }
 
-/// Serves the clients whose wait is over.
+/// Unblocks the WAIT and WAITAOF clients whose condition is met.
 pub fn serve_waiting(engine: &Engine) {
     if engine.replicas.waiting_count.load(Ordering::Acquire) == 0 {
         return;
@@ -102,7 +102,7 @@ impl AckWait {
         (u64::from(local), replicas as u64)
     }
 
-    /// Whether the wait is over.
+    /// Whether enough acknowledgements have arrived.
     pub fn is_met(&self, engine: &Engine) -> bool {
         let (local, replicas) = self.counts(engine);
         local >= self.local.unwrap_or(0) && replicas >= self.replicas

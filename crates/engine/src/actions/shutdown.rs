@@ -27,7 +27,7 @@ const FAILED_TEXT: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
 /// The result of starting a shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Begun {
-    /// The process ends.
+    /// The process is about to exit.
     Ends,
     /// The save failed, and the server keeps running.
     Failed,
@@ -132,7 +132,7 @@ pub fn outlasts_pause(engine: &Engine, wait: impl Fn()) -> bool {
     engine.shutdown.asked.swap(false, Ordering::AcqRel)
 }
 
-/// SHUTDOWN ABORT. Returns false if there is none.
+/// Cancels a pending shutdown for SHUTDOWN ABORT. Returns false if none is pending.
 pub(crate) fn abort(engine: &Engine) -> bool {
     if engine.shutdown.asked.swap(false, Ordering::AcqRel) {
         engine.host.log("Shutdown manually aborted.");

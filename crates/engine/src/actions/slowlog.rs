@@ -14,7 +14,7 @@ use crate::state::registry::Row;
 /// Overhead per argument in the log of large requests, in bytes.
 const ARG_BYTES: usize = 8;
 
-/// Bytes of a request as the log of large ones counts them.
+/// Size of a request in bytes, as counted by the large-request log.
 pub(crate) fn request_bytes(args: &[&[u8]]) -> usize {
     args.iter().map(|arg| arg.len() + ARG_BYTES).sum()
 }
@@ -74,7 +74,7 @@ fn note(
 /// The placeholder for a secret.
 const REDACTED: &[u8] = b"(redacted)";
 
-/// The arguments of a command that holds secrets, without them.
+/// Returns the arguments with secrets redacted, if the command can contain any.
 pub(crate) fn redacted<'a>(row: &Row, args: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
     let mut shown = args.to_vec();
     match row.full_name.as_str() {

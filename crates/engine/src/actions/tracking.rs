@@ -3,8 +3,8 @@
 //! **By key.** A client's reads register it in the table of the key's shard, under the shard's lock
 //! (`remember`). A writer takes the registration out under the same lock and posts an invalidation
 //! before it unlocks. The read's reply is already in the client's output, and the mailbox is
-//! examined between commands, so that no invalidation overtakes the value it is about. The tables
-//! together hold at most tracking-table-max-keys keys: beyond that, an arbitrary key is
+//! examined between commands, so that no invalidation overtakes the value it invalidates. The
+//! tables together hold at most tracking-table-max-keys keys: beyond that, an arbitrary key is
 //! invalidated, as if it had changed.
 //!
 //! **By prefix** (BCAST). Nothing is registered: every changed key is matched against all prefixes,
@@ -12,8 +12,8 @@
 //! in one message.
 //!
 //! An invalidation goes to the client itself as a push, or to the one it redirects to: as a push in
-//! RESP3, as a message of the channel `__redis__:invalidate` in RESP2. A client that has gone, or no
-//! longer tracks, drops what still arrives.
+//! RESP3, as a message of the channel `__redis__:invalidate` in RESP2. A client that has
+//! disconnected or stopped tracking ignores late invalidations.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -85,7 +85,8 @@ fn show_interest(engine: &Engine) {
     }
 }
 
-/// After a command of a tracking session, under its locks: registers the session with the keys it read.
+/// Registers a tracking session with the keys that its command read. The command's locks are still
+/// held.
 #[cold]
 pub(crate) fn remember(
     engine: &Engine,

@@ -27,7 +27,7 @@ use crate::state::pause::Holder;
 use crate::state::primary_link::{LinkState, Primary};
 use crate::worker::Worker;
 
-/// Keys that are deleted under one hold of a shard's lock.
+/// Maximum keys deleted per acquisition of a shard lock.
 const STEP: usize = 64;
 /// Sleep time of the thread while no pause is in progress.
 const IDLE: Duration = Duration::from_secs(3600);
@@ -41,11 +41,12 @@ enum Job {
     Resume,
 }
 
-/// The engine for the bus thread.
+/// The bus thread's interface to the engine.
 pub struct NodeData {
     engine: &'static Engine,
     jobs: Sender<Job>,
-    /// Lost slots. Their deletion waits for the next view: the old one would call it off.
+    /// Slots that this node has lost. Their deletion waits for the next view, because the old view
+    /// would cancel it.
     lost: Vec<u16>,
     clock: Box<dyn Fn() -> Now + Send>,
 }
@@ -65,7 +66,7 @@ impl NodeData {
     }
 
     fn ask(&self, job: Job) {
-        // The thread ends with the process only.
+        // The receiving thread runs until the process exits.
         drop(self.jobs.send(job));
     }
 }
@@ -171,7 +172,7 @@ pub fn drop_some(engine: &'static Engine, worker: &Worker) -> bool {
     let Some(handle) = engine.cluster.handle() else { return false };
     let Some(slot) = engine.cluster.leaving().front().copied() else { return false };
     let Ok(_whole) = engine.shards.try_whole() else { return true };
-    // The slot may have come back, and a replica gets the deletions from its primary.
+    // This node may own the slot again, and a replica receives deletions from its primary.
     let is_over = worker.follows
         || visit_slot(engine, slot, |shard| {
             // An import ends after its view is published, so the view is read second.

@@ -41,7 +41,7 @@ use crate::request::run::conclude;
 use crate::state::slot_migration::Move;
 use crate::worker::Worker;
 
-/// Most keys that are serialized under one hold of their locks.
+/// Maximum keys serialized per lock acquisition.
 const BATCH_KEYS: usize = 64;
 /// Bytes after which a batch ends early, and bytes copied from the log at once.
 const BATCH_BYTES: usize = 256 << 10;
@@ -53,7 +53,7 @@ const LOG_LOST: &str = "The replication log was reset";
 /// A key with its database.
 type Name = (DbIndex, Box<[u8]>);
 
-/// Commands for the target.
+/// A buffer of encoded commands for the migration target.
 #[derive(Debug, Default)]
 struct Stream {
     bytes: Vec<u8>,
@@ -92,9 +92,9 @@ struct LogReader {
 }
 
 impl LogReader {
-    /// Turns the log on and starts at its end.
+    /// Enables the replication log and creates a reader at its end.
     fn new(engine: &'static Engine, job: &Move) -> Self {
-        // Client ids pin from below. Running exports have no slot in common.
+        // Count down to avoid client IDs, which also identify pins. Running exports share no slot.
         let pin = u64::MAX - u64::from(job.slots().next().unwrap_or(0));
         let _all = engine.shards.lock_all();
         engine.log.turn_on();
@@ -151,13 +151,13 @@ pub struct Exporter {
     followed: BTreeMap<Box<[u8]>, BTreeMap<DbIndex, u64>>,
     /// Keys that are no longer followed. They wait for the next round, so that each round ends.
     stale: Vec<Name>,
-    /// Present from the first large key on.
+    /// The replication log reader, created when the first large key is sent.
     reader: Option<LogReader>,
     out: Stream,
 }
 
 impl Exporter {
-    /// An exporter that has all keys of the job's slots still to send.
+    /// Creates an exporter for all keys in the job's slots.
     pub fn new(engine: &'static Engine, job: Arc<Move>) -> Self {
         let worker = Worker::new(engine, 0, LazyFree::inline(), 0);
         let slots = job.slots().collect();
@@ -165,7 +165,7 @@ impl Exporter {
         Self { engine, worker, job, slots, names, followed, stale, reader, out }
     }
 
-    /// Commands for the next batch of queued keys; none when the queue is empty.
+    /// Returns the commands for the next batch of queued keys; `None` if the queue is empty.
     pub fn next(&mut self, now: Now) -> Option<Vec<u8>> {
         while self.names.is_empty() {
             let slot = self.slots.pop_front()?;
@@ -181,7 +181,7 @@ impl Exporter {
     fn queue_slot(&mut self, slot: u16) {
         let Some(stretch) = stretch(slot) else { return };
         let shards = &self.engine.shards;
-        // No key of the slot is detached while its names are taken.
+        // Prevent keys from being detached while the slot's key names are collected.
         let _whole = shards.whole();
         shards.visit(shards.of(stretch.hash), |shard| {
             shard.begin_export(slot);
@@ -203,7 +203,7 @@ impl Exporter {
         if job.was_flushed(&self.engine.shards) { Err(FLUSHED) } else { Ok(()) }
     }
 
-    /// New commands of the log for followed keys.
+    /// Returns the newly logged commands for followed keys.
     pub fn logged(&mut self) -> Result<Vec<u8>, &'static str> {
         let Self { engine, stale, followed, reader: Some(reader), out, .. } = self else {
             return Ok(Vec::new());

@@ -29,14 +29,14 @@ pub(crate) const DISABLED: ReplyError =
     ReplyError::fixed("ERR This instance has cluster support disabled");
 
 impl Worker {
-    /// The map by which commands are routed now.
+    /// Returns the current cluster view used for routing.
     #[inline]
     pub(crate) fn cluster_view(&mut self, handle: &Handle) -> &Arc<View> {
         self.cluster_view.take_if(|view| view.version != handle.version());
         self.cluster_view.get_or_insert_with(|| handle.view())
     }
 
-    /// Slots whose keys are not shown to clients that look at the whole keyspace: see [`View::elsewhere`].
+    /// Slots hidden from commands that scan the whole keyspace; see [`View::elsewhere`].
     pub(crate) fn hidden_slots(&mut self, engine: &Engine) -> Option<SlotSet> {
         Some(self.cluster_view(engine.cluster.handle()?).elsewhere.clone())
     }

@@ -50,7 +50,7 @@ pub fn abort(engine: &Engine, import: &Move, why: &str, now_s: i64) {
     }
 }
 
-/// Appends a command of the protocol, for either end.
+/// Appends a CLUSTER SYNCSLOTS message. Both source and target use this.
 pub fn say(out: &mut Vec<u8>, words: &[&str]) {
     push_command(out, &[&["CLUSTER", "SYNCSLOTS"], words].concat());
 }

@@ -7,15 +7,15 @@
 //!    `cluster-allow-cross-slot yes`, of slots that one node owns, except for commands that may
 //!    wait for keys.
 //! 2. The slot must have an owner and the cluster must be up (`CLUSTERDOWN`).
-//! 3. A slot that this node is giving away key by key: a command runs if its keys are here; `ASK` sends it to the target if
-//!    none is, and `TRYAGAIN` answers if some are.
+//! 3. If the slot is migrating key by key, the command runs if all its keys are here. The reply is
+//!    `ASK` if none is here, and `TRYAGAIN` if only some are.
 //! 4. A slot that this node is receiving is served to clients that sent ASKING.
 //! 5. A replica serves reads of its primary's slots to clients that sent READONLY.
 //! 6. Everything else is `MOVED`.
 //!
-//! The keys of an open slot are searched for before the command has its locks. MIGRATE deletes a
-//! key and then makes all waiting commands pass the gate again, under the same lock: so none of
-//! them misses it.
+//! For a migrating or importing slot, key existence is checked before the command takes its locks.
+//! MIGRATE deletes a key and then makes all waiting commands pass the gate again, under the same
+//! lock: so none of them misses it.
 //!
 //! Source: cluster specification at redis.io; texts and order of redis-server 7.0.15 and valkey-server 9.1.
 
@@ -73,13 +73,13 @@ struct Keys<'a> {
     are_channels: bool,
 }
 
-/// The keys of a command or a transaction, those of each slot together.
+/// The keys of a command or transaction, grouped by slot.
 type Slots<'a> = SmallVec<[Keys<'a>; 1]>;
 
 /// Adds a command's keys; an error if SORT would read keys of other slots.
 fn collect<'a>(row: &Row, args: &[&'a [u8]], found: &mut Slots<'a>) -> Result<(), ReplyError> {
     each_key(&row.spec, args, |at, flags| {
-        // A scan may begin anywhere.
+        // A scan may start on any node.
         let begins = row.spec.name == "clusterscan" && args[at] == b"0";
         if is_pattern(row, flags) || begins {
             return;
@@ -109,7 +109,7 @@ fn refused_pattern(row: &Row, args: &[&[u8]]) -> Option<ReplyError> {
     let (slot, mut rest) = (slot_of(args[1]), &args[2..]);
     while let [word, pattern, ..] = rest {
         let is = |name: &[u8]| word.eq_ignore_ascii_case(name);
-        // Without a star BY sorts by nothing. The sign # stands for the element itself.
+        // BY without `*` disables sorting. `#` means the element itself.
         if is(b"by") && pattern.contains(&b'*') && !stays_in(slot, pattern) {
             return Some(BY_ELSEWHERE);
         }
@@ -123,7 +123,7 @@ fn refused_pattern(row: &Row, args: &[&[u8]]) -> Option<ReplyError> {
     None
 }
 
-/// Whether all keys that a pattern of SORT makes are of this slot: its hash tag ends before the star.
+/// Whether a SORT pattern expands only to keys in `slot`. Its hash tag must end before the `*`.
 fn stays_in(slot: u16, pattern: &[u8]) -> bool {
     let fixed = pattern.split(|byte| *byte == b'*').next().unwrap_or_default();
     let tag = fixed.iter().position(|byte| *byte == b'{').map(|open| &fixed[open + 1..]);
@@ -141,7 +141,7 @@ fn is_served(worker: &mut Worker, handle: &Handle, key: &[u8]) -> bool {
     has_lease && view.is_ok && view.migrating.is_empty() && view.is_mine(slot_of(key))
 }
 
-/// Why a command does not run on this node; none if it does. `cx` belongs to a node of a cluster.
+/// Returns the redirect or error for a command that cannot run on this node. Requires cluster mode.
 pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option<ReplyError> {
     let handle = cx.engine.cluster.handle()?;
     if row.one_key && row.spec.group != Group::Generic && is_served(cx.worker, handle, args[1]) {
@@ -181,7 +181,7 @@ pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option
     slots.iter().find_map(|keys| decide(cx, row, args, &view, keys, is_only).err())
 }
 
-/// Whether this server follows a primary although the slot map lists it as one.
+/// Whether this server is still a replica although the slot map lists it as a primary.
 pub(crate) fn awaits_role(cx: &mut Context<'_>) -> bool {
     let Some(handle) = cx.engine.cluster.handle() else { return false };
     !cx.worker.cluster_view(handle).me().is_replica
@@ -205,7 +205,7 @@ fn refused_in_cluster(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> Option<&'s
     }
 }
 
-/// Whether a command runs here, as far as its keys of one slot decide. `is_only` says that it has no others.
+/// Routes a command by its keys in one slot. `is_only` means that it has no keys in other slots.
 fn decide(
     cx: &Context<'_>,
     row: &Row,
@@ -338,15 +338,15 @@ pub fn end_subscriptions(
     any
 }
 
-/// The reason a script's command does not run on this node. A script's declared keys have decided
-/// where it runs; what it calls may touch other slots only if this node has them.
+/// Returns the error for a script's command that cannot run on this node. The declared keys route
+/// the script; its commands may access other slots only if this node serves them.
 pub(crate) fn refusal_in_script(
     cx: &mut Context<'_>,
     row: &Row,
     args: &[&[u8]],
 ) -> Option<ReplyError> {
     let handle = cx.engine.cluster.handle()?;
-    // The view of the script's start: a newer one could stop the script halfway.
+    // Use the view from the script's start: a newer one could stop the script halfway.
     let view = Arc::clone(cx.worker.cluster_view.get_or_insert_with(|| handle.view()));
     let mut is_local = true;
     let mut first = None;
@@ -395,7 +395,7 @@ pub(crate) fn end_asking(cx: &mut Context<'_>, row: &Row) {
 mod tests {
     use super::*;
 
-    /// As valkey-server 9.1 and redis-server 8.0 have it.
+    /// The expected results match valkey-server 9.1 and redis-server 8.0.
     #[test]
     fn patterns_stay_in_a_slot_by_their_hash_tag() {
         let slot = slot_of(b"{l}");

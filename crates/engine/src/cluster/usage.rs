@@ -3,8 +3,9 @@
 //! With `cluster-slot-stats-enabled no`, a command costs one branch. Otherwise each event loop
 //! updates its own counters, under a lock that other threads take only to read or reset them.
 //!
-//! A command counts for the slot of its keys or shard channel. Those of a transaction count one by one, without MULTI and
-//! EXEC. A script counts as a whole. What a node sends to its replicas and to other nodes counts for no slot.
+//! A command is attributed to the slot of its keys or shard channel. Commands in a transaction
+//! count individually, excluding MULTI and EXEC. A script counts as one command. Replication and
+//! bus traffic is not counted.
 //!
 //! Memory: 384 KB per event loop, allocated on first use.
 //!

@@ -182,7 +182,7 @@ fn setuser(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// A rule in a message: up to its first zero byte, as Redis and Valkey show it.
+/// Formats an ACL rule for an error message, truncated at the first NUL as in Redis and Valkey.
 fn shown(rule: &[u8]) -> String {
     let rule = rule.split(|byte| *byte == 0).next().unwrap_or_default();
     String::from_utf8_lossy(rule).into_owned()
@@ -235,7 +235,7 @@ fn getuser(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn describe(user: &User, compat: Compat, reply: &mut Reply<'_>) {
-    // Databases belong to Valkey 9.1; elsewhere they are shown when there is something to show.
+    // Database permissions are a Valkey 9.1 feature. Other modes show them only if restricted.
     let limited = user.all_selectors().any(|selector| !selector.has_all_databases());
     let databases = compat == Compat::Valkey9 || limited;
     reply.map(6 + usize::from(databases));
@@ -357,7 +357,7 @@ fn log(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// The answer of LOAD and SAVE without a file.
+/// The error for ACL LOAD and ACL SAVE when no ACL file is configured.
 fn no_file(cx: &Context<'_>) -> ReplyError {
     ReplyError::fixed(match cx.runtime().settings.compat {
         Compat::Valkey9 => {

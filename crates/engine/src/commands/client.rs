@@ -26,7 +26,7 @@ use crate::state::registry::Row;
 
 const BASIC: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE);
 const ADMIN: Flags = BASIC.union(Flags::ADMIN);
-/// Commands that clients send when they connect, which they may do while a script runs too long.
+/// Flags of connection setup commands, which are allowed while a script is busy.
 const ALWAYS: Flags = BASIC.union(Flags::ALLOW_BUSY);
 
 const fn sub(
@@ -344,8 +344,7 @@ fn pause(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     }
     let now = cx.worker.now.unix_ms;
     let until = now.checked_add(ms).ok_or(ReplyError::fixed("ERR timeout is out of range"))?;
-    // A pause in progress is never weakened by a later one: the longer end and the stricter kind
-    // stay.
+    // A new pause never weakens the current one: keep the later deadline and the stricter mode.
     let stricter = if cx.engine.pause(now) == Pause::All { Pause::All } else { mode };
     let until =
         until.max(if cx.engine.pause(now) == Pause::Off { 0 } else { cx.engine.pauses.until_ms() });

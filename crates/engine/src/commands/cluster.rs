@@ -5,8 +5,8 @@
 //! comes when the change is on disk. In a transaction, whose locks are held, the event loop waits
 //! for it: the bus thread needs no lock of the data.
 //!
-//! A server that is not part of a cluster refuses all of them. The rows are there anyway, since
-//! clients ask for them, and users' access rules name them.
+//! Outside cluster mode these commands are refused. They stay in the command table, because clients
+//! query them and ACL rules name them.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
@@ -172,7 +172,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "Lists atomic migrations, running and past ones.",
         "",
     ),
-    // Not the usual row: a server without a cluster refuses this one too.
+    // Unlike other HELP subcommands, this one is refused outside cluster mode.
     sub("help", 2, ANY_TIME, "5.0.0", "Explains the subcommands.", ""),
     sub("info", 2, LOOKS, "3.0.0", "Tells the cluster's state.", "").tips(CHANGES),
     sub("keyslot", 3, LOOKS, "3.0.0", "Tells the slot of a key.", "key"),
@@ -311,7 +311,7 @@ fn read_from_replica(cx: &mut Context<'_>, on: bool) -> Result {
     Ok(())
 }
 
-/// A subcommand of CLUSTER.
+/// Dispatches a CLUSTER subcommand.
 fn run(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let Some(handle) = cx.engine.cluster.handle() else { return Err(DISABLED) };
     let (view, client) = (handle.view(), client_of(cx.session));
@@ -423,7 +423,7 @@ fn visit_slot(cx: &mut Context<'_>, slot: u16, visit: impl FnOnce(&Db)) {
     }
 }
 
-/// A subcommand that the bus thread carries out.
+/// Forwards a CLUSTER subcommand to the bus thread.
 fn order(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, handle: &Arc<Handle>) -> Result {
     if row.spec.name.ends_with("slotsrange") && args.len() % 2 == 1 {
         return Err(wrong_arity(&row.full_name));
@@ -472,12 +472,12 @@ fn order(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, handle: &Arc<Handle>) 
     Ok(())
 }
 
-/// Keys of a slot in all databases.
+/// Counts the keys of a slot in all databases.
 fn count_all(cx: &Context<'_>, slot: u16) -> u64 {
     sum_over(cx, slot, |db| db.slot_len(slot) as u64)
 }
 
-/// Sum of a number over the databases that a slot's keys are in, under the locks of the transaction if there is one.
+/// Sums `of` over the databases in a slot's shard. Uses the transaction's locks if they are held.
 fn sum_over(cx: &Context<'_>, slot: u16, of: impl Fn(&Db) -> u64) -> u64 {
     let sum = |shard: &Shard| shard.dbs().map(|(_, db)| of(db)).sum();
     let (shards, Some(stretch)) = (&cx.engine.shards, stretch(slot)) else { return 0 };

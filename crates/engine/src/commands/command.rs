@@ -111,7 +111,7 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     Ok(())
 }
 
-/// Flags by the names that COMMAND INFO shows, in its order.
+/// Command flags and their names, in COMMAND INFO order.
 pub(crate) const FLAG_NAMES: &[(Flags, &str)] = &[
     (Flags::WRITE, "write"),
     (Flags::READONLY, "readonly"),
@@ -134,7 +134,7 @@ pub(crate) const FLAG_NAMES: &[(Flags, &str)] = &[
     (Flags::NO_MANDATORY_KEYS, "no_mandatory_keys"),
 ];
 
-/// Categories by their names.
+/// ACL categories and their names.
 pub(crate) const CATEGORY_NAMES: &[(Categories, &str)] = &[
     (Categories::KEYSPACE, "@keyspace"),
     (Categories::READ, "@read"),
@@ -164,7 +164,7 @@ pub(crate) const CATEGORY_NAMES: &[(Categories, &str)] = &[
     (Categories::TDIGEST, "@tdigest"),
 ];
 
-/// Key flags by the names that COMMAND INFO shows.
+/// Key flags and their names in COMMAND INFO.
 const KEY_FLAG_NAMES: &[(KeyFlags, &str)] = &[
     (KeyFlags::RO, "RO"),
     (KeyFlags::RW, "RW"),
@@ -190,7 +190,7 @@ fn names(reply: &mut Reply<'_>, names: &[&str]) {
     }
 }
 
-/// One command, as COMMAND INFO shows it: ten elements.
+/// Writes the ten-element COMMAND INFO entry of one command.
 fn describe(registry: &Registry, compat: Compat, row: &Row, reply: &mut Reply<'_>) {
     let spec = &row.spec;
     let mut flags: Vec<&str> = FLAG_NAMES
@@ -241,8 +241,7 @@ fn is_one_range(keys: &[KeySpec]) -> bool {
     })
 }
 
-/// First key, last key and step, of the specifications that are plain ranges: the form that old
-/// clients read.
+/// Derives the legacy first key, last key and step from the key specs that are plain ranges.
 fn legacy_range(keys: &[KeySpec]) -> (i64, i64, i64) {
     let mut range: Option<(i64, i64, i64)> = None;
     for spec in keys {
@@ -289,7 +288,7 @@ fn describe_all_keys(name: &str, specs: &[KeySpec], reply: &mut Reply<'_>) {
     }
 }
 
-/// Keys that the arguments do not show.
+/// Writes a key spec of type `unknown`, for keys that cannot be derived from the arguments.
 fn describe_unknown(flags: KeyFlags, notes: &str, reply: &mut Reply<'_>) {
     reply.map(4);
     reply.bulk("notes");

@@ -165,7 +165,7 @@ fn hello(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         acl::log_in(cx, user, password, args[0])?;
     }
     if !cx.session.access.authenticated {
-        // Redis 7.0 shows the form without a version.
+        // Redis 7.0 omits the protocol version from the suggested syntax.
         let form = match cx.runtime().settings.compat {
             Compat::Redis70 => "HELLO",
             _ => "HELLO <proto>",
@@ -209,7 +209,7 @@ fn hello(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// A client's name: printable, without blanks.
+/// Validates a client name, which must be printable and contain no spaces.
 pub(crate) fn valid_name(name: &[u8]) -> Result<String> {
     match std::str::from_utf8(name) {
         Ok(name) if name.bytes().all(|b| (b'!'..=b'~').contains(&b)) => Ok(name.to_owned()),

@@ -39,7 +39,7 @@ const fn sub(
     )
 }
 
-/// Longest wait before a write to the append-only file: a minute.
+/// Maximum delay of DEBUG AOF-FLUSH-SLEEP, in microseconds.
 const AOF_SLEEP_MAX_US: u64 = 60_000_000;
 const WALK: Flags = Flags::WALKS_SHARDS;
 const NONE: Flags = Flags::empty();
@@ -220,7 +220,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     ],
 )];
 
-/// A switch for internals that Ochre does not have.
+/// Accepts and ignores a DEBUG subcommand for internals that Ochre does not have.
 fn accepted(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     cx.reply().ok();
     Ok(())
@@ -264,7 +264,7 @@ fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// Whether there is a key or a library.
+/// Whether the server holds any key or function library.
 fn holds_anything(cx: &mut Context<'_>) -> bool {
     let mut keys = 0;
     cx.each_shard(|shard| {
@@ -295,7 +295,7 @@ fn flush_all(cx: &mut Context<'_>) {
     }
 }
 
-/// Times that DEBUG LOADAOF waits 10 ms for a snapshot in progress.
+/// Maximum number of 10 ms waits of DEBUG LOADAOF for a running snapshot.
 const LOADAOF_TRIES: usize = 500;
 
 fn loadaof(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {

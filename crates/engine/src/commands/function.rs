@@ -1,7 +1,7 @@
 //! FUNCTION and FCALL: persistent function libraries.
 //!
-//! A library is loaded once in the interpreter of the loop that gets FUNCTION LOAD, to see what it
-//! registers; then it is known, and every loop loads it before its next FCALL.
+//! FUNCTION LOAD runs the library once in the current thread's interpreter to discover its
+//! functions. Every event loop then loads the library before its next FCALL.
 //!
 //! Source: "Functions" of the Redis documentation; redis-server 7.0.15.
 
@@ -344,7 +344,7 @@ fn dump_all(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// The treatment of existing libraries.
+/// The policy for existing libraries when new ones are installed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Policy {
     Append,

@@ -7,7 +7,7 @@ use crate::commands::table::SessionRow;
 use crate::context::Context;
 use crate::state::registry::Row;
 
-/// The row of a container's HELP.
+/// Creates the spec of a container command's HELP subcommand.
 pub(crate) const fn row(since: &'static str, group: Group) -> SessionRow {
     SessionRow::new("help", 2, Flags::LOADING.union(Flags::STALE), group, run).docs(
         since,

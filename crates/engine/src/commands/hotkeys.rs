@@ -5,12 +5,13 @@
 //! GET, RESET and START also take. GET sums the sketches. While inactive, a command costs one load
 //! and one branch.
 //!
-//! Commands of a transaction or script are examined one by one, and EXEC, EVAL and similar are not.
-//! With SAMPLE a command is taken with the probability 1/ratio; what is shown is the sum of what
-//! was taken.
+//! Commands inside a transaction or script are recorded individually; EXEC and EVAL themselves are
+//! not. With SAMPLE, each command is recorded with probability 1/ratio, and the reported sums are
+//! not scaled.
 //!
-//! Memory: at most `PLACES` names for each one asked for, a metric and a loop, each of at most 4 KB. Where two
-//! keys of a loop share the last place, a weight may be too high by the total divided by the places.
+//! Memory: at most `PLACES` names of up to 4 KB per requested key, metric and event loop. When a
+//! sketch is full, a weight may be overestimated by the total weight divided by the sketch's
+//! capacity.
 //!
 //! Source: documentation of HOTKEYS of Redis 8.6. SLOTS needs a cluster.
 
@@ -237,7 +238,7 @@ fn reset(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// A field of the report.
+/// A field value in the HOTKEYS GET reply.
 enum Field {
     Number(i64),
     /// The slots that are tracked: all of them.

@@ -1,4 +1,4 @@
-//! INFO: every section with Redis' field names, from the numbers of all loops.
+//! INFO: every section with Redis' field names, from the statistics of all event loops.
 //!
 //! Fields of missing subsystems have the value of an idle Redis, so that tools that read INFO keep
 //! working.
@@ -58,7 +58,7 @@ const SECTIONS: &[(&str, bool)] = &[
     ("keysizes", false),
 ];
 
-/// Everything that the wanted sections read, taken once. The other fields stay zero.
+/// Statistics collected once for the requested INFO sections. Unneeded fields stay zero.
 struct Numbers<'a> {
     facts: Facts,
     stats: LoopStats,
@@ -329,7 +329,7 @@ fn clients(numbers: &Numbers<'_>, out: &mut String) {
     );
 }
 
-/// Bytes in the form that INFO shows beside the number.
+/// Formats a byte count for the `_human` fields of INFO.
 pub(crate) fn human(bytes: usize) -> String {
     let units = ["B", "K", "M", "G", "T", "P"];
     let (mut value, mut unit) = (bytes as f64, 0);
@@ -345,7 +345,7 @@ fn memory(numbers: &Numbers<'_>, out: &mut String) {
     let used = numbers.used;
     let peak = ochre_base::memory::peak();
     let mut process = cx.engine.host.memory_facts();
-    // Free room in the arenas is fragmentation, like free room in the slabs.
+    // Free space in the arenas counts as fragmentation, like free space in the slabs.
     process.allocated = process.allocated.saturating_sub(numbers.arena_free);
     let buffers = Buffers::of(cx);
     let overhead = facts.startup_memory + numbers.overhead + buffers.normal + buffers.replicas;
@@ -641,7 +641,7 @@ fn replication(numbers: &Numbers<'_>, out: &mut String) {
     );
 }
 
-/// The link of a replica.
+/// Writes the INFO fields that describe the link to the primary.
 fn primary_link(numbers: &Numbers<'_>, primary: &Primary, out: &mut String) {
     let engine = numbers.cx.engine;
     let now_ms = numbers.cx.worker.now.unix_ms;

@@ -1,8 +1,8 @@
-//! INFO keysizes: how many values of each type have which size, by powers of two.
+//! INFO keysizes: a histogram of value sizes per type, with power-of-two buckets.
 //!
 //! ```text
-//! db0_distrib_strings_sizes:0=1,4=2,2K=1     so many strings of 0, 4..7, 2048..4095 bytes
-//! db0_distrib_lists_items:2=1                lists, sets, zsets and hashes by their elements
+//! db0_distrib_strings_sizes:0=1,4=2,2K=1     counts of strings of 0, 4..7, 2048..4095 bytes
+//! db0_distrib_lists_items:2=1                lists, sets, zsets and hashes by element count
 //! ```
 //!
 //! The histogram is computed on demand by a scan, so writes pay nothing for it. The scan locks one
@@ -25,24 +25,24 @@ use crate::context::Context;
 
 /// Key count above which INFO ALL omits this section.
 const KEYS_MAX: usize = 100_000;
-/// Home buckets walked under one hold of a lock.
+/// Home buckets scanned per lock acquisition.
 const STEPS: usize = 32;
-/// Sizes by their highest bit, and one for 0.
+/// Number of histogram buckets: one per power of two, plus one for size 0.
 const BUCKETS: usize = 65;
 
-/// The types in the order of the lines, and what is counted of each.
+/// Type and unit of each histogram, in output order.
 const TYPES: [&str; 5] =
     ["strings_sizes", "lists_items", "sets_items", "zsets_items", "hashes_items"];
 
 /// A size histogram per type.
 type Counts = [[u64; BUCKETS]; TYPES.len()];
 
-/// The sizes of all databases.
+/// Size histograms for all databases.
 #[derive(Debug, Default)]
 pub(super) struct KeySizes(Vec<Counts>);
 
 impl KeySizes {
-    /// Walks over all keys.
+    /// Builds the histograms by scanning all keys.
     pub(super) fn count(cx: &mut Context<'_>) -> Self {
         let mut sizes = Self::default();
         let shards = &cx.engine.shards;
@@ -94,7 +94,7 @@ impl KeySizes {
         cursor
     }
 
-    /// Writes the section.
+    /// Writes the `keysizes` section of INFO.
     pub(super) fn write(&self, out: &mut String) {
         out.push_str("# Keysizes\r\n");
         for (index, counts) in self.0.iter().enumerate() {
@@ -118,19 +118,19 @@ pub(super) fn is_cheap(cx: &mut Context<'_>) -> bool {
     keys <= KEYS_MAX
 }
 
-/// 0 for 0, else one more than the highest bit.
+/// Returns the histogram bucket for `size`, which is its bit length.
 fn bucket(size: usize) -> usize {
     size.checked_ilog2().map_or(0, |bit| bit as usize + 1)
 }
 
-/// The least size of a bucket: `0`, `1`, `512`, `1K`, `2M`.
+/// Formats a bucket's lower bound: `0`, `1`, `512`, `1K`, `2M`.
 fn label(bucket: usize) -> String {
     let Some(bit) = bucket.checked_sub(1) else { return "0".to_owned() };
     const UNITS: [&str; 7] = ["", "K", "M", "G", "T", "P", "E"];
     format!("{}{}", 1u64 << (bit % 10), UNITS[bit / 10])
 }
 
-/// The place of its type in [`TYPES`] and its size; `None` for types without a line.
+/// Returns an entry's index in [`TYPES`] and its size; `None` for types without a histogram.
 fn size_of(db: &Db, entry: &Entry<'_>) -> Option<(usize, usize)> {
     if let Some(text) = db.text(entry) {
         let len = match text {

@@ -186,7 +186,8 @@ fn histogram(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// Calls up to each power of two of microseconds, where the count changes.
+/// Returns cumulative call counts at power-of-two latencies in microseconds, omitting empty
+/// buckets.
 fn cumulative(stats: &ochre_observe::stats::CommandStats) -> Vec<(u64, u64)> {
     let Some(latency) = &stats.latency else { return Vec::new() };
     let (mut buckets, mut last, mut us) = (Vec::new(), 0, 1u64);

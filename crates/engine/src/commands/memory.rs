@@ -48,7 +48,7 @@ fn usage(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     match args[3..] {
         [] => {}
         [word, count] if is(word, "samples") => {
-            // Sizes are kept as values change, so nothing is sampled.
+            // Sizes are tracked incrementally, so SAMPLES is only validated.
             if parse_i64(count).ok_or(NOT_INTEGER)? < 0 {
                 return Err(SYNTAX);
             }
@@ -152,7 +152,7 @@ fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
             }
             dbs[index].0 += db.len();
             dbs[index].1 += db.heap_bytes().0;
-            // Free room in the arenas is fragmentation, like free room in the slabs.
+            // Free space in the arenas counts as fragmentation, like free space in the slabs.
             facts.allocated = facts.allocated.saturating_sub(db.free_bytes());
         }
     });

@@ -28,7 +28,7 @@ pub mod transaction;
 
 use crate::commands::table::SessionRow;
 
-/// All tables of this crate.
+/// All command tables of this crate.
 pub const TABLES: &[&[SessionRow]] = &[
     acl::COMMANDS,
     client::COMMANDS,

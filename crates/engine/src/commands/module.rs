@@ -1,10 +1,9 @@
 //! MODULE: the supported modules' commands are built in, and no module can be loaded.
 //!
-//! Clients and consoles ask for the list to learn what a server can do, and refuse commands of
-//! modules that it does not name. So it names those whose commands are here (`BUILT_IN`). LOAD and
-//! similar are refused as Redis and Valkey refuse them by default, and with enable-module-command
-//! they fail as they do for a library that cannot be loaded. Source: documentation of MODULE of
-//! Redis 7.2; texts as redis-server 7.0.15.
+//! Clients and consoles use MODULE LIST to detect features, so it lists the modules whose commands
+//! are built in (`BUILT_IN`). LOAD and similar are refused as Redis and Valkey refuse them by
+//! default, and with enable-module-command they fail as they do for a library that cannot be
+//! loaded. Source: documentation of MODULE of Redis 7.2; texts as redis-server 7.0.15.
 
 use ochre_command::spec::{Flags, Group};
 use ochre_command::{Reply, ReplyError, Result};
@@ -53,7 +52,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     ],
 )];
 
-/// Modules whose commands are built in: name, and version as the module numbers it.
+/// Name and version number of each module whose commands are built in.
 pub(crate) const BUILT_IN: &[(&str, i64)] = &[("bf", 20_807)];
 
 fn list(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
@@ -61,7 +60,7 @@ fn list(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// Writes the list of modules, which HELLO has, too.
+/// Writes the module list for MODULE LIST and HELLO.
 pub(crate) fn write_list(reply: &mut Reply<'_>) {
     reply.array(BUILT_IN.len());
     for (name, version) in BUILT_IN {

@@ -49,7 +49,7 @@ fn save(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     if !cx.engine.saves.begin(cx.worker.now.unix_ms / 1000) {
         return Err(UNDER_WAY);
     }
-    // The reason of a failure is in the log, as in Redis and Valkey.
+    // The cause of a failure is only logged, as in Redis and Valkey.
     cx.engine.host.save(cx.engine).map_err(|_| ReplyError::fixed("ERR"))?;
     cx.reply().ok();
     Ok(())

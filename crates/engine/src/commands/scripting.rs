@@ -1,7 +1,7 @@
 //! EVAL, EVALSHA, their read-only forms, and SCRIPT.
 //!
-//! A script's reply is what it returns. Inside EXEC it runs under the transaction's locks, which are
-//! all: what it will touch is not known beforehand.
+//! A script's return value is its reply. A transaction that contains a script takes all locks,
+//! because the script's keys are not known in advance.
 //!
 //! Source: "Scripting with Lua" of the Redis documentation; redis-server 7.0.15.
 
@@ -205,7 +205,8 @@ pub(crate) fn split_keys<'a>(
     Ok(args[3..].split_at(count as usize))
 }
 
-/// A client that wants to debug a script expects it to change nothing: the script must not run.
+/// The error for scripts under SCRIPT DEBUG. The client expects no lasting changes, so the script
+/// must not run.
 const NO_DEBUGGER: ReplyError = ReplyError::fixed(
     "ERR Scripts cannot be debugged here, and this one was not run. SCRIPT DEBUG NO lets scripts run again",
 );
@@ -234,7 +235,7 @@ fn evalsha(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     })
 }
 
-/// A script's name, in lower case.
+/// Parses a script's SHA1 and converts it to lowercase.
 fn sha_of(text: &[u8]) -> Option<Sha> {
     let mut sha: Sha = text.try_into().ok()?;
     sha.make_ascii_lowercase();

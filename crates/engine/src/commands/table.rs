@@ -13,9 +13,9 @@ use crate::state::registry::{Registry, Row};
 pub struct SessionRow {
     /// The command spec; its `handler` is never called.
     pub spec: CommandSpec,
-    /// The handler.
+    /// The function that executes the command.
     pub run: SessionFn,
-    /// Subcommands, when it is a container; `run` then answers for unknown ones only.
+    /// The subcommands of a container command. `run` then handles only unknown ones.
     pub subcommands: &'static [SessionRow],
 }
 
@@ -32,7 +32,7 @@ impl SessionRow {
         Self { spec, run, subcommands: &[] }
     }
 
-    /// A container: its own handler answers when no subcommand is named.
+    /// Creates a container command. Its own handler runs if no subcommand is given.
     pub const fn container(
         name: &'static str,
         group: Group,
@@ -163,7 +163,7 @@ mod tests {
             |name: &[u8]| table.by_full_name(name).is_some_and(|row| table.is_callable(row));
         assert!(callable(b"get") && callable(b"config|get") && callable(b"set"));
         assert!(!callable(b"flushall"));
-        // A name that is free may be given again.
+        // A freed name can be reused.
         assert_eq!(table.rename(b"set", b"get"), Ok(()));
         assert_eq!(table.find_called(b"GET").map(|row| row.spec.name), Some("set"));
     }

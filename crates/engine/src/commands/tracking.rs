@@ -23,7 +23,7 @@ pub(super) fn tracking(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
     Ok(())
 }
 
-/// The options, whatever the current mode.
+/// Parses the options of CLIENT TRACKING, without checking them against the current mode.
 fn parse(cx: &Context<'_>, args: &[&[u8]]) -> Result<Tracking> {
     let mut asked = Tracking::default();
     let mut options = Cursor::new(args, 3);

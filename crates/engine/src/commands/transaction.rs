@@ -154,7 +154,7 @@ pub fn drop_watches(engine: &crate::engine::Engine, session: &mut Session) {
 /// Clears the session's watch state after the shards have dropped its watches.
 fn forget_watches(session: &mut Session) {
     session.info.watching.store(0, Ordering::Relaxed);
-    // A fresh flag: another thread may be about to set the old one.
+    // Use a new flag, because another thread may be about to set the old one.
     session.watch_flag = Arc::new(AtomicBool::new(false));
 }
 
@@ -202,8 +202,8 @@ fn exec(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
         return Ok(());
     }
     let dirty = is_dirty(cx, &locked);
-    // Before the queue runs, as Redis and Valkey do, and under the locks that are held: an UNWATCH
-    // in the queue finds nothing to take a lock for.
+    // Drop the watches before running the queue, as Redis and Valkey do. A queued UNWATCH then
+    // needs no locks.
     for Watch { db, name, .. } in cx.session.watches.drain(..) {
         locked.shard_mut(Key::new(&name).hash).unwatch(db, &name, &cx.session.watch_flag);
     }
@@ -266,7 +266,7 @@ fn is_long(cx: &Context<'_>, locked: &Locked<'static>, queue: &[Queued]) -> bool
     is_plain && long.next().is_some() && queue.iter().all(is_data)
 }
 
-/// The locks of all queued commands and of the watched keys.
+/// Computes the lock set for all queued commands and watched keys.
 fn plan(cx: &Context<'_>, queue: &[Queued]) -> Plan {
     let shards = &cx.engine.shards;
     let mut plan = Plan::none();
@@ -295,7 +295,7 @@ fn is_dirty(cx: &Context<'_>, locked: &Locked<'static>) -> bool {
         })
 }
 
-/// Runs one queued command. A session command borrows the locks through `turn.held`.
+/// Runs one queued command. A session command borrows the locks through `cx.held`.
 fn run_one(
     cx: &mut Context<'_>,
     mut locked: Locked<'static>,

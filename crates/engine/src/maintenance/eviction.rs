@@ -7,8 +7,8 @@ use crate::request::blocking;
 use crate::state::pause::Pause;
 use crate::worker::Worker;
 
-/// Evicts until memory is below `maxmemory` or the tenacity's time is used. Returns false if memory
-/// stays above and no key can be evicted.
+/// Evicts keys until memory is below `maxmemory` or the time budget runs out. Returns false if
+/// memory stays above and no key can be evicted.
 #[cold]
 pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> bool {
     let limit = worker.runtime.maxmemory;
@@ -40,8 +40,8 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> bool {
         if ochre_base::memory::used() <= limit {
             break true;
         }
-        // A large value on its way to the freeing thread is still counted: the clock bounds the
-        // wait, and the command continues, as in Redis while eviction is making progress.
+        // Values queued for lazy freeing still count as used memory. After the time budget the
+        // command proceeds, as in Redis while eviction makes progress.
         if evicted.is_multiple_of(16) && engine.host.ticks_ns() - start > patience {
             break true;
         }
@@ -54,8 +54,8 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> bool {
     fits
 }
 
-/// maxmemory-eviction-tenacity: 0 is no time, 10 is 500 us, 100 is no limit; above 10 each step is
-/// 15 % more.
+/// Converts `maxmemory-eviction-tenacity` to a time budget: zero at 0, 500 us at 10, unlimited
+/// at 100. Each step above 10 adds 15%.
 fn patience_ns(tenacity: u32) -> u64 {
     match tenacity {
         0..=10 => 50_000 * u64::from(tenacity),

@@ -15,9 +15,9 @@ use crate::engine::Engine;
 use crate::request::run::conclude;
 use crate::worker::Worker;
 
-/// Hashes taken from one shard in one run.
+/// Maximum hashes processed per shard and run.
 const HASHES: usize = 64;
-/// Fields removed under one hold of a lock.
+/// Maximum fields removed per lock acquisition.
 const FIELDS: usize = 64;
 
 /// Removes expired fields in the shards `owner`, `owner + loops`, ... for one pass, or until
@@ -58,8 +58,8 @@ pub fn run(
     more
 }
 
-/// Handles one hash; the edit puts it back into the index when fields remain that expire. Returns
-/// true when it stopped at its limit.
+/// Removes the expired fields of one hash, and reindexes it if fields with TTLs remain. Returns
+/// true if it stopped at the field limit.
 fn drop_fields(engine: &'static Engine, worker: &mut Worker, db: u16, name: &[u8]) -> bool {
     let key = Key::new(name);
     let mut locked = engine.shards.lock_one(engine.shards.of(key.hash));

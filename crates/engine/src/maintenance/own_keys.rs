@@ -22,9 +22,9 @@ use crate::engine::Engine;
 use crate::request::blocking;
 use crate::worker::Worker;
 
-/// Maximum names that a loop remembers.
+/// Maximum key names recorded per event loop.
 const OWN_MAX: usize = 100_000;
-/// Names examined in one step.
+/// Maximum keys checked per step.
 const STEP: usize = 32;
 
 type Name = (DbIndex, Vec<u8>);

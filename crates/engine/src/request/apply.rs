@@ -1,19 +1,20 @@
 //! Applies the primary's stream. Commands take the same path as clients', and the bytes go to the
 //! replication log unchanged.
 //!
-//! **Log and data stay together.** The log of a replica holds the primary's bytes ([`ochre_keyspace::log`]), so
-//! effects are not collected while it follows. The bytes of the command at hand are kept in `PendingEffects::raw` instead,
-//! and where a command's effects would be appended, under its locks, these bytes are (`commit`). A snapshot cut
-//! holds all locks, so it finds a command's effects and its bytes both or neither. A transaction's bytes are kept
-//! from MULTI to EXEC and appended as one piece, under the locks of EXEC; an offset is therefore never within one.
-//! What changes no data (PING, SELECT, a command that fails) is appended when it has run, without a lock: where
-//! a cut falls then makes no difference, but for the selected database, which the log notes with the bytes.
+//! **Log and data stay consistent.** The log of a replica holds the primary's bytes
+//! ([`ochre_keyspace::log`]), so effects are not collected while it follows. The bytes of the
+//! current command are kept in `PendingEffects::raw`, and `commit` appends them under the command's
+//! locks. A snapshot cut holds all locks, so it sees both a command's changes and its bytes, or
+//! neither. A transaction's bytes are kept from MULTI to EXEC and appended as one piece, under the
+//! locks of EXEC; an offset is therefore never within one. Commands that change no data (PING,
+//! SELECT, failed commands) are appended afterwards without a lock. Their order relative to a cut
+//! affects only the selected database, which the log records with the bytes.
 //!
 //! **Privileges.** The primary's commands are obeyed ([`crate::request::obey`]). Keys do not expire
-//! for it: it deletes them itself, and until then its commands may count on them.
+//! for it: it deletes them itself, and until then its commands may rely on them.
 //!
-//! Failure: a command that gives an error is logged and skipped, as Redis and Valkey do; its bytes
-//! are in the log anyway, for offsets must agree.
+//! Failure: a failing command is reported and skipped, as in Redis and Valkey. Its bytes still
+//! enter the replication log, because offsets must match.
 
 use std::sync::Arc;
 
@@ -54,7 +55,7 @@ impl Applier {
         Self { engine, worker, session, parser: Parser::new(), out: Output::default() }
     }
 
-    /// Runs the complete commands at the start of `bytes`; the caller has the right to apply
+    /// Runs the complete commands at the start of `bytes`; the caller holds the batch lock
     /// ([`crate::state::primary_link::PrimaryLink::begin_batch`]).
     pub fn run(&mut self, bytes: &mut [u8], now: Now) -> Processed {
         self.worker.begin_iteration(self.engine, now);
@@ -74,14 +75,14 @@ impl Applier {
 }
 
 impl Applier {
-    /// Whether the primary has asked for an acknowledgement since the last time.
+    /// Whether the primary has asked for an acknowledgement since the previous call.
     pub fn was_asked(&mut self) -> bool {
         std::mem::take(&mut self.session.ack_wanted)
     }
 }
 
-/// Removes all data and functions: before another server's are loaded. The history ends here. The
-/// old tables are freed on the calling thread, or in the background (`lazy`).
+/// Removes all data and functions before another server's data is loaded. This ends the replication
+/// history. The old tables are freed on the calling thread, or in the background (`lazy`).
 pub fn empty(engine: &'static Engine, bin: &LazyFree, now: Now, lazy: bool) {
     let mut tables = Vec::new();
     {

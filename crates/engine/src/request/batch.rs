@@ -44,7 +44,7 @@ pub struct Processed {
 
 /// One command of a batch.
 struct Command {
-    /// `None` for an unknown name.
+    /// The command's spec; `None` for an unknown command.
     row: Option<&'static Row>,
     /// Position in [`Operands::args`].
     args: Range<usize>,
@@ -312,7 +312,7 @@ fn save_flushed(cx: &mut Context<'_>) {
     cx.flush_counts();
     if engine.saves.begin(cx.worker.now.unix_ms / 1000) {
         engine.saves.change(|state| state.scheduled = false);
-        // A failure is in the log and in INFO; the changes count as not saved.
+        // A failure is logged and shown in INFO; the changes remain unsaved.
         drop(engine.host.save(engine));
     }
 }

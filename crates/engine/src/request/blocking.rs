@@ -2,7 +2,7 @@
 //!
 //! A command that finds nothing enqueues a [`Waiter`] in each of its keys' shards, under the locks
 //! it holds. A writer that makes a key ready serves its waiters before it releases the locks: first
-//! come, first served, each by running the waiter's command cut down to that key. The thread that
+//! come, first served, each by running the waiter's command restricted to that key. The thread that
 //! claims a waiter ends its wait; the others find it claimed. The reply travels through the mailbox
 //! of the waiter's loop.
 //!
@@ -134,7 +134,7 @@ pub(crate) fn begin(cx: &mut Context<'_>, row: &Row, waiter: Option<Arc<Waiter>>
 pub(crate) fn serve(engine: &'static Engine, data: &mut Data<'_>) {
     let db_before = data.db;
     while !data.work.ready.is_empty() {
-        // Serving may make further keys ready (a chain of BLMOVE): they queue up behind.
+        // Serving may make further keys ready (a chain of BLMOVE); the next pass serves them.
         for (db, name) in std::mem::take(&mut data.work.ready) {
             data.db = db;
             serve_key(engine, data, &name);
@@ -158,7 +158,8 @@ fn serve_key(engine: &'static Engine, data: &mut Data<'_>, name: &[u8]) {
         }
         if waiter.claim() {
             let command = &waiter.command;
-            // A transaction may have filled several of its keys: the first that the command names counts.
+            // A transaction may have filled several of the waiter's keys. Serve the first one in
+            // argument order.
             let first = command.keys.iter().find(|name| {
                 let key = Key::new(name);
                 data.locked.holds(key.hash) && can_serve(data, key, command)
@@ -190,8 +191,9 @@ fn serve_readers(engine: &'static Engine, data: &mut Data<'_>, key: Key<'_>) {
         if !waiting::is_ready(data, key, &one) || !waiter.claim() {
             continue;
         }
-        // A transaction may have written several of its streams. Their shards are locked, so the
-        // reply has them all: a client that continues with `$` would never see what was omitted.
+        // A transaction may have written several of the waiter's streams. Their shards are locked,
+        // so the reply has them all: a client that continues with `$` would never see what was
+        // omitted.
         let locked = &*data.locked;
         let all =
             waiting::narrow(&args, |name| name == key.name || locked.holds(Key::new(name).hash));
@@ -254,8 +256,8 @@ fn as_told_to_waiters(data: &mut Data<'_>, args: &[&[u8]], error: ReplyError) ->
     error
 }
 
-/// Ends a client's wait from its own loop: takes it out of the queues. Returns false when a writer
-/// has served it meanwhile; its reply is on the way then, and is to be waited for.
+/// Cancels a client's wait from its own event loop. Returns false if a writer has already served
+/// the client; the caller must then wait for that reply.
 pub fn cancel(engine: &'static Engine, session: &mut Session) -> bool {
     let Some(blocked) = &session.blocked else { return false };
     if let Some(waiter) = &blocked.waiter

@@ -1,12 +1,12 @@
 //! Commands on large values run on detached keys, so that only clients of those keys wait.
 //!
-//! The keyspace moves the keys ([`ochre_keyspace::detach`]). This module decides for which commands
-//! that pays, and handles notifications and logging. A wrong guess costs only time: keeping the
-//! locks delays clients of the same shards, and detaching small values adds overhead.
+//! The keyspace moves the keys ([`ochre_keyspace::detach`]). This module decides which commands
+//! benefit, and handles notifications and logging. A wrong guess costs only time: keeping the locks
+//! delays clients of the same shards, and detaching small values adds overhead.
 //!
-//! A command that meets a lock or a key that stays in use is put back ([`PutBack`]): it has done nothing yet, its client
-//! waits, and its loop tries again when the way is clear. Threads without other clients, such as the link to the primary,
-//! wait themselves.
+//! If a lock or key stays busy, the command is put back ([`PutBack`]) before it has any effect. Its
+//! client waits, and the event loop retries once the resource is free. Threads without other
+//! clients, such as the link to the primary, block instead.
 
 use ochre_base::num::parse_i64;
 use ochre_command::Key;
@@ -31,7 +31,7 @@ use crate::worker::{PutBack, Worker};
 const LARGE: usize = 512 << 10;
 /// Argument count from which a command counts as slow.
 const ARGS: usize = 5000;
-/// Maximum keys that are moved for one command.
+/// Maximum keys detached for one command.
 const KEYS: usize = 64;
 /// Largest number of requested elements that still counts as a small read.
 const FEW: i64 = 2000;
@@ -77,7 +77,7 @@ fn has_much_to_do(
         let Some(slot) = db.find(*key) else { return false };
         matches!(db.stored(&db.entry(slot)), Stored::Object(value) if value.heap_bytes() > LARGE)
     };
-    // A command that may wait for its keys waits in their shards.
+    // A blocking command needs its keys' shards to enqueue its waiter.
     let may_block = row.spec.flags.contains(Flags::BLOCKING);
     if may_block {
         return false;

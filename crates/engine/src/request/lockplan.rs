@@ -1,4 +1,4 @@
-//! From a command to its lock set: the shards of its keys, each once, in ascending order.
+//! Computes a command's lock set: the distinct shards of its keys, in ascending order.
 
 use ochre_command::Key;
 use ochre_command::keys::each_key;
@@ -10,19 +10,19 @@ use smallvec::SmallVec;
 /// The shards that a command must lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Plan {
-    /// These shards, sorted, each once. Empty for a command without keys.
+    /// The distinct shards to lock, in ascending order. Empty for a command without keys.
     Set(SmallVec<[ShardId; 8]>),
-    /// Every shard.
+    /// All shards must be locked.
     All,
 }
 
 impl Plan {
-    /// No shard yet.
+    /// Creates an empty lock set.
     pub fn none() -> Self {
         Self::Set(SmallVec::new())
     }
 
-    /// Adds what a command needs.
+    /// Adds the shards that a command needs.
     pub fn add_command(&mut self, shards: &Shards, spec: &CommandSpec, args: &[&[u8]]) {
         if spec.flags.contains(Flags::ALL_KEYS) {
             *self = Self::All;
@@ -67,7 +67,7 @@ impl Plan {
         taken.map_or_else(|| Ok(self.lock(shards)), Err)
     }
 
-    /// Takes the locks.
+    /// Locks the planned shards, blocking until they are available.
     pub fn lock<'k>(&self, shards: &'k Shards) -> Locked<'k> {
         match self {
             Self::All => shards.lock_all(),

@@ -1,13 +1,13 @@
 //! Commands that must be obeyed: those of the primary's stream and of files.
 //!
-//! Their effects belong to the data set already. So nothing that limits clients applies to them: no
-//! passwords and access rules, no limits of memory, values or output, no pause, no role, no missing
-//! replicas, no trouble with the disk. The gate refuses only commands that are invalid in a stream.
+//! Their effects belong to the data set already. So they bypass authentication, ACLs, size and
+//! memory limits, pauses, and the checks of role, replica count and disk errors. The gate refuses
+//! only commands that are invalid in a stream.
 //!
-//! **Errors are never silent.** Each command that gives an error is logged, the first
-//! `ERRORS_SHOWN` one by one. A command that is invalid in a file (`stops`) ends its replay: the
-//! start fails with the file, the offset and the reason. A command of the primary's stream is
-//! skipped, as Redis and Valkey do, since offsets must agree.
+//! **Errors are never silent.** The first `ERRORS_SHOWN` errors are logged individually, and the
+//! rest are counted. A command that is invalid in a file (`stops`) ends its replay: the start fails
+//! with the file, the offset and the reason. A command of the primary's stream is skipped, as Redis
+//! and Valkey do, since offsets must agree.
 
 use std::sync::atomic::Ordering;
 
@@ -20,19 +20,19 @@ use crate::session::Session;
 use crate::state::registry::Row;
 use crate::worker::Source;
 
-/// Errors of obeyed commands that are logged one by one; later ones are only counted.
+/// Maximum errors of obeyed commands to log individually; later ones are only counted.
 const ERRORS_SHOWN: u64 = 20;
-/// Bytes of an error that are logged.
+/// Maximum length of a logged error text, in bytes.
 const ERROR_SHOWN: usize = 200;
 
-/// Gives a session all rights.
+/// Grants a session all permissions.
 pub(crate) fn allow_all(session: &mut Session) {
     session.access.unrestricted = true;
     session.access.authenticated = true;
 }
 
-/// Logs every ten seconds that this replica's own copy on disk is out of date. The replica
-/// continues: if one full disk ended all replicas, the primary would be alone.
+/// Logs every ten seconds that this replica's own copy on disk is out of date. The replica keeps
+/// running, so that full disks cannot leave the primary without replicas.
 #[cold]
 fn warn_of_disk(cx: &Context<'_>) {
     if gate::disk_error(cx).is_some() && cx.engine.saves.is_time_to_complain(cx.worker.now.unix_ms)
@@ -83,7 +83,7 @@ pub(crate) fn begin(cx: &mut Context<'_>, row: Option<&Row>, raw: &[u8]) {
     }
 }
 
-/// After an obeyed command: drops its reply, which began at `reply_start`.
+/// Finishes an obeyed command and discards its reply, which starts at `reply_start`.
 pub(crate) fn end(cx: &mut Context<'_>, reply_start: usize) {
     cx.out.retract(reply_start);
     cx.worker.obeyed.count += 1;

@@ -56,7 +56,7 @@ pub fn fetch_keys(shards: &Shards, db: DbIndex, hashes: impl Iterator<Item = u64
 pub(crate) fn fetch_elements(shards: &Shards, db: DbIndex, mut elements: Elements<'_>) {
     let mut lines = Lines::default();
     for stage in [Stage::Buckets, Stage::Blocks] {
-        // Small collections have nothing to fetch, and leave the second pass.
+        // Small collections have nothing to fetch, and skip the second pass.
         elements.retain(|(key, element)| {
             let large = shards.try_lock_one(shards.of(key.hash), |shard| {
                 shard.db(db).note_element(*key, element, stage, &mut lines)

@@ -13,7 +13,7 @@ use crate::session::Session;
 use crate::state::clients::ClientInfo;
 use crate::worker::{Source, Worker};
 
-/// Runs commands of a file.
+/// Executes commands read from a file.
 #[derive(Debug)]
 pub struct Replay {
     engine: &'static Engine,
@@ -23,23 +23,23 @@ pub struct Replay {
     out: Output,
 }
 
-/// A command that ends the replay.
+/// A refused command that aborts the replay.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
-    /// Number of the command in its run, from 0.
+    /// Zero-based index of the command in the replayed input.
     pub at: usize,
-    /// Reason, as a client would be told.
+    /// The error text that a client would receive.
     pub reason: String,
 }
 
 impl Replay {
-    /// A replay whose commands see the time `now`.
+    /// Creates a replay whose commands see the time `now`.
     pub fn new(engine: &'static Engine, bin: LazyFree, now: Now) -> Self {
         Self::counted_by(engine, 0, bin, now)
     }
 
-    /// One of several replays that run at the same time. Its commands are counted as those of event loop `index`,
-    /// modulo the number of loops.
+    /// Creates one of several concurrent replays. Its commands are counted as those of event loop
+    /// `index`, modulo the number of loops.
     pub fn counted_by(engine: &'static Engine, index: usize, bin: LazyFree, now: Now) -> Self {
         let index = index % engine.mailboxes.len().max(1);
         let mut worker = Worker::new(engine, index as u16, bin, 0);
@@ -71,7 +71,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Runs one command; the failure is its error reply.
+    /// Runs one command. On failure, returns its error reply.
     pub fn command(&mut self, args: &[&[u8]]) -> Result<(), String> {
         let mut request = Vec::new();
         push_command(&mut request, args);

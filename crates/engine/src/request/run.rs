@@ -28,8 +28,8 @@ pub enum Step {
     Done,
     /// The command was refused, or queued for EXEC.
     NotRun,
-    /// The command waits for the end of a pause, or for its keys: it will be tried again, so its
-    /// bytes stay.
+    /// The command waits for a pause to end or for its keys. It stays in the input buffer for a
+    /// retry.
     Wait,
 }
 
@@ -120,7 +120,7 @@ fn finish(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
 
 /// Runs a command that acts on the session or the server, and takes its own locks.
 fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) {
-    // Scripts do not look at the counts; most others may.
+    // Most session commands may read the statistics; scripting commands do not.
     if row.spec.group != Group::Scripting {
         cx.flush_counts();
     }
@@ -425,7 +425,7 @@ pub(crate) fn show_multi(cx: &Context<'_>) {
     info.set_flag(FLAG_MULTI, cx.session.multi.is_some());
 }
 
-/// Runs a data command under locks that are held, its reply to the session's output: for EXEC.
+/// Runs a data command under EXEC's locks and writes its reply to the session's output.
 pub(crate) fn run_in_transaction(
     cx: &mut Context<'_>,
     locked: &mut Locked<'static>,

@@ -75,12 +75,12 @@ pub struct Acl {
     users: Mutex<Users>,
     version: AtomicU64,
     log: Mutex<Log>,
-    /// Refusals since the start, by [`Reason`].
+    /// Number of ACL denials since startup, indexed by [`Reason`].
     pub(crate) denied: [AtomicU64; 6],
 }
 
 impl Acl {
-    /// Only the user `default`, with the password of `requirepass`.
+    /// Creates the ACL state with only the user `default`, whose password is `requirepass`.
     pub(crate) fn new(registry: &Registry, settings: &Settings) -> Self {
         let context = context(registry, settings);
         let mut users = Users::new(context, 0);
@@ -133,12 +133,13 @@ impl Acl {
         self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Refusals for a reason since the start.
+    /// Number of ACL denials for `reason` since startup.
     pub fn denied(&self, reason: Reason) -> u64 {
         self.denied[reason as usize].load(Ordering::Relaxed)
     }
 
-    /// CONFIG SET requirepass: the password of the user `default`, or none.
+    /// Sets the password of the user `default`, for CONFIG SET requirepass. An empty password
+    /// removes it.
     pub(crate) fn set_default_password(&self, password: &[u8], context: Context<'_>) {
         self.change(|users| set_password(users, password, context));
     }

@@ -47,7 +47,7 @@ impl Clients {
         true
     }
 
-    /// Removes a client that is gone.
+    /// Removes a disconnected client.
     pub fn remove(&self, id: u64) {
         self.map().remove(&id);
     }
@@ -62,7 +62,7 @@ impl Clients {
         self.len() == 0
     }
 
-    /// A client by its id.
+    /// Looks up a client by ID.
     pub fn by_id(&self, id: u64) -> Option<Arc<ClientInfo>> {
         self.map().get(&id).cloned()
     }
@@ -76,13 +76,13 @@ impl Clients {
 /// The part of a client's state that other threads may read.
 #[derive(Debug)]
 pub struct ClientInfo {
-    /// Unique for the life of the process, from 1.
+    /// The client ID. IDs start at 1 and are never reused.
     pub id: u64,
     /// The event loop that owns the client.
     pub event_loop: u16,
-    /// Peer's address.
+    /// The remote address of the connection.
     pub addr: String,
-    /// Our address.
+    /// The local address of the connection.
     pub laddr: String,
     /// File descriptor, for CLIENT LIST.
     pub fd: i32,
@@ -96,13 +96,13 @@ pub struct ClientInfo {
     pub db: AtomicU16,
     /// Protocol version: 2 or 3.
     pub protocol: AtomicU16,
-    /// Queued commands, plus one; 0 outside MULTI.
+    /// Number of queued commands plus one; 0 outside MULTI.
     pub multi: AtomicU32,
-    /// Watched keys.
+    /// Number of watched keys.
     pub watching: AtomicU32,
     /// Numbers of subscribed channels, patterns and shard channels.
     pub subscriptions: [AtomicU32; 3],
-    /// The client that its invalidations go to; 0: itself; -1: it does not track.
+    /// ID of the client that receives invalidations; 0 for no redirection, -1 if tracking is off.
     pub redirect: AtomicI64,
     /// Row id of the last command, plus one.
     pub last_row: AtomicU16,
@@ -114,15 +114,15 @@ pub struct ClientInfo {
     pub multi_bytes: AtomicU64,
     /// Bytes of pending output.
     pub output_bytes: AtomicU64,
-    /// All memory of the client.
+    /// Total memory used by the client, in bytes.
     pub memory: AtomicU64,
     /// Bytes received.
     pub net_in: AtomicU64,
     /// Bytes sent.
     pub net_out: AtomicU64,
-    /// Commands run.
+    /// Number of commands executed.
     pub commands: AtomicU64,
-    /// Bits: see the `FLAG_` constants.
+    /// A bit set of the `FLAG_` constants.
     pub flags: AtomicU32,
     /// The client was killed; its event loop will close it.
     pub is_killed: AtomicBool,
@@ -132,75 +132,76 @@ pub struct ClientInfo {
     pub waiting: Mutex<Option<Arc<Waiter>>>,
 }
 
-/// Flag of [`ClientInfo`]: blocked.
+/// The client is blocked.
 pub const FLAG_BLOCKED: u32 = 1;
 
-/// Flag of [`ClientInfo`]: inside MULTI.
+/// The client is inside MULTI.
 pub const FLAG_MULTI: u32 = 1 << 1;
 
-/// Flag of [`ClientInfo`]: MONITOR.
+/// The client is in MONITOR mode.
 pub const FLAG_MONITOR: u32 = 1 << 2;
 
-/// Flag of [`ClientInfo`]: will be closed after its reply.
+/// The connection will close after the reply.
 pub const FLAG_CLOSING: u32 = 1 << 4;
 
-/// Flag of [`ClientInfo`]: CLIENT NO-EVICT.
+/// The client is exempt from client eviction (CLIENT NO-EVICT).
 pub const FLAG_NO_EVICT: u32 = 1 << 5;
 
-/// Flag of [`ClientInfo`]: CLIENT NO-TOUCH.
+/// The client does not update keys' access clocks (CLIENT NO-TOUCH).
 pub const FLAG_NO_TOUCH: u32 = 1 << 6;
 
-/// Flag of [`ClientInfo`]: CLIENT IMPORT-SOURCE.
+/// The client has enabled CLIENT IMPORT-SOURCE.
 pub const FLAG_IMPORTS: u32 = 1 << 15;
 
-/// Flag of [`ClientInfo`]: not yet authenticated.
+/// The client has not authenticated yet.
 pub const FLAG_UNAUTHENTICATED: u32 = 1 << 7;
 
-/// Flag of [`ClientInfo`]: READONLY, so that it may read from a replica.
+/// The client sent READONLY and may read from a replica.
 pub const FLAG_READONLY: u32 = 1 << 16;
 
-/// Flag of [`ClientInfo`]: CLIENT CAPA REDIRECT.
+/// The client accepts redirects to the primary (CLIENT CAPA REDIRECT).
 pub const FLAG_CAPA_REDIRECT: u32 = 1 << 8;
 
-/// Flag of [`ClientInfo`]: it listens to channels.
+/// The client has Pub/Sub subscriptions.
 pub const FLAG_PUBSUB: u32 = 1 << 9;
 
-/// Flag of [`ClientInfo`]: CLIENT TRACKING.
+/// The client has enabled CLIENT TRACKING.
 pub const FLAG_TRACKING: u32 = 1 << 10;
 
-/// Flag of [`ClientInfo`]: CLIENT TRACKING by prefix.
+/// The client tracks keys by prefix (BCAST).
 pub const FLAG_TRACKING_BCAST: u32 = 1 << 11;
 
-/// Flag of [`ClientInfo`]: the client it redirects invalidations to has gone.
+/// The target of the client's redirected invalidations has disconnected.
 pub const FLAG_TRACKING_BROKEN: u32 = 1 << 12;
 
-/// Flag of [`ClientInfo`]: a replica.
+/// The client is a replica.
 pub const FLAG_REPLICA: u32 = 1 << 13;
 
-/// Flag of [`ClientInfo`]: the link to our primary.
+/// The client represents the link to this server's primary.
 pub const FLAG_PRIMARY: u32 = 1 << 14;
 
-/// Flag of [`ClientInfo`]: SCRIPT DEBUG YES, which is not supported: its scripts are refused.
+/// The client sent SCRIPT DEBUG YES. Debugging is unsupported, so its scripts are refused.
 pub const FLAG_DEBUGS: u32 = 1 << 17;
 
-/// Flag of [`ClientInfo`]: it is connected with TLS.
+/// The client is connected over TLS.
 pub const FLAG_TLS: u32 = 1 << 18;
 
-/// A client's names.
+/// A client's connection name, library information and user name.
 #[derive(Debug, Default, Clone)]
 pub struct Names {
-    /// CLIENT SETNAME.
+    /// The connection name set by CLIENT SETNAME.
     pub name: String,
-    /// CLIENT SETINFO LIB-NAME.
+    /// The library name set by CLIENT SETINFO LIB-NAME.
     pub lib_name: String,
-    /// CLIENT SETINFO LIB-VER.
+    /// The library version set by CLIENT SETINFO LIB-VER.
     pub lib_ver: String,
-    /// The user it logged in as; `None`: `default`.
+    /// The authenticated user; `None` means `default`.
     pub user: Option<Box<[u8]>>,
 }
 
 impl ClientInfo {
-    /// Adds to one of the counters that only the client's own loop writes: no locked instruction.
+    /// Adds to a counter without an atomic read-modify-write. Only the client's event loop may call
+    /// this.
     #[inline]
     pub fn add(counter: &AtomicU64, count: u64) {
         counter.store(counter.load(Ordering::Relaxed) + count, Ordering::Relaxed);

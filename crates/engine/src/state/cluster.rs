@@ -15,13 +15,13 @@ use crate::state::slot_stats::Usage;
 /// Maximum time that CONFIG SET waits for the bus thread.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The cluster, if the server is a node of one.
+/// The shared cluster state; inactive outside cluster mode.
 #[derive(Debug, Default)]
 pub struct Cluster {
     pub(crate) handle: OnceLock<Arc<Handle>>,
     /// Slots whose keys are to be deleted, because other nodes own them.
     pub(crate) leaving: Mutex<VecDeque<u16>>,
-    /// Atomic migrations of slots, those that have ended too.
+    /// Running and finished atomic slot migrations.
     pub(crate) moves: Mutex<Moves>,
     /// False only if no migration runs.
     pub(crate) may_have_moves: AtomicBool,
@@ -39,7 +39,7 @@ impl Cluster {
         Self { usage: Usage::new(loops), ..Self::default() }
     }
 
-    /// Makes the server a node. Called once, before the event loops start.
+    /// Enables cluster mode. Called once, before the event loops start.
     pub fn join(&self, handle: Arc<Handle>) {
         // A second call changes nothing: a process has one node.
         drop(self.handle.set(handle));
@@ -100,7 +100,7 @@ impl Cluster {
                 done.send(()).ok();
             }),
         );
-        // The thread may be held up by a slow disk. Then the effect comes later.
+        // A slow disk may delay the bus thread. After a timeout, the change takes effect later.
         is_done.recv_timeout(PATIENCE).ok();
     }
 

@@ -1,6 +1,7 @@
 //! The configuration as the loops read it: immutable, replaced whole when a directive changes.
 //!
-//! [`RuntimeConfig`] adds to the typed settings what a command would otherwise convert each time.
+//! [`RuntimeConfig`] holds the typed settings, plus derived values that commands would otherwise
+//! recompute.
 
 use ochre_config::snapshot::EvictionPolicy;
 use ochre_config::special::CLASS_NORMAL;
@@ -12,34 +13,33 @@ use ochre_types::limits::Limits;
 /// An immutable copy of the settings, with derived values.
 #[derive(Debug, Clone)]
 pub struct RuntimeConfig {
-    /// All settings.
+    /// The typed values of all directives.
     pub settings: Settings,
     /// Conversion thresholds of the collections.
     pub limits: Limits,
-    /// databases
+    /// Number of databases.
     pub databases: DbIndex,
-    /// Longest string and longest argument, in bytes.
+    /// Maximum length of a string or argument, in bytes.
     pub string_max: usize,
     /// Pending output at which a normal client is disconnected, in bytes; `usize::MAX` where there
     /// is no limit.
     pub reply_max: usize,
-    /// maxmemory in bytes; 0: no limit.
+    /// The `maxmemory` limit in bytes; 0 for no limit.
     pub maxmemory: usize,
-    /// maxmemory-clients in bytes; `None`: no limit.
+    /// The `maxmemory-clients` limit in bytes; `None` for no limit.
     pub client_memory_max: Option<i64>,
-    /// maxmemory-policy
+    /// The eviction policy (`maxmemory-policy`).
     pub policy: Policy,
-    /// Time in nanoseconds from which a command is slow; `None`: never.
+    /// The slow log threshold in nanoseconds; `None` if the log is disabled.
     pub slow_ns: Option<u64>,
-    /// Time in nanoseconds below which a command is of no interest to any log or monitor.
+    /// The lowest duration threshold of any log or monitor, in nanoseconds.
     pub notable_ns: u64,
-    /// Bytes of a request, and of a reply, below which the command is of no interest to any log; `u64::MAX`: whatever
-    /// its size.
+    /// The lowest request or reply size threshold of any log, in bytes; `u64::MAX` if disabled.
     pub notable_bytes: u64,
 }
 
 impl RuntimeConfig {
-    /// Converts the settings.
+    /// Derives the runtime configuration from `settings`.
     pub fn of(settings: Settings) -> Self {
         let encodings = &settings.encodings;
         let count = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);

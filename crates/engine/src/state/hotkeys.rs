@@ -14,12 +14,12 @@ pub(crate) struct Wanted {
     pub(crate) cpu: bool,
     pub(crate) net: bool,
     pub(crate) count: usize,
-    /// The duration; `None`: until STOP.
+    /// Tracking duration in milliseconds; `None` to run until HOTKEYS STOP.
     pub(crate) duration_ms: Option<i64>,
     pub(crate) ratio: u64,
 }
 
-/// The process' numbers at one moment.
+/// A sample of the process's CPU and network counters.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Moment {
     pub(crate) at_ms: i64,
@@ -70,7 +70,7 @@ impl HotKeys {
         }
     }
 
-    /// Whether commands are examined.
+    /// Whether HOTKEYS tracking is active.
     #[inline]
     pub fn is_active(&self) -> bool {
         self.active.load(Ordering::Relaxed)

@@ -14,9 +14,9 @@ pub struct Loading {
     aside: AtomicBool,
     /// Start time, in Unix seconds.
     began_s: AtomicI64,
-    /// Bytes to read; 0: not known.
+    /// Total bytes to load; 0 if unknown.
     total_bytes: AtomicU64,
-    /// Bytes read.
+    /// Bytes loaded so far.
     loaded_bytes: AtomicU64,
     /// Memory usage recorded in the file, in bytes; 0 if absent.
     used_memory: AtomicU64,
@@ -27,16 +27,16 @@ pub struct Loading {
 pub struct Progress {
     /// Start time, in Unix seconds.
     pub began_s: i64,
-    /// Bytes to read; 0: not known.
+    /// Total bytes to load; 0 if unknown.
     pub total_bytes: u64,
-    /// Bytes read.
+    /// Bytes loaded so far.
     pub loaded_bytes: u64,
     /// Memory usage recorded in the file, in bytes; 0 if absent.
     pub used_memory: u64,
 }
 
 impl Progress {
-    /// The part that is done, in percent.
+    /// Loading progress, in percent.
     pub fn percent(&self) -> f64 {
         // If the size is unknown, the bytes read count as the total.
         let total = if self.total_bytes == 0 { self.loaded_bytes } else { self.total_bytes };
@@ -55,7 +55,7 @@ impl Progress {
     }
 }
 
-/// Loading in progress; it ends when this is dropped.
+/// A guard that marks the server as loading until it is dropped.
 #[derive(Debug)]
 pub struct UnderWay<'a>(&'a Loading);
 
@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(progress.eta_s(110), 30);
         drop(under_way);
         assert!(!loading.is_on());
-        // Of unknown size.
+        // The total size is unknown.
         let _under_way = loading.begin(100, 0);
         loading.reached(9);
         assert_eq!(loading.progress().map(|progress| progress.percent()), Some(100.0));

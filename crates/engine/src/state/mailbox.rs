@@ -1,10 +1,11 @@
 //! The queue of messages from other threads to an event loop.
 //!
-//! Messages are taken between commands, so that none overtakes a reply already on its way. The sender
-//! wakes the loop only when it sleeps: a loop that is busy, or has been woken already, costs the sender
-//! no system call. Order: a mailbox's lock is the last one taken, and nothing is done under
-//! it but a push or a swap. Length: what can be sent is bounded by its causes (one reply for each
-//! blocked client, one line for each monitor and command, which the monitor's output limit bounds).
+//! Messages are taken between commands, so that none overtakes a reply already on its way. The
+//! sender wakes the loop only when it sleeps: a loop that is busy, or has been woken already, costs
+//! the sender no system call. Order: a mailbox's lock is the last one taken, and nothing is done
+//! under it but a push or a swap. The queue's length is bounded by its producers (one reply for
+//! each blocked client, one line for each monitor and command, which the monitor's output limit
+//! bounds).
 
 #[cfg(feature = "shuttle")]
 use shuttle::sync::Mutex;
@@ -20,55 +21,55 @@ use crate::state::transfer::StreamReader;
 /// A message to a loop.
 #[derive(Debug)]
 pub enum Message {
-    /// A writer served a blocked client: here is the reply.
+    /// The reply for a blocked client that a writer has served.
     Served {
-        /// The client.
+        /// ID of the served client.
         client: u64,
         /// The encoded reply.
         reply: Vec<u8>,
-        /// The time that it took, in nanoseconds.
+        /// Execution time of the command, in nanoseconds.
         time_ns: u64,
     },
-    /// CLIENT UNBLOCK, which has claimed the wait.
+    /// Ends a wait that CLIENT UNBLOCK has claimed.
     Unblock {
-        /// The client.
+        /// ID of the client to unblock.
         client: u64,
         /// Answer with an error instead of a timeout.
         error: bool,
     },
-    /// CLIENT KILL, or eviction of the client.
+    /// Disconnects a client that was killed or evicted.
     Kill {
-        /// The client.
+        /// ID of the client to disconnect.
         client: u64,
     },
     /// A published message for clients of the loop, encoded for RESP2.
     Push {
-        /// The clients.
+        /// IDs of the receiving subscribers.
         clients: Vec<u64>,
-        /// The message.
+        /// The RESP2-encoded message.
         bytes: Arc<[u8]>,
     },
     /// An invalidation for tracking clients.
     Invalidate {
-        /// The clients that cache it, or that others redirect to.
+        /// IDs of the tracking clients or their redirect targets.
         clients: Vec<u64>,
-        /// The keys; `None`: all of them.
+        /// The invalidated keys; `None` for all keys.
         names: Names,
-        /// The reason the clients get it.
+        /// The reason for the invalidation.
         cause: Cause,
     },
-    /// A replica's snapshot; `None`: it could not be taken.
+    /// The result of a replica's snapshot request.
     Snapshot {
-        /// The replica's client.
+        /// The replica's client ID.
         client: u64,
-        /// The file.
+        /// The snapshot to send; `None` if it failed.
         snapshot: Option<Snapshot>,
     },
-    /// A round of a MIGRATE of one of the loop's clients is over.
+    /// A MIGRATE round has finished for one of this event loop's clients.
     Migrated(Box<Round>),
     /// A line for the loop's monitors.
     Monitor(Arc<[u8]>),
-    /// The map of the cluster has changed: clients may wait for keys, or listen to channels, of other nodes.
+    /// The slot map has changed, so blocked clients and shard subscribers may need a redirect.
     ClusterChanged,
     /// The wall clock has jumped. The event loop drops the sender once it uses the new time.
     DateChanged(Sender<()>),
@@ -79,16 +80,16 @@ pub enum Message {
 /// The source of a snapshot transfer.
 #[derive(Debug)]
 pub enum Form {
-    /// From a file, which is complete.
+    /// The snapshot is a complete RDB file.
     File {
-        /// The file, from the start.
+        /// The RDB file, positioned at its start.
         file: std::fs::File,
         /// The file's size.
         bytes: u64,
     },
     /// Streamed while it is produced.
     Stream {
-        /// The replica's end.
+        /// The reading end of the snapshot stream.
         reader: StreamReader,
         /// The EOF marker.
         mark: String,
@@ -100,7 +101,7 @@ pub enum Form {
 pub struct Snapshot {
     /// The file or stream.
     pub form: Form,
-    /// The replication offset at its cut.
+    /// The replication offset at the snapshot's cut.
     pub offset: u64,
     /// The replication ID.
     pub history: String,
@@ -110,7 +111,7 @@ pub struct Snapshot {
 
 /// Wakes a mailbox's event loop.
 pub trait Wake: Send + Sync {
-    /// Makes the loop look into its mailbox soon.
+    /// Wakes the event loop so that it checks its mailbox.
     fn wake(&self);
 }
 
@@ -152,7 +153,7 @@ impl Mailbox {
         }
     }
 
-    /// Takes all messages into `into`, which is empty.
+    /// Moves all pending messages to `into`, which must be empty.
     pub fn take(&self, into: &mut Vec<Message>) {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         queue.asleep = false;

@@ -16,7 +16,7 @@ use crate::state::migrations::Hold;
 pub struct Login {
     /// The user name; `None` sends only the password.
     pub user: Option<Vec<u8>>,
-    /// The password.
+    /// The password sent with AUTH.
     pub password: Vec<u8>,
 }
 
@@ -29,7 +29,7 @@ pub struct Target {
     pub port: u16,
     /// The database on the target.
     pub db: i64,
-    /// The credentials.
+    /// Credentials for the target, if given.
     pub login: Option<Login>,
     /// Timeout of each I/O operation.
     pub timeout: Duration,
@@ -54,7 +54,7 @@ pub(crate) struct Migration {
     pub(crate) replace: bool,
     pub(crate) left: VecDeque<Pending>,
     pub(crate) hold: Hold,
-    /// Rounds after which a key had changed.
+    /// Number of rounds during which a key changed.
     pub(crate) tries: u32,
     /// The payload format.
     pub(crate) form: Form,
@@ -71,7 +71,7 @@ pub enum Broken {
     Connecting,
     /// Connecting or writing failed.
     Writing,
-    /// No answer came.
+    /// Reading the target's reply failed or timed out.
     Reading,
 }
 
@@ -85,7 +85,7 @@ impl Broken {
     }
 }
 
-/// A value to be put at the target.
+/// A serialized value to restore on the target.
 #[derive(Debug)]
 pub struct Put {
     /// The TTL in milliseconds; 0 for none.
@@ -186,7 +186,7 @@ impl Round {
         (out, count)
     }
 
-    /// The commands for the keys.
+    /// Encodes the commands that transfer this round's keys.
     pub fn commands(&self) -> Vec<u8> {
         let bytes = self.items.iter().filter_map(|item| item.put.as_ref());
         let mut out = Vec::with_capacity(bytes.map(|put| put.payload.len() + 128).sum());

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ochre_base::slot_set::SlotSet;
 
-/// Commands in progress at one time: bounds their payloads together.
+/// Maximum concurrent MIGRATE commands, which bounds their total payload memory.
 pub const AT_ONCE: usize = 64;
 
 /// Longest time for which writers wait for a move, in milliseconds.
@@ -35,12 +35,12 @@ pub(crate) struct HeldKey {
 #[derive(Debug, Default)]
 pub struct Migrations {
     pub(crate) under_way: AtomicUsize,
-    /// Moves that hold keys or slots.
+    /// Number of migrations that hold keys or slots.
     pub(crate) holding: AtomicUsize,
     pub(crate) held: Mutex<Held>,
 }
 
-/// The keys that one move holds. It has to be given back ([`Migrations::end`]).
+/// The keys held by one migration. The hold must be released with [`Migrations::end`].
 #[derive(Debug)]
 pub(crate) struct Hold(Vec<Box<[u8]>>);
 

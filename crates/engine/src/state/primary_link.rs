@@ -11,14 +11,14 @@
 //! it applies a batch: afterwards not a byte of the old primary is applied, and the client that asked may write
 //! with its next command.
 //!
-//! The version grows with each change of the primary. The link's thread remembers the one it works for, and
-//! whatever it does for an older one is void.
+//! The version increases whenever the primary changes. The link thread's updates for an older
+//! version are ignored.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The server that is followed.
+/// The address of the primary to replicate from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Primary {
     /// The primary's host, as configured.
@@ -37,16 +37,16 @@ pub enum LinkState {
     Connecting,
     /// The handshake runs, up to the reply to PSYNC.
     Handshake,
-    /// A snapshot is on its way, or is being loaded.
+    /// A snapshot is being transferred or loaded.
     Sync,
-    /// The stream is followed.
+    /// The replica is applying the primary's stream.
     Connected,
 }
 
-/// A snapshot that is coming in.
+/// The progress of a snapshot transfer from the primary.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Incoming {
-    /// Total bytes; `None`: not known before its end.
+    /// The snapshot's size in bytes; `None` if not known in advance.
     pub total_bytes: Option<u64>,
     /// Bytes received.
     pub read_bytes: u64,
@@ -111,7 +111,7 @@ impl PrimaryLink {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Whether there is a primary.
+    /// Whether this server is a replica.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.follows.load(Ordering::Acquire)
@@ -123,7 +123,7 @@ impl PrimaryLink {
         self.linked.load(Ordering::Acquire)
     }
 
-    /// The primary.
+    /// Returns the configured primary, if any.
     pub fn primary(&self) -> Option<Primary> {
         self.lock_primary().clone()
     }
@@ -139,7 +139,7 @@ impl PrimaryLink {
         self.changed.notify_all();
     }
 
-    /// REPLICAOF host port, and the directive at the start.
+    /// Starts replicating from `primary`, for REPLICAOF or the `replicaof` directive.
     pub fn follow(&self, primary: Primary) {
         self.set(Some(primary));
     }
@@ -155,7 +155,7 @@ impl PrimaryLink {
         (waited.0.clone(), self.version())
     }
 
-    /// Ends the wait of the link's thread ([`PrimaryLink::await_change`]), since the server has ended.
+    /// Wakes the link thread from [`PrimaryLink::await_change`] at shutdown.
     pub fn interrupt(&self) {
         let _current = self.lock_primary();
         self.version.fetch_add(1, Ordering::AcqRel);
@@ -200,7 +200,7 @@ impl PrimaryLink {
 
     /// Updates the link's status, unless the primary has changed since `version`.
     pub fn show(&self, version: u64, change: impl FnOnce(&mut LinkView)) {
-        // In this order: `set` resets the view under the same lock.
+        // Take this lock first, because `set` resets the view under it.
         let _primary = self.lock_primary();
         if self.version() != version {
             return;

@@ -1,8 +1,8 @@
 //! The one command table at run time: every row of every crate, found by name.
 //!
-//! Names are folded to lower case in two 64-bit words and looked up by open addressing; the few names
-//! longer than sixteen bytes take a list. A container's subcommands follow it and are found by the
-//! second argument.
+//! Names are folded to lower case in two 64-bit words and looked up by open addressing; the few
+//! names longer than sixteen bytes are kept in a list. A container's subcommands follow it and are
+//! found by the second argument.
 //!
 //! **Renamed commands** (`rename-command`): a row keeps its original name for ACL rules,
 //! statistics, MONITOR, logging, blocked commands, files and the primary's stream. Only clients and
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use ochre_command::spec::{Begin, CommandSpec, Find, Flags, KeyFlags};
 
-/// Number of a row: index of its statistics.
+/// A command's index in the command table and in the statistics.
 pub type RowId = u16;
 
 /// The way a command is executed.
@@ -26,7 +26,7 @@ pub enum Run {
     Server,
 }
 
-/// A row of the table.
+/// An entry of the command table.
 pub struct Row {
     /// The command spec.
     pub spec: CommandSpec,
@@ -34,7 +34,7 @@ pub struct Row {
     pub run: Run,
     /// The row's index in the table.
     pub id: RowId,
-    /// `get`, `config|set`.
+    /// The full command name, such as `get` or `config|set`.
     pub full_name: String,
     /// The row ids of the subcommands.
     pub subcommands: Vec<RowId>,
@@ -70,7 +70,7 @@ pub struct Registry {
 }
 
 const FREE: RowId = RowId::MAX;
-/// Bytes of a name that two words hold.
+/// Maximum length of a name that fits into two 64-bit words.
 const SHORT_MAX: usize = 16;
 
 #[inline]
@@ -199,7 +199,7 @@ impl Registry {
         }
     }
 
-    /// The row of a top-level name, in any case.
+    /// Looks up a top-level command by name, ignoring case.
     #[inline]
     pub fn find(&self, name: &[u8]) -> Option<&Row> {
         if name.len() > SHORT_MAX {
@@ -249,7 +249,7 @@ impl Registry {
         Ok(())
     }
 
-    /// The row of a name that a client or a script uses.
+    /// Looks up a command by the name that clients use, honoring renames.
     pub fn find_called(&self, name: &[u8]) -> Option<&Row> {
         if self.renamed.is_empty() {
             return self.find(name);
@@ -260,7 +260,7 @@ impl Registry {
         }
     }
 
-    /// The row that the arguments of a client or a script call: see [`Registry::resolve`].
+    /// Like [`Registry::resolve`], but honors renames. Used for clients and scripts.
     #[inline]
     pub fn resolve_called(&self, args: &[&[u8]]) -> Option<&Row> {
         if self.renamed.is_empty() {
@@ -271,7 +271,7 @@ impl Registry {
         Some(sub.unwrap_or(row))
     }
 
-    /// The row of a full name such as `config|get`, as a client may call it.
+    /// Looks up a full name such as `config|get`, honoring renames.
     pub fn by_called_name(&self, name: &[u8]) -> Option<&Row> {
         match name.iter().position(|&b| b == b'|') {
             None => self.find_called(name),
@@ -279,7 +279,7 @@ impl Registry {
         }
     }
 
-    /// The name that a row's arguments begin with, whatever clients call it.
+    /// Returns the original top-level name of a command, ignoring renames.
     pub fn first_word(&self, row: &Row) -> &'static str {
         row.parent.map_or(row, |id| self.row(id)).spec.name
     }
@@ -291,12 +291,12 @@ impl Registry {
         own || self.renamed.values().any(|id| *id == Some(top.id))
     }
 
-    /// A container's subcommand.
+    /// Looks up a subcommand of the container `row`.
     pub fn subcommand(&self, row: &Row, word: &[u8]) -> Option<&Row> {
         row.subcommands.iter().map(|&id| self.row(id)).find(|sub| is_named(sub, word))
     }
 
-    /// A row by its number.
+    /// Returns the command table entry with this ID.
     #[inline]
     pub fn row(&self, id: RowId) -> &Row {
         &self.rows[usize::from(id)]
@@ -323,9 +323,9 @@ fn is_named(row: &Row, name: &[u8]) -> bool {
 /// The share of its values that a command traverses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extent {
-    /// A few elements.
+    /// The command visits only a few elements.
     Part,
-    /// The whole value.
+    /// The command traverses the whole value.
     Whole,
     /// The range of ranks from argument 2 to argument 3.
     Ranks,

@@ -1,10 +1,10 @@
 //! The connected replicas, their offsets, the replication IDs, and the clients that wait for
 //! acknowledgements.
 //!
-//! A replica is a client that asked for the stream (SYNC, PSYNC). It gets a snapshot, or continues
-//! where it was when the log still holds that, and from then on the log's bytes as they are
-//! appended. The replication offset is the replication offset. A replica belongs to the loop that
-//! owns its connection; this module holds the part that other threads read.
+//! A replica is a client that asked for the stream (SYNC, PSYNC). It receives a snapshot, or
+//! resumes at its offset if the log still covers it. It then receives the log's bytes as they are
+//! appended. The replication offset is a byte position in that log. A replica belongs to the loop
+//! that owns its connection; this module holds the part that other threads read.
 //!
 //! Offsets on the wire count bytes that were received; a replica that has received up to the
 //! replication offset N asks to continue with N + 1.
@@ -16,8 +16,8 @@
 //! learn the new ID when they reconnect.
 //!
 //! **Waiting** (WAIT, WAITAOF): a client waits with a waiter that is in no key's queue but in the
-//! list here. The thread that receives an acknowledgement scans the list; [`Waiter::claim`] has one
-//! winner, as everywhere.
+//! list here. The thread that receives an acknowledgement scans the list; [`Waiter::claim`] ensures
+//! that only one thread ends a wait.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU64, AtomicUsize, Ordering};
@@ -88,7 +88,7 @@ impl History {
 /// The condition of a WAIT or WAITAOF.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AckWait {
-    /// The offset to be reached.
+    /// The replication offset that must be acknowledged.
     pub offset: u64,
     /// Required number of local AOFs for WAITAOF; `None` for WAIT.
     pub local: Option<u64>,
@@ -96,7 +96,7 @@ pub struct AckWait {
     pub replicas: u64,
 }
 
-/// All replicas.
+/// The connected replicas and the shared replication state.
 #[derive(Debug)]
 pub struct Replicas {
     history: Mutex<History>,
@@ -105,7 +105,7 @@ pub struct Replicas {
     by_client: Mutex<BTreeMap<u64, Arc<Replica>>>,
     pub(crate) waiting: Mutex<Vec<(Arc<Waiter>, AckWait)>>,
     pub(crate) waiting_count: AtomicUsize,
-    /// The replication offset after the last time that replicas were asked for acknowledgements.
+    /// The replication offset after the most recent REPLCONF GETACK.
     pub(crate) asked_at: AtomicU64,
     /// Time since which there has been no replica, in Unix milliseconds.
     alone_since_ms: AtomicI64,
@@ -115,7 +115,7 @@ pub struct Replicas {
     pub partial: AtomicU64,
     /// Number of refused partial synchronizations.
     pub refused: AtomicU64,
-    /// Commands of a primary's stream that failed here.
+    /// Number of commands from the primary that failed on this server.
     pub stream_errors: AtomicU64,
 }
 
@@ -158,7 +158,7 @@ impl Replicas {
         self.lock_history().clone()
     }
 
-    /// The epoch: replicas of an older one are to be closed.
+    /// The current replication epoch. Replicas of an older epoch must be disconnected.
     #[inline]
     pub fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Acquire)

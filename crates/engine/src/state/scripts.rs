@@ -22,19 +22,19 @@ const BUSY_FUNCTION: ReplyError = ReplyError::fixed(
 /// Whether a script or a library's function runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// EVAL and similar.
+    /// A script run by EVAL or one of its variants.
     Script,
-    /// FCALL.
+    /// A library function run by FCALL or FCALL_RO.
     Function,
 }
 
-/// A script that runs longer than busy-reply-threshold, as others see it.
+/// The shared state of a script that has exceeded `busy-reply-threshold`.
 #[derive(Debug)]
 pub(crate) struct Slow {
     pub(crate) kind: Kind,
-    /// The function's name, or the script's.
+    /// The name of the function or script.
     pub(crate) name: Vec<u8>,
-    /// The command that called it.
+    /// The arguments of the command that started the script.
     pub(crate) command: Vec<Vec<u8>>,
     /// Start time, in monotonic nanoseconds.
     pub(crate) since_ns: u64,
@@ -50,19 +50,19 @@ pub(crate) struct Slow {
 pub struct ScriptEngine {
     scripts: Mutex<Scripts>,
     libraries: Mutex<Libraries>,
-    /// Grows with SCRIPT FLUSH: loops make new interpreters.
+    /// Incremented by SCRIPT FLUSH, which makes each thread recreate its interpreter.
     epoch: AtomicU64,
     /// The libraries' epoch, readable without the lock.
     library_epoch: AtomicU64,
     /// Length of `slow`, which the gate reads without the lock.
     busy: AtomicU32,
     slow: Mutex<Vec<Arc<Slow>>>,
-    /// Bytes of each loop's interpreter.
+    /// Memory used by each event loop's interpreter, in bytes.
     memory: Vec<AtomicUsize>,
 }
 
 impl ScriptEngine {
-    /// Frees all scripts and libraries, of a server that has ended.
+    /// Frees all scripts and libraries after the server has stopped.
     pub(crate) fn free(&self) {
         *self.scripts.lock().unwrap_or_else(PoisonError::into_inner) = Scripts::default();
         *self.libraries.lock().unwrap_or_else(PoisonError::into_inner) = Libraries::default();
@@ -84,7 +84,7 @@ impl ScriptEngine {
         self.scripts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The libraries, to read.
+    /// Locks the function libraries for reading.
     pub(crate) fn libraries(&self) -> MutexGuard<'_, Libraries> {
         self.libraries.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -102,7 +102,7 @@ impl ScriptEngine {
         self.change_libraries(Libraries::clear);
     }
 
-    /// The sources of all libraries: for a snapshot.
+    /// Returns the source code of all libraries, for a snapshot.
     pub fn sources(&self) -> Vec<Vec<u8>> {
         self.libraries().iter().map(|library| library.code.to_vec()).collect()
     }
@@ -121,7 +121,7 @@ impl ScriptEngine {
         self.epoch.fetch_add(1, Ordering::Release);
     }
 
-    /// The answer to commands while a script runs too long.
+    /// Returns the `BUSY` error if a script has exceeded `busy-reply-threshold`.
     #[inline]
     pub(crate) fn busy(&self) -> Option<ReplyError> {
         self.is_busy().then(|| self.busy_text())
@@ -141,7 +141,7 @@ impl ScriptEngine {
         }
     }
 
-    /// The scripts that run too long.
+    /// Locks the list of scripts that have exceeded `busy-reply-threshold`.
     pub(crate) fn slow(&self) -> MutexGuard<'_, Vec<Arc<Slow>>> {
         self.slow.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -158,7 +158,7 @@ impl ScriptEngine {
         self.busy.store(all.len() as u32, Ordering::Release);
     }
 
-    /// SCRIPT KILL and FUNCTION KILL: asks the scripts that run too long to end.
+    /// Requests termination of busy scripts, for SCRIPT KILL and FUNCTION KILL.
     pub(crate) fn kill(&self, kind: Kind) -> Result<(), ReplyError> {
         let slow = self.slow();
         if slow.is_empty() {
@@ -242,21 +242,21 @@ impl ScriptEngine {
     }
 }
 
-/// Numbers for INFO.
+/// Scripting statistics for INFO.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ScriptFacts {
-    /// Bytes of all interpreters; scripts and functions share them.
+    /// Memory of all interpreters, in bytes. Scripts and functions share the interpreters.
     pub interpreter_bytes: usize,
-    /// Scripts kept.
+    /// Number of cached scripts.
     pub scripts: usize,
-    /// Bytes of the cached scripts.
+    /// Total size of the cached scripts, in bytes.
     pub script_bytes: usize,
-    /// Scripts dropped to make room.
+    /// Number of scripts evicted from the cache.
     pub evicted: u64,
-    /// Libraries.
+    /// Number of function libraries.
     pub libraries: usize,
-    /// Functions.
+    /// Number of functions in all libraries.
     pub functions: usize,
-    /// Bytes of the libraries.
+    /// Total size of the libraries, in bytes.
     pub library_bytes: usize,
 }

@@ -21,7 +21,7 @@ pub enum LastSave {
 pub struct Order {
     /// Whether to save the data.
     pub save: LastSave,
-    /// Replicas are not waited for.
+    /// Skip the wait for lagging replicas.
     pub now: bool,
     /// Shut down even if the save fails.
     pub force: bool,

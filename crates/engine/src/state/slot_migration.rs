@@ -47,7 +47,7 @@ pub enum State {
 }
 
 impl State {
-    /// The name in CLUSTER GETSLOTMIGRATIONS.
+    /// The state's name in CLUSTER GETSLOTMIGRATIONS.
     fn name(self) -> &'static str {
         match self {
             Self::Connecting => "connecting",
@@ -84,7 +84,7 @@ pub struct Move {
     pub name: NodeId,
     /// This node's role.
     pub side: Side,
-    /// First and last of each range of slots.
+    /// The migrating slots, as inclusive ranges.
     pub ranges: Vec<(u16, u16)>,
     /// The previous owner of the slots.
     pub source: NodeId,
@@ -92,7 +92,7 @@ pub struct Move {
     pub target: NodeId,
     /// The slots of `ranges`.
     set: SlotSet,
-    /// The node's count of flushes at the start.
+    /// The node's flush counter when the migration started.
     flushes: u64,
     began_s: i64,
     progress: Mutex<Progress>,
@@ -138,7 +138,7 @@ impl Move {
         flushes(shards) != self.flushes
     }
 
-    /// The current step.
+    /// The migration's current state.
     pub(crate) fn state(&self) -> State {
         self.progress().state
     }
@@ -159,17 +159,17 @@ impl Move {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a slot is one of those that move.
+    /// Whether the migration includes `slot`.
     pub fn has(&self, slot: u16) -> bool {
         self.set.contains(slot)
     }
 
-    /// The slots.
+    /// Iterates over the migrating slots.
     pub fn slots(&self) -> impl Iterator<Item = u16> {
         self.ranges.iter().flat_map(|(first, last)| *first..=*last)
     }
 
-    /// Goes on to another state, unless it has ended.
+    /// Changes the migration's state, unless the migration has ended.
     pub fn set(&self, state: State, now_s: i64) {
         let mut progress = self.progress();
         if !is_end(progress.state) {
@@ -238,7 +238,8 @@ impl Move {
             reply.bulk(name);
             reply.bulk(text);
         }
-        // There is no child process, and no buffer of changes: they are names in the shards.
+        // Ochre has no child process and no change buffer; the shards record the changed keys'
+        // names.
         let sizes = [
             ("cow_size", 0),
             ("remaining_repl_size", 0),
@@ -264,7 +265,7 @@ fn flushes(shards: &Shards) -> u64 {
 /// The migrations of a node, the oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Moves {
-    /// Running and remembered migrations.
+    /// Running and recently finished migrations.
     pub(crate) all: Vec<Arc<Move>>,
     pub(crate) running: Vec<Arc<Move>>,
 }

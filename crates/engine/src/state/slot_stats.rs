@@ -9,11 +9,11 @@ use ochre_base::slot_set::SlotSet;
 /// The resource usage of one slot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Use {
-    /// Time of its commands, in nanoseconds.
+    /// Execution time of the slot's commands, in nanoseconds.
     pub(crate) cpu_ns: u64,
-    /// Bytes of their requests.
+    /// Request bytes of the slot's commands.
     pub(crate) bytes_in: u64,
-    /// Bytes of their replies, and of messages to subscribers of its channels.
+    /// Reply bytes of the slot's commands, plus messages sent to its shard channels' subscribers.
     pub(crate) bytes_out: u64,
 }
 
@@ -59,7 +59,7 @@ impl Usage {
         totals
     }
 
-    /// Discards everything.
+    /// Resets the usage counters of all slots.
     pub(crate) fn reset(&self) {
         self.parts.iter().for_each(|part| *lock(part) = Vec::new());
     }

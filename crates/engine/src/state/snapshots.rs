@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 #[derive(Debug, Default)]
 pub struct SnapshotStatus {
     state: Mutex<State>,
-    /// A snapshot is in progress. The thread that sets this flag takes it.
+    /// A snapshot is in progress. The thread that sets this flag takes the snapshot.
     under_way: AtomicBool,
     /// The running snapshot must abort.
     cancelled: AtomicBool,
@@ -22,7 +22,7 @@ pub struct SnapshotStatus {
     complained_ms: AtomicI64,
 }
 
-/// See [`SnapshotStatus::state`].
+/// The status of saves, AOF rewrites and backups. Returned by [`SnapshotStatus::state`].
 #[derive(Debug, Clone, Default)]
 pub struct State {
     /// End of the last successful save, in Unix seconds.
@@ -55,7 +55,7 @@ pub struct State {
     pub rewrite_failed: bool,
     /// Successful rewrites since startup.
     pub rewrites: u64,
-    /// The append-only file held all data, and was switched off: snapshots are newer from here on.
+    /// A complete AOF was disabled, so any later snapshot is newer than it.
     pub aof_left: bool,
     /// The status of backups.
     pub backup: Backup,
@@ -74,7 +74,7 @@ pub struct Backup {
     pub last_bytes: u64,
     /// URL of the newest backup.
     pub last_url: String,
-    /// The reason the last attempt failed; empty when it did not.
+    /// The error of the last backup attempt; empty if it succeeded.
     pub error: String,
     /// Time of the next backup, in Unix seconds; 0 for never.
     pub next_s: i64,
@@ -119,7 +119,7 @@ impl SnapshotStatus {
         true
     }
 
-    /// Claims the right to take a snapshot for replicas: one that is scheduled for the file stays so.
+    /// Claims the right to take a snapshot for replicas. A scheduled save to disk stays scheduled.
     pub fn begin_transfer(&self, now_s: i64) -> bool {
         if self.under_way.swap(true, Ordering::AcqRel) {
             return false;
@@ -148,7 +148,7 @@ impl SnapshotStatus {
         self.under_way.store(false, Ordering::Release);
     }
 
-    /// Claims the right for a rewrite of the append-only file.
+    /// Claims the right to rewrite the AOF. Returns false if a snapshot is in progress.
     pub fn begin_rewrite(&self, now_s: i64) -> bool {
         if !self.begin(now_s) {
             return false;

@@ -1,19 +1,18 @@
-//! The heaviest names of a stream in bounded memory, by Space-Saving (Metwally, Agrawal and El Abbadi,
-//! "Efficient Computation of Frequent and Top-k Elements in Data Streams", 2005).
+//! Finds the most heavily weighted names in bounded memory, using Space-Saving (Metwally, Agrawal
+//! and El Abbadi, "Efficient Computation of Frequent and Top-k Elements in Data Streams", 2005).
 //!
 //! The sketch keeps a fixed number of weighted names. A new name replaces the lightest and inherits
 //! its weight. So a weight is never too low, and too high by at most the total divided by the
 //! capacity. Every name heavier than that bound is kept.
 //!
-//! Invariants: `heap` is a binary heap of the places by weight, lightest first; `places[p].at` is
-//! where `p` is in it; `by_name` leads to every place and to nothing else. Cost of an addition:
-//! O(log places). Limits: the number of places, and [`NAME_MAX`] bytes a name; longer ones are not
-//! kept.
+//! Invariants: `heap` is a min-heap of the entries by weight; `places[p].at` is the heap position
+//! of entry `p`; `by_name` indexes exactly the stored entries. An addition costs O(log capacity).
+//! Names longer than [`NAME_MAX`] bytes are ignored.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The longest name that is kept, in bytes: places times this bounds the memory.
+/// Maximum length of a tracked name, in bytes. Bounds the sketch's memory.
 pub(crate) const NAME_MAX: usize = 4096;
 
 #[derive(Debug)]
@@ -34,7 +33,7 @@ pub(crate) struct Top {
 }
 
 impl Top {
-    /// Capacity for `limit` names, at least one.
+    /// Creates a sketch with capacity for `limit` names, at least one.
     pub(crate) fn new(limit: usize) -> Self {
         let limit = limit.max(1);
         Self { limit, places: Vec::new(), heap: Vec::new(), by_name: BTreeMap::new() }
@@ -65,7 +64,7 @@ impl Top {
         }
     }
 
-    /// All names that are kept, in no order.
+    /// Iterates over the tracked names and their weights, in arbitrary order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], u64)> {
         self.places.iter().map(|place| (&*place.name, place.weight))
     }
@@ -105,8 +104,8 @@ mod tests {
     use super::*;
     use ochre_base::rng::Rng;
 
-    /// Against exact sums: no weight is too low, none too high by more than the bound, and all that
-    /// weigh more than it are kept.
+    /// Compared with exact sums, no weight is underestimated, overestimates stay within the bound,
+    /// and every name heavier than the bound is kept.
     #[test]
     fn weights_are_within_the_bound() {
         let mut rng = Rng::new(7);

@@ -8,11 +8,11 @@ use ochre_pubsub::Prefixes;
 /// The tracking state shared by all event loops.
 #[derive(Debug, Default)]
 pub struct TrackingTables {
-    /// Clients that cache by prefix.
+    /// The prefixes registered by BCAST clients.
     pub prefixes: Prefixes,
-    /// Clients that track.
+    /// Number of clients with tracking enabled.
     pub clients: AtomicUsize,
-    /// Keys in the tables of all shards. It may be behind a writer by a moment.
+    /// Number of tracked keys in all shards. May briefly lag behind a writer.
     pub keys: AtomicI64,
     /// The position at which trimming resumes.
     pub(crate) cursor: AtomicUsize,
@@ -23,7 +23,7 @@ pub struct TrackingTables {
 pub enum Cause {
     /// The client read the keys. Ignored if it has since switched to BCAST.
     Read,
-    /// The keys begin with its prefix.
+    /// The keys match one of the client's BCAST prefixes.
     Prefix,
     /// Everything was flushed.
     Flush,
@@ -31,5 +31,5 @@ pub enum Cause {
     Redirect,
 }
 
-/// Names that are stale; `None`: all of them.
+/// The names of invalidated keys; `None` for all keys.
 pub type Names = Option<Arc<[Box<[u8]>]>>;

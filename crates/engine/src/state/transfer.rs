@@ -9,9 +9,9 @@
 //! readers      ^     ^         the chunk that each of them takes next, and how much of it is taken
 //! ```
 //!
-//! A reader that is dropped is no longer waited for. When there is none left, pushing fails, and
-//! the snapshot is aborted. A snapshot that fails tells its readers, whose connections are then
-//! closed: a replica that has a part of a snapshot can only start over.
+//! A dropped reader no longer blocks the producer. Without readers, pushing fails and the snapshot
+//! is aborted. If the snapshot fails, its readers are disconnected, because a replica cannot resume
+//! a partial transfer.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -22,7 +22,7 @@ const QUEUE_BYTES: usize = 1 << 20;
 /// Interval at which a blocked producer checks for cancellation.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// A client that asks for a snapshot.
+/// A replica's request for a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SyncRequest {
     /// The event loop that owns the connection.
@@ -37,16 +37,17 @@ pub struct SyncRequest {
     pub wants: SnapshotKind,
 }
 
-/// Format and content of a replica's snapshot. Replicas that want the same share one.
+/// Format and content of a replica's snapshot. Replicas that request the same kind share a
+/// snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SnapshotKind {
-    /// Parts of the data set.
+    /// The parts of the data set to include.
     pub content: SnapshotContent,
-    /// Whether the replica reads Valkey 9's format. Others are given Redis'.
+    /// Whether the replica reads Valkey 9's format. Other replicas receive the Redis format.
     pub reads_valkey: bool,
 }
 
-/// Parts of the data set that a snapshot has: `REPLCONF rdb-filter-only`.
+/// The parts of the data set in a snapshot, as selected by `REPLCONF rdb-filter-only`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum SnapshotContent {
     /// Keys and functions.
@@ -54,12 +55,12 @@ pub enum SnapshotContent {
     All,
     /// Functions only.
     Functions,
-    /// Neither.
+    /// Neither keys nor functions.
     Nothing,
 }
 
 impl SnapshotContent {
-    /// Reads the parts that are asked for, with blanks between them.
+    /// Parses a space-separated list of requested parts.
     pub fn parse(parts: &[u8]) -> Option<Self> {
         let mut words = parts.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
         words.try_fold(Self::Nothing, |_, word| {
@@ -71,9 +72,9 @@ impl SnapshotContent {
 #[derive(Debug, Default)]
 struct State {
     chunks: VecDeque<Arc<[u8]>>,
-    /// The number of the first chunk held.
+    /// Sequence number of the oldest queued chunk.
     first: u64,
-    /// Bytes of all chunks held.
+    /// Total size of the queued chunks, in bytes.
     bytes: usize,
     /// The next chunk of each reader, by client id.
     readers: BTreeMap<u64, u64>,
@@ -164,15 +165,15 @@ pub enum Taken {
 pub struct StreamReader {
     stream: Arc<SnapshotStream>,
     client: u64,
-    /// The number of the chunk that comes next.
+    /// Sequence number of the next chunk to fetch.
     at: u64,
-    /// The chunk before it, of which `used` bytes were taken.
+    /// The current chunk, of which `used` bytes have been read.
     chunk: Option<Arc<[u8]>>,
     used: usize,
 }
 
 impl StreamReader {
-    /// Appends up to `room` bytes of what comes next.
+    /// Reads up to `room` bytes of the snapshot and appends them to `out`.
     pub fn take(&mut self, room: usize, out: &mut Vec<u8>) -> Taken {
         let before = out.len();
         loop {

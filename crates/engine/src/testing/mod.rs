@@ -82,7 +82,7 @@ impl Bench {
         self.settle();
     }
 
-    /// Takes the bytes that the server has for a client.
+    /// Removes and returns a client's pending output.
     pub fn read(&mut self, client: &str) -> Vec<u8> {
         let bytes = self.peek(client);
         self.client(client).output.advance(bytes.len());

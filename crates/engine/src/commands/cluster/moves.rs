@@ -1,5 +1,5 @@
-//! MIGRATESLOTS, CANCELSLOTMIGRATIONS, GETSLOTMIGRATIONS, and SYNCSLOTS, which nodes say to each other. See
-//! [`crate::cluster::moves`].
+//! MIGRATESLOTS, CANCELSLOTMIGRATIONS, GETSLOTMIGRATIONS, and SYNCSLOTS, which nodes send to each
+//! other. See [`crate::cluster::moves`].
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,7 +16,7 @@ use crate::cluster::moves::{FLUSHED, abort, say};
 use crate::context::Context;
 use crate::state::slot_migration::{Move, Side, State};
 
-/// Parses the ranges of slots at the start of `words`, and counts the words that they take.
+/// Parses the slot ranges at the start of `words`. Also returns the number of arguments consumed.
 fn parse_ranges(words: &[&[u8]]) -> Result<(Vec<(u16, u16)>, usize)> {
     let mut ranges: Vec<(u16, u16)> = Vec::new();
     for pair in words.chunks(2).take_while(|pair| parse_i64(pair[0]).is_some()) {
@@ -56,7 +56,8 @@ fn check_node(view: &View) -> Result {
     Ok(())
 }
 
-/// Refuses SETSLOT during an atomic migration, and deletes the old keys of a slot that comes back.
+/// Refuses SETSLOT during an atomic migration, and deletes the old keys of a slot that returns to
+/// this node.
 pub(super) fn before_set_slot(cx: &Context<'_>, args: &[&[u8]], view: &View) -> Result {
     let cluster = &cx.engine.cluster;
     if !cluster.running(Side::Import).is_empty() {
@@ -76,7 +77,7 @@ pub(super) fn before_set_slot(cx: &Context<'_>, args: &[&[u8]], view: &View) -> 
     Ok(())
 }
 
-/// The error, if this node cannot send these slots.
+/// Returns an error if this node cannot export these slots.
 fn refusal(view: &View, ranges: &[(u16, u16)]) -> Option<ReplyError> {
     let slots = || ranges.iter().flat_map(|(first, last)| *first..=*last);
     if let Some(slot) = slots().find(|slot| view.owner(*slot).is_none()) {

@@ -1,12 +1,13 @@
-//! CLUSTER REBALANCE: shows which slots would have to move so that all primaries have equal shares, and moves them if told
-//! to.
+//! CLUSTER REBALANCE: shows which slots would have to move so that all primaries have equal shares,
+//! and moves them on request.
 //!
-//! A thread of the process asks each primary for its slots' numbers (CLUSTER SLOT-STATS); [`ochre_cluster::balance`] plans
-//! the transfers. With RUN each owner is then told to begin its part (CLUSTER MIGRATESLOTS). The client waits for the
-//! answers, not for the end of the moves, which CLUSTER GETSLOTMIGRATIONS shows.
+//! A background thread asks each primary for its slot statistics (CLUSTER SLOT-STATS);
+//! [`ochre_cluster::balance`] plans the transfers. With RUN each owner is then asked to start its
+//! transfers (CLUSTER MIGRATESLOTS). The client waits for the answers, not for the end of the
+//! moves, which CLUSTER GETSLOTMIGRATIONS shows.
 //!
-//! Failure: a primary that does not answer, or cannot tell, fails the command before anything moves. An owner that refuses
-//! its part is named in the reply, and the others go on.
+//! Failure: if a primary does not provide its statistics, the command fails before any slot moves.
+//! If an owner refuses a transfer, the reply names it and the other transfers continue.
 
 use std::sync::Arc;
 
@@ -28,7 +29,7 @@ use crate::request::blocking;
 use crate::state::mailbox::Message;
 use crate::state::registry::Row;
 
-/// Percent by which shares may differ from the mean, unless the command says otherwise: as redis-cli's `rebalance`.
+/// Default tolerated deviation from the mean share, in percent. Matches `rebalance` in redis-cli.
 const TOLERANCE: u64 = 2;
 
 /// The metric that balances by slot count. The others are those of SLOT-STATS.

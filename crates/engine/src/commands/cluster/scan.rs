@@ -1,8 +1,9 @@
 //! CLUSTERSCAN: SCAN over all nodes of a cluster, with one cursor that tells where to continue.
 //!
-//! A cursor is `<node>-{tag}-<place>`. Clients send it where they would send a key with that tag, so that it reaches the node
-//! of the slot. `place` is the slot in its low 14 bits, and above it the next of the slot's stretch of hashes. Another
-//! process hashes differently: a cursor of another node, or of this one before a restart, begins its slot anew.
+//! A cursor is `<node>-{tag}-<place>`. Clients send it where they would send a key with that tag,
+//! so that it reaches the node of the slot. `place` holds the slot in its low 14 bits, and the next
+//! hash to scan in the higher bits. Another process hashes differently: a cursor of another node,
+//! or of this one before a restart, restarts its slot.
 //!
 //! A key that exists throughout the scan is returned once: its hash is constant, and each hash
 //! belongs to one step.
@@ -116,12 +117,12 @@ fn own_name() -> String {
     format!("{:06x}", hash(b"cursor") >> 40)
 }
 
-/// The cursor that begins a slot; 0 after the last.
+/// Returns the cursor for the start of `slot`, or `0` if no slot remains.
 fn begin(slot: Option<u16>) -> String {
     slot.map_or_else(|| "0".to_owned(), |slot| format!("0-{{{}}}-0", tag(slot)))
 }
 
-/// The slot of a cursor, and the first hash of it to look at.
+/// Parses a cursor into its slot and the first hash to scan.
 fn parse(cursor: &[u8], name: &str) -> Option<(u16, u32)> {
     let text = std::str::from_utf8(cursor).ok()?;
     let (node, rest) = text.split_once('-')?;

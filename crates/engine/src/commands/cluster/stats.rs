@@ -1,5 +1,5 @@
-//! CLUSTER SLOT-STATS: keys and resource usage of this shard's slots. Keys are always counted, time
-//! and bytes of the network with `cluster-slot-stats-enabled yes` (`cluster/usage`).
+//! CLUSTER SLOT-STATS: keys and resource usage of this shard's slots. Keys are always counted. CPU
+//! time and network bytes require `cluster-slot-stats-enabled yes` (`cluster/usage`).
 //!
 //! Source: documentation of Valkey 8.0; texts of valkey-server 9.1.2.
 
@@ -17,7 +17,7 @@ use crate::context::Context;
 
 const BAD_METRIC: ReplyError = ReplyError::fixed("ERR Unrecognized sort metric for ORDERBY.");
 
-/// Names of the numbers of a slot, in the order of the reply.
+/// Names of the per-slot metrics, in reply order.
 pub(super) const METRICS: [&str; 5] =
     ["key-count", "cpu-usec", "network-bytes-in", "network-bytes-out", "memory-bytes"];
 /// Index of the memory metric. It needs a scan of the keys, so it is shown only when it is the sort

@@ -1,18 +1,18 @@
 //! Keys and slots that are being moved to another server: commands that may write them wait.
 //!
 //! The gate tests one counter, then the slots about to change owner, then the reference-counted
-//! names of keys that MIGRATE holds. Names stand for the key in every database: a command that
+//! names of keys that MIGRATE holds. A hold applies to the name in every database: a command that
 //! names another database (COPY, MOVE, a SELECT in a transaction) is then held too, which costs it
-//! a wait and nothing else. Length: the keys of [`crate::state::migrations::AT_ONCE`] commands. A
-//! command that waits is tried again when a move ends.
+//! a wait and nothing else. The map holds at most the keys of [`crate::state::migrations::AT_ONCE`]
+//! commands. A command that waits is tried again when a move ends.
 //!
-//! A hold of a key lasts for five seconds, so that a target that does not answer cannot keep writers out. A key that is written
-//! afterwards is noticed by its watch, and sent again.
+//! A hold on a key expires after five seconds, so an unresponsive target cannot block writers
+//! indefinitely. A later write triggers the key's watch, and the key is sent again.
 //!
 //! A slot is held for as long as the hand-over takes. Scripts may write keys that they do not declare, so they wait for
 //! every hold.
 //!
-//! The map is a leaf among the locks: nothing is locked while it is.
+//! The map's mutex is a leaf lock.
 
 use std::sync::atomic::Ordering;
 

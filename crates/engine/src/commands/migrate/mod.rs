@@ -8,27 +8,25 @@
 //! **No write is lost.** A key is deleted only if its watch shows no change since it was
 //! serialized. Two mechanisms handle concurrent writes:
 //!
-//! - From before the first round to after the last, the keys are *held* ([`hold`]): a command that
-//!   may write one of them waits at the gate, as under CLIENT PAUSE, and runs after the move, which
-//!   is the order that Redis and Valkey give; so does every script that may write, for it need not
-//!   declare its keys. Reads go on; they see the key until it is deleted.
+//! - The keys are *held* ([`hold`]) throughout all rounds. A command that may write one waits at
+//!   the gate and runs after the migration, matching the order in Redis and Valkey. Every script
+//!   that may write also waits, because it need not declare its keys. Reads continue and see the
+//!   key until it is deleted.
 //! - A change that bypasses the gate triggers the watch: a command already past it, a served
 //!   BLMOVE, or an expiration. The next round replaces or deletes the target's copy. After
 //!   [`TRIES`] failed rounds the key stays here, and the reply is an error.
 //!
 //! After any failure, the key exists on the source, the target or both.
 //!
-//! With COPY nothing is deleted and nothing held: a payload is right as of the moment it was taken.
+//! With COPY, keys are neither deleted nor held; each payload reflects the time it was serialized.
 //! A round takes at most [`ROUND_BYTES`] of payloads (more only for one large value) and
 //! [`ROUND_KEYS`] keys; at most `AT_ONCE` commands are in progress.
 //!
-//! In a transaction or script, where locks are held, the command is refused: I/O under a lock would
-//! stop other clients for as long as the target likes. Redis and Valkey do it there, and stop all
-//! clients.
+//! MIGRATE is refused in a transaction or script, because I/O under locks would let the target
+//! stall other clients. Redis and Valkey allow it and block all clients.
 //!
-//! Payloads are in the form of the server that `compat` names; a target that knows only an older one
-//! says so, and gets that of Redis 7.0. Source: documentation of MIGRATE of Redis 7.2; texts as
-//! redis-server 7.0.15.
+//! Payloads use the format that `compat` selects. If the target rejects it, the Redis 7.0 format is
+//! sent instead. Source: documentation of MIGRATE of Redis 7.2; texts as redis-server 7.0.15.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -51,9 +49,9 @@ pub mod round;
 
 pub use round::finish;
 
-/// Payload bytes of one round, beyond which no further key is taken in.
+/// Payload size in bytes at which a round stops adding keys.
 pub const ROUND_BYTES: usize = 16 << 20;
-/// Keys of one round: bounds how long their locks are held.
+/// Maximum keys per round, which bounds the lock hold time.
 pub const ROUND_KEYS: usize = 1000;
 /// Maximum rounds that may fail because keys changed.
 pub const TRIES: u32 = 4;

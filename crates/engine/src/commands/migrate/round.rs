@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! gather    locks: payloads, watches                      the client's loop
-//! Round     [AUTH] [SELECT], then RESTORE or DEL a key    a thread of the process
-//! finish    locks: delete what is as it was               the client's loop
+//! Round     [AUTH] [SELECT], then RESTORE or DEL a key    a background thread
+//! finish    locks: delete unchanged keys                  the client's loop
 //! ```
 //!
 //! AUTH and SELECT must succeed before any key is sent, or keys could land in the wrong database.
@@ -82,7 +82,7 @@ pub(super) fn gather(
     items
 }
 
-/// A key as it is now, watched; `None` when there is nothing to do for it.
+/// Serializes and watches one key. Returns `None` if nothing needs to be sent for it.
 fn take(
     engine: &Engine,
     data: &mut Data<'_>,
@@ -103,7 +103,8 @@ fn take(
             asks,
         }
     });
-    // A plain DEL would be sent back here by the target. A value that expires at once has the same effect.
+    // The target would redirect a plain DEL back to this node. A value that expires at once has the
+    // same effect.
     let put = put.or_else(|| {
         let nothing = Stored::Inline(Kind::Bytes, b"");
         let payload = payload(&nothing, data.env, migration.form);
@@ -120,14 +121,14 @@ fn take(
     Some(Item { name, put, watch })
 }
 
-/// The end of a MIGRATE, for its client.
+/// The result of a completed MIGRATE.
 #[derive(Debug)]
 pub struct Done {
-    /// The client.
+    /// ID of the client that sent MIGRATE.
     pub client: u64,
     /// The encoded reply.
     pub reply: Vec<u8>,
-    /// The replication offset after the deletions; 0: none.
+    /// The replication offset after the deletions; 0 if no key was deleted.
     pub written_to: u64,
 }
 

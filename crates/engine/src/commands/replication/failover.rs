@@ -1,4 +1,4 @@
-//! FAILOVER.
+//! The FAILOVER command.
 
 use std::sync::atomic::Ordering;
 
@@ -16,7 +16,7 @@ use crate::state::registry::Row;
 pub(super) fn failover(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let engine = cx.engine;
     if cx.held.as_ref().is_some_and(|held| held.ids().next().is_some()) {
-        // As for REPLICAOF.
+        // A role change cannot run while the transaction holds shard locks.
         return Err(ReplyError::fixed(
             "ERR FAILOVER is not possible in a transaction with commands on keys",
         ));

@@ -4,7 +4,8 @@
 //! - `replica`: REPLICAOF, ROLE;
 //! - `failover` is the command of that name.
 //!
-//! Source: the published description of the replication protocol, and redis-server 7.0.15 in either part.
+//! Source: the published description of the replication protocol, and redis-server 7.0.15 in both
+//! roles.
 
 mod failover;
 mod primary;

@@ -107,7 +107,7 @@ fn take_over(cx: &mut Context<'_>, id: &[u8]) -> Result {
     Ok(())
 }
 
-/// Whether this server follows another, and has no link to it.
+/// Whether this server is a replica whose link to the primary is down.
 fn is_cut_off(cx: &Context<'_>) -> bool {
     cx.engine.primary_link.is_on() && !cx.engine.primary_link.is_linked()
 }
@@ -232,7 +232,8 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
     Ok(())
 }
 
-/// The first of a version's three numbers. Only Valkey's replicas name a version, and Ochre's, which name Valkey's.
+/// Parses the major version that a replica announces. Only Valkey and Ochre replicas send one, both
+/// in Valkey's numbering.
 fn major_version(text: &[u8]) -> Option<u8> {
     let numbers: Option<Vec<u8>> = text
         .split(|byte| *byte == b'.')
@@ -266,7 +267,7 @@ pub(super) fn wait(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
              replicas are just local and are not propagated.",
         ));
     }
-    // Any number of replicas is more than a negative one.
+    // A negative replica count is always satisfied.
     let replicas = parse_i64(args[1]).ok_or(NOT_INTEGER)?;
     wait_for(cx, row, (None, u64::try_from(replicas).unwrap_or(0)), args[2])
 }
@@ -287,7 +288,7 @@ pub(super) fn waitaof(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result
     wait_for(cx, row, (Some(local.unsigned_abs()), replicas), args[3])
 }
 
-/// A count of replicas.
+/// Parses a required number of acknowledgements.
 fn number(arg: &[u8]) -> Result<u64> {
     let number = parse_i64(arg).ok_or(NOT_INTEGER)?;
     u64::try_from(number)

@@ -71,7 +71,7 @@ fn primary(cx: &Context<'_>, args: &[&[u8]]) -> Result<Primary> {
     }
     let port = parse_i64(args[2]).and_then(|port| u16::try_from(port).ok());
     let port = port.ok_or(ReplyError::fixed("ERR Invalid master port"))?;
-    // No host's name has blanks or line ends, which would spoil the configuration file.
+    // Spaces and newlines are invalid in a host name and would corrupt the configuration file.
     let host = String::from_utf8(args[1].to_vec())
         .ok()
         .filter(|host| !host.contains(|c: char| c.is_whitespace() || c.is_control()))

@@ -37,7 +37,7 @@ fn refuse(error: String) -> Verdict {
     Err(ReplyError::new(error).into())
 }
 
-/// Decides on a name that is not in the command table.
+/// Rejects a command that is not in the command table.
 #[cold]
 pub(crate) fn unknown(cx: &Context<'_>, args: &[&[u8]]) -> Stop {
     // A web page can make a browser send an HTTP request here. Its body must not run as commands.
@@ -102,7 +102,7 @@ pub(super) fn not_replicable(cx: &mut Context<'_>, request: &Request<'_>) -> Ver
     refuse(format!("ERR '{}' is not accepted {source}", row.full_name))
 }
 
-/// Whether a command may stand in a replication stream or an append-only file.
+/// Whether a command may appear in a replication stream or an append-only file.
 fn may_stand_in_stream(row: &Row) -> bool {
     const ALONE: [&str; 9] =
         ["multi", "exec", "discard", "select", "ping", "echo", "replconf", "publish", "spublish"];
@@ -161,7 +161,8 @@ pub(super) fn permission(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict
     Ok(acl::check(cx, request.row, request.args)?)
 }
 
-/// The user's rules may have changed since the command was queued.
+/// Rechecks permissions at EXEC, because the ACL rules may have changed since the command was
+/// queued.
 pub(super) fn queued_permission(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     Ok(acl::check_again(cx, request.row, request.args)?)
 }
@@ -190,7 +191,7 @@ pub(super) fn out_of_memory(cx: &mut Context<'_>, request: &Request<'_>) -> Verd
     refuse_if(!fits && any_has(cx, request, Flags::DENYOOM), OOM)
 }
 
-/// A RESP2 subscriber could not tell other replies from messages.
+/// Restricts the commands of a RESP2 subscriber, which cannot distinguish replies from messages.
 pub(super) fn subscribed(_: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let row = request.row;
     let is_allowed =
@@ -250,7 +251,8 @@ pub(crate) fn disk_error(cx: &Context<'_>) -> Option<ReplyError> {
     ))
 }
 
-/// Scripts count too: a replica is exempt from pauses, so it must have no way to write.
+/// Refuses keyspace commands and scripts sent by a replica. Replicas are exempt from pauses, so
+/// they must be unable to write.
 pub(super) fn sent_by_replica(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let uses_data = Flags::WRITE | Flags::READONLY | Flags::MAY_REPLICATE;
     refuse_if(

@@ -87,12 +87,12 @@ fn is_over_maxmemory(cx: &Context<'_>) -> bool {
     cx.worker.runtime.maxmemory > 0 && ochre_base::memory::used() > cx.worker.runtime.maxmemory
 }
 
-/// A replica can start to load in the middle of a batch.
+/// Whether loading may be in progress during this batch. A replica can start to load at any time.
 fn may_load(cx: &Context<'_>) -> bool {
     cx.worker.follows || cx.engine.loading.is_on() || cx.engine.loading.is_aside()
 }
 
-/// A command at the gate.
+/// A command to be checked by the gate.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Request<'a> {
     pub(crate) row: &'a Row,
@@ -102,7 +102,7 @@ pub(crate) struct Request<'a> {
     pub(crate) script: Option<&'a ScriptState>,
 }
 
-/// The fate of a command that does not run now. Scripts and EXEC only get `Refuse`.
+/// The action for a command that the gate stops. Scripts and EXEC only get `Refuse`.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
     /// The caller gets this error.
@@ -127,16 +127,17 @@ type Check = fn(&mut Context<'_>, &Request<'_>) -> Verdict;
 struct Rule {
     check: Check,
     origins: Origins,
-    /// `None` for a rule on the form of the command.
+    /// Tests whether the rule can fire; `None` for a rule on the command's syntax.
     is_armed: Option<fn(&Context<'_>) -> bool>,
 }
 
-/// A rule on the state of the server or the session.
+/// Creates a rule that depends on server or session state.
 const fn rule(check: Check, origins: Origins, is_armed: fn(&Context<'_>) -> bool) -> Rule {
     Rule { check, origins, is_armed: Some(is_armed) }
 }
 
-/// A rule on the form of the command. A plain data command with the right arity skips it.
+/// Creates a rule that checks the command's syntax. A plain data command with the right arity skips
+/// it.
 const fn form(check: Check, origins: Origins) -> Rule {
     Rule { check, origins, is_armed: None }
 }
@@ -212,7 +213,7 @@ impl Gate {
 /// Whether the session must pass the gate again: a user changed, a pause began, a client was killed
 /// or a slot moved since the gate was armed.
 ///
-/// A command asks this once more when it holds its locks and has had no effect yet. So no effect
+/// A command checks this once more when it holds its locks and has had no effect yet. So no effect
 /// contradicts a reply that an administrator has received.
 #[inline]
 pub(crate) fn is_outdated(cx: &Context<'_>) -> bool {

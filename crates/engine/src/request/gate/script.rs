@@ -76,7 +76,7 @@ pub(super) fn permission(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict
     Ok(acl::check_in_script(cx, request.row, request.args)?)
 }
 
-/// Keys must be on this node. A script with flags must also keep to one slot.
+/// Checks that the keys are on this node. A script with flags must also stay within one slot.
 pub(super) fn cluster(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let Request { row, args, script } = *request;
     route::refusal_in_script(cx, row, args).map_or(Ok(()), Err)?;
@@ -94,7 +94,7 @@ pub(super) fn cluster(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     refuse_if(crosses, "ERR Script attempted to access keys that do not hash to the same slot")
 }
 
-/// A script with flags is refused before it starts, so that it cannot fail halfway.
+/// Checks a script's declared flags before it starts, so that it cannot be refused halfway.
 pub(super) fn declared_flags(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let Some(script) = request.script.filter(|script| script.flags.is_some()) else {
         return Ok(());
@@ -117,7 +117,7 @@ pub(super) fn declared_flags(cx: &mut Context<'_>, request: &Request<'_>) -> Ver
     )
 }
 
-/// Applies if memory was over the limit when the script started.
+/// Refuses a script's allocating commands if memory was over the limit when the script started.
 pub(super) fn out_of_memory(_: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let is_exempt = request.script.is_some_and(ScriptState::ignores_maxmemory);
     refuse_if(request.row.spec.flags.contains(Flags::DENYOOM) && !is_exempt, OOM)

@@ -3,7 +3,7 @@
 //! The interpreter belongs to the thread (an interpreter cannot move between threads, a loop's
 //! state can), and is made when the first script arrives. Compiled scripts are kept by their SHA1
 //! and checked against the shared store by one flag; libraries are reloaded when their epoch has
-//! changed. A script that is running has the interpreter taken out: it cannot be entered twice.
+//! changed. A running script takes ownership of the interpreter, which prevents reentry.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -24,7 +24,7 @@ use crate::engine::Engine;
 use crate::request::script::running::Running;
 use crate::version;
 
-/// Hashes names of scripts, whose first bytes are as good as random.
+/// A hasher for script SHA1s, whose leading bytes are already uniformly distributed.
 #[derive(Debug, Default)]
 struct ShaHasher(u64);
 
@@ -48,7 +48,7 @@ pub(crate) struct Chunk {
     pub(crate) function: Function,
 }
 
-/// A library's function, loaded.
+/// A library function loaded into this thread's interpreter.
 #[derive(Debug)]
 pub(crate) struct Callable {
     pub(crate) facts: Arc<FunctionFacts>,
@@ -61,11 +61,11 @@ pub(crate) struct Local {
     engine: &'static Engine,
     epoch: u64,
     pub(crate) vm: Vm<Box<Running>>,
-    /// The state of a running script, kept from one to the next.
+    /// Script execution state, reused between runs.
     pub(crate) spare: Option<Box<Running>>,
     chunks: HashMap<Sha, Rc<Chunk>, BuildHasherDefault<ShaHasher>>,
     functions: HashMap<String, Rc<Callable>>,
-    /// Epoch of `functions`; `None`: never loaded.
+    /// The library epoch at which `functions` was loaded; `None` before the first load.
     library_epoch: Option<u64>,
     limits: Limits,
 }
@@ -194,7 +194,7 @@ impl Local {
         Ok(self.keep(Chunk { script, function }))
     }
 
-    /// A function by its name, in any case.
+    /// Looks up a function by name, ignoring case.
     pub(crate) fn function(&mut self, name: &[u8]) -> Option<Rc<Callable>> {
         if self.library_epoch != Some(self.engine.scripts.library_epoch()) {
             self.load_libraries();

@@ -1,20 +1,21 @@
 //! A script in progress: its locks, its commands, its limits.
 //!
-//! **Locks.** A script that is proven to stay within its declared keys takes their shards' locks and
-//! nothing else, so that scripts on other keys run beside it. Any other takes the script lock first:
-//! then it may widen its set when it touches a key that it did not declare. One that did so once takes
-//! all locks from then on. Inside EXEC all locks are held already.
+//! **Locks.** A script that is proven to stay within its declared keys takes their shards' locks
+//! and nothing else, so that scripts on other keys run concurrently. Any other script takes the
+//! script lock first: then it may widen its set when it touches a key that it did not declare. A
+//! script that has done so takes all locks from then on. Inside EXEC all locks are held already.
 //!
-//! After a millisecond its declared keys leave their shards, and the locks are released
-//! ([`crate::request::detach`]). When it needs another key, they come back first.
+//! After a millisecond, the script's declared keys are detached and the locks are released
+//! ([`crate::request::detach`]). The keys are reattached before the script accesses another key.
 //!
-//! **Commands** run as in EXEC: the row is looked up, the script's own rules are checked, the handler
-//! runs under the locks that are held, its effects are collected. The client's session serves them
-//! while the script runs, with its database put back afterwards; so does the loop's state. Both are
-//! moved in and out, since the interpreter's functions can only reach what they own.
+//! **Commands** run as in EXEC: the row is looked up, the script's own rules are checked, the
+//! handler runs under the locks that are held, its effects are collected. They use the client's
+//! session and the worker; the selected database is restored afterwards. Both are moved in and out,
+//! since the interpreter's functions can only reach what they own.
 //!
-//! **Time.** Beyond busy-reply-threshold the script is listed for all loops to see. From then on the interpreter's
-//! interrupt function looks whether a client asked to end it. Another thread serves the loop's other clients by then.
+//! **Time.** After `busy-reply-threshold`, the script is marked as busy for all event loops. The
+//! interpreter's interrupt callback then checks for a kill request. By then another thread serves
+//! the loop's other clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -48,10 +49,10 @@ use crate::state::registry::{Row, Run};
 use crate::state::scripts::{Kind, Slow};
 use crate::worker::{PutBack, Worker};
 
-/// Arguments of the calling command that FUNCTION STATS shows, and bytes of each.
+/// Maximum arguments of the calling command that FUNCTION STATS shows.
 const SHOWN_WORDS: usize = 32;
 const SHOWN_BYTES: usize = 1024;
-/// Time that a script runs before its keys leave their shards, in nanoseconds.
+/// Time that a script runs before its keys are detached, in nanoseconds.
 const DETACH_NS: u64 = 1_000_000;
 
 /// Passes a script with these flags through the gate. `row` and `args` are those of EVAL or FCALL.
@@ -82,7 +83,7 @@ pub(crate) struct Call<'a> {
     pub(crate) widened: &'a AtomicBool,
     pub(crate) keys: &'a [&'a [u8]],
     pub(crate) args: &'a [&'a [u8]],
-    /// The whole command.
+    /// All arguments of the invoking command, including its name.
     pub(crate) command: &'a [&'a [u8]],
 }
 
@@ -168,7 +169,7 @@ impl Running {
         }
     }
 
-    /// Moves the session and the loop's state in, or out again.
+    /// Swaps the session and worker between `cx` and the running script.
     fn swap(&mut self, cx: &mut Context<'_>) {
         std::mem::swap(&mut self.worker, cx.worker);
         std::mem::swap(&mut self.session, cx.session);
@@ -255,7 +256,7 @@ fn finish(cx: &mut Context<'_>, state: &mut Running, in_transaction: bool) {
     state.right = None;
 }
 
-/// The locks that a script begins with. `None` if the command was put back.
+/// Takes a script's initial locks. `None` if the command was put back.
 fn lock(
     cx: &mut Context<'_>,
     call: &Call<'_>,
@@ -450,8 +451,8 @@ impl Running {
         self.reach(row, &[])?;
         self.session.protocol = protocol;
         let held = self.locked.take();
-        // A script sees one time, also when it sleeps (DEBUG SLEEP). Only TIME continues in Redis
-        // 7.0.
+        // Time is frozen during a script, even across DEBUG SLEEP. In Redis 7.0, only TIME
+        // advances.
         let now = self.worker.now;
         if row.spec.name == "time" && self.worker.runtime.settings.compat == Compat::Redis70 {
             let ticks_ns = self.engine.host.ticks_ns();
@@ -475,7 +476,7 @@ impl Running {
         result
     }
 
-    /// Counts a command as any client's is counted.
+    /// Records a script's command in the statistics, like a client's command.
     fn count(&mut self, row: &Row, args: &[&[u8]], since_ns: u64, replied: usize) {
         let time = self.engine.host.ticks_ns().saturating_sub(since_ns);
         self.cx().count_call(row, args, time, replied);
