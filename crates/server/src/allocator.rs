@@ -21,7 +21,8 @@ use tikv_jemallocator::Jemalloc;
 /// A slab is sparse when at least one region in this many is free.
 const SPARSE: usize = 16;
 
-/// Set by the first call that bypasses the cache: [`Allocator`] is the global allocator.
+/// Whether [`Allocator`] is known to be the global allocator. Set by the first call that bypasses
+/// the thread cache.
 static IS_GLOBAL: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
@@ -30,8 +31,9 @@ thread_local! {
 
 /// The server's allocator: jemalloc, with its bytes counted.
 ///
-/// A program that embeds servers may use it as its own: `#[global_allocator] static ALLOCATOR: Allocator = Allocator;`.
-/// Then `maxmemory` and `used_memory` work. Both go by the memory of the whole process.
+/// A program that embeds servers may use it as its own: `#[global_allocator] static ALLOCATOR:
+/// Allocator = Allocator;`. Then `maxmemory` and `used_memory` work. Both measure the memory of the
+/// whole process.
 #[derive(Debug, Clone, Copy)]
 pub struct Allocator;
 
@@ -41,7 +43,7 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         memory::add(occupied(layout.size()));
-        // SAFETY: the caller's contract is jemalloc's.
+        // SAFETY: the caller's contract satisfies jemalloc's requirements.
         unsafe {
             match bypass_flags(layout) {
                 None => Jemalloc.alloc(layout),
@@ -53,14 +55,14 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         memory::add(occupied(layout.size()));
-        // SAFETY: the caller's contract is jemalloc's.
+        // SAFETY: the caller's contract satisfies jemalloc's requirements.
         unsafe { Jemalloc.alloc_zeroed(layout) }
     }
 
     #[inline]
     unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
         memory::sub(occupied(layout.size()));
-        // SAFETY: the caller's contract is jemalloc's.
+        // SAFETY: the caller's contract satisfies jemalloc's requirements.
         unsafe {
             match bypass_flags(layout) {
                 None => Jemalloc.dealloc(at, layout),
@@ -73,7 +75,7 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn realloc(&self, at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         memory::sub(occupied(layout.size()));
         memory::add(occupied(size));
-        // SAFETY: the caller's contract is jemalloc's.
+        // SAFETY: the caller's contract satisfies jemalloc's requirements.
         unsafe {
             match bypass_flags(layout) {
                 None => Jemalloc.realloc(at, layout, size),
@@ -121,7 +123,8 @@ struct Utilization {
 }
 
 impl Slabs {
-    /// None in an embedded server, where the allocator belongs to the application.
+    /// Returns a handle for querying slabs; `None` in an embedded server, where the application
+    /// owns the allocator.
     pub(crate) fn of_process() -> Option<Self> {
         without_thread_cache(|| drop(std::hint::black_box(Box::new(0_u8))));
         if !crate::instance::owns_process() || !IS_GLOBAL.load(Ordering::Relaxed) {
@@ -156,7 +159,7 @@ impl Heap for Slabs {
     }
 }
 
-/// The current statistics of jemalloc, which are 0 where it has none, and resident memory.
+/// Returns jemalloc's statistics and the resident memory. Unavailable statistics are 0.
 pub(crate) fn stats() -> MemoryFacts {
     use tikv_jemalloc_ctl::{epoch, stats};
     let is_fresh = epoch::advance().is_ok();

@@ -17,7 +17,7 @@ pub(crate) fn daemonize() -> io::Result<()> {
 /// The PID file of the running process.
 #[derive(Debug)]
 pub(crate) struct PidFile {
-    /// Absolute, since `dir` may change.
+    /// The PID file's path. Absolute, because `dir` may change.
     path: PathBuf,
 }
 

@@ -48,7 +48,7 @@ with --recover-until what that would leave out; it changes nothing.
 pub fn run() -> ExitCode {
     crate::instance::own_process();
     let mut args = title::arguments();
-    // Before other threads exist: each would get huge pages for its first allocations.
+    // Run this before spawning threads, or their first allocations would get huge pages.
     HugePages::begin();
     if let Some(code) = check::dispatch(&args) {
         return code;
@@ -124,7 +124,7 @@ fn take_recovery(args: &mut Vec<OsString>) -> Result<Recovery, String> {
     Ok(recovery)
 }
 
-/// The dry run of a recovery.
+/// Lists the recovery points without changing any file.
 fn list(settings: &Settings, until: Option<Until>) -> ExitCode {
     match recover::list(settings, until.as_ref()) {
         Ok(text) => {
@@ -170,7 +170,7 @@ impl Files for Disk {
     }
 }
 
-/// The program's configuration without any argument.
+/// Builds the default configuration of `ochre-server`.
 fn defaults() -> Result<Config, String> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let folder = std::env::current_dir().map_err(|error| reason(&error))?;

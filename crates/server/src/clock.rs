@@ -13,7 +13,7 @@ const AHEAD_US_MAX: u64 = 1_000_000_000_000_000_000;
 pub(crate) struct Clock {
     fast: quanta::Clock,
     base: u64,
-    /// Microseconds by which the date is ahead of the system's: see [`Clock::advance`].
+    /// Offset from the system's wall clock, in microseconds; see [`Clock::advance`].
     ahead_us: AtomicU64,
 }
 
@@ -30,7 +30,7 @@ impl Clock {
     pub(crate) fn advance(&self, time: Duration) {
         let us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let add = |ahead: u64| Some(ahead.saturating_add(us).min(AHEAD_US_MAX));
-        // It cannot fail: the closure always gives a value.
+        // The update cannot fail, because the closure always returns `Some`.
         let _ = self.ahead_us.fetch_update(Ordering::AcqRel, Ordering::Acquire, add);
     }
 

@@ -20,7 +20,7 @@ use crate::event_loop::Hands;
 
 /// Slices per vectored write.
 const PARTS: usize = 16;
-/// Reads of one connection in one iteration, so that a fast sender does not starve the others.
+/// Maximum reads per connection and iteration, so that a fast sender does not starve the others.
 const READS_MAX: usize = 4;
 /// Request bytes to run between output checks: about a hundred small commands.
 const WINDOW: usize = 4 * 1024;
@@ -333,7 +333,7 @@ impl Connection {
         if self.session.close_after_reply { Ok(Next::Close) } else { Ok(Next::Stay) }
     }
 
-    /// Whether something is left to write.
+    /// Whether the connection has unsent output.
     pub(crate) fn has_output(&self) -> bool {
         !self.output.is_empty() || self.socket.has_unsent()
     }

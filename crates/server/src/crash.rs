@@ -49,7 +49,7 @@ mod tests {
 
     const CHILD: &str = "OCHRE_TEST_CRASH";
 
-    /// Run by the test below in a process of its own.
+    /// A helper that the next test runs in a child process.
     #[test]
     fn crashes_when_asked_to() {
         if let Ok(how) = std::env::var(CHILD) {

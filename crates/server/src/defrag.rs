@@ -1,9 +1,9 @@
 //! Active defragmentation: when it runs, and how much time it takes. See `docs/memory.md`.
 //!
-//! Loop 0 runs the task between its turns. The task surveys the shards about once a
-//! second and adds up the waste: free room in their arenas, a sample of the spare room in large
-//! values, and free room in the allocator's slabs. Above the thresholds, a pass visits every
-//! database of every shard in steps of [`STEP_NS`].
+//! Loop 0 runs the task between iterations. The task surveys the shards about once a second and
+//! adds up the waste: free space in their arenas, a sample of the spare capacity in large values,
+//! and free space in the allocator's slabs. Above the thresholds, a pass visits every database of
+//! every shard in steps of [`STEP_NS`].
 //!
 //! Invariants: the task holds one shard lock at a time, for one step, and never waits for a lock.
 //! All its state is here, so a pass can be abandoned at any point.
@@ -25,9 +25,9 @@ use crate::clock::Clock;
 const STEP_NS: u64 = 30_000;
 /// Time between two steps of the survey, and between two attempts of a pass that is blocked.
 const IDLE_NS: u64 = 100_000_000;
-/// Steps of one survey.
+/// Number of steps into which a survey of all shards is divided.
 const SURVEY_STEPS: usize = 10;
-/// Large values that one survey examines for each database number.
+/// Maximum large values sampled per survey and database number.
 const SURVEY_SAMPLES: usize = 1024;
 /// Time after which unchanged waste starts another pass.
 const RETRY_NS: u64 = 60_000_000_000;
@@ -58,7 +58,7 @@ struct Pass {
     shard: usize,
     db: DbIndex,
     cursor: DbCursor,
-    /// Share of the loop's time.
+    /// Percentage of the event loop's time that the pass may use.
     percent: u64,
     /// Highest waste seen during the pass, in bytes.
     waste: usize,
@@ -73,7 +73,7 @@ struct LastPass {
 }
 
 impl LastPass {
-    /// Whether the pass was recent and has left the waste as it was.
+    /// Whether the pass was recent and failed to reduce the waste.
     fn was_futile(self, waste: usize, now_ns: u64) -> bool {
         waste.abs_diff(self.waste) < self.waste / 8 && now_ns < self.ended_ns + RETRY_NS
     }
@@ -92,19 +92,20 @@ impl Defragmenter {
         }
     }
 
-    /// Time until the next step of a pass; none without a pass. The survey needs no wake-up.
+    /// Time until the next step of a pass, in nanoseconds; `None` if no pass is running. The survey
+    /// needs no wake-up.
     pub(crate) fn wait_ns(&self, clock: &Clock) -> Option<u64> {
         self.pass.as_ref().map(|_| self.due_ns.saturating_sub(clock.ticks_ns()))
     }
 
-    /// Does one step, if one is due.
+    /// Runs one defragmentation step if it is due.
     pub(crate) fn step(&mut self, engine: &Engine, settings: &DefragSettings, clock: &Clock) {
         let now_ns = clock.ticks_ns();
         if !settings.is_on || engine.loading.is_on() {
             self.end_pass(engine, now_ns);
             self.last_pass = None;
         } else if now_ns >= self.survey_due_ns {
-            // Slightly less, so that a wake-up that comes early does not skip a step.
+            // Shorten the interval slightly, so that an early wake-up does not skip a step.
             self.survey_due_ns = now_ns + IDLE_NS * 9 / 10;
             if let Some(survey) = self.survey.step(&engine.shards) {
                 self.consider_pass(&survey, settings, now_ns);
@@ -115,7 +116,7 @@ impl Defragmenter {
     }
 
     fn consider_pass(&mut self, survey: &Survey, settings: &DefragSettings, now_ns: u64) {
-        // Without the counting allocator, the arenas are all that is known.
+        // Without the counting allocator, only the arenas' size is known.
         let used = ochre_base::memory::used().max(survey.arenas);
         let mut waste = survey.waste;
         // The allocator's statistics are slow to refresh; resident memory bounds their result.
@@ -152,7 +153,7 @@ impl Defragmenter {
         let mut step = Defrag::new(self.slabs.as_ref().map(|slabs| slabs as &dyn Heap), &is_late);
         let outcome = allocator::without_thread_cache(|| pass.step(&engine.shards, &mut step));
 
-        // A step is paid for by a pause. Unused time accumulates up to one cycle.
+        // A proportional pause follows each step. Unused time accumulates up to one cycle.
         let percent = settings.bounded(pass.percent);
         let cycle_ns = (settings.cycle_us * 1000).max(STEP_NS);
         let took_ns = clock.ticks_ns().saturating_sub(now_ns).min(cycle_ns);
@@ -185,7 +186,7 @@ impl Defragmenter {
 }
 
 impl Survey {
-    /// Visits the next shards. After the last one, returns the sums and starts anew.
+    /// Visits the next shards. After the last one, returns the sums and restarts.
     fn step(&mut self, shards: &Shards) -> Option<Self> {
         let count = shards.count();
         let end = (self.next_shard + count.div_ceil(SURVEY_STEPS)).min(count);
@@ -206,7 +207,7 @@ impl Survey {
 }
 
 impl Pass {
-    /// Works until the step's time is up. Returns none if the next shard is locked.
+    /// Defragments until the step's time is up. Returns `None` if the next shard is locked.
     fn step(&mut self, shards: &Shards, step: &mut Defrag<'_>) -> Option<Defragged> {
         while self.shard < shards.count() {
             let outcome = shards.try_lock_one(self.shard as ShardId, |shard| {
@@ -239,7 +240,7 @@ mod tests {
         (0..SURVEY_STEPS).find_map(|_| survey.step(shards)).unwrap().waste
     }
 
-    /// This is the task of an embedded server, which has no slabs to ask about.
+    /// Runs the task as an embedded server does, without slab statistics.
     #[test]
     fn a_pass_compacts_every_database_and_waits_for_no_lock() {
         assert!(Slabs::of_process().is_none());

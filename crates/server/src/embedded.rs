@@ -38,8 +38,9 @@ const FIRST_FILE: Duration = Duration::from_secs(10);
 
 /// A server in this process. Dropping it shuts it down.
 ///
-/// Several may run side by side, each with its own data, settings and clock. An error of a server never ends the
-/// process: the server closes its connections, and [`Ochre::port`] gives the reason.
+/// Several servers may run side by side, each with its own data, settings and clock. An error of a
+/// server never ends the process: the server closes its connections, and [`Ochre::port`] gives the
+/// reason.
 ///
 /// ```
 /// use std::time::Duration;
@@ -56,12 +57,12 @@ const FIRST_FILE: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Ochre {
     instance: Arc<Instance>,
-    /// None once it has been stopped.
+    /// The running server; `None` after it has been stopped.
     running: Option<Running>,
     url: String,
     /// Held while a port is opened, so that two callers get the same one.
     port: Mutex<()>,
-    /// Removed last.
+    /// The server's private directory. Declared last so that it is removed last.
     _folder: PrivateFolder,
 }
 
@@ -127,7 +128,7 @@ impl Ochre {
     pub fn advance(&self, time: Duration) {
         let Some(running) = &self.running else { return };
         running.shared.clock.advance(time);
-        // A key has expired when its last millisecond is over, which may be the present one.
+        // A key expires only after its last millisecond, which may be the current one.
         std::thread::sleep(MILLISECOND);
         let (told, all_know) = mpsc::channel();
         running.engine.send_to_all(|| Message::DateChanged(told.clone()));
@@ -201,7 +202,7 @@ pub(crate) fn refused(settings: &Settings) -> Option<(Id, String)> {
     .find_map(|(is_refused, id, why)| is_refused.then(|| (id, why.to_owned())))
 }
 
-/// The address for clients.
+/// Builds the URL that clients connect to.
 fn url(settings: &Settings) -> String {
     let password = encoded(&settings.requirepass);
     match &settings.unixsocket {
@@ -227,7 +228,7 @@ fn encoded(text: &[u8]) -> String {
     text.iter().map(encode).collect()
 }
 
-/// Opens a port that is free.
+/// Listens on a free TCP port and returns its number.
 fn listen(running: &Running) -> io::Result<u16> {
     let (early, port) = Early::any_port()?;
     running.shared.listening.adopt(early);

@@ -80,20 +80,20 @@ pub(crate) struct Shared {
     pub(crate) intakes: Vec<Intake>,
     /// Bytes that each loop's clients hold; each is written by its loop only.
     pub(crate) client_memory: Vec<AtomicI64>,
-    /// Path of the unix socket, as clients' address.
+    /// Path of the Unix socket, reported as the address of its clients.
     pub(crate) unix_path: String,
-    /// The loops' threads.
+    /// The thread pool of the event loops.
     pub(crate) crew: Crew,
 }
 
-/// Wakes a loop out of its wait. The loop owns the waker: when it has ended, there is nothing to wake.
+/// Interrupts an event loop's poll. Does nothing after the loop has ended.
 #[derive(Debug, Clone)]
 pub(crate) struct LoopWaker(Weak<Waker>);
 
 impl Wake for LoopWaker {
     fn wake(&self) {
         if let Some(waker) = self.0.upgrade() {
-            // An eventfd that cannot be written is one that is full: the loop will wake.
+            // A failed write means that the eventfd is full, so the event loop wakes anyway.
             drop(waker.wake());
         }
     }
@@ -160,7 +160,7 @@ pub(crate) struct EventLoop {
 /// An event loop's connections and their bookkeeping.
 #[derive(Default)]
 struct Io {
-    /// `None` when another thread has the loop.
+    /// The poller; `None` while another thread owns the event loop.
     poll: Option<LoopPoll>,
     connections: Vec<Option<Box<Connection>>>,
     free: Vec<usize>,

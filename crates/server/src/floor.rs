@@ -1,5 +1,5 @@
 //! `ochre-server --ok`: one loop that answers OK to every command. It shows what the kernel and the
-//! protocol cost on a machine: the floor under every figure of the benchmark.
+//! protocol cost on a machine, as a baseline for benchmarks.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -47,8 +47,8 @@ pub(crate) fn serve(port: u16) -> io::Result<()> {
     }
 }
 
-/// One read, one write; false when the client is gone. A command cut in two by the read is dropped,
-/// which a benchmark client with small requests does not notice.
+/// Reads once and replies. Returns false if the client has disconnected. A command split across
+/// reads is dropped, which does not affect benchmarks with small requests.
 fn answer(socket: &mut Socket, scratch: &mut [u8], out: &mut Vec<u8>) -> bool {
     let bytes = match socket.read(scratch) {
         Ok(Some(0)) | Err(_) => return false,

@@ -32,15 +32,15 @@ use crate::supervise::Manager;
 use crate::tls::{self, Tls};
 use crate::{embedded, instance, log, open_files, text_file};
 
-/// The process, as the engine sees it.
+/// The server's implementation of the engine's `Host` interface.
 #[derive(Debug)]
 pub(crate) struct Process {
     clock: &'static Clock,
     listening: &'static Listening,
     aof: &'static Aof,
-    /// The loops' threads.
+    /// The thread pool of the event loops.
     crew: &'static Crew,
-    /// Connections of MIGRATE.
+    /// The threads and cached connections of MIGRATE.
     movers: Arc<Movers>,
     /// Replicas that wait for a snapshot.
     syncs: Arc<Syncs>,
@@ -51,7 +51,7 @@ pub(crate) struct Process {
     oom_score: &'static OomScore,
     /// Number of event loops.
     loops: usize,
-    /// Used memory once the server was up.
+    /// Memory in use just after startup, in bytes.
     startup_memory: usize,
     /// Directory in use; `dir` may change it.
     folder: Mutex<PathBuf>,

@@ -9,7 +9,7 @@
 //! times a second. Huge pages are disabled for the process while RSS is much higher, or while the
 //! data set is small.
 //!
-//! Failure: a kernel without huge pages, or without the call, leaves everything as it is.
+//! Failure: if the kernel lacks huge pages or the system call, nothing changes.
 
 use rustix::thread::disable_transparent_huge_pages;
 
@@ -18,7 +18,7 @@ const SLACK: u64 = 24 << 20;
 /// Minimum used memory for huge pages. Below it, partly filled pages waste a noticeable share.
 const LEAST: u64 = 256 << 20;
 
-/// Whether the process wants huge pages now.
+/// Tracks whether transparent huge pages are enabled for the process.
 #[derive(Debug)]
 pub(crate) struct HugePages {
     wanted: bool,

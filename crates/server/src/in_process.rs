@@ -1,10 +1,9 @@
 //! `ochre-server --in-process`: the engine without sockets, from one thread or several, for the benchmarks.
 //!
-//! Each thread is a client and its loop in one: it takes a batch of encoded requests that was made
-//! before the clock started, copies it to where a socket would have been read to, and runs it
-//! through the same entry point as a connection's bytes. What is measured is therefore parsing,
-//! locks, the command and the reply, and nothing of the kernel. One line of results goes to the
-//! standard output.
+//! Each thread acts as both client and event loop. It copies pre-encoded requests into a read
+//! buffer and runs them through the same entry point as socket input. The benchmark therefore
+//! measures parsing, locking, execution and reply encoding, without the kernel. One result line
+//! goes to stdout.
 //!
 //! The `grow` workload inserts a given number of keys one by one and reports the distribution of
 //! CPU time per insert. For comparison, it also times faulting in the same amount of fresh memory.
@@ -33,16 +32,16 @@ use crate::supervise::Manager;
 
 /// Number of distinct keys.
 const KEYS: u64 = 1_000_000;
-/// Commands of a batch, as a pipelining client sends them.
+/// Commands per pipelined batch.
 const BATCH: usize = 16;
-/// Batches made beforehand, for each thread.
+/// Number of pre-encoded batches per thread.
 const BATCHES: usize = 4096;
-/// Bytes of a value.
+/// Size of each value, in bytes.
 const VALUE: usize = 32;
 /// Batches between deadline checks.
 const ROUND: usize = 64;
 
-/// Bytes of a page of memory.
+/// Size of a memory page, in bytes.
 const PAGE: usize = 4096;
 
 /// A script of three calls on its declared keys.
@@ -95,7 +94,7 @@ fn engine(threads: usize) -> anyhow::Result<Parts> {
     assemble(config, &settings, &Manager::Nobody)
 }
 
-/// A client that is its own loop.
+/// A benchmark client that runs its own commands on the engine.
 struct Driver {
     engine: &'static Engine,
     shared: &'static Shared,
@@ -120,8 +119,8 @@ impl Driver {
         }
     }
 
-    /// Runs requests and drops their replies; an error reply ends the process, for it would be measured as
-    /// work.
+    /// Runs requests and discards their replies. Exits on an error reply, which would distort the
+    /// measurement.
     fn run(&mut self, requests: &[u8]) {
         self.input.clear();
         self.input.extend_from_slice(requests);
@@ -260,7 +259,7 @@ fn grow(keys: u64) -> anyhow::Result<String> {
     let parts = engine(1)?;
     let mut driver = Driver::new(&parts, 0);
     let value = [b'x'; VALUE];
-    // How many inserts took less than 2^n microseconds, and the longest.
+    // A histogram of insert times with power-of-two microsecond buckets, and the maximum.
     let (mut below, mut longest, mut over) = ([0u64; 24], 0, 0u64);
     let mut peak = 0;
     for key in 0..keys {

@@ -45,7 +45,7 @@ pub(crate) fn owns_process() -> bool {
     OWNS_PROCESS.load(Ordering::Relaxed)
 }
 
-/// The embedded server that the calling thread works for; none in the program.
+/// The embedded server of the calling thread; `None` in a standalone server.
 pub(crate) fn current() -> Option<Arc<Instance>> {
     CURRENT.try_with(|current| current.borrow().clone()).ok().flatten()
 }
@@ -61,7 +61,7 @@ pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Res
     Ok(())
 }
 
-/// Starts a thread of the calling thread's server, which the caller joins.
+/// Spawns a thread for the current server. The caller joins it.
 pub(crate) fn spawn_joined(
     name: &str,
     work: impl FnOnce() + Send + 'static,
@@ -70,7 +70,7 @@ pub(crate) fn spawn_joined(
     match current() {
         None => builder.spawn(work),
         Some(instance) => builder.spawn(move || {
-            // The instance notes a failure.
+            // The instance records any failure.
             drop(instance.run(work));
         }),
     }

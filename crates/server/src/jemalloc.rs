@@ -1,8 +1,8 @@
 //! jemalloc's startup options. They belong to the binary, because an embedding program may have its
 //! own options or allocator.
 //!
-//! Huge pages are asked for wherever jemalloc maps memory. Whether they are given is decided while the server runs
-//! (`huge-pages`).
+//! jemalloc requests huge pages for all mappings. The `huge-pages` directive enables them at run
+//! time.
 
 // SAFETY: jemalloc expects this symbol to be a pointer to a C string, which a thin reference to
 // NUL-terminated bytes is. No other symbol has this name.

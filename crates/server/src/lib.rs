@@ -42,7 +42,7 @@ pub use allocator::Allocator;
 pub use boot::run as run_program;
 pub use embedded::Ochre;
 
-/// Memory is counted in tests, as in the program.
+/// Tests use the same counting allocator as the binary.
 #[cfg(test)]
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;

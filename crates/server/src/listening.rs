@@ -21,7 +21,7 @@ use ochre_net::socket::Socket;
 use crate::host::reason;
 use crate::tls::Tls;
 
-/// The first token of a listener; connections' tokens are far below.
+/// The lowest poll token for listeners. Connections use much smaller tokens.
 pub(crate) const FIRST_TOKEN: usize = usize::MAX - 1024;
 
 /// The server's listening sockets and TLS configuration.
@@ -257,7 +257,7 @@ impl Listening {
         }
     }
 
-    /// Whether connections of this token's listener are to have TLS.
+    /// Whether the listener with this token accepts TLS connections.
     pub(crate) fn is_tls(&self, token: usize) -> bool {
         let is_it = |open: &Open| open.token == token && matches!(open.place, Place::Tls(_));
         self.state().open.iter().any(is_it)
@@ -288,7 +288,7 @@ impl Listening {
         ["tcp", "unix", "tls"].into_iter().filter(is_there).collect()
     }
 
-    /// Lines of INFO: `name=tcp,bind=127.0.0.1,port=6379`.
+    /// Describes the listeners for INFO, such as `name=tcp,bind=127.0.0.1,port=6379`.
     pub(crate) fn describe(&self) -> Vec<String> {
         let kinds = self.kinds();
         let state = self.state();

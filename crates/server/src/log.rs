@@ -69,10 +69,10 @@ impl Default for Log {
     }
 }
 
-/// The program's log.
+/// The log of the standalone server.
 static PROGRAM: Log = Log::new();
 
-/// Runs something with the log of the calling thread's server.
+/// Calls `run` with the log of the calling thread's server.
 fn with<R>(run: impl FnOnce(&Log) -> R) -> R {
     match instance::current() {
         Some(instance) => run(&instance.log),
@@ -195,7 +195,7 @@ fn emit(rules: &Rules, writer: Option<&Writer>, level: LogLevel, text: &str) {
             .open(path)
             .and_then(|mut file| file.write_all(out.as_bytes())),
     };
-    // There is nowhere to say that the log cannot be written.
+    // A failure to write the log cannot be reported anywhere.
     drop(written);
     if let Some(syslog) = &rules.syslog {
         syslog.send(level, &Stamp::of(unix_ms, &rules.zone), text);
@@ -312,7 +312,7 @@ impl Stamp {
         )
     }
 
-    /// The form of RFC 3164, section 4.1.2: the day is padded with a blank.
+    /// Formats the timestamp per RFC 3164, section 4.1.2, with a space-padded day.
     pub(crate) fn syslog(&self) -> String {
         let (h, m, s) = self.time;
         format!("{} {:2} {h:02}:{m:02}:{s:02}", self.month(), self.day)

@@ -1,8 +1,8 @@
 //! Active expiry and eviction, which each event loop runs for its share of the shards.
 //!
-//! A loop looks around `hz` times a second. While there are keys due, expiry goes on in steps of [`STEP_NS`], with a
-//! look at the sockets between any two, and takes a bounded part of the loop's time: a client waits for one step at
-//! most. Loop 0 also runs the steps of [`crate::defrag`], which has its own share of time.
+//! An event loop checks for work `hz` times a second. Expiry runs in steps of [`STEP_NS`] and uses
+//! a bounded share of the loop's time. Sockets are polled between steps, so a client waits for at
+//! most one step. Loop 0 also runs the steps of [`crate::defrag`], which has its own share of time.
 
 use std::sync::atomic::Ordering;
 
@@ -90,7 +90,7 @@ impl Maintenance {
         due
     }
 
-    /// Whether there is a step to do.
+    /// Whether a maintenance step is due.
     pub(crate) fn is_due(&self, worker: &Worker, clock: &Clock) -> bool {
         self.is_look_due(worker, clock) || self.defrag_wait_ns(clock) == Some(0)
     }
@@ -126,7 +126,7 @@ impl Maintenance {
         self.credit_ns = earned.saturating_sub(clock.ticks_ns() - now_ns);
     }
 
-    /// One step of each kind of work.
+    /// Runs one step of each maintenance task.
     fn look(&mut self, engine: &'static Engine, worker: &mut Worker, clock: &Clock, now_ns: u64) {
         ochre_base::memory::note_peak();
         // Steps run back to back; query the kernel only once per tick.

@@ -27,7 +27,7 @@ const MAX: i64 = 1000;
 #[derive(Debug, Default)]
 pub(crate) struct OomScore {
     state: Mutex<State>,
-    /// Version of the role that the score is for.
+    /// The role version for which the score was last set.
     role: AtomicU64,
 }
 

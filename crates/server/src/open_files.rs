@@ -8,7 +8,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Descriptors reserved for stdio, the log, listeners and event loops. Redis also reserves 32.
 const RESERVED: u64 = 32;
-/// Loops for which [`RESERVED`] is enough, at two files each.
+/// Number of event loops that [`RESERVED`] covers, at two descriptors each.
 const LOOPS_WITHIN: u64 = 8;
 
 /// Raises the open file limit for `maxclients` connections. The error is the number that fits.
@@ -49,7 +49,7 @@ mod tests {
                 assert_eq!(allow(u32::MAX, 2), Err((hard - 32) as u32));
                 assert_eq!(allow(u32::MAX, 10), Err((hard - 36) as u32));
             }
-            // Nothing to refuse here.
+            // The limit on this machine is too high to test a refusal.
             _ => assert_eq!(allow(u32::MAX, 2), Ok(())),
         }
     }

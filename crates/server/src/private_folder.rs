@@ -23,7 +23,7 @@ const SETTLED: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct PrivateFolder {
     path: PathBuf,
-    /// Held for its lock.
+    /// The lock file, which marks the directory as in use while it is open.
     _lock: File,
 }
 

@@ -171,7 +171,7 @@ impl Running {
         self.manager.stopping();
         if let Some(path) = &self.unixsocket {
             log::notice("Removing the unix socket file.");
-            // Another process may have taken the path meanwhile; then it is not ours to report.
+            // Ignore errors: another process may have taken over the path.
             drop(std::fs::remove_file(path));
         }
         match shared.crew.take_failure() {

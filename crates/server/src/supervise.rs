@@ -3,7 +3,8 @@
 //! - systemd names a datagram socket in `NOTIFY_SOCKET`, a path or, after `@`, an abstract name; it
 //!   is sent `READY=1` and `STOPPING=1`. During loading and the final save, the server sends its
 //!   status and extends the timeout ([`Busy`]). Otherwise systemd would kill a large server.
-//! - Upstart sets `UPSTART_JOB` (`expect stop`) and waits until the process stops itself, then lets it go on.
+//! - Upstart sets `UPSTART_JOB` (`expect stop`) and waits until the process stops itself, then
+//!   resumes it.
 //!
 //! A supervised process does not daemonize. Failure: send errors are logged.
 //!
@@ -28,14 +29,14 @@ const EXTEND_US: u64 = 60_000_000;
 pub(crate) enum Manager {
     /// No service manager.
     Nobody,
-    /// Upstart.
+    /// Upstart, which is notified by a stop signal.
     Upstart,
     /// systemd, listening on this address.
     Systemd(String),
 }
 
 impl Manager {
-    /// Looks for the manager that the directive names; `variable` reads the environment.
+    /// Detects the service manager for `mode`. `variable` reads an environment variable.
     pub(crate) fn find(mode: Supervised, variable: impl Fn(&str) -> Option<String>) -> Self {
         let variable = |name: &str| variable(name).filter(|text| !text.is_empty());
         let upstart = || variable("UPSTART_JOB").map(|_| Self::Upstart);

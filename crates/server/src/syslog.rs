@@ -1,11 +1,12 @@
-//! The system's logger: one datagram a line to /dev/log.
+//! A syslog client that sends one datagram per line to /dev/log.
 //!
 //! ```text
 //! <133>Nov 22 16:43:51 redis[4242]: text
 //!  ^ facility (a multiple of 8) + severity (0 to 7)
 //! ```
 //!
-//! Not connected: the logger may be restarted at any time. Failure: a line that cannot be sent is lost.
+//! The socket is unconnected, because the logger may restart at any time. Failure: a line that
+//! cannot be sent is lost.
 //!
 //! Source: RFC 3164, section 4.1, in the form that syslog(3) writes to the local socket.
 
@@ -33,12 +34,12 @@ impl Syslog {
 
     fn at(path: &Path, ident: &str, facility: i32) -> Option<Self> {
         let socket = UnixDatagram::unbound().ok()?;
-        // A logger that does not keep up must not hold the server up.
+        // A slow logger must not block the server.
         socket.set_nonblocking(true).ok()?;
         Some(Self { socket, path: path.to_owned(), ident: ident.to_owned(), facility })
     }
 
-    /// Sends a line.
+    /// Sends one log line to syslog.
     pub(crate) fn send(&self, level: LogLevel, stamp: &Stamp, text: &str) {
         let severity = match level {
             LogLevel::Debug => 7,

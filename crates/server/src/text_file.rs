@@ -8,7 +8,7 @@ use std::path::Path;
 /// Maximum file size, enough for hundreds of thousands of users.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// Reads a file. One that is larger than [`BYTES_MAX`] is refused.
+/// Reads a whole file. Fails if it is larger than [`BYTES_MAX`].
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut text = Vec::new();
     File::open(path)?.take(BYTES_MAX + 1).read_to_end(&mut text)?;

@@ -17,7 +17,8 @@ use std::process::Command;
 
 use ochre_config::{Config, Settings, table};
 
-/// Holds the process id of the process that has its title. A child process inherits the variable, but has another id.
+/// The environment variable that holds the PID of a process whose title is already set. A child
+/// inherits the variable but has a different PID.
 const TITLED: &str = "OCHRE_TITLED";
 /// Prefix of the numbered environment variables that hold the arguments.
 const ARGUMENT: &str = "OCHRE_ARGUMENT_";
@@ -54,7 +55,7 @@ pub(crate) fn take(config: &Config, mode: &str, folder: &Path) {
     }
     // Terminate the list, in case another process left a further argument.
     command.env_remove(format!("{ARGUMENT}{}", args.len()));
-    // The server runs without the title.
+    // If `exec` fails, the server runs without the title.
     drop(command.exec());
 }
 

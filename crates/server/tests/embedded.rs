@@ -39,7 +39,7 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // What is left over harms no other test.
+        // Leftover files do not affect other tests.
         drop(std::fs::remove_dir_all(&self.0));
     }
 }
@@ -113,7 +113,7 @@ fn data_survives_a_restart() {
     }
     assert_eq!(std::env::current_dir().unwrap(), working_folder);
     assert!(folder.0.join("appendonlydir").is_dir());
-    // Save points are kept, too, when the server is dropped.
+    // With save points, dropping the server also saves the data.
     let options = ["--save", "3600 1", "--dir", folder.path(), "--dbfilename", "other.rdb"];
     let ochre = Ochre::with(&options).unwrap();
     text(&mut connect(&ochre), &["SET", "saved", "yes"]);
@@ -132,7 +132,7 @@ fn a_port_is_opened_when_it_is_asked_for() {
     let mut reply = [0; 7];
     client.read_exact(&mut reply).unwrap();
     assert_eq!(&reply, b"+PONG\r\n");
-    // The socket stays beside it.
+    // The Unix socket still works.
     text(&mut connect(&ochre), &["PING"]);
     let named = Ochre::with(&["--requirepass", "p&?%", "--port", "0"]).unwrap();
     text(&mut connect(&named), &["PING"]);

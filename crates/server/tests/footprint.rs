@@ -15,7 +15,7 @@ const SERVERS: usize = 20;
 /// Bytes that one server may leak. Its shard locks account for half.
 const LEFT_MAX: usize = 120_000;
 
-/// Threads and open files.
+/// Counts the process's threads and open files.
 fn count() -> (usize, usize) {
     let entries = |path| std::fs::read_dir(path).unwrap().count();
     (entries("/proc/self/task"), entries("/proc/self/fd"))

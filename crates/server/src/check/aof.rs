@@ -30,7 +30,7 @@ const RUN: usize = 1024;
 /// The action requested on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Task {
-    /// Only report.
+    /// Report problems without modifying the file.
     Look,
     /// Truncate the torn or corrupt tail.
     Fix,

@@ -26,7 +26,7 @@ impl<W: Write> Report<W> {
 
     /// Prints a prompt without a newline.
     fn ask(&mut self, text: &str) {
-        // As above.
+        // Ignore write errors: the exit code still reports the result.
         drop(write!(self.0, "{text}").and_then(|()| self.0.flush()));
     }
 }

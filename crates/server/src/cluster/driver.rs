@@ -33,16 +33,16 @@ const WAKER: Token = Token(usize::MAX);
 /// First listener token. Connections use their link ID as the token.
 const LISTENERS: usize = usize::MAX - 64;
 
-/// Time between two ticks of the machine, in milliseconds.
+/// Tick interval of the cluster state machine, in milliseconds.
 const TICK: i64 = 100;
 
 /// Maximum accepted connections that wait for their TLS handshake.
 const STRANGERS_MAX: usize = 1000;
 
-/// Longest TLS handshake of an accepted connection, in milliseconds.
+/// TLS handshake timeout for accepted connections, in milliseconds.
 const HANDSHAKE: i64 = 10_000;
 
-/// Bytes read at once.
+/// Maximum bytes per socket read.
 const BLOCK: usize = 64 * 1024;
 
 /// Polling interval while DEBUG SLEEP suspends the server.
@@ -105,7 +105,7 @@ impl Driver {
         let poll = Poll::new().map_err(failed)?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(failed)?);
         let names = Names::start(Arc::clone(&waker)).map_err(failed)?;
-        // An eventfd that cannot be written is full: the thread wakes anyway.
+        // A failed write means that the eventfd is full, so the thread wakes anyway.
         let wake = Box::new(move || drop(waker.wake()));
         let handle = Arc::new(Handle::new(machine.view(), wake));
         let listeners = listen(&settings, bus_port, &poll)?;
@@ -349,7 +349,7 @@ impl Driver {
             .retain(|id, link| !id.is_multiple_of(2) || link.is_open() || link.began_ms >= oldest);
     }
 
-    // Outputs of the machine.
+    // Outputs of the state machine.
 
     fn pass(&mut self, input: Input<'_>) {
         let outputs = self.machine.handle(self.parts.clock.now(), input);
@@ -423,7 +423,7 @@ impl Driver {
     }
 }
 
-/// Number of [`WAKER`], to match on.
+/// The numeric value of [`WAKER`], for use in patterns.
 const WAKER_NUMBER: usize = WAKER.0;
 
 /// Forwards a keyspace-related output to the server.
@@ -436,7 +436,7 @@ fn instruct(server: &mut dyn Server, output: Output) {
         Output::PauseWrites { timeout } => server.pause_writes(timeout),
         Output::ResumeWrites => server.resume_writes(),
         Output::Deliver { kind, channel, message } => server.deliver(kind, &channel, &message),
-        // The driver has carried out all others.
+        // The driver has already handled all other outputs.
         _ => {}
     }
 }

@@ -19,7 +19,7 @@ pub(super) struct NodesFile {
     path: PathBuf,
     /// The file at `path` is synced but not yet linked as the fallback.
     is_synced: bool,
-    /// Locked as long as it is open.
+    /// The lock file, which stays locked while it is open.
     _lock: File,
 }
 

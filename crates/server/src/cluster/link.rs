@@ -1,4 +1,4 @@
-//! A connection of the bus: bytes in and out, with TLS if `tls-cluster` is on.
+//! A cluster bus connection, using TLS if `tls-cluster` is enabled.
 //!
 //! A connection counts as open after the TLS handshake. Messages wait in a queue of shared buffers, since the same message
 //! often goes to many nodes.
@@ -20,7 +20,7 @@ enum Phase {
     Open,
 }
 
-/// Both addresses of a connection.
+/// The local and remote addresses of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Ends {
     pub(super) local: IpAddr,
@@ -35,9 +35,9 @@ pub(super) struct Link {
     /// Creation time, in milliseconds since process start.
     pub(super) began_ms: i64,
     queue: VecDeque<Arc<[u8]>>,
-    /// Bytes of the queue's first message that are sent.
+    /// Bytes of the first queued message that have been sent.
     sent: usize,
-    /// Bytes of the queue that are not sent.
+    /// Total unsent bytes in the queue.
     pub(super) queued_bytes: u64,
     /// The value of `queued_bytes` last reported to the state machine.
     pub(super) reported_bytes: u64,
@@ -56,7 +56,7 @@ impl Link {
         }
     }
 
-    /// Begins to connect.
+    /// Starts a non-blocking connection to another node.
     pub(super) fn connect(
         ip: &str,
         port: u16,
@@ -72,7 +72,7 @@ impl Link {
         Ok(Self::new(socket, Phase::Connecting, now_ms))
     }
 
-    /// Takes over a connection that was accepted.
+    /// Creates a link from an accepted socket.
     pub(super) fn accepted(socket: Socket, now_ms: i64) -> Self {
         Self::new(socket, Phase::Handshaking, now_ms)
     }

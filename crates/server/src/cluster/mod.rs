@@ -5,7 +5,8 @@
 //! through [`ochre_cluster::Server`].
 //!
 //! - [`driver`]: the loop; [`link`](mod@link): connections; [`file`](mod@file): nodes.conf and its lock;
-//! - [`names`]: host names, looked up on a thread of their own; [`settings`]: the machine's configuration.
+//! - [`names`]: host names, looked up on a thread of their own; [`settings`]: the state machine's
+//!   configuration.
 //!
 //! Failure: startup fails if nodes.conf is unreadable or locked, or the bus port is in use. A later
 //! failure to write nodes.conf exits the process, unless `cluster-config-save-behavior` is

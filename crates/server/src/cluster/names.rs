@@ -1,4 +1,5 @@
-//! Host names, looked up on a thread of their own: a name server that does not answer must not stop heartbeats.
+//! Resolves host names on a separate thread, so that an unresponsive DNS server cannot delay
+//! heartbeats.
 //!
 //! Limit: the queue holds [`WAITING_MAX`] names. The state machine retries those that are dropped.
 
@@ -12,7 +13,7 @@ use mio::Waker;
 /// Maximum names that wait to be looked up.
 const WAITING_MAX: usize = 1024;
 
-/// A name with its addresses.
+/// A host name and its resolved addresses.
 pub(super) type Found = (String, Vec<IpAddr>);
 
 /// Asynchronous host name resolver.
@@ -31,7 +32,7 @@ impl Names {
             for host in questions {
                 let addresses = (host.as_str(), 0).to_socket_addrs();
                 let addresses = addresses.map(|found| found.map(|addr| addr.ip()).collect());
-                // A name without an address is looked up again by the machine.
+                // The state machine retries a name that resolves to no address.
                 if answers.send((host, addresses.unwrap_or_default())).is_err() {
                     return;
                 }
@@ -41,9 +42,9 @@ impl Names {
         Ok(Self { asked, found })
     }
 
-    /// Asks for the addresses of a name.
+    /// Queues a host name for resolution.
     pub(super) fn look_up(&self, host: String) {
-        // If too many names wait, the machine asks again after the node timeout.
+        // If the queue is full, the state machine retries after the node timeout.
         drop(self.asked.try_send(host));
     }
 

@@ -9,7 +9,7 @@ use crate::log;
 /// Distance of the bus port from the client port, unless `cluster-port` is set.
 const BUS_OFFSET: u16 = 10_000;
 
-/// Port of the bus; `None` if the client port is too high to have one.
+/// The cluster bus port; `None` if adding the offset to the client port overflows.
 pub(super) fn bus_port(settings: &Settings) -> Option<u16> {
     let has_tls = settings.tls.cluster;
     let port = if has_tls { settings.tls.port } else { settings.port };

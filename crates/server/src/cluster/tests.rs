@@ -148,7 +148,7 @@ struct Redis {
 }
 
 impl Redis {
-    /// `None` if there is no redis-server.
+    /// Starts redis-server; `None` if it is not installed.
     fn start() -> Option<Self> {
         let (port, bus_port) = (free_port(), free_port());
         let options = [("port", port), ("cluster-port", bus_port), ("cluster-node-timeout", 5000)];
@@ -172,7 +172,7 @@ impl Redis {
             write!(stream, "{line}\r\nQUIT\r\n")?;
             stream.read_to_end(reply)
         };
-        // A server that does not answer yet is asked again.
+        // The caller retries if the server is not ready yet.
         drop(ask(&mut reply));
         String::from_utf8_lossy(&reply).into_owned()
     }

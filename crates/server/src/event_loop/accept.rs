@@ -273,7 +273,7 @@ impl EventLoop {
     }
 }
 
-/// Protected mode: a server without a password is for clients on its own host.
+/// Whether protected mode rejects a client. A server without a password accepts only local clients.
 fn is_denied(settings: &Settings, open: bool, is_local: bool) -> bool {
     settings.protected_mode && open && !is_local
 }

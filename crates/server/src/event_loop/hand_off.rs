@@ -23,7 +23,7 @@
 //!
 //! **Limits.** There are up to [`SPARES_MAX`] threads more than loops. When all of them are busy, a
 //! loop waits for its command. DEBUG SLEEP stops the whole server, as in Redis and Valkey, so that
-//! a failover can be tried out: then no loop changes its thread.
+//! a failover can be tested; no hand-off happens meanwhile.
 
 use std::collections::VecDeque;
 use std::io;
@@ -93,7 +93,7 @@ pub(crate) struct Crew {
     /// Held by the watchdog. The other spares wait for it.
     watch: Mutex<()>,
     watchdog: Mutex<Option<Thread>>,
-    /// Threads that have no loop and run no command.
+    /// Number of spare threads, which own no event loop and run no command.
     spares: AtomicUsize,
     /// Total number of threads.
     count: AtomicUsize,
@@ -121,7 +121,7 @@ impl Crew {
         }
     }
 
-    /// Waits until all threads have ended. The engine is stopping.
+    /// Joins all threads. The engine must already be stopping.
     pub(crate) fn join(&self) {
         self.wake_watchdog();
         loop {

@@ -3,11 +3,11 @@
 //! Memory (`maxmemory-clients`): each connection's bytes are counted whenever it was read or
 //! written; each loop keeps the sum of its own and publishes it once an iteration. About every 100
 //! ms, and as soon as its own sum has grown by 64 KB, a loop adds up the sums of all. When they are
-//! above the limit it closes the largest clients, of whatever loop, until the rest fits; clients
-//! with NO-EVICT are spared.
+//! above the limit it closes the largest clients, across all loops, until the rest fits; clients
+//! with NO-EVICT are exempt.
 //!
-//! Output (`client-output-buffer-limit`): examined when a write did not take everything, and once a
-//! second for clients that neither read nor send.
+//! Output (`client-output-buffer-limit`): checked after a partial write, and once a second for
+//! clients that neither read nor send.
 //!
 //! Source: behaviour of redis-server 7.0.15 and its documentation of these directives.
 
@@ -29,7 +29,7 @@ const LOOK_MS: i64 = 100;
 /// Idle seconds before a client's spare buffers are freed. Redis and Valkey use 2 to 5 seconds.
 const IDLE_S: i64 = 5;
 
-/// A loop's sum of its clients' memory, and when it was last compared with the limit.
+/// An event loop's total client memory, and the time of its last limit check.
 #[derive(Debug, Default)]
 pub(super) struct MemoryWatch {
     sum: i64,
@@ -124,7 +124,8 @@ impl EventLoop {
         }
     }
 
-    /// Closes the largest clients until the others fit; `published` is the sum of all loops' sums.
+    /// Disconnects the largest clients until the rest fit in `limit`. `published` is the total of
+    /// all event loops.
     #[cold]
     fn evict_clients(&mut self, published: i64, limit: i64) {
         // Recompute the total: other loops may have closed clients since publishing, and clients

@@ -96,7 +96,8 @@ impl EventLoop {
         (1..GATHERED).contains(&new) && now_ns.saturating_sub(at_ns) < GATHERED_NS
     }
 
-    /// Fills the output of every replica of this loop; true when there is more to do at once.
+    /// Fills the output buffers of this loop's replicas. Returns true if more data can be sent
+    /// immediately.
     pub(super) fn feed_replicas(&mut self) -> bool {
         let mut more = false;
         for client in self.io.replicas.clone() {
@@ -109,7 +110,7 @@ impl EventLoop {
         more
     }
 
-    /// Fills and writes one replica's output until it takes no more; true when it could take more.
+    /// Fills and flushes one replica's output. Returns true if more data can be sent immediately.
     fn feed(&mut self, index: usize) -> bool {
         // Never disconnect for a lag that the backlog covers: the replica would reconnect and
         // request the same data.
@@ -247,7 +248,8 @@ impl EventLoop {
     }
 }
 
-/// About once a second: stops logging for replicas that do not come back within repl-backlog-ttl.
+/// Disables the replication log after `repl-backlog-ttl` without replicas, unless another reader
+/// needs it. Called about once a second.
 pub(super) fn keep_log(engine: &Engine, shared: &Shared, worker: &Worker) {
     let alone_ms = engine.replicas.alone_for(worker.now.unix_ms);
     let ttl_ms = worker.runtime.settings.backlog_ttl_ms;

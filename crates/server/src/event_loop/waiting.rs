@@ -180,7 +180,7 @@ impl EventLoop {
         }
     }
 
-    /// Lets clients try again whose locks or keys were in use.
+    /// Resumes the clients that were waiting for busy locks or keys.
     pub(super) fn resume_held_up(&mut self) {
         for _ in 0..self.io.held_up.len() {
             let Some(client) = self.io.held_up.pop_front() else { return };

@@ -24,11 +24,11 @@ use crate::{instance, log};
 
 /// Default lag threshold, in bytes, for pausing writes before the hand-over.
 const LAG: usize = 64 << 10;
-/// Rounds of changes that do not shrink, after which the export goes on in any case.
+/// Number of catch-up rounds that fail to shrink before the export proceeds anyway.
 const STALLED_ROUNDS: usize = 3;
-/// Longest wait for a message of the target before more changes are sent.
+/// Maximum wait for a message from the target before sending more changes.
 const POLL: Duration = Duration::from_millis(2);
-/// Time between two checks whether the target has claimed the slots.
+/// Polling interval while waiting for the target to claim the slots.
 const CLAIM_POLL: Duration = Duration::from_micros(200);
 
 /// Spawns the thread for one migration.
@@ -71,7 +71,7 @@ struct Export {
 }
 
 impl Export {
-    /// Connects, and makes the target ready.
+    /// Connects to the target and establishes the import there.
     fn begin(
         engine: &'static Engine,
         tls: &'static Tls,
@@ -146,7 +146,7 @@ impl Export {
         Ok(self.engine.cluster.handle().ok_or("Cluster mode is disabled")?.view())
     }
 
-    /// Reads the target's messages until a request comes, or none for [`POLL`].
+    /// Reads the target's messages until a request arrives or the target is silent for [`POLL`].
     fn listen(&mut self) -> Result<(), String> {
         while let Some(message) = self.target.hear(POLL)? {
             self.heard_ms = self.now_ms();
@@ -176,7 +176,7 @@ impl Export {
         if self.now_ms() - self.heard_ms > self.timeout_ms() { Err(SILENT.into()) } else { Ok(()) }
     }
 
-    /// Fails if the export must not go on.
+    /// Returns an error if the export must be aborted.
     fn check(&mut self) -> Result<(), String> {
         if self.job.is_cancelled() {
             return Err("Cancelled by an administrator".into());
@@ -319,7 +319,7 @@ mod tests {
 
     use crate::persist::load::tests::{run, server};
 
-    /// Only writes to the slots that change their owner wait, and scripts, which may write anywhere.
+    /// A handover delays only writes to the migrating slots, and scripts, which may write anywhere.
     #[test]
     fn a_hand_over_holds_back_writes_to_its_slots() {
         let engine = server();

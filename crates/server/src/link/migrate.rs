@@ -52,7 +52,7 @@ impl Movers {
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Ends all threads, each after its present round.
+    /// Stops all MIGRATE threads after their current rounds.
     pub(crate) fn end(&self) {
         self.queues().clear();
     }
@@ -107,7 +107,7 @@ fn give_back(engine: &'static Engine, round: Box<Round>) {
     engine.send_to(round.event_loop(), Message::Migrated(round));
 }
 
-/// The thread of one target.
+/// The state of the thread that sends keys to one MIGRATE target.
 struct Mover {
     movers: Arc<Movers>,
     engine: &'static Engine,
@@ -183,7 +183,7 @@ impl Mover {
             }
         };
         wire.wait_at_most(target.timeout)?;
-        // The password may have been changed there since the last round.
+        // The target's password may have changed since the last round.
         let (greeting, count) = round.greeting(wire.db != Some(target.db));
         wire.say(&greeting)?;
         for _ in 0..count {

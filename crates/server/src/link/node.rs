@@ -41,7 +41,8 @@ pub(super) struct NodeClient {
 }
 
 impl NodeClient {
-    /// Connects, with TLS if the cluster has it, and logs in as a replica would.
+    /// Connects to a node, over TLS if configured, and authenticates with the replication
+    /// credentials.
     pub(super) fn connect(
         engine: &Engine,
         tls: &'static Tls,
@@ -96,7 +97,7 @@ impl NodeClient {
         }
     }
 
-    /// Sends a command and waits for its reply. An error reply is an error.
+    /// Sends a command and waits for its reply. An error reply is returned as `Err`.
     pub(super) fn ask(&mut self, command: &[u8], patience: Duration) -> Result<Value, String> {
         self.send(command, patience)?;
         for _ in 0..patience.as_millis() / LOOK.as_millis() {

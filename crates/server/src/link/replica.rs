@@ -1,11 +1,12 @@
 //! The replica link thread, which replicates from this server's primary.
 //!
-//! It waits for a primary ([`ochre_engine::state::primary_link`]), sees the loops into their new part, and then connects,
-//! converses ([`ochre_replication::link`]), takes a snapshot in ([`super::transfer`]) and follows the stream, again
-//! and again until the primary is another one. All of this is one thread with a blocking socket whose reads
-//! end after [`PATIENCE`], so that it looks at the time and at what others want several times a second.
+//! The thread waits for a primary ([`ochre_engine::state::primary_link`]) and for all event loops
+//! to adopt the replica role. It then connects, runs the handshake ([`ochre_replication::link`]),
+//! receives a snapshot ([`super::transfer`]) and applies the stream. It reconnects until the
+//! primary changes. Reads block for at most [`PATIENCE`], so timers and requests are checked
+//! several times a second.
 //!
-//! **Keeping up.** One read takes up to [`BLOCK`] bytes; all complete commands of it run as one
+//! **Keeping up.** One read takes up to [`BLOCK`] bytes; all complete commands in it run as one
 //! batch, sixteen at a time with their keys prefetched, on this thread and without a hand-over.
 //! Further data waits in the kernel's buffer. So the stream is applied at the pace of one event
 //! loop that is sent pipelined commands without replies, which is more than one core of a primary
@@ -62,7 +63,7 @@ const STEP: Duration = Duration::from_millis(1);
 const HALT: Duration = Duration::from_millis(20);
 /// Maximum stream bytes buffered while writes are paused. The primary holds the rest.
 const PAUSED_MAX: usize = 64 << 20;
-/// Bytes read at once.
+/// Maximum bytes per socket read.
 const BLOCK: usize = 256 << 10;
 /// Input buffer capacity retained between batches.
 const ROOM: usize = 1 << 20;
@@ -207,7 +208,7 @@ impl Follower {
         let Some(_batch) = engine.primary_link.begin_batch(version) else { return false };
         let _all = engine.shards.lock_all();
         if engine.log.follows() {
-            // From another primary, or from the file at the start.
+            // The data came from another primary, or from the file loaded at startup.
             self.resumable.get_or_insert(true);
         } else {
             self.resumable = Some(engine.log.is_on());
@@ -276,7 +277,7 @@ impl Follower {
         ended
     }
 
-    /// Puts TLS over a connection when the settings ask for it.
+    /// Wraps a connection in TLS if configured.
     fn over(&self, tcp: TcpStream, settings: &Settings) -> Result<Stream, Broken> {
         let (engine, shared) = (self.wire.engine, self.wire.shared);
         if !settings.tls.replication {
@@ -321,7 +322,7 @@ fn connect(primary: &Primary, source: Option<&str>) -> Result<TcpStream, Broken>
     Err(failure)
 }
 
-/// The link as a client, for CLIENT LIST and CLIENT KILL.
+/// Creates the pseudo-client that represents the link in CLIENT LIST and CLIENT KILL.
 fn pseudo_client(engine: &Engine, stream: &TcpStream, now_s: i64) -> ClientInfo {
     let shown = |address: io::Result<SocketAddr>| {
         address.map(|address| address.to_string()).unwrap_or_default()
@@ -420,7 +421,7 @@ impl Conversation<'_> {
         }
     }
 
-    /// Appends the next bytes of the snapshot; true when they are its last.
+    /// Appends the next snapshot bytes to `into`. Returns true at the end of the snapshot.
     pub(super) fn pull(&mut self, into: &mut Vec<u8>) -> Result<bool, Broken> {
         let (event, consumed) = self.next()?;
         let Event::Payload { bytes, is_last } = event else {

@@ -100,7 +100,7 @@ struct BackupTask {
     is_listed: bool,
     /// Number of consecutive failures.
     failures: u32,
-    /// Nothing is tried before this Unix second.
+    /// Earliest time of the next attempt, in Unix seconds.
     rest_until_s: i64,
 }
 

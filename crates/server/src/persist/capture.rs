@@ -28,7 +28,7 @@ use super::copies::{Captured, Copies, Run, SharedValue};
 
 /// Scan steps between collections of writers' captures.
 const LOOK_EVERY: u32 = 16;
-/// Bytes of a key's name that a message shows.
+/// Maximum bytes of a key name shown in an error message.
 const KEY_SHOWN: usize = 128;
 
 /// Consecutive encoded records of one database.

@@ -41,7 +41,7 @@ const COUNTED: usize = 64 << 10;
 #[derive(Debug, Default)]
 pub(super) struct Run {
     pub(super) db: DbIndex,
-    /// Entries, one after another.
+    /// The copied entries, concatenated.
     entries: Vec<u8>,
     /// Bytes of the copied pages.
     paged: Vec<u8>,
@@ -55,7 +55,7 @@ impl Run {
         self.len() >= RUN_BYTES || self.shared.len() >= RUN_SHARED
     }
 
-    /// Bytes of the copies.
+    /// Total size of the copied data, in bytes.
     pub(super) fn len(&self) -> usize {
         self.entries.len() + self.paged.len()
     }

@@ -42,7 +42,7 @@ enum Reader {
     File,
     /// The base file of this server's AOF.
     AofBase,
-    /// A replica that is connected.
+    /// A full synchronization of a connected replica.
     Replica {
         /// The replica supports Valkey 9's RDB format.
         valkey: bool,
@@ -60,8 +60,8 @@ struct Form {
 }
 
 impl Form {
-    /// A file has the format that `save-format` names. Without that, and for a replica, the format is the oldest that
-    /// holds the data, which depends on whether fields of hashes expire.
+    /// Chooses a snapshot's format. Files use `save-format` if it is set. Otherwise the oldest
+    /// format that can hold the data is used, which depends on whether hash fields have TTLs.
     fn of(settings: &Settings, reader: Reader, has_field_expiry: bool) -> Self {
         let (asked, family) = match reader {
             Reader::File | Reader::AofBase => (settings.save_format, Family::of(settings.compat)),

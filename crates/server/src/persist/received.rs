@@ -8,7 +8,7 @@
 //! Its writer holds a lock on it. A process that is killed leaves the file without a lock, and the
 //! next start removes it ([`remove_left`]).
 //!
-//! Failure: errors of the file system, and one that says how much space has to stay free.
+//! Failure: file system errors, or an error that states how much space must stay free.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -41,7 +41,7 @@ impl Room {
         Ok(Self { free: bytes(found.f_bavail), total: bytes(found.f_blocks) })
     }
 
-    /// Bytes that stay free: 2 % of all, at most 1 GB.
+    /// Bytes to keep free: 2% of the file system, at most 1 GB.
     fn reserve(self) -> u64 {
         (self.total / RESERVE_SHARE).min(RESERVE_MAX)
     }
@@ -71,7 +71,7 @@ impl Received {
     ) -> io::Result<Self> {
         let path = folder.join(format!("{PREFIX}{}.rdb", std::process::id()));
         let file = File::create(&path)?;
-        // A file system without locks: the file of a killed process may stay there.
+        // If the file system lacks locks, a killed process's file may be left behind.
         drop(file.try_lock());
         let mut received = Self { file, path, unchecked: 0, is_placed: false, room };
         received.look(bytes.unwrap_or(0))?;
@@ -166,7 +166,8 @@ mod tests {
 
     #[test]
     fn some_of_the_disk_stays_free() {
-        /// Free space shrinks by what is written; 2 % of all are 20 MB.
+        /// Simulates a file system whose free space shrinks with each write. Its 2% reserve is 20
+        /// MB.
         fn room(file: &File) -> io::Result<Room> {
             let written = file.metadata()?.len();
             Ok(Room { free: (120 << 20) - written, total: 1000 << 20 })

@@ -30,7 +30,7 @@ use crate::persist::received::Received;
 /// Capacity of the write buffer.
 const BUFFER: usize = 256 << 10;
 
-/// Fetches a data file, if one is wanted and there is none.
+/// Downloads a backup if `restore-url` is set and no data file exists.
 pub(crate) fn at_start(engine: &'static Engine, now_s: i64) -> anyhow::Result<()> {
     let runtime = engine.runtime().0;
     let settings = &runtime.settings;

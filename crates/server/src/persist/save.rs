@@ -1,8 +1,8 @@
 //! Saving a snapshot: take the cut, scan the keyspace, write the RDB file.
 //!
 //! The file is written beside the old one as `temp-<pid>.rdb`, synced, and renamed over it, so that
-//! there is a whole file at any time. A failure leaves the old one alone. SAVE does this on its client's loop,
-//! while the other loops go on; BGSAVE on a thread of its own.
+//! a complete file always exists. A failure leaves the old one alone. SAVE does this on its
+//! client's loop, while the other loops keep running; BGSAVE uses a background thread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -112,7 +112,7 @@ pub(super) fn write_aside(engine: &'static Engine, path: &Path, now: Now) -> io:
     cut.write(engine, settings, path, false).map(drop)
 }
 
-/// Keys and expiries of each database at the cut.
+/// The number of keys and of TTLs in each database at the cut.
 type Sizes = BTreeMap<DbIndex, (u64, u64)>;
 
 /// Databases whose keys were written so far. A database has more than one section when clients write to it while
@@ -152,7 +152,7 @@ pub(super) struct Cut {
     sizes: Sizes,
     /// The dirty counter at the cut.
     dirty: u64,
-    /// The append-only file was switched off before.
+    /// The AOF was disabled before the cut, so this snapshot is newer.
     is_newer_than_aof: bool,
     now: Now,
     form: Form,

@@ -113,7 +113,7 @@ fn time_ns(id: ClockId) -> u64 {
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
 }
 
-/// CPU time that the thread has taken.
+/// CPU time used by the calling thread, in nanoseconds.
 fn thread_ns() -> u64 {
     time_ns(ClockId::ThreadCPUTime)
 }

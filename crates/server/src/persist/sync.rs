@@ -42,7 +42,7 @@ use crate::{instance, log};
 const STEP: Duration = Duration::from_millis(5);
 /// Maximum sleep during the sync delay, in milliseconds.
 const LOOK_MS: i64 = 100;
-/// Bytes of the snapshot that are handed over at once.
+/// Size of a snapshot chunk sent to replicas, in bytes.
 const CHUNK: usize = 64 << 10;
 
 /// The queue of replicas waiting for a full sync.
@@ -219,7 +219,7 @@ impl Syncs {
         }
     }
 
-    /// Takes those clients out of the queue.
+    /// Removes and returns the queued requests of `clients`.
     fn take(&self, clients: &[u64]) -> Vec<SyncRequest> {
         let mut queue = self.lock();
         let of = |one: &mut Waiting| clients.contains(&one.request.client);

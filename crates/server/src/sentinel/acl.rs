@@ -41,7 +41,7 @@ pub(super) fn load(
     }
 }
 
-/// The `user` lines of the configuration file; `None` when there is an ACL file.
+/// The `user` lines for the configuration file; empty if an ACL file is used.
 pub(super) fn lines(users: &Users, settings: &Settings) -> Vec<Vec<u8>> {
     if settings.aclfile.is_some() { Vec::new() } else { users.lines(settings.compat) }
 }

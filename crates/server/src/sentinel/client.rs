@@ -1,7 +1,7 @@
 //! A sentinel's client connection: request parsing, pending output and subscriptions.
 //!
-//! Limits: `QUERY_MAX` bytes of requests that are not complete, and `OUTPUT_MAX` bytes of replies and messages that are
-//! not read; beyond either the client is closed.
+//! Limits: a client is disconnected if incomplete requests exceed `QUERY_MAX` bytes, or unsent
+//! output exceeds `OUTPUT_MAX` bytes.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,7 +15,7 @@ use ochre_resp::{Args, Limits, Parsed, Parser, Protocol, Reply};
 const QUERY_MAX: usize = 1 << 20;
 /// Output buffer limit, matching Redis' limit for subscribers.
 const OUTPUT_MAX: usize = 32 << 20;
-/// Bytes read at once.
+/// Maximum bytes per socket read.
 const BLOCK: usize = 16 << 10;
 
 /// A client connected to the sentinel.
@@ -31,7 +31,7 @@ pub(super) struct Client {
     pub(super) protocol: Protocol,
     pub(super) name: Vec<u8>,
     pub(super) lib: (Vec<u8>, Vec<u8>),
-    /// The last command, by its full name.
+    /// Full name of the client's last command.
     pub(super) command: String,
     /// Connection time, in milliseconds since process start.
     pub(super) since_ms: i64,
@@ -40,7 +40,7 @@ pub(super) struct Client {
     pub(super) patterns: BTreeSet<Vec<u8>>,
     /// Close after flushing the output.
     pub(super) closing: bool,
-    /// Replies are not sent (CLIENT REPLY).
+    /// The reply mode set by CLIENT REPLY.
     pub(super) silent: Silence,
     parser: Parser,
     input: Vec<u8>,
@@ -60,7 +60,7 @@ pub(super) enum Silence {
 
 /// The result of parsing a client's input.
 pub(super) enum Request {
-    /// A command.
+    /// A complete command with its arguments.
     Command(Vec<Vec<u8>>),
     /// No complete command yet.
     Nothing,

@@ -298,7 +298,7 @@ impl Driver {
                     }
                 }
             }
-            // The documentation of these commands is that of HELP.
+            // Sentinel commands are documented only through HELP.
             [verb, ..] if is(verb, "docs") => reply.map(0),
             _ => {
                 reply.array(tops().count());

@@ -54,7 +54,7 @@ pub(super) struct Driver {
     pub(super) clients: BTreeMap<u64, Client>,
     next_client: u64,
     links: BTreeMap<LinkId, Link>,
-    /// Links whose last handshake failed, which was logged.
+    /// Links whose last handshake failure has already been logged.
     strangers: BTreeSet<LinkId>,
     scripts: Scripts,
     stop: Arc<AtomicBool>,
@@ -187,7 +187,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Ends the loop.
+    /// Requests that the sentinel's event loop exit.
     pub(super) fn shut_down(&self) {
         self.stop.store(true, Ordering::Relaxed);
     }
@@ -356,7 +356,7 @@ impl Driver {
         }
     }
 
-    /// Ends handshakes that take too long.
+    /// Closes links whose TLS handshake has timed out.
     fn close_overdue(&mut self) {
         let now_ms = self.now_ms();
         let overdue = |(id, link): (&LinkId, &Link)| link.is_overdue(now_ms).then_some(*id);

@@ -1,10 +1,10 @@
-//! A connection to a server or to another sentinel: bytes out, replies in.
+//! An outbound connection to a monitored server or another sentinel.
 //!
 //! A TLS link counts as open only after its handshake. The driver enforces the timeout,
 //! [`HANDSHAKE_MS`].
 //!
-//! Limits: replies beyond `REPLY_MAX` bytes, or requests of which more than `UNSENT_MAX` bytes wait, end the connection;
-//! the state machine makes another one.
+//! Limits: the connection is closed if a reply exceeds `REPLY_MAX` bytes or unsent requests exceed
+//! `UNSENT_MAX` bytes. The state machine then reconnects.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -14,17 +14,17 @@ use ochre_net::socket::Socket;
 use ochre_net::tls::{Connector, TlsStream};
 use ochre_resp::parse::{ReplyLimits, ReplyParser, Value};
 
-/// Maximum bytes of one string of a reply: an INFO of very many replicas has some hundred
+/// Maximum length of a string in a reply, in bytes. INFO with many replicas can reach hundreds of
 /// kilobytes.
 const REPLY_MAX: u64 = 8 << 20;
 /// Maximum elements per reply. The sentinel's transactions return six.
 const ELEMENTS_MAX: u64 = 1024;
 /// Maximum bytes that wait to be sent.
 const UNSENT_MAX: usize = 1 << 20;
-/// Bytes read at once.
+/// Maximum bytes per socket read.
 const BLOCK: usize = 16 << 10;
 
-/// Longest handshake, in milliseconds.
+/// TLS handshake timeout, in milliseconds.
 pub(super) const HANDSHAKE_MS: i64 = 10_000;
 
 /// The connection phase of a link.
@@ -40,7 +40,7 @@ enum Phase {
 pub(super) enum News {
     /// The link is open; holds the local address.
     Opened(String),
-    /// A reply, or a message.
+    /// A reply or a Pub/Sub message was received.
     Reply(Value),
 }
 

@@ -24,7 +24,7 @@ use crate::log;
 use crate::serve::show_logo;
 use crate::supervise::Manager;
 
-/// The port of a sentinel.
+/// The default port of a sentinel.
 const PORT: i64 = 26379;
 
 /// Whether an option or the program name selects sentinel mode.

@@ -1,6 +1,7 @@
 //! The sentinel's command table. It uses the same command specs as the server's.
 //!
-//! Names, arity, flags and categories follow redis-sentinel 7.0.15, with the newer names of valkey-sentinel 9.1 beside.
+//! Names, arity, flags and categories follow redis-sentinel 7.0.15, plus the newer names of
+//! valkey-sentinel 9.1.
 
 use ochre_command::spec::{Categories, CommandSpec, Flags, Group};
 use ochre_engine::commands::table::runs_in_engine;

@@ -1,4 +1,4 @@
-//! The report on good and broken snapshots.
+//! Tests of the checker's report on valid and corrupt RDB files.
 
 use ochre_rdb::{Dialect, KeyMeta, RdbWriter, ValueRef};
 

@@ -24,7 +24,7 @@ use crate::host::reason;
 const MANY_KEYS: usize = 100;
 /// Minimum estimated bytes for a deletion to be listed.
 const LARGE_BYTES: u64 = 1 << 20;
-/// Bytes of a command that are shown.
+/// Maximum bytes of a command shown in the listing.
 const SHOWN_BYTES: usize = 80;
 
 /// A command or transaction that deletes a lot of data.
@@ -58,7 +58,7 @@ pub(crate) struct Scan {
     pub(crate) place: Option<Place>,
     /// Creation time of the base file in Unix seconds, if recorded.
     pub(crate) base_written_s: Option<i64>,
-    /// The last time in the files, in Unix seconds.
+    /// The last timestamp in the AOF, in Unix seconds.
     pub(crate) last_time_s: Option<i64>,
     /// Total number of commands.
     pub(crate) commands: u64,
@@ -305,7 +305,7 @@ fn begins_with<'a>(args: impl ExactSizeIterator<Item = &'a [u8]>, words: &[Vec<u
         })
 }
 
-/// The start of a command.
+/// Formats the current command for display, truncated if it is long.
 fn shown(walk: &Walk<File>) -> String {
     let mut text = String::new();
     for arg in walk.args() {

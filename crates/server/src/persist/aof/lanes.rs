@@ -70,7 +70,7 @@ pub(super) struct Lanes<'scope, 'env> {
 }
 
 impl<'scope, 'env> Lanes<'scope, 'env> {
-    /// `count` lanes, at least one, whose threads end within `scope`.
+    /// Creates `count` lanes, at least one, whose threads end within `scope`.
     pub(super) fn new(
         engine: &'static Engine,
         scope: &'scope Scope<'scope, 'env>,

@@ -49,7 +49,7 @@ use crate::{fault, instance, log};
 const PIN: u64 = 0;
 /// Time between two syncs under `everysec`.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
-/// Time between two lines in the log about the same failure, in seconds.
+/// Minimum interval between log messages about the same failure, in seconds.
 const COMPLAIN_EVERY_S: i64 = 30;
 
 /// The multi-part append-only file and its writer state.
@@ -75,14 +75,14 @@ struct State {
     head: Vec<u8>,
     /// Bytes of complete records in the current incremental file.
     file_bytes: u64,
-    /// Bytes of all files but the current increment.
+    /// Total size of all AOF files except the current incremental file, in bytes.
     other_bytes: u64,
-    /// Bytes of all files after the last rewrite.
+    /// Total AOF size after the last rewrite, in bytes.
     base_bytes: u64,
     /// Log offset up to which data is written to the file.
     written: u64,
     synced: u64,
-    /// Increments that are complete but may not be synced.
+    /// Completed incremental files that may still need an fsync.
     to_sync: Vec<Arc<File>>,
     /// Unix second of the last timestamp annotation.
     noted_s: i64,
@@ -252,7 +252,7 @@ impl Aof {
         }
     }
 
-    /// Syncs without holding the mutex meanwhile.
+    /// Fsyncs the AOF without holding the mutex during the call.
     fn sync_beside(&self, engine: &Engine) {
         let (files, written) = {
             let mut state = self.state();
@@ -272,7 +272,7 @@ impl Aof {
                 let reason = reason(&error);
                 log::warning(&format!("Asynchronous AOF fsync is failing: {reason}"));
                 engine.saves.aof_fails(&reason);
-                // Tried again in a second.
+                // Retry in one second.
                 self.state().to_sync.extend(files);
             }
         }

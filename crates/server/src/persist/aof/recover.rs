@@ -65,7 +65,7 @@ impl Place {
     }
 }
 
-/// A Unix second as a date.
+/// Formats a Unix time in seconds as a date.
 pub(crate) fn date(unix_s: i64) -> String {
     Timestamp::from_second(unix_s).map_or_else(|_| unix_s.to_string(), |date| date.to_string())
 }

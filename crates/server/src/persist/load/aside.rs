@@ -29,7 +29,7 @@ impl Aside {
         self.shards[usize::from(id)].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps a library of functions.
+    /// Stores the source of a function library.
     pub(super) fn keep_function(&self, source: Vec<u8>) {
         self.functions.lock().unwrap_or_else(PoisonError::into_inner).push(source);
     }

@@ -53,7 +53,7 @@ const WORKERS_MAX: usize = 16;
 /// Key counts of a loaded RDB.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Counts {
-    /// Keys loaded.
+    /// Number of keys loaded.
     pub(crate) keys: u64,
     /// Expired keys skipped.
     pub(crate) expired: u64,
@@ -92,7 +92,7 @@ impl How {
     }
 }
 
-/// The configured file's size, if there is one to load.
+/// Size of the configured RDB file in bytes; 0 if it does not exist.
 pub(crate) fn size_at_start(engine: &Engine) -> u64 {
     let path = &engine.runtime().0.settings.dbfilename;
     // If stat fails, attempt the load anyway so that it reports the error.

@@ -7,7 +7,7 @@ use ochre_engine::engine::Engine;
 
 use crate::log;
 
-/// Time between two lines about the progress, in nanoseconds.
+/// Interval between progress messages, in nanoseconds.
 const SAY_EVERY_NS: u64 = 5_000_000_000;
 /// Maximum sleep before rechecking whether to keep waiting.
 const STEP: Duration = Duration::from_millis(2);
@@ -16,10 +16,10 @@ const STEP: Duration = Duration::from_millis(2);
 #[derive(Debug)]
 pub(crate) struct Pace {
     engine: &'static Engine,
-    /// `key-load-delay`, as of this version of the configuration.
+    /// The cached value of `key-load-delay`.
     delay: i64,
     version: u64,
-    /// Keys since the last wait of one microsecond.
+    /// Keys loaded since the last one-microsecond delay.
     keys: u64,
     said_ns: u64,
 }
@@ -32,7 +32,7 @@ impl Pace {
         Self { engine, delay, version, keys: 0, said_ns: engine.host.ticks_ns() }
     }
 
-    /// Whether `key-load-delay` asks for a wait after keys.
+    /// Whether `key-load-delay` is enabled.
     pub(crate) fn waits(&mut self) -> bool {
         if self.engine.runtime_version() != self.version {
             let (runtime, version) = self.engine.runtime();

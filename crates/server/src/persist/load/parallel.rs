@@ -1,9 +1,8 @@
 //! A bounded work queue with one producer and several workers.
 //!
-//! The calling thread feeds; workers are started one by one as there is work for them, so that a small file
-//! costs no thread: its only batch is worked on by the caller. The queue between them holds at most
-//! [`QUEUE_BYTES`], or one batch that is larger alone, so that memory is bounded by the queue, a batch for each
-//! worker, and the largest value.
+//! The calling thread is the producer. Workers start on demand, and the caller processes a
+//! single-batch file itself. The queue holds at most [`QUEUE_BYTES`], or one oversized batch.
+//! Memory is therefore bounded by the queue, one batch per worker, and the largest value.
 //!
 //! The first failure on either side stops everything: queued batches are dropped, and the producer
 //! gets the error at its next batch. The queue's mutex is a leaf lock, held only to push or pop.
@@ -12,7 +11,7 @@ use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::Scope;
 
-/// Bytes that may wait for the workers: some dozens of batches.
+/// Maximum bytes queued for the workers.
 const QUEUE_BYTES: usize = 8 << 20;
 
 /// A unit of work for a worker.
@@ -143,8 +142,8 @@ where
     }
 }
 
-/// Runs `feed` on this thread and `take` for each of its batches, on at most `workers` others. With one
-/// worker batches are taken in order, else in any. Ends when all is done or something failed.
+/// Runs `feed` on this thread, and `take` on each batch on up to `workers` other threads. Order is
+/// preserved only with one worker. Returns on completion or at the first failure.
 pub(super) fn with_workers<B, F, R>(
     workers: usize,
     take: F,
@@ -218,7 +217,7 @@ mod tests {
         for broken in [0, 1, 20] {
             let take = |n: usize| if n == broken { Err("worker".to_owned()) } else { Ok(()) };
             let fed: Result<(), String> = with_workers(3, take, |mut feeder| {
-                // It never ends by itself.
+                // The producer stops only on an error.
                 (0..).try_for_each(|n| feeder.give(n))
             });
             assert_eq!(fed, Err("worker".to_owned()));

@@ -48,11 +48,11 @@ const COMMANDS: &[&str] = &[
     "SET elsewhere x",
 ];
 
-/// An engine without loops, with DEBUG.
+/// Creates an engine with DEBUG enabled and no running event loops.
 pub(crate) fn server() -> &'static Engine {
     let mut config = Config::new(&Surroundings { cores: 2, folder: std::env::temp_dir() });
     config.replace(const { table::id("enable-debug-command") }, Value::Int(1));
-    // The lines about each file are of no use here.
+    // Silence the log messages about each file.
     config.replace(const { table::id("logfile") }, Value::Text(b"/dev/null".to_vec()));
     let settings = Settings::of(&config);
     crate::log::configure(&settings);
@@ -174,7 +174,7 @@ fn keys_past_their_time_are_left_out_or_kept() {
     assert_eq!(counts, Counts { keys: 2, expired: 0, empty: 0 });
 }
 
-/// Enough keys for many batches: every worker has a part.
+/// Loads enough keys that every worker receives batches.
 #[test]
 fn many_keys_are_loaded_by_many_threads() {
     let engine = server();
@@ -253,7 +253,7 @@ fn changed_and_cut_snapshots_are_loaded_or_refused() {
     drop(std::fs::remove_dir_all(folder));
 }
 
-/// The commands as an append-only file, without a server that writes it.
+/// Encodes the test commands as an AOF, without running a server.
 fn append_only_file() -> Vec<u8> {
     let mut bytes = Vec::new();
     for line in COMMANDS {
@@ -283,7 +283,7 @@ fn changed_and_cut_append_only_files_are_loaded_or_refused() {
         changed[at] ^= 1 << rng.below(8);
         let (result, left) = try_load(&changed);
         match result {
-            // Loaded whole, or cut back to what is whole.
+            // The file was loaded completely, or truncated to its last complete record.
             Ok(()) => assert!(changed.starts_with(&left), "byte {at}"),
             Err(why) => {
                 assert!(!why.is_empty());
@@ -294,7 +294,7 @@ fn changed_and_cut_append_only_files_are_loaded_or_refused() {
     for end in 0..bytes.len() {
         let (result, left) = try_load(&bytes[..end]);
         assert_eq!(result, Ok(()), "cut at {end}");
-        // It is whole now.
+        // The repaired file loads without further changes.
         assert_eq!(try_load(&left), (Ok(()), left.clone()), "cut at {end}");
     }
     drop(std::fs::remove_dir_all(folder));
@@ -327,7 +327,7 @@ fn a_database_has_one_section_and_the_file_the_oldest_version() {
     };
     let bytes = snapshot(engine, &folder);
     assert_eq!((&bytes[..9], sections(&bytes)), (&b"REDIS0010"[..], vec![0, 1, 2]));
-    // Fields that expire need another version, and only for as long as there are any.
+    // A newer RDB version is needed only while hash fields have TTLs.
     let mut client = Client::new(engine);
     client.command(&[b"HEXPIRE", b"hash", b"1000", b"FIELDS", b"1", b"f"]);
     assert_eq!(&snapshot(engine, &folder)[..9], b"REDIS0012");

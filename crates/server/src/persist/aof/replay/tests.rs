@@ -190,7 +190,7 @@ fn failures_come_after_all_before_them() {
     let (result, digest) = replayed(engine, &bytes, 4);
     let why = result.unwrap_err();
     assert!(why.contains(&format!("at offset {whole} is refused: ERR unknown command")), "{why}");
-    // All before it has run.
+    // All preceding commands have run.
     assert_eq!(digest, replayed(engine, &bytes[..whole as usize], 1).1);
     bytes.truncate(whole as usize);
     bytes.extend_from_slice(b"nonsense");
