@@ -1,9 +1,8 @@
 //! A connection's unread bytes.
 //!
-//! Most reads end at a command's end, so a loop reads into one buffer of its own and a connection
-//! keeps bytes only for what is incomplete: ten thousand idle connections hold no buffer. When a
-//! large argument is in progress its room is reserved ahead and the socket is read straight into
-//! it.
+//! Most reads end at a command boundary. An event loop therefore reads into one shared buffer, and
+//! a connection stores only an incomplete command. Idle connections hold no buffer. For a large
+//! argument, capacity is reserved in advance and the socket is read directly into it.
 //!
 //! Limit: an announced length reserves at most `ANNOUNCED` bytes. Beyond that, capacity at most
 //! doubles with the data received, so announcing 512 MB and sending one byte costs 8 MB. A very
@@ -13,7 +12,7 @@ use std::io;
 
 use crate::socket::Socket;
 
-/// Bytes of a loop's read buffer.
+/// Size of an event loop's read buffer, in bytes.
 pub const SCRATCH: usize = 64 * 1024;
 /// Maximum bytes per direct read into a large argument.
 const STEP: usize = 4 * SCRATCH;
@@ -28,7 +27,7 @@ const ANNOUNCED: usize = 8 << 20;
 pub struct Input {
     /// Bytes of a command that is not complete.
     pending: Vec<u8>,
-    /// Bytes that the command needs at least.
+    /// Minimum total bytes that the incomplete command needs.
     wanted: usize,
 }
 
@@ -44,12 +43,12 @@ pub enum Got {
 }
 
 impl Input {
-    /// Bytes held.
+    /// Number of buffered bytes.
     pub fn len(&self) -> usize {
         self.pending.len()
     }
 
-    /// Whether none is held.
+    /// Whether no input is buffered.
     pub fn is_empty(&self) -> bool {
         self.pending.is_empty()
     }
@@ -59,8 +58,8 @@ impl Input {
         self.pending.capacity() - self.pending.len()
     }
 
-    /// Reads once: into `scratch` when nothing is pending, else behind what is pending.
-    /// [`Input::take`] gives what there is to parse afterwards.
+    /// Reads from the socket once. Appends to the pending bytes if there are any, and otherwise
+    /// fills `scratch`. [`Input::take`] returns the pending bytes.
     pub fn read(&mut self, socket: &mut Socket, scratch: &mut [u8]) -> io::Result<Got> {
         if self.pending.is_empty() {
             return Ok(match socket.read(scratch)? {
@@ -72,8 +71,8 @@ impl Input {
         let have = self.pending.len();
         let missing = self.wanted.saturating_sub(have);
         if missing > scratch.len() {
-            // The rest of a large argument: read it to where it will be parsed.
-            // A step at a time, since each step's room is zeroed before it is read into.
+            // Read the rest of a large argument directly into the query buffer. Read in steps,
+            // because the space must be zeroed first.
             let mut pending = std::mem::take(&mut self.pending);
             Self::grow(&mut pending, self.wanted);
             self.pending = pending;
@@ -98,13 +97,13 @@ impl Input {
         }
     }
 
-    /// Takes the bytes to parse: what is pending, or, when nothing was, the first `got` of `scratch`.
-    /// Give the rest back with [`Input::keep`].
+    /// Removes and returns the pending bytes for parsing. Return the unconsumed part with
+    /// [`Input::keep`].
     pub fn take(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.pending)
     }
 
-    /// Keeps what was not consumed of `bytes`, which were taken.
+    /// Stores `bytes` as pending input, without the first `consumed` bytes.
     pub fn keep(&mut self, mut bytes: Vec<u8>, consumed: usize, wanted: usize) {
         bytes.drain(..consumed);
         if bytes.is_empty() && bytes.capacity() > KEEP {
@@ -137,7 +136,7 @@ impl Input {
     /// Reserves capacity for an incomplete argument, bounded by the data actually received.
     fn grow(bytes: &mut Vec<u8>, wanted: usize) {
         let room = wanted.min((2 * bytes.len()).max(ANNOUNCED));
-        // Capacity for the next step is enough: it is grown again when that has come.
+        // Capacity for the next read is enough; the buffer grows again afterwards.
         let enough = wanted.min(bytes.len() + STEP);
         if wanted > SCRATCH && bytes.capacity() < enough {
             bytes.reserve_exact(room.max(enough) - bytes.len());

@@ -1,7 +1,7 @@
-//! The addresses that clients connect to.
+//! Listening sockets and `bind` address parsing.
 //!
-//! A `bind` word is an address, `*` (every IPv4 address), `::*` (every IPv6 address) or a host's name, with
-//! a `-` before it when it may be missing. Failure: the system's error, as it is.
+//! A `bind` argument is an address, `*` (every IPv4 address), `::*` (every IPv6 address) or a host
+//! name. A `-` prefix marks it as optional. OS errors are returned unchanged.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
@@ -26,7 +26,7 @@ pub enum Listener {
 /// A parsed `bind` address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BindAddr {
-    /// The address.
+    /// The IP address to listen on.
     pub ip: IpAddr,
     /// The address has a `-` prefix and is skipped if unavailable.
     pub optional: bool,
@@ -44,8 +44,8 @@ impl BindAddr {
         Some(Self { ip, optional })
     }
 
-    /// Reads a `bind` word; a host name is looked up, which may take a while. Redis and Valkey:
-    /// names are looked up as IPv4 only.
+    /// Parses a `bind` argument and resolves a host name, which may block. As in Redis and Valkey,
+    /// names resolve to IPv4 only.
     pub fn resolve(word: &str) -> Option<Self> {
         Self::parse(word).or_else(|| {
             let (host, optional) = Self::split(word);
@@ -54,7 +54,7 @@ impl BindAddr {
         })
     }
 
-    /// Whether a `bind` word may be missing, without looking it up.
+    /// Whether a `bind` argument is marked as optional. Does not resolve it.
     pub fn is_optional(word: &str) -> bool {
         Self::split(word).1
     }
@@ -84,8 +84,8 @@ impl Listener {
         Ok(Self::Tcp(TcpListener::from_std(socket.into())))
     }
 
-    /// Listens on a path, with permissions other than the usual when `mode` is not 0. A file that
-    /// is there is replaced, as in Redis and Valkey: mostly it is the socket of an earlier process.
+    /// Listens on a Unix socket, with permissions `mode` unless it is 0. As in Redis and Valkey, an
+    /// existing file is replaced; it is usually a stale socket.
     pub fn unix(path: &Path, mode: u32, backlog: u32) -> io::Result<Self> {
         use std::os::unix::fs::PermissionsExt;
         // If removal fails, bind reports the more useful error.
@@ -110,7 +110,7 @@ impl Listener {
         source.register(registry, token, Interest::READABLE)
     }
 
-    /// Takes one connection; `None` when there is none now.
+    /// Accepts one connection; `None` if none is pending.
     pub fn accept(&self) -> io::Result<Option<Socket>> {
         let result = match self {
             Self::Tcp(listener) => listener.accept().map(|(stream, _)| Socket::Tcp(stream)),

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-/// Connects to `address` within `patience`, from `source` if that is given: an address or a host's name.
+/// Connects to `address` with the timeout `patience`. `source` is an optional local address or host
+/// name to bind to.
 pub fn connect(
     address: &SocketAddr,
     source: Option<&str>,
@@ -52,7 +53,7 @@ mod tests {
         };
         assert_eq!(source(None), IpAddr::V4(Ipv4Addr::LOCALHOST));
         assert_eq!(source(Some("127.0.0.2")), IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2)));
-        // Neither of this machine nor of this family.
+        // A source address that is not local or has the wrong family is ignored.
         assert_eq!(source(Some("192.0.2.1")), IpAddr::V4(Ipv4Addr::LOCALHOST));
         assert_eq!(source(Some("::1")), IpAddr::V4(Ipv4Addr::LOCALHOST));
     }

@@ -1,9 +1,9 @@
 //! A client's connection: TCP, TLS over TCP, or unix; non-blocking.
 //!
-//! The rest of the server sees plain bytes in and out only. What TLS needs beyond that: a handshake
-//! before the first byte ([`Socket::handshake`]), buffered input that triggers no event
-//! ([`Socket::may_hold_more`]), and records that were made and not yet sent
-//! ([`Socket::finish_write`]). For the other two kinds these are no-ops.
+//! The rest of the server sees only plaintext. TLS adds three concerns: a handshake before the
+//! first byte ([`Socket::handshake`]), buffered input that triggers no event
+//! ([`Socket::may_hold_more`]), and unsent records ([`Socket::finish_write`]). For the other two
+//! kinds these are no-ops.
 //!
 //! Plain sockets use raw system calls. The libc wrappers are cancellation points, which cost two
 //! atomic instructions each in a multi-threaded process.
@@ -26,14 +26,14 @@ use crate::tls::TlsStream;
 pub enum Socket {
     /// A TCP connection.
     Tcp(TcpStream),
-    /// A connection by the unix socket.
+    /// A Unix socket connection.
     Unix(UnixStream),
     /// A TCP connection with TLS.
     Tls(Box<TlsStream>),
 }
 
 impl Socket {
-    /// The TCP connection below, if there is one.
+    /// The underlying TCP stream; `None` for a Unix socket.
     fn tcp(&self) -> Option<&TcpStream> {
         match self {
             Self::Tcp(stream) => Some(stream),
@@ -58,7 +58,7 @@ impl Socket {
         Ok(())
     }
 
-    /// Peer's and own address, as CLIENT LIST shows them.
+    /// The remote and local addresses, as CLIENT LIST shows them.
     pub fn addresses(&self, unix_path: &str) -> (String, String) {
         let Some(stream) = self.tcp() else {
             return (format!("{unix_path}:0"), format!("{unix_path}:0"));
@@ -85,7 +85,7 @@ impl Socket {
         matches!(self, Self::Tls(_))
     }
 
-    /// The file descriptor, to show.
+    /// The file descriptor, for display in CLIENT LIST.
     pub fn fd(&self) -> RawFd {
         match self {
             Self::Tcp(stream) => stream.as_raw_fd(),
@@ -117,7 +117,7 @@ impl Socket {
         }
     }
 
-    /// The certificate that the client has shown, in DER.
+    /// The DER-encoded certificate that the client presented, if any.
     pub fn certificate(&self) -> Option<&[u8]> {
         match self {
             Self::Tcp(_) | Self::Unix(_) => None,
@@ -125,7 +125,7 @@ impl Socket {
         }
     }
 
-    /// Reads once; `None` when there is nothing now.
+    /// Reads once and returns the byte count; `None` if the read would block.
     pub fn read(&mut self, into: &mut [u8]) -> io::Result<Option<usize>> {
         loop {
             let result = match self {
@@ -150,12 +150,12 @@ impl Socket {
         }
     }
 
-    /// Writes once; `None` when the socket takes nothing now.
+    /// Writes once and returns the byte count; `None` if the write would block.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<Option<usize>> {
         self.write_vectored(&[IoSlice::new(bytes)])
     }
 
-    /// Writes several parts at once; `None` when the socket takes nothing now.
+    /// Writes several buffers at once and returns the byte count; `None` if the write would block.
     pub fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<Option<usize>> {
         loop {
             let result = match (&mut *self, parts) {

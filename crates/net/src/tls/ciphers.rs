@@ -1,8 +1,8 @@
 //! Selects ciphers and protocol versions from lists in OpenSSL syntax.
 //!
-//! Every suite here is an authenticated one with forward secrecy: three of TLS 1.3 and six of TLS
-//! 1.2. A list may name others that OpenSSL has, as lists written for it do; these are skipped and
-//! reported. A list that leaves nothing is an error.
+//! All supported suites use authenticated encryption and forward secrecy: three for TLS 1.3 and six
+//! for TLS 1.2. Other OpenSSL names in a list are skipped and reported. A list that selects no
+//! supported suite is an error.
 //!
 //! Source: OpenSSL's manual page `ciphers(1)`; the directives `tls-ciphers`, `tls-ciphersuites` and
 //! `tls-protocols` of redis.conf 7.0.
@@ -11,7 +11,7 @@ use rustls::crypto::ring::cipher_suite as ring;
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
-/// A suite of TLS 1.2: its name to OpenSSL and the classes it is in beside those of all.
+/// A TLS 1.2 cipher suite with its OpenSSL name and its specific cipher classes.
 struct Suite {
     name: &'static str,
     standard: &'static str,
@@ -19,7 +19,7 @@ struct Suite {
     suite: SupportedCipherSuite,
 }
 
-/// In the order of preference.
+/// The supported TLS 1.2 cipher suites, in order of preference.
 const SUITES: [Suite; 6] = [
     Suite {
         name: "ECDHE-ECDSA-AES256-GCM-SHA384",
@@ -79,7 +79,7 @@ pub(super) struct Chosen<T> {
 }
 
 fn is_in(suite: &Suite, word: &str) -> bool {
-    // `ECDHE+AESGCM` is what is in both.
+    // `ECDHE+AESGCM` selects the intersection of both classes.
     word.split('+').all(|word| {
         suite.name == word
             || suite.standard == word
@@ -88,8 +88,8 @@ fn is_in(suite: &Suite, word: &str) -> bool {
     })
 }
 
-/// `tls-ciphers`. Words append, `!` removes permanently, `-` removes, `+` moves to the end;
-/// `@STRENGTH` and similar change nothing, since all suites are strong.
+/// Evaluates a `tls-ciphers` list. A plain name appends, `!` removes permanently, `-` removes, `+`
+/// moves to the end; `@STRENGTH` and similar change nothing, since all suites are strong.
 pub(super) fn ciphers(list: &str) -> Chosen<SupportedCipherSuite> {
     let (mut offered, mut banned): (Vec<usize>, Vec<usize>) = Default::default();
     let mut left_out = Vec::new();
@@ -124,7 +124,7 @@ pub(super) fn ciphers(list: &str) -> Chosen<SupportedCipherSuite> {
     Chosen { offered: offered.into_iter().map(|index| SUITES[index].suite).collect(), left_out }
 }
 
-/// `tls-ciphersuites`: names of TLS 1.3, with colons between them.
+/// Evaluates `tls-ciphersuites`, a colon-separated list of TLS 1.3 suite names.
 pub(super) fn cipher_suites(list: &str) -> Chosen<SupportedCipherSuite> {
     if list.is_empty() {
         let offered = SUITES_13.iter().map(|(_, suite)| *suite).collect();

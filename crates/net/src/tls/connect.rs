@@ -1,11 +1,11 @@
-//! A TLS connection to another server for a thread of its own: blocking, plain bytes in and out.
+//! A blocking TLS connection to another server, for use on a dedicated thread.
 //!
 //! Reads and writes obey the socket's timeouts. A read that fails with `WouldBlock` or `TimedOut`
 //! loses nothing and can be retried. One socket read takes up to 64 KB of records, and one call
 //! returns as much of their plaintext as fits. The rest is buffered.
 //!
-//! The handshake comes first, step by step ([`TlsClient::handshake`]), so that the caller can look at its clock
-//! and at what others want between two waits; this file reads no clock.
+//! The handshake runs in steps ([`TlsClient::handshake`]), so that the caller can check for
+//! timeouts and cancellation between waits. This module reads no clock.
 //!
 //! Failure: a peer's protocol violation is an `InvalidData` error with rustls' message, and an
 //! alert is sent if possible. A failed write may be partial and leaves the connection unusable. EOF
@@ -22,11 +22,11 @@ use rustls::pki_types::ServerName;
 
 use super::config::Connector;
 
-/// Maximum bytes of one read of the socket.
+/// Maximum bytes per socket read.
 const RECORDS: usize = 64 << 10;
 
 impl Connector {
-    /// The client's side of a new connection.
+    /// Creates the rustls client state for a new connection.
     pub(super) fn connection(&self) -> io::Result<ClientConnection> {
         // No name is sent or checked, so any will do.
         let name = ServerName::from(std::net::IpAddr::from([127, 0, 0, 1]));
@@ -41,7 +41,7 @@ pub struct TlsClient {
     records: Box<[u8]>,
     /// The range of `records` not yet passed to rustls.
     unfed: Range<usize>,
-    /// Plain bytes that wait within rustls.
+    /// Plaintext bytes buffered in rustls.
     readable: usize,
     /// The peer has closed the connection.
     closed: bool,
@@ -57,7 +57,7 @@ impl fmt::Debug for TlsClient {
 }
 
 impl TlsClient {
-    /// TLS over a connection that is open and blocks; the handshake follows.
+    /// Wraps a connected blocking socket in TLS. Does not perform the handshake.
     pub fn new(tcp: TcpStream, connector: &Connector) -> io::Result<Self> {
         Ok(Self {
             tcp,
@@ -74,10 +74,10 @@ impl TlsClient {
         &self.tcp
     }
 
-    /// One step of the handshake, which waits for the socket once at most; true when the handshake
-    /// is complete. A step that timed out may be repeated.
+    /// Advances the handshake, blocking on the socket at most once. Returns true when it is
+    /// complete. A step that timed out may be repeated.
     ///
-    /// A server that refuses this side's certificate may say so only after that, to the first read.
+    /// If the server rejects the client certificate, the error may appear only on the first read.
     pub fn handshake(&mut self) -> io::Result<bool> {
         self.send()?;
         if self.tls.is_handshaking() {
@@ -94,7 +94,7 @@ impl TlsClient {
         Ok(!self.tls.is_handshaking())
     }
 
-    /// Sends all records that wait.
+    /// Sends all pending TLS records.
     fn send(&mut self) -> io::Result<()> {
         while self.tls.wants_write() {
             if self.tls.write_tls(&mut self.tcp)? == 0 {
@@ -104,7 +104,7 @@ impl TlsClient {
         Ok(())
     }
 
-    /// Reads the socket once, when all records that were read before have been given away.
+    /// Reads the socket once. All earlier records must have been passed to rustls.
     fn receive(&mut self) -> io::Result<()> {
         if self.unfed.is_empty() && !self.closed {
             let bytes = self.tcp.read(&mut self.records)?;
@@ -114,7 +114,8 @@ impl TlsClient {
         Ok(())
     }
 
-    /// Gives rustls some of the records. Only when no plain bytes wait there, so that these stay few.
+    /// Passes buffered records to rustls. Called only when rustls holds no plaintext, which keeps
+    /// its buffer small.
     fn feed(&mut self) -> io::Result<()> {
         let mut records = &self.records[self.unfed.clone()];
         let taken = self.tls.read_tls(&mut records)?;
@@ -122,7 +123,7 @@ impl TlsClient {
         let state = match self.tls.process_new_packets() {
             Ok(state) => state,
             Err(error) => {
-                // The alert is for the other side; if it cannot be sent, this error still stands.
+                // Sending the alert is best effort; the original error is returned.
                 drop(self.send());
                 return Err(io::Error::new(io::ErrorKind::InvalidData, error));
             }
@@ -136,7 +137,7 @@ impl TlsClient {
         Ok(())
     }
 
-    /// The plain bytes of what was read, as far as there is room.
+    /// Copies as much received plaintext as fits into `into`. Returns the byte count.
     fn take(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let mut filled = 0;
         while filled < into.len() {

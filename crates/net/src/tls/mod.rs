@@ -1,14 +1,14 @@
-//! TLS below the event loop: configurations made from files, and streams that look like sockets.
+//! TLS support: configurations built from files, and streams with a socket-like interface.
 //!
 //! - [`options`]: TLS options and change detection for their files;
 //! - [`config`]: builds acceptors and connectors;
-//! - [`stream`]: a connection without blocking, plain bytes in and out;
+//! - [`stream`]: a non-blocking TLS connection;
 //! - [`connect`]: a connection to another server for a thread that may block;
 //! - [`subject`]: the names in a certificate, for finding a client's user;
-//! - `ciphers`: cipher lists in OpenSSL's words; `sessions`: sessions that clients may resume.
+//! - `ciphers`: cipher lists in OpenSSL syntax; `sessions`: sessions that clients may resume.
 //!
-//! The protocol itself is rustls', with ring's cryptography. A configuration is immutable and shared by the
-//! connections that began with it; a change makes another one.
+//! rustls implements the protocol, using ring for cryptography. A configuration is immutable and
+//! shared by the connections that started with it; a change builds a new one.
 
 mod ciphers;
 pub mod config;

@@ -1,14 +1,13 @@
 //! TLS options, independent of the configuration syntax.
 //!
-//! Paths are as written: relative ones lead from the process' working directory. A [`Stamp`] tells
-//! whether any of the files may have changed since it was taken, by their sizes and times of
-//! change.
+//! Relative paths are resolved from the working directory. A [`Stamp`] detects file changes by size
+//! and modification time.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-/// Whether clients show a certificate (`tls-auth-clients`).
+/// Whether clients must present a certificate (`tls-auth-clients`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Verify {
     /// No client certificate is requested.
@@ -23,7 +22,7 @@ pub enum Verify {
 /// Size and lifetime of the session cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionLimits {
-    /// Sessions, at least 1.
+    /// Maximum number of cached sessions, at least 1.
     pub entries: usize,
     /// Session lifetime in seconds.
     pub seconds: u64,
@@ -32,37 +31,38 @@ pub struct SessionLimits {
 /// The TLS options. Each field names its directive.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Options {
-    /// `tls-cert-file`: the certificate, with intermediate ones after it.
+    /// Path of the server's certificate, followed by any intermediates (`tls-cert-file`).
     pub cert_file: Option<PathBuf>,
-    /// `tls-key-file`
+    /// Path of the server's private key (`tls-key-file`).
     pub key_file: Option<PathBuf>,
-    /// `tls-key-file-pass`; empty for none.
+    /// Passphrase of the server's private key (`tls-key-file-pass`); empty for none.
     pub key_pass: Vec<u8>,
-    /// `tls-client-cert-file`: shown to servers that are connected to, instead of `cert_file`.
+    /// Path of the certificate that replaces `cert_file` for outbound connections
+    /// (`tls-client-cert-file`).
     pub client_cert_file: Option<PathBuf>,
-    /// `tls-client-key-file`
+    /// Path of the private key for outbound connections (`tls-client-key-file`).
     pub client_key_file: Option<PathBuf>,
-    /// `tls-client-key-file-pass`
+    /// Passphrase of the private key for outbound connections (`tls-client-key-file-pass`).
     pub client_key_pass: Vec<u8>,
-    /// `tls-ca-cert-file`
+    /// File of trusted CA certificates (`tls-ca-cert-file`).
     pub ca_file: Option<PathBuf>,
-    /// `tls-ca-cert-dir`
+    /// Directory of trusted CA certificates (`tls-ca-cert-dir`).
     pub ca_dir: Option<PathBuf>,
-    /// `tls-auth-clients`
+    /// Whether clients must present a certificate (`tls-auth-clients`).
     pub verify: Verify,
-    /// `tls-protocols`; empty for the default.
+    /// Allowed TLS versions (`tls-protocols`); empty for the default.
     pub protocols: String,
-    /// `tls-ciphers`; empty for the default.
+    /// Allowed TLS 1.2 ciphers (`tls-ciphers`); empty for the default.
     pub ciphers: String,
-    /// `tls-ciphersuites`; empty for the default.
+    /// Allowed TLS 1.3 cipher suites (`tls-ciphersuites`); empty for the default.
     pub cipher_suites: String,
-    /// `tls-prefer-server-ciphers`
+    /// Whether the server's cipher order takes precedence (`tls-prefer-server-ciphers`).
     pub prefer_server_ciphers: bool,
-    /// `tls-session-caching` and similar; `None`: no session can be resumed.
+    /// The session cache limits; `None` if `tls-session-caching` is off.
     pub sessions: Option<SessionLimits>,
 }
 
-/// A file's time of change and size; `None` when it cannot be examined.
+/// A file's modification time and size; `None` if its metadata is unreadable.
 type FileStamp = Option<(SystemTime, u64)>;
 
 /// Sizes and modification times of the files in [`Options`].
@@ -70,7 +70,7 @@ type FileStamp = Option<(SystemTime, u64)>;
 pub struct Stamp(Vec<(PathBuf, FileStamp)>);
 
 impl Options {
-    /// Looks at all files, those of the directory of authorities too. O(files).
+    /// Reads the metadata of all configured files, including those in the CA directory.
     pub fn stamp(&self) -> Stamp {
         let files = [
             &self.cert_file,
@@ -92,7 +92,7 @@ fn look(path: &Path) -> FileStamp {
     Some((meta.modified().ok()?, meta.len()))
 }
 
-/// The regular files of a directory and what links there lead to, in order of name.
+/// Lists a directory's regular files, following symbolic links, sorted by name.
 pub(super) fn files_of(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder)? {

@@ -1,11 +1,11 @@
 //! The TLS session cache: a bounded store of secrets with expiry times.
 //!
-//! A session holds the certificate that its client showed, so that a resumed connection has the
+//! A session holds the certificate that its client presented, so that a resumed connection has the
 //! same user. Each configuration has its own cache, so a reload invalidates sessions verified by
 //! the old CAs.
 //!
-//! Limits: entries and seconds as configured, and [`BYTES_MAX`] in all; the oldest go first. Lock: one mutex,
-//! a leaf, taken in handshakes only.
+//! Limits: entries and seconds as configured, and [`BYTES_MAX`] in total; the oldest sessions are
+//! evicted first. Lock: one mutex, a leaf, taken in handshakes only.
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
@@ -16,7 +16,7 @@ use rustls::server::StoresServerSessions;
 
 use super::options::SessionLimits;
 
-/// Bytes of all keys and values: a client's chain of certificates may be long.
+/// Maximum total size of the session cache in bytes, because certificate chains can be long.
 const BYTES_MAX: usize = 32 << 20;
 
 /// A bounded TLS session cache.
@@ -130,7 +130,7 @@ mod tests {
         }
         assert_eq!((memory.by_key.len(), memory.order.len(), memory.bytes), (3, 3, 303));
         assert!(!memory.by_key.contains_key(&[1][..]) && memory.by_key.contains_key(&[2][..]));
-        // What was taken keeps its place in the order only until it is the oldest.
+        // A removed session stays in the eviction queue until it reaches the front.
         assert!(memory.remove(&[4]).is_some() && memory.remove(&[4]).is_none());
         let later = start + Duration::from_secs(10);
         assert!(memory.put(vec![9], vec![0; 10], later, limits));

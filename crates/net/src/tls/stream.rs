@@ -1,4 +1,4 @@
-//! A TLS connection without blocking: plain bytes in and out, records below.
+//! A non-blocking TLS connection with a plaintext interface.
 //!
 //! Reading: one socket read takes up to 64 KB into a per-thread buffer. The records are fed to
 //! rustls in pieces and their plaintext goes straight to the caller, so rustls' buffers stay small.
@@ -11,7 +11,7 @@
 //!
 //! Failure: a peer's protocol violation is an `InvalidData` error with rustls' message, and an
 //! alert is sent if possible. Limits: a handshake message of 64 KB, unread records of 64 KB, and
-//! the plain bytes of one record.
+//! the plaintext of one record.
 
 use std::cell::Cell;
 use std::fmt;
@@ -22,7 +22,7 @@ use rustls::{Connection, ServerConnection};
 
 use super::config::{Acceptor, Connector};
 
-/// Maximum bytes of one read, as much as a loop's own buffer.
+/// Maximum bytes per socket read; equals the event loop's read buffer size.
 const RECORDS: usize = crate::input::SCRATCH;
 /// Maximum reads without plaintext per call, for fairness to other connections.
 const ROUNDS_MAX: usize = 4;
@@ -42,7 +42,7 @@ pub struct TlsStream {
     tls: Connection,
     /// Records that were read and not yet given to rustls.
     unfed: Vec<u8>,
-    /// Plain bytes that wait within rustls.
+    /// Plaintext bytes buffered in rustls.
     readable: usize,
     /// The last read left nothing in the socket.
     drained: bool,
@@ -62,13 +62,13 @@ impl fmt::Debug for TlsStream {
 }
 
 impl TlsStream {
-    /// The server's side of a connection that was accepted; the handshake follows.
+    /// Creates the server side of an accepted connection. Does not perform the handshake.
     pub fn accept(stream: TcpStream, acceptor: &Acceptor) -> io::Result<Self> {
         let tls = ServerConnection::new(acceptor.0.clone()).map_err(io::Error::other)?;
         Ok(Self::new(stream, tls.into()))
     }
 
-    /// The client's side of a connection that was opened or is being opened; the handshake follows.
+    /// Creates the client side of an open or connecting socket. Does not perform the handshake.
     pub fn connect(stream: TcpStream, connector: &Connector) -> io::Result<Self> {
         Ok(Self::new(stream, connector.connection()?.into()))
     }
@@ -90,7 +90,7 @@ impl TlsStream {
         &self.stream
     }
 
-    /// The underlying socket, to register.
+    /// The underlying socket, for registration with a poller.
     pub fn tcp_mut(&mut self) -> &mut TcpStream {
         &mut self.stream
     }
@@ -100,7 +100,7 @@ impl TlsStream {
         self.tls.is_handshaking()
     }
 
-    /// The certificate that the other side has shown, in DER; it has been verified.
+    /// The peer's verified certificate in DER encoding, if any.
     pub fn certificate(&self) -> Option<&[u8]> {
         self.tls.peer_certificates()?.first().map(AsRef::as_ref)
     }
@@ -110,8 +110,8 @@ impl TlsStream {
         size_of::<Self>() + STATE + self.unfed.capacity() + self.readable
     }
 
-    /// Continues with the handshake as far as the socket allows; true when it is complete. Call it
-    /// at every edge of either side, and again when [`TlsStream::may_hold_more`].
+    /// Advances the handshake without blocking. Returns true when it is complete. Call this on
+    /// every readiness event, and again while [`TlsStream::may_hold_more`] is true.
     pub fn handshake(&mut self) -> io::Result<bool> {
         self.drained = false;
         self.send()?;
@@ -152,7 +152,7 @@ impl TlsStream {
         !self.drained || self.readable > 0 || !self.unfed.is_empty() || self.closed
     }
 
-    /// Gives the caller the plain bytes that wait within rustls.
+    /// Copies plaintext buffered in rustls to `into`. Returns the byte count.
     fn take(&mut self, into: &mut [u8]) -> io::Result<usize> {
         if self.readable == 0 || into.is_empty() {
             return Ok(0);
@@ -162,7 +162,7 @@ impl TlsStream {
         Ok(bytes)
     }
 
-    /// Takes the records that wait here, or reads the socket once, and gives the caller their plain bytes.
+    /// Decrypts buffered records into `into`, or reads the socket once if there are none.
     fn round(&mut self, into: &mut [u8]) -> io::Result<usize> {
         if !self.unfed.is_empty() {
             let records = std::mem::take(&mut self.unfed);
@@ -171,7 +171,7 @@ impl TlsStream {
         let mut buffer = BUFFER.take();
         buffer.resize(RECORDS, 0);
         let result = self.read_records(&mut buffer).and_then(|bytes| {
-            // As much as fits is read, so that hardly anything is left to wait here.
+            // The read is sized to fit the caller's buffer, so little remains buffered here.
             self.feed(&buffer[..bytes], into)
         });
         BUFFER.set(buffer);
@@ -197,7 +197,7 @@ impl TlsStream {
         }
     }
 
-    /// Gives records to rustls until they are gone or the caller's room is full.
+    /// Passes records to rustls until all are consumed or `into` is full.
     fn feed(&mut self, mut records: &[u8], into: &mut [u8]) -> io::Result<usize> {
         let mut filled = 0;
         if !self.greeted
@@ -222,7 +222,7 @@ impl TlsStream {
             let state = match self.tls.process_new_packets() {
                 Ok(state) => state,
                 Err(error) => {
-                    // The alert is for the other side; if it cannot be sent, this error still stands.
+                    // Sending the alert is best effort; the original error is returned.
                     drop(self.send());
                     return Err(io::Error::new(io::ErrorKind::InvalidData, error));
                 }
@@ -237,7 +237,7 @@ impl TlsStream {
         Ok(filled)
     }
 
-    /// Takes plain bytes; `None` when the socket takes no records now.
+    /// Encrypts and sends plaintext. Returns the bytes accepted; `None` if the write would block.
     pub fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<Option<usize>> {
         if !self.send()? {
             return Ok(None);
@@ -250,12 +250,12 @@ impl TlsStream {
         Ok(Some(bytes))
     }
 
-    /// Sends what was taken; false when some of it waits for the socket.
+    /// Flushes pending TLS records. Returns false if the socket is full.
     pub fn finish_write(&mut self) -> io::Result<bool> {
         self.send()
     }
 
-    /// Whether records wait for the socket.
+    /// Whether TLS records are waiting to be sent.
     pub fn has_unsent(&self) -> bool {
         self.tls.wants_write()
     }
@@ -264,7 +264,7 @@ impl TlsStream {
     pub fn close(&mut self) {
         if !self.tls.is_handshaking() {
             self.tls.send_close_notify();
-            // The socket is closed next, whatever comes of this.
+            // Ignore errors, because the socket is closed next.
             drop(self.send());
         }
     }

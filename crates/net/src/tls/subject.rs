@@ -47,7 +47,7 @@ mod tests {
         let der = Authority::new().issue("alice").0.der().to_vec();
         assert_eq!(common_name(&der), Some(b"alice".to_vec()));
         assert_eq!(uris(&der), [format!("{URN}alice").into_bytes()]);
-        // Cut anywhere or changed anywhere, it is read without a panic.
+        // Parsing a truncated or corrupted certificate never panics.
         for at in 0..der.len() {
             drop((common_name(&der[..at]), uris(&der[..at])));
             for flip in [1, 0x80, 0xff] {

@@ -48,7 +48,7 @@ impl Folder {
         Self(folder)
     }
 
-    /// Files of an authority and a certificate by it, and options that name them.
+    /// Writes a CA and a certificate issued by it to files. Returns options that refer to them.
     pub(crate) fn options(&self, authority: &Authority, name: &str) -> Options {
         let write = |file: String, text: String| {
             let path = self.0.join(file);

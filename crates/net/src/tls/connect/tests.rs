@@ -1,4 +1,4 @@
-//! Against rustls' own blocking server, on a thread of its own.
+//! Tests against a blocking rustls server on a separate thread.
 
 use std::net::TcpListener;
 use std::thread;
@@ -13,7 +13,7 @@ use crate::tls::{Acceptor, ConfigError};
 
 type Served = StreamOwned<ServerConnection, TcpStream>;
 
-/// A connection to a server that does what it is told on a thread of its own.
+/// Connects to a test server that runs a closure on a separate thread.
 fn with_server<T: Send>(
     acceptor: &Acceptor,
     connector: &Connector,
@@ -114,7 +114,7 @@ fn time_outs_lose_nothing() {
         let mut got = [0; 6];
         let mut filled = 0;
         while filled < 3 {
-            // One at a time: the rest waits here.
+            // Read one byte at a time, so that the rest stays buffered.
             filled += patiently(client.read(&mut got[filled..filled + 1]));
         }
         assert!(is_silence(&client.read(&mut got[3..]).unwrap_err()));
@@ -136,7 +136,7 @@ fn who_is_believed() {
     let acceptor = Acceptor::new(&options).unwrap().made;
     let serve = |mut served: Served| served.read_exact(&mut [0; 1]).is_ok();
 
-    // The certificate is for "localhost", and no name at all is asked for.
+    // The certificate is for "localhost", but no host name is checked.
     let mut own = folder.options(&authority, "client");
     own.client_cert_file = own.cert_file.take();
     own.client_key_file = own.key_file.take();
@@ -155,7 +155,7 @@ fn who_is_believed() {
     });
     assert!(!answered);
 
-    // Without a certificate of one's own: refused by a server that wants one.
+    // A server that requires a certificate rejects a client without one.
     let nobody = Options { client_cert_file: None, client_key_file: None, ..own.clone() };
     let connector = Connector::new(&nobody).unwrap().made;
     let answered = with_server(&acceptor, &connector, serve, |mut client| {
@@ -173,8 +173,8 @@ fn who_is_believed() {
     assert!(answered);
 }
 
-/// A certificate for links without its key is omitted, as Redis and Valkey do; the server's then
-/// serves.
+/// As in Redis and Valkey, a client certificate without its key is ignored, and the server
+/// certificate is used.
 #[test]
 fn half_a_pair() {
     let (_authority, _folder, mut options) = files("half");

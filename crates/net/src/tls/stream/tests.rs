@@ -19,7 +19,7 @@ fn sockets() -> (TcpStream, TcpStream) {
     (TcpStream::from_std(client), TcpStream::from_std(server))
 }
 
-/// Client and server that share an authority; the handshake is yet to be.
+/// Creates a client and server that trust the same CA, before their handshake.
 fn pair(change: impl Fn(&mut Options)) -> (TlsStream, TlsStream) {
     let authority = Authority::new();
     let folder = Folder::new(&format!("{:?}", std::thread::current().id()));
@@ -119,7 +119,7 @@ fn a_full_socket_takes_nothing_and_loses_nothing() {
     while let Some(bytes) = write(&mut server, &sent[at..]).unwrap() {
         at += bytes;
     }
-    // The socket's buffers are full; what rustls holds beside them is little.
+    // The socket buffers are full, and rustls buffers only a little more.
     assert!(at < sent.len() && server.has_unsent() && !server.finish_write().unwrap());
     let deadline = deadline();
     let mut got = Vec::new();
@@ -172,7 +172,7 @@ fn what_is_no_handshake_is_an_error() {
         in_time(deadline);
     };
     assert_eq!(error.kind(), io::ErrorKind::InvalidData);
-    // The client hears nothing, not even an alert.
+    // The client receives nothing, not even an alert.
     drop(server);
     while let Err(error) = (&client.stream).read(&mut [0; 10]).map(|bytes| assert_eq!(bytes, 0)) {
         if error.kind() != io::ErrorKind::WouldBlock {
@@ -215,7 +215,8 @@ fn certificates_are_asked_for_as_configured() {
     assert!(shake(&mut client, &mut server).is_err());
 }
 
-/// A resumed session has the certificate of the first; without a memory every handshake is a full one.
+/// A resumed session keeps the original certificate. Without a session cache, every handshake is a
+/// full one.
 #[test]
 fn sessions_are_resumed_as_configured() {
     let authority = Authority::new();
