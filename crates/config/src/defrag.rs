@@ -3,17 +3,17 @@
 use crate::store::Config;
 use crate::table::id;
 
-/// `activedefrag` and `active-defrag-*`.
+/// The settings of active defragmentation (`activedefrag` and `active-defrag-*`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DefragSettings {
-    /// `activedefrag`
+    /// Whether active defragmentation is enabled (`activedefrag`).
     pub is_on: bool,
-    /// `active-defrag-cycle-us`
+    /// Length of a defragmentation cycle, in microseconds (`active-defrag-cycle-us`).
     pub cycle_us: u64,
     ignore_bytes: u64,
     /// Lower and upper threshold, in percent of used memory.
     thresholds: (u64, u64),
-    /// Least and largest share of time, in percent.
+    /// Minimum and maximum share of time for defragmentation, in percent.
     cycle: (u64, u64),
 }
 
@@ -35,7 +35,8 @@ impl DefragSettings {
         }
     }
 
-    /// The share of time, in percent, for `waste` bytes beside `used`; none below the thresholds.
+    /// Returns the percentage of time to spend, given `waste` and `used` bytes; `None` below the
+    /// thresholds.
     pub fn effort(&self, waste: usize, used: usize) -> Option<u64> {
         let ((lower, upper), (min, max)) = (self.thresholds, self.cycle);
         let above = (waste as u64 * 100 / used.max(1) as u64).checked_sub(lower)?;
@@ -43,7 +44,7 @@ impl DefragSettings {
         (waste as u64 >= self.ignore_bytes).then(|| self.bounded(min + more))
     }
 
-    /// A share of time, kept within the bounds. The upper bound wins if they contradict each other.
+    /// Clamps a time percentage to the configured bounds. The upper bound wins if they conflict.
     pub fn bounded(&self, percent: u64) -> u64 {
         percent.max(self.cycle.0).min(self.cycle.1)
     }

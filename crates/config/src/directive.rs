@@ -10,32 +10,32 @@ pub enum Kind {
     Bool,
     /// A decimal integer.
     Int {
-        /// Smallest value.
+        /// The minimum accepted value.
         min: i64,
-        /// Largest value.
+        /// The maximum accepted value.
         max: i64,
         /// The unit: `seconds`, `ms`, `entries`, ...; empty for a plain number.
         unit: &'static str,
     },
     /// An integer that is clamped to its range instead of rejected.
     Clamped {
-        /// Smallest value.
+        /// The lower bound to which values are clamped.
         min: i64,
-        /// Largest value.
+        /// The upper bound to which values are clamped.
         max: i64,
-        /// The unit.
+        /// The value's unit; empty for a plain number.
         unit: &'static str,
     },
     /// An amount of memory in bytes: `100mb`.
     Memory {
-        /// Smallest value.
+        /// The minimum accepted size, in bytes.
         min: u64,
-        /// Largest value.
+        /// The maximum accepted size, in bytes.
         max: u64,
     },
-    /// One of several words, each with the number that the typed view sees.
+    /// One keyword from a list. Each keyword maps to a numeric value.
     Choice(&'static [(&'static str, i64)]),
-    /// Any of several words; the first stands for none (0), the others are bits.
+    /// A set of keywords. The first keyword means the empty set (0); the others map to bits.
     Bits(&'static [(&'static str, i64)]),
     /// Any text.
     Text,
@@ -51,19 +51,19 @@ pub enum Kind {
     MemoryOrPercent,
     /// Addresses to listen on.
     Bind,
-    /// Pairs of seconds and changes.
+    /// Save points, as pairs of seconds and change counts.
     Save,
     /// Hard limit, soft limit and seconds for each class of clients.
     OutputLimits,
     /// Classes of keyspace events.
     Events,
-    /// Three numbers from -2000 to 2000.
+    /// Three OOM score adjustments, each from -2000 to 2000.
     OomScores,
     /// Percentiles from 0 to 100.
     Percentiles,
     /// A host and a port.
     HostPort,
-    /// A process title with names in braces.
+    /// A process title template with placeholders in braces.
     TitleTemplate,
     /// A schedule: a keyword or a number of seconds.
     Schedule,
@@ -103,11 +103,11 @@ pub enum Status {
 pub struct Directive {
     /// The name shown first and written by CONFIG REWRITE; lower case.
     pub name: &'static str,
-    /// Other names of the same value.
+    /// Alternative names of the directive.
     pub aliases: &'static [&'static str],
     /// The value's syntax.
     pub kind: Kind,
-    /// The default, as text of the kind.
+    /// The default value, in configuration syntax.
     pub default: &'static str,
     /// The implementation status.
     pub status: Status,
@@ -115,9 +115,9 @@ pub struct Directive {
     pub immutable: bool,
     /// The value must not appear in logs.
     pub sensitive: bool,
-    /// CONFIG SET only if `enable-protected-configs` allows.
+    /// CONFIG SET is allowed only if `enable-protected-configs` permits it.
     pub protected: bool,
-    /// Left out of patterns in CONFIG GET; its exact name shows it.
+    /// CONFIG GET shows the directive only by its exact name, not by a pattern.
     pub hidden: bool,
     /// CONFIG SET is refused while data is being loaded.
     pub denied_while_loading: bool,
@@ -169,7 +169,7 @@ impl Directive {
         self
     }
 
-    /// Guarded by `enable-protected-configs`.
+    /// Makes CONFIG SET subject to `enable-protected-configs`.
     pub const fn protected(mut self) -> Directive {
         self.protected = true;
         self
@@ -199,7 +199,7 @@ impl Directive {
         self
     }
 
-    /// Has no effect, for this reason.
+    /// Marks the directive as accepted but ineffective, for the given reason.
     pub const fn inert(mut self, reason: &'static str) -> Directive {
         self.status = Status::Inert(reason);
         self

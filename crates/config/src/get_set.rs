@@ -1,9 +1,9 @@
 //! CONFIG GET and CONFIG SET, without the protocol around them.
 //!
-//! GET takes names and patterns and gives each directive once, in order of name, aliases as
-//! directives of their own. SET takes pairs and is all or nothing: everything is checked before
-//! the first value is changed, and [`Config::roll_back`] undoes it all when the server cannot put
-//! a new value into effect (a port that is taken).
+//! GET takes names and patterns and returns each directive once, sorted by name, with aliases
+//! listed separately. SET takes pairs and is all or nothing: everything is checked before the first
+//! value is changed, and [`Config::roll_back`] undoes it all when the server cannot put a new value
+//! into effect (such as a port in use).
 //!
 //! Cost: GET O(patterns * names), SET O(pairs).
 //!
@@ -17,7 +17,7 @@ use crate::value::{Value, split_value};
 use ochre_base::glob::{Case, matches};
 use std::collections::BTreeMap;
 
-/// Names and shown values, in order of name.
+/// Directive names and their formatted values, sorted by name.
 pub type Shown = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// The conditions that decide whether CONFIG SET is allowed.
@@ -29,7 +29,7 @@ pub struct SetContext {
     pub loading: bool,
 }
 
-/// A change that was made.
+/// The result of a successful CONFIG SET, with the data needed to undo it.
 #[derive(Debug)]
 pub struct Change {
     /// Directives that changed or must be reapplied.
@@ -43,7 +43,7 @@ pub struct Change {
 /// The reason CONFIG SET was refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SetError {
-    /// A name without a value.
+    /// A directive name was given without a value.
     Syntax,
     /// No directive has this name.
     Unknown(
@@ -54,7 +54,7 @@ pub enum SetError {
     Loading,
     /// The directive rejected the value.
     Failed {
-        /// The name or alias by which it was set.
+        /// The directive name or alias that the caller used.
         name: &'static str,
         /// The reason for the rejection.
         message: Refusal,
@@ -99,8 +99,8 @@ pub(crate) const GUARD_LOCAL: i64 = 2;
 impl Config {
     /// The result of CONFIG GET for these case-insensitive names and patterns.
     pub fn get<P: AsRef<[u8]>>(&self, patterns: &[P]) -> Shown {
-        // By lower-case name, so that each directive comes once and in order; a name given without
-        // wildcards is answered in the case in which it was given.
+        // Key by lowercase name to deduplicate and sort. A name without wildcards keeps the
+        // caller's case in the reply.
         let mut found: BTreeMap<&'static [u8], (Vec<u8>, Id)> = BTreeMap::new();
         for pattern in patterns {
             let pattern = pattern.as_ref();
@@ -117,7 +117,7 @@ impl Config {
         found.into_values().map(|(name, id)| (name, self.show(id))).collect()
     }
 
-    /// Sets directives, given as name, value, name, value, ...; all or none.
+    /// Atomically sets directives from alternating names and values.
     pub fn set<W: AsRef<[u8]>>(
         &mut self,
         words: &[W],
@@ -162,7 +162,7 @@ impl Config {
         let failed = |message: &'static str| {
             Err(SetError::Failed { name, message: Refusal::Borrowed(message) })
         };
-        // What has no effect here may be set to what it is.
+        // Immutability is enforced only for directives that have an effect in Ochre.
         if directive.immutable && directive.status == Status::Live {
             return failed("can't set immutable config");
         }
@@ -186,7 +186,7 @@ impl Config {
 
     /// Undoes a change.
     pub fn roll_back(&mut self, change: Change) {
-        // Backwards, for a directive that was set by two of its names.
+        // Restore in reverse order, in case a directive was set under two of its names.
         for (id, value) in change.previous.into_iter().rev() {
             self.replace(id, value);
         }

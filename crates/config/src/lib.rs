@@ -2,7 +2,7 @@
 //!
 //! * [`directive`]: the definition of a directive;
 //! * [`table`]: all directives of Redis and Valkey;
-//! * [`value`] and [`special`]: texts to values and back, by kind;
+//! * [`value`] and [`special`]: parsing and formatting of values;
 //! * [`store`]: the current values;
 //! * [`parse`]: `redis.conf` syntax, includes, options of the command line;
 //! * [`get_set`]: CONFIG GET and CONFIG SET;

@@ -1,4 +1,4 @@
-//! The configuration file's syntax, and what may be given instead: options and standard input.
+//! Parses the configuration from a file, standard input and command-line options.
 //!
 //! ```text
 //! # comment
@@ -6,15 +6,15 @@
 //! include /etc/ochre/*.conf     another file, or all that match, in order of name
 //! ```
 //!
-//! Everything is one text in the end: the file, a blank line, what came from standard input, and
-//! one line for each option of the command line. Later lines override earlier ones, except that
-//! `save` lines add up (the first one drops the defaults) and `client-output-buffer-limit` lines
-//! each set the classes they name.
+//! The sources are concatenated: the file, a blank line, standard input, and one line for each
+//! option of the command line. Later lines override earlier ones, except that `save` lines add up
+//! (the first one drops the defaults) and `client-output-buffer-limit` lines each set the classes
+//! they name.
 //!
-//! Reading files is the caller's, through [`Files`]. Failure: the first line that is wrong, as
-//! [`LoadError`]; values set before it stay, and the server is expected to exit. Includes nest at
-//! most [`INCLUDE_DEPTH_MAX`] deep, which also ends cycles, and there are at most [`INCLUDES_MAX`]: files that include
-//! several others at each depth would never end otherwise.
+//! The caller provides file access through [`Files`]. The first invalid line produces a
+//! [`LoadError`]; earlier values stay set, and the server is expected to exit.
+//! [`INCLUDE_DEPTH_MAX`] limits nesting and stops cycles. [`INCLUDES_MAX`] limits the total number
+//! of includes, which could otherwise grow exponentially.
 //!
 //! Source: behaviour of redis-server 7.0.15 (`redis.conf`).
 
@@ -34,12 +34,12 @@ use std::{fmt, io};
 /// cycle; real configurations nest once or twice.
 pub const INCLUDE_DEPTH_MAX: usize = 16;
 
-/// Maximum files that are included, each counted as often as it is.
+/// Maximum number of included files, counting repeats.
 pub const INCLUDES_MAX: usize = 1000;
 
 /// File access for `include`.
 pub trait Files {
-    /// The content of a file.
+    /// Reads a whole file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
 
     /// The names in a directory, in any order.
@@ -51,22 +51,22 @@ pub trait Files {
 pub struct Loaded {
     /// Notices about ineffective values.
     pub notices: Vec<Notice>,
-    /// `user` lines, each as its words.
+    /// The `user` lines, each split into arguments.
     pub users: Vec<Vec<Vec<u8>>>,
-    /// `rename-command` lines: old name, new name (empty: the command is to disappear).
+    /// The `rename-command` lines as old and new names. An empty new name disables the command.
     pub renames: Vec<(Vec<u8>, Vec<u8>)>,
-    /// `sentinel` lines of a sentinel: the line's number, and its words without the first.
+    /// The line number and arguments of each `sentinel` directive.
     pub sentinel: Vec<(usize, Vec<Vec<u8>>)>,
 }
 
-/// The line that could not be understood.
+/// An error in a configuration line.
 #[derive(Debug)]
 pub struct LoadError {
     /// The included file that holds the line; `None` for the main text.
     pub file: Option<PathBuf>,
-    /// Line number from 1.
+    /// The one-based line number.
     pub line: usize,
-    /// The line without blanks around it.
+    /// The invalid line, trimmed of whitespace.
     pub text: Vec<u8>,
     /// The error message.
     pub message: Cow<'static, str>,
@@ -127,7 +127,7 @@ pub fn options_text<W: AsRef<[u8]>>(words: &[W]) -> Vec<u8> {
     text
 }
 
-/// Reads a configuration over the values in force.
+/// Parses a configuration text and applies it on top of the current values.
 pub fn load(config: &mut Config, text: &[u8], files: &dyn Files) -> Result<Loaded, LoadError> {
     load_as(config, text, files, false)
 }
@@ -243,7 +243,7 @@ impl Loader<'_> {
 
     fn directive(&mut self, id: Id, values: &[Vec<u8>]) -> Result<(), Wrong> {
         let kind = id.directive().kind;
-        // One quoted word may hold all the words of such a directive.
+        // A single quoted argument may contain all values of a multi-value directive.
         let split;
         let values = match values {
             [one] if kind.takes_many_words() && !one.is_empty() => {
@@ -304,14 +304,13 @@ pub fn words_of(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     Some(args.iter().map(|arg| arg.of(&line).to_vec()).collect())
 }
 
-/// A path of bytes. On every system UTF-8 is accepted; other names are refused rather than
-/// misread.
+/// Converts bytes to a path. Returns `None` if they are not UTF-8.
 fn path_of(bytes: &[u8]) -> Option<PathBuf> {
     std::str::from_utf8(bytes).ok().map(PathBuf::from)
 }
 
-/// Replaces wildcards in a path by the names that match, sorted. A path without wildcards is
-/// itself, whether it exists or not.
+/// Expands wildcards in a path to the sorted matches. A path without wildcards is returned
+/// unchanged, even if it does not exist.
 fn expand(path: &Path, files: &dyn Files) -> Vec<PathBuf> {
     let mut found = vec![PathBuf::new()];
     for component in path.components() {
@@ -331,7 +330,7 @@ fn expand(path: &Path, files: &dyn Files) -> Vec<PathBuf> {
             // A directory that cannot be listed holds nothing that matches.
             for name in files.list(here).unwrap_or_default() {
                 let bytes = name.as_encoded_bytes();
-                // As for the shell, a leading dot must be written out.
+                // As in a shell, a leading dot must be matched explicitly.
                 let shown = !bytes.starts_with(b".") || pattern.starts_with(b".");
                 if shown && matches(pattern, bytes, Case::Sensitive) {
                     next.push(folder.join(&name));

@@ -1,8 +1,8 @@
 //! The typed, immutable view of the configuration that the running server reads.
 //!
 //! Made from [`Config`] at the start and after every CONFIG SET, then shared behind a pointer that
-//! is swapped: no lock, no text and no lookup on the way of a command. Every field names its
-//! directive, and its unit where it has one.
+//! is swapped, so commands need no lock, parsing or lookup. Every field names its directive, and
+//! its unit where it has one.
 
 mod backup;
 mod cluster;
@@ -35,7 +35,7 @@ macro_rules! choices {
         }
 
         impl $name {
-            /// From the number in the table.
+            /// Converts the numeric value used in the directive table.
             fn of(number: i64) -> $name {
                 match number {
                     $($number => $name::$case,)+
@@ -47,25 +47,25 @@ macro_rules! choices {
 }
 
 choices! {
-    /// `appendfsync`.
+    /// The fsync policy of the AOF (`appendfsync`).
     AppendSync {
         /// Never fsync; the kernel decides.
         Never = 0,
-        /// Once a second.
+        /// Fsync once per second.
         EverySecond = 1,
-        /// Before replies go out.
+        /// Fsync before sending replies.
         Always = 2,
     } else EverySecond
 }
 
 choices! {
-    /// `oom-score-adj`.
+    /// The way the OOM killer score is adjusted (`oom-score-adj`).
     OomMode {
         /// The score is left alone.
         Left = 0,
         /// The values are added to the score that the process began with.
         Relative = 1,
-        /// The values are the score.
+        /// The configured values are used as absolute scores.
         Absolute = 2,
     } else Left
 }
@@ -75,30 +75,30 @@ choices! {
 pub struct OomScore {
     /// Whether the values are relative, absolute or unused.
     pub mode: OomMode,
-    /// The value of a primary, -2000 to 2000.
+    /// The score adjustment for a primary, from -2000 to 2000.
     pub primary: i64,
-    /// The value of a replica, -2000 to 2000.
+    /// The score adjustment for a replica, from -2000 to 2000.
     pub replica: i64,
 }
 
 choices! {
-    /// `maxmemory-policy`.
+    /// The policy for choosing keys to evict (`maxmemory-policy`).
     EvictionPolicy {
-        /// Least recently used, of keys with a time to live.
+        /// Evict the least recently used key that has a TTL.
         VolatileLru = 0,
-        /// Least frequently used, of keys with a time to live.
+        /// Evict the least frequently used key that has a TTL.
         VolatileLfu = 1,
-        /// Any key with a time to live.
+        /// Evict a random key that has a TTL.
         VolatileRandom = 2,
-        /// The key that expires next.
+        /// Evict the key that expires soonest.
         VolatileTtl = 3,
-        /// Least recently used key.
+        /// Evict the least recently used key.
         AllkeysLru = 4,
-        /// Least frequently used key.
+        /// Evict the least frequently used key.
         AllkeysLfu = 5,
-        /// Any key.
+        /// Evict a random key.
         AllkeysRandom = 6,
-        /// None: writes are refused.
+        /// Never evict; refuse commands that need more memory.
         NoEviction = 7,
     } else NoEviction
 }
@@ -117,35 +117,35 @@ impl EvictionPolicy {
 }
 
 choices! {
-    /// `loglevel`.
+    /// The verbosity of the server log (`loglevel`).
     LogLevel {
-        /// Everything.
+        /// Log all messages, including debugging output.
         Debug = 0,
-        /// Details that rarely matter.
+        /// Also log details that rarely matter.
         Verbose = 1,
-        /// Events that matter in production.
+        /// Log events that matter in production.
         Notice = 2,
-        /// Only what needs attention.
+        /// Log only events that need attention.
         Warning = 3,
-        /// Nothing.
+        /// Disable logging.
         Nothing = 4,
     } else Notice
 }
 
 choices! {
-    /// `log-format`.
+    /// The format of log lines (`log-format`).
     LogFormat {
         /// Redis' traditional line format.
         Legacy = 0,
         /// `key=value` pairs.
         Logfmt = 1,
-        /// One JSON object a line.
+        /// One JSON object per line.
         Json = 2,
     } else Legacy
 }
 
 choices! {
-    /// `log-timestamp-format`.
+    /// The format of log timestamps (`log-timestamp-format`).
     TimestampFormat {
         /// Redis' traditional timestamp format.
         Legacy = 0,
@@ -161,11 +161,11 @@ choices! {
     Supervised {
         /// No service manager.
         No = 0,
-        /// Upstart, by a stop signal.
+        /// Notify Upstart with a stop signal.
         Upstart = 1,
-        /// systemd, by messages to a socket.
+        /// Notify systemd through its socket.
         Systemd = 2,
-        /// Whichever the environment shows.
+        /// Detect the service manager from the environment.
         Auto = 3,
     } else No
 }
@@ -173,11 +173,11 @@ choices! {
 choices! {
     /// The clients that may use a dangerous feature.
     Guard {
-        /// No client.
+        /// No client may use the feature.
         No = 0,
-        /// All clients.
+        /// All clients may use the feature.
         Yes = 1,
-        /// Clients on this host.
+        /// Only local clients may use the feature.
         Local = 2,
     } else No
 }
@@ -189,27 +189,27 @@ impl Guard {
     }
 }
 
-/// `shutdown-on-sigint`, `shutdown-on-sigterm`: bits of what SHUTDOWN's options say.
+/// The SHUTDOWN options set by `shutdown-on-sigint` or `shutdown-on-sigterm`, as bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ShutdownFlags(i64);
 
 impl ShutdownFlags {
-    /// Save although there are no save points.
+    /// Whether to save even without save points.
     pub fn save(self) -> bool {
         self.0 & 1 != 0
     }
 
-    /// Do not save although there are save points.
+    /// Whether to skip the save even with save points.
     pub fn no_save(self) -> bool {
         self.0 & 2 != 0
     }
 
-    /// Do not wait for replicas that lag.
+    /// Whether to skip the wait for lagging replicas.
     pub fn now(self) -> bool {
         self.0 & 4 != 0
     }
 
-    /// Exit although saving fails.
+    /// Whether to exit even if the save fails.
     pub fn force(self) -> bool {
         self.0 & 8 != 0
     }
@@ -218,44 +218,44 @@ impl ShutdownFlags {
 /// Size thresholds of the compact encodings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EncodingLimits {
-    /// `hash-max-listpack-entries`
+    /// Maximum fields in a listpack hash (`hash-max-listpack-entries`).
     pub hash_entries: u64,
-    /// `hash-max-listpack-value`, bytes.
+    /// Maximum field or value length in a listpack hash (`hash-max-listpack-value`), in bytes.
     pub hash_value_bytes: u64,
-    /// `list-max-listpack-size`: entries, or -1 to -5 for 4 to 64 KB.
+    /// Maximum size of a list node (`list-max-listpack-size`): entries, or -1 to -5 for 4 to 64 KB.
     pub list_size: i64,
-    /// `list-compress-depth`, nodes.
+    /// Uncompressed depth at each end of a list (`list-compress-depth`), in nodes.
     pub list_compress_depth: u64,
-    /// `set-max-intset-entries`
+    /// Maximum members in an intset (`set-max-intset-entries`).
     pub intset_entries: u64,
-    /// `set-max-listpack-entries`
+    /// Maximum members in a listpack set (`set-max-listpack-entries`).
     pub set_entries: u64,
-    /// `set-max-listpack-value`, bytes.
+    /// Maximum member length in a listpack set (`set-max-listpack-value`), in bytes.
     pub set_value_bytes: u64,
-    /// `zset-max-listpack-entries`
+    /// Maximum members in a listpack sorted set (`zset-max-listpack-entries`).
     pub zset_entries: u64,
-    /// `zset-max-listpack-value`, bytes.
+    /// Maximum member length in a listpack sorted set (`zset-max-listpack-value`), in bytes.
     pub zset_value_bytes: u64,
-    /// `hll-sparse-max-bytes`
+    /// Maximum size of a sparse HyperLogLog (`hll-sparse-max-bytes`).
     pub hll_sparse_bytes: u64,
-    /// `stream-node-max-bytes`; 0 for no limit.
+    /// Maximum size of a stream node (`stream-node-max-bytes`); 0 for no limit.
     pub stream_node_bytes: u64,
-    /// `stream-node-max-entries`; 0 for no limit.
+    /// Maximum entries per stream node (`stream-node-max-entries`); 0 for no limit.
     pub stream_node_entries: u64,
 }
 
 /// The `lazyfree-*` settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LazyFree {
-    /// `lazyfree-lazy-eviction`
+    /// Whether lazy freeing is requested for evicted keys (`lazyfree-lazy-eviction`).
     pub eviction: bool,
-    /// `lazyfree-lazy-expire`
+    /// Whether lazy freeing is requested for expired keys (`lazyfree-lazy-expire`).
     pub expire: bool,
-    /// `lazyfree-lazy-server-del`
+    /// Whether lazy freeing is requested for implicit deletions (`lazyfree-lazy-server-del`).
     pub server_del: bool,
-    /// `lazyfree-lazy-user-del`
+    /// Whether lazy freeing is requested for DEL (`lazyfree-lazy-user-del`).
     pub user_del: bool,
-    /// `lazyfree-lazy-user-flush`
+    /// Whether flush commands default to ASYNC (`lazyfree-lazy-user-flush`).
     pub user_flush: bool,
 }
 
@@ -265,215 +265,221 @@ pub struct CommandLog {
     /// Value from which a command is logged; `None` for never. Microseconds for the slow log, bytes
     /// for the others.
     pub threshold: Option<u64>,
-    /// Entries kept.
+    /// Maximum number of log entries.
     pub entries_max: u64,
 }
 
 /// All directives that the server reads while it runs.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Settings {
-    /// `port`; 0 for none.
+    /// TCP port to listen on (`port`); 0 for none.
     pub port: u16,
-    /// `bind`, as written, `-` prefixes included.
+    /// Addresses to listen on (`bind`), as written, `-` prefixes included.
     pub bind: Vec<String>,
-    /// `unixsocket`
+    /// Path of the Unix socket to listen on (`unixsocket`).
     pub unixsocket: Option<PathBuf>,
-    /// `unixsocketperm`; 0 leaves the permissions.
+    /// Permissions of the Unix socket (`unixsocketperm`); 0 keeps the default.
     pub unixsocket_mode: u32,
-    /// `timeout`, seconds; 0 for never.
+    /// Idle time before a client is disconnected (`timeout`), in seconds; 0 for never.
     pub timeout_s: u64,
-    /// `tcp-keepalive`, seconds; 0 for never.
+    /// Idle time before TCP keepalive probes are sent (`tcp-keepalive`), in seconds; 0 for never.
     pub tcp_keepalive_s: u64,
-    /// `tcp-backlog`
+    /// Length of the kernel's accept queue (`tcp-backlog`).
     pub tcp_backlog: u32,
-    /// `maxclients`
+    /// Maximum number of connected clients (`maxclients`).
     pub maxclients: u32,
-    /// `max-new-connections-per-cycle`
+    /// Maximum connections accepted per iteration (`max-new-connections-per-cycle`).
     pub accepts_per_turn: usize,
-    /// `tls-*`
+    /// The TLS settings (`tls-*`).
     pub tls: TlsSettings,
-    /// `cluster-*`
+    /// The cluster settings (`cluster-*`).
     pub cluster: ClusterSettings,
-    /// `requirepass`; empty for none.
+    /// Password of the user `default` (`requirepass`); empty for none.
     pub requirepass: Vec<u8>,
-    /// `aclfile`
+    /// Path of the ACL file (`aclfile`).
     pub aclfile: Option<PathBuf>,
     /// `acl-pubsub-default`: new users may use all channels.
     pub acl_all_channels: bool,
-    /// `acllog-max-len`
+    /// Maximum entries in the ACL log (`acllog-max-len`).
     pub acl_log_max: usize,
-    /// `protected-mode`
+    /// Whether a server without a password refuses remote clients (`protected-mode`).
     pub protected_mode: bool,
-    /// `databases`
+    /// Number of databases (`databases`).
     pub databases: u32,
-    /// `io-threads`
+    /// Number of event loops (`io-threads`).
     pub io_threads: usize,
-    /// `always-show-logo`
+    /// Whether to always log the startup banner (`always-show-logo`).
     pub always_show_logo: bool,
-    /// `proto-max-bulk-len`, bytes.
+    /// Maximum length of a bulk string in a request (`proto-max-bulk-len`), in bytes.
     pub proto_max_bulk_len: u64,
-    /// `client-query-buffer-limit`, bytes.
+    /// Maximum unprocessed input per client (`client-query-buffer-limit`), in bytes.
     pub query_buffer_limit: u64,
     /// `client-output-buffer-limit` of normal clients, replicas and subscribers, by the `CLASS_`
     /// constants.
     pub output_limits: [OutputLimit; 3],
-    /// `maxmemory`, bytes; 0 for no limit.
+    /// The server's memory limit (`maxmemory`), in bytes; 0 for no limit.
     pub maxmemory: u64,
-    /// `maxmemory-clients`
+    /// Memory limit for all clients together (`maxmemory-clients`).
     pub maxmemory_clients: Share,
-    /// `maxmemory-policy`
+    /// The policy for choosing keys to evict (`maxmemory-policy`).
     pub maxmemory_policy: EvictionPolicy,
-    /// `compat`
+    /// The server version whose behavior is emulated (`compat`).
     pub compat: Compat,
-    /// `maxmemory-samples`
+    /// Keys sampled per eviction (`maxmemory-samples`).
     pub maxmemory_samples: u32,
-    /// `maxmemory-eviction-tenacity`, 0 to 100.
+    /// Effort spent on eviction before a command proceeds (`maxmemory-eviction-tenacity`), 0
+    /// to 100.
     pub eviction_tenacity: u32,
-    /// `lfu-log-factor`
+    /// Damping factor of the logarithmic LFU counter (`lfu-log-factor`).
     pub lfu_log_factor: u32,
-    /// `lfu-decay-time`, minutes.
+    /// Decay period of the LFU counter (`lfu-decay-time`), in minutes.
     pub lfu_decay_minutes: u32,
-    /// `active-expire-effort`, 1 to 10.
+    /// Effort spent on active expiry (`active-expire-effort`), 1 to 10.
     pub active_expire_effort: u32,
-    /// `hz`, 1 to 500.
+    /// Maintenance ticks per second (`hz`), 1 to 500.
     pub hz: u32,
-    /// `lazyfree-*`
+    /// The lazy freeing settings (`lazyfree-*`).
     pub lazyfree: LazyFree,
-    /// `*-max-listpack-*` and similar.
+    /// Size thresholds of the compact encodings (`*-max-listpack-*` and similar).
     pub encodings: EncodingLimits,
-    /// `slowlog-*`
+    /// Settings of the slow log (`slowlog-*`).
     pub slowlog: CommandLog,
-    /// `commandlog-*request*`
+    /// Settings of the large-request log (`commandlog-*request*`).
     pub large_requests: CommandLog,
-    /// `commandlog-*reply*`
+    /// Settings of the large-reply log (`commandlog-*reply*`).
     pub large_replies: CommandLog,
-    /// `latency-monitor-threshold`, ms; 0 for never.
+    /// Latency at which an event is recorded (`latency-monitor-threshold`), in milliseconds; 0 for
+    /// never.
     pub latency_monitor_threshold_ms: u64,
-    /// `latency-tracking`
+    /// Whether per-command latency tracking is enabled (`latency-tracking`).
     pub latency_tracking: bool,
-    /// `latency-tracking-info-percentiles`
+    /// Latency percentiles shown in INFO (`latency-tracking-info-percentiles`).
     pub latency_percentiles: Vec<f64>,
-    /// `busy-reply-threshold`, ms; 0 for never.
+    /// Script run time after which clients get `BUSY` (`busy-reply-threshold`), in milliseconds; 0
+    /// for never.
     pub busy_reply_threshold_ms: u64,
-    /// `script-memory-limit`, bytes; 0 for no limit.
+    /// Memory limit of a Lua interpreter (`script-memory-limit`), in bytes; 0 for no limit.
     pub script_memory_limit: u64,
-    /// `script-instruction-limit`; 0 for no limit.
+    /// Maximum execution steps per script (`script-instruction-limit`); 0 for no limit.
     pub script_instruction_limit: u64,
-    /// `loglevel`
+    /// The verbosity of the server log (`loglevel`).
     pub log_level: LogLevel,
-    /// `logfile`; `None` for the standard output.
+    /// Path of the log file (`logfile`); `None` for the standard output.
     pub logfile: Option<PathBuf>,
-    /// `log-format`
+    /// The format of log lines (`log-format`).
     pub log_format: LogFormat,
-    /// `log-timestamp-format`
+    /// The format of log timestamps (`log-timestamp-format`).
     pub log_timestamp_format: TimestampFormat,
-    /// `syslog-enabled`
+    /// Whether log lines are sent to syslog (`syslog-enabled`).
     pub syslog_enabled: bool,
-    /// `syslog-ident`
+    /// The program name in syslog messages (`syslog-ident`).
     pub syslog_ident: String,
-    /// `syslog-facility`, as the number that syslog takes.
+    /// The syslog facility (`syslog-facility`), as the number that syslog takes.
     pub syslog_facility: i32,
-    /// `daemonize`
+    /// Whether the server runs as a daemon (`daemonize`).
     pub daemonize: bool,
-    /// `supervised`
+    /// The service manager to notify (`supervised`).
     pub supervised: Supervised,
-    /// `crash-log-enabled`
+    /// Whether a panic logs a full crash report (`crash-log-enabled`).
     pub crash_log: bool,
-    /// `jemalloc-bg-thread`
+    /// Whether jemalloc's background threads run (`jemalloc-bg-thread`).
     pub allocator_thread: bool,
-    /// `huge-pages`
+    /// Whether transparent huge pages may be used (`huge-pages`).
     pub huge_pages: bool,
-    /// `activedefrag`, `active-defrag-*`
+    /// The settings of active defragmentation (`activedefrag`, `active-defrag-*`).
     pub defrag: DefragSettings,
-    /// `import-mode`.
+    /// Whether import mode, which suspends expiry, is enabled (`import-mode`).
     pub import_mode: bool,
-    /// `oom-score-adj` and `oom-score-adj-values`
+    /// The OOM killer score adjustment (`oom-score-adj`, `oom-score-adj-values`).
     pub oom_score: OomScore,
-    /// `bind-source-addr`
+    /// Local address for outbound connections (`bind-source-addr`).
     pub bind_source: Option<String>,
-    /// `pidfile`
+    /// Path of the PID file (`pidfile`).
     pub pidfile: Option<PathBuf>,
-    /// `dir`
+    /// The directory for data files (`dir`).
     pub dir: PathBuf,
-    /// `dbfilename`, in `dir`.
+    /// Name of the RDB file (`dbfilename`), in `dir`.
     pub dbfilename: PathBuf,
-    /// `enable-module-command`
+    /// The clients that may use MODULE (`enable-module-command`).
     pub module_command: Guard,
-    /// `enable-debug-command`
+    /// The clients that may use DEBUG (`enable-debug-command`).
     pub debug_command: Guard,
-    /// `shutdown-timeout`, seconds.
+    /// Maximum wait for lagging replicas at shutdown (`shutdown-timeout`), in seconds.
     pub shutdown_timeout_s: u64,
-    /// `shutdown-on-sigint`
+    /// Shutdown options for SIGINT (`shutdown-on-sigint`).
     pub shutdown_on_sigint: ShutdownFlags,
-    /// `shutdown-on-sigterm`
+    /// Shutdown options for SIGTERM (`shutdown-on-sigterm`).
     pub shutdown_on_sigterm: ShutdownFlags,
-    /// `save`
+    /// The conditions that trigger an automatic snapshot (`save`).
     pub save_points: Vec<SavePoint>,
-    /// `rdbcompression`
+    /// Whether strings in RDB files are compressed (`rdbcompression`).
     pub rdb_compression: bool,
-    /// `rdbchecksum`
+    /// Whether RDB files use a checksum (`rdbchecksum`).
     pub rdb_checksum: bool,
-    /// `rdb-del-sync-files`
+    /// Whether to delete RDB files that serve only replication (`rdb-del-sync-files`).
     pub rdb_del_sync_files: bool,
-    /// `rdb-version-check relaxed`
+    /// Whether to try loading unknown RDB versions (`rdb-version-check relaxed`).
     pub rdb_relaxed: bool,
-    /// `rdb-save-incremental-fsync`
+    /// Whether RDB files are fsynced incrementally (`rdb-save-incremental-fsync`).
     pub rdb_incremental_fsync: bool,
-    /// `stop-writes-on-bgsave-error`
+    /// Whether writes are refused after a failed save (`stop-writes-on-bgsave-error`).
     pub stop_writes_on_save_error: bool,
-    /// `save-format`; `None`: by `compat`.
+    /// The format of saved files (`save-format`); `None` to derive it from `compat`.
     pub save_format: Option<Compat>,
-    /// `availability-zone`; empty for none.
+    /// The server's availability zone (`availability-zone`); empty for none.
     pub availability_zone: String,
-    /// `backup-*`, `restore-url`
+    /// The backup and restore settings (`backup-*`, `restore-url`).
     pub backup: BackupSettings,
-    /// `replica-*`, `masterauth`, `masteruser`
+    /// The settings of the replica role (`replica-*`, `masterauth`, `masteruser`).
     pub replica: ReplicaSettings,
-    /// `repl-timeout`, ms.
+    /// Timeout of replication links (`repl-timeout`), in milliseconds.
     pub repl_timeout_ms: i64,
     /// `repl-backlog-ttl` in milliseconds; 0 keeps the backlog forever.
     pub backlog_ttl_ms: i64,
     /// The inverse of `repl-disable-tcp-nodelay`.
     pub repl_no_delay: bool,
-    /// `repl-diskless-sync`
+    /// Whether snapshots are streamed to replicas without a file (`repl-diskless-sync`).
     pub diskless_sync: bool,
-    /// `repl-diskless-sync-delay`, milliseconds.
+    /// Wait for more replicas before a diskless sync (`repl-diskless-sync-delay`), in milliseconds.
     pub diskless_sync_delay_ms: i64,
-    /// `repl-diskless-sync-max-replicas`; 0 to disable.
+    /// Replica count that ends the sync delay early (`repl-diskless-sync-max-replicas`); 0 to
+    /// disable.
     pub diskless_sync_max_replicas: usize,
-    /// `min-replicas-to-write`; 0: writes need none
+    /// Healthy replicas required for writes (`min-replicas-to-write`); 0 to disable.
     pub min_replicas: u64,
-    /// `repl-ping-replica-period`, in milliseconds.
+    /// Interval between PINGs to replicas (`repl-ping-replica-period`), in milliseconds.
     pub replica_ping_ms: i64,
-    /// `min-replicas-max-lag`, in milliseconds.
+    /// Maximum lag of a replica that counts as healthy (`min-replicas-max-lag`), in milliseconds.
     pub min_replicas_lag_ms: i64,
-    /// `repl-backlog-size`
+    /// Size of the replication backlog, in bytes (`repl-backlog-size`).
     pub backlog_bytes: u64,
-    /// `appendonly`
+    /// Whether the AOF is enabled (`appendonly`).
     pub append_only: bool,
-    /// `appendfsync`
+    /// The fsync policy of the AOF (`appendfsync`).
     pub append_sync: AppendSync,
-    /// `appenddirname`, in `dir`.
+    /// Name of the AOF directory (`appenddirname`), in `dir`.
     pub append_folder: PathBuf,
-    /// `appendfilename`
+    /// Common prefix of the AOF file names (`appendfilename`).
     pub append_name: String,
-    /// `aof-disable-auto-gc`
+    /// Whether superseded AOF files are kept (`aof-disable-auto-gc`).
     pub aof_keeps_history: bool,
-    /// `aof-timestamp-enabled`
+    /// Whether the AOF records timestamp annotations (`aof-timestamp-enabled`).
     pub aof_timestamps: bool,
-    /// `key-load-delay`, microseconds; -N means one microsecond per N keys.
+    /// Test delay per loaded key (`key-load-delay`), in microseconds; -N means one microsecond per
+    /// N keys.
     pub key_load_delay: i64,
-    /// `rdb-key-save-delay`, microseconds; -N means one microsecond per N keys.
+    /// Test delay per saved key (`rdb-key-save-delay`), in microseconds; -N means one microsecond
+    /// per N keys.
     pub key_save_delay: i64,
-    /// `aof-load-truncated`
+    /// Whether an AOF with a truncated tail may be loaded (`aof-load-truncated`).
     pub aof_load_truncated: bool,
-    /// `auto-aof-rewrite-percentage`; 0: never
+    /// AOF growth that triggers a rewrite (`auto-aof-rewrite-percentage`); 0 to disable.
     pub aof_rewrite_percentage: u64,
-    /// `auto-aof-rewrite-min-size`, bytes.
+    /// Minimum AOF size for an automatic rewrite (`auto-aof-rewrite-min-size`), in bytes.
     pub aof_rewrite_min_bytes: u64,
-    /// `tracking-table-max-keys`; 0: no limit
+    /// Maximum keys tracked for client-side caching (`tracking-table-max-keys`); 0 for no limit.
     pub tracking_table_max_keys: u64,
-    /// `notify-keyspace-events`
+    /// The enabled classes of keyspace notifications (`notify-keyspace-events`).
     pub notify_events: EventClasses,
 }
 
@@ -481,8 +487,8 @@ pub struct Settings {
 const CLIENT_MEMORY_MIN: u64 = 128 << 10;
 
 impl Settings {
-    /// Bytes that all clients together may take (`maxmemory-clients`); none for no limit. A
-    /// percentage without `maxmemory` means no limit.
+    /// Memory limit for all clients together (`maxmemory-clients`), in bytes; `None` for no limit.
+    /// A percentage without `maxmemory` means no limit.
     pub fn client_memory_max(&self) -> Option<u64> {
         let bytes = match self.maxmemory_clients {
             Share::Bytes(bytes) => bytes,
@@ -493,12 +499,12 @@ impl Settings {
         (bytes > 0).then_some(bytes.max(CLIENT_MEMORY_MIN))
     }
 
-    /// The path of a file as seen from `dir`, for people.
+    /// Formats a path for display, relative to `dir`.
     pub fn shown<'a>(&self, path: &'a Path) -> std::path::Display<'a> {
         path.strip_prefix(&self.dir).unwrap_or(path).display()
     }
 
-    /// Reads all fields out of the values in force.
+    /// Builds the typed settings from the current configuration.
     pub fn of(config: &Config) -> Settings {
         let view = View(config);
         let dir = PathBuf::from(text_of(config.text(const { id("dir") })));
@@ -625,12 +631,12 @@ impl Settings {
     }
 }
 
-/// Typed reading of values; a value of another type is a mistake in this file, which any test that
-/// makes a snapshot shows.
+/// Typed accessors for configuration values. A type mismatch is a bug, which any test that builds
+/// the settings detects.
 struct View<'a>(&'a Config);
 
 impl View<'_> {
-    /// An integer whose range has no negative numbers.
+    /// Reads a non-negative integer directive.
     fn number(&self, id: Id) -> u64 {
         self.0.int(id).unsigned_abs()
     }
@@ -716,7 +722,7 @@ impl View<'_> {
     }
 }
 
-/// Text that must be readable: bytes that are not UTF-8 are replaced.
+/// Converts bytes to a string, replacing invalid UTF-8.
 fn text_of(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

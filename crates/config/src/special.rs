@@ -5,19 +5,20 @@
 use ochre_base::num::{parse_f64, parse_i64, parse_memory};
 use std::borrow::Cow;
 
-/// The reason a value is refused, as Redis and Valkey say it.
+/// The error message for a rejected value, worded as in Redis and Valkey.
 pub type Refusal = Cow<'static, str>;
 
-/// Save when `changes` writes are `seconds` old.
+/// A condition for an automatic snapshot: at least `changes` writes and `seconds` since the last
+/// save.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SavePoint {
-    /// Age of the oldest change, at least 1.
+    /// Minimum seconds since the last save, at least 1.
     pub seconds: i64,
-    /// Number of changes.
+    /// Minimum number of changes since the last save.
     pub changes: i64,
 }
 
-/// Reads pairs of seconds and changes; no words, or one empty word, means none.
+/// Parses save points from pairs of seconds and change counts. Empty input means no save points.
 pub(crate) fn parse_save(words: &[&[u8]]) -> Result<Vec<SavePoint>, Refusal> {
     const REFUSED: Refusal = Cow::Borrowed("Invalid save parameters");
     if words.is_empty() || words == [b""] {
@@ -48,11 +49,11 @@ pub enum Schedule {
     Seconds(i64),
 }
 
-/// Maximum seconds of a schedule: a year.
+/// Maximum backup interval in seconds: one year.
 pub const SCHEDULE_MAX_S: i64 = 365 * 24 * 3600;
 
 impl Schedule {
-    /// Reads a schedule.
+    /// Parses a `backup-schedule` value; `None` if it is invalid.
     pub fn parse(word: &[u8]) -> Option<Self> {
         Some(match word.to_ascii_lowercase().as_slice() {
             b"hourly" => Self::Hourly,
@@ -79,21 +80,22 @@ pub struct OutputLimit {
 
 /// Index of normal clients in a table of [`OutputLimit`]s.
 pub const CLASS_NORMAL: usize = 0;
-/// Index of replicas.
+/// Index of replicas in a table of output limits.
 pub const CLASS_REPLICA: usize = 1;
-/// Index of subscribers.
+/// Index of Pub/Sub subscribers in a table of output limits.
 pub const CLASS_PUBSUB: usize = 2;
 
 /// The classes' names as CONFIG GET shows them; CONFIG REWRITE writes `replica`.
 pub(crate) const CLASS_NAMES: [&str; 3] = ["normal", "slave", "pubsub"];
 
-/// The class of a name, old or new.
+/// Returns the index of a client class, given its current or legacy name.
 pub(crate) fn class_of(name: &[u8]) -> Option<usize> {
     let name = if name.eq_ignore_ascii_case(b"replica") { b"slave" } else { name };
     CLASS_NAMES.iter().position(|n| name.eq_ignore_ascii_case(n.as_bytes()))
 }
 
-/// Reads groups of class, hard limit, soft limit and seconds over the limits in force.
+/// Parses groups of class, hard limit, soft limit and seconds. Other classes keep their current
+/// limits.
 pub(crate) fn parse_output_limits(
     words: &[&[u8]],
     mut limits: [OutputLimit; 3],
@@ -142,21 +144,21 @@ impl EventClasses {
     pub const EVICTED: EventClasses = EventClasses(1 << 9);
     /// `t`: streams.
     pub const STREAM: EventClasses = EventClasses(1 << 10);
-    /// `m`: keys that were asked for and missing; not part of `A`.
+    /// `m`: lookups of missing keys; not part of `A`.
     pub const KEY_MISS: EventClasses = EventClasses(1 << 11);
     /// `d`: module types.
     pub const MODULE: EventClasses = EventClasses(1 << 13);
     /// `n`: keys that were created; not part of `A`.
     pub const NEW: EventClasses = EventClasses(1 << 14);
-    /// `S`: publish parts of values on `__subkeyspace@<db>__:<key>`.
+    /// `S`: publish subkey events on `__subkeyspace@<db>__:<key>`.
     pub const SUBKEYSPACE: EventClasses = EventClasses(1 << 16);
-    /// `T`: publish parts of values on `__subkeyevent@<db>__:<event>`.
+    /// `T`: publish subkey events on `__subkeyevent@<db>__:<event>`.
     pub const SUBKEYEVENT: EventClasses = EventClasses(1 << 17);
-    /// `I`: publish parts of values on `__subkeyspaceitem@<db>__:<key>\n<part>`.
+    /// `I`: publish subkey events on `__subkeyspaceitem@<db>__:<key>\n<part>`.
     pub const SUBKEYSPACEITEM: EventClasses = EventClasses(1 << 18);
-    /// `V`: publish parts of values on `__subkeyspaceevent@<db>__:<event>|<key>`.
+    /// `V`: publish subkey events on `__subkeyspaceevent@<db>__:<event>|<key>`.
     pub const SUBKEYSPACEEVENT: EventClasses = EventClasses(1 << 19);
-    /// `A`: `g$lshzxetd`.
+    /// `A`: shorthand for the classes `g$lshzxetd`.
     pub const ALL: EventClasses = EventClasses(0b10_0111_1111_1100);
 
     /// Whether all of `other`'s classes are on.
@@ -165,7 +167,7 @@ impl EventClasses {
         self.0 & other.0 == other.0
     }
 
-    /// Reads a list of letters.
+    /// Parses the flag characters of `notify-keyspace-events`.
     pub fn parse(text: &[u8]) -> Result<EventClasses, Refusal> {
         let mut classes = 0;
         for &letter in text {
@@ -181,8 +183,8 @@ impl EventClasses {
         Ok(EventClasses(classes))
     }
 
-    /// Every letter but `A`, in the order in which they are shown; from the place
-    /// [`Self::BESIDE_ALL`] on also beside `A`.
+    /// All flag characters except `A`, in display order. Flags from index [`Self::BESIDE_ALL`] on
+    /// are not implied by `A`.
     const LETTERS: [(u8, EventClasses); 18] = [
         (b'g', Self::GENERIC),
         (b'$', Self::STRING),
@@ -194,7 +196,7 @@ impl EventClasses {
         (b'e', Self::EVICTED),
         (b't', Self::STREAM),
         (b'd', Self::MODULE),
-        // Redis and Valkey leave this one out beside `A`; a rewritten file would lose it.
+        // Redis and Valkey omit `n` when they show `A`, but a rewritten file would then lose it.
         (b'n', Self::NEW),
         (b'K', Self::KEYSPACE),
         (b'E', Self::KEYEVENT),
@@ -206,7 +208,7 @@ impl EventClasses {
     ];
     const BESIDE_ALL: usize = 10;
 
-    /// The letters, shortest form.
+    /// Formats the classes as the shortest string of flag characters.
     pub fn show(self) -> Vec<u8> {
         let mut out = Vec::new();
         let mut letters = &Self::LETTERS[..];
@@ -231,7 +233,7 @@ pub(crate) fn parse_oom_scores(words: &[&[u8]]) -> Result<[i64; 3], Refusal> {
     Ok(scores)
 }
 
-/// Reads percentiles from 0 to 100; none, or one empty word, switches them off.
+/// Parses percentiles from 0 to 100. Empty input gives an empty list.
 pub(crate) fn parse_percentiles(words: &[&[u8]]) -> Result<Vec<f64>, Refusal> {
     if words == [b""] {
         return Ok(Vec::new());
@@ -256,7 +258,7 @@ pub fn show_percentile(value: f64) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// The names that a process title may hold in braces.
+/// The placeholders allowed in a process title template.
 const TITLE_NAMES: [&str; 7] =
     ["title", "listen-addr", "server-mode", "port", "tls-port", "unixsocket", "config-file"];
 

@@ -1,7 +1,7 @@
 //! The current values of all directives.
 //!
-//! One value for each row of the table, found by index. This is the cold side, behind a lock of
-//! the server: CONFIG GET, SET and REWRITE work on it. The running server reads
+//! One value for each row of the table, found by index. This store is off the hot path and is
+//! protected by a lock: CONFIG GET, SET and REWRITE work on it. The running server reads
 //! [`Settings`](crate::snapshot::Settings), made from it after every change.
 
 use crate::directive::Status;
@@ -19,14 +19,14 @@ pub struct Surroundings {
     pub folder: PathBuf,
 }
 
-/// Maximum event loops that are started unless asked for (`io-threads`): beyond eight the kernel's
-/// network stack and the memory, not the loops, are the limit.
+/// Upper bound on the default of `io-threads`. Beyond eight event loops, the network stack and
+/// memory are the bottleneck.
 pub const DEFAULT_THREADS_MAX: usize = 8;
 
-/// Something to log about a value that was accepted.
+/// A log notice about a value that was accepted but has no effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notice {
-    /// The directive.
+    /// The directive that the notice concerns.
     pub id: Id,
     /// The reason the value has no effect.
     pub reason: &'static str,
@@ -38,7 +38,7 @@ impl std::fmt::Display for Notice {
     }
 }
 
-/// The values in force, with their defaults and the file that they came from.
+/// The current directive values, their defaults and the path of the configuration file.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// The current value of each directive.
@@ -51,7 +51,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// All defaults.
+    /// Creates a configuration with all default values.
     pub fn new(surroundings: &Surroundings) -> Config {
         let mut defaults: Vec<Value> =
             Id::all().map(|id| Value::default_of(id.directive())).collect();
@@ -73,7 +73,7 @@ impl Config {
         self.file = Some(path);
     }
 
-    /// The `user` lines of the configuration, each as its words.
+    /// The `user` lines of the configuration, each split into arguments.
     pub fn users(&self) -> &[Vec<Vec<u8>>] {
         &self.users
     }
@@ -83,7 +83,7 @@ impl Config {
         self.users = lines;
     }
 
-    /// The `rename-command` lines of the configuration: old name, new name (empty: the command disappears).
+    /// The `rename-command` lines as old and new names. An empty new name disables the command.
     pub fn renames(&self) -> &[(Vec<u8>, Vec<u8>)] {
         &self.renames
     }
@@ -109,8 +109,8 @@ impl Config {
         self.value(id) == self.default_value(id)
     }
 
-    /// Puts a value in place and returns the one before. The value must be of the directive's
-    /// kind; no rule is checked (CONFIG SET is in [`get_set`](crate::get_set)).
+    /// Replaces a directive's value and returns the previous one. The value must be of the
+    /// directive's kind; no rule is checked (CONFIG SET is in [`get_set`](crate::get_set)).
     pub fn replace(&mut self, id: Id, value: Value) -> Value {
         std::mem::replace(&mut self.values[id.index()], value)
     }
@@ -135,7 +135,7 @@ impl Config {
         }
     }
 
-    /// The save points of a directive that holds some.
+    /// Returns the value of a save-point directive.
     pub fn save_points(&self, id: Id) -> Vec<SavePoint> {
         match self.value(id) {
             Value::Save(points) => points.clone(),
@@ -151,7 +151,7 @@ impl Config {
         }
     }
 
-    /// The value of an integer, a choice or a permission mask.
+    /// Returns the value of an integer, choice or permission mask directive.
     pub fn int(&self, id: Id) -> i64 {
         match self.value(id) {
             Value::Int(value) => *value,
@@ -159,7 +159,7 @@ impl Config {
         }
     }
 
-    /// The value of an amount of memory, in bytes.
+    /// Returns the value of a memory size directive, in bytes.
     pub fn bytes(&self, id: Id) -> u64 {
         match self.value(id) {
             Value::Memory(value) => *value,
@@ -167,7 +167,7 @@ impl Config {
         }
     }
 
-    /// The value of a text.
+    /// Returns the value of a text directive.
     pub fn text(&self, id: Id) -> &[u8] {
         match self.value(id) {
             Value::Text(value) => value,
@@ -176,8 +176,8 @@ impl Config {
     }
 }
 
-/// An accessor does not fit the directive's kind: a mistake in this program, which the test that
-/// makes a snapshot of the defaults shows.
+/// Panics because an accessor does not match the directive's kind. The test that builds the default
+/// settings detects this bug.
 #[cold]
 pub(crate) fn mismatch(id: Id, value: &Value) -> ! {
     panic!("the value of '{}' is {value:?}", id.directive().name)

@@ -1,8 +1,8 @@
-//! A directive's value: from words, and back to text.
+//! Parsing and formatting of directive values.
 //!
-//! Parsing needs the row's kind, and for the one kind that is set piecewise (output limits) the
-//! value in force. Showing is CONFIG GET's form; [`Value::lines`] is that of a configuration
-//! file, which CONFIG REWRITE writes and the parser reads back to the same value.
+//! Parsing needs the directive's kind. Output limits also need the current value, because they are
+//! set per class. `show` formats a value for CONFIG GET. [`Value::lines`] formats it for CONFIG
+//! REWRITE, so that it parses back to the same value.
 
 use crate::directive::{Directive, Kind};
 use crate::special::{
@@ -12,7 +12,7 @@ use crate::special::{
 };
 use ochre_base::num::{parse_i64, parse_memory};
 
-/// The value of a directive; which variant is decided by its kind.
+/// The value of a directive. The directive's kind determines the variant.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
     /// A value of [`Kind::Bool`].
@@ -38,14 +38,14 @@ pub enum Value {
     OomScores([i64; 3]),
     /// A value of [`Kind::Percentiles`].
     Percentiles(Vec<f64>),
-    /// A value of [`Kind::HostPort`]; `None` for neither.
+    /// A value of [`Kind::HostPort`]; `None` if unset.
     HostPort(Option<(Vec<u8>, u16)>),
 }
 
 /// An amount of memory, absolute or relative.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Share {
-    /// Bytes; 0 for no limit.
+    /// An absolute limit in bytes; 0 for no limit.
     Bytes(u64),
     /// Percent of `maxmemory`, 0 to 100.
     Percent(u8),
@@ -54,7 +54,7 @@ pub enum Share {
 /// The largest C `int`: the most that Redis accepts before clamping.
 const INT_MAX: i64 = i32::MAX as i64;
 
-/// Maximum addresses in `bind`. Redis and Valkey: 16.
+/// Maximum addresses in `bind`, as in Redis and Valkey.
 pub const BIND_MAX: usize = 16;
 
 impl Value {
@@ -65,7 +65,7 @@ impl Value {
         Value::parse(directive.kind, &words, None).expect("a row with an invalid default")
     }
 
-    /// Reads a value. `current` is the value in force, for kinds that are set piecewise.
+    /// Parses a directive's value. `current` is needed for kinds that can be partly updated.
     pub fn parse(kind: Kind, words: &[&[u8]], current: Option<&Value>) -> Result<Value, Refusal> {
         if kind.takes_many_words() {
             return parse_many(kind, words, current);
@@ -136,7 +136,7 @@ impl Value {
             Kind::Octal => Value::Int(parse_octal(word)?),
             Kind::MemoryOrPercent => Value::Share(parse_share(word)?),
             Kind::Events => Value::Events(EventClasses::parse(word)?),
-            // The kinds of many words were dealt with above.
+            // Multi-argument kinds were handled above.
             _ => return Err("wrong number of arguments".into()),
         })
     }
@@ -173,7 +173,7 @@ impl Value {
         }
     }
 
-    /// The lines of a configuration file that give this value to the directive; at least one.
+    /// Formats the value as one or more configuration file lines.
     pub fn lines(&self, directive: &Directive) -> Vec<Vec<u8>> {
         let name = directive.name;
         let one = |rest: String| vec![format!("{name} {rest}").into_bytes()];
@@ -251,8 +251,8 @@ fn parse_many(kind: Kind, words: &[&[u8]], current: Option<&Value>) -> Result<Va
     })
 }
 
-/// Splits the one text that CONFIG SET gives into the words that the kind expects: at every blank,
-/// so that two blanks enclose an empty word.
+/// Splits a CONFIG SET value into the arguments that the kind expects. Two consecutive spaces
+/// produce an empty argument.
 pub(crate) fn split_value(kind: Kind, text: &[u8]) -> Vec<&[u8]> {
     if kind.takes_many_words() { text.split(|b| *b == b' ').collect() } else { vec![text] }
 }
@@ -322,7 +322,7 @@ fn bit_words(choices: &[(&str, i64)], value: i64) -> String {
     set.join(" ")
 }
 
-/// Bytes in the largest unit that divides them.
+/// Formats a byte count in the largest unit that divides it exactly.
 fn show_memory(bytes: u64) -> String {
     for (shift, unit) in [(30, "gb"), (20, "mb"), (10, "kb")] {
         if bytes != 0 && bytes.trailing_zeros() >= shift {
@@ -339,13 +339,13 @@ fn output_limit_line(name: &str, class: usize, limit: &OutputLimit) -> Vec<u8> {
     format!("{name} {class} {hard} {soft} {}", limit.soft_seconds).into_bytes()
 }
 
-/// A word as a line of a configuration file needs it: in quotes only when it must be.
+/// Formats an argument for a configuration file, quoting it only if necessary.
 pub fn word(text: &[u8]) -> Vec<u8> {
     let plain = |byte: &u8| byte.is_ascii_graphic() && !matches!(byte, b'"' | b'\'' | b'\\' | b'#');
     if !text.is_empty() && text.iter().all(plain) { text.to_vec() } else { quoted(text) }
 }
 
-/// A text in double quotes, so that the parser reads back the same bytes.
+/// Quotes and escapes a string so that it parses back to the same bytes.
 pub fn quoted(text: &[u8]) -> Vec<u8> {
     let mut out = vec![b'"'];
     for &byte in text {

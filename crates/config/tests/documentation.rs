@@ -1,5 +1,5 @@
-//! docs/configuration.md is written from the table of directives; this test fails when it is out of
-//! date. `OCHRE_UPDATE_DOCS=1 cargo test -p ochre-config --test documentation` writes it anew.
+//! docs/configuration.md is generated from the table of directives; this test fails when it is out
+//! of date. `OCHRE_UPDATE_DOCS=1 cargo test -p ochre-config --test documentation` regenerates it.
 
 use ochre_config::directive::{Directive, Kind, Status};
 use ochre_config::table::{RETIRED, TABLE};
@@ -126,7 +126,7 @@ fn default(row: &Directive) -> String {
     if row.default.is_empty() { "(empty)".into() } else { format!("`{}`", row.default) }
 }
 
-/// A kind in words for one cell of the table.
+/// Describes a directive's kind for the documentation table.
 fn value(kind: Kind) -> String {
     let range = |min: i64, max: i64, unit: &str| {
         let max = match max {

@@ -162,7 +162,7 @@ fn all_or_nothing() {
     ];
     let change = config.set(&words, HERE).unwrap();
     let names: Vec<&str> = change.changed.iter().map(|id| id.directive().name).collect();
-    // `hz` has the value already; the list's size was set by two names, the last one holds.
+    // `hz` is unchanged. The list size was set under two names, and the last value wins.
     assert_eq!(names, ["maxmemory", "list-max-listpack-size", "list-max-listpack-size"]);
     assert_eq!(get(&config, &["list-max-ziplist-size"])[0].1, "6");
     config.roll_back(change);

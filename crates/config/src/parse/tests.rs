@@ -164,7 +164,7 @@ fn includes() {
     assert!(error.message.starts_with("Fatal error, can't open config file '/none.conf'"));
     let error = load(&mut config, b"include /loop.conf", &files).unwrap_err();
     assert_eq!(error.message, "files include one another too deeply");
-    // Not deep, but each level has ten times as many as the one before.
+    // The nesting is shallow, but each level multiplies the includes by ten.
     let deeper = |next: &str| format!("include /{next}.conf\n").repeat(10);
     let texts = ["b", "c", "d", "e"].map(deeper);
     let files = Fake::with(&[
@@ -186,7 +186,7 @@ fn options_are_lines() {
         "port \"7000\"\nsave \"\"\nbind \"::1\" \"a\\\"b\"\nSAVE \"\"\n"
     );
     assert_eq!(options_text(&["extra", "--port"]), b"\"extra\"\nport\n");
-    // The peer counts lines in the same way: the option of a file of one line is in line 3.
+    // Redis numbers lines the same way: after a one-line file, the first option is on line 3.
     let text = joined(b"port 1\n", b"", &options_text(&["--port", "abc"]));
     let error = load(&mut fresh(), &text, &Fake::default()).unwrap_err();
     assert_eq!((error.line, error.text.as_slice()), (3, &b"port \"abc\""[..]));
@@ -209,7 +209,7 @@ proptest! {
     }
 }
 
-/// A sentinel's lines are handed on with their numbers; the other directives are read as ever.
+/// `sentinel` lines are returned with their line numbers; other directives are parsed as usual.
 #[test]
 fn lines_of_a_sentinel() {
     let mut config = fresh();

@@ -148,7 +148,7 @@ proptest! {
     }
 }
 
-/// A host's name comes from clients, and may hold anything.
+/// A host name comes from clients, so it must not be able to inject configuration lines.
 #[test]
 fn line_ends_in_values_make_no_lines() {
     let mut config = fresh();

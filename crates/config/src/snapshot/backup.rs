@@ -7,33 +7,33 @@ use crate::special::Schedule;
 use crate::store::Config;
 use crate::table::id;
 
-/// The directives of backups.
+/// The backup and restore settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupSettings {
-    /// `backup-url`; empty for no backups.
+    /// Destination of scheduled backups (`backup-url`); empty for no backups.
     pub url: String,
-    /// `backup-schedule`
+    /// Interval between backups (`backup-schedule`).
     pub schedule: Schedule,
-    /// `backup-keep-hourly`
+    /// Number of hourly backups to keep (`backup-keep-hourly`).
     pub keep_hourly: u64,
-    /// `backup-keep-daily`
+    /// Number of daily backups to keep (`backup-keep-daily`).
     pub keep_daily: u64,
-    /// `backup-keep-weekly`
+    /// Number of weekly backups to keep (`backup-keep-weekly`).
     pub keep_weekly: u64,
-    /// `backup-verify`
+    /// Whether each backup is read back and verified (`backup-verify`).
     pub verify: bool,
-    /// `restore-url`; empty for none.
+    /// Backup to restore when the server starts without data (`restore-url`); empty for none.
     pub restore_url: String,
 }
 
 impl BackupSettings {
-    /// Reads the values in force.
+    /// Builds the backup settings from the current configuration.
     pub(super) fn of(config: &Config) -> Self {
         let count = |id| config.int(id).unsigned_abs();
         let schedule = Schedule::parse(config.text(const { id("backup-schedule") }));
         Self {
             url: text_of(config.text(const { id("backup-url") })),
-            // It was read once when it was set.
+            // The schedule was validated when it was set.
             schedule: schedule.unwrap_or(Schedule::Daily),
             keep_hourly: count(const { id("backup-keep-hourly") }),
             keep_daily: count(const { id("backup-keep-daily") }),
@@ -44,7 +44,7 @@ impl BackupSettings {
     }
 }
 
-/// `save-format`; `None`: by `compat`.
+/// Reads `save-format`; `None` means that the format is derived from `compat`.
 pub(super) fn save_format(config: &Config) -> Option<Compat> {
     match config.int(const { id("save-format") }) {
         number @ 0.. => Some(Compat::of(number)),

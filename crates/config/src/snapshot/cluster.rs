@@ -5,96 +5,103 @@ use std::path::PathBuf;
 use super::{View, text_of};
 use crate::table::id;
 
-/// `cluster-preferred-endpoint-type`: form of the addresses that clients are told.
+/// The kind of node address reported to clients (`cluster-preferred-endpoint-type`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EndpointType {
-    /// IP address.
+    /// Report IP addresses.
     Ip,
-    /// Host name.
+    /// Report host names.
     Hostname,
-    /// None: clients use the address that they connected to.
+    /// Report no address; clients reuse the one they connected to.
     Unknown,
 }
 
-/// `cluster-announce-*`. Empty and 0: not announced.
+/// The addresses and names that a node announces (`cluster-announce-*`). An empty string or 0 means
+/// unset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterAnnounced {
-    /// `cluster-announce-ip`
+    /// The announced IP address (`cluster-announce-ip`).
     pub ip: String,
-    /// `cluster-announce-port`
+    /// The announced TCP port (`cluster-announce-port`).
     pub port: u16,
-    /// `cluster-announce-tls-port`
+    /// The announced TLS port (`cluster-announce-tls-port`).
     pub tls_port: u16,
-    /// `cluster-announce-bus-port`
+    /// The announced cluster bus port (`cluster-announce-bus-port`).
     pub bus_port: u16,
-    /// `cluster-announce-hostname`
+    /// The announced host name (`cluster-announce-hostname`).
     pub hostname: String,
-    /// `cluster-announce-human-nodename`
+    /// The announced human-readable node name (`cluster-announce-human-nodename`).
     pub nodename: String,
-    /// `cluster-announce-client-ipv4`
+    /// The IPv4 address reported to clients (`cluster-announce-client-ipv4`).
     pub client_ipv4: String,
-    /// `cluster-announce-client-ipv6`
+    /// The IPv6 address reported to clients (`cluster-announce-client-ipv6`).
     pub client_ipv6: String,
-    /// `cluster-announce-client-port`
+    /// The TCP port reported to clients (`cluster-announce-client-port`).
     pub client_port: u16,
-    /// `cluster-announce-client-tls-port`
+    /// The TLS port reported to clients (`cluster-announce-client-tls-port`).
     pub client_tls_port: u16,
 }
 
-/// The directives of the cluster.
+/// The cluster settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterSettings {
-    /// `cluster-enabled`
+    /// Whether cluster mode is enabled (`cluster-enabled`).
     pub enabled: bool,
-    /// `cluster-config-file`
+    /// Path of the node's cluster state file (`cluster-config-file`).
     pub config_file: PathBuf,
-    /// `cluster-config-save-behavior`: the server ends if the file cannot be written.
+    /// Whether the server exits if nodes.conf cannot be written (`cluster-config-save-behavior`).
     pub must_save: bool,
-    /// `cluster-port`; 0 for the client port plus 10000.
+    /// The cluster bus port (`cluster-port`); 0 for the client port plus 10000.
     pub port: u16,
-    /// `cluster-databases`
+    /// Number of databases in cluster mode (`cluster-databases`).
     pub databases: u32,
-    /// `cluster-node-timeout`, milliseconds.
+    /// Time after which an unreachable node is suspected (`cluster-node-timeout`), in milliseconds.
     pub node_timeout_ms: i64,
-    /// `cluster-replica-validity-factor`
+    /// Maximum data age of a failover candidate, in node timeouts
+    /// (`cluster-replica-validity-factor`).
     pub validity_factor: u32,
-    /// `cluster-replica-no-failover`
+    /// Whether this replica never starts an automatic failover (`cluster-replica-no-failover`).
     pub no_failover: bool,
-    /// `cluster-migration-barrier`
+    /// Replicas that a primary must retain when one migrates away (`cluster-migration-barrier`).
     pub migration_barrier: u32,
-    /// `cluster-allow-replica-migration`
+    /// Whether replicas may migrate to other primaries automatically
+    /// (`cluster-allow-replica-migration`).
     pub allow_replica_migration: bool,
-    /// `cluster-require-full-coverage`
+    /// Whether an unserved slot takes the cluster down (`cluster-require-full-coverage`).
     pub require_full_coverage: bool,
-    /// `cluster-allow-reads-when-down`
+    /// Whether reads are served while the cluster is down (`cluster-allow-reads-when-down`).
     pub reads_when_down: bool,
-    /// `cluster-allow-pubsubshard-when-down`
+    /// Whether sharded Pub/Sub works while the cluster is down
+    /// (`cluster-allow-pubsubshard-when-down`).
     pub shard_channels_when_down: bool,
-    /// `cluster-manual-failover-timeout`, milliseconds.
+    /// Time limit of a manual failover (`cluster-manual-failover-timeout`), in milliseconds.
     pub manual_failover_timeout_ms: i64,
-    /// `cluster-link-sendbuf-limit`, bytes; 0 for none.
+    /// Send queue limit of a bus link (`cluster-link-sendbuf-limit`), in bytes; 0 for none.
     pub link_sendbuf_limit: u64,
-    /// `cluster-blacklist-ttl`, seconds.
+    /// Time for which a forgotten node cannot rejoin (`cluster-blacklist-ttl`), in seconds.
     pub blacklist_ttl_s: i64,
-    /// `cluster-slot-stats-enabled`
+    /// Whether CPU time and traffic are counted per slot (`cluster-slot-stats-enabled`).
     pub slot_stats: bool,
     /// `cluster-allow-cross-slot`: commands may have keys of several slots if this node has them all.
     pub allow_cross_slot: bool,
-    /// `cluster-slot-migration-log-max-len`
+    /// Number of finished slot migrations to keep listed (`cluster-slot-migration-log-max-len`).
     pub moves_remembered: usize,
-    /// `slot-migration-max-failover-repl-bytes`; below 0: any lag.
+    /// Maximum lag in bytes at which a slot migration pauses writes
+    /// (`slot-migration-max-failover-repl-bytes`); 0 for the default, negative for no limit.
     pub move_lag: i64,
-    /// `cluster-slot-migration-rate-limit`, bytes per second; 0 for none.
+    /// Rate limit of slot migration (`cluster-slot-migration-rate-limit`), in bytes per second; 0
+    /// for none.
     pub move_rate: u64,
-    /// `cluster-preferred-endpoint-type`
+    /// The kind of node address reported to clients (`cluster-preferred-endpoint-type`).
     pub endpoint_type: EndpointType,
-    /// `cluster-ping-interval`, milliseconds; 0 for half the node timeout.
+    /// Interval between pings to a node (`cluster-ping-interval`), in milliseconds; 0 for half the
+    /// node timeout.
     pub ping_interval_ms: i64,
-    /// `cluster-message-gossip-perc`
+    /// Percentage of nodes included in each gossip message (`cluster-message-gossip-perc`).
     pub gossip_percent: u32,
-    /// `cluster-seeds`, as written.
+    /// Addresses of the seed nodes used to join the cluster (`cluster-seeds`), as written.
     pub seeds: Vec<String>,
-    /// `cluster-announce-*`
+    /// The addresses and names that this node announces (`cluster-announce-*`).
     pub announced: ClusterAnnounced,
 }
 

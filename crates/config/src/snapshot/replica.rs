@@ -6,40 +6,41 @@ use crate::table::id;
 /// The RDB loading mode of a replica (`repl-diskless-load`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DisklessLoad {
-    /// From a file, once all of it is there.
+    /// Receive the whole RDB into a file, then load it.
     Never,
-    /// From the connection when there is no data to be lost, else from a file.
+    /// Load from the socket if the keyspace is empty, and otherwise from a file.
     WhenEmpty,
-    /// From the connection, beside the old data, which is dropped when all is there.
+    /// Load from the socket while keeping the old data, then swap.
     Swap,
-    /// From the connection, after the old data is dropped.
+    /// Drop the old data, then load from the socket.
     Always,
 }
 
 /// Settings that apply to a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaSettings {
-    /// `masterauth`; empty for none.
+    /// Password for authenticating with the primary (`masterauth`); empty for none.
     pub password: Vec<u8>,
-    /// `masteruser`; empty for none.
+    /// User for authenticating with the primary (`masteruser`); empty for none.
     pub user: Vec<u8>,
-    /// `replica-serve-stale-data`
+    /// Whether data is served while the link to the primary is down (`replica-serve-stale-data`).
     pub serve_stale: bool,
-    /// `replica-read-only`
+    /// Whether the replica refuses writes from clients (`replica-read-only`).
     pub read_only: bool,
-    /// `replica-ignore-maxmemory`
+    /// Whether the replica leaves eviction to its primary (`replica-ignore-maxmemory`).
     pub ignore_maxmemory: bool,
-    /// `replica-lazy-flush`
+    /// Whether a full sync frees the old data in the background (`replica-lazy-flush`).
     pub lazy_flush: bool,
-    /// `replica-priority`
+    /// Priority for promotion by Sentinel (`replica-priority`).
     pub priority: u64,
-    /// `replica-announced`
+    /// Whether Sentinel reports this replica to clients (`replica-announced`).
     pub announced: bool,
-    /// `replica-announce-ip`; empty for the address that the primary sees.
+    /// IP address announced to the primary (`replica-announce-ip`); empty for the address that the
+    /// primary sees.
     pub announce_ip: String,
-    /// `replica-announce-port`; 0 for the port that is listened on.
+    /// Port announced to the primary (`replica-announce-port`); 0 for the port that is listened on.
     pub announce_port: u16,
-    /// `repl-diskless-load`
+    /// The way the primary's RDB is loaded (`repl-diskless-load`).
     pub diskless_load: DisklessLoad,
 }
 

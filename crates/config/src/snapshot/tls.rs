@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::{View, text_of};
 use crate::table::id;
 
-/// `tls-auth-clients`: whether clients show a certificate.
+/// Whether clients must present a certificate (`tls-auth-clients`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TlsClients {
     /// No client certificate is requested.
@@ -21,58 +21,59 @@ pub enum TlsClients {
 pub enum TlsUser {
     /// The certificate does not select a user.
     Off,
-    /// The common name of its subject.
+    /// The subject's common name selects the user.
     CommonName,
-    /// A URI of its alternative names.
+    /// A URI in the subject alternative names selects the user.
     Uri,
 }
 
-/// The directives of TLS.
+/// The TLS settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// `tls-port`; 0 for none.
+    /// Port for TLS connections (`tls-port`); 0 for none.
     pub port: u16,
-    /// `tls-replication`: links of replication and of sentinels have TLS.
+    /// Whether replication and sentinel links use TLS (`tls-replication`).
     pub replication: bool,
-    /// `tls-cluster`: links of MIGRATE have TLS.
+    /// Whether the cluster bus and migration links use TLS (`tls-cluster`).
     pub cluster: bool,
-    /// `tls-cert-file`
+    /// Path of the server's certificate (`tls-cert-file`).
     pub cert_file: Option<PathBuf>,
-    /// `tls-key-file`
+    /// Path of the server's private key (`tls-key-file`).
     pub key_file: Option<PathBuf>,
-    /// `tls-key-file-pass`; empty for none.
+    /// Passphrase of the server's private key (`tls-key-file-pass`); empty for none.
     pub key_pass: Vec<u8>,
-    /// `tls-client-cert-file`
+    /// Path of the certificate for outbound connections (`tls-client-cert-file`).
     pub client_cert_file: Option<PathBuf>,
-    /// `tls-client-key-file`
+    /// Path of the private key for outbound connections (`tls-client-key-file`).
     pub client_key_file: Option<PathBuf>,
-    /// `tls-client-key-file-pass`; empty for none.
+    /// Passphrase of the key for outbound connections (`tls-client-key-file-pass`); empty for none.
     pub client_key_pass: Vec<u8>,
-    /// `tls-ca-cert-file`
+    /// File of trusted CA certificates (`tls-ca-cert-file`).
     pub ca_file: Option<PathBuf>,
-    /// `tls-ca-cert-dir`
+    /// Directory of trusted CA certificates (`tls-ca-cert-dir`).
     pub ca_dir: Option<PathBuf>,
-    /// `tls-auth-clients`
+    /// Whether clients must present a certificate (`tls-auth-clients`).
     pub clients: TlsClients,
-    /// `tls-auth-clients-user`
+    /// The certificate field that selects a client's user (`tls-auth-clients-user`).
     pub user: TlsUser,
-    /// `tls-protocols`; empty for the default.
+    /// Allowed TLS versions (`tls-protocols`); empty for the default.
     pub protocols: String,
-    /// `tls-ciphers`; empty for the default.
+    /// Allowed TLS 1.2 ciphers (`tls-ciphers`); empty for the default.
     pub ciphers: String,
-    /// `tls-ciphersuites`; empty for the default.
+    /// Allowed TLS 1.3 cipher suites (`tls-ciphersuites`); empty for the default.
     pub cipher_suites: String,
-    /// `tls-prefer-server-ciphers`
+    /// Whether the server's cipher order takes precedence (`tls-prefer-server-ciphers`).
     pub prefer_server_ciphers: bool,
-    /// `tls-session-caching`
+    /// Whether TLS sessions can be resumed (`tls-session-caching`).
     pub session_caching: bool,
-    /// `tls-session-cache-size`; 0 for as many as memory is set aside for.
+    /// Maximum cached TLS sessions (`tls-session-cache-size`); 0 leaves only the built-in limits.
     pub session_cache_entries: usize,
-    /// `tls-session-cache-timeout`, seconds.
+    /// Lifetime of a cached TLS session (`tls-session-cache-timeout`), in seconds.
     pub session_cache_timeout_s: u64,
-    /// `tls-auto-reload-interval`, seconds; 0 for never.
+    /// Interval between checks for changed TLS files (`tls-auto-reload-interval`), in seconds; 0
+    /// for never.
     pub reload_interval_s: u64,
-    /// `max-new-tls-connections-per-cycle`
+    /// Maximum TLS connections accepted per iteration (`max-new-tls-connections-per-cycle`).
     pub accepts_per_turn: usize,
 }
 

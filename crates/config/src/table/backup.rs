@@ -1,4 +1,4 @@
-//! Directives of backups, and of the format of data files.
+//! Directives for backups and the format of data files.
 
 use super::{INT_MAX, count};
 use crate::directive::{Directive, Kind, row};

@@ -1,4 +1,4 @@
-//! Directives of the cluster.
+//! Cluster directives.
 
 use super::{INT_MAX, bytes, count, number};
 use crate::directive::{Directive, Kind, row};

@@ -1,4 +1,4 @@
-//! Directives of connections: where to listen, limits of clients, threads.
+//! Connection directives: listen addresses, client limits and threads.
 
 use super::{INT_MAX, bytes, count, number};
 use crate::directive::{Directive, Kind, row};

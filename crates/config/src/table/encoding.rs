@@ -1,4 +1,4 @@
-//! Directives of encodings: up to which size a value keeps its compact form.
+//! Encoding directives: the size limits of compact encodings.
 
 use super::{INT_MAX, bytes, count, number};
 use crate::directive::{Directive, Kind, row};

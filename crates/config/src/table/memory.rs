@@ -1,4 +1,4 @@
-//! Directives of memory: limit, eviction, expiry, lazy freeing.
+//! Memory directives: limit, eviction, expiry, lazy freeing.
 
 use super::{INT_MAX, count, number};
 use crate::directive::{Directive, Kind, row};
@@ -16,7 +16,7 @@ const POLICIES: Kind = Kind::Choice(&[
     ("noeviction", 7),
 ]);
 
-/// Small values are freed on the spot, which is cheaper; large ones never are.
+/// The reason lazy-free directives have no effect. Small values are cheaper to free immediately.
 const ALWAYS_LAZY: &str = "large values are always freed in the background";
 
 pub(super) const ROWS: &[Directive] = &[

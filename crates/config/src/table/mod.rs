@@ -1,4 +1,4 @@
-//! The one table of directives.
+//! The table of all configuration directives.
 //!
 //! Rows are in groups by subject; here they become one array whose index is an [`Id`]. An `Id` of a
 //! known name is found while compiling (`const PORT: Id = id("port")`), so reading a value at run
@@ -25,17 +25,17 @@ use std::sync::LazyLock;
 /// The largest C `int`, which bounds most numeric directives in Redis.
 const INT_MAX: i64 = i32::MAX as i64;
 
-/// Number without unit between bounds.
+/// The kind for a bounded integer without a unit.
 const fn number(min: i64, max: i64) -> Kind {
     Kind::Int { min, max, unit: "" }
 }
 
-/// A count of something, or a length of time, between bounds.
+/// The kind for a bounded count or duration with a unit.
 const fn count(min: i64, max: i64, unit: &'static str) -> Kind {
     Kind::Int { min, max, unit }
 }
 
-/// An amount of memory that fits a signed 64-bit number.
+/// The kind for a memory size that fits in an `i64`.
 const fn bytes(min: u64) -> Kind {
     Kind::Memory { min, max: i64::MAX as u64 }
 }
@@ -80,7 +80,7 @@ const fn joined() -> [Directive; COUNT] {
     table
 }
 
-/// A directive, as its place in the table.
+/// Identifies a directive by its index in the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Id(u16);
 
@@ -90,7 +90,7 @@ impl Id {
         &TABLE[self.index()]
     }
 
-    /// The place in the table.
+    /// The directive's index in the table.
     pub fn index(self) -> usize {
         usize::from(self.0)
     }
@@ -101,7 +101,7 @@ impl Id {
     }
 }
 
-/// The directive of this first name, while compiling; an unknown name does not compile.
+/// Looks up a directive by its canonical name at compile time. An unknown name fails to compile.
 pub const fn id(name: &str) -> Id {
     let (mut at, mut group) = (0, 0);
     while group < GROUPS.len() {
@@ -138,7 +138,8 @@ pub static NAMES: LazyLock<BTreeMap<&'static [u8], Id>> = LazyLock::new(|| {
     Id::all().flat_map(|id| id.directive().names().map(move |name| (name.as_bytes(), id))).collect()
 });
 
-/// The directive of a name or alias in any case, with that name as the table spells it.
+/// Looks up a directive by name or alias, ignoring case. Also returns the table's spelling of that
+/// name.
 pub fn find(name: &[u8]) -> Option<(&'static str, Id)> {
     let lower = name.to_ascii_lowercase();
     let (_, &id) = NAMES.get_key_value(lower.as_slice())?;
@@ -146,7 +147,7 @@ pub fn find(name: &[u8]) -> Option<(&'static str, Id)> {
     Some((spelt, id))
 }
 
-/// Names that older configurations hold and that mean nothing any more: the line is skipped.
+/// Obsolete directive names. Lines that use them are skipped.
 pub const RETIRED: &[&str] =
     &["list-max-ziplist-entries", "list-max-ziplist-value", "lua-replicate-commands"];
 
@@ -188,8 +189,8 @@ mod tests {
         assert_eq!(find(b"nothing"), None);
     }
 
-    /// Every name that Redis and Valkey list (`names/config.txt` of the specification, copied as it
-    /// is) and every hidden one is in the table, listed or hidden as there.
+    /// The table has every directive of Redis and Valkey (`names/config.txt` of the specification,
+    /// plus hidden ones), with the same visibility.
     #[test]
     fn all_names_of_the_peers_are_there() {
         for line in include_str!("../../tests/peer-names.txt").lines() {

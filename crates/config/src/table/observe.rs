@@ -1,4 +1,4 @@
-//! Directives of observation: log, slow log, latency, notifications.
+//! Observability directives: log, slow log, latency, notifications.
 
 use super::count;
 use crate::directive::{Directive, Kind, row};

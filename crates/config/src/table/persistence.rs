@@ -1,4 +1,4 @@
-//! Directives of persistence: snapshots and the append-only file.
+//! Persistence directives: snapshots and the append-only file.
 
 use super::{INT_MAX, bytes, count};
 use crate::directive::{Directive, Kind, row};

@@ -1,4 +1,4 @@
-//! Directives of replication.
+//! Replication directives.
 
 use super::{INT_MAX, bytes, count, number};
 use crate::directive::{Directive, Kind, row};

@@ -1,4 +1,4 @@
-//! Directives of access: password, ACL, TLS.
+//! Security directives: password, ACL, TLS.
 
 use super::{INT_MAX, count, number};
 use crate::directive::{Directive, Kind, row};

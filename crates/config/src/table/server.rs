@@ -1,4 +1,4 @@
-//! Directives of the process: directory, daemon, shutdown, housekeeping, scripts, development.
+//! Process directives: directory, daemon, shutdown, housekeeping, scripts, development.
 
 use super::{INT_MAX, bytes, count, number};
 use crate::directive::{Directive, Kind, row};
