@@ -12,5 +12,5 @@
 pub mod link;
 pub mod payload;
 
-/// Maximum bytes of one line of a primary's answers.
+/// Maximum length of a reply line from the primary, in bytes.
 pub const LINE_MAX: usize = 4096;

@@ -3,7 +3,7 @@
 //! ```text
 //! -> PING                                     +PONG, or an error that asks for a password
 //! -> AUTH [user] password                     +OK
-//! -> REPLCONF listening-port N                +OK; older primaries know less, which does no harm
+//! -> REPLCONF listening-port N                +OK; errors from older primaries are ignored
 //! -> REPLCONF ip-address A                    +OK
 //! -> REPLCONF capa eof capa psync2            +OK
 //! -> REPLCONF version V                       +OK; Valkey chooses the snapshot's format by it
@@ -12,9 +12,9 @@
 //! <- the stream                               -> REPLCONF ACK offset, each second and when asked
 //! ```
 //!
-//! [`Link::connected`] begins, [`Link::receive`] takes what is at the start of the bytes received,
-//! and [`Link::tick`] is called a few times a second. What is to be sent is appended to `out`. A
-//! primary that is busy before it answers sends empty lines, so that neither side gives up.
+//! [`Link::connected`] starts the handshake, [`Link::receive`] consumes input, and [`Link::tick`]
+//! runs a few times a second. Outgoing bytes are appended to `out`. A busy primary sends empty
+//! lines as keepalives.
 //!
 //! The stream is not parsed here. Its bytes are passed on, and the caller reports the applied
 //! offset ([`Link::acknowledge`]).
@@ -46,7 +46,7 @@ pub struct Introduction {
     pub user: Option<Vec<u8>>,
     /// The password for AUTH; `None` to skip authentication.
     pub password: Option<Vec<u8>>,
-    /// The newest version of Valkey whose snapshots it reads, as three numbers.
+    /// The newest Valkey version whose snapshots the replica can read, as `major.minor.patch`.
     pub version: &'static str,
     /// The replication timeout in milliseconds.
     pub timeout_ms: i64,
@@ -133,11 +133,11 @@ impl std::fmt::Display for Failure {
 /// The data that was awaited when the link timed out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wait {
-    /// A handshake reply.
+    /// The replica was waiting for a handshake reply.
     Answer,
-    /// The snapshot.
+    /// The replica was waiting for snapshot data.
     Snapshot,
-    /// The stream, or a PING in it.
+    /// The replica was waiting for stream data or a PING.
     Stream,
 }
 
@@ -156,10 +156,10 @@ enum Step {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Phase {
     Greeting(Step),
-    /// The line that announces the snapshot is to come.
+    /// The replica is waiting for the snapshot's header line.
     Announced,
     Payload(Payload),
-    /// The snapshot is there, and is being loaded.
+    /// The snapshot has been received and is being loaded.
     Loading {
         /// The primary waits for an acknowledgement.
         marked: bool,
@@ -281,7 +281,7 @@ impl Link {
     ) -> Result<Option<Event>, Failure> {
         match step {
             Step::Ping => {
-                // An error that asks for a password or a permission shows that there is a server.
+                // An authentication or permission error still proves that the primary is alive.
                 let expected = [&b"-NOAUTH"[..], b"-NOPERM", b"-ERR operation not permitted"];
                 let known = expected.iter().any(|words| line.starts_with(words));
                 if line.starts_with(b"-") && !known {
@@ -333,7 +333,7 @@ impl Link {
             request(out, &[b"REPLCONF", b"ip-address", ip.as_bytes()]);
         }
         request(out, &[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]);
-        // On its own: a primary that does not know it refuses the whole command.
+        // Send this option separately: a primary that does not know it rejects the whole command.
         request(out, &[b"REPLCONF", b"version", self.who.version.as_bytes()]);
         self.phase = Phase::Greeting(Step::Port);
     }
@@ -434,7 +434,7 @@ impl Link {
     }
 }
 
-/// The first line without its end, and the bytes that it took.
+/// Returns the first line without its terminator, and the number of bytes consumed.
 fn line(bytes: &[u8]) -> Result<Option<(&[u8], usize)>, Failure> {
     match bytes.iter().take(LINE_MAX).position(|byte| *byte == b'\n') {
         Some(at) => {

@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! $1234 LF  1234 bytes                      from a file: the size is known
-//! $EOF:<40 bytes> LF  bytes  <40 bytes>     as it is made: it ends with the mark that was announced
+//! $EOF:<40 bytes> LF  bytes  <40 bytes>     streamed: ends with the announced marker
 //! ```
 //!
-//! The mark may come in pieces, so the last 39 bytes that were received are held back until it is known that
-//! they are not the beginning of one. The mark is random, so that it does not occur in the data.
+//! The EOF marker may be split across reads, so the last 39 bytes are held back until more input
+//! arrives. The marker is random, so it does not occur in the data.
 
 /// Length of the EOF marker.
 pub const MARK: usize = 40;
@@ -30,7 +30,7 @@ enum End {
 /// The RDB data found at the start of the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Part {
-    /// Bytes of the snapshot.
+    /// Number of RDB bytes at the start of the input.
     pub data: usize,
     /// Bytes consumed; more than `data` if the EOF marker follows.
     pub consumed: usize,
@@ -117,7 +117,7 @@ mod tests {
     fn a_mark_is_found_however_the_bytes_are_cut() {
         let mark: Vec<u8> = (0..40).map(|n| b'a' + n % 26).collect();
         let line = [b"EOF:", &mark[..]].concat();
-        // Its beginning occurs in the data.
+        // The data contains prefixes of the marker.
         let data = [b"REDIS0011", &mark[..39], b"ab", &mark[..20], b"tail"].concat();
         let all = [&data[..], &mark[..], b"*1\r\n"].concat();
         for first in 0..all.len() {

@@ -1,4 +1,4 @@
-//! Conversations, with the primary's bytes cut at every offset.
+//! Tests of the link protocol, with the primary's input split at every offset.
 
 use super::*;
 
@@ -19,7 +19,7 @@ struct Outcome {
     sent: String,
 }
 
-/// Gives the link the pieces one after another; a snapshot that is complete counts as loaded at 100.
+/// Feeds `pieces` to a link in order. A complete snapshot counts as loaded at offset 100.
 fn converse(who: &Introduction, pieces: &[&[u8]]) -> Result<Outcome, Failure> {
     let mut sent = Vec::new();
     let mut link = Link::connected(who.clone(), 0, &mut sent);
