@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use object_store::{ObjectStore, ObjectStoreScheme, Result};
 
-/// The client for a URL with this scheme. No request is made yet.
+/// Creates the object store client for a URL. No request is made yet.
 #[cfg(feature = "object-stores")]
 pub(crate) fn open(scheme: &ObjectStoreScheme, url: &str) -> Result<Arc<dyn ObjectStore>> {
     use std::time::Duration;
@@ -33,7 +33,7 @@ pub(crate) fn open(scheme: &ObjectStoreScheme, url: &str) -> Result<Arc<dyn Obje
     })
 }
 
-/// Says how to build a server that has the clients.
+/// Returns an error that explains how to build the server with object store support.
 #[cfg(not(feature = "object-stores"))]
 pub(crate) fn open(scheme: &ObjectStoreScheme, _: &str) -> Result<Arc<dyn ObjectStore>> {
     Err(refused(match scheme {
@@ -50,9 +50,9 @@ fn refused(why: &str) -> object_store::Error {
     object_store::Error::Generic { store: "URL", source: why.into() }
 }
 
-/// Sets up what the clients need once in a process.
+/// Performs the process-wide setup that object store clients need.
 pub(crate) fn prepare() {
-    // The second provider of cryptography that is installed in a process changes nothing, and says so.
+    // Installation fails harmlessly if a crypto provider is already installed.
     #[cfg(feature = "object-stores")]
     drop(rustls::crypto::ring::default_provider().install_default());
 }

@@ -4,16 +4,16 @@
 //! Credentials, endpoints and the like come from the environment, under the names that the `object_store`
 //! crate documents (AWS_ACCESS_KEY_ID, AWS_ENDPOINT, AWS_ALLOW_HTTP and so on).
 //!
-//! **Sending** goes in parts of [`PART_BYTES`] (more when a file is so large that it would be more than
-//! [`PARTS_MAX`] parts), one after the other: one part is all that is in memory. An object is there when all
-//! of it is there, never before. **Reading** goes in ranges of the same size, each tied to the version of the
-//! object that was found first, so that one that is replaced meanwhile is an error and no mixture.
+//! **Uploads** are sent sequentially in parts of [`PART_BYTES`], or larger parts if the count would
+//! exceed [`PARTS_MAX`]. Only one part is in memory at a time, and an object becomes visible only
+//! when complete. **Downloads** read ranges of the same size, pinned to one object version.
+//! Replacing the object during a download causes an error instead of mixed data.
 //!
-//! **Stopping.** Each wait looks ten times a second whether the server is shutting down
-//! ([`Error::Stopped`]); what is left of a sending is then cleaned up for at most two seconds.
+//! **Stopping.** Each wait checks for shutdown ten times a second ([`Error::Stopped`]). Cleanup of
+//! an unfinished upload takes at most two seconds.
 //!
-//! **Failure.** Requests are tried again by `object_store` for at most a minute; then [`Error::Store`] says
-//! which and why. The caller decides about the whole.
+//! **Failure.** `object_store` retries a request for up to a minute. [`Error::Store`] then reports
+//! the request and the cause. The caller decides whether to retry the operation.
 //!
 //! Only names of the form of [`mod@crate::name`] directly under the prefix are ever listed or removed.
 
@@ -34,13 +34,13 @@ use url::Url;
 
 use crate::{buckets, name};
 
-/// Bytes of a part. S3 wants at least 5 MB.
+/// Size of an upload part, in bytes. S3 requires at least 5 MB.
 pub const PART_BYTES: u64 = 8 << 20;
 /// Maximum parts of an object. S3 allows 10,000.
 pub const PARTS_MAX: u64 = 9000;
-/// Time between checks whether to stop.
+/// Interval between checks for shutdown.
 const STEP: Duration = Duration::from_millis(100);
-/// Longest time for cleaning up.
+/// Time limit for cleaning up unfinished requests.
 const CLEAN_UP: Duration = Duration::from_secs(2);
 /// Maximum length of an error text, because a store may return whole pages.
 const TEXT_MAX: usize = 400;
@@ -48,12 +48,12 @@ const TEXT_MAX: usize = 400;
 /// An error from a backup destination.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The URL names no destination.
+    /// The URL is not a valid backup destination.
     #[error("'{url}' is no destination for backups: {why}")]
     Url {
         /// The URL as given.
         url: String,
-        /// The reason it is invalid.
+        /// The reason the URL is invalid.
         why: String,
     },
     /// A request failed.
@@ -81,12 +81,12 @@ pub struct Async {
 }
 
 impl Async {
-    /// A runtime that runs on the calling thread whenever that waits for a request.
+    /// Creates a runtime that runs on the calling thread while it waits for a request.
     pub fn new() -> io::Result<Self> {
         buckets::prepare();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
-            // Lookups of names and access to local files.
+            // Blocking threads handle DNS lookups and local file access.
             .max_blocking_threads(2)
             .thread_name("backup-io")
             .build()?;
@@ -107,7 +107,7 @@ pub struct Destination<'a> {
     runtime: &'a Async,
     stop: Stop<'a>,
     store: Arc<dyn ObjectStore>,
-    /// As it was given, without a slash at its end.
+    /// The destination URL, without a trailing slash.
     url: String,
     path: Path,
 }
@@ -118,7 +118,7 @@ impl std::fmt::Debug for Destination<'_> {
     }
 }
 
-/// A backup that is there.
+/// A backup found at the destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
     /// The backup's name.
@@ -141,7 +141,7 @@ fn store_error(doing: &str, location: &Path, error: &object_store::Error) -> Err
     let missing = matches!(error, object_store::Error::NotFound { .. });
     let text = error.to_string();
     let mut why = one_line(&text);
-    // The clients of stores name the request; what was wrong with it is at the end of the chain.
+    // The outer error names the request; the root cause is at the end of the chain.
     let mut source = std::error::Error::source(error);
     let mut cause = String::new();
     while let Some(error) = source {
@@ -154,7 +154,7 @@ fn store_error(doing: &str, location: &Path, error: &object_store::Error) -> Err
     Error::Store { doing: format!("{doing} '{location}'"), why, missing }
 }
 
-/// A text without line ends, cut off where it is too long.
+/// Collapses a message to one line and truncates it if it is too long.
 fn one_line(text: &str) -> String {
     let mut line = text.split_whitespace().collect::<Vec<_>>().join(" ");
     if let Some((end, _)) = line.char_indices().nth(TEXT_MAX) {
@@ -174,7 +174,7 @@ fn open_store(url: &Url) -> Result<(Arc<dyn ObjectStore>, Path), object_store::E
 }
 
 impl<'a> Destination<'a> {
-    /// The destination of a URL. No request is made yet.
+    /// Opens the backup destination at `url`. No request is made yet.
     pub fn open(runtime: &'a Async, url: &str, stop: Stop<'a>) -> Result<Self, Error> {
         let wrong = |why: String| Error::Url { url: url.to_owned(), why };
         let parsed = Url::parse(url).map_err(|error| wrong(error.to_string()))?;
@@ -183,7 +183,7 @@ impl<'a> Destination<'a> {
         Ok(Self { runtime, stop, store, url, path })
     }
 
-    /// The URL of a backup in it.
+    /// Returns the full URL of the backup called `name`.
     pub fn url_of(&self, name: &str) -> String {
         format!("{}/{name}", self.url)
     }
@@ -206,12 +206,12 @@ impl<'a> Destination<'a> {
         })
     }
 
-    /// The backups that are there, the newest first.
+    /// Lists the backups at the destination, newest first.
     pub fn list(&self) -> Result<Vec<Found>, Error> {
         let request = self.store.list_with_delimiter(Some(&self.path));
         let listed = match self.wait("listing", &self.path, request) {
             Ok(listed) => listed.objects,
-            // A directory that is made with the first backup.
+            // The directory does not exist until the first backup.
             Err(Error::Store { missing: true, .. }) => Vec::new(),
             Err(error) => return Err(error),
         };
@@ -226,7 +226,7 @@ impl<'a> Destination<'a> {
         Ok(found)
     }
 
-    /// Sends a file under a name.
+    /// Uploads a local file as the backup called `name`.
     pub fn send(&self, file: &FilePath, name: &str) -> Result<Sent, Error> {
         let location = self.path.clone().join(name);
         let mut file = File::open(file)?;
@@ -260,7 +260,7 @@ impl<'a> Destination<'a> {
 
     fn give_up(&self, upload: &mut dyn MultipartUpload) {
         let request = async { tokio::time::timeout(CLEAN_UP, upload.abort()).await };
-        // The error that is reported is the first one; stores remove what is left by their own rules.
+        // Report the original error. Stores remove leftover parts by their own lifecycle rules.
         drop(self.runtime.runtime.block_on(request));
     }
 
@@ -269,7 +269,7 @@ impl<'a> Destination<'a> {
         self.read_at(found.location.clone())
     }
 
-    /// Opens the backup of a name for reading.
+    /// Opens the backup called `name` for reading.
     pub fn read_name(&self, name: &str) -> Result<Object<'_>, Error> {
         self.read_at(self.path.clone().join(name))
     }
@@ -304,14 +304,14 @@ impl<'a> Destination<'a> {
         self.wait("removing", location, self.store.delete(location))
     }
 
-    /// Removes the backup of a name.
+    /// Removes the backup called `name`.
     pub fn remove_name(&self, name: &str) -> Result<(), Error> {
         let location = self.path.clone().join(name);
         self.wait("removing", &location, self.store.delete(&location))
     }
 }
 
-/// The next part of a file, all of it but at its end.
+/// Reads the next `bytes` bytes of a file, or fewer at EOF, and updates the checksum.
 fn next_part(file: &mut File, bytes: u64, sum: &mut Crc64) -> io::Result<Vec<u8>> {
     let mut part = Vec::new();
     file.take(bytes).read_to_end(&mut part)?;
@@ -319,15 +319,15 @@ fn next_part(file: &mut File, bytes: u64, sum: &mut Crc64) -> io::Result<Vec<u8>
     Ok(part)
 }
 
-/// An object, read range by range.
+/// A reader that downloads a stored object with range requests.
 #[derive(Debug)]
 pub struct Object<'a> {
     destination: &'a Destination<'a>,
     location: Path,
     bytes: u64,
-    /// The version that was found.
+    /// The object's version when it was opened.
     version: Option<String>,
-    /// Bytes that were asked for so far.
+    /// Number of bytes requested so far.
     asked: u64,
     range: io::Cursor<Vec<u8>>,
 }
@@ -402,7 +402,7 @@ mod tests {
         assert_eq!(destination.list().unwrap(), []);
         let names: Vec<String> =
             [1000, 3000, 2000].iter().map(|at| name::of("0123456789", *at)).collect();
-        // Of one part, of exactly two, and of more.
+        // Test files of one part, exactly two parts, and more than two.
         for (name, bytes) in names.iter().zip([10, 2 * PART_BYTES, 2 * PART_BYTES + 5]) {
             let content: Vec<u8> = (0..bytes).map(|at| (at % 251) as u8).collect();
             let file = folder.0.join("file");

@@ -1,7 +1,7 @@
 //! Validates an RDB file: checksum, structure, every value, and no trailing data.
 //!
-//! Every value is decoded as a server that loads the file would decode it, one at a time: the memory is that
-//! of the largest value.
+//! Values are decoded one at a time, as the server would load them, so memory use is bounded by the
+//! largest value.
 
 use std::io::{self, Read, Write};
 
@@ -19,7 +19,7 @@ pub struct Inspected {
     pub sum: u64,
 }
 
-/// Reads a snapshot of `bytes` bytes to its end. Failure: what is wrong with it, or why it cannot be read.
+/// Reads and validates a snapshot of `bytes` bytes. Fails if it is corrupt or unreadable.
 pub fn inspect<R: Read>(read: R, bytes: u64) -> Result<Inspected, LoadError> {
     let options = ReadOptions { size: Some(bytes), ..ReadOptions::default() };
     let mut reader = RdbReader::new(Tee::new(read, io::sink()), options)?;
@@ -32,7 +32,7 @@ pub fn inspect<R: Read>(read: R, bytes: u64) -> Result<Inspected, LoadError> {
         }
     }
     let (rest, mut tee) = reader.into_rest();
-    // One byte more would not be ours.
+    // Reject trailing data.
     if !rest.is_empty() || tee.read(&mut [0])? > 0 {
         return Err(LoadError::Corrupt("bytes behind the end"));
     }
@@ -42,7 +42,7 @@ pub fn inspect<R: Read>(read: R, bytes: u64) -> Result<Inspected, LoadError> {
     Ok(Inspected { keys, bytes, sum: tee.sum.sum() })
 }
 
-/// A reader whose bytes are counted, summed, and written elsewhere, too.
+/// A reader that counts and checksums its bytes and copies them to a writer.
 #[derive(Debug)]
 pub struct Tee<R, W> {
     read: R,
@@ -116,7 +116,7 @@ mod tests {
         fn a_changed_byte_is_found(at in 0usize..1000, to in any::<u8>()) {
             let mut file = snapshot(true);
             let at = at % file.len();
-            // The last eight bytes all zero would mean that there is no sum, which one byte cannot do.
+            // An all-zero checksum disables verification, but changing one byte cannot produce it.
             prop_assume!(file[at] != to);
             file[at] = to;
             prop_assert!(inspect(&file[..], file.len() as u64).is_err());

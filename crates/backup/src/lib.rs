@@ -1,16 +1,16 @@
 //! The server-independent parts of scheduled backups.
 //!
-//! - [`name`]: what a backup is called, and when it was taken;
-//! - [`schedule`]: when one is due, and how long to wait after a failure;
-//! - [`retention`]: which ones are no longer wanted;
+//! - [`name`]: backup names and their timestamps;
+//! - [`schedule`]: due times and retry delays;
+//! - [`retention`]: selection of old backups to delete;
 //! - [`destination`]: a directory or a bucket: listing, sending in parts, reading back, removing;
-//! - [`mod@inspect`]: whether what was read is a whole snapshot.
+//! - [`mod@inspect`]: snapshot validation.
 //!
-//! **The runtime.** Clients of object stores are asynchronous; the server is not. [`destination::Async`] holds
-//! a runtime of one thread, which runs only while its owner waits for a request. To the outside everything
-//! here is a function that returns when it is done, or soon after it was told to stop.
+//! **The runtime.** Clients of object stores are asynchronous; the server is not.
+//! [`destination::Async`] holds a runtime of one thread, which runs only while its owner waits for
+//! a request. All public functions block until they finish or shutdown is requested.
 //!
-//! Schedule and retention are functions of times that are handed in: nothing here reads a clock.
+//! Scheduling and retention take the time as an argument; this crate reads no clock.
 
 #![forbid(unsafe_code)]
 

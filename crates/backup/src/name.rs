@@ -4,9 +4,9 @@
 //! ochre-<first 8 digits of the run id>-<year month day>T<hour minute second>Z.rdb     ochre-1a2b3c4d-20261122T190203Z.rdb
 //! ```
 //!
-//! The time is that of the cut, in UTC. It is all that the schedule and the retention go by, so a
-//! server that restarts needs nothing but the list of names. Anything that is not exactly of this
-//! form is foreign, and is neither read nor removed.
+//! The timestamp is the snapshot's cut, in UTC. Scheduling and retention depend only on it, so a
+//! restarted server needs only the list of names. Objects with other names are neither read nor
+//! removed.
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
@@ -22,7 +22,7 @@ const STAMP_LEN: usize = 16;
 /// The name of a backup whose cut was at `at_s` (Unix seconds), by the server with this run id.
 pub fn of(run_id: &str, at_s: i64) -> String {
     let run = run_id.get(..RUN_LEN).unwrap_or("00000000");
-    // Times that have no date do not come from a clock.
+    // A real clock never produces an out-of-range timestamp.
     let at = Timestamp::from_second(at_s).unwrap_or(Timestamp::UNIX_EPOCH);
     format!("{PREFIX}{run}-{}{SUFFIX}", at.strftime(STAMP))
 }
@@ -38,7 +38,7 @@ pub fn time_of(name: &str) -> Option<i64> {
     }
     let date = DateTime::strptime(STAMP, stamp).ok()?;
     let at_s = date.to_zoned(TimeZone::UTC).ok()?.timestamp().as_second();
-    // Only what we would write ourselves: no signs, no leap seconds that are moved.
+    // Accept only canonical names, without signs or leap seconds.
     (of(run, at_s) == name).then_some(at_s)
 }
 

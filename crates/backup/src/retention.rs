@@ -5,7 +5,7 @@
 //! keeps it, and the newest always stays. Empty periods do not count, so time alone never deletes a
 //! backup.
 //!
-//! O(n log n) in the backups.
+//! Cost: O(n log n) in the number of backups.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +14,11 @@ use crate::schedule::Schedule;
 /// The number of backups to keep per class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Keep {
-    /// Hours.
+    /// Number of hourly backups to keep.
     pub hourly: u64,
-    /// Days.
+    /// Number of daily backups to keep.
     pub daily: u64,
-    /// Weeks.
+    /// Number of weekly backups to keep.
     pub weekly: u64,
 }
 
@@ -73,16 +73,16 @@ mod tests {
             MONDAY + 2 * HOUR,
             MONDAY + 2 * HOUR + 1,
         ];
-        // The last two hours; today's and yesterday's last.
+        // Keep the last two hourly backups, and the last backups of today and yesterday.
         assert_eq!(kept(&times, keep), [MONDAY - 60, MONDAY + 10, MONDAY + 2 * HOUR + 1]);
         let none = Keep { hourly: 0, daily: 0, weekly: 0 };
         assert_eq!(kept(&times, none), [MONDAY + 2 * HOUR + 1]);
         assert_eq!(kept(&[], keep), [0i64; 0]);
-        // Of the same second one is the newest.
+        // Of two backups from the same second, exactly one counts as the newest.
         assert_eq!(surplus(&[MONDAY, MONDAY], none), [0]);
     }
 
-    /// By the definition, one backup and one class at a time.
+    /// A naive reference implementation that tests whether one backup is retained.
     fn is_wanted(times: &[i64], at: usize, keep: Keep) -> bool {
         let is_newer = |other: usize| (times[other], other) > (times[at], at);
         if !(0..times.len()).any(is_newer) {
@@ -111,7 +111,7 @@ mod tests {
             steps in prop::collection::vec((0i64..3 * DAY, 0u8..4), 0..60),
             (hourly, daily, weekly) in (0u64..30, 0u64..10, 0u64..6),
         ) {
-            // Many close together, some far apart.
+            // Most backups are close together, and some are far apart.
             let mut time = MONDAY;
             let times: Vec<i64> = steps
                 .iter()
@@ -125,14 +125,13 @@ mod tests {
             let model: Vec<usize> =
                 (0..times.len()).filter(|&at| !is_wanted(&times, at, keep)).collect();
             prop_assert_eq!(&gone, &model);
-            // Whatever is removed does not make anything else unwanted.
+            // Pruning is idempotent.
             let left: Vec<i64> =
                 (0..times.len()).filter(|at| !gone.contains(at)).map(|at| times[at]).collect();
             prop_assert!(surplus(&left, keep).is_empty());
         }
 
-        /// Backups that come one after the other, each followed by its clean-up, leave what one clean-up at
-        /// the end would.
+        /// Pruning after each backup gives the same result as pruning once at the end.
         #[test]
         fn cleaning_up_each_time_is_the_same(
             steps in prop::collection::vec(1i64..DAY, 1..80),

@@ -1,20 +1,20 @@
 //! Backup scheduling.
 //!
-//! Time is cut into slots of one length: hours, days, weeks that begin on Monday, or any number of
+//! Time is divided into equal slots: hours, days, weeks that begin on Monday, or any number of
 //! seconds, counted from the epoch; all in UTC. A backup is due when the newest one is in an
-//! earlier slot than now, or there is none. So servers that start again at any time neither take
-//! one too many nor wait too long, a slot that was missed is made up for once, and what is due
-//! follows from the newest backup's name and the time alone.
+//! earlier slot than now, or there is none. Restarts therefore neither duplicate nor delay a
+//! backup, and missed slots cause one catch-up backup. The due time depends only on the newest
+//! backup's name and the current time.
 //!
-//! A newest backup that lies far in the future was taken before the clock was set back: it does not count.
+//! A backup dated far in the future is ignored, because the clock must have been set back.
 
-/// Seconds of an hour, a day and a week.
+/// Seconds per hour.
 const HOUR_S: i64 = 3600;
 const DAY_S: i64 = 24 * HOUR_S;
 const WEEK_S: i64 = 7 * DAY_S;
-/// The epoch was a Thursday: weeks begin three days before it.
+/// Offset that aligns weeks to Monday, in seconds. The Unix epoch was a Thursday.
 const MONDAY_S: i64 = 3 * DAY_S;
-/// Longest wait after failures, in seconds.
+/// Maximum retry delay, in seconds.
 const RETRY_MAX_S: i64 = 300;
 
 /// The interval between backups.
@@ -55,7 +55,7 @@ impl Schedule {
         }
     }
 
-    /// Whether one is due.
+    /// Whether a backup is due at `now_s`, given the time of the newest one.
     pub fn is_due(self, newest_s: Option<i64>, now_s: i64) -> bool {
         self.next(newest_s, now_s) <= now_s
     }
@@ -111,7 +111,7 @@ mod tests {
     }
 
     proptest! {
-        /// The next one is the first second after the newest one that is in another slot.
+        /// The next backup is due at the start of the slot after the newest backup.
         #[test]
         fn the_next_is_the_first_of_another_slot(schedule in schedules(), newest in 0i64..4_000_000_000) {
             let next = schedule.next(Some(newest), newest);
@@ -120,7 +120,8 @@ mod tests {
             prop_assert_eq!(schedule.slot(next - 1), schedule.slot(newest));
         }
 
-        /// A server that looks now and then takes exactly one in every slot that it looks in.
+        /// A server that checks at irregular times takes exactly one backup in each slot in which
+        /// it checks.
         #[test]
         fn one_in_every_slot(schedule in schedules(), looks in prop::collection::vec(0i64..400_000, 1..200)) {
             let (mut now, mut newest, mut taken) = (SUNDAY, None, Vec::new());
