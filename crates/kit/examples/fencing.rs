@@ -3,7 +3,7 @@
 //!
 //! No lock service can stop a process that sleeps between "I have the lock" and "write": only the place where
 //! the data is can. Each grant has a token that is higher than all before it; the data keeps the token of its
-//! last write and refuses lower ones. In SQL: `UPDATE stock SET left = ?, token = ? WHERE id = ? AND token < ?`.
+//! last write and refuses lower ones. In SQL: `UPDATE stock SET quantity = ?2, token = ?1 WHERE id = ?3 AND token <= ?1`.
 
 use std::time::Duration;
 
@@ -18,11 +18,11 @@ struct Stock {
 
 impl Stock {
     fn write(&mut self, left: u32, token: u64) -> bool {
-        let is_newer = token > self.token;
-        if is_newer {
+        let is_current = token >= self.token;
+        if is_current {
             *self = Stock { left, token };
         }
-        is_newer
+        is_current
     }
 }
 
