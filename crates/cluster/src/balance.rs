@@ -1,10 +1,11 @@
 //! Plans slot moves that balance slots, keys, bytes or CPU time across primaries.
 //!
-//! [`plan`] moves one slot at a time from the primary with the most to the one with the least: the largest that is at most
-//! half of their difference, else the next larger one that still makes the difference smaller. A primary that has no such
-//! slot keeps what it has, and the others go on. So a slot that is too large for any balance stays where it is.
+//! [`plan`] repeatedly moves a slot from the heaviest primary to the lightest. It picks the largest
+//! slot weighing at most half their difference, or else the next larger slot that still reduces the
+//! difference. A primary without such a slot is skipped, so an oversized slot never moves.
 //!
-//! Costs: O(moves × (primaries + log slots)). Each move makes the sum of the squares of the shares smaller, so it ends.
+//! Costs: O(moves × (primaries + log slots)). Each move reduces the sum of the squared shares, so
+//! the algorithm terminates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,13 +14,13 @@ use crate::{SLOTS, SlotSet};
 /// Slots that go from one primary to another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transfer {
-    /// Index of the primary that has them.
+    /// Index of the source primary.
     pub from: usize,
-    /// Index of the primary that gets them.
+    /// Index of the target primary.
     pub to: usize,
-    /// The slots.
+    /// The slots to move.
     pub slots: SlotSet,
-    /// Sum of their weights.
+    /// Total weight of the moved slots.
     pub weight: u64,
 }
 
@@ -30,7 +31,7 @@ struct Share {
 }
 
 impl Share {
-    /// The slot that moves best to a primary which has `gap` less. `gap` is not 0.
+    /// Picks the best slot to move to a primary that is lighter by `gap`, which must not be 0.
     fn best(&self, gap: u64) -> Option<(u64, u16)> {
         let half = self.slots.range(..=(gap / 2, u16::MAX)).next_back();
         let half = half.filter(|(weight, _)| *weight > 0);
@@ -38,8 +39,8 @@ impl Share {
     }
 }
 
-/// Plans transfers between primaries. `owned` has the slots of each with their weights. Shares may differ from the mean by
-/// `tolerance` percent.
+/// Plans transfers between primaries. `owned` lists each primary's slots with their weights. Shares
+/// may differ from the mean by `tolerance` percent.
 pub fn plan(owned: &[Vec<(u16, u64)>], tolerance: u64) -> Vec<Transfer> {
     let mut shares: Vec<Share> = owned
         .iter()
@@ -69,7 +70,7 @@ pub fn plan(owned: &[Vec<(u16, u64)>], tolerance: u64) -> Vec<Transfer> {
     transfers(owned, &shares)
 }
 
-/// The difference between what the primaries have and what they would have.
+/// Computes the transfers that turn the current ownership into the planned shares.
 fn transfers(owned: &[Vec<(u16, u64)>], shares: &[Share]) -> Vec<Transfer> {
     let mut owner = vec![0; SLOTS];
     for (index, slots) in owned.iter().enumerate() {
@@ -148,7 +149,7 @@ mod tests {
             let largest = weights.iter().map(|(_, weight)| *weight).max().unwrap_or(0);
             let slack = before.iter().sum::<u64>() / 5 * tolerance / 100;
             prop_assert!(gap(&after) <= largest.max(2 * slack), "{after:?}");
-            // Each slot goes once.
+            // No slot moves twice.
             let moved: usize = transfers.iter().map(|transfer| transfer.slots.len()).sum();
             prop_assert_eq!(moved, SlotSet::union(transfers.iter().map(|t| &t.slots)).len());
         }

@@ -1,9 +1,9 @@
-//! The configuration of the cluster state machine. All of them may change while it runs.
+//! The configuration of the cluster state machine. All settings may change at run time.
 
 use ochre_base::clock::Millis;
 use ochre_base::compat::Compat;
 
-/// Address form that clients are told (`cluster-preferred-endpoint-type`).
+/// Address form reported to clients (`cluster-preferred-endpoint-type`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Endpoint {
     /// The IP address.
@@ -11,11 +11,12 @@ pub enum Endpoint {
     Ip,
     /// The host name; `?` for a node without one.
     Hostname,
-    /// Nothing: clients use the address that they connected to.
+    /// No address: clients use the address that they connected to.
     Unknown,
 }
 
-/// Addresses and names that this node announces (`cluster-announce-*`). Empty and 0: not announced.
+/// Addresses and names that this node announces (`cluster-announce-*`). Empty strings and zeros
+/// mean unset.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Announced {
     /// Address for the bus and, unless another is announced, for clients.
@@ -34,9 +35,9 @@ pub struct Announced {
     pub client_ipv4: String,
     /// Address for clients that connect by IPv6.
     pub client_ipv6: String,
-    /// Port for clients without TLS, where it is not that of the server.
+    /// Plaintext port announced to clients, if it differs from the server's port.
     pub client_port: u16,
-    /// Port for clients with TLS, where it is not that of the server.
+    /// TLS port announced to clients, if it differs from the server's TLS port.
     pub client_tls_port: u16,
     /// Availability zone.
     pub zone: String,
@@ -55,15 +56,15 @@ pub struct Config {
     pub has_tls: bool,
     /// Whether replicas connect to their primary with TLS (`tls-replication`).
     pub replicates_with_tls: bool,
-    /// Server whose replies are followed where they differ (`compat`).
+    /// The server whose replies are imitated where Redis and Valkey differ (`compat`).
     pub compat: Compat,
     /// `cluster-announce-*`.
     pub announced: Announced,
-    /// `cluster-seeds`: hosts and bus ports at which a node that lost the others looks for them.
+    /// `cluster-seeds`: hosts and bus ports that an isolated node probes to find the cluster.
     pub seeds: Vec<(String, u16)>,
     /// `cluster-node-timeout`.
     pub node_timeout: Millis,
-    /// `cluster-replica-validity-factor`; 0: data of any age may take over.
+    /// `cluster-replica-validity-factor`; 0 allows a failover however old the replica's data is.
     pub validity_factor: u32,
     /// `repl-ping-replica-period`.
     pub replica_ping_period: Millis,
@@ -77,7 +78,7 @@ pub struct Config {
     pub require_full_coverage: bool,
     /// `cluster-manual-failover-timeout`.
     pub manual_failover_timeout: Millis,
-    /// `cluster-link-sendbuf-limit`, in bytes; 0: none.
+    /// `cluster-link-sendbuf-limit`, in bytes; 0 for no limit.
     pub link_sendbuf_limit: u64,
     /// `cluster-blacklist-ttl`, here in milliseconds.
     pub blacklist_ttl: Millis,

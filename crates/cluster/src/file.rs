@@ -10,8 +10,8 @@
 //! addresses for clients. Named values and `vars` that are not understood are kept and written back, so that a newer
 //! server finds them again.
 //!
-//! Reading is strict, as in Redis and Valkey: an unknown flag, an id that comes twice or a missing
-//! `myself` is an error, since a node must not start with half of what it knew.
+//! Reading is strict, as in Redis and Valkey: an unknown flag, a duplicate ID or a missing `myself`
+//! is an error, since a node must not start with partial state.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -26,31 +26,31 @@ use crate::view::{Health, Node, push_flags, push_ranges};
 use crate::wire::is_name;
 use crate::{SLOTS, SlotSet};
 
-/// A node and everything that the file says about it.
+/// One node's line in nodes.conf.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// The node. The times of PING and PONG are those of the file.
+    /// The node's state, with the PING and PONG times recorded in the file.
     pub node: Node,
-    /// Named values that are not understood, each with a comma before it.
+    /// Unrecognized `name=value` fields, each preceded by a comma.
     pub unknown: String,
 }
 
-/// Content of the file.
+/// The parsed contents of nodes.conf.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Saved {
     /// The node that wrote the file.
     pub myself: NodeId,
     /// All nodes.
     pub nodes: Vec<Entry>,
-    /// Slots that the node was giving away, with their targets.
+    /// Migrating slots and their target nodes.
     pub migrating: BTreeMap<u16, NodeId>,
-    /// Slots that the node was receiving, with their sources.
+    /// Importing slots and their source nodes.
     pub importing: BTreeMap<u16, NodeId>,
     /// Highest epoch seen.
     pub current_epoch: u64,
     /// Epoch of the last vote.
     pub last_vote_epoch: u64,
-    /// `vars` that are not understood, each with a blank before it.
+    /// Unrecognized `vars` fields, each preceded by a space.
     pub unknown_vars: String,
 }
 
@@ -58,14 +58,14 @@ pub struct Saved {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("line {line} of the cluster config file: {reason}")]
 pub struct FileError {
-    /// Number of the line, from 1 on; the last one if something is missing.
+    /// One-based line number; the last line if a required entry is missing.
     pub line: usize,
-    /// Description.
+    /// Description of the parse error.
     pub reason: String,
 }
 
 impl Saved {
-    /// The text of the file. `has_tls`: whether the port with TLS is behind the address.
+    /// Serializes the state as nodes.conf. With `has_tls`, the port after each IP is the TLS port.
     pub fn text(&self, has_tls: bool) -> String {
         let mut out = String::with_capacity(self.nodes.len() * 256 + 64);
         for entry in &self.nodes {
@@ -124,7 +124,7 @@ impl Saved {
         let mut count = 0;
         for (at, line) in text.lines().enumerate() {
             count = at + 1;
-            // Redis 7.0 fills the file up with newlines.
+            // Redis 7.0 pads the file with newlines.
             if !line.trim().is_empty() {
                 file.line(line, has_tls).map_err(|reason| FileError { line: count, reason })?;
             }
@@ -227,7 +227,7 @@ impl Parser {
         Ok(())
     }
 
-    /// Ranges of a node's slots; marks of open slots go to the file's own lists.
+    /// Parses a node's slot ranges, and records migrating and importing slots in `self`.
     fn slots(&mut self, words: &[&str]) -> Result<Arc<[(u16, u16)]>, String> {
         let mut set = SlotSet::default();
         for word in words {
@@ -283,7 +283,7 @@ fn address(entry: &mut Entry, text: &str, has_tls: bool) -> Result<(), String> {
     let (ip, ports) = place.rsplit_once(':').ok_or_else(malformed)?;
     let (client, bus) = match ports.split_once('@') {
         Some((client, bus)) => (port(client)?, port(bus)?),
-        // Redis 3 had a fixed distance.
+        // Redis 3 always used the client port plus 10000 for the bus.
         None => (port(ports)?, port(ports)?.checked_add(10_000).ok_or_else(malformed)?),
     };
     if !is_name(ip.as_bytes()) {

@@ -19,17 +19,17 @@ use crate::view::View;
 /// on a broken link.
 pub const PUBLISHED_MAX: usize = 64 * 1024 * 1024;
 
-/// Takes the answers of a command or transaction, one for each order. Called on the bus thread, or
-/// dropped if the server ends first.
+/// Callback that receives one answer per order of a command or transaction. Called on the bus
+/// thread, or dropped if the server ends first.
 pub type Answerer = Box<dyn FnOnce(Vec<Answer>) + Send>;
 
-/// A request of an event loop.
+/// A request from an event loop to the bus thread.
 pub enum Request {
-    /// CLUSTER subcommands that change something.
+    /// CLUSTER subcommands that modify the cluster state.
     Command {
-        /// The commands.
+        /// The subcommands to run, in order.
         orders: Vec<Order>,
-        /// Receiver of their answers.
+        /// Callback for the subcommands' answers.
         answer: Answerer,
     },
     /// A CLUSTER subcommand of the primary's replication stream.
@@ -37,16 +37,16 @@ pub enum Request {
         /// The arguments after CLUSTER.
         words: Vec<Vec<u8>>,
     },
-    /// A message for other nodes.
+    /// A Pub/Sub message to forward to other nodes.
     Publish {
-        /// Kind of the channel.
+        /// Whether the channel is global or sharded.
         kind: PubSub,
         /// The channel.
         channel: Vec<u8>,
-        /// The message.
+        /// The published payload.
         message: Vec<u8>,
     },
-    /// No write can run any more: see [`Server::pause_writes`].
+    /// All writes have stopped: see [`Server::pause_writes`].
     WritesPaused,
 }
 
@@ -84,7 +84,7 @@ impl fmt::Debug for Handle {
 }
 
 impl Handle {
-    /// A handle with a first view. `wake` makes the bus thread call [`Handle::take`].
+    /// Creates a handle with an initial view. `wake` makes the bus thread call [`Handle::take`].
     pub fn new(view: Arc<View>, wake: Box<dyn Fn() + Send + Sync>) -> Self {
         Self {
             version: AtomicU64::new(view.version),
@@ -132,14 +132,14 @@ impl Handle {
         self.push(Request::Command { orders, answer }, 0);
     }
 
-    /// Enqueues a SETSLOT of the primary's replication stream, in its words after CLUSTER. Other subcommands are not
-    /// replicated.
+    /// Enqueues a SETSLOT of the primary's replication stream, given as the arguments after
+    /// CLUSTER. Other subcommands are not replicated.
     pub fn replicated(&self, words: Vec<Vec<u8>>) {
         self.push(Request::Replicated { words }, 0);
     }
 
-    /// Enqueues a message for the subscribers of other nodes. Returns false if too many wait and it
-    /// was dropped.
+    /// Enqueues a message for the subscribers of other nodes. Returns false if the queue is full
+    /// and the message was dropped.
     pub fn publish(&self, kind: PubSub, channel: &[u8], message: &[u8]) -> bool {
         let bytes = channel.len() + message.len();
         let request =
@@ -147,7 +147,7 @@ impl Handle {
         self.push(request, bytes)
     }
 
-    /// Reports that no write can run any more, as [`Server::pause_writes`] asked for.
+    /// Reports that all writes have stopped, as [`Server::pause_writes`] requested.
     pub fn writes_paused(&self) {
         self.push(Request::WritesPaused, 0);
     }
@@ -167,7 +167,7 @@ impl Handle {
         true
     }
 
-    /// Takes all requests, in their order. Only the bus thread calls this.
+    /// Drains the request queue, oldest first. Only the bus thread calls this.
     pub fn take(&self) -> VecDeque<Request> {
         std::mem::take(&mut *self.queue.lock().unwrap_or_else(PoisonError::into_inner)).requests
     }
@@ -179,28 +179,29 @@ pub trait Server: Send {
     /// The replication state. Called in each iteration of the bus thread, so it must be cheap.
     fn facts(&self) -> Facts;
 
-    /// Replicate from this primary. `is_same_shard`: a partial synchronization may be tried.
+    /// Starts replicating from a primary. `is_same_shard` allows a partial synchronization.
     fn follow(&mut self, ip: &str, port: u16, is_same_shard: bool);
 
-    /// Stop replicating, keep the data and accept writes.
+    /// Stops replicating and accepts writes, keeping the data.
     fn lead(&mut self);
 
-    /// Start deleting all keys of these slots (first and last of each range): another node owns them.
+    /// Starts deleting the keys in these inclusive slot ranges, which another node now owns.
     fn drop_slots(&mut self, ranges: &[(u16, u16)]);
 
-    /// Start deleting all keys.
+    /// Starts deleting all keys.
     fn drop_all(&mut self);
 
-    /// Hold all writes back for at most `timeout` milliseconds, then call [`Handle::writes_paused`] once no write runs.
+    /// Pauses writes for at most `timeout` milliseconds, and calls [`Handle::writes_paused`] once
+    /// no write runs.
     fn pause_writes(&mut self, timeout: Millis);
 
-    /// Let writes run again.
+    /// Resumes paused writes.
     fn resume_writes(&mut self);
 
-    /// Give a message from another node to the subscribers of this one.
+    /// Delivers another node's Pub/Sub message to local subscribers.
     fn deliver(&mut self, kind: PubSub, channel: &[u8], message: &[u8]);
 
-    /// The view has changed: called after [`Handle::publish_view`] if its version is new, to wake sleeping event loops.
+    /// Wakes sleeping event loops after [`Handle::publish_view`] has published a new version.
     fn view_changed(&mut self, view: &Arc<View>);
 }
 

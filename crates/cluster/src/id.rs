@@ -4,7 +4,7 @@ use std::fmt;
 
 use ochre_base::rng::Rng;
 
-/// Bytes of an identifier.
+/// Length of an identifier, in bytes.
 pub const ID_BYTES: usize = 40;
 
 /// Identifier of a node or a shard. Ordered by bytes, as the protocol compares them.
@@ -12,7 +12,7 @@ pub const ID_BYTES: usize = 40;
 pub struct NodeId([u8; ID_BYTES]);
 
 impl NodeId {
-    /// The identifier in this text; none unless it is 40 lower-case hexadecimal digits.
+    /// Parses an identifier. Returns `None` unless `text` is 40 lowercase hexadecimal digits.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let bytes: [u8; ID_BYTES] = text.try_into().ok()?;
         let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
@@ -31,14 +31,14 @@ impl NodeId {
         Self(bytes)
     }
 
-    /// The digits.
+    /// The identifier as ASCII bytes.
     pub fn as_bytes(&self) -> &[u8; ID_BYTES] {
         &self.0
     }
 
-    /// The digits as text.
+    /// The identifier as a string.
     pub fn as_str(&self) -> &str {
-        // Only ASCII digits get in.
+        // The constructors admit only ASCII hexadecimal digits.
         std::str::from_utf8(&self.0).unwrap_or_default()
     }
 }

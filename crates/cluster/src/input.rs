@@ -8,25 +8,25 @@ use crate::LinkId;
 use crate::config::Config;
 use crate::output::PubSub;
 
-/// One event. The driver passes it with the time at which it happened.
+/// An input event of the state machine. The driver passes it with the time at which it happened.
 #[derive(Debug)]
 pub enum Input<'a> {
-    /// Time has passed: expected every 100 ms.
+    /// A timer tick, expected every 100 ms.
     Tick,
-    /// The data's state has changed.
+    /// The replication state has changed.
     Facts(Facts),
     /// Directives have changed.
     Config(Box<Config>),
-    /// A connection that the machine asked for is open, or one was accepted.
+    /// An outbound connection was established, or an inbound one was accepted.
     Opened {
         /// The link's id.
         link: LinkId,
-        /// Address of this end.
+        /// The local IP address.
         local: IpAddr,
-        /// Address of the other end.
+        /// The remote IP address.
         peer: IpAddr,
     },
-    /// A connection has gone, or could not be opened.
+    /// A connection was closed or could not be opened.
     Closed {
         /// The link's id.
         link: LinkId,
@@ -35,51 +35,51 @@ pub enum Input<'a> {
     Received {
         /// The link's id.
         link: LinkId,
-        /// The bytes.
+        /// The received bytes.
         bytes: &'a [u8],
     },
-    /// Bytes that wait to be sent on a connection. Expected before each tick if the number has changed.
+    /// Reports the size of a link's send queue. Expected before each tick if the size has changed.
     Queued {
-        /// The connection's number.
+        /// The link's ID.
         link: LinkId,
-        /// Bytes.
+        /// Size of the send queue, in bytes.
         bytes: u64,
     },
     /// A client's command, or the commands of a transaction. Answered by one [`Reply`](crate::Output::Reply).
     Command {
-        /// Number to answer with.
+        /// Request ID that the reply must carry.
         ticket: u64,
         /// The commands, run in order.
         orders: Vec<Order>,
     },
-    /// A CLUSTER subcommand out of the primary's replication stream: SETSLOT. A replica that takes over then knows which
-    /// slots are open, and which one its primary has just received.
+    /// A CLUSTER SETSLOT from the primary's replication stream. It lets a promoted replica know
+    /// which slots are migrating, importing or newly acquired.
     Replicated {
         /// The arguments after CLUSTER.
         words: Vec<Vec<u8>>,
     },
     /// A client published a message: it is sent to the other nodes.
     Publish {
-        /// Whether all nodes get it, or those of this shard.
+        /// Whether the message goes to all nodes or only to this shard.
         kind: PubSub,
         /// The channel.
         channel: &'a [u8],
-        /// The message.
+        /// The published payload.
         message: &'a [u8],
     },
-    /// No write can run any more, as [`PauseWrites`](crate::Output::PauseWrites) asked for, and [`Facts::offset`] is
-    /// final.
+    /// All writes have stopped, as [`PauseWrites`](crate::Output::PauseWrites) requested, and
+    /// [`Facts::offset`] is final.
     WritesPaused,
     /// Answer to [`Resolve`](crate::Output::Resolve).
     Resolved {
-        /// The name that was asked for.
+        /// The host name that was resolved.
         host: String,
         /// The host's addresses; empty if it has none.
         addresses: Vec<IpAddr>,
     },
 }
 
-/// One CLUSTER subcommand that changes something.
+/// A CLUSTER subcommand that modifies the cluster state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Order {
     /// The arguments after CLUSTER: `SETSLOT`, `7`, `STABLE`.
@@ -98,11 +98,10 @@ impl Order {
     }
 }
 
-/// The data's state, as far as the machine's decisions depend on it.
+/// The replication state on which the machine's decisions depend.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Facts {
-    /// Replication offset: end of this node's replication log; in a replica the end of what was
-    /// applied.
+    /// Replication offset: the end of the log on a primary, or the applied offset on a replica.
     pub offset: u64,
     /// In a replica: whether the link to its primary is up and synchronized.
     pub link_is_up: bool,

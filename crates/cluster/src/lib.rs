@@ -1,11 +1,12 @@
 //! A node of a cluster as a state machine: the bus protocol, failure detection, elections and the map of slots.
 //!
-//! Time, bytes of the bus, commands and facts about the data go in as [`Input`]; everything to be done comes out as
-//! [`Output`], in order. Nothing here opens a socket or a file or reads a clock, so that the server and the simulator run
-//! the same code.
+//! The machine consumes [`Input`] events (time, bus bytes, commands and replication state) and
+//! returns ordered [`Output`] actions. Nothing here opens a socket or a file or reads a clock, so
+//! that the server and the simulator run the same code.
 //!
-//! For the process around the machine:
-//! - [`view`]: [`View`], the immutable map that the event loops read, and the replies of the reading CLUSTER subcommands;
+//! Modules used by the server:
+//! - [`view`]: [`View`], the immutable map that the event loops read, and the replies of the
+//!   read-only CLUSTER subcommands;
 //! - [`handle`]: [`Handle`], through which the event loops reach the bus thread, and [`Server`],
 //!   through which that thread reaches the data;
 //! - [`machine`](mod@machine): the machine; [`input`] and [`output`]: its interface;
@@ -40,10 +41,9 @@ pub use ochre_base::slot_set::SlotSet;
 pub use output::{Answer, Level, Output};
 pub use view::View;
 
-/// Number of a connection of the bus, never used twice. The machine gives odd numbers to connections that it opens;
-/// the driver gives even ones to connections that it accepts.
+/// Unique ID of a bus connection. The machine assigns odd IDs to outbound connections, and the
+/// driver assigns even IDs to inbound ones.
 pub type LinkId = u64;
 
-/// Maximum nodes that one node knows. Gossip about more is ignored, so that a peer cannot fill the
-/// memory.
+/// Maximum number of known nodes. Gossip about further nodes is ignored, to bound memory use.
 pub const NODES_MAX: usize = 16_384;

@@ -1,8 +1,8 @@
-//! Planted bugs, for the test of the tests: the simulator has to find each of them.
+//! Deliberate bugs that the simulator must detect, to validate its checks.
 //!
-//! They are an argument of the machine; the server gives none.
+//! Only tests enable them; the server never does.
 
-/// A bug.
+/// A deliberate bug that tests can inject into the state machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mutation {
     /// Sends a vote before it is on disk.
@@ -17,7 +17,7 @@ pub enum Mutation {
     KeepEpoch,
     /// Takes over with fewer votes than a majority.
     WinByPlurality,
-    /// Serves on although it reaches only a minority.
+    /// Keeps serving in a minority partition.
     ServeInMinority,
     /// Takes slots from an owner with a newer claim.
     TrustOldClaims,

@@ -7,25 +7,25 @@ use ochre_base::clock::Millis;
 use crate::LinkId;
 use crate::view::View;
 
-/// Importance of a log line.
+/// Severity of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     /// For debugging only.
     Debug,
-    /// Rarely of interest.
+    /// Detail that operators rarely need.
     Verbose,
-    /// Ordinary.
+    /// A normal but significant event.
     Notice,
-    /// Needs attention.
+    /// A problem that needs attention.
     Warning,
 }
 
 /// Kind of a published message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PubSub {
-    /// PUBLISH: all nodes get it.
+    /// PUBLISH: sent to all nodes.
     Everywhere,
-    /// SPUBLISH: the nodes of the shard get it.
+    /// SPUBLISH: sent to the nodes of the shard.
     Shard,
 }
 
@@ -34,9 +34,9 @@ pub enum PubSub {
 pub enum Answer {
     /// `+OK`.
     Ok,
-    /// Another status: `BUMPED 7`.
+    /// A status reply other than OK, such as `BUMPED 7`.
     Status(String),
-    /// A number.
+    /// An integer reply.
     Integer(i64),
     /// An error with its code: `ERR Unknown node x`.
     Error(String),
@@ -48,7 +48,7 @@ pub enum Answer {
 pub enum Output {
     /// Connect; then pass [`Opened`](crate::Input::Opened) or [`Closed`](crate::Input::Closed) in.
     Open {
-        /// The link's number.
+        /// ID of the new link.
         link: LinkId,
         /// IP address.
         ip: String,
@@ -57,19 +57,19 @@ pub enum Output {
     },
     /// Close a connection. The machine expects no input about it any more.
     Close {
-        /// The link's number.
+        /// ID of the link to close.
         link: LinkId,
     },
-    /// Send bytes.
+    /// Send a message on a link.
     Send {
-        /// On this link.
+        /// ID of the link to send on.
         link: LinkId,
-        /// One message; shared if several nodes get it.
+        /// The encoded message, shared between its recipients.
         bytes: Arc<[u8]>,
     },
     /// Replace nodes.conf by this text, and sync it.
     Persist {
-        /// The whole text.
+        /// The complete contents of nodes.conf.
         text: String,
         /// The text holds a vote or a new epoch, which must survive a power loss. Other changes may
         /// be lost.
@@ -81,9 +81,10 @@ pub enum Output {
     Follow {
         /// IP address.
         ip: String,
-        /// Client port: that with TLS if `tls-replication` is on.
+        /// The primary's client port; its TLS port if `tls-replication` is on.
         port: u16,
-        /// Whether the primary is of the same shard, so that a partial synchronization may be tried.
+        /// Whether the primary is in the same shard, so that a partial synchronization may be
+        /// tried.
         is_same_shard: bool,
     },
     /// Stop replicating, keep the data, and accept writes.
@@ -92,20 +93,21 @@ pub enum Output {
     DropSlots(Vec<(u16, u16)>),
     /// Delete all keys (CLUSTER RESET of a replica).
     DropAll,
-    /// Hold all writes back, and report [`WritesPaused`](crate::Input::WritesPaused). The pause ends by itself.
+    /// Pause all writes, and report [`WritesPaused`](crate::Input::WritesPaused). The pause ends
+    /// after `timeout` at the latest.
     PauseWrites {
         /// Longest duration of the pause, in milliseconds.
         timeout: Millis,
     },
-    /// Let writes run again.
+    /// Resume paused writes.
     ResumeWrites,
-    /// Give a message from another node to the subscribers of this one.
+    /// Deliver another node's Pub/Sub message to local subscribers.
     Deliver {
-        /// Kind of its channel.
+        /// Whether the channel is global or sharded.
         kind: PubSub,
         /// The channel.
         channel: Vec<u8>,
-        /// The message.
+        /// The published payload.
         message: Vec<u8>,
     },
     /// Answer a command or a transaction.
@@ -115,16 +117,16 @@ pub enum Output {
         /// One answer for each order.
         answers: Vec<Answer>,
     },
-    /// Look up the addresses of a host name, without waiting for it.
+    /// Resolve a host name asynchronously.
     Resolve {
-        /// The name.
+        /// The host name to resolve.
         host: String,
     },
     /// Write a line to the log.
     Log {
-        /// Importance.
+        /// Severity of the log line.
         level: Level,
-        /// The line.
+        /// Text of the log line.
         text: String,
     },
 }

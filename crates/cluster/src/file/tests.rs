@@ -33,7 +33,7 @@ fn a_file_of_redis_is_read() {
         (true, Health::Suspected, Some(node(1).id))
     );
     assert_eq!((node(2).config_epoch, saved.migrating[&7]), (0, node(0).id));
-    // Written in the longer form, it says the same.
+    // The state survives a round trip through the longer format.
     assert_eq!(Saved::parse(&saved.text(false), false), Ok(saved));
 }
 

@@ -9,7 +9,7 @@ use crate::output::{Level, Output};
 use crate::wire::{Body, Header};
 use crate::{SLOTS, SlotSet};
 
-/// Bounds of the time that a primary waits after it was in a minority, in milliseconds.
+/// Bounds of the delay before a primary serves again after a minority partition, in milliseconds.
 const REJOIN_MIN: Millis = 500;
 const REJOIN_MAX: Millis = 5000;
 
@@ -60,7 +60,7 @@ impl Machine {
         self.send_to(to, Body::Update { config_epoch, id, slots }, 0);
     }
 
-    /// An UPDATE: the claims of a third node.
+    /// Handles an UPDATE message, which carries a third node's slot claims.
     pub(super) fn take_update(&mut self, epoch: u64, id: &NodeId, slots: &SlotSet) {
         let Some(key) = self.nodes.find(id).filter(|key| *key != self.me) else { return };
         if self.nodes[key].facts.config_epoch >= epoch {
@@ -74,7 +74,7 @@ impl Machine {
         self.take_claims(key, epoch, slots);
     }
 
-    /// Gives a primary the slots that it claims, as far as its claim is the newest.
+    /// Assigns a primary each claimed slot for which its claim is the newest.
     fn take_claims(&mut self, sender: Key, epoch: u64, claims: &SlotSet) {
         let my_primary = self.my_shard_primary();
         let mut lost = SlotSet::default();
@@ -95,7 +95,7 @@ impl Machine {
                     }
                     self.hand_over(slot, sender);
                 }
-                // The source has given the slot away, and this node was to get it.
+                // The source has released a slot that this node was importing.
                 (false, true)
                     if self.importing.get(&slot) == Some(&sender)
                         && !self.my().facts.is_replica =>
@@ -134,7 +134,8 @@ impl Machine {
     fn hand_over(&mut self, slot: u16, to: Key) {
         let shard = self.nodes[to].facts.shard;
         self.migrating.remove(&slot);
-        // The source's successor continues with the import; another shard ends it.
+        // The import continues from the source's successor, but ends if another shard takes the
+        // slot.
         if let Some(source) = self.importing.get(&slot).copied() {
             match self.nodes[source].facts.shard == shard {
                 true => self.importing.insert(slot, to),
@@ -148,7 +149,7 @@ impl Machine {
         self.changed();
     }
 
-    /// Whether other primaries have replicas: then a new one with slots may get one of them.
+    /// Whether other primaries have replicas that could migrate to this primary.
     pub(super) fn others_have_replicas(&self, key: Key) -> bool {
         let id = self.nodes[key].facts.id;
         self.nodes.iter().any(|(_, node)| node.facts.primary.is_some_and(|primary| primary != id))
@@ -238,7 +239,7 @@ impl Machine {
         let patience = self.config.node_timeout.max(REJOIN_MIN);
         let good_until = |key: Key, node: &Node| match node.heard_at {
             _ if key == self.me => Millis::MAX,
-            // A replica accepts no writes, so a PONG that gossip reports is good enough.
+            // A replica accepts no writes, so a PONG that gossip reports is sufficient.
             Some(at) if node.is_up() && self.my().facts.is_replica => {
                 at.max(node.pong_at.unwrap_or(at)) + patience
             }

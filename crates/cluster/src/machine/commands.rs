@@ -1,4 +1,5 @@
-//! CLUSTER subcommands that change something, and COUNT-FAILURE-REPORTS. SETSLOT has a file of its own.
+//! CLUSTER subcommands that modify the cluster state, and COUNT-FAILURE-REPORTS. SETSLOT has a file
+//! of its own.
 //!
 //! The reply follows the `Persist` of its effect. Everything is checked before anything is changed.
 
@@ -18,10 +19,10 @@ pub(super) type Outcome = Result<Answer, String>;
 
 pub(super) const SYNTAX: &str = "syntax error";
 
-/// Distance of the bus port from the client port, unless it is given.
+/// Default offset of the bus port from the client port.
 const BUS_OFFSET: u64 = 10_000;
 
-/// Whether slots are given to this node or taken from it.
+/// Whether a command adds or removes slots.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Change {
     Add,
@@ -98,7 +99,7 @@ impl Machine {
         }
     }
 
-    /// The node with this id.
+    /// Looks up a node by ID, or returns the error reply for an unknown node.
     pub(super) fn known(&self, id: &[u8]) -> Result<Key, String> {
         let key = NodeId::parse(id).and_then(|id| self.nodes.find(&id));
         key.ok_or_else(|| format!("Unknown node {}", shown(id)))
@@ -127,7 +128,7 @@ impl Machine {
             Ok(key) => key,
             Err(text) => {
                 let is_forgotten = |id: NodeId| self.forgotten.contains_key(&id);
-                // The others may have told this node before the administrator did.
+                // Gossip may have delivered the FORGET before the administrator's command arrived.
                 return if NodeId::parse(id).is_some_and(is_forgotten) {
                     Ok(Answer::Ok)
                 } else {
@@ -147,7 +148,7 @@ impl Machine {
         Ok(Answer::Ok)
     }
 
-    /// ADDSLOTS, DELSLOTS and their forms with ranges. `step`: words for each item.
+    /// Runs ADDSLOTS, DELSLOTS or their RANGE variants. `step` is the number of arguments per item.
     fn change_slots(&mut self, change: Change, words: &[&[u8]], step: usize) -> Outcome {
         if words.is_empty() || !words.len().is_multiple_of(step) {
             return Err("wrong number of arguments".into());
@@ -189,8 +190,8 @@ impl Machine {
         Ok(Answer::Ok)
     }
 
-    /// Takes ranges of slots from their owner, which has sent all of their keys and lets no more writes in. No client can ask
-    /// for this.
+    /// Claims slot ranges whose owner has sent all keys and paused writes. Clients cannot invoke
+    /// this.
     fn take_slots(&mut self, ranges: &[&[u8]]) -> Outcome {
         if self.my().facts.is_replica {
             return Err("this node has become a replica".into());

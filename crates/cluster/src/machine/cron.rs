@@ -6,10 +6,10 @@ use super::{Key, Machine};
 use crate::mutation::Mutation;
 use crate::wire::{Heartbeat, flags};
 
-/// Period of the PING to the node that was silent longest among some random ones, in milliseconds.
+/// Interval between PINGs to randomly sampled nodes, in milliseconds.
 const RANDOM_PING_PERIOD: Millis = 1000;
 
-/// Number of these random nodes.
+/// Number of nodes sampled for each random PING.
 const RANDOM_PINGS: usize = 5;
 
 /// Bounds of the time between two attempts to connect to a node, in milliseconds.
@@ -64,8 +64,8 @@ impl Machine {
         }
     }
 
-    /// Sends a PING to the node with the oldest PONG among some random ones: so all are asked long
-    /// before the timeout.
+    /// Samples random nodes and pings the one with the oldest PONG, to refresh nodes before the
+    /// timeout.
     fn ping_a_random_node(&mut self) {
         let keys = self.nodes.keys();
         let chosen: Vec<Key> = (0..RANDOM_PINGS)

@@ -2,8 +2,8 @@
 //! majority. Each primary votes once in an epoch.
 //!
 //! The delay before the request grows with the replica's rank, so that the one with the most data
-//! asks first. Redis waits half a second and more; here, as in Valkey 9, the delay is a part of the
-//! node timeout, and none for a replica that knows itself to be the best.
+//! asks first. Redis waits half a second or more; here, as in Valkey 9, the delay is a fraction of
+//! the node timeout, and zero for a replica that knows itself to be the best.
 
 use std::collections::BTreeSet;
 
@@ -14,17 +14,17 @@ use crate::mutation::Mutation;
 use crate::output::Level;
 use crate::wire::{Body, Header, flags, message_flags};
 
-/// Longest unit of delay, in milliseconds.
+/// Upper bound of the base election delay, in milliseconds.
 const DELAY_MAX: Millis = 500;
 
 /// An election that this node plans or holds.
 #[derive(Debug, Default)]
 pub(super) struct Election {
-    /// Time of the request.
+    /// Scheduled time of the vote request.
     at: Option<Millis>,
-    /// Replicas of the same primary with more data, when the time was fixed.
+    /// Number of better-placed sibling replicas when the election was scheduled.
     rank: usize,
-    /// Whether voters must not wait until they know of the failure.
+    /// Whether voters should vote even if they have not marked the primary as failed.
     is_forced: bool,
     /// Epoch of the request, once it is sent.
     pub(super) epoch: Option<u64>,
@@ -84,12 +84,12 @@ impl Machine {
         self.count();
     }
 
-    /// Whether the data is new enough to take over with it.
+    /// Whether this replica's data is recent enough for a failover.
     fn has_fresh_data(&self) -> bool {
         let timeout = self.config.node_timeout;
         let factor = Millis::from(self.config.validity_factor);
         let limit = self.config.replica_ping_period.saturating_add(timeout.saturating_mul(factor));
-        // The timeout that it took to find out about the failure does not count.
+        // Exclude the time spent detecting the failure.
         let is_fresh = |age: Millis| (if age > timeout { age - timeout } else { age }) <= limit;
         factor == 0 || self.facts.data_age.is_some_and(is_fresh)
     }
@@ -136,7 +136,8 @@ impl Machine {
         self.announce_to(others.into_iter().filter(|key| *key != self.me).collect());
     }
 
-    /// Adapts the delay to news from the other replicas. Gives the time of the request.
+    /// Adjusts the election delay to updates from other replicas. Returns the time of the vote
+    /// request.
     fn replan(&mut self, primary: Key, at: Millis) -> Millis {
         let rank = self.rank(primary);
         if self.now < at && self.is_best(primary) {
@@ -239,7 +240,7 @@ impl Machine {
         self.election.give_up();
         self.end_manual_failover();
         self.promised();
-        // Clients and other nodes must find a primary when they hear of it.
+        // Switch the server's role before announcing the promotion.
         self.settle(Unsaved::Facts);
         self.announce();
     }
@@ -291,7 +292,7 @@ impl Machine {
         self.send_to(sender, Body::AuthAck, 0);
     }
 
-    /// A slot of the request that has an owner with a newer claim.
+    /// Finds a requested slot whose owner has a newer claim than the candidate.
     fn newer_owner(&self, header: &Header) -> Option<(u16, Key)> {
         header.slots.iter().find_map(|slot| {
             let owner = self.nodes.owner(slot)?;

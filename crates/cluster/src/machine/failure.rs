@@ -1,8 +1,8 @@
 //! Failure detection: a node that does not answer is suspected, and failed once a majority of the voting primaries
 //! suspects it.
 //!
-//! A primary that suspects another one tells the replicas of that one at once, so that they can conclude the failure and
-//! start an election without waiting for the next heartbeats.
+//! A primary that suspects another one immediately notifies the suspect's replicas, so that they
+//! can confirm the failure and start an election without waiting for the next heartbeats.
 
 use ochre_base::clock::Millis;
 
@@ -47,7 +47,8 @@ impl Machine {
         self.nodes[key].reports.retain(|_, at| *at >= oldest);
     }
 
-    /// Marks a suspected node as failed if a majority of the voting primaries does not reach it, and tells all others.
+    /// Marks a suspected node as failed if a majority of the voting primaries cannot reach it, and
+    /// broadcasts FAIL.
     pub(super) fn judge_failure(&mut self, key: Key) {
         if self.nodes[key].facts.health != Health::Suspected {
             return;

@@ -26,7 +26,7 @@ impl Faults {
 }
 
 impl Machine {
-    /// Runs a subcommand of DEBUG, whose name is in lower case. None if it is unknown.
+    /// Runs a DEBUG subcommand, given its lowercase name. Returns `None` for an unknown name.
     pub(super) fn inject(&mut self, name: &[u8], args: &[&[u8]]) -> Option<Outcome> {
         let faults = &mut self.faults;
         match (name, args) {

@@ -32,7 +32,7 @@ impl Machine {
         let unix_offset = self.unix_offset;
         let latest = self.now + CLOCK_SKEW;
         let node = &mut self.nodes[key];
-        // Another node's PONG saves a PING of this one.
+        // A PONG reported by another node saves this node a PING.
         if !is_bad
             && node.facts.health == Health::Up
             && node.ping_sent.is_none()
@@ -43,7 +43,7 @@ impl Machine {
                 node.pong_at = Some(pong_at);
             }
         }
-        // A node that is not reached here but elsewhere may have moved.
+        // A node that only other nodes can reach may have changed its address.
         let facts = &self.nodes[key].facts;
         let known = (facts.ip.as_str(), self.order_ports(facts).0, facts.bus_port);
         let told = (entry.ip.as_str(), entry.port, entry.bus_port);
@@ -112,7 +112,7 @@ impl Machine {
     }
 }
 
-/// Whether a text is an IP address that can be connected to.
+/// Whether `text` is a connectable IP address.
 pub(super) fn is_address(text: &str) -> bool {
     text.parse::<IpAddr>().is_ok_and(|ip| !ip.is_unspecified())
 }

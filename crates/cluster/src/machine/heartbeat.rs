@@ -1,4 +1,4 @@
-//! Messages that this node writes: its header, the gossip that it passes on, and its extensions.
+//! Builds outgoing bus messages: headers, gossip and extensions.
 
 use std::sync::Arc;
 
@@ -10,14 +10,14 @@ use crate::wire::{
     Body, Extensions, Forgotten, Gossip, Header, Heartbeat, Message, flags, message_flags,
 };
 
-/// Capabilities that this node's header shows.
+/// Capability flags that this node advertises.
 const CAPABILITIES: u16 = flags::EXTENSIONS | flags::LIGHT_PUBLISH | flags::LIGHT_MODULE;
 
 /// Minimum nodes in the gossip of a message, if that many are known.
 const GOSSIP_MIN: usize = 3;
 
 impl Machine {
-    /// This node as every message describes it.
+    /// Builds the message header that describes this node.
     pub(super) fn header(&self, message_flags: u8) -> Header {
         let me = &self.my().facts;
         let primary = &self.nodes[self.my_shard_primary()];
@@ -47,7 +47,7 @@ impl Machine {
         }
     }
 
-    /// A node's client ports as messages have them: first the kind that the bus uses.
+    /// A node's client ports in wire order: the TLS port comes first if the bus uses TLS.
     pub(super) fn order_ports(&self, facts: &view::Node) -> (u16, u16) {
         match self.config.has_tls {
             true => (facts.tls_port, facts.port),
@@ -82,7 +82,7 @@ impl Machine {
         self.heartbeat(kind, link, Some(to));
     }
 
-    /// Sends a PING on the connection that this node opened, if it is open.
+    /// Sends a PING on the outbound link, if it is open.
     pub(super) fn ping(&mut self, to: Key) {
         if let Some(link) = self.nodes[to].link.filter(|link| self.links[link].is_open) {
             self.heartbeat(Heartbeat::Ping, link, Some(to));
@@ -107,7 +107,8 @@ impl Machine {
     }
 
     /// This node's extensions. `is_valkey`: whether the receiver understands types 4 to 8 as Valkey
-    /// means them; Redis 8 takes type 4 for a secret, and drops messages in which it is too short.
+    /// means them; Redis 8 interprets type 4 as a secret, and drops messages in which it is too
+    /// short.
     fn extensions(&self, is_valkey: bool) -> Extensions {
         let me = &self.my().facts;
         let ttl_s = |until: &i64| ((until - self.now) / 1000).max(0) as u64;
@@ -139,7 +140,7 @@ impl Machine {
         let share = keys.len() * self.config.gossip_percent as usize / 100;
         let wanted = share.max(GOSSIP_MIN).min(keys.len().saturating_sub(2));
         let mut chosen: Vec<Key> = Vec::with_capacity(wanted);
-        // Nodes that do not fit are skipped; three tries for each place find enough of the others.
+        // Unsuitable nodes are skipped, so allow three attempts per gossip entry.
         for _ in 0..wanted * 3 {
             if chosen.len() == wanted {
                 break;
@@ -166,7 +167,7 @@ impl Machine {
         chosen.into_iter().map(|key| self.describe(&self.nodes[key])).collect()
     }
 
-    /// A node as gossip describes it.
+    /// Builds the gossip entry for a node.
     fn describe(&self, node: &Node) -> Gossip {
         let facts = &node.facts;
         let (port, other_port) = self.order_ports(facts);

@@ -4,10 +4,10 @@
 //! not trusted. Its true id comes with the first message on the connection that this node opened to
 //! it.
 //!
-//! Addresses follow the nodes: a known node that calls from elsewhere has moved, a connection that leads to another node
-//! than expected shows that the address is stale, and a node with a host name is looked up again while it is not reached.
-//! A node that has lost the majority also looks at the seed addresses, and CLUSTER MEET finds known nodes again. So a cluster
-//! finds itself after all addresses have changed at once.
+//! Addresses are updated automatically. A known node that connects from a new address has moved. An
+//! address that leads to an unexpected node is stale. An unreachable node's host name is resolved
+//! again. A node without a majority also probes the seed addresses, and CLUSTER MEET can relocate
+//! known nodes. The cluster therefore recovers even if all addresses change at once.
 
 use std::net::IpAddr;
 
@@ -169,7 +169,7 @@ impl Machine {
         }
     }
 
-    /// Learns the own address from a MEET, or from the first PING of a member since the start.
+    /// Learns this node's address from a MEET, or from the first PING of a member since the start.
     pub(super) fn learn_own_address(&mut self, link: LinkId, kind: Heartbeat, is_member: bool) {
         let is_unsure = self.my().facts.ip.is_empty() || (is_member && !self.knows_address);
         if !self.config.announced.ip.is_empty() || (kind != Heartbeat::Meet && !is_unsure) {
@@ -185,7 +185,7 @@ impl Machine {
         }
     }
 
-    /// Asks for the addresses of a node's host name, if it is not reached.
+    /// Requests a DNS lookup of an unreachable node's host name.
     pub(super) fn look_up(&mut self, key: Key) {
         let patience = self.config.node_timeout.max(1000);
         let (now, started_at) = (self.now, self.started_at);
@@ -198,7 +198,7 @@ impl Machine {
         }
     }
 
-    /// Looks for the others at the seed addresses, while this node has lost the majority of them.
+    /// Probes the seed addresses while this node cannot reach a majority.
     pub(super) fn probe_seeds(&mut self) {
         let patience = self.config.node_timeout.max(1000);
         if self.lease() >= self.now || self.now - self.probed_at < patience {
@@ -213,7 +213,7 @@ impl Machine {
         }
     }
 
-    /// Asks for the id of the node at an address. If it is known, it is reached there from now on.
+    /// Asks the node at an address for its ID. If the node is known, its address is updated.
     fn probe(&mut self, ip: IpAddr, bus_port: u16) {
         let ip = ip.to_string();
         if !self.shake_hands(&ip, (0, 0), bus_port, false) {

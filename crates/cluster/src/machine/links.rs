@@ -3,8 +3,8 @@
 //! A node sends requests on the connection that it opened. Replies return on the request's
 //! connection.
 //!
-//! Limits: a stranger's message has at most [`STRANGER_MAX`] bytes, that of a known node
-//! [`KNOWN_MAX`]. At most [`STRANGERS_MAX`] strangers are connected, each for [`STRANGER_TIMEOUT`]
+//! Messages are limited to [`STRANGER_MAX`] bytes from unknown senders and [`KNOWN_MAX`] from known
+//! nodes. At most [`STRANGERS_MAX`] unknown senders may be connected, each for [`STRANGER_TIMEOUT`]
 //! or the handshake timeout.
 
 use std::net::IpAddr;
@@ -19,35 +19,35 @@ use crate::output::{Level, Output};
 use crate::view::MESSAGE_TYPES;
 use crate::wire::{self, Body, Message};
 
-/// Longest message of a sender that is not known: gossip about all nodes of the largest cluster.
+/// Maximum message size from an unknown sender; enough for gossip about the largest cluster.
 const STRANGER_MAX: usize = 2 * 1024 * 1024;
 
-/// Maximum accepted connections whose sender is not known, beside one for each known node.
+/// Maximum inbound connections from unknown senders, in addition to one per known node.
 const STRANGERS_MAX: usize = 1000;
 
-/// Shortest time after which a connection is closed if its sender is still not known, in milliseconds.
+/// Minimum time that an unknown sender may stay connected, in milliseconds.
 const STRANGER_TIMEOUT: Millis = 10_000;
 
-/// Longest message of a known node: channel and message of the largest PUBLISH.
+/// Maximum message size from a known node; enough for the largest PUBLISH.
 const KNOWN_MAX: usize = 1024 * 1024 * 1024 + 4096;
 
-/// A connection.
+/// The state of one bus connection.
 #[derive(Debug)]
 pub(super) struct Link {
-    /// The node at the other end, as far as it is known.
+    /// The remote node, if identified.
     pub(super) node: Option<Key>,
     pub(super) is_outbound: bool,
     pub(super) is_open: bool,
     pub(super) created_at: Millis,
-    /// Address of this end.
+    /// The local IP address.
     pub(super) local: Option<IpAddr>,
-    /// Address of the other end.
+    /// The remote IP address.
     pub(super) peer: Option<IpAddr>,
     /// Whether the other end has shown that it understands extensions.
     pub(super) understands_extensions: bool,
-    /// Bytes that wait to be sent.
+    /// Size of the send queue, in bytes.
     pub(super) queued_bytes: u64,
-    /// Start of a message whose end has not come yet.
+    /// Buffered bytes of an incomplete message.
     input: Vec<u8>,
 }
 
@@ -132,7 +132,7 @@ impl Machine {
         }
     }
 
-    /// Closes connections of senders that have not become known in time.
+    /// Closes connections whose sender was not identified in time.
     pub(super) fn cut_strangers(&mut self) {
         let oldest = self.now - self.handshake_timeout().max(STRANGER_TIMEOUT);
         let is_strange = |link: &Link| link.node.is_none() && link.created_at < oldest;
@@ -150,12 +150,12 @@ impl Machine {
         }
     }
 
-    /// Closes the connection that this node opened to another one, because it leads to the wrong place.
+    /// Closes a node's outbound link because its address is wrong.
     pub(super) fn cut_outbound(&mut self, key: Key) {
         if let Some(link) = self.nodes[key].link {
             self.cut(link);
         }
-        // The next attempt does not have to wait: the reason for the last one is gone.
+        // Skip the retry delay, which applied to the old address.
         self.nodes[key].tried_at = None;
     }
 
@@ -220,8 +220,7 @@ impl Machine {
         self.out.push(Output::Send { link: id, bytes: Arc::clone(bytes) });
     }
 
-    /// Sends a message on the connection that this node opened to another one. Returns false if
-    /// there is none.
+    /// Sends a message on a node's outbound link. Returns false if there is no such link.
     pub(super) fn send_to(&mut self, key: Key, body: Body, message_flags: u8) -> bool {
         let Some(link) = self.nodes[key].link.filter(|link| self.links[link].is_open) else {
             return false;
@@ -232,7 +231,7 @@ impl Machine {
         true
     }
 
-    /// Sends a message to all nodes that are reached.
+    /// Sends a message to all connected nodes.
     pub(super) fn send_to_all(&mut self, body: Body, message_flags: u8) {
         let number = body.number();
         let message = Message { header: Some(self.header(message_flags)), body };

@@ -1,13 +1,14 @@
-//! Manual failover: the primary holds writes back until its replica has everything, so that nothing is lost.
+//! Manual failover: the primary pauses writes until its replica has caught up, so no write is lost.
 //!
 //! 1. The replica sends MFSTART.
-//! 2. The primary stops writes. Once none runs any more, it sends PINGs with its final offset.
+//! 2. The primary stops writes. Once all writes have finished, it sends PINGs with its final
+//!    offset.
 //! 3. The replica waits until it has that offset.
 //! 4. The replica holds an election without delay.
 //!
 //! FAILOVER FORCE starts at step 4; TAKEOVER needs no votes either.
 //!
-//! Limit: `cluster-manual-failover-timeout`; then writes go on at the old primary.
+//! After `cluster-manual-failover-timeout`, the old primary resumes writes.
 
 use ochre_base::clock::Millis;
 
@@ -18,20 +19,20 @@ use crate::wire::{Body, Header, message_flags};
 /// A manual failover in progress: in a replica that takes over, or in its primary.
 #[derive(Debug, Default)]
 pub(super) struct Manual {
-    /// End of the attempt.
+    /// Deadline of the failover attempt.
     until: Millis,
     /// In a primary: the replica that takes over.
     replica: Option<Key>,
-    /// In a primary: no write runs any more, and the offset is final.
+    /// In a primary: all writes have stopped, and the offset is final.
     pub(super) is_paused: bool,
     /// In a replica: final offset of the primary.
     primary_offset: Option<u64>,
-    /// In a replica: all data is here, or does not matter.
+    /// In a replica: the election may start, because the replica has caught up or is forced.
     pub(super) can_start: bool,
 }
 
 impl Machine {
-    /// CLUSTER FAILOVER in a replica. `can_start`: without asking the primary first.
+    /// Starts CLUSTER FAILOVER on a replica. `can_start` skips coordination with the primary.
     pub(super) fn start_manual_failover(&mut self, can_start: bool) {
         let until = self.now + self.config.manual_failover_timeout;
         self.election.give_up();
@@ -95,7 +96,7 @@ impl Machine {
         }
     }
 
-    /// Starts the election of a manual failover once all data is here.
+    /// Starts the election of a manual failover once the replica has caught up.
     pub(super) fn check_manual_offset(&mut self) {
         let offset = self.facts.offset;
         let Some(manual) = &mut self.manual else { return };
@@ -116,7 +117,7 @@ impl Machine {
         self.tell_offset();
     }
 
-    /// Ends the manual failover, and with it the pause.
+    /// Ends the manual failover and resumes writes.
     pub(super) fn end_manual_failover(&mut self) {
         self.resumes_writes |= self.manual.take().is_some_and(|manual| manual.replica.is_some());
     }

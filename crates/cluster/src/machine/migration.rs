@@ -5,11 +5,12 @@ use ochre_base::clock::Millis;
 use super::{Key, Machine};
 use crate::output::Level;
 
-/// Time for which a primary must have been without a working replica, in milliseconds: its own may come back.
+/// Delay before a replica migrates to an orphaned primary, in milliseconds. The primary's own
+/// replica may return meanwhile.
 const ORPHAN_DELAY: Millis = 5000;
 
 impl Machine {
-    /// Records since when a primary with slots has had no working replica.
+    /// Records when each primary with slots lost its last working replica.
     pub(super) fn watch_orphans(&mut self) {
         let working = self.nodes.working_replicas();
         for key in self.nodes.keys() {

@@ -1,14 +1,16 @@
 //! The state machine: takes inputs, and returns outputs in the order in which they have to be
 //! carried out.
 //!
-//! - `nodes`: known nodes and owners of slots; `links`: connections; `cron`: everything that time triggers;
+//! - `nodes`: known nodes and owners of slots; `links`: connections; `cron`: periodic tasks;
 //! - `heartbeat`: messages that this node writes; `receive`: messages that it reads; `join`: handshakes and addresses;
-//! - `roles`, `claims`: who is a primary and owns which slot; `epochs`; `gossip`, `failure`: news about others;
+//! - `roles`, `claims`: node roles and slot ownership; `epochs`; `gossip`, `failure`: the health of
+//!   other nodes;
 //! - `election`, `manual`, `migration`: a replica takes over, or moves to another primary;
-//! - `commands`: CLUSTER subcommands that change something; `publish`: the view and the file.
+//! - `commands`: CLUSTER subcommands that modify state; `publish`: the view and the file.
 //!
-//! Invariants, held by the simulator in `crates/sim`:
-//! - a new epoch and a vote are on disk before a message tells of them: `Machine::send` puts the `Persist` first;
+//! Invariants, checked by the simulator in `crates/sim`:
+//! - a new epoch and a vote are on disk before a message announces them: `Machine::send` puts the
+//!   `Persist` first;
 //! - a slot has one owner at most, and only a primary owns slots;
 //! - a node votes once in an epoch, also across a crash.
 //!
@@ -86,7 +88,7 @@ pub struct Machine {
     current_epoch: u64,
     last_vote_epoch: u64,
     unknown_vars: String,
-    /// Nodes that must not be added again, with the end of that time.
+    /// Blacklisted nodes and the time at which each ban expires.
     forgotten: BTreeMap<NodeId, Millis>,
     is_ok: bool,
     started_at: Millis,
@@ -94,14 +96,14 @@ pub struct Machine {
     minority_at: Option<Millis>,
     /// Time at which lost nodes were last searched for at the seed addresses.
     probed_at: Millis,
-    /// Last time of the PING to a random node.
+    /// Time of the last PING to a random node.
     random_ping_at: Millis,
     election: Election,
     manual: Option<Manual>,
     faults: faults::Faults,
-    /// Whether the own address was learned since the start. The one in nodes.conf may be stale.
+    /// Whether this node's address was learned since the start. The one in nodes.conf may be stale.
     knows_address: bool,
-    /// Writes are to run again once the map is published.
+    /// Whether to resume writes once the slot map is published.
     resumes_writes: bool,
     unsaved: Unsaved,
     /// Whether something changed that the published view depends on for routing.
@@ -111,7 +113,7 @@ pub struct Machine {
     published_at: Millis,
     /// Address of the primary that the server was told to follow.
     told_to_follow: Option<(String, u16)>,
-    /// Whether the primary to follow next is of another shard.
+    /// Whether the next primary to follow belongs to another shard.
     leaves_shard: bool,
     stats: Stats,
     out: Vec<Output>,
@@ -129,8 +131,8 @@ impl std::fmt::Debug for Machine {
 }
 
 impl Machine {
-    /// A node with the state of its nodes.conf, or a new one. `seed`: for identifiers and delays; it has to differ between
-    /// nodes.
+    /// Creates a machine from saved state, or as a new node. `seed` randomizes IDs and delays, and
+    /// must differ between nodes.
     pub fn new(
         config: Config,
         nodes_conf: Option<&str>,
@@ -214,12 +216,13 @@ impl Machine {
         self.last_vote_epoch
     }
 
-    /// Takes an input, and returns everything that has to be done now, in order.
+    /// Processes an input and returns the actions to execute, in order.
     pub fn handle(&mut self, now: Now, input: Input<'_>) -> Vec<Output> {
         let now_ms = (now.mono_us / 1000) as Millis;
         self.now = self.now.max(now_ms);
         let unix_offset = now.unix_ms - now_ms;
-        // Both clocks are rounded: times that are told would change by a millisecond from one reply to the next.
+        // Ignore rounding jitter, which would shift reported times by a millisecond between
+        // replies.
         if unix_offset.abs_diff(self.unix_offset) > CLOCK_JITTER {
             self.unix_offset = unix_offset;
         }
@@ -279,7 +282,7 @@ impl Machine {
         self.my_primary().unwrap_or(self.me)
     }
 
-    /// Voting primaries that make a majority.
+    /// Number of voting primaries needed for a majority.
     fn majority(&self) -> usize {
         self.nodes.size() / 2 + 1
     }
@@ -315,7 +318,7 @@ impl Machine {
         self.assign_role();
     }
 
-    /// Tells the server whom to follow, if that changed.
+    /// Notifies the server if its role or primary has changed.
     fn assign_role(&mut self) {
         if !self.my().facts.is_replica {
             if self.told_to_follow.take().is_some() {

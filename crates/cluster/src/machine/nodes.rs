@@ -1,7 +1,7 @@
 //! Known nodes, and the owner of each slot.
 //!
 //! Nodes are in a slab, so that a slot's owner and a failure report take two bytes. A [`Key`] is
-//! used again after its node was removed, so `Machine::remove_node` removes the key from all places
+//! reused after its node is removed, so `Machine::remove_node` removes all references to the key
 //! first.
 
 use std::collections::BTreeMap;
@@ -15,16 +15,17 @@ use crate::id::NodeId;
 use crate::view;
 use crate::{SLOTS, SlotSet};
 
-/// Place of a node in the slab.
+/// Index of a node in the slab.
 pub(crate) type Key = u16;
 
-/// No node.
+/// Reserved key that refers to no node.
 pub(crate) const NO_KEY: Key = Key::MAX;
 
-/// A node and what is needed to watch it. Times are those of the monotonic clock.
+/// A known node and its monitoring state. Times use the monotonic clock.
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
-    /// Facts that clients see. Its times and ranges are only filled in when a view is published.
+    /// The node's client-visible state. Its times and ranges are only filled in when a view is
+    /// published.
     pub(crate) facts: view::Node,
     /// The node's slots.
     pub(crate) slots: SlotSet,
@@ -34,7 +35,7 @@ pub(crate) struct Node {
     pub(crate) added_at: Millis,
     /// Time of the oldest PING without an answer.
     pub(crate) ping_sent: Option<Millis>,
-    /// Time of the last PONG, also of one that others tell of.
+    /// Time of the last PONG, including PONGs reported by gossip.
     pub(crate) pong_at: Option<Millis>,
     /// Time of the node's last message of any kind.
     pub(crate) heard_at: Option<Millis>,
@@ -50,7 +51,7 @@ pub(crate) struct Node {
     pub(crate) tried_at: Option<Millis>,
     /// Time since which there has been no inbound connection.
     pub(crate) inbound_lost_at: Millis,
-    /// Capabilities that its own header shows: `wire::flags` from 1024 on.
+    /// Capabilities that the node advertises: the bits of `wire::flags` from 1024 upward.
     pub(crate) capabilities: u16,
     /// Whether a MEET has to be sent instead of a PING.
     pub(crate) needs_meet: bool,
@@ -60,7 +61,7 @@ pub(crate) struct Node {
     pub(crate) wants_replicas: bool,
     /// Time since which the primary has had slots but no working replica.
     pub(crate) orphaned_at: Option<Millis>,
-    /// Time at which its address was last looked up by name.
+    /// Time of the last DNS lookup of the node's host name.
     pub(crate) resolved_at: Option<Millis>,
 }
 
@@ -89,7 +90,7 @@ impl Node {
         }
     }
 
-    /// Whether it is a primary whose vote counts.
+    /// Whether the node is a voting primary.
     pub(crate) fn votes(&self) -> bool {
         !self.facts.is_replica && !self.slots.is_empty()
     }
@@ -138,7 +139,7 @@ impl Index<Key> for Nodes {
     type Output = Node;
 
     fn index(&self, key: Key) -> &Node {
-        // Keys of removed nodes are removed everywhere.
+        // Removing a node also removes all references to its key.
         self.slab[usize::from(key)].as_ref().expect("the key of a known node")
     }
 }
@@ -185,7 +186,7 @@ impl Nodes {
         Some(key)
     }
 
-    /// Takes a node out. Its slots have no owner any more, and its reports are withdrawn.
+    /// Removes a node, unassigns its slots and withdraws its failure reports.
     pub(crate) fn remove(&mut self, key: Key) -> Option<Node> {
         let node = self.slab[usize::from(key)].take()?;
         self.keys.remove(&node.facts.id);
@@ -198,7 +199,7 @@ impl Nodes {
         Some(node)
     }
 
-    /// Gives a node its true id.
+    /// Replaces a node's temporary handshake ID with its real ID.
     pub(crate) fn rename(&mut self, key: Key, id: NodeId) {
         let old = std::mem::replace(&mut self[key].facts.id, id);
         self.keys.remove(&old);
@@ -210,7 +211,7 @@ impl Nodes {
         (key != NO_KEY).then_some(key)
     }
 
-    /// Gives a slot to a node, or takes it from its owner.
+    /// Assigns a slot to `owner`, or unassigns it for `None`.
     pub(crate) fn set_owner(&mut self, slot: u16, owner: Option<Key>) {
         if let Some(old) = self.owner(slot) {
             self[old].slots.remove(slot);

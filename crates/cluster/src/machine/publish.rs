@@ -12,7 +12,7 @@ use crate::file::{Entry, Saved};
 use crate::output::Output;
 use crate::view::{self, NO_OWNER, NodeIndex, Stats, View};
 
-/// Time between two views of which only offsets, times and statistics differ, in milliseconds.
+/// Interval between view updates that change only offsets, times and statistics, in milliseconds.
 const VITALS_PERIOD: Millis = 500;
 
 /// The view of a node that knows only itself.
@@ -85,7 +85,7 @@ impl Machine {
         if self.is_view_stale || self.now - self.published_at < VITALS_PERIOD {
             return;
         }
-        // Nodes come and go with a new version only, so both lists have the same order.
+        // Membership changes always create a new version, so both lists have the same order.
         let nodes = self.nodes.iter().zip(&self.view.nodes);
         let nodes = nodes.map(|((key, _), old)| self.shown(key, Arc::clone(&old.ranges))).collect();
         let view = View {
@@ -104,7 +104,7 @@ impl Machine {
         self.out.push(Output::Publish(Arc::clone(&self.view)));
     }
 
-    /// A node with its times by the wall clock.
+    /// Returns a node's client-visible state, with times converted to the wall clock.
     fn shown(&self, key: Key, ranges: Arc<[(u16, u16)]>) -> view::Node {
         let node = &self.nodes[key];
         let unix = |at: Option<Millis>| at.map_or(0, |at| at + self.unix_offset);
@@ -171,8 +171,8 @@ impl Machine {
                 (Arc::clone(&facts.ranges), facts.ping_sent_at, facts.pong_at);
             let mut node = Node::new(facts, self.now);
             node.unknown = unknown;
-            // The file's timestamps are from an earlier process. A PING without an answer still
-            // counts as one.
+            // The file's timestamps are from an earlier process. An unanswered PING stays
+            // unanswered.
             node.ping_sent = (ping_sent_at != 0).then_some(self.now);
             node.pong_at = (pong_at != 0).then_some(self.now);
             node.failed_at = node.is_failed().then_some(self.now);
@@ -220,7 +220,7 @@ impl Machine {
             self.nodes[self.me].facts = facts;
             self.changed();
         }
-        // Address forms and the like are part of the view, too.
+        // The view also contains settings such as the preferred endpoint type.
         self.is_view_stale = true;
     }
 }

@@ -1,11 +1,11 @@
-//! Messages that this node reads, and the order of work on each.
+//! Dispatches incoming bus messages.
 
 use super::{Key, Machine};
 use crate::LinkId;
 use crate::output::{Level, Output};
 use crate::wire::{Body, Extensions, Gossip, Header, Heartbeat, Message, flags, message_flags};
 
-/// Flags of a header that are trusted: capabilities of the sender.
+/// Mask of the header flags that advertise the sender's capabilities.
 const CAPABILITIES: u16 =
     flags::EXTENSIONS | flags::LIGHT_PUBLISH | flags::LIGHT_MODULE | flags::PRIMARY_FAILED;
 
@@ -35,7 +35,7 @@ impl Machine {
                 self.heard(link, known, &header, kind, &gossip, &extensions);
             }
             body => {
-                // Only known nodes are trusted, and none in handshake has its true id.
+                // Only known nodes are trusted. A node in handshake still has a temporary ID.
                 if let Some(sender) = known {
                     self.obey(sender, &header, body);
                 }

@@ -5,8 +5,8 @@ use crate::output::Level;
 use crate::wire::Header;
 
 impl Machine {
-    /// Follows a change of the sender's role. Returns false if the message is older than what is
-    /// known: the rest of it must not be trusted.
+    /// Applies a change of the sender's role. Returns false if the message is stale and must be
+    /// ignored.
     pub(super) fn take_role(&mut self, sender: Key, header: &Header) -> bool {
         let Some(id) = header.primary else {
             if self.nodes[sender].facts.is_replica {
@@ -26,7 +26,7 @@ impl Machine {
         if !facts.is_replica || (named.is_some() && facts.primary != named) {
             self.make_replica(sender, primary);
         }
-        // No chains: if this node's primary has become a replica, its primary is the one to follow.
+        // Avoid replica chains: if this node's primary became a replica, follow its primary.
         if self.my_primary() == Some(sender)
             && let Some(primary) = primary.filter(|key| *key != self.me)
         {
@@ -41,7 +41,7 @@ impl Machine {
 
     /// Handles a primary that now reports itself as a replica. Its slots go to the new primary if
     /// that one took its place, else they have no owner until another node claims them. Returns
-    /// false if the message is older than what is known.
+    /// false if the message is stale.
     fn demote(&mut self, sender: Key, primary: Option<Key>, claimed_epoch: u64) -> bool {
         let shard = self.nodes[sender].facts.shard;
         let successor = primary.filter(|key| self.nodes[*key].facts.shard == shard);
@@ -106,7 +106,7 @@ impl Machine {
         self.changed();
     }
 
-    /// A primary whose last replica was taken away on purpose does not get another one by itself.
+    /// Disables replica migration to a primary whose last replica was removed deliberately.
     fn lost_replica(&mut self, primary: Option<Key>) {
         let Some(primary) = primary else { return };
         if self.nodes.replicas(&self.nodes[primary].facts.id).is_empty() {
@@ -124,7 +124,7 @@ impl Machine {
         }
         self.end_manual_failover();
         self.election.give_up();
-        // `assign_role` tells the server, also if only the primary is another one at the same address.
+        // `assign_role` must notify the server even if the new primary has the same address.
         let shard = self.my().facts.shard;
         self.make_replica(self.me, Some(primary));
         let text = format!("I am a replica of node {} now", self.nodes[primary].shown());

@@ -14,8 +14,8 @@ use crate::output::{Answer, Level};
 const USAGE: &str = "Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP";
 
 impl Machine {
-    /// Applies a SETSLOT from the primary's stream, which is already validated. The marks count
-    /// once this replica takes over.
+    /// Applies a SETSLOT from the primary's stream, which is already validated. The migration state
+    /// takes effect once this replica takes over.
     pub(super) fn obey_primary(&mut self, words: &[Vec<u8>]) {
         let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         let [name, slot_word, action, rest @ ..] = &words[..] else { return };
@@ -37,7 +37,7 @@ impl Machine {
         self.changed();
     }
 
-    /// Ends a move of a slot.
+    /// Clears a slot's migrating or importing state.
     fn close(&mut self, slot: u16) {
         self.migrating.remove(&slot);
         self.importing.remove(&slot);

@@ -1,4 +1,4 @@
-//! Machines that talk to one another through a network without delay. Faults, delays and crashes are the simulator's.
+//! Tests of machines connected by a zero-latency network. The simulator covers random faults.
 
 mod changes;
 mod cluster;
@@ -9,13 +9,13 @@ use super::*;
 use crate::input::Order;
 use crate::output::Answer;
 
-/// A node: a machine with a disk, connections and a server that does as it is told.
+/// A test node: a machine with a fake disk, connections and server.
 struct Host {
     machine: Machine,
     ip: String,
     is_up: bool,
     disk: String,
-    /// Other ends of the connections.
+    /// The remote host and link ID of each link.
     ends: BTreeMap<LinkId, (usize, LinkId)>,
     next_inbound: LinkId,
     follows: Option<String>,
@@ -154,7 +154,7 @@ impl Net {
         }
     }
 
-    /// Lets time pass, in steps of 100 ms.
+    /// Advances the clock in steps of 100 ms.
     fn pass(&mut self, ms: Millis) {
         let end = self.now + ms;
         while self.now < end {
@@ -211,7 +211,7 @@ impl Net {
         }
     }
 
-    /// Starts a killed node with what it has on disk.
+    /// Restarts a killed node from its saved state.
     fn start(&mut self, at: usize) {
         let disk = self.hosts[at].disk.clone();
         let machine = Machine::new(config(), Some(&disk), 99 + at as u64, time(self.now)).unwrap();

@@ -1,4 +1,5 @@
-//! Addresses that clients are told: they depend on the client's own connection and on `cluster-preferred-endpoint-type`.
+//! Addresses reported to clients. They depend on the client's own connection and on
+//! `cluster-preferred-endpoint-type`.
 
 use super::{Node, View};
 use crate::config::Endpoint;
@@ -6,9 +7,9 @@ use crate::config::Endpoint;
 /// Kind of connection that a client uses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Client {
-    /// Whether it is connected with TLS.
+    /// Whether the client is connected over TLS.
     pub has_tls: bool,
-    /// Whether it is connected by IPv6.
+    /// Whether the client is connected over IPv6.
     pub is_ipv6: bool,
 }
 
@@ -26,7 +27,7 @@ impl Client {
             false => (node.client_port, node.port, node.tls_port),
         };
         match (announced, port) {
-            // A node without a port of this kind has only the other one to offer.
+            // Fall back to the other port if the node has none of this kind.
             (0, 0) => other,
             (0, port) => port,
             (announced, _) => announced,
@@ -52,8 +53,8 @@ impl View {
         Some(self.redirection("MOVED", slot, self.owner(slot)?, client))
     }
 
-    /// Error text that sends a client to the node to which this one is giving a slot:
-    /// `ASK 866 10.0.0.7:6379`. `None` if the slot is not being given away.
+    /// The redirection to a migrating slot's target, such as `ASK 866 10.0.0.7:6379`. `None` if the
+    /// slot is not migrating.
     pub fn ask(&self, slot: u16, client: Client) -> Option<String> {
         Some(self.redirection("ASK", slot, self.target(slot)?, client))
     }

@@ -4,7 +4,8 @@
 //! [`View::version`] grows when something changes that routing depends on: owners, roles, addresses, open slots, the
 //! state. Heartbeats, offsets and statistics are published without a new version, ten times a second at most.
 //!
-//! `text` and `replies` write the replies of the reading CLUSTER subcommands, `endpoint` the addresses for clients.
+//! `text` and `replies` write the replies of the read-only CLUSTER subcommands, `endpoint` the
+//! addresses for clients.
 
 mod cache;
 mod endpoint;
@@ -39,7 +40,7 @@ pub enum Health {
     Up,
     /// The node does not answer this one (`fail?`).
     Suspected,
-    /// A majority of the primaries does not reach it (`fail`).
+    /// A majority of the primaries cannot reach the node (`fail`).
     Failed,
 }
 
@@ -74,7 +75,7 @@ pub struct Node {
     pub zone: String,
     /// Whether the node is a replica.
     pub is_replica: bool,
-    /// Identifier of its primary, if it is a replica and the primary is known.
+    /// ID of the node's primary, if the node is a replica and its primary is known.
     pub primary: Option<NodeId>,
     /// Whether the node is up.
     pub health: Health,
@@ -90,7 +91,8 @@ pub struct Node {
     pub ping_sent_at: Millis,
     /// Time of the last PONG, in milliseconds since the Unix epoch; 0 if there was none.
     pub pong_at: Millis,
-    /// Version of its claim to its slots. That of a replica is not its primary's: see [`View::config_epoch`].
+    /// The node's own configuration epoch. For a replica's effective epoch, see
+    /// [`View::config_epoch`].
     pub config_epoch: u64,
     /// The node's replication offset.
     pub offset: u64,
@@ -99,7 +101,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// A primary without address and slots.
+    /// Creates a primary with no address and no slots.
     pub fn new(id: NodeId) -> Self {
         Self {
             id,
@@ -136,11 +138,11 @@ impl Node {
 pub struct Link {
     /// Node at the other end.
     pub node: NodeId,
-    /// Whether this node opened it.
+    /// Whether this node opened the connection.
     pub is_outbound: bool,
     /// Creation time, in milliseconds since the Unix epoch.
     pub created_at: Millis,
-    /// Bytes that wait to be sent.
+    /// Size of the send queue, in bytes.
     pub queued_bytes: u64,
 }
 
@@ -170,14 +172,14 @@ pub struct Stats {
     pub bytes_sent: [u64; MESSAGE_TYPES.len()],
     /// Bytes received, by message type.
     pub bytes_received: [u64; MESSAGE_TYPES.len()],
-    /// Connections closed because too many bytes waited.
+    /// Number of connections closed for exceeding the send buffer limit.
     pub links_over_limit: u64,
 }
 
 /// An immutable snapshot of the cluster as this node sees it.
 #[derive(Debug, Clone)]
 pub struct View {
-    /// Grows with every change that routing depends on.
+    /// The view's version, incremented by every change that affects routing.
     pub version: u64,
     /// Index of this node.
     pub myself: NodeIndex,
@@ -190,21 +192,21 @@ pub struct View {
     /// Slots of other shards, except those being imported key by key. Local keys in them are in
     /// transit, and hidden from clients.
     pub elsewhere: SlotSet,
-    /// Slots that this node is giving away key by key, with their targets.
+    /// Slots that this node is migrating key by key, with their targets.
     pub migrating: BTreeMap<u16, NodeIndex>,
-    /// Slots that this node is receiving key by key, with their sources.
+    /// Slots that this node is importing key by key, with their sources.
     pub importing: BTreeMap<u16, NodeIndex>,
     /// Number of primaries with slots (`cluster_size`).
     pub size: usize,
     /// Highest epoch seen.
     pub current_epoch: u64,
-    /// Address form that clients are told.
+    /// Address form reported to clients.
     pub preferred_endpoint: Endpoint,
-    /// Server whose replies are followed where they differ.
+    /// The server whose replies are imitated where Redis and Valkey differ.
     pub compat: Compat,
     /// Connections of the bus.
     pub links: Vec<Link>,
-    /// Counters.
+    /// Bus traffic counters.
     pub stats: Stats,
     /// Encoded replies.
     pub cache: ReplyCache,
@@ -244,7 +246,7 @@ impl View {
         owner.is_some() && owner == self.me().primary
     }
 
-    /// Target of a slot that this node is giving away.
+    /// The target node of a migrating slot.
     pub fn target(&self, slot: u16) -> Option<&Node> {
         self.nodes.get(usize::from(*self.migrating.get(&slot)?))
     }

@@ -31,7 +31,7 @@ impl View {
         }
     }
 
-    /// A node in CLUSTER SLOTS: endpoint, port, id, and whatever else is known of its address.
+    /// Writes a node's entry in CLUSTER SLOTS: endpoint, port, ID and additional addresses.
     fn push_place(&self, node: &Node, client: Client, reply: &mut Reply<'_>) {
         reply.array(4);
         match self.endpoint(node, client) {
@@ -88,7 +88,7 @@ impl View {
         }
     }
 
-    /// A node in CLUSTER SHARDS.
+    /// Writes a node's entry in CLUSTER SHARDS.
     fn push_member(&self, node: &Node, client: Client, reply: &mut Reply<'_>) {
         let ports = [
             ("port", node.client_port, node.port),

@@ -21,7 +21,8 @@ fn node(name: &str, port: u16) -> Node {
     }
 }
 
-/// Three nodes as a live cluster of redis-server 7.0.15 had them: the second is this one, the third its replica.
+/// A three-node view recorded from redis-server 7.0.15. The second node is `myself`, and the third
+/// is its replica.
 pub(crate) fn sample() -> View {
     let mut owners = [1; SLOTS];
     owners[6] = NO_OWNER;

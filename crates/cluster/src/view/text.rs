@@ -7,7 +7,7 @@ use ochre_base::compat::Compat;
 use super::{Client, Health, MESSAGE_TYPES, Node, View};
 use crate::SLOTS;
 
-/// Appends a node's flags as CLUSTER NODES and nodes.conf have them: `myself,master`.
+/// Appends a node's flags in the format of CLUSTER NODES and nodes.conf: `myself,master`.
 pub(crate) fn push_flags(out: &mut String, node: &Node, is_myself: bool) {
     let flags = [
         (is_myself, "myself,"),
@@ -27,7 +27,7 @@ pub(crate) fn push_flags(out: &mut String, node: &Node, is_myself: bool) {
     }
 }
 
-/// Appends ranges of slots, each behind a blank: ` 0-5 7`.
+/// Appends ranges of slots, each preceded by a space: ` 0-5 7`.
 pub(crate) fn push_ranges(out: &mut String, ranges: &[(u16, u16)]) {
     for (first, last) in ranges {
         // Writing to a string cannot fail.

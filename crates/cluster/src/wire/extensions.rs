@@ -10,7 +10,8 @@
 //! Types, in the order in which they are written: 0 host name, 1 node name, 4 and 5 addresses for clients, 6 and 7 ports
 //! for clients, 8 availability zone, 2 forgotten node (one for each), 3 shard id. Texts end with a zero byte.
 //!
-//! Redis 8 uses type 4 for a secret. The receiver has to decide by the sender's flags whether to believe types 4 to 8.
+//! Redis 8 uses type 4 for a secret. The receiver has to decide by the sender's flags whether to
+//! trust types 4 to 8.
 
 use super::Invalid;
 use super::read::{Reader, until_zero};
@@ -22,13 +23,13 @@ pub(super) const NAME_MAX: usize = 255;
 /// A node that the sender was told to forget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Forgotten {
-    /// The node.
+    /// ID of the forgotten node.
     pub id: NodeId,
-    /// Seconds for which it must not be added again.
+    /// Duration of the node's ban, in seconds.
     pub ttl_s: u64,
 }
 
-/// Extensions of a message. Empty texts, zeros and `None`: not there.
+/// The extensions of a message. Empty strings, zeros and `None` mean absent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Extensions {
     /// Host name for clients.
@@ -51,13 +52,14 @@ pub struct Extensions {
     pub shard: Option<NodeId>,
 }
 
-/// Whether a text can stand in nodes.conf as a name: no blank, comma, quote, equals sign or control character.
+/// Whether `text` is a valid name in nodes.conf: no space, comma, quote, equals sign or control
+/// character.
 pub fn is_name(text: &[u8]) -> bool {
     let is_fit = |byte: &u8| byte.is_ascii_graphic() && !b",=\"'\\".contains(byte);
     text.len() <= NAME_MAX && text.iter().all(is_fit)
 }
 
-/// A name; one that is malformed counts as none.
+/// Decodes a name. Returns an empty string if it is malformed.
 fn name(data: &[u8]) -> String {
     let text = until_zero(data);
     if is_name(text) { String::from_utf8_lossy(text).into_owned() } else { String::new() }

@@ -1,4 +1,4 @@
-//! Messages of the cluster bus: a codec without state.
+//! A stateless codec for cluster bus messages.
 //!
 //! All integers are big endian. A message has the full header, or since Valkey 8 the light one:
 //!
@@ -26,11 +26,12 @@
 //! 2253  3    flags of the message
 //! ```
 //!
-//! Ports: the first is that with TLS if the bus has TLS, the other one is the remaining kind; 0 means none.
+//! The first client port is the TLS port if the bus uses TLS, and otherwise the plaintext port. The
+//! second is the other kind. 0 means no port.
 //!
-//! [`frame`] finds the end of a message, [`Message::parse`] decodes it, [`Message::encode`] writes it. The parser takes
-//! bytes of strangers: every length and count is checked against the message's length, and identifiers, addresses and
-//! names have only the characters that nodes.conf can hold.
+//! [`frame`] finds the end of a message, [`Message::parse`] decodes it, [`Message::encode`] writes
+//! it. The input is untrusted: every length and count is checked against the message's length, and
+//! identifiers, addresses and names have only the characters that nodes.conf can hold.
 //!
 //! Source: the cluster specification at redis.io; messages of redis-server 7.0.15 and valkey-server 9.1.2, which the tests
 //! decode and write again byte for byte.
@@ -46,16 +47,16 @@ use crate::SlotSet;
 use crate::id::NodeId;
 use crate::output::PubSub;
 
-/// Bytes of the full header.
+/// Size of the full header, in bytes.
 pub const FULL_HEADER: usize = 2256;
 
-/// Bytes of the light header.
+/// Size of the light header, in bytes.
 pub const LIGHT_HEADER: usize = 16;
 
-/// Bytes of a gossip entry.
+/// Size of a gossip entry, in bytes.
 pub const GOSSIP: usize = 104;
 
-/// Bytes of an IP address as text.
+/// Size of a textual IP address field, in bytes.
 const IP_BYTES: usize = 46;
 
 /// Bit of the type that marks a light header.
@@ -81,7 +82,7 @@ pub mod flags {
     pub const MEET: u16 = 128;
     /// The node is a primary that other primaries' replicas may join.
     pub const MIGRATE_TO: u16 = 256;
-    /// The node never takes over by itself.
+    /// Automatic failover is disabled for the node.
     pub const NO_FAILOVER: u16 = 512;
     /// The node understands extensions.
     pub const EXTENSIONS: u16 = 1024;
@@ -104,10 +105,10 @@ pub mod message_flags {
     pub const EXTENSIONS: u8 = 4;
 }
 
-/// The sender as it describes itself in every message with a full header.
+/// The full message header, which describes the sender.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Header {
-    /// Client port: that with TLS if the bus has TLS.
+    /// Client port; the TLS port if the bus uses TLS.
     pub port: u16,
     /// The other client port, or 0.
     pub other_port: u16,
@@ -131,14 +132,14 @@ pub struct Header {
     pub flags: u16,
     /// Whether the sender considers the cluster down.
     pub is_down: bool,
-    /// [`message_flags`].
+    /// Bit set of [`message_flags`].
     pub message_flags: u8,
 }
 
-/// A node as another one describes it.
+/// A gossip entry: the sender's view of another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gossip {
-    /// The node.
+    /// ID of the described node.
     pub id: NodeId,
     /// Time of the oldest PING without an answer, in seconds since the Unix epoch, or 0.
     pub ping_sent_s: u32,
@@ -146,22 +147,22 @@ pub struct Gossip {
     pub pong_s: u32,
     /// IP address, or empty.
     pub ip: String,
-    /// Client port: that with TLS if the bus has TLS.
+    /// Client port; the TLS port if the bus uses TLS.
     pub port: u16,
     /// The other client port, or 0.
     pub other_port: u16,
     /// Port of the bus.
     pub bus_port: u16,
-    /// [`flags`].
+    /// The described node's [`flags`].
     pub flags: u16,
 }
 
 /// Kind of a message that carries gossip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Heartbeat {
-    /// Wants a PONG.
+    /// Requests a PONG.
     Ping,
-    /// Answers a PING or MEET, or tells of a change.
+    /// Answers a PING or MEET, or announces a change.
     Pong,
     /// Requests a PONG, and asks the receiver to add the sender.
     Meet,
@@ -174,31 +175,31 @@ pub enum Body {
     Heartbeat {
         /// The heartbeat's type.
         kind: Heartbeat,
-        /// News about other nodes.
+        /// Gossip entries about other nodes.
         gossip: Vec<Gossip>,
         /// Additional facts about the sender.
         extensions: Extensions,
     },
-    /// A majority does not reach this node.
+    /// Announces that a majority cannot reach the given node.
     Fail(NodeId),
     /// A message for subscribers.
     Publish {
-        /// Kind of the channel.
+        /// Whether the channel is global or sharded.
         kind: PubSub,
         /// The channel.
         channel: Vec<u8>,
-        /// The message.
+        /// The published payload.
         message: Vec<u8>,
     },
     /// A replica asks for a vote.
     AuthRequest,
-    /// The vote.
+    /// A primary grants its vote.
     AuthAck,
     /// A node's slots, for a receiver with outdated information.
     Update {
         /// Version of the claim.
         config_epoch: u64,
-        /// The node.
+        /// ID of the node that owns the slots.
         id: NodeId,
         /// The node's slots.
         slots: SlotSet,
@@ -231,9 +232,9 @@ impl Body {
 /// A message of the bus.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// The sender; none in a message with the light header.
+    /// The full header; `None` for a message with a light header.
     pub header: Option<Header>,
-    /// The content.
+    /// The type-specific payload.
     pub body: Body,
 }
 

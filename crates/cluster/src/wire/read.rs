@@ -17,10 +17,10 @@ pub enum Broken {
     /// The first bytes are not `RCmb`.
     #[error("wrong signature")]
     Signature,
-    /// The length is less than the header's.
+    /// The declared length is shorter than the header.
     #[error("length {0} is too small")]
     Short(usize),
-    /// The length is more than this sender may use.
+    /// The declared length exceeds this sender's limit.
     #[error("length {0} is too large")]
     Long(usize),
 }
@@ -28,10 +28,10 @@ pub enum Broken {
 /// A complete but invalid message. It is ignored, and the connection stays open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Invalid {
-    /// Another protocol version.
+    /// The protocol version is unsupported.
     #[error("unknown protocol version {0}")]
     Version(u16),
-    /// The length is not what type and counts add up to.
+    /// The length does not match the message type and entry counts.
     #[error("length does not match the content")]
     Length,
     /// A type that cannot have the light header.
@@ -40,13 +40,13 @@ pub enum Invalid {
     /// An identifier is not 40 hexadecimal digits.
     #[error("malformed node id")]
     Id,
-    /// An IP address has other characters than addresses have.
+    /// An IP address contains invalid characters.
     #[error("malformed address")]
     Address,
 }
 
-/// Length of the message at the start of `bytes`; none as long as the header is not complete enough to tell. `limit`:
-/// most bytes that this sender's messages may have.
+/// Returns the length of the first message in `bytes`, or `None` if more header bytes are needed.
+/// `limit` is this sender's maximum message size.
 pub fn frame(bytes: &[u8], limit: usize) -> Result<Option<usize>, Broken> {
     let known = bytes.len().min(4);
     if bytes[..known] != b"RCmb"[..known] {
@@ -64,7 +64,7 @@ pub fn frame(bytes: &[u8], limit: usize) -> Result<Option<usize>, Broken> {
     }
 }
 
-/// The rest of a message. Each method takes bytes from its front.
+/// A cursor over the unread bytes of a message.
 pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -128,7 +128,7 @@ pub(super) fn until_zero(bytes: &[u8]) -> &[u8] {
 }
 
 impl Message {
-    /// Decodes a whole message: as many bytes as [`frame`] said.
+    /// Decodes a complete message, as delimited by [`frame`].
     pub fn parse(bytes: &[u8]) -> Result<Self, Invalid> {
         let mut rest = Reader(bytes);
         rest.take(4)?;
@@ -156,7 +156,7 @@ impl Message {
     }
 }
 
-/// The full header from its byte 16 on, and the number of extensions.
+/// Parses the full header from offset 16. Also returns the number of extensions.
 fn parse_header(rest: &mut Reader<'_>, port: u16) -> Result<(Header, u16), Invalid> {
     let (current_epoch, config_epoch, offset) = (rest.u64()?, rest.u64()?, rest.u64()?);
     let (sender, slots) = (rest.id()?, rest.slots()?);

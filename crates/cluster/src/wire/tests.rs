@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::SLOTS;
 
-/// Messages caught between live nodes, each with its type.
+/// Messages captured between live nodes, each with its type.
 const CAUGHT: &[(u16, &[u8])] = &[
     (0, include_bytes!("golden/redis-7.0.15-ping.bin")),
     (2, include_bytes!("golden/redis-7.0.15-meet.bin")),

@@ -3,12 +3,12 @@
 use super::{Body, FULL_HEADER, Gossip, Header, IP_BYTES, LIGHT, LIGHT_HEADER, Message};
 use crate::id::ID_BYTES;
 
-/// Place of the number of gossip entries, and of that of extensions.
+/// Header offsets of the gossip count and the extension count.
 const GOSSIP_AT: usize = 14;
 const EXTENSIONS_AT: usize = 2214;
 
 impl Message {
-    /// The message as it is sent.
+    /// Encodes the message in wire format.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(FULL_HEADER + 1024);
         out.extend_from_slice(b"RCmb\0\0\0\0\0\x01");
@@ -47,7 +47,7 @@ fn write_header(out: &mut Vec<u8>, header: &Header, number: u16) {
     debug_assert_eq!(out.len(), FULL_HEADER);
 }
 
-/// An address as text, padded with zeros. A longer one is cut; none is that long.
+/// Writes a zero-padded IP address. Overlong text is truncated, but valid addresses always fit.
 fn write_ip(out: &mut Vec<u8>, ip: &str) {
     let end = out.len() + IP_BYTES;
     out.extend_from_slice(&ip.as_bytes()[..ip.len().min(IP_BYTES - 1)]);

@@ -1,4 +1,4 @@
-//! Commands of administrators, and packets of strangers.
+//! Tests of administrative commands and of packets from unknown senders.
 
 use super::*;
 
@@ -139,7 +139,7 @@ fn packets_of_strangers_change_nothing() {
     for body in bodies {
         let message = crate::wire::Message { header: Some(header.clone()), body };
         let bytes = message.encode();
-        // In two parts, as a socket may give it.
+        // Deliver the message in two parts, as a socket may.
         net.handle(0, Input::Received { link: 1000, bytes: &bytes[..100] });
         net.handle(0, Input::Received { link: 1000, bytes: &bytes[100..] });
     }

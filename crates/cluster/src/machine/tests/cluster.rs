@@ -1,4 +1,4 @@
-//! Joining, failing, taking over.
+//! Tests of joining, failure detection and failover.
 
 use super::*;
 use crate::output::PubSub;
@@ -38,7 +38,7 @@ fn a_replica_takes_the_place_of_its_failed_primary() {
 fn a_minority_stops_serving_and_the_rest_does_not() {
     let mut net = Net::cluster(1);
     net.kill(1);
-    // The time-out, and half of it for the next heartbeat to carry the report.
+    // Wait for the node timeout, plus half of it for a heartbeat to carry the report.
     net.pass(3300);
     assert!(!net.view(0).is_ok, "a slot is not covered");
     net.kill(2);
