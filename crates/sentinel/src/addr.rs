@@ -1,18 +1,16 @@
-//! Addresses of instances: what was written, and the IP address that it means.
+//! Instance addresses: the configured host and its resolved IP address.
 //!
-//! Two addresses are the same when IP address and port are; the name is kept to be shown and
-//! written. Names are resolved when they are learnt and when a link is recreated, through [`Host`];
-//! a name that does not resolve at the moment may be kept with an empty IP address, and is then the
-//! same as nothing.
+//! Addresses are compared by port and by either IP or host name. [`Host`] resolves names on
+//! discovery and on each reconnect. An unresolved name has an empty IP address.
 
 use std::net::IpAddr;
 
 /// The OS services that a sentinel needs.
 pub trait Host: Send {
-    /// The address of a name; `None` when it has none. This may take a while.
+    /// Resolves a host name, or returns `None` on failure. May block.
     fn resolve(&mut self, host: &str) -> Option<IpAddr>;
 
-    /// Whether there is a file that can be executed.
+    /// Whether `path` is an executable file.
     fn is_executable(&mut self, path: &str) -> bool;
 }
 
@@ -33,7 +31,7 @@ impl Host for NoNames {
 /// An instance's address: the host as written, its resolved IP, and the port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Addr {
-    /// As written: a name or an IP address.
+    /// The host name or IP address as configured or announced.
     pub host: String,
     /// The IP address; empty when it is not known.
     pub ip: String,
@@ -42,7 +40,7 @@ pub struct Addr {
 }
 
 impl Addr {
-    /// An address by number, or by name when `names` allows it.
+    /// Creates an address from an IP literal, or from a host name if `names` provides a resolver.
     pub fn new(host: &str, port: u16, names: Option<&mut (dyn Host + '_)>) -> Option<Self> {
         let ip = match host.parse::<IpAddr>() {
             Ok(_) => host.to_owned(),
@@ -51,7 +49,7 @@ impl Addr {
         Some(Self { host: host.to_owned(), ip, port })
     }
 
-    /// Whether both mean the same place.
+    /// Whether both addresses have the same port, and the same IP or host name.
     pub fn is_same(&self, other: &Self) -> bool {
         self.port == other.port
             && ((!self.ip.is_empty() && self.ip == other.ip) || self.host == other.host)

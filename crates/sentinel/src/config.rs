@@ -1,8 +1,8 @@
 //! Lines of the configuration that begin with `sentinel`: read at the start, written whenever the state changes.
 //!
-//! Lines are read in three rounds, so that their order does not matter: global settings, `monitor`,
-//! the rest. What is written loads to the same state: epochs, votes, replicas and sentinels are in
-//! it.
+//! Lines are read in three passes, so that their order does not matter: global settings, `monitor`,
+//! the rest. The written lines restore the same state, including epochs, votes, replicas and
+//! sentinels.
 
 use std::borrow::Cow;
 
@@ -22,7 +22,7 @@ pub const LOG_LEVELS: [&str; 5] = ["debug", "verbose", "notice", "warning", "not
 pub struct Globals {
     /// This sentinel's run id, 40 hexadecimal digits, kept over restarts.
     pub myid: String,
-    /// The port that it listens on.
+    /// The port on which this sentinel listens.
     pub port: u16,
     /// `announce-ip`; empty for the address of the link.
     pub announce_ip: String,
@@ -38,9 +38,9 @@ pub struct Globals {
     pub sentinel_user: String,
     /// `sentinel-pass`; empty for none.
     pub sentinel_pass: String,
-    /// `loglevel`, by its place in [`LOG_LEVELS`]. The owner of the log acts on it.
+    /// `loglevel`, as an index into [`LOG_LEVELS`]. The driver applies it.
     pub log_level: usize,
-    /// `requirepass`: other sentinels are taken to have the same when `sentinel-pass` is not set.
+    /// `requirepass`; also used to log in to other sentinels if `sentinel-pass` is unset.
     pub password: String,
 }
 
@@ -50,7 +50,7 @@ impl Globals {
         Self { myid, port, deny_scripts_reconfig: true, ..Self::default() }
     }
 
-    /// User and password at other sentinels.
+    /// The user and password for logging in to other sentinels.
     pub(crate) fn peer_credentials(&self) -> (Option<String>, Option<String>) {
         let some = |text: &String| (!text.is_empty()).then(|| text.clone());
         match some(&self.sentinel_pass) {
@@ -66,7 +66,7 @@ pub type Wrong = Cow<'static, str>;
 const NO_SUCH: &str = "No such master with specified name.";
 const UNKNOWN: &str = "Unrecognized sentinel configuration statement.";
 
-/// In which round a line is read.
+/// The parsing pass in which a directive is applied.
 fn round(name: &str) -> u8 {
     match name {
         "myid"
@@ -83,7 +83,7 @@ fn round(name: &str) -> u8 {
     }
 }
 
-/// The run id that the lines give, if they do: it must be known before anything else.
+/// Extracts the run ID from the configuration lines. It is needed before the rest is loaded.
 pub fn myid_of(lines: &[Vec<Vec<u8>>]) -> Option<String> {
     let line =
         lines.iter().find(|line| line.len() == 2 && line[0].eq_ignore_ascii_case(b"myid"))?;
@@ -91,7 +91,8 @@ pub fn myid_of(lines: &[Vec<Vec<u8>>]) -> Option<String> {
 }
 
 impl Sentinel {
-    /// Reads lines, each as its words without `sentinel`. Failure: the index of the first that is wrong, and why.
+    /// Loads configuration lines, each given as the words after `sentinel`. The error holds the
+    /// index of the first invalid line and the reason.
     pub fn load(&mut self, lines: &[Vec<Vec<u8>>]) -> Result<(), (usize, Wrong)> {
         for current in 0..3 {
             for (at, words) in lines.iter().enumerate() {
@@ -159,12 +160,12 @@ impl Sentinel {
         Ok(())
     }
 
-    /// Watches one more primary.
+    /// Starts monitoring a primary.
     pub(crate) fn monitor(&mut self, name: &str, addr: Addr, quorum: u32) -> Result<(), Refusal> {
         if self.primaries.contains_key(name) {
             return Err(Refusal::Duplicate);
         }
-        // A comma would spoil hello messages, a blank the configuration.
+        // A comma would corrupt hello messages, and whitespace the configuration file.
         let odd = |c: char| c == ',' || c.is_whitespace() || c.is_control();
         if name.is_empty() || name.len() > TEXT_MAX || name.contains(odd) {
             return Err(Refusal::Name);
@@ -284,7 +285,7 @@ impl Lines {
     }
 }
 
-/// The reason a primary is not watched.
+/// The reason a request to monitor a primary was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refusal {
     Duplicate,
@@ -312,7 +313,7 @@ pub(crate) fn yes_no(word: &str) -> Option<bool> {
     }
 }
 
-/// An address of the file. A name that does not resolve now may do so later.
+/// Parses an address from the file. An unresolved name is kept, because it may resolve later.
 fn load_addr(core: &mut Core, host: &str, port: u16) -> Result<Addr, Wrong> {
     match core.addr(host, port) {
         Some(addr) => Ok(addr),

@@ -15,14 +15,15 @@ use crate::mutation::Mutation;
 use crate::output::{Level, Output};
 use crate::primary::Primary;
 
-/// Whether others are asked at once, or when the period is over.
+/// Whether to query other sentinels immediately or at the next regular interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Hurry {
     Now,
     Periodic,
 }
 
-/// Asks the other sentinels whether the primary is down, and for their votes when a failover wants to begin.
+/// Asks the other sentinels whether the primary is down, and for their votes when a failover is
+/// starting.
 pub(crate) fn ask(core: &mut Core, primary: &mut Primary, hurry: Hurry) {
     let now = core.now;
     let period = core.timing.ask_period;
@@ -59,7 +60,7 @@ pub(crate) fn ask(core: &mut Core, primary: &mut Primary, hurry: Hurry) {
     }
 }
 
-/// The answer of another sentinel: whether the primary is down, and whom it voted for, in which epoch.
+/// Records another sentinel's reply: whether it considers the primary down, and its latest vote.
 pub(crate) fn answered(core: &mut Core, primary: &mut Primary, run_id: &str, value: &Value) {
     let Some([down, leader, epoch]) = value.items() else { return };
     let (Some(down), Some(leader), Some(epoch)) = (down.integer(), leader.bytes(), epoch.integer())

@@ -6,9 +6,9 @@
 //!        +--------------------+------------------+---------------+--> given up; another attempt after twice the time-out
 //! ```
 //!
-//! From the moment that the promoted replica says it is a primary the failover cannot fail any more: its epoch becomes
-//! that of the configuration, and hello messages tell everyone. A sentinel that hears of a greater epoch takes that
-//! configuration over, whatever it was doing itself.
+//! Once the promoted replica reports the primary role, the failover can no longer fail. Its epoch
+//! becomes the config epoch, which hello messages announce. A sentinel that sees a higher epoch
+//! adopts that configuration, even during its own failover.
 
 use ochre_base::clock::Millis;
 
@@ -23,7 +23,7 @@ use crate::primary::{Cause, Options, Primary, Reconf, Replica, Role, Step};
 use crate::schedule::server_command;
 use crate::scripts;
 
-/// Begins a failover if it is needed, and continues with the one in progress.
+/// Starts a failover if needed, and advances a failover in progress.
 pub(crate) fn run(core: &mut Core, primary: &mut Primary) {
     if may_start(core, primary) {
         start(core, primary, Cause::Down);
@@ -199,8 +199,8 @@ fn awaits_offsets(core: &Core, primary: &Primary) -> bool {
         })
 }
 
-/// The replica to be promoted: of those in good health with fresh data, the one with the lowest
-/// priority number, then the greatest offset, then the smallest run id.
+/// Selects the replica to promote among healthy replicas with fresh data. Prefers the lowest
+/// priority number, then the highest offset, then the smallest run ID.
 ///
 /// A replica that already reports the primary role and has the most data comes first: another
 /// leader promoted it but failed to announce that. Promoting a second one would lose its writes.
@@ -304,7 +304,7 @@ fn coordinate(core: &mut Core, primary: &Primary, key: &str) -> bool {
     let args = [
         server_command(&primary.options, "failover"),
         "TO".to_owned(),
-        // As the primary knows it: by the address that INFO shows.
+        // The primary knows the replica by the address in its INFO reply.
         addr.host.clone(),
         addr.port.to_string(),
         "TIMEOUT".to_owned(),
@@ -340,13 +340,13 @@ fn wait_promotion(core: &mut Core, primary: &mut Primary) {
     }
     if primary.failover.cause == Cause::Coordinated {
         let command = server_command(&primary.options, "failover");
-        // When it cannot be sent, FAILOVER's own timeout ends it.
+        // If ABORT cannot be sent, FAILOVER's own timeout ends the attempt.
         core.send(primary.node.link, Purpose::Other, &[&*command, "ABORT"]);
     }
     abort(core, primary, "-failover-abort-slave-timeout");
 }
 
-/// The promoted replica says that it is a primary.
+/// Handles the promoted replica's confirmation that it is now a primary.
 pub(crate) fn promoted(core: &mut Core, primary: &mut Primary, key: &str) {
     primary.config_epoch = primary.failover.epoch;
     go(core, primary, Step::Reconfigure);
@@ -382,7 +382,7 @@ fn say_hello_soon(core: &Core, primary: &mut Primary) {
     nodes.for_each(|node| node.hello_sent_at = at);
 }
 
-/// Makes the others follow the promoted replica, `parallel-syncs` at a time.
+/// Makes the other replicas follow the promoted replica, `parallel-syncs` at a time.
 fn reconfigure(core: &mut Core, primary: &mut Primary) {
     let to = primary.current_addr().clone();
     let under_way = |replica: &Replica| matches!(replica.reconf, Reconf::Sent | Reconf::InProgress);
@@ -397,7 +397,7 @@ fn reconfigure(core: &mut Core, primary: &mut Primary) {
         let Some(replica) = primary.replicas.get(key) else { continue };
         match replica.reconf {
             Reconf::Sent if core.now - replica.reconf_at > core.timing.replica_reconf_timeout => {
-                // It is corrected later if it does not follow.
+                // A replica that did not switch is corrected later.
                 if let Some(replica) = primary.replicas.get_mut(key) {
                     replica.reconf = Reconf::Done;
                 }
@@ -452,7 +452,7 @@ fn detect_end(core: &mut Core, primary: &mut Primary, others: &[String], to: &Ad
     go(core, primary, Step::UpdateConfig);
 }
 
-/// The promoted replica is the primary from here on.
+/// Completes the failover by recording the promoted replica as the primary.
 fn update_config(core: &mut Core, primary: &mut Primary) {
     let to = primary.current_addr().clone();
     announce_switch(core, primary, &to);

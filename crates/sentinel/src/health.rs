@@ -9,8 +9,7 @@ use crate::mutation::Mutation;
 use crate::output::Level;
 use crate::primary::{Node, Primary, Role};
 
-/// Enters tilt mode when the time between checks is negative or long, and leaves it after a while
-/// without that.
+/// Enters TILT mode after a clock jump or stall, and leaves it after a stable period.
 pub(crate) fn check_tilt(core: &mut Core, last: Option<Now>, now: Now) {
     if let Some(last) = last {
         let trigger = core.timing.tilt_trigger;
@@ -27,7 +26,7 @@ pub(crate) fn check_tilt(core: &mut Core, last: Option<Now>, now: Now) {
     }
 }
 
-/// Looks at a primary and all its instances.
+/// Updates the down state of a primary, its replicas and its sentinels.
 pub(crate) fn check(core: &mut Core, primary: &mut Primary) {
     let script = primary.options.notification_script.clone();
     let mut told: Vec<(bool, Who)> = Vec::new();
@@ -96,7 +95,7 @@ fn turn(core: &Core, node: &mut Node, down: bool) -> bool {
     true
 }
 
-/// A primary is objectively down when enough sentinels, this one among them, say that it is.
+/// Updates ODOWN, which requires a quorum of sentinels, including this one, to report SDOWN.
 fn check_objectively(core: &mut Core, primary: &mut Primary, script: Option<&String>) {
     let others = primary.sentinels.values().filter(|peer| peer.says_down).count();
     let count = if primary.node.is_down() { others + 1 } else { 0 };

@@ -4,9 +4,9 @@
 //! ip,port,run id,current epoch,name,primary's ip,primary's port,config epoch
 //! ```
 //!
-//! Each sentinel publishes one for each primary on all servers and sends it to all other sentinels, every two seconds.
-//! A message with a greater config epoch replaces what is known of where the primary is. Messages with another number of
-//! fields, of unknown primaries or of this sentinel itself change nothing.
+//! Every two seconds, each sentinel sends a hello per primary to all servers and sentinels. A
+//! message with a higher config epoch replaces the primary's known address. Malformed messages,
+//! messages about unknown primaries and a sentinel's own messages are ignored.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +46,7 @@ impl Text<'_> {
     }
 }
 
-/// A message in its parts.
+/// A parsed hello message.
 struct Message<'a> {
     host: &'a str,
     port: u16,
@@ -78,7 +78,7 @@ fn parse(text: &str) -> Option<Message<'_>> {
     })
 }
 
-/// A message has come, on a channel or as a command.
+/// Handles a hello message received by subscription or through PUBLISH.
 pub(crate) fn receive(core: &mut Core, primaries: &mut BTreeMap<String, Primary>, text: &str) {
     let Some(message) = parse(text) else { return };
     if message.run_id == core.globals.myid {
@@ -157,7 +157,7 @@ fn displace(core: &mut Core, primary: &mut Primary, addr: &Addr) {
     }
 }
 
-/// Takes over a newer configuration.
+/// Adopts a newer configuration from a hello message.
 fn follow(core: &mut Core, primary: &mut Primary, message: &Message<'_>) {
     let Some(addr) = core.addr(message.primary_host, message.primary_port) else { return };
     if message.primary_port == 0 {

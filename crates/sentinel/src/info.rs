@@ -1,8 +1,7 @@
 //! INFO processing: discovers replicas, tracks roles, and corrects misconfigured servers.
 //!
-//! Corrections are slow on purpose: a replica that says it is a primary may have been promoted by
-//! another sentinel whose message is still on its way, so that several hello periods pass before it
-//! is demoted.
+//! Corrections are deliberately slow. A replica that reports the primary role may have just been
+//! promoted by another sentinel. It is demoted only after several hello periods.
 
 use std::collections::BTreeMap;
 
@@ -63,13 +62,13 @@ fn facts(text: &str) -> Facts<'_> {
     facts
 }
 
-/// Whether a field is that of one replica: `slave0`.
+/// Whether an INFO field describes a replica, such as `slave0`.
 fn is_numbered(name: &str) -> bool {
     let digits = name.strip_prefix("slave").unwrap_or_default();
     !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// `ip=10.0.0.1,port=6379,state=online,...`
+/// Parses a replica's address from `ip=10.0.0.1,port=6379,state=online,...`.
 fn replica_of(value: &str) -> Option<(&str, u16)> {
     let field =
         |name: &str| value.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('='));
@@ -77,7 +76,7 @@ fn replica_of(value: &str) -> Option<(&str, u16)> {
     (!host.is_empty() && port != 0).then_some((host, port))
 }
 
-/// An INFO of a server has come.
+/// Handles a server's INFO reply.
 pub(crate) fn received(
     core: &mut Core,
     primaries: &mut BTreeMap<String, Primary>,
@@ -183,7 +182,7 @@ fn of_replica(core: &mut Core, primary: &mut Primary, key: &str, facts: &Facts<'
         let text = core.describe_replica(primary, key);
         role_event(core, text, role, Role::Replica);
     }
-    // In tilt mode nothing is done about it.
+    // Make no corrections in TILT mode.
     if core.tilt_since.is_some() {
         return;
     }
@@ -219,7 +218,7 @@ fn claims_primary(core: &mut Core, primary: &mut Primary, key: &str) {
     }
 }
 
-/// A replica may follow another server than the primary.
+/// Corrects a replica that follows a server other than the primary.
 fn check_followed(core: &mut Core, primary: &mut Primary, key: &str) {
     let Some(replica) = primary.replicas.get(key) else { return };
     if is_at(core, &replica.follows, &primary.node.addr) {
@@ -268,7 +267,7 @@ fn check_progress(core: &mut Core, primary: &mut Primary, key: &str) {
     }
 }
 
-/// Whether what a server says it follows is at an address.
+/// Whether the primary that a server reports following matches `addr`.
 fn is_at(core: &mut Core, follows: &(String, u16), addr: &Addr) -> bool {
     if follows.1 != addr.port {
         return false;
@@ -279,7 +278,7 @@ fn is_at(core: &mut Core, follows: &(String, u16), addr: &Addr) -> bool {
     core.addr(&follows.0, follows.1).is_some_and(|other| other.is_same(addr))
 }
 
-/// Whether the primary looks like one that others should follow.
+/// Whether the primary is healthy enough to point replicas at it.
 fn is_sane(core: &Core, primary: &Primary) -> bool {
     let node = &primary.node;
     node.role == Role::Primary
@@ -288,7 +287,7 @@ fn is_sane(core: &Core, primary: &Primary) -> bool {
         && node.info_at.is_some_and(|at| core.now - at < core.timing.info_period * 2)
 }
 
-/// Whether a server was not down for some time.
+/// Whether a server has stayed up for the last `wait` milliseconds.
 fn was_up_for(core: &Core, node: &Node, wait: Millis) -> bool {
     !node.is_down() && node.went_down_at.is_none_or(|at| core.now - at > wait)
 }

@@ -1,25 +1,25 @@
 //! Sentinel: watches primaries, agrees with other sentinels that one is down, and promotes a replica.
 //!
-//! This is a state machine. Time, replies, messages and commands go in; what is to be sent, written, run and told
-//! comes out as [`Output`], in order. Nothing here opens a socket or a file or reads a clock, so that the same code
-//! runs in the server and, thousands of times faster, under the simulator.
+//! This is a state machine. It consumes time, replies, messages and commands, and returns ordered
+//! [`Output`] actions. Nothing here opens a socket or a file or reads a clock, so that the same
+//! code runs in the server and, thousands of times faster, under the simulator.
 //!
-//! - [`machine`]: the state as a whole and what goes in;
-//! - [`output`]: what comes out;
+//! - [`machine`]: the top-level state and its inputs;
+//! - [`output`]: actions for the driver;
 //! - [`addr`](mod@addr): addresses and name resolution;
 //! - [`link`](mod@link): connections to others, and the requests in progress on them;
-//! - [`primary`]: what is known of one primary, its replicas and the other sentinels;
-//! - `schedule`: what is sent when, and which links are recreated;
-//! - `info`, `hello`: what is learnt from INFO, and from the messages of `__sentinel__:hello`;
+//! - [`primary`]: the state of one primary, its replicas and the other sentinels;
+//! - `schedule`: periodic requests and reconnects;
+//! - `info`, `hello`: processing of INFO replies and `__sentinel__:hello` messages;
 //! - `health`: subjectively down, objectively down, tilt;
 //! - `election`, `failover`: votes, and the steps of a failover;
 //! - [`config`]: lines of the configuration; [`rewrite`] puts them into a file's text;
-//! - [`commands`]: the SENTINEL command and similar; [`scripts`]: which script runs when.
+//! - [`commands`]: the SENTINEL command and similar; [`scripts`]: the script queue.
 //!
-//! Invariants, held by the simulator (`crates/sim`): a sentinel votes once in an epoch, also across
-//! a crash, since [`Output::Persist`] precedes the reply that announces the vote; at most one
-//! sentinel leads a failover of a primary in an epoch, as long as the majority is counted over all
-//! sentinels; the configuration with the greatest epoch wins everywhere.
+//! Invariants, checked by the simulator (`crates/sim`): a sentinel votes once in an epoch, also
+//! across a crash, since [`Output::Persist`] precedes the reply that announces the vote; at most
+//! one sentinel leads a failover of a primary in an epoch, as long as the majority is counted over
+//! all sentinels; the configuration with the greatest epoch wins everywhere.
 //!
 //! Source: the Sentinel documentation of Redis 7.2 and Valkey 9; behaviour, texts and events of redis-sentinel
 //! 7.0.15 and valkey-sentinel 9.1.
@@ -49,18 +49,18 @@ pub use machine::Sentinel;
 pub use mutation::Mutation;
 pub use output::{Level, Output};
 
-/// The channel that sentinels find one another by.
+/// The Pub/Sub channel through which sentinels discover each other.
 pub const HELLO_CHANNEL: &str = "__sentinel__:hello";
 
-/// Maximum primaries that one sentinel watches: each holds some kilobytes and some sockets.
+/// Maximum number of monitored primaries. Each costs a few kilobytes and sockets.
 pub const PRIMARIES_MAX: usize = 10_000;
 
 /// Maximum replicas, and maximum sentinels, tracked per primary. Bounds the memory that
 /// announcements can use.
 pub const INSTANCES_MAX: usize = 1000;
 
-/// Maximum bytes of a name of a primary, of a host or of a script's path.
+/// Maximum length of a primary's name, a host name or a script path, in bytes.
 pub const TEXT_MAX: usize = 1024;
 
-/// Maximum bytes that are kept of an INFO for INFO-CACHE.
+/// Maximum bytes of an INFO reply retained for INFO-CACHE.
 pub const INFO_MAX: usize = 256 * 1024;

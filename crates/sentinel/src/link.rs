@@ -1,10 +1,11 @@
-//! Connections to others, and the requests in progress on them.
+//! Connections to servers and other sentinels, with their pending requests.
 //!
-//! Each server has a command link and a link that listens to hello messages; another sentinel has a command link,
-//! shared by all primaries that both watch. Replies come in the order of the requests, so what a reply answers is the
-//! front of a queue.
+//! Each server has a command link and a link that listens to hello messages; another sentinel has a
+//! command link, shared by all primaries that both watch. Replies come in the order of the
+//! requests, so each reply belongs to the oldest pending request.
 //!
-//! Limit: `PENDING_MAX` requests a user of the link; beyond that nothing more is sent until replies come.
+//! A link allows `PENDING_MAX` pending requests per instance that shares it. Further requests are
+//! not sent.
 
 use std::collections::VecDeque;
 
@@ -13,7 +14,7 @@ use ochre_resp::push_command;
 
 use crate::addr::Addr;
 
-/// Number of a link, never used twice.
+/// Unique ID of a link; never reused.
 pub type LinkId = u64;
 
 /// Maximum requests in progress for each user of a link.
@@ -22,9 +23,9 @@ pub(crate) const PENDING_MAX: usize = 100;
 /// The purpose of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Requests and replies.
+    /// Carries commands and their replies.
     Command,
-    /// Listening to hello messages.
+    /// Subscribes to hello messages.
     Subscription,
 }
 
@@ -35,7 +36,7 @@ pub enum State {
     Closed,
     /// A connection attempt is in progress.
     Connecting,
-    /// Usable.
+    /// Connected and ready for requests.
     Open,
 }
 
@@ -44,9 +45,9 @@ pub enum State {
 pub(crate) enum Target {
     /// The primary of this name.
     Primary(String),
-    /// A replica of the primary, by its key.
+    /// A replica, identified by its primary's name and its own key.
     Replica(String, String),
-    /// Another sentinel; the name of the primary that it was found by.
+    /// Another sentinel, with the name of the primary through which it was discovered.
     Sentinel(String, String),
 }
 
@@ -56,7 +57,8 @@ pub(crate) enum Purpose {
     Ping,
     Info,
     Hello,
-    /// Whether the named primary is down, to the sentinel of this run id.
+    /// An `is-master-down-by-addr` query, with the primary's name and the queried sentinel's run
+    /// ID.
     Ask(String, String),
     /// FAILOVER of the named primary.
     Coordinate(String),
@@ -102,7 +104,7 @@ impl Link {
             pending: VecDeque::new(),
             opened_at: now,
             tried_at: None,
-            // A server that never answers must count as down some time.
+            // A server that never answers must eventually count as down.
             unanswered_since: Some(now),
             ping_at: 0,
             pong_at: now,
@@ -127,7 +129,7 @@ impl Link {
     }
 }
 
-/// A request in its wire form.
+/// Encodes a request in RESP.
 pub(crate) fn encode<A: AsRef<[u8]>>(args: &[A]) -> Vec<u8> {
     let mut out = Vec::new();
     push_command(&mut out, args);

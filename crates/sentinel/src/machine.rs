@@ -1,7 +1,7 @@
-//! The state as a whole, and what goes in: time, connections, replies, messages.
+//! The top-level state machine and its inputs: time, connections, replies and messages.
 //!
-//! A caller calls one of the methods, then takes the outputs and does them in order. Time is [`Now`]: intervals are
-//! measured by its monotonic clock; the date only serves to notice that the machine was stopped or its clock set.
+//! After each call, the driver takes the outputs and executes them in order. Intervals use the
+//! monotonic clock of [`Now`]. The wall clock only detects suspensions and clock changes.
 
 use std::collections::BTreeMap;
 
@@ -18,16 +18,16 @@ use crate::primary::{Failover, Node, Options, Peer, Primary, Replica, Role, Step
 use crate::scripts::{self, Ending, Scripts};
 use crate::{HELLO_CHANNEL, election, failover, health, hello, info, schedule};
 
-/// The periods of everything, in milliseconds (SENTINEL DEBUG).
+/// Intervals and timeouts in milliseconds, adjustable with SENTINEL DEBUG.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timing {
-    /// INFO to each server.
+    /// Interval between INFO requests to each server.
     pub info_period: Millis,
-    /// PING to everyone.
+    /// Interval between PINGs to each instance.
     pub ping_period: Millis,
-    /// Asking others whether a primary is down.
+    /// Interval between queries to other sentinels about a primary that is down.
     pub ask_period: Millis,
-    /// Hello messages.
+    /// Interval between hello messages.
     pub publish_period: Millis,
     /// `down-after-milliseconds` of new primaries.
     pub default_down_after: Millis,
@@ -72,13 +72,13 @@ impl Default for Timing {
 /// The crash points of SENTINEL SIMULATE-FAILURE.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Simulated {
-    /// After being elected.
+    /// Crash after winning the election.
     pub after_election: bool,
-    /// After a replica was promoted.
+    /// Crash after promoting a replica.
     pub after_promotion: bool,
 }
 
-/// Everything but the primaries: what the parts of the machine share.
+/// Sentinel state shared by all monitored primaries.
 pub(crate) struct Core {
     pub(crate) now: Millis,
     pub(crate) rng: Rng,
@@ -133,13 +133,13 @@ impl Core {
         self.has_news = true;
     }
 
-    /// Begins a greater epoch.
+    /// Advances the current epoch to `epoch`.
     pub(crate) fn raise_epoch(&mut self, epoch: u64) {
         self.learn_epoch(epoch);
         self.persist();
     }
 
-    /// Takes over a greater epoch of another sentinel. A vote in it is written by itself.
+    /// Adopts another sentinel's higher epoch. A vote in that epoch is persisted separately.
     pub(crate) fn learn_epoch(&mut self, epoch: u64) {
         self.current_epoch = epoch;
         self.persist_soon();
@@ -152,7 +152,7 @@ impl Core {
         self.next_link
     }
 
-    /// The link to another sentinel: one for all primaries.
+    /// Returns the link to another sentinel, which all primaries share.
     fn share_link(&mut self, primary: &str, run_id: &str, addr: &Addr) -> LinkId {
         if let Some(id) = self.shared.get(run_id)
             && let Some(link) = self.links.get_mut(id)
@@ -198,7 +198,7 @@ impl Core {
         }
     }
 
-    /// Sends a request; false when the link is not open or too much is in progress.
+    /// Sends a request. Returns false if the link is not open or has too many pending requests.
     pub(crate) fn send<A: AsRef<[u8]>>(
         &mut self,
         id: LinkId,
@@ -223,7 +223,7 @@ impl Core {
         self.rng.below(1000) as Millis
     }
 
-    /// A new primary, with its links.
+    /// Creates the state and links for a monitored primary.
     pub(crate) fn make_primary(&mut self, name: &str, addr: Addr, options: Options) -> Primary {
         let mut node = Node::new(addr, Role::Primary, self.now);
         self.give_links(&mut node, |kind| (kind, Target::Primary(name.to_owned())));
@@ -326,7 +326,7 @@ impl Core {
         self.event(Level::Warning, "+reset-master", text, script.as_ref());
     }
 
-    /// The primary is elsewhere: all replicas but the new primary are kept, and the old primary becomes one of them.
+    /// Switches the primary to `addr`. The other replicas are kept, and the old primary joins them.
     pub(crate) fn move_primary(&mut self, primary: &mut Primary, addr: Addr) {
         let old = primary.node.addr.clone();
         let mut replicas: Vec<Addr> =
@@ -392,7 +392,7 @@ impl Core {
         addr.shown(self.globals.announce_hostnames)
     }
 
-    /// An address out of what another instance or an operator says.
+    /// Resolves an address supplied by another instance or an operator.
     pub(crate) fn addr(&mut self, host: &str, port: u16) -> Option<Addr> {
         if host.len() > crate::TEXT_MAX {
             return None;
@@ -411,7 +411,7 @@ pub(crate) enum KeepPeers {
     No,
 }
 
-/// A sentinel.
+/// The state machine of one sentinel.
 pub struct Sentinel {
     pub(crate) core: Core,
     pub(crate) primaries: BTreeMap<String, Primary>,
@@ -432,7 +432,7 @@ fn millis(now: &Now) -> Millis {
 }
 
 impl Sentinel {
-    /// A sentinel that watches nothing yet. `globals.myid` must be set.
+    /// Creates a sentinel with no monitored primaries. `globals.myid` must be set.
     pub fn new(globals: Globals, host: Box<dyn Host>, seed: u64, now: Now) -> Self {
         let core = Core {
             now: millis(&now),
@@ -455,7 +455,7 @@ impl Sentinel {
         Self { core, primaries: BTreeMap::new() }
     }
 
-    /// Plants a bug: for the test of the simulator.
+    /// Injects a bug, to test the simulator.
     pub fn plant(&mut self, mutation: Option<Mutation>) {
         self.core.mutation = mutation;
     }
@@ -465,7 +465,7 @@ impl Sentinel {
         std::mem::take(&mut self.core.out)
     }
 
-    /// The periods, to change them before the start.
+    /// Mutable access to the timing parameters, for use before startup.
     pub fn timing_mut(&mut self) -> &mut Timing {
         &mut self.core.timing
     }
@@ -475,7 +475,7 @@ impl Sentinel {
         &self.core.globals
     }
 
-    /// The greatest epoch that was heard of.
+    /// The highest epoch seen so far.
     pub fn current_epoch(&self) -> u64 {
         self.core.current_epoch
     }
@@ -485,7 +485,7 @@ impl Sentinel {
         &self.primaries
     }
 
-    /// The scripts that wait or run.
+    /// The queue of pending and running scripts.
     pub fn scripts(&self) -> &Scripts {
         &self.core.scripts
     }
@@ -500,7 +500,7 @@ impl Sentinel {
         self.core.now = millis(&now).max(self.core.now);
     }
 
-    /// Tells of all primaries, as at the start.
+    /// Emits the startup event for each monitored primary.
     pub fn announce_start(&mut self) {
         for primary in self.primaries.values() {
             let quorum = primary.options.quorum;
@@ -510,8 +510,8 @@ impl Sentinel {
         }
     }
 
-    /// Does what is due. Returns the milliseconds until the next call, which are random so that
-    /// sentinels started together do not stay in step.
+    /// Runs periodic work. Returns the delay until the next call, in milliseconds. The delay is
+    /// random, to desynchronize sentinels.
     pub fn tick(&mut self, now: Now) -> Millis {
         self.at(now);
         if self.core.has_news {
@@ -540,18 +540,18 @@ impl Sentinel {
         schedule::greet(&mut self.core, &self.primaries, id);
     }
 
-    /// A link has gone, or could not be opened.
+    /// Reports that a link was closed or could not be opened.
     pub fn disconnected(&mut self, now: Now, id: LinkId) {
         self.at(now);
         let now = self.core.now;
         if let Some(link) = self.core.links.get_mut(&id) {
             link.lose();
-            // Silent from here on, not since the last answer: a short restart is no failure.
+            // Count silence from the disconnect, so that a quick restart is not a failure.
             link.unanswered_since.get_or_insert(now);
         }
     }
 
-    /// The next reply on a command link, or anything on a subscription.
+    /// Handles a reply on a command link, or a message on a subscription link.
     pub fn reply(&mut self, now: Now, id: LinkId, value: &Value) {
         self.at(now);
         let core = &mut self.core;
@@ -591,19 +591,19 @@ impl Sentinel {
         }
     }
 
-    /// A script runs, as this process.
+    /// Reports that a script has started as process `pid`.
     pub fn script_started(&mut self, job: u64, pid: u32) {
         self.core.scripts.started(job, pid);
     }
 
-    /// A script has ended.
+    /// Reports that a script has exited.
     pub fn script_ended(&mut self, now: Now, job: u64, ending: Ending) {
         self.at(now);
         scripts::ended(&mut self.core, job, ending);
     }
 }
 
-/// The text of a hello message.
+/// Extracts the hello payload from a Pub/Sub message.
 fn published(value: &Value) -> Option<&str> {
     match value.items()? {
         [kind, channel, text]

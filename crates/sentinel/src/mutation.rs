@@ -1,30 +1,30 @@
-//! Planted bugs, for the test of the tests: the simulator must find each of them.
+//! Deliberate bugs that the simulator must detect, to validate its checks.
 //!
-//! They are an argument of the state machine; the server gives none.
+//! Only tests enable them; the server never does.
 
-/// A bug.
+/// A deliberate bug that tests can inject into the state machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mutation {
     /// Votes again in an epoch in which it has voted.
     VoteTwice,
     /// Does not write its votes to the configuration, and so forgets them in a crash.
     ForgetVotes,
-    /// Takes a plurality for a majority.
+    /// Accepts a plurality of votes instead of a majority.
     LeadByPlurality,
-    /// Follows whatever configuration it hears of, however old.
+    /// Adopts any announced configuration, however old.
     FollowOldConfig,
     /// Acts as leader without being elected.
     SkipElection,
     /// Never demotes a former primary that returns.
     NeverDemote,
-    /// Takes a server for down after a single late answer.
+    /// Marks a server as down after one late reply.
     HastyDown,
     /// Promotes the worst of the replicas in good health.
     WrongReplica,
-    /// Answers with a vote without having written it; it is written with whatever is written next.
+    /// Sends a vote without persisting it first.
     UnsyncedVote,
     /// Compares replicas by offsets from before the primary was down.
     StaleOffsets,
-    /// Does not see that a replica has been promoted already, and what it has.
+    /// Ignores that another leader has already promoted a replica.
     IgnorePromoted,
 }

@@ -7,21 +7,21 @@ use crate::link::LinkId;
 pub enum Level {
     /// For debugging; not published.
     Debug,
-    /// Rarely of interest.
+    /// Detail that operators rarely need.
     Verbose,
-    /// Ordinary.
+    /// A normal but significant event.
     Notice,
     /// Needs attention; notification scripts run.
     Warning,
 }
 
-/// One thing to be done.
+/// An action for the driver to execute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
-    /// Connect; then say [`connected`](crate::Sentinel::connected) or
+    /// Connect; then call [`connected`](crate::Sentinel::connected) or
     /// [`disconnected`](crate::Sentinel::disconnected).
     Open {
-        /// The link's number.
+        /// ID of the new link.
         link: LinkId,
         /// IP address.
         ip: String,
@@ -35,16 +35,16 @@ pub enum Output {
     },
     /// Send an encoded request.
     Send {
-        /// On this link.
+        /// ID of the link to send on.
         link: LinkId,
-        /// The bytes.
+        /// The RESP-encoded request.
         request: Vec<u8>,
     },
-    /// Log, and publish on the channel of the event's name unless it is of level debug.
+    /// Log an event and, except at debug level, publish it on the channel named after it.
     Event {
         /// The event's severity.
         level: Level,
-        /// The event: `+sdown`.
+        /// The event's name, such as `+sdown`.
         name: String,
         /// The event's message.
         text: String,
@@ -53,7 +53,7 @@ pub enum Output {
     Persist,
     /// Start a script, without waiting for it.
     Run {
-        /// Number to report its end by.
+        /// Job ID with which the driver reports the script's exit.
         job: u64,
         /// Path and arguments.
         argv: Vec<String>,

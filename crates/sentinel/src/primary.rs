@@ -18,7 +18,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// The word of the protocol.
+    /// The role's name in the protocol.
     pub fn name(self) -> &'static str {
         match self {
             Self::Primary => "master",
@@ -74,7 +74,7 @@ impl Node {
         }
     }
 
-    /// Whether it is subjectively down.
+    /// Whether the instance is subjectively down.
     pub fn is_down(&self) -> bool {
         self.sdown_since.is_some()
     }
@@ -83,7 +83,7 @@ impl Node {
 /// A replica's progress in switching to the promoted primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reconf {
-    /// Nothing was sent.
+    /// REPLICAOF has not been sent.
     None,
     /// REPLICAOF was sent.
     Sent,
@@ -93,7 +93,7 @@ pub enum Reconf {
     Done,
 }
 
-/// A replica.
+/// The state of a monitored replica.
 #[derive(Debug, Clone)]
 pub struct Replica {
     /// The common instance state.
@@ -108,7 +108,7 @@ pub struct Replica {
     pub follows: (String, u16),
     /// Time at which `follows` last changed.
     pub follows_at: Millis,
-    /// Whether its link to its primary is up.
+    /// Whether the replica's link to its primary is up.
     pub link_up: bool,
     /// Downtime of the replication link, in milliseconds.
     pub link_down_ms: Millis,
@@ -138,7 +138,7 @@ impl Replica {
     }
 }
 
-/// Another sentinel, with what it thinks of this primary.
+/// Another sentinel and its view of this primary.
 #[derive(Debug, Clone)]
 pub struct Peer {
     /// The common instance state.
@@ -160,7 +160,7 @@ pub struct Peer {
 /// The steps of a failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// None is in progress.
+    /// No failover is in progress.
     None,
     /// Waiting to be elected.
     WaitStart,
@@ -172,7 +172,7 @@ pub enum Step {
     WaitPromotion,
     /// Pointing the other replicas at the new primary.
     Reconfigure,
-    /// Taking over the new configuration.
+    /// Adopting the new configuration.
     UpdateConfig,
 }
 
@@ -196,9 +196,9 @@ impl Step {
 pub enum Cause {
     /// The primary is down.
     Down,
-    /// An operator: no election.
+    /// An operator forced the failover, without an election.
     Forced,
-    /// An operator, and the live primary hands over to its replica.
+    /// An operator requested a handover from the live primary to a replica.
     Coordinated,
 }
 
@@ -217,14 +217,14 @@ pub struct Failover {
     pub cause: Cause,
     /// The key of the replica that is promoted.
     pub promoted: Option<String>,
-    /// The delay until the next attempt was logged for this start.
+    /// Start time of the attempt whose retry delay has already been logged.
     pub delay_logged: Option<Millis>,
 }
 
 /// The configuration of one monitored primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
-    /// Sentinels that must agree that it is down.
+    /// Number of sentinels that must agree that the primary is down.
     pub quorum: u32,
     /// `down-after-milliseconds`
     pub down_after: Millis,
@@ -240,7 +240,7 @@ pub struct Options {
     pub auth_user: Option<String>,
     /// `auth-pass`
     pub auth_pass: Option<String>,
-    /// `rename-command`: names in lower case to what they are called there.
+    /// `rename-command`: maps lowercase command names to their names on the servers.
     pub renames: BTreeMap<String, String>,
     /// `master-reboot-down-after-period`, milliseconds; 0 for off.
     pub reboot_down_after: Millis,
@@ -267,7 +267,7 @@ pub struct Primary {
     pub leader: String,
     /// The epoch of the vote.
     pub leader_epoch: u64,
-    /// The failover.
+    /// The current or most recent failover.
     pub failover: Failover,
     /// Time of a detected restart, until the server replies as healthy.
     pub rebooted_at: Option<Millis>,

@@ -1,4 +1,4 @@
-//! The `sentinel` lines of a configuration file's text brought up to date.
+//! Rewrites the `sentinel` lines of a configuration file.
 //!
 //! Comments and other lines keep their positions. Existing settings are updated in place, obsolete
 //! ones are removed, and new ones are appended.
@@ -13,8 +13,8 @@ fn subject(words: &[String]) -> (String, String) {
     (name, if of_primary { words[1].clone() } else { String::new() })
 }
 
-/// Puts `lines` (see [`Sentinel::lines`](crate::Sentinel::lines)) into the text of a file. `split` gives the words of a
-/// line, `quote` a word as it is written.
+/// Puts `lines` (see [`Sentinel::lines`](crate::Sentinel::lines)) into the text of a file. `split`
+/// splits a line into words, and `quote` quotes a word for output.
 pub fn rewritten(
     old: &[u8],
     lines: &[Vec<String>],
@@ -44,7 +44,7 @@ pub fn rewritten(
             out.push(show(line));
         }
     }
-    // In the order in which they are given.
+    // Append the remaining lines in their given order.
     for line in lines {
         let waiting = left.get_mut(&subject(line));
         if let Some(waiting) = waiting

@@ -20,10 +20,10 @@ enum Part {
     Sentinel,
 }
 
-/// INFO this often when something is going on.
+/// The shorter INFO interval used during failures and failovers, in milliseconds.
 const INFO_PERIOD_BUSY: Millis = 1000;
 
-/// All that is due for one primary and its instances.
+/// Runs the periodic work for one primary and its instances.
 pub(crate) fn run(core: &mut Core, primary: &mut Primary) {
     let addr = primary.current_addr().clone();
     let hello = hello::Text { primary: &primary.name, addr: &addr, epoch: primary.config_epoch };
@@ -156,7 +156,7 @@ fn reopen(core: &mut Core, id: LinkId) {
     }
     link.tried_at = Some(now);
     if link.addr.host != link.addr.ip && core.globals.resolve_hostnames {
-        // The name may have moved.
+        // The name may now resolve to another address.
         if let Some(ip) = core.host.resolve(&link.addr.host) {
             link.addr.ip = ip.to_string();
         }
@@ -221,7 +221,7 @@ pub(crate) fn greet(core: &mut Core, primaries: &BTreeMap<String, Primary>, id: 
     }
 }
 
-/// An answer to PING. A server that loads, or has lost its primary, is in good health.
+/// Handles a PING reply. LOADING and MASTERDOWN errors count as healthy.
 pub(crate) fn ponged(
     core: &mut Core,
     primaries: &mut BTreeMap<String, Primary>,
@@ -247,7 +247,7 @@ pub(crate) fn ponged(
     if !error.starts_with(b"BUSY") {
         return;
     }
-    // A script runs too long. If that makes the server count as down, the script is ended.
+    // The server is busy with a script. Kill the script if the server counts as down.
     let (name, node, text) = match link.target.clone() {
         Target::Primary(name) => match primaries.get(&name) {
             Some(primary) => (name, &primary.node, core.describe_primary(primary)),

@@ -1,7 +1,8 @@
-//! Which script runs when: a queue, retries with growing delays, a limit on time.
+//! The script queue, with retry backoff and a run time limit.
 //!
-//! A script that ends with 1, or is killed, is tried again, at most `TRIES_MAX` times in all; one that ends with 2 or more
-//! is not. At most `RUNNING_MAX` run at once and `QUEUE_MAX` are kept; the oldest that waits goes when there are more.
+//! A script that exits with 1 or is killed is retried, up to `TRIES_MAX` attempts in total. Exit
+//! codes of 2 or more are final. At most `RUNNING_MAX` scripts run at once. Beyond `QUEUE_MAX`
+//! entries, the oldest pending script is dropped.
 
 use std::collections::VecDeque;
 
@@ -19,9 +20,9 @@ const TRIES_MAX: u32 = 10;
 /// The exit status of a script.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ending {
-    /// By itself, with this code.
+    /// The script exited with this code.
     Exit(i32),
-    /// By this signal.
+    /// The script was killed by this signal.
     Signal(i32),
     /// The script could not be started.
     NotStarted,
@@ -34,11 +35,11 @@ pub struct Job {
     pub id: u64,
     /// Path and arguments.
     pub argv: Vec<String>,
-    /// Times it was started.
+    /// Number of times the script was started.
     pub tries: u32,
     /// Start time of the current run.
     pub running_since: Option<Millis>,
-    /// The process that runs it; 0 for none.
+    /// The script's process ID; 0 if it is not running.
     pub pid: u32,
     /// Earliest time of the next attempt.
     pub not_before: Millis,
@@ -90,7 +91,7 @@ impl Scripts {
     }
 }
 
-/// Starts what is due and kills what runs too long.
+/// Starts scripts that are due and kills those over the time limit.
 pub(crate) fn tick(core: &mut Core) {
     let now = core.now;
     let mut free = RUNNING_MAX.saturating_sub(core.scripts.running());
@@ -117,7 +118,7 @@ pub(crate) fn tick(core: &mut Core) {
     }
 }
 
-/// A script has ended.
+/// Handles a script's exit, scheduling a retry if needed.
 pub(crate) fn ended(core: &mut Core, id: u64, ending: Ending) {
     let Some(at) = core.scripts.queue.iter().position(|job| job.id == id) else { return };
     let again = matches!(ending, Ending::Exit(1) | Ending::Signal(_));

@@ -1,4 +1,4 @@
-//! The SENTINEL command, and what INFO, ROLE and PUBLISH say in a sentinel.
+//! The SENTINEL command, and the sentinel versions of INFO, ROLE and PUBLISH.
 //!
 //! The caller has checked the subcommand and its arity. Outputs are executed before the reply is
 //! sent, so a vote is persisted before it is announced.
@@ -20,7 +20,7 @@ use crate::primary::{Cause, Primary};
 
 pub(crate) const NO_SUCH: &str = "ERR No such master with that name";
 
-/// The text of an argument; what is not UTF-8 is the name of nothing here.
+/// Converts an argument to a string. Invalid UTF-8 yields a single replacement character.
 pub(crate) fn text(arg: &[u8]) -> &str {
     std::str::from_utf8(arg).unwrap_or("\u{fffd}")
 }
@@ -160,14 +160,14 @@ impl Sentinel {
         reply.ok();
     }
 
-    /// Discards what is known of the primaries whose names match.
+    /// Resets the primaries whose names match `pattern`. Returns their number.
     fn reset(&mut self, pattern: &[u8]) -> i64 {
         let mut count = 0;
         for (name, primary) in &mut self.primaries {
             if matches(pattern, name.as_bytes(), Case::Sensitive) {
                 let to = primary.current_addr().clone();
                 if !to.is_same(&primary.node.addr) {
-                    // Others know of the promoted replica by this epoch: there is no way back.
+                    // The promotion was already announced under this epoch and cannot be undone.
                     hello::announce_switch(&mut self.core, primary, &to);
                     primary.node.addr = to;
                 }
@@ -219,7 +219,7 @@ impl Sentinel {
         reply.ok();
     }
 
-    /// PUBLISH: only hello messages, as other sentinels send them.
+    /// Handles PUBLISH, which accepts only hello messages.
     pub fn publish(&mut self, channel: &[u8], message: &[u8], reply: &mut Reply<'_>) {
         if channel != crate::HELLO_CHANNEL.as_bytes() {
             reply.error("ERR Only HELLO messages are accepted by Sentinel instances.");
@@ -229,7 +229,7 @@ impl Sentinel {
         reply.integer(1);
     }
 
-    /// ROLE.
+    /// Writes the reply to ROLE.
     pub fn role(&self, reply: &mut Reply<'_>) {
         reply.array(2);
         reply.bulk("sentinel");
@@ -239,7 +239,7 @@ impl Sentinel {
         }
     }
 
-    /// The section of INFO.
+    /// Returns the Sentinel section of INFO.
     pub fn info(&self) -> String {
         let tilt = self.tilt_ms();
         let flags = u8::from(self.core.simulated.after_election)

@@ -60,7 +60,7 @@ impl Sentinel {
 
     pub(super) fn set_command(&mut self, name: &str, options: &[&[u8]], reply: &mut Reply<'_>) {
         if let Some(at) = options.iter().position(|option| has_control(text(option))) {
-            // Behind `SENTINEL SET name`.
+            // Skip the three arguments `SENTINEL SET name`.
             let index = at + 3;
             reply.error(format!(
                 "ERR Invalid argument at index {index} for SENTINEL SET: control characters are not \
@@ -79,7 +79,7 @@ impl Sentinel {
         }
     }
 
-    /// Sets options one by one; those before one that is wrong stay set. Returns how many were.
+    /// Applies options in order, stopping at the first invalid one. Returns the number applied.
     fn set_options(
         &mut self,
         primary: &mut Primary,
@@ -181,7 +181,7 @@ impl Sentinel {
                 if old.is_empty() || new.is_empty() {
                     return Err(SetError::Value);
                 }
-                // Named as itself: renamed no more.
+                // Renaming a command to itself removes the rename.
                 if new.eq_ignore_ascii_case(&old) {
                     options.renames.remove(&old);
                 } else {
@@ -320,7 +320,7 @@ impl Sentinel {
 
 type Field = fn(&mut Timing) -> &mut Millis;
 
-/// The periods by their names.
+/// The timing parameters of SENTINEL DEBUG, by name.
 const TIMES: &[(&str, Field)] = &[
     ("INFO-PERIOD", |t| &mut t.info_period),
     ("PING-PERIOD", |t| &mut t.ping_period),
@@ -337,8 +337,8 @@ const TIMES: &[(&str, Field)] = &[
     ("SCRIPT-RETRY-DELAY", |t| &mut t.script_retry_delay),
 ];
 
-/// Whether a value may stand in the configuration file: a text without line ends and other control characters, which
-/// tools that read the file by lines would take for directives.
+/// Whether a value is safe to write to the configuration file. Line breaks and other control
+/// characters could inject directives.
 fn may_be_kept(value: &str) -> bool {
     value.len() <= TEXT_MAX && !value.contains('\u{fffd}') && !has_control(value)
 }

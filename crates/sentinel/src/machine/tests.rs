@@ -1,4 +1,4 @@
-//! Tests of single decisions; whole histories are the simulator's.
+//! Tests of individual decisions. The simulator tests complete histories.
 
 use ochre_base::clock::Now;
 use ochre_resp::{Protocol, Reply};
@@ -18,7 +18,7 @@ fn now(ms: u64) -> Now {
     Now { unix_ms: ms as i64, unix_us: ms * 1000, mono_us: ms * 1000 }
 }
 
-/// A sentinel with a file, whose links are all open.
+/// Creates a configured sentinel with all links open.
 fn sentinel() -> Sentinel {
     let mut one = Sentinel::new(Globals::new("a".repeat(40), 26379), Box::new(NoNames), 1, now(0));
     let line = |line: &str| line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
@@ -104,7 +104,7 @@ fn silence_is_down_for_one_only() {
     assert_eq!((count("+sdown"), count("+odown"), count("+try-failover")), (5, 0, 0), "{told:?}");
 }
 
-/// A clock that jumps is a reason to trust nothing for a while.
+/// A clock jump puts the sentinel into TILT mode temporarily.
 #[test]
 fn tilt() {
     let mut one = sentinel();
@@ -121,7 +121,7 @@ fn tilt() {
     assert!(one.tilt_ms().is_none());
 }
 
-/// Priority before offset before run id; priority 0 never.
+/// Replicas rank by priority, offset and run ID. Priority 0 is never promoted.
 #[test]
 fn the_best_replica() {
     let mut one = sentinel();
@@ -144,8 +144,8 @@ fn the_best_replica() {
         }
         assert_eq!(best_replica(core, primary).as_deref(), best);
     }
-    // One that another leader has promoted comes first while the primary is down, unless another
-    // replica has more data.
+    // A replica that another leader has promoted comes first while the primary is down, unless
+    // another replica has more data.
     primary.replicas.get_mut(y).unwrap().node.role = Role::Primary;
     for ((p1, o1), (p2, o2), is_down, best) in [
         ((100, 6), (100, 6), true, y),
@@ -209,11 +209,11 @@ fn configurations_of_one_epoch_are_settled() {
         let mut one = sentinel();
         hello(&mut one, "bbbb", current, "10.0.0.2", 5);
         assert_eq!(one.primaries()["m"].config_epoch, 5);
-        // The same place, and an older epoch: nothing.
+        // The same address or an older epoch changes nothing.
         hello(&mut one, "cccc", current, "10.0.0.2", 5);
         hello(&mut one, "cccc", current, "10.0.0.3", 4);
         assert_eq!(one.primaries()["m"].config_epoch, 5);
-        // It is for the smaller one to move on.
+        // Only the sentinel with the smaller run ID advances its epoch.
         hello(&mut one, "00", current, "10.0.0.3", 5);
         assert_eq!(one.primaries()["m"].config_epoch, 5);
         hello(&mut one, "cccc", current, "10.0.0.3", 5);
