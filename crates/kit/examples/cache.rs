@@ -14,7 +14,7 @@ struct User {
     name: String,
 }
 
-/// Stands for a database.
+/// A stand-in for a database.
 type Users = Arc<Mutex<HashMap<u64, User>>>;
 
 async fn find(users: Users, id: u64) -> io::Result<Option<User>> {

@@ -1,12 +1,12 @@
 //! Holders and their server are killed and paused at random: no write is lost, and no task waits
 //! forever.
 //!
-//! Several processes increment a number on a server that stands for a database. Each of their tasks
+//! Several processes increment a number on a server that acts as a database. Each of their tasks
 //! takes the lock, claims the row with its token, reads the number, waits a moment, and writes it
 //! back one higher. A write with an older token is refused. Meanwhile this process kills them
-//! (SIGKILL) and pauses them (SIGSTOP) for longer than a lease, and the server of the locks as
-//! well. At the end the number has to be that of the accepted writes: had two holders worked side
-//! by side, one would have overwritten the other.
+//! (SIGKILL) and pauses them (SIGSTOP) for longer than a lease, and the lock server as well. At the
+//! end the number must equal the count of the accepted writes: had two holders worked concurrently,
+//! one would have overwritten the other.
 //!
 //! `cargo run -p ochre-kit --example chaos [SECONDS [PROGRAM single|sentinel|cluster]]`. The default
 //! is 15 s with an embedded server. PROGRAM is `ochre-server`, `redis-server` or `valkey-server`.
@@ -149,7 +149,7 @@ async fn count_up(
         Ok(Err(error)) => return Err(error.into()),
         Err(error) => return Err(error.into()),
     }
-    // A lock that was lost is no error here: the token has done its work.
+    // Losing the lock is harmless here, because the fencing token protects the data.
     drop(guard.release().await);
     Ok(())
 }
@@ -210,7 +210,7 @@ impl Drop for Player {
     }
 }
 
-/// Starts the servers of the locks. Returns them with their ports; clients connect to the last.
+/// Starts the lock servers. Returns them with their ports; clients connect to the last.
 async fn start_servers(
     program: &Path,
     topology: &str,

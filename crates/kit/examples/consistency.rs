@@ -13,7 +13,7 @@ use std::time::Duration;
 use ochre_kit::{BoxError, Kit};
 use tokio::time::sleep;
 
-/// Stands for a row; a query takes 100 ms, and reads the row at its beginning.
+/// A simulated row. A query reads it immediately and returns 100 ms later.
 #[derive(Clone, Default)]
 struct Price(Arc<AtomicU32>);
 
@@ -27,7 +27,7 @@ impl Price {
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    // By hand: read, miss, query, store; and for a write: change the row, delete the value.
+    // Manual caching: a reader queries and stores on a miss, and a writer updates and deletes.
     let row = Price::default();
     let cached = Arc::new(std::sync::Mutex::new(None));
     let (reader_row, reader_cache) = (row.clone(), cached.clone());

@@ -1,15 +1,16 @@
 //! Fencing tokens: a holder paused for longer than its lease still assumes that it has the lock.
 //! The data store must refuse its writes.
 //!
-//! No lock service can stop a process that sleeps between "I have the lock" and "write": only the place where
-//! the data is can. Each grant has a token that is higher than all before it; the data keeps the token of its
-//! last write and refuses lower ones. In SQL: `UPDATE stock SET quantity = ?2, token = ?1 WHERE id = ?3 AND token <= ?1`.
+//! No lock service can stop a process that sleeps between "I have the lock" and "write": only the
+//! data store can. Each grant has a token that is higher than all before it; the data keeps the
+//! token of its last write and refuses lower ones. In SQL: `UPDATE stock SET quantity = ?2, token =
+//! ?1 WHERE id = ?3 AND token <= ?1`.
 
 use std::time::Duration;
 
 use ochre_kit::Kit;
 
-/// A row that knows the token of its last write.
+/// A row that stores the token of its last write.
 #[derive(Debug, Default)]
 struct Stock {
     left: u32,
@@ -31,7 +32,7 @@ async fn main() -> ochre_kit::Result<()> {
     let kit = Kit::embedded().await?;
     let mut stock = Stock { left: 10, token: 0 };
 
-    // A lease that is not renewed stands for a process that is paused.
+    // Simulate a paused process by not renewing its lease.
     let lock = kit.lock("stock:42").lease(Duration::from_millis(200)).at_most(Duration::ZERO);
     let paused = lock.acquire().await?;
     let seen_by_paused = stock.left;

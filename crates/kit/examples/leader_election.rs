@@ -1,7 +1,7 @@
-//! One leader among many processes, and another one when it dies.
+//! Leader election among processes, with a successor when the leader dies.
 //!
-//! The leader is the process that has a lock. `run` stops its work as soon as the lock is lost, so that two
-//! leaders never work side by side for longer than an await.
+//! The leader is the process that has a lock. `run` stops its work as soon as the lock is lost, so
+//! that two leaders never overlap beyond the next await point.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 #[tokio::main]
 async fn main() -> ochre_kit::Result<()> {
-    // Each task stands for a process.
+    // Each task simulates a process.
     let mut nodes = Vec::new();
     for node in 1..=3 {
         let kit = Kit::embedded().await?;

@@ -1,8 +1,7 @@
-//! Five attempts to log in a minute, over all processes (限流).
+//! Limits logins to five attempts per minute across all processes (限流).
 //!
-//! A counter with an expiry in two commands lets requests through between them, and a window that
-//! restarts lets twice as many through around its end. Here one atomic script decides, by the
-//! server's clock.
+//! Separate INCR and EXPIRE commands are not atomic, and a fixed window allows twice the limit
+//! around its boundary. The kit uses one atomic script and the server's clock.
 
 use std::time::Duration;
 

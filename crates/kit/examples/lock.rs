@@ -1,4 +1,4 @@
-//! One job at a time, over all processes: a lock that is renewed while the work continues (看门狗).
+//! One job at a time across all processes: a lock that is renewed while the work continues (看门狗).
 //!
 //! A lock with a fixed time to live is too short on the day the work is slow, and too long when its holder
 //! dies. This one has a short lease that is renewed as long as the guard lives.
@@ -20,7 +20,7 @@ async fn main() -> ochre_kit::Result<()> {
         None => println!("A second caller finds it taken."),
     }
 
-    // Longer than the lease. If the lock were lost, the work would be stopped.
+    // The work outlasts the lease. If the lock were lost, the work would be stopped.
     let pages = guard.run(write_report()).await?;
     println!("The report has {pages} pages.");
 

@@ -78,7 +78,7 @@ async fn main() -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Times from a release to the next holder's start, with the given number of waiters in line.
+/// Measures the latency from a release to the next acquisition, with `waiters` queued tasks.
 async fn hand_over(kit: &Kit, waiters: usize) -> Result<Vec<Duration>, BoxError> {
     let lock = kit.fair_lock(format!("hand-over:{waiters}")).wait(Duration::from_secs(600));
     let first = lock.acquire().await?;

@@ -1,9 +1,9 @@
 //! The outbox pattern: durable invalidations, written in the database's own transaction.
 //!
-//! `update` removes old values as soon as the server can be reached. If the writing process dies before that,
-//! the old value lives until it expires. Where that is too long, the write leaves a note beside the row, in
-//! the same transaction; a task reads the notes and invalidates. A retry queue on the cache's server would be
-//! no help: that server is what failed.
+//! `update` removes old values as soon as the server can be reached. If the writing process dies
+//! before that, the old value lives until it expires. Where that is too long, the write inserts an
+//! outbox record in the same transaction; a task reads the records and invalidates their keys. A
+//! retry queue on the cache's server would be no help: that server is what failed.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use ochre_kit::{BoxError, Cache, Kit};
 use rusqlite::{Connection, OptionalExtension};
 
-/// SQLite in memory. A database on a disk or in a network belongs into `spawn_blocking`, or has a client of its own.
+/// An in-memory SQLite database. A real one needs `spawn_blocking` or an async client.
 #[derive(Clone)]
 struct Database(Arc<Mutex<Connection>>);
 
@@ -35,7 +35,7 @@ impl Database {
         self.connection().query_row(query, [id], |row| row.get(0)).optional()
     }
 
-    /// Changes the row and leaves a note, both or neither.
+    /// Updates the row and inserts an outbox record in one transaction.
     fn rename(&self, id: i64, name: &str) -> rusqlite::Result<()> {
         let mut connection = self.connection();
         let transaction = connection.transaction()?;
@@ -54,8 +54,8 @@ impl Database {
     }
 }
 
-/// Runs in every process, or in one that has a lock. A note may be processed twice, which does no
-/// harm.
+/// Invalidates the keys in the outbox. Any number of processes may run this, because processing a
+/// record twice is harmless.
 async fn work_off(database: Database, cache: Cache<i64, String>) -> rusqlite::Result<()> {
     loop {
         match database.first_note()? {

@@ -1,4 +1,4 @@
-//! Several independent servers as one, and how many keys move when one is added.
+//! Shards keys across independent servers, and shows how many move when a server is added.
 
 use ochre_kit::{Kit, Modulo, Place, Rendezvous, Ring, Shards, Slots, moved};
 

@@ -1,7 +1,7 @@
 //! 10,000 readers of a value that is not cached make one query (缓存击穿).
 //!
-//! The usual cache asks, misses, and sends every reader to the database at the same moment. Here one task of
-//! one process has the right to load; the others wait for its answer.
+//! A naive cache sends every reader to the database on a miss. Here one task across all processes
+//! loads the value, and the others wait for its result.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let queries = Arc::new(AtomicU32::new(0));
-    // Two kits stand for two processes.
+    // Two kits simulate two processes.
     let mut caches = Vec::new();
     for _ in 0..2 {
         let queries = queries.clone();

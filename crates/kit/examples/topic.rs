@@ -1,4 +1,4 @@
-//! One message to many: every group sees it once, also groups that were away.
+//! Fan-out with a topic: every group receives each message, even if it was offline.
 
 use std::sync::Arc;
 use std::time::Duration;

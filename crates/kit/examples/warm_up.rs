@@ -1,7 +1,7 @@
 //! A cache that is warm before the first reader comes (预热), with progress.
 //!
-//! The keys come from yesterday's log: the most frequent ones, found in little memory. `warm` draws them as
-//! fast as the source answers, so a progress bar around the iterator is right.
+//! The keys are the most frequent ones in yesterday's log. `warm` consumes them at the source's
+//! pace, so a progress bar around the iterator is accurate.
 
 use std::io;
 use std::time::Duration;

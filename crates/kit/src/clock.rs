@@ -1,8 +1,7 @@
 //! Time measurement for lease holders.
 //!
-//! The monotonic clock stalls while the machine is suspended, the system clock may be set. A
-//! [`Moment`] keeps both, and the one that went further counts: a lease that seems over too early
-//! is the safe mistake.
+//! The monotonic clock stops during a system suspend, and the wall clock can be changed. A
+//! [`Moment`] reads both and uses the larger elapsed time, because expiring a lease early is safe.
 #![expect(clippy::disallowed_methods, reason = "the only file of the crate that reads a clock")]
 
 use std::time::{Duration, SystemTime};
@@ -12,7 +11,7 @@ use tokio::time::Instant;
 /// Limit for durations that callers give, so that sums and deadlines cannot overflow.
 pub(crate) const LONGEST: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// A moment by both clocks of this machine.
+/// A timestamp from both the monotonic clock and the wall clock.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Moment {
     steady: Instant,
@@ -24,7 +23,7 @@ impl Moment {
         Moment { steady: Instant::now(), wall: SystemTime::now() }
     }
 
-    /// Time since then, by the clock that went further.
+    /// The larger of the elapsed times on the two clocks.
     pub(crate) fn elapsed(&self) -> Duration {
         let steady = self.steady.elapsed();
         // An error means that the system clock was set back: the monotonic one counts.
@@ -37,7 +36,7 @@ pub(crate) fn reliable(lease: Duration) -> Duration {
     (lease - lease / 100).saturating_sub(Duration::from_millis(5))
 }
 
-/// Steady time, for entries of caches.
+/// The current monotonic time, for cache entries.
 pub(crate) fn steady_now() -> Instant {
     Instant::now()
 }

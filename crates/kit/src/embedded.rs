@@ -1,4 +1,4 @@
-//! The server in this process, for programs and tests that name no other.
+//! An embedded server for programs and tests that run in a single process.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use crate::error::Result;
 use crate::kit::Kit;
 
 impl Kit {
-    /// Connects to an Ochre in this process, which the first call starts. All later calls share it. Its data
-    /// ends with the process.
+    /// Connects to an in-process Ochre server, started by the first call and shared by later calls.
+    /// It coordinates only this process, and its data is lost on exit.
     pub async fn embedded() -> Result<Kit> {
         static SERVER: OnceCell<Arc<Ochre>> = OnceCell::const_new();
         let start = || async {

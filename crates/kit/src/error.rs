@@ -5,7 +5,7 @@ use std::sync::Arc;
 /// An error of any type, as loaders and handlers return it.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A result whose error is [`Error`] unless another one is named.
+/// A result whose error type defaults to [`Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The error type of this crate.
@@ -18,12 +18,12 @@ pub enum Error {
     /// The lock's lease ended before the lock was released. Another holder may have had it: roll back.
     #[error("the lock was lost")]
     Lost,
-    /// Too few servers or replicas have the lock.
+    /// Too few servers or replicas confirmed the lock.
     #[error("only {granted} of {of} servers granted the lock")]
     NoQuorum {
         /// Number of servers that granted the lock.
         granted: usize,
-        /// Servers that were asked.
+        /// Number of servers asked.
         of: usize,
     },
     /// The server refused the command, or cannot be reached.
@@ -40,8 +40,8 @@ pub enum Error {
     Misuse(&'static str),
 }
 
-/// Whether the same command may succeed a moment later: the link was cut, the server is loading or
-/// changing its role, or no answer came in time.
+/// Whether an error is transient, such as a disconnect, a timeout, or a server that is loading or
+/// changing roles.
 pub(crate) fn is_passing(error: &redis::RedisError) -> bool {
     use redis::{ErrorKind, ServerErrorKind as Kind};
     if error.is_io_error() || error.is_timeout() || error.is_connection_dropped() {

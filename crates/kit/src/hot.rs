@@ -1,4 +1,4 @@
-//! The most frequent of very many keys, in little memory.
+//! Finds the most frequent keys in a stream, using bounded memory.
 //!
 //! A relative of the space-saving algorithm (Metwally, Agrawal, El Abbadi, 2005). Counts are kept for a
 //! bounded number of keys. When the table is full, its lower half is dropped at once, and keys that come
@@ -9,7 +9,7 @@ use std::collections::HashMap;
 
 use crate::cache::Key;
 
-/// Keys that are counted for each one that is asked for.
+/// Number of keys tracked per reported hot key.
 const TABLE_FACTOR: usize = 16;
 
 /// Finds the most frequent keys of a stream, such as a log, before a warm-up.

@@ -25,19 +25,19 @@ pub struct Kit {
 }
 
 pub(crate) struct Shared {
-    /// Locks, limiters, queues and subscriptions.
+    /// The link for locks, limiters, queues and subscriptions.
     pub(crate) urgent: Arc<Link>,
-    /// Values of caches; its reads are tracked.
+    /// The link for cache values, with client tracking enabled.
     pub(crate) values: Link,
     pub(crate) hub: Arc<Hub>,
     pub(crate) stripes: Arc<Stripes>,
     pub(crate) gates: Gates,
     pub(crate) owners: Owners,
     pub(crate) runtime: Handle,
-    /// Names the server in an order that all processes share.
+    /// The server's address, which gives all processes the same lock order.
     pub(crate) address: String,
     dialer: Dialer,
-    /// For commands that keep their connection busy while the server waits.
+    /// The link for blocking commands, opened on first use.
     patient: OnceCell<Link>,
     listening: AbortHandle,
 }
@@ -122,7 +122,7 @@ impl Kit {
     }
 }
 
-/// The channel on which waiters for a thing are woken.
+/// The wake-up channel for the object called `name`.
 pub(crate) fn channel(name: &str) -> String {
     key("ochre:wake", name)
 }

@@ -13,7 +13,7 @@ use crate::script::{self, Call, key, request_id};
 /// TTL of a latch after its last count-down.
 const KEPT: Duration = Duration::from_secs(24 * 3600);
 
-/// Time to reach the server.
+/// Timeout for a latch command, including retries.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// A countdown latch shared by all processes. Once open, it stays open for a day.

@@ -1,11 +1,11 @@
-//! Counts and times for the application's own metrics (feature `metrics`).
+//! Counters and histograms for the application's exporter (feature `metrics`).
 //!
 //! They go to the exporter that the application has installed with the crate `metrics`; without one, or without the
 //! feature, they cost nothing. The README lists them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Adds one to a counter of the exporter: its name, then its labels.
+/// Increments the exported counter with the given name and labels.
 macro_rules! count {
     ($name:literal $(, $label:literal => $value:expr)*) => {
         #[cfg(feature = "metrics")]
@@ -13,7 +13,7 @@ macro_rules! count {
     };
 }
 
-/// Records how long something took, in seconds.
+/// Records a duration in a histogram, in seconds.
 macro_rules! took {
     ($name:literal, $time:expr) => {
         #[cfg(feature = "metrics")]
@@ -34,7 +34,7 @@ pub(crate) struct Counter {
 }
 
 impl Counter {
-    /// Counts reads of the cache with this name that ended in this way.
+    /// Creates the counter for one read outcome of the named cache.
     #[cfg_attr(
         not(feature = "metrics"),
         expect(unused_variables, reason = "labels of the exporter")

@@ -1,6 +1,6 @@
-//! Calls of the scripts in `scripts/`, by the hash of their text.
+//! Invokes the Lua scripts in `scripts/` by their SHA-1 digests.
 //!
-//! Each script names its keys, arguments and answer, and says why it may run twice.
+//! Each script documents its keys, arguments and reply, and why it is safe to run twice.
 
 use std::sync::LazyLock;
 
@@ -12,7 +12,7 @@ pub(crate) struct Script {
     hash: LazyLock<String>,
 }
 
-/// Declares scripts by the names of their files; each gets the functions of `shared.lua` before it.
+/// Declares scripts by file name, prepending `shared.lua` to each.
 macro_rules! scripts {
     ($($name:ident = $file:literal;)*) => {
         $(pub(crate) static $name: Script = {
@@ -92,17 +92,17 @@ impl Call {
     }
 }
 
-/// A key that belongs to the thing `name`: in the same slot of a cluster as every other such key.
+/// Builds a key for the object called `name`. All keys of one object share a cluster slot.
 pub(crate) fn key(prefix: &str, name: &str) -> String {
     if has_tag(name) { format!("{prefix}:{name}") } else { format!("{prefix}:{{{name}}}") }
 }
 
-/// Whether the name has a hash tag of its own, as clusters understand it.
+/// Whether `name` contains a cluster hash tag.
 fn has_tag(name: &str) -> bool {
     name.split_once('{').is_some_and(|(_, rest)| rest.find('}').is_some_and(|end| end > 0))
 }
 
-/// An id that no other request has: 16 characters of 64 random bits.
+/// Generates a request ID: 64 random bits as 16 characters.
 pub(crate) fn request_id() -> String {
     format!("{:016x}", fastrand::u64(..))
 }

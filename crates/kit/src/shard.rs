@@ -3,21 +3,21 @@
 //! | method | moved when n servers become n + 1 | cost |
 //! |---|---|---|
 //! | [`Modulo`] | n / (n + 1): nearly all | one division |
-//! | [`Ring`] | about 1 / (n + 1) | a search among 160 points a server |
-//! | [`Rendezvous`] | 1 / (n + 1) | one hash a server |
-//! | [`Slots`] | 1 / (n + 1) | one look into a table |
+//! | [`Ring`] | about 1 / (n + 1) | a search among 160 points per server |
+//! | [`Rendezvous`] | 1 / (n + 1) | one hash per server |
+//! | [`Slots`] | 1 / (n + 1) | one table lookup |
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::kit::Kit;
 
-/// Points of each server on a [`Ring`]. More of them spread keys more evenly: 160 to about 8 %.
+/// Points per server on a [`Ring`]. With 160, shares vary by about 8 %.
 const POINTS: u64 = 160;
 
-/// Slots of a Redis cluster.
+/// Number of hash slots in a Redis cluster.
 const SLOTS: usize = 16_384;
 
-/// Keys that [`moved`] tries.
+/// Number of keys that [`moved`] samples.
 const SAMPLE: u32 = 100_000;
 
 /// A rule that maps each key to a server.
@@ -25,7 +25,8 @@ pub trait Place {
     /// Number of servers.
     fn servers(&self) -> usize;
 
-    /// The server of a key: `0..servers()`. The same in every process and version of this crate.
+    /// Returns the index of a key's server, in `0..servers()`. Stable across processes and crate
+    /// versions.
     fn place(&self, key: &[u8]) -> usize;
 }
 
@@ -53,7 +54,7 @@ impl Place for Modulo {
 /// Consistent hashing: servers have many points on a ring, and a key belongs to the next point.
 #[derive(Debug, Clone)]
 pub struct Ring {
-    /// Sorted by the point.
+    /// Ring positions with their server indexes, sorted by position.
     points: Vec<(u64, usize)>,
     servers: usize,
 }
@@ -143,7 +144,7 @@ impl Place for Slots {
     }
 }
 
-/// The slot of a key in a Redis cluster: the CRC-16 (XMODEM) of its hash tag, or of all of it.
+/// The slot of a key in a Redis cluster: the CRC-16 (XMODEM) of its hash tag, or of the whole key.
 fn slot(key: &[u8]) -> usize {
     let tag = key.iter().position(|byte| *byte == b'{').and_then(|open| {
         let rest = &key[open + 1..];
@@ -174,7 +175,7 @@ impl<P: Place> Shards<P> {
         Shards { kits, by }
     }
 
-    /// The server of a key.
+    /// Returns the kit for the server that owns `key`.
     pub fn of(&self, key: impl AsRef<[u8]>) -> &Kit {
         &self.kits[self.by.place(key.as_ref())]
     }
@@ -226,7 +227,7 @@ mod tests {
 
     #[test]
     fn keys_of_one_tag_share_a_slot() {
-        // As CLUSTER KEYSLOT says.
+        // The expected values come from CLUSTER KEYSLOT.
         assert_eq!((slot(b"123456789"), slot(b"{user1000}.following")), (12739, 3443));
         let slots = Slots::new(7);
         assert_eq!(slots.place(b"{user:7}:name"), slots.place(b"{user:7}:orders"));

@@ -1,8 +1,8 @@
 //! Wake-ups: one connection listens for everything that this process waits for.
 //!
-//! A script publishes when it frees what others wait for, on a channel of its own for each thing. A
-//! waiter subscribes, then checks again, then sleeps; so no message can fall between. A lost
-//! message costs no more than the time to the waiter's next check.
+//! A script that frees a resource publishes on that resource's channel. A waiter subscribes, checks
+//! again and then sleeps, so it cannot miss a release. A lost message only delays the waiter until
+//! its next poll.
 //!
 //! The hub keeps a list of listeners for each channel. One task brings the server's subscriptions in
 //! line with it, and renews them after a reconnection.
@@ -31,7 +31,7 @@ struct Channel {
     is_subscribed: bool,
 }
 
-/// One waiter on one channel; dropped, it listens no longer.
+/// A waiter's registration on a channel, removed on drop.
 pub(crate) struct Listener {
     hub: Arc<Hub>,
     channel: String,
@@ -62,7 +62,7 @@ impl Hub {
         Listener { hub: self.clone(), channel: channel.to_owned(), id: id.to_owned(), woken }
     }
 
-    /// Hands a push message to the listeners that it is for.
+    /// Dispatches a push message to its listeners.
     pub(crate) fn receive(&self, push: &PushInfo) {
         if !matches!(push.kind, PushKind::Message | PushKind::SMessage) {
             return;
@@ -98,7 +98,7 @@ impl Hub {
                 }
             }
             while let Err(error) = self.synchronize(link).await {
-                tracing::debug!(%error, "cannot subscribe; trying again");
+                tracing::debug!(%error, "failed to subscribe; retrying");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
             self.rounds.send_replace(());
@@ -111,7 +111,7 @@ impl Hub {
             match (channel.listeners.is_empty(), channel.is_subscribed) {
                 (false, false) => wanted.push(name.clone()),
                 (true, true) => {
-                    // A listener that comes from now on has the channel subscribed again.
+                    // A later listener must trigger a new subscription.
                     channel.is_subscribed = false;
                     unwanted.push(name.clone());
                 }
@@ -142,13 +142,13 @@ impl Hub {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<String, Channel>> {
-        // No code panics while it holds the lock; the map is whole in any case.
+        // Poisoning is harmless: the map is always consistent.
         self.channels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Listener {
-    /// Returns when the server has the subscription.
+    /// Waits until the server has confirmed the subscription.
     pub(crate) async fn ready(&self) {
         let mut rounds = self.hub.rounds.subscribe();
         loop {

@@ -18,7 +18,7 @@ use crate::hot::HotKeys;
 use crate::kit::{Kit, channel};
 use crate::script::key;
 
-/// Hot keys that a cache counts.
+/// Number of hot keys that a cache reports.
 const HOT_KEYS: usize = 100;
 
 pub(super) type Loading<V> = Pin<Box<dyn Future<Output = Result<Option<V>, BoxError>> + Send>>;
@@ -37,7 +37,7 @@ pub(super) struct Settings<K, V> {
     pub(super) name: String,
     pub(super) load: Load<K, V>,
     pub(super) ttl: Duration,
-    /// `None`: as long as `ttl`.
+    /// Time for which a stale value may be served; `None` means the same as `ttl`.
     stale: Option<Duration>,
     pub(super) absent: Duration,
     local: u64,

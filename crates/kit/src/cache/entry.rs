@@ -7,8 +7,8 @@
 //!       ...    the value; nothing if absent
 //! ```
 //!
-//! Freshness is not a date: the value is fresh while its key lives for longer than the stale time. So no
-//! clock of a client matters.
+//! A value is fresh while its key's remaining TTL exceeds the stale time. Freshness therefore does
+//! not depend on client clocks.
 
 use std::time::Duration;
 
@@ -26,10 +26,10 @@ const VERSION: usize = 16;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Format {
-    /// Readable with `redis-cli` and from every language.
+    /// JSON, which is readable with `redis-cli` and from any language.
     #[default]
     Json,
-    /// Smaller and faster.
+    /// A binary format that is smaller and faster than JSON.
     #[cfg(feature = "msgpack")]
     MessagePack,
 }
@@ -38,7 +38,7 @@ pub enum Format {
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Codec {
     pub(super) format: Format,
-    /// Values of more bytes are compressed.
+    /// Size in bytes above which values are compressed; `None` disables compression.
     pub(super) compress_over: Option<usize>,
 }
 

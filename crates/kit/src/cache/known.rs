@@ -1,11 +1,12 @@
 //! The keys that the source has, as a Bloom filter on the server.
 //!
-//! Without it, every made-up key costs a query to the source. The filter has 16 bits for each key
-//! and 7 probes, which lets fewer than 1 in 1,000 unknown keys through and never refuses a known
-//! one.
+//! Without it, every nonexistent key costs a query to the source. The filter has 16 bits for each
+//! key and 7 probes, which lets fewer than 1 in 1,000 unknown keys through and never refuses a
+//! known one.
 //!
-//! One process builds the filter, under a lock, beside the one in use; keys that are added meanwhile are
-//! remembered and added to the new one when it is put in use. It is renewed every hour and kept for two.
+//! One process builds the next filter under a lock while the old filter stays in use. Keys added
+//! meanwhile are recorded and merged in at the switch. The filter is rebuilt hourly and expires
+//! after two hours.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -33,10 +34,10 @@ const FIRST: Duration = Duration::from_secs(10);
 
 const BITS_PER_KEY: u64 = 16;
 
-/// Below the limit of a string on the server, and exact in scripts.
+/// Maximum filter size in bits. It fits in a server string and is exact as a Lua number.
 const BITS_MAX: u64 = 1 << 32;
 
-/// Bytes that one command writes.
+/// Bytes of the filter uploaded per command.
 const CHUNK: usize = 256 * 1024;
 
 /// The Bloom filter of the keys that exist in the source.
@@ -68,7 +69,7 @@ impl<K: Key> Known<K> {
         Known { kit: kit.clone(), name: name.to_owned(), task, is_built, keys: PhantomData }
     }
 
-    /// Whether the source may have the key. Returns true if nothing is known.
+    /// Whether the source may have the key. Returns true if the filter is unavailable.
     pub(super) async fn may_have(&self, of: &K) -> bool {
         let mut is_built = self.is_built.clone();
         if !*is_built.borrow() {
@@ -86,7 +87,7 @@ impl<K: Key> Known<K> {
         let call =
             filter_call(&script::KNOWN_ADD, &self.name).key(key("ochre:known:new", &self.name));
         if let Err(error) = self.kit.shared.values.run(&call.arg(h1).arg(h2), PATIENCE).await {
-            tracing::warn!(%error, "a new key is hidden until the filter of known keys is renewed");
+            tracing::warn!(%error, "failed to add a key to the known-keys filter; it is hidden until the next rebuild");
         }
     }
 }
@@ -116,7 +117,7 @@ impl<K: Key> Builder<K> {
                     left.max(Duration::from_millis(100))
                 }
                 Err(error) => {
-                    tracing::warn!(%error, name = self.name, "the filter of known keys was not built");
+                    tracing::warn!(%error, name = self.name, "failed to build the known-keys filter; retrying in 1 s");
                     Duration::from_secs(1)
                 }
             };
@@ -154,7 +155,7 @@ impl<K: Key> Builder<K> {
         let present = link.command(&command, PATIENCE).await?;
         let next = usize::from(present == Reply::BulkString(b"0".to_vec()));
         let (filter, new) = (filter(&self.name, next), key("ochre:known:new", &self.name));
-        // From here on keys that are added are remembered. The empty one says so.
+        // Start recording added keys. The empty entry marks that a build is in progress.
         let mut begin = redis::pipe();
         begin.cmd("DEL").arg(&filter).arg(&new).cmd("SADD").arg(&new).arg("");
         begin.cmd("PEXPIRE").arg(&new).arg(millis(KEPT));

@@ -40,7 +40,7 @@ type Failure = Arc<dyn std::error::Error + Send + Sync>;
 type Answer<V> = Result<Option<Arc<V>>, Failure>;
 type Readers<V> = Vec<oneshot::Sender<Answer<V>>>;
 
-/// Readers that wait, by key. A key is there as long as its task works.
+/// Waiting readers by key. A key stays in the map while its task runs.
 pub(super) struct Flights<K, V> {
     waiting: Mutex<HashMap<K, Readers<V>>>,
     failures: quick_cache::sync::Cache<K, (Instant, Failure)>,
@@ -55,7 +55,7 @@ impl<K: Key, V> Default for Flights<K, V> {
 
 impl<K, V> Flights<K, V> {
     fn waiting(&self) -> MutexGuard<'_, HashMap<K, Readers<V>>> {
-        // No code panics while it holds the lock; the map is whole in any case.
+        // Poisoning is harmless: the map is always consistent.
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -74,9 +74,9 @@ type Lives = i64;
 
 /// The result of a request for the load lease.
 enum Turn {
-    /// This task loads, under this grant.
+    /// This task holds the load lease, with this grant ID.
     Mine(String),
-    /// Another process loads, for at most this time.
+    /// Another process holds the load lease for at most this duration.
     Others(Duration),
     /// No load is needed: the value has been stored since it was missed.
     Over,
@@ -93,7 +93,7 @@ fn answer<V>(readers: Readers<V>, answer: &Answer<V>) {
 
 impl<K: Key, V: Value> Inner<K, V> {
     pub(super) async fn fetch(self: &Arc<Self>, key: &K) -> Answer<V> {
-        // The task ends without an answer only if the runtime does.
+        // The task drops the sender only when the runtime shuts down.
         let answer = self.join(key).await;
         answer.unwrap_or_else(|_| {
             Err(Arc::from(BoxError::from("the load panicked, or the runtime has ended")))
@@ -129,7 +129,7 @@ impl<K: Key, V: Value> Inner<K, V> {
             };
             // The caller's `version` or serde code may panic. The key must still leave `waiting`.
             if AssertUnwindSafe(self.round(key, &names, readers)).catch_unwind().await.is_err() {
-                tracing::error!(key = names.value, "a read of the cache panicked");
+                tracing::error!(key = names.value, "cache read panicked; its readers get an error");
             }
         }
     }
@@ -161,7 +161,8 @@ impl<K: Key, V: Value> Inner<K, V> {
                 Turn::Over => {}
                 Turn::Unstored => return answer(readers, &self.ask_source(key).await),
                 Turn::Others(left) => match &listener {
-                    // The value may have come before the subscription: the next check is at once.
+                    // Check again immediately: the value may have been stored before the
+                    // subscription.
                     None => listener = Some(self.listen(names).await),
                     Some(listener) => tokio::select! {
                         () = listener.woken() => {}
@@ -192,7 +193,7 @@ impl<K: Key, V: Value> Inner<K, V> {
             Ok([.., Reply::BulkString(bytes), Reply::Int(left_ms)]) => (bytes, *left_ms),
             Ok([.., Reply::Nil, Reply::Int(_)]) => return Found::Nothing(0),
             other => {
-                tracing::debug!(?other, "the cache's server gives no value");
+                tracing::debug!(?other, "cache lookup failed; falling back to the source");
                 return Found::Unreachable;
             }
         };
@@ -200,11 +201,11 @@ impl<K: Key, V: Value> Inner<K, V> {
             Ok((value, stale)) => (value.map(Arc::new), stale),
             Err(error) => {
                 // Another version of the program may have written it.
-                tracing::warn!(%error, key = names.value, "a cached value is loaded again");
+                tracing::warn!(%error, key = names.value, "failed to decode a cached value; reloading it");
                 return Found::Nothing(left_ms);
             }
         };
-        // Below zero: the key expired since the GET.
+        // A negative TTL means that the key expired after the GET.
         let left = Duration::from_millis(u64::try_from(left_ms).unwrap_or(0));
         match left.checked_sub(stale) {
             Some(fresh) if !fresh.is_zero() => {
@@ -242,7 +243,7 @@ impl<K: Key, V: Value> Inner<K, V> {
         listener
     }
 
-    /// Loads a value for readers that came before, and for those that come until it is stored.
+    /// Loads a value for the waiting readers and any that join before it is stored.
     async fn load(self: &Arc<Self>, key: &K, names: &Names, grant: &str, readers: Readers<V>) {
         let loaded = self.ask_source_renewing(key, names).await;
         let joined = self.flights.waiting().get_mut(key).map(std::mem::take).unwrap_or_default();
@@ -253,7 +254,7 @@ impl<K: Key, V: Value> Inner<K, V> {
         if is_stored || loaded.is_err() {
             answer(joined, &loaded);
         } else if let Some(waiting) = self.flights.waiting().get_mut(key) {
-            // An invalidation came between: for these readers the value may be too old.
+            // An invalidation intervened, so the value may be too old for these readers.
             waiting.extend(joined);
         }
     }
@@ -269,13 +270,13 @@ impl<K: Key, V: Value> Inner<K, V> {
         });
     }
 
-    /// Stores what was loaded, if the lease is still there; a failure only ends the lease.
+    /// Stores a loaded value if the lease is still held. A failed load only releases the lease.
     async fn fill(&self, names: &Names, grant: &str, loaded: &Answer<V>, if_missing: bool) -> bool {
         let encoded = loaded.as_ref().ok().map(|value| self.settings.encode(value.as_deref()));
         let (bytes, keep_ms) = match encoded {
             Some(Ok(encoded)) => encoded,
             Some(Err(error)) => {
-                tracing::error!(%error, key = names.value, "a value cannot be cached");
+                tracing::error!(%error, key = names.value, "failed to encode a value; returning it uncached");
                 Default::default()
             }
             None => Default::default(),
@@ -287,7 +288,7 @@ impl<K: Key, V: Value> Inner<K, V> {
         matches!(reply, Ok((Reply::Int(1), _)))
     }
 
-    /// Asks the source under a lease.
+    /// Loads from the source while renewing the load lease.
     async fn ask_source_renewing(&self, key: &K, names: &Names) -> Answer<V> {
         let mut asking = std::pin::pin!(self.ask_source(key));
         let mut third = interval_at(tokio::time::Instant::now() + LEASE / 3, LEASE / 3);
@@ -295,12 +296,12 @@ impl<K: Key, V: Value> Inner<K, V> {
             tokio::select! {
                 answer = &mut asking => return answer,
                 _ = third.tick() => {
-                    // Not a script that would take the lease again: it may have been taken away.
+                    // PEXPIRE cannot recreate a lease that an invalidation has revoked.
                     let mut command = redis::cmd("PEXPIRE");
                     command.arg(&names.load).arg(millis(LEASE));
                     let values = &self.settings.kit.shared.values;
                     if let Err(error) = values.command(&command, Duration::ZERO).await {
-                        tracing::debug!(%error, "the lease of a load was not renewed");
+                        tracing::debug!(%error, "failed to renew a load lease; the load continues");
                     }
                 }
             }
@@ -325,7 +326,7 @@ impl<K: Key, V: Value> Inner<K, V> {
                     Err(_) => Arc::from(BoxError::from("the loader panicked")),
                 };
                 self.counts.failures.add_one();
-                tracing::warn!(error = %failure, name = self.settings.name, "the cache's source failed");
+                tracing::warn!(error = %failure, name = self.settings.name, "cache load failed; serving a stale value if there is one");
                 self.flights.failures.insert(key.clone(), (steady_now() + REST, failure.clone()));
                 failure
             }

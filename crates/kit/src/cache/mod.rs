@@ -1,15 +1,16 @@
 //! Caches in front of a source such as a database: two levels, one load at a time, consistent with
 //! writes.
 //!
-//! **Levels.** `near` has values in this process, which the server keeps track of; `entry` says what they
-//! look like on the server.
+//! **Levels.** `near` holds values in this process, invalidated by client tracking. `entry` defines
+//! their encoding on the server.
 //!
-//! **Loads** (`load`). A missing value is loaded by one task of one process, which holds a *lease* on the
-//! server. The value is stored only if the lease is still there: an invalidation takes it away. This
-//! follows the leases of Facebook's memcache (Nishtala et al., NSDI 2013).
+//! **Loads** (`load`). A missing value is loaded by one task of one process, which holds a *lease*
+//! on the server. The value is stored only if the lease is still held; an invalidation revokes it.
+//! This follows the leases of Facebook's memcache (Nishtala et al., NSDI 2013).
 //!
-//! **Writes** (`update`). A writer removes value and lease and leaves a *mark*. Under a mark nothing is
-//! stored. When the write is done, the writer removes value and lease again, and its mark.
+//! **Writes** (`update`). A writer removes value and lease and leaves a *mark*. No value can be
+//! stored while the mark exists. When the write is done, the writer removes value and lease again,
+//! and its mark.
 //!
 //! **Consistency.** A reader gets the result of a query, to the server or the source, that started
 //! after the reader arrived. It may also get the result of an earlier load that was stored, because
@@ -48,7 +49,7 @@ pub trait Key: Display + Clone + Eq + Hash + Send + Sync + 'static {}
 
 impl<T: Display + Clone + Eq + Hash + Send + Sync + 'static> Key for T {}
 
-/// A value, job or message: everything that `serde` can write and read.
+/// A cached value, job or message: any thread-safe type that `serde` can serialize and deserialize.
 pub trait Value: Serialize + DeserializeOwned + Send + Sync + 'static {}
 
 impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Value for T {}
@@ -95,7 +96,7 @@ struct Counts {
 }
 
 impl Counts {
-    /// For the cache with this name.
+    /// Creates the counters for the named cache.
     fn new(cache: &str) -> Counts {
         Counts {
             near_hits: Counter::of_reads(cache, "process"),
@@ -107,7 +108,7 @@ impl Counts {
     }
 }
 
-/// Names on the server for one key of a cache.
+/// The server-side names derived from one cache key.
 struct Names {
     value: String,
     load: String,
@@ -146,7 +147,8 @@ impl<K: Key, V: Value> Cache<K, V> {
         inner.fetch(key).await.map_err(Error::Load)
     }
 
-    /// The keys that were read most since the cache was built, with their counts. At most 100 are known.
+    /// The keys that were read most since the cache was built, with their counts. At most 100 are
+    /// tracked.
     pub fn hot_keys(&self, most: usize) -> Vec<(K, u64)> {
         self.inner.hot.lock().unwrap_or_else(PoisonError::into_inner).first(most)
     }

@@ -1,9 +1,10 @@
 //! The in-process cache, kept valid by the server's client tracking.
 //!
-//! The server sends a message when a key changes that this process has read. [`Stripes`] counts these
-//! messages by the hash of the key, for all caches of a kit. An entry remembers the count from *before*
-//! its read was sent, and is valid while the count is the same: so a message that comes between a reply
-//! and its entry is not missed. When the connection is cut, the epoch changes and no entry is valid.
+//! The server sends a message when a key changes that this process has read. [`Stripes`] counts
+//! these messages by the hash of the key, for all caches of a kit. An entry remembers the count
+//! from *before* its read was sent, and is valid while the count is the same: so a message that
+//! arrives before the entry is inserted is not missed. When the connection is lost, the epoch
+//! changes and no entry is valid.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -15,10 +16,10 @@ use tokio::time::Instant;
 use super::Key;
 use crate::clock::{LONGEST, steady_now};
 
-/// Entries of one stripe are dropped together. 64 KB of counters.
+/// Number of invalidation stripes. Entries in the same stripe are invalidated together.
 const STRIPES: usize = 16_384;
 
-/// Invalidations by stripe.
+/// Invalidation counters, one per stripe of keys.
 pub(crate) struct Stripes {
     counts: Box<[AtomicU32]>,
     epoch: AtomicU64,
@@ -63,7 +64,7 @@ impl Stripes {
         self.counts[stripe(key)].fetch_add(1, Ordering::SeqCst);
     }
 
-    /// To be called before the key is read from the server.
+    /// Records the state of a key's stripe. Call this before reading the key from the server.
     pub(super) fn look(&self, key: &[u8]) -> Seen {
         self.look_at(stripe(key))
     }
@@ -78,7 +79,7 @@ fn stripe(key: &[u8]) -> usize {
     (xxhash_rust::xxh3::xxh3_64(key) % STRIPES as u64) as usize
 }
 
-/// The near cache of one cache.
+/// The in-process level of a cache.
 pub(super) struct Near<K, V> {
     entries: quick_cache::sync::Cache<K, Entry<V>>,
 }
@@ -102,7 +103,7 @@ impl<K: Key, V> Near<K, V> {
         Near { entries: quick_cache::sync::Cache::new(capacity) }
     }
 
-    /// The value, if the server would answer the same.
+    /// Returns the local value if it is fresh and has not been invalidated.
     pub(super) fn valid(&self, key: &K, stripes: &Stripes) -> Option<Option<Arc<V>>> {
         let entry = self.entries.get(key)?;
         let is_valid =
@@ -110,7 +111,7 @@ impl<K: Key, V> Near<K, V> {
         is_valid.then_some(entry.value)
     }
 
-    /// The last value that was known, when neither the server nor the source can be asked.
+    /// Returns the last known value, as a fallback when the server and source are unavailable.
     pub(super) fn last(&self, key: &K) -> Option<Option<Arc<V>>> {
         let entry = self.entries.get(key)?;
         (steady_now() < entry.stale_until).then_some(entry.value)

@@ -12,10 +12,11 @@ use crate::error::{Error, Result};
 use crate::lock::millis;
 use crate::script::{self, Call, request_id};
 
-/// TTL of a writer's mark, which keeps others from storing values. Renewed after each third.
+/// TTL of a writer's mark, which keeps others from storing values. Renewed every third of this
+/// duration.
 const MARK: Duration = Duration::from_secs(30);
 
-/// A put delayed by more than this cannot be distinguished from a new one.
+/// Maximum delay at which a late `put` can still be recognized as stale.
 const LATE: Duration = Duration::from_secs(10);
 
 /// Maximum time for which an unresponsive server delays a write.
@@ -30,7 +31,7 @@ impl<K: Key, V: Value> Cache<K, V> {
     /// soon as the server is back; until then other processes may read it.
     ///
     /// # Errors
-    /// Only those of `write`.
+    /// Returns only errors from `write`.
     pub async fn update<T, E, F: Future<Output = Result<T, E>>>(
         &self,
         key: &K,
@@ -40,7 +41,7 @@ impl<K: Key, V: Value> Cache<K, V> {
             known.add(key).await;
         }
         let mark = Mark::set(&self.inner, key).await;
-        // Also when the write has failed: it may have been done in part, or without an answer.
+        // Invalidate even after a failed write, which may still have taken effect.
         let written = mark.renew_during(write()).await;
         if let Some(known) = &self.inner.settings.known {
             // A filter whose build began during the write has missed the row and the first add.
@@ -97,12 +98,12 @@ impl<K: Key, V: Value> Inner<K, V> {
         if let Some(near) = &self.near {
             near.remove(key);
         }
-        // A reply that is on its way may carry the old value.
+        // A reply in flight may carry the old value.
         self.settings.kit.shared.stripes.invalidate(names.value.as_bytes());
     }
 }
 
-/// A writer's mark on the server. Dropped, it is removed in the background.
+/// A server-side mark that blocks caching during a write. Dropping it removes it in the background.
 struct Mark<K: Key, V: Value> {
     inner: Arc<Inner<K, V>>,
     key: K,
@@ -114,7 +115,7 @@ impl<K: Key, V: Value> Mark<K, V> {
     async fn set(inner: &Arc<Inner<K, V>>, key: &K) -> Self {
         let mark = Mark { inner: inner.clone(), key: key.clone(), id: request_id(), is_set: true };
         if let Err(error) = mark.write(PATIENCE).await {
-            tracing::warn!(%error, "a write goes on without the cache's server: others may read old values");
+            tracing::warn!(%error, "failed to mark a cache update; writing anyway, so readers may see stale values");
         }
         mark
     }
@@ -133,12 +134,13 @@ impl<K: Key, V: Value> Mark<K, V> {
             tokio::select! {
                 done = &mut work => return done,
                 _ = third.tick() => {
-                    // Not awaited beside the work, which must not wait for the server.
+                    // Keep polling the work during the renewal, so that a slow server cannot delay
+                    // it.
                     let renewal = timeout(PATIENCE, self.write(PATIENCE));
                     tokio::select! {
                         done = &mut work => return done,
                         renewed = renewal => if !matches!(renewed, Ok(Ok(_))) {
-                            tracing::warn!("the mark of a long write was not renewed");
+                            tracing::warn!("failed to renew a cache update mark; will retry");
                         }
                     }
                 }
@@ -151,9 +153,7 @@ impl<K: Key, V: Value> Mark<K, V> {
     async fn remove(mut self) {
         let removal = self.start_removal();
         if timeout(PATIENCE, removal).await.is_err() {
-            tracing::warn!(
-                "the cache's server does not answer: old values are removed when it does"
-            );
+            tracing::warn!("cache invalidation timed out; retrying in the background");
         }
     }
 
@@ -165,7 +165,7 @@ impl<K: Key, V: Value> Mark<K, V> {
         self.inner.settings.kit.shared.runtime.spawn(async move {
             let names = inner.settings.names(&key);
             if let Err(error) = inner.unmark(&key, &names, &id, inner.settings.longest()).await {
-                tracing::error!(%error, key = names.value, "an old value stays until it expires");
+                tracing::error!(%error, key = names.value, "cache invalidation failed; the old value stays until it expires");
             }
         })
     }

@@ -8,11 +8,11 @@ use super::{Cache, Key, Value};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Warmed {
-    /// Keys with a value, which is cached now.
+    /// Number of keys whose value is now cached.
     pub found: u64,
-    /// Keys without a value.
+    /// Number of keys that do not exist in the source.
     pub absent: u64,
-    /// Keys whose load failed.
+    /// Number of keys whose load failed.
     pub failed: u64,
 }
 

@@ -1,4 +1,4 @@
-//! A limiter in front of an HTTP service, for axum, hyper and everything that speaks `tower`.
+//! Rate-limiting middleware for `tower` HTTP services, such as axum and hyper.
 
 use std::fmt::Display;
 use std::future::Future;
@@ -17,7 +17,8 @@ impl Limiter {
     /// Limits requests by a key derived from each, such as the client's address. Refused ones are
     /// answered with status 429 and the time after which they may succeed.
     ///
-    /// If the limiter itself fails, requests pass: a server for counters must not take the service down.
+    /// If the limiter fails, requests are allowed, so that its outage does not take the service
+    /// down.
     pub fn layer<B, K: Display>(
         &self,
         key_of_request: impl Fn(&Request<B>) -> K + Send + Sync + 'static,
@@ -105,7 +106,7 @@ where
                     *response.status_mut() = StatusCode::TOO_MANY_REQUESTS;
                     return Ok(response);
                 }
-                Err(error) => tracing::warn!(%error, "a request passes without its limiter"),
+                Err(error) => tracing::warn!(%error, "rate limiter failed; allowing the request"),
             }
             inner.call(request).await
         })

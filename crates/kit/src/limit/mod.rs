@@ -1,7 +1,7 @@
 //! Rate limiters: one round trip, one state for all processes.
 //!
-//! The server's clock decides. Every script is atomic; a command that runs twice after a cut link takes
-//! too much, never too little.
+//! The scripts are atomic and use the server's clock. A command retried after a disconnect may
+//! consume quota twice, but never exceeds the limit.
 
 #[cfg(feature = "tower")]
 mod layer;
@@ -22,7 +22,7 @@ use crate::kit::Kit;
 use crate::metrics::count;
 use crate::script::{self, Call, key, request_id};
 
-/// Time to get an answer.
+/// Timeout for a limiter command, including retries.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// A distributed rate limiter with separate state per key.
@@ -39,11 +39,11 @@ pub struct Limiter {
 pub struct Decision {
     /// Whether the request is allowed.
     pub allowed: bool,
-    /// Requests that are allowed at once, or in a window.
+    /// The maximum burst, or the maximum number of requests per window.
     pub limit: u32,
-    /// Requests that would be allowed now.
+    /// Number of further requests that would be allowed now.
     pub remaining: u32,
-    /// After this time the same request may succeed. Zero if it is allowed.
+    /// Time until the request may succeed; zero if it was allowed.
     pub retry_after: Duration,
     /// Time until the full quota is available again.
     pub reset_after: Duration,

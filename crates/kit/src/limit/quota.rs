@@ -21,31 +21,33 @@ pub enum Algorithm {
     /// Requests enter a bucket while it has capacity, and leave at the steady rate. It differs for
     /// [`Limiter::wait`](crate::Limiter::wait), which spaces the callers evenly.
     LeakyBucket,
-    /// Requests since the first one of a window. Cheapest, but allows twice the limit around a window's end.
+    /// Counts requests in a fixed window that starts with its first request. Cheapest, but allows
+    /// twice the limit around a window's end.
     FixedWindow,
-    /// An estimate of the last window from two counters. Small, and smooth at the window's end.
+    /// Estimates a sliding window from two counters. Uses little memory and smooths window
+    /// boundaries.
     SlidingCounter,
-    /// Exactly the requests of the last window. Remembers each of them.
+    /// Counts a sliding window exactly, by storing every request.
     SlidingLog,
 }
 
 impl Quota {
-    /// `count` requests in each `per`.
+    /// Allows `count` requests per period `per`.
     pub const fn new(count: u32, per: Duration) -> Quota {
         Quota { count, per, burst: None, algorithm: Algorithm::TokenBucket }
     }
 
-    /// `count` requests in a second.
+    /// Allows `count` requests per second.
     pub const fn per_second(count: u32) -> Quota {
         Quota::new(count, Duration::from_secs(1))
     }
 
-    /// `count` requests in a minute.
+    /// Allows `count` requests per minute.
     pub const fn per_minute(count: u32) -> Quota {
         Quota::new(count, Duration::from_secs(60))
     }
 
-    /// `count` requests in an hour.
+    /// Allows `count` requests per hour.
     pub const fn per_hour(count: u32) -> Quota {
         Quota::new(count, Duration::from_secs(3600))
     }
@@ -63,7 +65,7 @@ impl Quota {
         self
     }
 
-    /// The most that is ever allowed at once.
+    /// Maximum number of requests allowed at once.
     pub(super) fn limit(&self) -> u32 {
         match self.algorithm {
             Algorithm::TokenBucket | Algorithm::LeakyBucket => self.burst.unwrap_or(self.count),
@@ -75,7 +77,7 @@ impl Quota {
         u64::try_from(self.per.as_micros()).unwrap_or(u64::MAX).clamp(1, 1 << 50)
     }
 
-    /// Microseconds for one token to come back.
+    /// Time to refill one token, in microseconds.
     pub(super) fn step_us(&self) -> f64 {
         self.per_us() as f64 / f64::from(self.count.max(1))
     }

@@ -2,7 +2,7 @@
 //!
 //! A [`Link`] sends commands and scripts, and retries them on transient errors. **A repeated
 //! command may run twice**: the first one may have run although its reply never came. All scripts
-//! of this crate are written for that. The cluster client of `redis` repeats by itself, too.
+//! of this crate are written for that. The cluster client of `redis` retries, too.
 //!
 //! Each kit has two links, so that a large value never delays the renewal of a lock.
 
@@ -25,18 +25,18 @@ use crate::error::{Result, is_passing};
 use crate::script::Call;
 pub(crate) use primary::Primary;
 
-/// Replies that take longer count as lost. The command may have run.
+/// Reply timeout. A command that times out may still have run.
 const REPLY_MAX: Duration = Duration::from_secs(1);
 
-/// First and longest pause between attempts.
+/// Initial and maximum delay between retries.
 const PAUSE: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Receives every push message of a link, in order, on the task that reads the connection.
 pub(crate) type Pushes = Arc<dyn Fn(PushInfo) + Send + Sync>;
 
-/// A server to connect to, made from what the `redis` crate builds: `Client`,
-/// `SentinelClientBuilder` or `ClusterClientBuilder`.
+/// A server to connect to, made from the `redis` crate's `Client`, `SentinelClientBuilder` or
+/// `ClusterClientBuilder`.
 #[derive(Debug)]
 pub struct Target(Way);
 
@@ -76,7 +76,8 @@ pub(crate) enum Dialer {
 
 impl Dialer {
     pub(crate) fn new(target: Target) -> RedisResult<Dialer> {
-        // TLS needs a library of cryptography for the whole process. The application may have chosen another one.
+        // rustls needs a process-wide crypto provider. The application may already have installed
+        // one.
         #[cfg(feature = "tls")]
         drop(rustls::crypto::ring::default_provider().install_default());
         match target.0 {
@@ -91,7 +92,8 @@ impl Dialer {
                 Ok(Dialer::Sentinel(Arc::new(tokio::sync::Mutex::new(client))))
             }
             Way::Cluster(builder) => {
-                // The cache of `redis` stays unused: the setting makes every node track what is asked for.
+                // This setting enables opt-in tracking on every node. The `redis` crate's own cache
+                // stays unused.
                 let tracking = CacheConfig::new().set_mode(CacheMode::OptIn);
                 let builder = builder.use_protocol(ProtocolVersion::RESP3).cache_config(tracking);
                 Ok(Dialer::Cluster(Box::new(builder.response_timeout(REPLY_MAX).build()?)))
@@ -99,7 +101,7 @@ impl Dialer {
         }
     }
 
-    /// A text that names the server, the same in every process that connects by the same address.
+    /// A server identifier that is equal in all processes that connect to the same address.
     pub(crate) fn address(&self) -> String {
         match self {
             Dialer::Server(client) => client.get_connection_info().addr().to_string(),
@@ -137,7 +139,7 @@ impl Dialer {
 /// A connection that reconnects automatically.
 pub(crate) enum Link {
     Primary(Primary),
-    /// The client of the cluster reconnects by itself; `cuts` counts how often any of its nodes was lost.
+    /// A cluster client, which reconnects automatically. `cuts` counts disconnects from any node.
     Cluster {
         connection: ClusterConnection,
         cuts: watch::Receiver<u64>,
@@ -158,8 +160,7 @@ impl Link {
         }
     }
 
-    /// The number of the current connection; in a cluster it grows with every cut of any
-    /// connection.
+    /// The connection's generation number. In a cluster, a disconnect from any node increments it.
     pub(crate) fn number(&self) -> u64 {
         match self {
             Link::Primary(primary) => primary.number(),
@@ -176,7 +177,7 @@ impl Link {
                 let next = cuts.clone().wait_for(|cuts| *cuts > number).await.map(|cuts| *cuts);
                 match next {
                     Ok(number) => number,
-                    // The kit is gone, and with it the reason to wait.
+                    // The kit was dropped, so no new connection will arrive.
                     Err(_) => std::future::pending().await,
                 }
             }
@@ -196,7 +197,7 @@ impl Link {
         }
     }
 
-    /// Sends commands together, to the node that has `key`. Replies may be errors of single commands.
+    /// Sends a pipeline to the node that owns `key`. Individual replies may be errors.
     pub(crate) async fn pipeline(
         &self,
         pipeline: Pipeline,
@@ -217,8 +218,8 @@ impl Link {
     /// Runs a script, retrying transient errors for up to `patience`. Returns the reply and the
     /// start time of the successful attempt.
     ///
-    /// NOSCRIPT is answered with the script's text to the same node. `SCRIPT LOAD` would go to all nodes
-    /// of a cluster, and fail with any of them.
+    /// On NOSCRIPT, the script's source is sent to the same node. `SCRIPT LOAD` would go to all
+    /// cluster nodes and fail if any were down.
     pub(crate) async fn run(&self, call: &Call, patience: Duration) -> Result<(Value, Moment)> {
         let end = Instant::now() + patience;
         let mut pause = PAUSE;
@@ -232,7 +233,7 @@ impl Link {
             match reply {
                 Ok(value) => return Ok((value, started)),
                 Err(error) if is_passing(&error) && Instant::now() + pause < end => {
-                    tracing::debug!(%error, "command repeated");
+                    tracing::debug!(%error, "command failed with a transient error; retrying");
                     tokio::time::sleep(pause.mul_f64(0.5 + fastrand::f64())).await;
                     pause = (pause * 2).min(PAUSE_MAX);
                 }
@@ -241,7 +242,8 @@ impl Link {
         }
     }
 
-    /// Subscribes to channels, or ends subscriptions; in a cluster to sharded ones.
+    /// Subscribes to channels if `wanted`, and otherwise unsubscribes. Clusters use sharded
+    /// channels.
     pub(crate) async fn listen(&self, channels: &[String], wanted: bool) -> RedisResult<()> {
         match self {
             Link::Primary(primary) => primary.listen(channels, wanted).await,

@@ -1,9 +1,9 @@
-//! A connection to one primary, which a task keeps up.
+//! A connection to one primary, maintained by a background task.
 //!
-//! The task pings every second, so that a link that died silently is noticed. When the connection is
-//! cut, it opens another one, with growing pauses; sentinels are asked again each time, since the
-//! primary may be another server by then. `redis` has a connection manager of its own, but that one
-//! stays with the first address.
+//! The task pings every second, so that a link that died silently is noticed. After a disconnect it
+//! reconnects with backoff; sentinels are asked again each time, since the primary may be another
+//! server by then. `redis` has a connection manager of its own, but that one stays with the first
+//! address.
 
 use std::io;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::error::wants_reconnect;
 /// Interval of keepalive PINGs.
 const PING_EVERY: Duration = Duration::from_secs(1);
 
-/// Time to open a connection.
+/// Timeout for opening a connection.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
 /// The source of the server's address.
@@ -52,7 +52,7 @@ pub(crate) struct Primary {
     task: AbortHandle,
 }
 
-/// The current connection, and its number since the start.
+/// The current connection and its generation number.
 #[derive(Clone)]
 struct Live {
     number: u64,
@@ -93,7 +93,7 @@ impl Primary {
             live.wait_for(|live| live.as_ref().is_some_and(|live| live.number > number)).await;
         match next.ok().and_then(|live| live.as_ref().map(|live| live.number)) {
             Some(number) => number,
-            // The kit is gone, and with it the reason to wait.
+            // The kit was dropped, so no new connection will arrive.
             None => std::future::pending().await,
         }
     }
@@ -139,13 +139,13 @@ impl Primary {
     /// Requests a reconnect if the error shows that the connection is unusable.
     fn look_at(&self, error: Option<&redis::RedisError>, number: u64) {
         if error.is_some_and(wants_reconnect) {
-            // The keeper ends only with this object.
+            // The keeper task runs as long as this object exists.
             let _ = self.cuts.send(number);
         }
     }
 }
 
-/// Opens connections one after the other.
+/// The background task that monitors the connection and reconnects.
 struct Keeper {
     source: Source,
     pushes: Pushes,
@@ -180,19 +180,19 @@ impl Keeper {
         loop {
             self.until_cut(&live, number, &mut cut).await;
             live.send_replace(None);
-            // The connection may still be open as far as its reader knows.
+            // The connection's reader may not have noticed the disconnect.
             (self.pushes)(PushInfo { kind: PushKind::Disconnection, data: Vec::new() });
             number += 1;
             let mut pause = PAUSE;
             let connection = loop {
                 match self.dial(number).await {
                     Ok(connection) => break connection,
-                    Err(error) => tracing::debug!(%error, "cannot connect; trying again"),
+                    Err(error) => tracing::debug!(%error, "failed to connect; retrying"),
                 }
                 sleep(pause.mul_f64(0.5 + fastrand::f64())).await;
                 pause = (pause * 2).min(PAUSE_MAX);
             };
-            tracing::info!("connected again");
+            tracing::info!("reconnected to the server");
             live.send_replace(Some(Live { number, connection }));
         }
     }
@@ -213,7 +213,7 @@ impl Keeper {
                     if let Err(error) = connection.req_packed_command(&ping).await
                         && error.is_io_error()
                     {
-                        tracing::warn!(%error, "the server does not answer; connecting again");
+                        tracing::warn!(%error, "keepalive PING failed; reconnecting");
                         return;
                     }
                 }

@@ -19,7 +19,7 @@ pub struct Guard {
     token: u64,
 }
 
-/// One user's share of a hold.
+/// A counted reference to a held lock.
 #[derive(Debug)]
 pub(crate) struct Share {
     hold: Arc<Hold>,
@@ -43,7 +43,7 @@ impl Share {
         let (caller, answer) = oneshot::channel();
         self.is_open = false;
         self.hold.exit(Some(caller));
-        // The keeping task ends without an answer only if the runtime does.
+        // The lock's task drops the sender only when the runtime shuts down.
         answer.await.unwrap_or(Err(Error::Timeout))
     }
 }
@@ -61,10 +61,10 @@ impl Guard {
         Guard { shares, token }
     }
 
-    /// The fencing token, which increases with every grant of the lock's name. Write it beside the
-    /// data that the lock protects, and refuse writes with a smaller one there: that stops a holder
-    /// that was paused for longer than its lease. Work that reads before it writes has to write its
-    /// token before it reads.
+    /// The fencing token, which increases with every grant of the lock's name. Store it with the
+    /// protected data, in a 64-bit column, and reject writes with a lower token. That stops a
+    /// holder that was paused for longer than its lease. Work that reads before it writes has to
+    /// write its token before it reads.
     pub fn token(&self) -> u64 {
         self.token
     }
@@ -76,7 +76,8 @@ impl Guard {
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> Result<T> {
         let (mut lost, mut work) = (pin!(self.lost()), pin!(work));
         poll_fn(|context| {
-            // The clocks are asked each time, since a process that was paused wakes in the work first.
+            // Check the clocks on every poll: after a process pause, the work may wake before the
+            // lock's task.
             if !self.is_held() || lost.as_mut().poll(context).is_ready() {
                 return Poll::Ready(Err(Error::Lost));
             }

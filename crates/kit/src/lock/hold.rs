@@ -1,4 +1,4 @@
-//! The life of one lock on the server, in a separate task.
+//! The background task that acquires, renews and releases one lock.
 //!
 //! The task takes the lock, hands a share of it to the caller, renews the lease and releases the
 //! lock when the last share is gone. That order has three consequences:
@@ -8,10 +8,10 @@
 //! * renewals end before the release is sent, so none outlives it;
 //! * dropping a guard needs neither an await nor a runtime, only a signal to the task.
 //!
-//! **Lost.** The holder relies on its lease from *before* the command was sent, by its own clocks.
+//! **Lost.** The holder measures its lease from *before* the command was sent, by its own clocks.
 //! The lock counts as lost when that time is over, or when the server answers that the hold is
-//! gone. After a reconnection the lease is renewed at once, so a failover that lost the lock shows
-//! at once.
+//! gone. After a reconnection the lease is renewed at once, so a failover that lost the lock is
+//! detected promptly.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -27,7 +27,7 @@ use crate::error::{Error, Result};
 use crate::metrics::{count, took};
 use crate::script::request_id;
 
-/// Time to answer a caller that does not wait for the lock.
+/// Server timeout for an attempt that does not wait for the lock.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Minimum time for which a release is retried.
@@ -45,17 +45,17 @@ pub(crate) struct Hold {
 
 #[derive(Debug)]
 struct State {
-    /// The lease counts from here.
+    /// Start time of the current lease.
     since: Moment,
-    /// Guards that share the hold. At 0 it ends.
+    /// Number of guards that share the hold. The lock is released when this reaches 0.
     users: usize,
-    /// Waits for the answer to the release.
+    /// Channel on which the result of the release is reported.
     caller: Option<oneshot::Sender<Result<()>>>,
 }
 
 impl Hold {
     fn state(&self) -> MutexGuard<'_, State> {
-        // No code panics while it holds the lock; the state is whole in any case.
+        // Poisoning is harmless: the state is always consistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -73,7 +73,7 @@ impl Hold {
         drop(self.lost.subscribe().wait_for(|lost| *lost).await);
     }
 
-    /// Another share of the hold, unless it ends or was lost.
+    /// Returns another share of the hold, unless the lock is being released or was lost.
     pub(super) fn enter(self: &Arc<Self>) -> Option<Share> {
         let is_held = self.is_held();
         let mut state = self.state();
@@ -84,7 +84,7 @@ impl Hold {
         Some(Share::new(self.clone()))
     }
 
-    /// Ends one share; with the last one the hold ends, and `caller` gets the server's answer.
+    /// Drops one share. The last share releases the lock, and `caller` receives the result.
     pub(super) fn exit(&self, caller: Option<oneshot::Sender<Result<()>>>) {
         let mut state = self.state();
         state.users -= 1;
@@ -93,18 +93,18 @@ impl Hold {
             self.leave.notify_one();
         } else if let Some(caller) = caller {
             drop(state);
-            // A caller that does not wait any more needs no answer.
+            // The caller may have been cancelled.
             drop(caller.send(if self.is_held() { Ok(()) } else { Err(Error::Lost) }));
         }
     }
 }
 
-/// Takes the lock, waiting until `end`. `None`: it is not free.
+/// Acquires the lock, waiting until `end`. Returns `None` if it stays busy.
 pub(super) async fn start(part: Part, end: Option<Instant>) -> Result<Option<Share>> {
     let (sender, receiver) = oneshot::channel();
     let runtime = part.place.kits[0].shared.runtime.clone();
     runtime.spawn(live(part, end, sender));
-    // The task ends without an answer only if the runtime does.
+    // The task drops the sender only when the runtime shuts down.
     receiver.await.unwrap_or(Err(Error::Timeout))
 }
 
@@ -130,19 +130,19 @@ async fn live(
             keep(&part, &id, &hold).await;
             release(&part, &id, &hold).await;
         }
-        // The server said no, and nothing is left there.
+        // The server refused the lock, so there is nothing to clean up.
         Ok(None) if end.is_none() => drop(caller.send(Ok(None))),
         other => {
             drop(caller.send(other.map(|_| None)));
-            // A command may still be on its way, or a place in the line be taken.
+            // A command may still be in flight, or this waiter may still be queued.
             if let Err(error) = part.place.leave(&id, part.lease).await {
-                tracing::warn!(%error, name = part.place.name, "an attempt to lock may last for a lease");
+                tracing::warn!(%error, name = part.place.name, "failed to cancel a lock attempt; it expires with its lease");
             }
         }
     }
 }
 
-/// Asks until the lock is free or the time is over.
+/// Retries until the lock is acquired or the deadline passes.
 async fn wait(part: &Part, id: &str, end: Option<Instant>) -> Result<Option<(u64, Moment)>> {
     let mut ticket = 0;
     let place = &part.place;
@@ -183,7 +183,10 @@ async fn keep(part: &Part, id: &str, hold: &Hold) {
     loop {
         let left = hold.left();
         if left.is_zero() {
-            tracing::warn!(name = part.place.name, "a lock was lost: its lease is over");
+            tracing::warn!(
+                name = part.place.name,
+                "lock lost: the lease expired; stopping guarded work"
+            );
             break;
         }
         let is_renewed = taken.elapsed() < part.at_most;
@@ -204,11 +207,11 @@ async fn keep(part: &Part, id: &str, hold: &Hold) {
             renewed = part.place.renew(id, part.lease, hold.left()) => match renewed {
                 Ok(Some(since)) => hold.state().since = since,
                 Ok(None) => {
-                    tracing::warn!(name = part.place.name, "a lock was lost: the server does not have it");
+                    tracing::warn!(name = part.place.name, "lock lost: no longer held on the server; stopping guarded work");
                     break;
                 }
                 Err(error) => {
-                    tracing::warn!(%error, name = part.place.name, "a lock's lease was not renewed");
+                    tracing::warn!(%error, name = part.place.name, "failed to renew a lock; retrying until its lease expires");
                     sleep(hold.left().min(part.lease / 20)).await;
                 }
             }
@@ -224,18 +227,18 @@ async fn release(part: &Part, id: &str, hold: &Hold) {
     let answer = part.place.leave(id, hold.left().max(RELEASE_MIN)).await;
     let result = match answer {
         Ok(Left::Had) => Ok(()),
-        // A repeated release finds nothing either. It is no loss while the lease ran and no other holder
-        // got a token.
+        // A retried release also finds no hold. The lock was not lost if the lease is valid and no
+        // newer token exists.
         Ok(Left::Gone { last }) if last <= hold.token && hold.is_held() => Ok(()),
         Ok(Left::Gone { .. }) => Err(Error::Lost),
         Err(error) => {
-            tracing::warn!(%error, name = part.place.name, "a lock is given back by its lease only");
+            tracing::warn!(%error, name = part.place.name, "failed to release a lock; it expires with its lease");
             Err(error)
         }
     };
     let caller = hold.state().caller.take();
     if let Some(caller) = caller {
-        // A caller that does not wait any more needs no answer.
+        // The caller may have been cancelled.
         drop(caller.send(result));
     }
 }

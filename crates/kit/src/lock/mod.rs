@@ -1,10 +1,9 @@
 //! Distributed locks. One type covers all kinds, which differ only in their constructors.
 //!
-//! * [`Lock`] says what to lock and how; taking it gives a [`Guard`].
-//! * `hold` is the life of one lock on the server, from the first command to the last, in a
-//!   separate task. The task owns the lock before the caller sees it, so a cancelled caller leaves
-//!   nothing behind.
-//! * `place` has the commands of each kind: plain, in line (fair, read, write, permits), Redlock.
+//! * [`Lock`] configures a lock; acquiring it returns a [`Guard`].
+//! * `hold` runs the task that acquires, renews and releases one lock. The task owns the lock
+//!   before the caller sees it, so a cancelled caller leaves nothing behind.
+//! * `place` has the commands of each kind: plain, queued (fair, read, write, permits), Redlock.
 //! * `owner` implements re-entrancy.
 
 mod guard;
@@ -35,7 +34,7 @@ const LEASE: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone)]
 #[must_use = "a lock does nothing until it is acquired"]
 pub struct Lock {
-    /// More than one for locks that are taken together.
+    /// The individual locks; more than one if they are acquired together.
     parts: Vec<Part>,
     wait: Option<Duration>,
 }
@@ -78,8 +77,8 @@ impl Kit {
         Lock::new(vec![self.clone()], name.into(), Kind::Permits(permits))
     }
 
-    /// One of `stripes` plain locks, chosen by the hash of `key`: a fixed number of locks for any number
-    /// of keys, whose holders rarely wait for each other.
+    /// Selects one of `stripes` exclusive locks by the hash of `key`. Any number of keys can thus
+    /// share a fixed number of locks.
     pub fn striped_lock(
         &self,
         name: impl Into<String>,
@@ -119,7 +118,7 @@ impl Lock {
     }
 
     /// Sets the lease: the time for which the server keeps the lock of an unresponsive holder.
-    /// Default: 30 s. It is renewed after each third.
+    /// Default: 30 s. The lease is renewed every third of its duration.
     pub fn lease(mut self, lease: Duration) -> Lock {
         self.parts.iter_mut().for_each(|part| part.lease = lease.min(LONGEST));
         self

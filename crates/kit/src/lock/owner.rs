@@ -21,11 +21,12 @@ pub(crate) struct Owners(Mutex<HashMap<Entry, Arc<Slot>>>);
 /// Whether the lock is a plain one, its name and its owner.
 type Entry = (bool, String, Arc<str>);
 
-/// Locked while its owner takes the lock, so that a second task of the owner enters instead of waiting.
+/// An owner's current hold. Locked during acquisition, so that the owner's other tasks share the
+/// result.
 type Slot = tokio::sync::Mutex<Option<(Kind, Weak<Hold>)>>;
 
 impl Owners {
-    /// A share of the owner's hold, or of a new one from `start`.
+    /// Returns a share of the owner's hold, calling `start` if there is no hold yet.
     pub(super) async fn enter<F: Future<Output = Result<Option<Share>>>>(
         &self,
         owner: &Arc<str>,
@@ -60,7 +61,7 @@ impl Owners {
         let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if slots.len() == slots.capacity() {
             slots.retain(|_, slot| {
-                // A slot that is in use or whose hold lives stays.
+                // Keep slots that are in use or whose lock is still held.
                 let is_over = |slot: &Option<(Kind, Weak<Hold>)>| {
                     slot.as_ref().is_none_or(|(_, hold)| hold.strong_count() == 0)
                 };

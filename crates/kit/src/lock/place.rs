@@ -18,21 +18,22 @@ use crate::wake::Listener;
 /// A queued waiter that is silent for this long is skipped.
 const WAITER_LIVES: Duration = Duration::from_secs(3);
 
-/// Time for which the server keeps a token beyond the lease. After that its floor is the clock.
+/// Time for which the server keeps a token beyond the lease. Later tokens start from the server's
+/// clock.
 const TOKEN_OUTLIVES: Duration = Duration::from_secs(60);
 
 /// A Redlock waits no longer than this for a single server.
 const RED_PATIENCE: Duration = Duration::from_millis(300);
 
-/// Time for replicas to confirm, below the timeout of replies.
+/// Timeout for replica confirmations, in milliseconds. Must be below the reply timeout.
 const REPLICAS_MS: u32 = 800;
 
 /// The sharing and ordering rules of a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
-    /// One holder, in no order.
+    /// Exclusive, with no ordering of waiters.
     Plain,
-    /// Any number of readers, in line.
+    /// Shared between readers, and granted in arrival order.
     Read,
     /// Up to this many holders, in order of arrival. Fair and write locks are semaphores of one
     /// permit.
@@ -48,19 +49,19 @@ pub(super) struct Place {
     pub(super) kits: Vec<Kit>,
     pub(super) name: String,
     pub(super) kind: Kind,
-    /// Replicas that have to confirm the lock.
+    /// Number of replicas that must confirm the lock.
     pub(super) replicas: u32,
 }
 
-/// The answer to an attempt.
+/// The result of an attempt to acquire a lock.
 pub(super) enum Taken {
-    /// The lease counts from `since`.
+    /// The lock was granted, with a lease that starts at `since`.
     Held { token: u64, since: Moment },
-    /// The lock may be free after `look_in`, if no message comes before.
+    /// The lock is busy. Retry after `look_in`, or earlier on a wake-up message.
     Busy { look_in: Duration },
 }
 
-/// The answer to a release.
+/// The result of releasing a lock.
 pub(super) enum Left {
     /// The server still had the hold.
     Had,
@@ -86,7 +87,7 @@ impl Place {
         by_name.then_with(|| self.kind.cmp(&other.kind))
     }
 
-    /// Whether one caller that took this lock would wait for the other one forever.
+    /// Whether acquiring `other` while holding this lock would deadlock.
     pub(super) fn excludes(&self, other: &Place) -> bool {
         let is_same = self.compare(&Place { kind: self.kind, ..other.clone() }).is_eq();
         let is_line = |kind| matches!(kind, Kind::Read | Kind::Permits(_));
@@ -108,7 +109,7 @@ impl Place {
         matches!(self.kind, Kind::Read | Kind::Permits(_))
     }
 
-    /// Whether one waiter of the process is enough, because the lock has no order of its own.
+    /// Whether only one waiter per process should contact the server. True for unordered locks.
     pub(super) fn has_gate(&self) -> bool {
         !self.is_line()
     }
@@ -125,7 +126,7 @@ impl Place {
         if self.is_line() {
             channel(&self.name)
         } else {
-            // Redisson publishes there, and listens there.
+            // Use Redisson's channel, for interoperability.
             key("redisson_lock__channel", &self.name)
         }
     }
@@ -138,7 +139,8 @@ impl Place {
         self.kits.iter().map(listen).collect()
     }
 
-    /// Tries to take the lock. With `waits`, a place in the line is taken or kept; `ticket` remembers it.
+    /// Tries to acquire the lock. With `waits`, the caller joins or stays in the queue at position
+    /// `ticket`.
     pub(super) async fn take(
         &self,
         id: &str,
@@ -153,7 +155,8 @@ impl Place {
             Kind::Red => {
                 let taken = self.take_most(id, lease, false).await?;
                 if matches!(taken, Taken::Busy { .. }) {
-                    // Callers that split the servers among them would all wait for one another.
+                    // Release partial grants, or contenders without a majority would block each
+                    // other.
                     self.leave_all(id, "").await?;
                 }
                 return Ok(taken);
@@ -187,7 +190,7 @@ impl Place {
                 if let [place] = rest {
                     *ticket = place.unsigned_abs();
                 }
-                // Below zero: the lock has no time to live.
+                // A negative value means that the lock has no TTL.
                 let free_in = u64::try_from(lease_ms).map_or(Duration::MAX, Duration::from_millis);
                 Ok(Taken::Busy { look_in: free_in.saturating_add(MILLI).min(look_in_most) })
             }
@@ -222,7 +225,7 @@ impl Place {
         Ok(())
     }
 
-    /// Renews the lease. `None`: the hold is gone.
+    /// Renews the lease. Returns `None` if the lock was lost.
     pub(super) async fn renew(
         &self,
         id: &str,
@@ -236,7 +239,7 @@ impl Place {
                     Taken::Busy { .. } => {
                         // The renewal may have set the key again on some servers.
                         if let Err(error) = self.leave_all(id, "").await {
-                            tracing::warn!(%error, "a lost Redlock may last for a lease");
+                            tracing::warn!(%error, "failed to release a lost Redlock; it expires with its lease");
                         }
                         Ok(None)
                     }
@@ -300,8 +303,8 @@ impl Place {
         join_all(self.kits.iter().map(raise)).await.into_iter().filter(|done| *done).count()
     }
 
-    /// Takes or renews a Redlock: on all servers at once, and held if most of them grant it before the
-    /// lease has run down. A server that lacked the lock gets it with the next renewal.
+    /// Acquires or renews a Redlock on all servers concurrently. It succeeds if a majority grants
+    /// it within the lease. A server that lacked the lock gets it with the next renewal.
     async fn take_most(&self, id: &str, lease: Duration, is_renewal: bool) -> Result<Taken> {
         let since = Moment::now();
         let call = || {
@@ -335,7 +338,7 @@ impl Place {
                 }
                 Ok(_) => return Err(unexpected()),
                 Err(error) => {
-                    tracing::debug!(%error, "a server of a Redlock does not answer");
+                    tracing::debug!(%error, "Redlock server failed; counting it as not granted");
                     failed += 1;
                 }
             }
@@ -353,7 +356,7 @@ impl Place {
         if of - failed < majority {
             return Err(Error::NoQuorum { granted, of });
         }
-        // The random part lets one of several callers that split the servers win the next round.
+        // Jitter breaks ties between contenders that each won a minority of the servers.
         let pause = Duration::from_millis(fastrand::u64(10..200));
         Ok(Taken::Busy { look_in: free_in.min(pause).max(MILLI) })
     }
@@ -388,7 +391,7 @@ impl Place {
 
 const MILLI: Duration = Duration::from_millis(1);
 
-/// Milliseconds as commands want them: at least one.
+/// Converts a duration to milliseconds, with a minimum of 1.
 pub(crate) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX).clamp(1, 1 << 50)
 }

@@ -29,10 +29,10 @@ use crate::wake::Listener;
 /// A job is redelivered if its worker is silent for this long.
 const LEASE: Duration = Duration::from_secs(30);
 
-/// Tries before a job is a dead letter.
+/// Default number of attempts before a job becomes a dead letter.
 const TRIES: u32 = 5;
 
-/// Pauses after a failed try: 0.2, 0.8, 3.2 s and so on.
+/// Initial retry delay. It grows to 0.8 s, 3.2 s and so on.
 const PAUSE: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
@@ -51,7 +51,7 @@ struct Shared {
     name: String,
     group: Option<String>,
     listener: Listener,
-    /// One taker at a time asks the server and waits; the others wait for their turn.
+    /// Ensures that only one consumer of this inbox polls the server at a time.
     turn: Mutex<()>,
 }
 
@@ -61,7 +61,7 @@ pub struct Delivery<T> {
     job: Arc<T>,
     attempt: u32,
     token: u64,
-    /// Taken by the call that ends the delivery.
+    /// Sends the outcome to the delivery's task.
     end: oneshot::Sender<(End, oneshot::Sender<Result<()>>)>,
 }
 
@@ -70,7 +70,7 @@ enum End {
     Done,
     Dead,
     Retry(Duration),
-    /// As if the job had not been taken.
+    /// Returns the job to the queue without counting the attempt.
     Undo,
 }
 
@@ -131,12 +131,12 @@ impl<T: Value> Inbox<T> {
                 Ok(delivery) => delivery,
                 // A restart or a fail-over can take longer than one `take` waits.
                 Err(Error::Server(error)) if is_passing(&error) => {
-                    tracing::warn!(%error, "the worker waits for its server");
+                    tracing::warn!(%error, "failed to fetch a job; retrying");
                     continue;
                 }
                 Err(error) => return Err(error),
             };
-            // A panic is a failed try, here as in the task. The delivery drops, so that the job comes again.
+            // A panic counts as a failed attempt. Dropping the delivery schedules a retry.
             let handled = catch_unwind(AssertUnwindSafe(|| handle(delivery.job.clone())));
             let Ok(work) = handled else { continue };
             running.spawn(async move {
@@ -144,13 +144,13 @@ impl<T: Value> Inbox<T> {
                 let ended = match worked {
                     Ok(()) => delivery.done().await,
                     Err(error) => {
-                        tracing::warn!(%error, attempt = delivery.attempt, "a job failed");
+                        tracing::warn!(%error, attempt = delivery.attempt, "job failed; retrying later if it has attempts left");
                         let pause = pause_after(delivery.attempt);
                         delivery.retry_in(pause).await
                     }
                 };
                 if let Err(error) = ended {
-                    tracing::warn!(%error, "a job may be done twice");
+                    tracing::warn!(%error, "failed to record a job's result; it may run again");
                 }
             });
         }
@@ -161,11 +161,11 @@ impl<T: Value> Inbox<T> {
         let (sender, receiver) = oneshot::channel();
         let (inbox, runtime) = (self.clone(), &self.shared.kit.shared.runtime);
         runtime.spawn(inbox.deliver(sender));
-        // The task ends without an answer only if the runtime does.
+        // The task drops the sender only when the runtime shuts down.
         receiver.await.unwrap_or(Err(Error::Timeout))
     }
 
-    /// The life of one delivery.
+    /// Fetches a job, passes it to the caller, and manages its lease until the delivery ends.
     async fn deliver(self, mut caller: oneshot::Sender<Result<Delivery<T>>>) {
         loop {
             let id = request_id();
@@ -177,7 +177,7 @@ impl<T: Value> Inbox<T> {
                 Ok(taken) => taken,
                 Err(error) => {
                     drop(caller.send(Err(error)));
-                    // The command may have run although its answer is not here.
+                    // The command may have run although no reply arrived.
                     self.shared.end(&id, End::Undo, self.tries).await.unwrap_or_default();
                     return;
                 }
@@ -191,9 +191,9 @@ impl<T: Value> Inbox<T> {
                     return self.keep(&id, attempt, since, is_refused, ended).await;
                 }
                 Err(error) => {
-                    tracing::error!(%error, name = self.shared.name, "a job cannot be read: dead letter");
+                    tracing::error!(%error, name = self.shared.name, "failed to decode a job; moving it to the dead letters");
                     if let Err(error) = self.shared.end(&id, End::Dead, self.tries).await {
-                        tracing::warn!(%error, "the job comes again");
+                        tracing::warn!(%error, "failed to dead-letter a job; it will be redelivered");
                     }
                 }
             }
@@ -219,39 +219,42 @@ impl<T: Value> Inbox<T> {
                 },
                 () = sleep(LEASE / 3) => match self.shared.renew(id).await {
                     Ok(Some(renewed)) => since = renewed,
-                    Ok(None) => tracing::warn!(name = self.shared.name, "another worker has got the job"),
-                    Err(error) => tracing::warn!(%error, "the lease of a job was not renewed"),
+                    Ok(None) => tracing::warn!(name = self.shared.name, "job lease lost; another worker may run the job too"),
+                    Err(error) => tracing::warn!(%error, "failed to renew a job lease; will retry"),
                 }
             }
         };
         let answer = match self.shared.end(id, end, self.tries).await {
-            // A repeated command finds the delivery over. It is no loss while the lease ran.
+            // A retried command finds the delivery already ended. That is harmless within the
+            // lease.
             Ok(false) if since.elapsed() >= reliable(LEASE) => Err(Error::Lost),
             Ok(_) => Ok(()),
             Err(error) => Err(error),
         };
         match (caller, answer) {
-            // A caller that does not wait any more needs no answer.
+            // The caller may have been cancelled.
             (Some(caller), answer) => drop(caller.send(answer)),
-            (None, Err(error)) => tracing::warn!(%error, "a job comes again only after its lease"),
+            (None, Err(error)) => {
+                tracing::warn!(%error, "failed to requeue a job; it is redelivered when its lease expires")
+            }
             (None, Ok(())) => {}
         }
     }
 }
 
-/// Time before the next try.
+/// The retry delay after the given attempt.
 fn pause_after(attempt: u32) -> Duration {
     PAUSE.saturating_mul(4u32.saturating_pow(attempt.saturating_sub(1))).min(PAUSE_MAX)
 }
 
 impl Shared {
-    /// A key beside the queue, or beside the topic for its group.
+    /// Builds an auxiliary key for the queue, or for this group of the topic.
     fn key(&self, prefix: &str) -> String {
         let key = key(prefix, &self.name);
         self.group.as_ref().map_or(key.clone(), |group| format!("{key}:{group}"))
     }
 
-    /// Waits for the next job: attempt, token and body.
+    /// Waits for the next job. Returns its attempt number, token and body.
     async fn next(&self, id: &str, tries: u32) -> Result<(u32, u64, Vec<u8>)> {
         let _turn = self.turn.lock().await;
         let mut is_subscribed = false;
@@ -270,8 +273,8 @@ impl Shared {
                 _ => from_redis_value::<(i64, i64)>(reply).map_err(redis::RedisError::from)?.1,
             };
             if !is_subscribed {
-                // Without a subscription the job is found at a later check. A job may have come
-                // before it.
+                // If subscribing fails, polling finds the job. A job may also arrive before the
+                // subscription.
                 drop(timeout(LOOK, self.listener.ready()).await);
                 is_subscribed = true;
                 continue;
@@ -285,7 +288,7 @@ impl Shared {
         }
     }
 
-    /// Renews a delivery's lease. `None`: it is over.
+    /// Renews a delivery's lease. Returns `None` if the delivery has ended.
     async fn renew(&self, id: &str) -> Result<Option<Moment>> {
         let call =
             Call::new(&script::QUEUE_RENEW).key(self.key("ochre:job")).key(self.key("ochre:due"));
@@ -294,7 +297,7 @@ impl Shared {
         Ok((reply == Reply::Int(1)).then_some(since))
     }
 
-    /// Ends a delivery. `false`: it was over.
+    /// Ends a delivery. Returns false if it had already ended.
     async fn end(&self, id: &str, end: End, tries: u32) -> Result<bool> {
         let (how, delay) = match end {
             End::Done => ("DONE", Duration::ZERO),
@@ -326,8 +329,8 @@ impl<T> Delivery<T> {
         self.end(End::Retry(delay)).await
     }
 
-    /// The fencing token, which increases with every delivery of the queue. Write it beside what
-    /// the job changes, and refuse smaller ones there.
+    /// The fencing token, which increases with every delivery of the queue. Store it with the data
+    /// that the job changes, and reject lower tokens.
     pub fn token(&self) -> u64 {
         self.token
     }
@@ -339,7 +342,7 @@ impl<T> Delivery<T> {
 
     async fn end(self, end: End) -> Result<()> {
         let (caller, answer) = oneshot::channel();
-        // A refusal means that the runtime has ended, and drops `caller`.
+        // Sending fails only after runtime shutdown, and then drops `caller`.
         drop(self.end.send((end, caller)));
         answer.await.unwrap_or(Err(Error::Timeout))
     }

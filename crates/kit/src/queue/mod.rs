@@ -1,9 +1,10 @@
 //! Queues, where one worker does each job, and topics, where every group sees each message.
 //!
-//! A queue is a list of JSON, a topic a stream with a consumer group for each inbox. Both hand over in the
-//! same way, which `scripts/queue_next.lua` describes: a job that was taken stays on the server until it is
-//! done, and comes again when its lease ends. Nothing blocks on the server: one worker of a process waits
-//! for a message or for the next deadline, for all others of its inbox.
+//! A queue is a list of JSON, a topic a stream with a consumer group for each inbox. Both deliver
+//! in the same way, which `scripts/queue_next.lua` describes: a job that was taken stays on the
+//! server until it is done, and is redelivered when its lease ends. Nothing blocks on the server:
+//! one worker of a process waits for a message or for the next deadline, on behalf of all workers
+//! of its inbox.
 
 mod inbox;
 
@@ -18,7 +19,7 @@ use crate::kit::{Kit, channel};
 use crate::lock::millis;
 use crate::script::{self, Call, key, request_id};
 
-/// Time to reach the server.
+/// Timeout for a queue command, including retries.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Approximate number of messages that a topic keeps for lagging groups.
@@ -75,7 +76,7 @@ impl Kit {
     }
 }
 
-/// Sends once, however often the command has to be repeated.
+/// Enqueues a job or message exactly once, even if the command is retried.
 async fn send<T: Value>(kit: &Kit, name: &str, body: &T, how: &str, number: u64) -> Result<()> {
     let call = Call::new(&script::QUEUE_SEND).key(name).key(key("ochre:sent", name));
     let call = call.key(key("ochre:job", name)).key(key("ochre:due", name));

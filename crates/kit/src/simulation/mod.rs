@@ -1,10 +1,10 @@
 //! The kit in a simulated world: one thread, tokio's paused clock, and in-memory streams to the real
 //! engine.
 //!
-//! A seed draws the faults. Every packet is delayed a little. Some are stalled beyond the kit's
-//! timeout, so that it repeats the command, and some connections are cut. [`cancelling`] drops
-//! futures at random await points. `tokio::select!` has its own randomness, so a seed does not
-//! repeat a run exactly. `OCHRE_SIM_SEEDS` sets the number of seeds.
+//! A seed determines the faults. Every packet is delayed a little. Some are stalled beyond the
+//! kit's timeout, so that it repeats the command, and some connections are cut. [`cancelling`]
+//! drops futures at random await points. `tokio::select!` has its own randomness, so a seed does
+//! not repeat a run exactly. `OCHRE_SIM_SEEDS` sets the number of seeds.
 
 mod tests;
 
@@ -39,7 +39,7 @@ struct Server {
     bench: Bench,
     /// The simulated time that the server's clock shows.
     time: Instant,
-    /// The way back to each connected client.
+    /// The reply channel of each connected client.
     clients: BTreeMap<String, UnboundedSender<Vec<u8>>>,
 }
 

@@ -95,7 +95,7 @@ async fn a_storm_makes_one_query() {
     assert_eq!(table.queries(), 1);
 }
 
-/// Penetration (穿透): that there is no such row is cached, too.
+/// Penetration (穿透): the absence of a row is cached too.
 #[tokio::test]
 async fn absence_is_cached() {
     let (_server, kit) = start().await;
@@ -176,13 +176,13 @@ async fn near_values_follow_other_processes() {
     .await;
 }
 
-/// R8.4: after an update has returned, no reader gets the old value, whatever loads and updates run
-/// side by side.
+/// R8.4: after an update has returned, no reader gets the old value, despite concurrent loads and
+/// updates.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_reader_gets_an_older_value_than_the_last_update() {
     let (server, kit) = start().await;
     let table = Table::new();
-    // Each kit stands for a process. Near values may lag behind by a message, so readers ask the server.
+    // Each kit simulates a process. Local values may briefly lag, so readers query the server.
     let mut caches = Vec::new();
     for kit in [&kit, &connect(&server).await] {
         let source = table.clone();
@@ -255,8 +255,8 @@ async fn no_reader_gets_an_older_value_than_the_last_update() {
     }
 }
 
-/// A load that finishes after an invalidation is not stored. The second half takes the protection
-/// away, and the old value stays: so the test would notice.
+/// A load that finishes after an invalidation is not stored. The second half removes the
+/// protection, to prove that the test detects the stale value.
 #[tokio::test]
 async fn a_slow_load_does_not_bring_an_old_value_back() {
     let (server, kit) = start().await;
@@ -373,7 +373,7 @@ async fn the_source_answers_when_the_server_is_down() {
     server.kill();
     assert_eq!(name(&cache, 2).await, "Bob");
     assert_eq!(name(&cache, 1).await, "Ann");
-    // Without server and source, the last value of this process is better than none.
+    // With the server and source both down, the last local value is served.
     table.is_down.store(true, Ordering::SeqCst);
     assert_eq!(name(&cache, 1).await, "Ann");
     assert!(matches!(soon(cache.get(&3)).await, Err(Error::Load(_))));

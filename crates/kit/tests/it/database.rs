@@ -1,4 +1,4 @@
-//! Caches before real databases, SQLite and PostgreSQL: R8.3 and R8.4.
+//! Caches in front of real databases, SQLite and PostgreSQL: R8.3 and R8.4.
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -77,7 +77,7 @@ impl Users {
     }
 }
 
-/// A cold key, and then writes among readers of two processes.
+/// Checks a cold read, then writes concurrent with readers in two processes.
 pub(crate) async fn check(users: Users, kits: [Kit; 2]) {
     let caches = kits.map(|kit| users.cache(&kit));
     let mut readers = JoinSet::new();
@@ -108,7 +108,7 @@ async fn a_cache_before_sqlite() {
     check(Users::sqlite(), [kit, connect(&server).await]).await;
 }
 
-/// A PostgreSQL server of its own, ended when dropped.
+/// A private PostgreSQL server, stopped on drop.
 struct Postgres {
     process: Child,
     port: u16,
@@ -125,7 +125,7 @@ impl Postgres {
         newest.join("bin").join(name)
     }
 
-    /// PostgreSQL refuses to run as root, which tests in containers often are.
+    /// Builds a command for a PostgreSQL program, which refuses to run as root.
     fn command(program: &str) -> Command {
         let program = Postgres::program(program);
         let is_root = Command::new("id").arg("-u").output().unwrap().stdout == b"0\n";
@@ -160,7 +160,7 @@ impl Postgres {
                         tokio::spawn(connection);
                         return client;
                     }
-                    // It has not started yet.
+                    // PostgreSQL is still starting.
                     Err(_) => sleep(Duration::from_millis(20)).await,
                 }
             }
@@ -171,7 +171,7 @@ impl Postgres {
 
 impl Drop for Postgres {
     fn drop(&mut self) {
-        // SIGQUIT ends it at once, with the processes that it has started.
+        // SIGQUIT stops PostgreSQL and its children immediately.
         drop(Command::new("kill").args(["-s", "QUIT", &self.process.id().to_string()]).status());
         drop(self.process.wait());
     }

@@ -103,7 +103,7 @@ async fn cancelled_attempts_leave_nothing() {
         for micros in 0..100 {
             let lock = lock.clone();
             tasks.spawn(async move {
-                // An error means that the time was over, which is what this is about.
+                // The timeout cancels the attempt, as intended.
                 drop(timeout(Duration::from_micros(micros * 40), lock.acquire()).await);
             });
         }
@@ -143,7 +143,7 @@ async fn a_reader_cannot_become_the_writer() {
     let _reader = soon(kit.read_lock("job").owner("me").acquire()).await.unwrap();
 }
 
-/// The scripts that Redisson and its ports use, by their effects on the server.
+/// The lock interoperates with the server-side state of Redisson and its ports.
 #[tokio::test]
 async fn classic_locks_are_respected() {
     let (server, kit) = start().await;

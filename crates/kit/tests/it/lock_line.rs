@@ -39,7 +39,7 @@ async fn fair_locks_go_by_arrival() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writers_are_alone_and_readers_share() {
     let (_server, kit) = start().await;
-    // Readers count up, a writer counts down by a lot.
+    // Readers increment the counter; a writer subtracts a large amount.
     let inside = Arc::new(AtomicI64::new(0));
     let most = Arc::new(AtomicI64::new(0));
     let mut tasks = JoinSet::new();

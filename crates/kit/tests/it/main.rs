@@ -24,7 +24,7 @@ use std::time::Duration;
 use ochre_kit::Kit;
 use server::Server;
 
-/// Time after which a condition that has to come true counts as never coming true.
+/// Timeout for conditions that a test waits for.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 async fn connect(server: &Server) -> Kit {

@@ -11,7 +11,7 @@ use ochre_kit::Quota;
 
 use crate::start;
 
-/// An exporter that keeps counters by their names and labels, and counts what histograms get.
+/// A test exporter that stores counters by name and labels, and counts histogram samples.
 #[derive(Clone, Default)]
 struct Exporter(Arc<Mutex<BTreeMap<String, Arc<AtomicU64>>>>);
 

@@ -59,7 +59,7 @@ fn a_job_of_a_dead_worker_comes_again() {
     live.block_on(async {
         let kit = connect(&server).await;
         let inbox = kit.queue::<u32>("mail").inbox();
-        // As if the 30 s of its lease were over.
+        // Simulate the expiry of the 30 s lease.
         until_count(&server, "ZCARD ochre:due:{mail}", 1).await;
         let job = server.client().shown("HKEYS ochre:job:{mail}");
         let id = job.trim_matches(['[', ']', '"']).to_owned();
@@ -121,7 +121,7 @@ async fn delayed_and_repeated_jobs_come_in_time() {
     assert!(started.elapsed() >= 300 * MS);
     let started = Instant::now();
     for _ in 0..3 {
-        // Every process says so at its start.
+        // Every process registers the recurring job at startup.
         queue.repeat("tick", 100 * MS, &9).await.unwrap();
     }
     for _ in 0..3 {

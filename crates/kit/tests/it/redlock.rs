@@ -61,14 +61,14 @@ async fn other_clients_are_respected() {
     guard.release().await.unwrap();
 }
 
-/// Callers that split the servers among them give them back, so that one of them gets through.
+/// Contenders without a majority release their grants, so that one of them succeeds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn contenders_do_not_block_one_another() {
     let (servers, _) = five().await;
     let is_held = Arc::new(AtomicBool::new(false));
     let mut tasks = JoinSet::new();
     for first in 0..5 {
-        // Each asks another server first, and has connections of its own.
+        // Each contender has its own connections and starts with a different server.
         let mut own = Vec::new();
         for server in &servers {
             own.push(connect(server).await);

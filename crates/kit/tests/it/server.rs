@@ -1,4 +1,4 @@
-//! The server of a test: Ochre in this process, or a peer in one of its own.
+//! The test server: embedded Ochre, or Redis or Valkey in a child process.
 
 use ochre_server::Ochre;
 use ochre_testkit::{Client, NO_PASSWORD, Program};
@@ -25,7 +25,7 @@ pub(crate) fn program() -> Program {
 }
 
 impl Server {
-    /// A server with nothing on it.
+    /// Starts an empty server.
     pub(crate) fn start() -> Server {
         let program = program();
         if program == Program::Ochre {

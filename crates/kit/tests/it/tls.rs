@@ -26,7 +26,7 @@ async fn a_kit_speaks_tls() {
     ])
     .unwrap();
     let url = format!("rediss://localhost:{port}");
-    // The system does not trust a certificate of our own making.
+    // The system does not trust the test certificate.
     assert!(Kit::connect(&url).await.is_err());
     let trusted = identity.cert.pem().into_bytes();
     let trusted = TlsCertificates { client_tls: None, root_cert: Some(trusted) };

@@ -171,7 +171,7 @@ async fn the_kit_follows_a_fail_over() {
     kit.lock("before").acquire().await.unwrap().release().await.unwrap();
 
     soon(async {
-        // Refused until the sentinel has heard enough of the replica.
+        // The command fails until the sentinel has the replica's INFO.
         while Client::connect(sentinel.port).shown("SENTINEL FAILOVER shop") != "OK" {
             sleep(100 * MS).await;
         }

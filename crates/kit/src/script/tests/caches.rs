@@ -1,4 +1,4 @@
-//! The protocol of caches: R8.4.
+//! Tests of the cache protocol: R8.4.
 //!
 //! A source has one row, whose version only grows. Loaders, writers, another program and puts take their steps in a
 //! random order, and any command may run a second time, at once or much later. After each step the server must not have
@@ -14,10 +14,10 @@ use crate::script::{
     CACHE_FILL, CACHE_LOAD, CACHE_MARK, CACHE_PUT, CACHE_UNMARK, Call, Script, request_id,
 };
 
-/// Steps of one case.
+/// Number of steps per test case.
 const STEPS: usize = 60;
 
-/// Cases in which a missing protection has to show.
+/// Number of cases within which a removed protection must be detected.
 const CASES: usize = 3000;
 
 /// The scripts of the protocol. Tests replace one of them.
@@ -38,10 +38,10 @@ const PROTOCOL: Protocol = Protocol {
     put: &CACHE_PUT,
 };
 
-/// An actor's state. Each step of the search moves one of them on.
+/// An actor's state. Each step of the search advances one actor.
 enum Actor {
     Idle,
-    /// Has the right to load, by this grant.
+    /// Holds the load lease with this grant ID.
     MayLoad(String),
     /// Has read this version for a load.
     Loaded(String, u64),
@@ -51,7 +51,7 @@ enum Actor {
     Written(String, u64),
     /// Has written this version without a mark, as another program does.
     Changed(u64),
-    /// Has this version at hand, to put it.
+    /// Has read this version and will `put` it.
     Read(u64),
 }
 
@@ -161,7 +161,7 @@ impl Case<'_> {
     }
 }
 
-/// Runs cases until one fails, and says how.
+/// Runs cases until one fails, and returns a description of the failure.
 fn search(protocol: Protocol, cases: usize) -> Option<String> {
     let mut world = World::new();
     for seed in 0..cases {

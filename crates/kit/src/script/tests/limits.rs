@@ -7,14 +7,15 @@ use proptest::prelude::*;
 use super::{UNIT, World, config};
 use crate::script::{Call, LIMIT_BUCKET, LIMIT_FIXED, LIMIT_LOG, LIMIT_SLIDING, Script};
 
-/// Requests of one step, and units that pass after it.
+/// Generates steps, each with a request count and the time units that pass afterwards.
 fn steps() -> impl Strategy<Value = Vec<(u64, u32)>> {
     prop::collection::vec((1..5u64, prop_oneof![3 => Just(0u32), 1 => 1..9u32]), 1..50)
 }
 
 const LIMIT: u64 = 6;
 
-/// Checks each answer of a limiter against `allows`, which gets the accepted requests so far by their units.
+/// Checks each answer of a limiter against `allows`, which receives the times of the requests
+/// accepted so far.
 fn check(script: &'static Script, us: u64, allows: impl Fn(&[u64], u64, u64) -> bool) {
     let (world, case) = (RefCell::new(World::new()), Cell::new(0));
     proptest!(config(12), |(steps in steps())| {
@@ -28,7 +29,7 @@ fn check(script: &'static Script, us: u64, allows: impl Fn(&[u64], u64, u64) -> 
             if expected {
                 accepted.extend((0..count).map(|_| now));
             } else {
-                // The time to retry is right to a unit, which a few real milliseconds may round up.
+                // The retry time is accurate to one unit; real elapsed time may round it up.
                 let retry_us: u64 = answer[2].parse().unwrap();
                 let units = retry_us.div_ceil(UNIT.as_micros() as u64);
                 prop_assert!(allows(&accepted, now + units, count), "{} units are too few", units);
@@ -43,7 +44,7 @@ fn check(script: &'static Script, us: u64, allows: impl Fn(&[u64], u64, u64) -> 
 #[test]
 fn a_bucket_is_its_model() {
     let unit_us = UNIT.as_micros() as u64;
-    // A token comes back with each unit; the bucket never has more than it holds.
+    // One token is refilled per unit, up to the bucket's capacity.
     check(&LIMIT_BUCKET, unit_us, |accepted, now, count| {
         let (mut missing, mut last) = (0u64, 0);
         for at in accepted {
@@ -56,7 +57,7 @@ fn a_bucket_is_its_model() {
 
 #[test]
 fn a_log_is_its_model() {
-    // Half a unit more than a window of five, so that no request leaves it at the moment of another.
+    // The window ends mid-unit, so that no request expires exactly as another arrives.
     let window_us = UNIT.as_micros() as u64 * 9 / 2;
     check(&LIMIT_LOG, window_us, |accepted, now, count| {
         accepted.iter().filter(|at| now - **at < 5).count() as u64 + count <= LIMIT

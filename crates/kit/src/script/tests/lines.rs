@@ -1,7 +1,7 @@
 //! Fair, read and write locks and semaphores: R8.1.
 //!
-//! The model's rule for who may come in is simpler than the script's: the holders, the waiters before and the
-//! new one must be able to hold the lock together.
+//! The model's admission rule is simpler than the script's: the holders, the earlier waiters and
+//! the new one must be able to hold the lock together.
 
 use std::cell::{Cell, RefCell};
 
@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use super::{World, config, lease_ms};
 use crate::script::{Call, LINE_ENTER, LINE_EXIT, LINE_RENEW, Script};
 
-/// Units for which a waiter counts as alive.
+/// Time units for which a silent waiter stays queued.
 const ALIVE: u64 = 2;
 
 #[derive(Debug, Clone)]
@@ -143,7 +143,7 @@ fn check(world: &mut World, name: &str, kinds: &[&str], steps: Vec<(Step, bool)>
             }
         }
     }
-    // Everything has a time to live.
+    // All keys must expire.
     world.pass(10);
     let left = world.client.integer(&format!("EXISTS {name}:held {name}:line {name}:seen"));
     assert_eq!(left, 0);

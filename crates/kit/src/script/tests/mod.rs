@@ -27,7 +27,7 @@ fn lease_ms(units: u64) -> u64 {
     units * 1_000_000 - 500_000
 }
 
-/// A few random cases, or as many as `PROPTEST_CASES` says.
+/// Runs `cases` random cases, unless `PROPTEST_CASES` overrides the number.
 fn config(cases: u32) -> ProptestConfig {
     let default = ProptestConfig::default();
     if std::env::var_os("PROPTEST_CASES").is_some() {
@@ -68,7 +68,7 @@ impl World {
     }
 }
 
-/// The items of an answer as texts.
+/// Converts the elements of a reply to strings.
 fn texts(reply: &Value) -> Vec<String> {
     match reply {
         Value::Array(items) => items.iter().flat_map(texts).collect(),

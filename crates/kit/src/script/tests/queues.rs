@@ -80,7 +80,7 @@ fn check(world: &mut World, name: &str, steps: Vec<(Step, bool)>) {
                     .key(key("dead"));
                 let call = call.key(key("token")).arg(&id).arg(lease_ms(2)).arg(TRIES).arg("");
                 let (first, second) = world.run(&call, repeated);
-                // Jobs that have had their tries are put aside on the way.
+                // Jobs without attempts left become dead letters during the fetch.
                 let is_over = |job: &Job| job.due <= now && job.tries >= TRIES;
                 let candidates: Vec<u32> = due
                     .iter()
@@ -107,7 +107,7 @@ fn check(world: &mut World, name: &str, steps: Vec<(Step, bool)>) {
                     assert!(candidates.contains(&number), "{number} is not due: {due:?}");
                     let at = due.iter().position(|job| job.number == number).unwrap();
                     assert_eq!(due.remove(at).tries + 1, tries);
-                    // Which of them were before this one depends on their milliseconds.
+                    // Their order relative to this job depends on real milliseconds.
                     let list = world.client.shown(&format!("LRANGE {} 0 -1", key("dead")));
                     let is_dead = |job: &Job| list.contains(&format!("\"{}\"", job.number));
                     dead.extend(due.extract_if(.., |job| is_dead(job)).map(|job| job.number));
