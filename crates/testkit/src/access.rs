@@ -1,8 +1,9 @@
 //! Logins: the servers under test ask for a password, and the clients of the tests know it.
 //!
-//! People run servers with a password, so tests do, too. They find internal clients that do not log in: links to other
-//! servers, and the replay of files. Each server that this crate starts by name gets a password, which it also uses
-//! towards its primary. A server whose options set up users gets none ([`NO_PASSWORD`]).
+//! Tests use a password, as production does. This exposes internal clients that do not log in:
+//! links to other servers, and the replay of files. Each server that this crate starts by name gets
+//! a password, which it also uses to log in to its primary. A server whose options set up users
+//! gets none ([`NO_PASSWORD`]).
 //!
 //! With `OCHRE_DEFAULT_USER=off` the default user is off instead, and clients log in as another one.
 //!
@@ -16,10 +17,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// The password of all servers.
 const PASSWORD: &str = "sesame";
 
-/// The user in place of the default one.
+/// The user that tests log in as when the default user is disabled.
 const USER: &str = "tester";
 
-/// Options of a server that asks for no password: for clients that know none, and tests of logging in.
+/// Server options that disable the password, for clients without credentials and for login tests.
 pub const NO_PASSWORD: [&str; 2] = ["--requirepass", ""];
 
 /// Options of a server with a password.
@@ -33,7 +34,7 @@ const OTHER_USER: &[&str] = &[
     "--masteruser", USER, "--masterauth", PASSWORD,
 ];
 
-/// Options that say who may log in.
+/// Options that configure authentication.
 const USERS: [&str; 4] = ["--requirepass", "--user", "--aclfile", "--sentinel"];
 
 /// The connection settings for a server.
@@ -45,7 +46,7 @@ pub(crate) struct Access {
     pub(crate) socket: Option<PathBuf>,
 }
 
-/// The servers that run, by their ports.
+/// Connection settings of the running servers, by port.
 static SERVERS: Mutex<BTreeMap<u16, Access>> = Mutex::new(BTreeMap::new());
 
 fn servers() -> MutexGuard<'static, BTreeMap<u16, Access>> {
@@ -57,23 +58,22 @@ pub(crate) fn find(port: u16) -> Access {
     servers().get(&port).cloned().unwrap_or_default()
 }
 
-/// User and password of the clients of a server that this crate has started on a port, unless its options set up users.
+/// The user and password for the test server on `port`; `None` if its options configure users.
 pub fn login(port: u16) -> Option<(&'static str, &'static str)> {
     find(port).login
 }
 
-/// Options with which a server asks for the login, and uses it towards its primary: for servers that a test starts by
-/// itself.
+/// Options that require the test login and use it for replication, for manually started servers.
 pub fn login_options() -> &'static [&'static str] {
     of(&[]).1
 }
 
-/// Records a server that starts.
+/// Registers the connection settings of a starting server.
 pub(crate) fn note(port: u16, access: Access) {
     servers().insert(port, access);
 }
 
-/// Discards the server on a port.
+/// Unregisters the server on `port`.
 pub(crate) fn forget(port: u16) {
     servers().remove(&port);
 }

@@ -22,7 +22,7 @@ impl Folder {
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
         let name = format!("ochre-{name}-{}-{count}", std::process::id());
         let path = std::env::temp_dir().join(name);
-        // One that a killed run of the same process id has left; mostly there is none.
+        // Remove any directory left by a killed run with the same process ID.
         drop(fs::remove_dir_all(&path));
         if let Err(error) = fs::create_dir_all(&path) {
             panic!("cannot make {}: {error}", path.display());

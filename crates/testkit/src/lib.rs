@@ -12,7 +12,7 @@
 //! Any error fails the test: the functions panic with the request, the reply and, through
 //! [`server::Server`], the process's log. Functions that return errors say so.
 //!
-//! This crate reads the clock and starts threads and processes; nothing of the server imports it.
+//! This crate reads the clock and starts threads and processes; the server does not depend on it.
 #![forbid(unsafe_code)]
 #![expect(
     clippy::disallowed_methods,

@@ -2,13 +2,13 @@
 //!
 //! Words are split at blanks. `"..."` takes `\n \r \t \" \\ \xHH`, `'...'` takes only `\'`. Outside
 //! quotes `<text*count>` stands for `text` repeated, so that a long value stays readable. The rules
-//! are those of redis-cli, written apart from `resp::inline` on purpose: a test must not lean on
-//! the code that it tests.
+//! are those of redis-cli, implemented separately from `resp::inline` on purpose: a test must not
+//! rely on the code that it tests.
 
 use crate::Value;
 use std::fmt::Write;
 
-/// The words of a command line. Panics on an open quote, which is a slip in the test's text.
+/// Splits a command line into words. Panics on an unclosed quote.
 pub fn words(line: &str) -> Vec<Vec<u8>> {
     let mut rest = line.as_bytes();
     let mut words = Vec::new();
@@ -25,7 +25,7 @@ pub fn words(line: &str) -> Vec<Vec<u8>> {
     }
 }
 
-/// One word off the front.
+/// Parses the first word. Returns it and the remaining input.
 fn word<'a>(mut rest: &'a [u8], line: &str) -> (Vec<u8>, &'a [u8]) {
     let mut word = Vec::new();
     loop {
@@ -51,7 +51,7 @@ fn word<'a>(mut rest: &'a [u8], line: &str) -> (Vec<u8>, &'a [u8]) {
     }
 }
 
-/// `text*count>` behind an opening `<`.
+/// Expands `text*count>`, which follows an opening `<`.
 fn repeated(rest: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     let end = rest.iter().position(|&b| b == b'>')?;
     let star = rest[..end].iter().rposition(|&b| b == b'*')?;
@@ -142,7 +142,7 @@ fn quoted_word(word: &[u8]) -> String {
     text
 }
 
-/// Bytes shown of one string of a reply.
+/// Maximum bytes displayed per string in a reply.
 const SHOWN_BYTES_MAX: usize = 400;
 
 /// A reply as one line: `OK` for a status, `"x"` for a bulk string, `(int) 1`, `(err) ERR ..`,
@@ -188,7 +188,7 @@ fn clipped(text: &[u8], quote: &str) -> String {
     format!("{quote}{head}{quote}... ({} bytes)", text.len())
 }
 
-/// Text with what cannot be printed escaped; a single quote can be.
+/// Escapes unprintable bytes, leaving single quotes unchanged.
 fn escaped(text: &[u8]) -> String {
     text.escape_ascii().to_string().replace("\\'", "'")
 }

@@ -7,8 +7,8 @@
 //! SET k v                      both servers get it; the replies must be equal
 //! b: GET k                     the same by the client named b (the unnamed one is a)
 //! ~unordered SMEMBERS s        equal but for the order of the array
-//! OBJECT ENCODING s ==> "listpack"   ours must show so (see line::show); theirs is not looked at
-//! LPOS l c RANK 0 =?> (err) x   ours as theirs, or so (as newer releases answer); also b< =?> x
+//! OBJECT ENCODING s ==> "listpack"   Ochre must reply this (see line::show); theirs is ignored
+//! LPOS l c RANK 0 =?> (err) x   must equal theirs or this text (as newer releases answer); also b< =?> x
 //! b> BLPOP l 0                 sent without waiting
 //! @blocked 1                   waits until both servers count one blocked client
 //! b<                           the reply that b waits for, compared (b< ~kind also works)
@@ -16,11 +16,11 @@
 //! @until -2 PTTL k             repeats the command on both until it answers with this integer
 //! ```
 //!
-//! Normalisers, several may stand in a row: `~unordered` sorts an array or set; `~pairs` sorts the
-//! pairs of a flat array or map; `~deep` sorts at every depth; `~near N` lets integers differ by
-//! N; `~float` compares strings that are numbers to 15 digits; `~code` compares an error by its
-//! first word; `~kind` compares only the type of the reply; `~size` the type and the number of
-//! elements; `~any` compares nothing.
+//! Normalisers can be combined: `~unordered` sorts an array or set; `~pairs` sorts the pairs of a
+//! flat array or map; `~deep` sorts at every depth; `~near N` lets integers differ by N; `~float`
+//! compares strings that are numbers to 15 digits; `~code` compares an error by its first word;
+//! `~kind` compares only the type of the reply; `~size` the type and the number of elements; `~any`
+//! compares nothing.
 //!
 //! All differences of a script are collected (the first `SHOWN_MAX` are shown), then the test
 //! fails once with all of them, each with the commands that led to it.
@@ -32,41 +32,41 @@ use crate::server::{Program, Server};
 use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
 
-/// Differences shown of one script.
+/// Maximum differences displayed per script.
 const SHOWN_MAX: usize = 15;
 
-/// Commands shown before a difference.
+/// Number of preceding commands displayed with a difference.
 const HISTORY_MAX: usize = 8;
 
-/// Which RESP version the clients of a pair speak.
+/// The RESP version used by a pair's clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resp {
-    /// As connected.
+    /// RESP2, the default.
     Two,
-    /// After HELLO 3.
+    /// RESP3, selected with HELLO 3.
     Three,
 }
 
 /// A difference that a comparison ignores.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Norm {
-    /// Order of the elements.
+    /// Ignores the order of elements.
     Unordered,
-    /// Order of the pairs.
+    /// Ignores the order of pairs.
     Pairs,
-    /// Order at every depth.
+    /// Ignores order at every nesting level.
     Deep,
-    /// Differences of integers up to this.
+    /// Allows integers to differ by up to this amount.
     Near(i64),
-    /// Digits beyond the fifteenth.
+    /// Compares numbers to 15 digits.
     Float,
-    /// An error's text behind its error code.
+    /// Compares only the code of an error.
     Code,
-    /// Everything but the type.
+    /// Compares only the reply type.
     Kind,
-    /// Everything but the type and the number of elements.
+    /// Compares only the reply type and the number of elements.
     Size,
-    /// Everything.
+    /// Accepts any reply.
     Any,
 }
 
@@ -88,7 +88,7 @@ impl Pair {
         Pair::start_as(oracle, options, &[])
     }
 
-    /// Starts Ochre and the oracle, both with `options`, and Ochre with more of its own (`--compat`).
+    /// Starts both servers with `options`, and passes `own` (such as `--compat`) only to Ochre.
     pub fn start_as(oracle: &Program, options: &[&str], own: &[&str]) -> Pair {
         Pair {
             ours: Server::ochre(&[options, own].concat()),
@@ -101,18 +101,18 @@ impl Pair {
         }
     }
 
-    /// Our server.
+    /// The Ochre server.
     pub fn ours(&mut self) -> &mut Server {
         &mut self.ours
     }
 
-    /// The oracle.
+    /// The reference server.
     pub fn theirs(&mut self) -> &mut Server {
         &mut self.theirs
     }
 
-    /// Drops all clients and data and continues in the given protocol; `label` names what follows
-    /// in messages.
+    /// Drops all clients and data and continues in the given protocol; `label` identifies the
+    /// following steps in failure messages.
     pub fn restart(&mut self, resp: Resp, label: &str) {
         self.clients.clear();
         self.history.clear();
@@ -137,7 +137,7 @@ impl Pair {
         (ours, theirs)
     }
 
-    /// Runs a script (see the head of this file).
+    /// Runs a script in the language described in the module documentation.
     pub fn script(&mut self, text: &str) {
         for line in text.lines().map(str::trim) {
             if !line.is_empty() && !line.starts_with('#') {
@@ -224,12 +224,12 @@ impl Pair {
         }
     }
 
-    /// Sends a command by the unnamed client to both and compares.
+    /// Sends a command to both servers as the default client, and compares the replies.
     pub fn run<A: AsRef<[u8]>>(&mut self, args: &[A], norms: &[Norm]) {
         self.run_as("a", args, norms);
     }
 
-    /// Sends a command by a named client to both and compares.
+    /// Sends a command to both servers as the named client, and compares the replies.
     pub fn run_as<A: AsRef<[u8]>>(&mut self, name: &str, args: &[A], norms: &[Norm]) {
         self.run_or(name, args, norms, None);
     }
@@ -254,7 +254,7 @@ impl Pair {
             Err(error) => {
                 self.differs(&format!("no reply ({error})"), &show(&theirs_reply));
                 self.clients.remove(name);
-                // A server that hangs would hang for each step to come.
+                // A hung server would time out again on every remaining step.
                 let hangs = matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock);
                 if hangs || !self.ours.is_alive() {
                     panic!("{}", self.report());
@@ -263,7 +263,7 @@ impl Pair {
         }
     }
 
-    /// Sends a command to both and compares ours with a text.
+    /// Sends a command to both servers, and compares Ochre's reply with `expected`.
     fn expect(&mut self, name: &str, command: &str, expected: &str) {
         self.remember(name, command);
         let args = words(command);
@@ -318,7 +318,7 @@ impl Pair {
     }
 }
 
-/// `b: `, `b> ` or `b<` at the front of a step.
+/// Parses a step's client prefix: `b: `, `b> ` or `b<`.
 pub(crate) fn client_prefix(line: &str) -> (&str, char, &str) {
     let end = line.find(|c: char| !c.is_ascii_lowercase() && !c.is_ascii_digit());
     if let Some(end) = end.filter(|&end| end > 0 && end <= 3) {
@@ -331,7 +331,7 @@ pub(crate) fn client_prefix(line: &str) -> (&str, char, &str) {
     ("a", ':', line)
 }
 
-/// The `~` words at the front of a step.
+/// Parses the leading `~` normalisers of a step.
 fn normalisers(mut text: &str) -> (Vec<Norm>, &str) {
     let mut norms = Vec::new();
     while let Some(rest) = text.strip_prefix('~') {
@@ -360,7 +360,7 @@ fn normalisers(mut text: &str) -> (Vec<Norm>, &str) {
     (norms, text)
 }
 
-/// Whether two replies are equal but for what `norms` leave out.
+/// Whether two replies are equal after applying `norms`.
 pub fn same(ours: &Value, theirs: &Value, norms: &[Norm]) -> bool {
     let (mut ours, mut theirs) = (ours.clone(), theirs.clone());
     for norm in norms {

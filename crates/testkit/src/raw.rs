@@ -1,4 +1,4 @@
-//! A client for tests: a blocking socket, commands out, whole replies in, every type visible.
+//! A blocking test client that preserves the exact RESP type of each reply.
 //!
 //! Each read has a deadline ([`Client::patience`]); a reply that does not come in time is an error,
 //! so that no test hangs. RESP3 pushes are ordinary values: the reader sees the stream as it is.
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 /// a passing test never waits for it.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Bytes asked of the socket in one read.
+/// Maximum bytes per socket read.
 const READ_BYTES: usize = 64 * 1024;
 
 #[derive(Debug)]
@@ -50,12 +50,12 @@ impl Stream {
     }
 }
 
-/// One connection.
+/// A blocking connection to a test server.
 #[derive(Debug)]
 pub struct Client {
     stream: Stream,
     parser: ReplyParser,
-    /// Bytes that came and were not taken yet: `buf[start..]`.
+    /// The receive buffer; `buf[start..]` is unread.
     buf: Vec<u8>,
     start: usize,
     patience: Duration,
@@ -110,7 +110,7 @@ impl Client {
         }
     }
 
-    /// Sets how long one reply may take.
+    /// Sets the reply timeout.
     pub fn patience(&mut self, patience: Duration) -> &mut Client {
         self.patience = patience;
         self
@@ -174,19 +174,19 @@ impl Client {
         self.stream.write_all(&out)
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     pub fn try_send_raw(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stream.write_all(bytes)
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes. Panics on failure.
     pub fn send_raw(&mut self, bytes: &[u8]) {
         if let Err(error) = self.try_send_raw(bytes) {
             panic!("cannot send {} bytes: {error}", bytes.len());
         }
     }
 
-    /// The next reply.
+    /// Reads the next reply. Panics on failure.
     pub fn reply(&mut self) -> Value {
         match self.try_reply() {
             Ok(value) => value,
@@ -194,7 +194,7 @@ impl Client {
         }
     }
 
-    /// The next reply.
+    /// Reads the next reply.
     pub fn try_reply(&mut self) -> io::Result<Value> {
         match self.reply_within(self.patience)? {
             Some(value) => Ok(value),
@@ -202,7 +202,7 @@ impl Client {
         }
     }
 
-    /// The next reply if it comes within `wait`.
+    /// Reads the next reply, or returns `None` after `wait`.
     pub fn reply_within(&mut self, wait: Duration) -> io::Result<Option<Value>> {
         let deadline = Instant::now() + wait;
         match self.pass_login(deadline)? {
@@ -227,7 +227,7 @@ impl Client {
         }
     }
 
-    /// Everything that comes until the server closes the connection.
+    /// Reads until the server closes the connection.
     pub fn until_closed(&mut self) -> Vec<u8> {
         let deadline = Instant::now() + self.patience;
         loop {
@@ -242,7 +242,7 @@ impl Client {
         }
     }
 
-    /// Exactly `count` bytes as they are.
+    /// Reads exactly `count` raw bytes.
     pub fn raw(&mut self, count: usize) -> Vec<u8> {
         let deadline = Instant::now() + self.patience;
         while self.logs_in || self.buf.len() - self.start < count {
@@ -259,7 +259,7 @@ impl Client {
         bytes
     }
 
-    /// Drops what has come so far without waiting. Returns false if the server closed the
+    /// Discards all received bytes without blocking. Returns false if the server closed the
     /// connection.
     pub fn discard_arrived(&mut self) -> bool {
         if !matches!(self.pass_login(Instant::now() + self.patience), Ok(Filled::Some)) {
@@ -290,16 +290,16 @@ impl Client {
         nonblocking(false).is_ok() && alive
     }
 
-    /// Closes the sending side; what comes can still be read.
+    /// Shuts down the write half of the socket. Replies can still be read.
     pub fn finish_sending(&mut self) {
-        // A socket that the server closed already cannot be shut down: nothing is lost.
+        // Shutdown fails harmlessly if the server has already closed the socket.
         let _ = match &self.stream {
             Stream::Tcp(stream) => stream.shutdown(Shutdown::Write),
             Stream::Unix(stream) => stream.shutdown(Shutdown::Write),
         };
     }
 
-    /// Waits for more bytes, first of all for the answer to the login.
+    /// Reads more bytes, first consuming any pending AUTH reply.
     fn more(&mut self, deadline: Instant) -> io::Result<Filled> {
         match self.logs_in {
             true => self.pass_login(deadline),
@@ -360,7 +360,7 @@ enum Filled {
     Closed,
 }
 
-/// Calls `done` until it gives a value, at most [`PATIENCE`]; the pause between calls is short.
+/// Polls `done` until it returns a value. Panics after [`PATIENCE`].
 pub fn wait_until<T>(what: &str, mut done: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {

@@ -32,7 +32,7 @@ pub trait Target {
     fn receive(&mut self, client: &str) -> Result<Value, ErrorKind>;
     /// Disconnects a client.
     fn close(&mut self, client: &str);
-    /// Lets time pass.
+    /// Advances the clock, or sleeps, by `time`.
     fn advance(&mut self, time: Duration);
     /// Waits until `count` clients are blocked or paused. Panics if that does not happen.
     fn await_blocked(&mut self, count: u64);

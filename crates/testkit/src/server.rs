@@ -5,14 +5,14 @@
 //! connection. Dropping it kills the process by its id and waits for it; when the drop happens
 //! during a panic, the end of its log is printed first.
 //!
-//! Options are those of the command line. A first one without dashes is a configuration file, of
-//! which only the places (directory, port, log) are changed. `{port}` stands for the free port:
+//! Options are those of the command line. If the first has no dashes, it names a configuration
+//! file; only its directory, port and log are overridden. `{port}` stands for the free port:
 //! `--port 0 --tls-port {port} --unixsocket ..` makes a server without a plain TCP port.
 //!
-//! Which binary: Ochre's from `OCHRE_SERVER`, else `ochre-server` in the cargo profile directory
-//! that the running test is in (`target/debug/deps/it-*` looks in `target/debug`). One that is
-//! older than its sources is refused. A peer's from `PEERS_DIR`, else `$HOME/.cache/peers/bin`,
-//! else `PATH`.
+//! Ochre's binary comes from `OCHRE_SERVER`, else `ochre-server` in the cargo profile directory
+//! that the running test is in (`target/debug/deps/it-*` looks in `target/debug`). A binary older
+//! than its sources is refused. Redis and Valkey come from `PEERS_DIR`, else
+//! `$HOME/.cache/peers/bin`, else `PATH`.
 //!
 //! Failure: a free port may be taken by another process before the server binds it; the start is
 //! then repeated on another one, at most `ATTEMPTS_MAX` times.
@@ -29,13 +29,13 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Starts tried before a test fails.
+/// Maximum attempts to start a server.
 const ATTEMPTS_MAX: usize = 5;
 
 /// Bytes of a log that a failed test prints.
 const LOG_TAIL_BYTES: usize = 6000;
 
-/// Which program to start.
+/// A server program that tests can start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Program {
     /// The server of this repository.
@@ -46,7 +46,7 @@ pub enum Program {
     Valkey9,
     /// `redis8-server`, from the directory of peer binaries.
     Redis8,
-    /// Any other, by path.
+    /// Any other server binary, by path.
     At(PathBuf),
     /// Ochre's bare loop (`--ok`), by the path of the server; it takes no other options.
     BareLoop(PathBuf),
@@ -55,7 +55,7 @@ pub enum Program {
 impl Program {
     /// The path of the binary, if it exists.
     pub fn find(&self) -> Option<PathBuf> {
-        // A server runs in a directory of its own, so a relative path would lead nowhere.
+        // A relative path would break, because the server runs in its own directory.
         let path = match self {
             Program::Ochre => ochre_binary(),
             Program::Redis7 => in_path("redis-server"),
@@ -115,7 +115,7 @@ fn ochre_binary() -> Option<PathBuf> {
     found.clone()
 }
 
-/// A source file that has changed since the binary was built from it. Cargo lists them beside it.
+/// Finds a source file that is newer than the binary, using Cargo's dependency file.
 fn newer_source(binary: &Path) -> Option<String> {
     let built = binary.metadata().ok()?.modified().ok()?;
     let sources = std::fs::read_to_string(binary.with_extension("d")).ok()?;
@@ -137,7 +137,7 @@ pub fn peer_binary(name: &str) -> Option<PathBuf> {
     dir.and_then(in_dir).or_else(|| in_path(name))
 }
 
-/// A program of PATH.
+/// Finds a program in PATH.
 pub fn in_path(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path).map(|dir| dir.join(name)).find(|path| path.is_file())
@@ -163,7 +163,7 @@ impl Server {
         Server::start_behind(&[], program, options)
     }
 
-    /// Starts a program through a prefix that executes it in place (`taskset -c 0`).
+    /// Starts a program through a wrapper that execs it, such as `taskset -c 0`.
     pub fn start_behind(prefix: &[&str], program: &Program, options: &[&str]) -> Server {
         let name = program.name();
         let Some(binary) = program.find() else {
@@ -208,14 +208,14 @@ impl Server {
             };
             command.args(["--port", &number, "--dir"]).arg(&dir);
             if file.is_none() && !matches!(program, Program::At(_)) {
-                // Ochre takes twice as long to start with a title.
+                // Setting the process title doubles Ochre's startup time.
                 command.args(["--set-proc-title", "no"]);
             }
             let others = &options[usize::from(file.is_some())..];
             command.args(others.iter().map(|word| word.replace("{port}", &number)));
             let guard;
             (access, guard) = match program {
-                // Benchmarks and other tools give a path. They get the server as it is.
+                // Servers given by path, as in benchmarks, get no password.
                 Program::At(_) => (Access::default(), &[][..]),
                 _ => access::of(options),
             };
@@ -234,8 +234,8 @@ impl Server {
         Ok(server)
     }
 
-    /// Waits until the server answers anything at all to PING (`ochre-server --ok` says OK; a
-    /// server with a password refuses, which is an answer too).
+    /// Waits for any reply to PING, including an authentication error or the OK of
+    /// `ochre-server --ok`.
     fn await_answer(&mut self) -> Result<(), String> {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -255,8 +255,8 @@ impl Server {
         }
     }
 
-    /// Whether the one that answers is this process and not another that was faster to bind.
-    /// A server that refuses INFO (a password, the bare loop) passes.
+    /// Checks that the responding server is this child, not another process that bound the port
+    /// first. A server that refuses INFO (a password, the bare loop) passes.
     fn check_identity(&self, client: &mut Client) -> Result<(), String> {
         let reply = client.try_cmd(&["INFO", "server"]).map_err(|e| format!("INFO: {e}"))?;
         let text = String::from_utf8_lossy(reply.bytes().unwrap_or_default()).into_owned();
@@ -269,7 +269,7 @@ impl Server {
         }
     }
 
-    /// A new connection.
+    /// Opens a new connection to the server.
     pub fn client(&self) -> Client {
         Client::connect(self.port)
     }
@@ -296,7 +296,7 @@ impl Server {
         &self.dir
     }
 
-    /// The name for messages.
+    /// The server's name in failure messages.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -306,7 +306,7 @@ impl Server {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Waits until the process ends by itself and returns its exit code (none: by a signal).
+    /// Waits for the process to exit. Returns its exit code, or `None` if a signal killed it.
     pub fn await_exit(&mut self) -> Option<i32> {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -336,7 +336,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // An already finished process cannot be killed, which is as good.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
         if thread::panicking() {
