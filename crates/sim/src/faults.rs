@@ -5,16 +5,16 @@ use ochre_base::rng::Rng;
 use crate::net::Weather;
 use crate::{NodeId, Time};
 
-/// One fault, at a time.
+/// A fault to inject into the simulation.
 #[derive(Debug, Clone)]
 pub enum Fault {
-    /// A process ends at once; it is started again after this time.
+    /// A process crashes and restarts after this time.
     Crash(NodeId, Time),
     /// A process stalls for this time.
     Pause(NodeId, Time),
-    /// The network is divided for this time; the side of each node.
+    /// A network partition, with each node's side and the duration.
     Divide(Vec<u8>, Time),
-    /// The network behaves like this for this time.
+    /// Changes the network's delay and loss for the given duration.
     Weather(Weather, Time),
     /// All connections of a node are cut.
     Cut(NodeId),
@@ -44,12 +44,12 @@ pub struct Plan {
     pub from: Time,
     /// Latest time of a fault.
     pub until: Time,
-    /// Maximum faults.
+    /// Maximum number of faults.
     pub most: u64,
 }
 
 impl Plan {
-    /// Draws the faults, with their times.
+    /// Generates random faults and their start times.
     pub fn draw(&self, rng: &mut Rng) -> Vec<(Time, Fault)> {
         let count = rng.below(self.most + 1);
         (0..count).map(|_| (self.time(rng), self.one(rng))).collect()

@@ -1,11 +1,12 @@
-//! A deterministic world to run the distributed parts of the server in: many nodes in one thread, a virtual clock, a
-//! virtual network with faults. One seed is one history, whatever machine it runs on.
+//! A deterministic simulator for the server's distributed parts. It runs many nodes in one thread,
+//! with a virtual clock and a faulty virtual network. A seed produces the same history on every
+//! machine.
 //!
 //! - [`queue`]: the event queue; the clock is the time of the last event;
 //! - [`net`]: connections between nodes, with delay, stalls, cuts and partitions;
-//! - [`faults`]: which faults a history has, drawn from the seed;
-//! - [`sentinel`]: sentinels and servers in this world, and what must hold of them;
-//! - [`cluster`]: the same for the nodes of a cluster.
+//! - [`faults`]: random faults, generated from the seed;
+//! - [`sentinel`]: simulated sentinels and servers, with their invariants;
+//! - [`cluster`]: simulated cluster nodes, with their invariants.
 //!
 //! The parts that are tested are the real state machines, fed with the real bytes; only sockets,
 //! clocks and disks are simulated. A crash loses everything but what was synced.
@@ -20,7 +21,7 @@ pub mod net;
 pub mod queue;
 pub mod sentinel;
 
-/// Number of a node: a process with an address.
+/// Index of a simulated process.
 pub type NodeId = usize;
 
 /// Virtual milliseconds since the beginning.

@@ -1,8 +1,9 @@
-//! Connections between nodes, as TCP gives them: bytes arrive in order and once, or not any more.
+//! Simulated TCP connections: bytes arrive once and in order until the connection closes.
 //!
-//! Within a connection nothing is lost or reordered; delay differs from message to message, so that messages of different
-//! connections overtake one another. What the network loses shows as a stall: the sender repeats until it gets through,
-//! or until one end gives the connection up. A partition stalls all connections that cross it.
+//! Within a connection nothing is lost or reordered; delay differs from message to message, so that
+//! messages of different connections overtake one another. Packet loss appears as a stall, until a
+//! retransmission succeeds or one end closes the connection. A partition stalls all connections
+//! that cross it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,20 +11,20 @@ use ochre_base::rng::Rng;
 
 use crate::{NodeId, Time};
 
-/// Number of a connection, never used twice.
+/// Unique ID of a connection; never reused.
 pub type ConnId = u64;
 
-/// Which end of a connection.
+/// One end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum End {
-    /// The one that connected.
+    /// The connecting end.
     Client = 0,
-    /// The one that accepted.
+    /// The accepting end.
     Server = 1,
 }
 
 impl End {
-    /// The other one.
+    /// Returns the opposite end.
     pub fn other(self) -> Self {
         match self {
             Self::Client => Self::Server,
@@ -32,7 +33,7 @@ impl End {
     }
 }
 
-/// A connection.
+/// A simulated TCP connection.
 #[derive(Debug)]
 pub struct Conn {
     /// The nodes at both ends.
@@ -52,7 +53,7 @@ pub struct Weather {
     pub delay_max: Time,
     /// The inverse probability that a message is lost and retransmitted; 0 disables loss.
     pub loss_one_in: u64,
-    /// Time until a lost message is repeated, at most.
+    /// Maximum retransmission delay.
     pub repeat_max: Time,
 }
 
@@ -80,7 +81,7 @@ impl Net {
         Self { conns: BTreeMap::new(), next: 0, sides: vec![0; nodes], weather: Weather::fair() }
     }
 
-    /// Puts each node on a side; nodes on different sides do not hear of one another.
+    /// Partitions the network. Nodes on different sides cannot communicate.
     pub fn divide(&mut self, sides: Vec<u8>) {
         debug_assert_eq!(sides.len(), self.sides.len());
         self.sides = sides;
@@ -106,7 +107,7 @@ impl Net {
         delay
     }
 
-    /// A new connection.
+    /// Opens a connection and returns its ID.
     pub fn connect(&mut self, client: NodeId, server: NodeId, tag: u64) -> ConnId {
         self.next += 1;
         let conn = Conn { nodes: [client, server], on_way: Default::default(), tag };
@@ -114,12 +115,12 @@ impl Net {
         self.next
     }
 
-    /// A connection, if it is there.
+    /// Looks up an open connection.
     pub fn conn(&self, id: ConnId) -> Option<&Conn> {
         self.conns.get(&id)
     }
 
-    /// Sends bytes to an end; returns when they arrive, if nothing stops them.
+    /// Sends bytes to one end. Returns their scheduled arrival time.
     pub fn send(
         &mut self,
         id: ConnId,
@@ -136,7 +137,7 @@ impl Net {
         Some(at)
     }
 
-    /// Takes what has arrived at an end by now.
+    /// Takes the next message that has arrived at one end by `now`.
     pub fn arrived(&mut self, id: ConnId, to: End, now: Time) -> Arrival {
         let Some(conn) = self.conns.get_mut(&id) else { return Arrival::Nothing };
         let (from, at) = (conn.nodes[to.other() as usize], conn.nodes[to as usize]);
@@ -152,12 +153,12 @@ impl Net {
         }
     }
 
-    /// Ends a connection; what was on its way is lost.
+    /// Closes a connection, discarding messages in flight.
     pub fn close(&mut self, id: ConnId) -> Option<Conn> {
         self.conns.remove(&id)
     }
 
-    /// The connections that a node is an end of.
+    /// Lists a node's connections.
     pub fn of(&self, node: NodeId) -> Vec<ConnId> {
         let is_end = |(_, conn): &(&ConnId, &Conn)| conn.nodes.contains(&node);
         self.conns.iter().filter(is_end).map(|(id, _)| *id).collect()
@@ -172,10 +173,10 @@ impl Net {
 /// The result of reading from a connection.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Arrival {
-    /// Nothing yet.
+    /// No message has arrived yet.
     Nothing,
     /// A partition blocks the message.
     Stalled,
-    /// One message.
+    /// A received message.
     Bytes(Vec<u8>),
 }

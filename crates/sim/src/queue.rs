@@ -52,18 +52,18 @@ impl<E> Queue<E> {
         self.now
     }
 
-    /// Adds an event, at the earliest now.
+    /// Schedules an event at `at`, or now if that time has passed.
     pub fn at(&mut self, at: Time, event: E) {
         self.count += 1;
         self.heap.push(Reverse(Entry { at: at.max(self.now), order: self.count, event }));
     }
 
-    /// Adds an event after some time.
+    /// Schedules an event after `delay`.
     pub fn after(&mut self, delay: Time, event: E) {
         self.at(self.now + delay, event);
     }
 
-    /// Takes the next event; the clock goes on to its time.
+    /// Pops the next event and advances the clock to its time.
     pub fn next_event(&mut self) -> Option<E> {
         let Reverse(entry) = self.heap.pop()?;
         self.now = entry.at;

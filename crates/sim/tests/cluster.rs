@@ -87,7 +87,7 @@ fn histories_repeat() {
 /// Each planted bug is found, by a rule that it breaks.
 #[test]
 fn planted_bugs_are_found() {
-    // The search starts at a history that shows the bug, to save time. Others after it do, too.
+    // To save time, start at a seed known to expose the bug. Later seeds expose it too.
     for (mutation, rules, from) in [
         (Mutation::UnsyncedVote, &["C3"][..], 0),
         (Mutation::VoteTwice, &["C1"], 7),

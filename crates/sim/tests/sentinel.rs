@@ -18,7 +18,7 @@ fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// Runs histories on two threads until `stop` says so; returns what stopped it, and totals.
+/// Runs histories on two threads until `stop` returns true. Returns that run and the totals.
 fn histories(
     seeds: Range<u64>,
     mutation: Option<Mutation>,

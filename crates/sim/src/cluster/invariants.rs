@@ -1,9 +1,9 @@
-//! Rules that hold in every history.
+//! The invariants of the cluster simulation.
 //!
 //! Always:
 //! - C1 A node votes for one candidate in an epoch, also across a crash.
 //! - C2 No two nodes accept a write to the same slot in the same epoch, unless operators force failovers.
-//! - C3 No message tells of an epoch that its sender has not on disk.
+//! - C3 No message carries an epoch that its sender has not persisted.
 //! - C4 A node declares another one failed only if a majority of the voting primaries has reported
 //!   it within twice the node timeout.
 //! - C5 A primary that reaches only a minority accepts no writes after the node timeout and a
@@ -20,18 +20,18 @@ use std::collections::BTreeMap;
 
 use crate::{NodeId, Time};
 
-/// A broken rule.
+/// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     /// The rule's name, such as `C1`.
     pub rule: &'static str,
-    /// Time of the history.
+    /// Simulated time of the violation.
     pub at: Time,
-    /// Description.
+    /// Description of the violation.
     pub what: String,
 }
 
-/// Everything that was seen so far.
+/// The observations recorded for invariant checks.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     pub(super) violation: Option<Violation>,
@@ -48,7 +48,7 @@ impl Seen {
         self.violation.get_or_insert(Violation { rule, at, what });
     }
 
-    /// A vote has left its node.
+    /// Records a sent vote and checks C1.
     pub(super) fn vote(&mut self, voter: NodeId, epoch: u64, candidate: NodeId, at: Time) {
         let first = *self.votes.entry((voter, epoch)).or_insert(candidate);
         if first != candidate {
@@ -57,7 +57,7 @@ impl Seen {
         }
     }
 
-    /// A node has accepted a write.
+    /// Records an accepted write and checks C2.
     pub(super) fn write(&mut self, node: NodeId, slot: u16, epoch: u64, at: Time) {
         let first = *self.writers.entry((slot, epoch)).or_insert(node);
         if first != node {
@@ -67,12 +67,12 @@ impl Seen {
         }
     }
 
-    /// A node has received a failure report.
+    /// Records that a node received a failure report.
     pub(super) fn report(&mut self, to: NodeId, suspect: NodeId, by: NodeId, at: Time) {
         self.reports.insert((to, suspect, by), at);
     }
 
-    /// Number of these reporters that have reported a suspect to a node since a time.
+    /// Counts the nodes in `by` that reported `suspect` to `to` since the given time.
     pub(super) fn reports(&self, to: NodeId, suspect: NodeId, by: &[NodeId], since: Time) -> usize {
         let is_new =
             |by: &&NodeId| self.reports.get(&(to, suspect, **by)).is_some_and(|at| *at >= since);

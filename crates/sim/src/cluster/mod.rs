@@ -1,7 +1,8 @@
-//! Cluster nodes in a world with faults.
+//! Simulates cluster nodes under faults.
 //!
-//! A history: a cluster that is whole; faults and operators for some seconds; then the world is good again, and all nodes
-//! have to agree. See [`invariants`] for what is checked, `scenario` for what a history is about.
+//! Each run starts with a healthy cluster and injects faults and operator actions for a few
+//! seconds. Afterwards all nodes must converge. [`invariants`] lists the checks, and `scenario`
+//! generates the runs.
 //!
 //! A node is the real machine with the real bytes of the bus, a disk that keeps only what was synced, and a model of the
 //! data: numbered writes to some slots, which replicas copy from their primary.
@@ -20,21 +21,21 @@ pub use invariants::Violation;
 pub struct Outcome {
     /// The first rule that was broken.
     pub violation: Option<Violation>,
-    /// Replicas that became primaries.
+    /// Number of replicas promoted.
     pub failovers: usize,
-    /// Slots that were moved.
+    /// Number of slots moved.
     pub moves: usize,
-    /// Writes that were acknowledged.
+    /// Number of acknowledged writes.
     pub writes: usize,
     /// Acknowledged writes that were lost although no rule was broken: their primary was cut off, or had no replica.
     pub lost: usize,
-    /// Events of the world.
+    /// Number of simulation events processed.
     pub steps: u64,
     /// A hash that is equal for identical runs.
     pub fingerprint: u64,
 }
 
-/// Runs the history of a seed, with a planted bug or none; `trace` prints the nodes' log lines.
+/// Simulates one seed, optionally with an injected bug. `trace` prints the nodes' logs.
 pub fn run(seed: u64, mutation: Option<Mutation>, trace: bool) -> Outcome {
     world::World::new(seed, mutation, trace).run()
 }

@@ -21,7 +21,7 @@ const START: Time = 3000;
 pub struct Figures {
     /// Messages that a node sends per second at rest, on average.
     pub messages_per_s: u64,
-    /// Bytes of these messages.
+    /// Average bytes that an idle node sends per second.
     pub bytes_per_s: u64,
     /// Milliseconds from the crash of a primary until all nodes serve with its successor.
     pub agreement_ms: Time,
@@ -30,7 +30,7 @@ pub struct Figures {
 #[derive(Default)]
 struct Cluster {
     now: Time,
-    /// None for a crashed node.
+    /// Each node's machine; `None` for a crashed node.
     machines: Vec<Option<Machine>>,
     /// For each node, the other end of each link.
     links: Vec<BTreeMap<LinkId, (NodeId, LinkId)>>,

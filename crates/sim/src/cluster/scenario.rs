@@ -8,13 +8,14 @@ use crate::faults::{Fault, Plan};
 /// `cluster-node-timeout` of all nodes.
 pub(super) const NODE_TIMEOUT: Time = 1000;
 
-/// Time in which faults begin.
+/// The period in which faults may begin.
 pub(super) const FAULTS: (Time, Time) = (4000, 16_000);
 
 /// The nodes and faults of one run.
 #[derive(Debug, Clone)]
 pub(super) struct Scenario {
-    /// Number of primaries at the beginning; the nodes after them are their replicas in turn.
+    /// Initial number of primaries. The remaining nodes are assigned to them round-robin as
+    /// replicas.
     pub(super) primaries: usize,
     /// Number of nodes.
     pub(super) nodes: usize,

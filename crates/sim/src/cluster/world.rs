@@ -25,13 +25,13 @@ use crate::{NodeId, Time};
 pub(super) use chaos::first_files;
 use data::Data;
 
-/// Time after the last fault in which all have to agree.
+/// Time after the last fault within which all nodes must agree.
 const SETTLE: Time = 90_000;
 
-/// Time for which they have to continue agreeing.
+/// Time for which the agreement must last.
 const STABLE: Time = 8000;
 
-/// Period of the replication, of writes, and of the look at the world.
+/// Interval between rounds of replication, writes and checks.
 const DATA_TICK: Time = 50;
 
 pub(super) enum Event {
@@ -41,7 +41,7 @@ pub(super) enum Event {
     Connected(ConnId, End),
     Closed(NodeId, u64, LinkId),
     Paused(NodeId, u64),
-    /// Boxed: it is rare, and the queue moves its events all the time.
+    /// A fault begins. Boxed to keep the queue's events small.
     Begin(Box<Fault>),
     Restart(NodeId),
     Heal(u64),
@@ -52,15 +52,15 @@ struct Process {
     machine: Option<Machine>,
     /// nodes.conf as it was synced.
     disk: String,
-    /// Highest epoch in it.
+    /// Highest epoch in the synced nodes.conf.
     saved_epoch: u64,
-    /// Grows with each start.
+    /// Generation number, incremented at each start.
     life: u64,
-    /// Connections by the machine's numbers.
+    /// The node's connections, by link ID.
     links: BTreeMap<LinkId, (ConnId, End)>,
     next_inbound: LinkId,
     paused_until: Time,
-    /// Last time at which it reached a majority of the voting primaries.
+    /// Last time at which the node reached a majority of the voting primaries.
     majority_at: Time,
     data: Data,
 }
@@ -74,7 +74,7 @@ pub(super) struct World {
     nodes: Vec<Process>,
     /// The nodes' ids.
     ids: Vec<ochre_cluster::NodeId>,
-    /// The accepting side's number of each connection.
+    /// The link ID of each connection on its accepting side.
     inbound: BTreeMap<ConnId, LinkId>,
     partition: u64,
     storm: u64,
@@ -183,7 +183,7 @@ impl World {
         self.nodes[node].machine.is_some()
     }
 
-    /// Whether a node acts now. A paused one does afterwards what it would have done.
+    /// Whether a node can handle an event now. A paused node handles its events after it resumes.
     fn is_awake(&self, node: NodeId) -> bool {
         self.is_up(node) && self.nodes[node].paused_until <= self.now()
     }
@@ -256,7 +256,7 @@ impl World {
         self.queue.after(delay, Event::Tick(node, life));
     }
 
-    /// Tells a machine the state of its data.
+    /// Reports a node's replication state to its machine.
     fn report(&mut self, node: NodeId) {
         let facts = self.nodes[node].data.facts(self.now());
         self.input(node, Input::Facts(facts));

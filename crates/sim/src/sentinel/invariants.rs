@@ -3,17 +3,16 @@
 //! - V1 a sentinel votes for one candidate in an epoch, for each primary;
 //! - V2 at most one sentinel is elected to lead a failover of a primary in an epoch;
 //! - V3 at most one replica of a primary is promoted in an epoch;
-//! - V4 a config epoch stands for one address of a primary, for all sentinels;
-//! - V5 the config epoch of a sentinel never goes back, not even by a crash after others have heard of it;
+//! - V4 all sentinels map a config epoch to the same primary address;
+//! - V5 a sentinel's announced config epoch never decreases, even across a crash;
 //! - V6 no server is found down, and no failover begins, long after the last fault, or where there
 //!   was none;
 //! - V7 when the faults are over, all agree: one primary, followed by all other servers, and it stays so;
-//! - V8 the replica that is chosen may be promoted, and none that could be comes before it: by priority, then offset,
-//!   then run id;
+//! - V8 the chosen replica is eligible and ranks first by priority, then offset, then run ID;
 //! - V9 a write that a replica confirmed is not lost, where the scenario promises it.
 //!
-//! V3 and V4 are not held in epochs in which an operator forced a failover: those have no election.
-//! What they can bring about is settled later, which is V7. V7, V8 and V9 are checked by the world.
+//! V3 and V4 do not apply to forced failovers, which have no election. V7 covers the resolution of
+//! any resulting conflict. The `world` module checks V7, V8 and V9.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +24,7 @@ use crate::Time;
 /// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// `V1` to `V9`.
+    /// The invariant's name, `V1` to `V9`.
     pub rule: &'static str,
     /// A description of the violation.
     pub what: String,
@@ -54,11 +53,11 @@ pub struct Seen {
     addresses: BTreeMap<Epoch, Addr>,
     /// Epochs without an election.
     forced: BTreeSet<Epoch>,
-    /// By sentinel, then by the primary's place among the names.
+    /// The last observed views, indexed by sentinel and then by primary.
     shown: Vec<[Shown; NAMES.len()]>,
     /// The first violation.
     pub violation: Option<Violation>,
-    /// Failovers that were led to the end.
+    /// Number of completed failovers.
     pub switches: usize,
     /// Number of failovers started.
     pub attempts: usize,
@@ -79,7 +78,7 @@ pub fn subject(text: &str) -> &str {
     }
 }
 
-/// The name as a constant, which costs nothing to keep.
+/// Maps a primary's name to its static string, to avoid allocation.
 fn known(name: &str) -> &'static str {
     NAMES.into_iter().find(|known| *known == name).unwrap_or("?")
 }
@@ -92,7 +91,7 @@ impl Seen {
         }
     }
 
-    /// An operator made a sentinel fail a primary over in this epoch.
+    /// Records that an operator forced a failover in this epoch.
     pub fn forced(&mut self, name: &str, epoch: u64) {
         self.asked += 1;
         self.forced.insert((known(name), epoch));
@@ -109,7 +108,7 @@ impl Seen {
         }
     }
 
-    /// An event of a sentinel. `quiet`: the last fault is long over, with what it caused.
+    /// Checks a sentinel's event. `quiet` means that all faults and their effects have ended.
     pub fn event(
         &mut self,
         index: usize,
@@ -161,7 +160,7 @@ impl Seen {
             let (epoch, addr) = (primary.config_epoch, primary.current_addr());
             let shown = &mut self.shown[index][place];
             let before = std::mem::replace(&mut shown.config_epoch, epoch);
-            // Steps are many, and most change nothing of it.
+            // Most steps change neither the epoch nor the address.
             let moved = before != epoch || shown.addr.as_ref() != Some(addr);
             if moved {
                 shown.addr = Some(addr.clone());

@@ -1,7 +1,7 @@
-//! Sentinels and servers in a world with faults.
+//! Simulates sentinels and servers under faults.
 //!
-//! A history: all start and find one another; faults for some seconds; then the world is good again, and all must come to
-//! agree. See [`invariants`] for what is checked, `scenario` for what a history is about.
+//! In each run, the nodes start and discover each other, suffer faults for a few seconds, and must
+//! then converge. [`invariants`] lists the checks, and `scenario` generates the runs.
 
 pub mod invariants;
 mod scenario;
@@ -20,22 +20,21 @@ pub const NAMES: [&str; 2] = ["m", "n"];
 pub struct Outcome {
     /// The first rule that was broken.
     pub violation: Option<Violation>,
-    /// Failovers that were led to the end.
+    /// Number of completed failovers.
     pub switches: usize,
-    /// Failovers that were begun.
+    /// Number of failovers started.
     pub attempts: usize,
-    /// Failovers that an operator asked for and that were begun.
+    /// Number of failovers started at an operator's request.
     pub asked: usize,
-    /// Writes that had been confirmed before a primary was isolated, and were searched for at the
-    /// end.
+    /// Number of writes confirmed before a primary was isolated and checked at the end.
     pub confirmed: usize,
-    /// Events of the world.
+    /// Number of simulation events processed.
     pub steps: u64,
     /// A hash that is equal for identical runs.
     pub fingerprint: u64,
 }
 
-/// Runs the history of a seed, with a planted bug or none; `trace` prints what the sentinels tell.
+/// Simulates one seed, optionally with an injected bug. `trace` prints the sentinels' events.
 pub fn run(seed: u64, mutation: Option<Mutation>, trace: bool) -> Outcome {
     world::World::new(seed, mutation, trace).run()
 }

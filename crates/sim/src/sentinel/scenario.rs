@@ -4,12 +4,12 @@
 //!
 //! - any faults, with operators who promote a replica by hand, force a failover or ask for a
 //!   coordinated one;
-//! - the same, and a sentinel that joins or one that is reset. The quorum is then a majority of all, since a sentinel that
-//!   does not know the others cannot know how many a majority is;
-//! - isolated primaries: one at a time, of a group in which all follow. Here alone it is promised
-//!   that no write is lost that a replica had confirmed: a sentinel must choose the replica that is
-//!   ahead. In some of these the leader crashes when it has promoted a replica but not announced
-//!   it; the next one must not choose another.
+//! - the same, and a sentinel that joins or one that is reset. The quorum is then a majority of
+//!   all, since a sentinel that does not know the others cannot know the size of a majority;
+//! - isolated primaries: one at a time, in a fully replicating group. Only these runs guarantee
+//!   that writes confirmed by a replica survive: a sentinel must choose the replica that is ahead.
+//!   In some of these the leader crashes when it has promoted a replica but not announced it; the
+//!   next one must not choose another.
 
 use std::ops::Range;
 
@@ -22,13 +22,13 @@ use crate::net::Weather;
 
 /// The period in which faults may begin.
 pub(super) const FAULTS: (Time, Time) = (3000, 15_000);
-/// Time between two isolated primaries: failed over, and all following again.
+/// Interval between isolations of a primary; long enough to fail over and resynchronize.
 const APART: Time = 22_000;
 
 /// A primary with its replicas.
 #[derive(Debug, Clone)]
 pub(super) struct Group {
-    /// The name that the sentinels know it by.
+    /// The primary's name in the sentinels' configuration.
     pub(super) name: &'static str,
     /// The group's servers; the first is the primary at the beginning.
     pub(super) servers: Range<usize>,
@@ -39,23 +39,23 @@ pub(super) struct Group {
 /// The nodes and faults of one run.
 #[derive(Debug, Clone)]
 pub(super) struct Scenario {
-    /// Each is watched by all sentinels.
+    /// The replication groups, each monitored by all sentinels.
     pub(super) groups: Vec<Group>,
     /// Priorities of all servers.
     pub(super) priorities: Vec<u32>,
-    /// Sentinels, with one that joins later.
+    /// Number of sentinels, including any that joins late.
     pub(super) sentinels: usize,
     /// The time at which the last sentinel joins, if it joins late.
     pub(super) joins_at: Option<Time>,
-    /// Sentinels are reset.
+    /// Whether operators run SENTINEL RESET.
     pub(super) resets: bool,
-    /// Sentinels that must agree that a primary is down.
+    /// Number of sentinels that must agree that a primary is down.
     pub(super) quorum: usize,
     /// Primaries are isolated, and no write that was confirmed may be lost.
     pub(super) promises: bool,
     /// The first leader crashes soon after it has told a replica to be a primary.
     pub(super) leader_crashes: bool,
-    /// Crashes in the middle of doing what a sentinel wants done; 0 for none.
+    /// The inverse probability of a crash between two outputs of a sentinel; 0 disables it.
     pub(super) crash_one_in: u64,
     /// The faults with their times.
     pub(super) faults: Vec<(Time, Fault)>,
@@ -77,13 +77,13 @@ impl Scenario {
             from += count as usize;
         }
         let priority = |rng: &mut Rng| match promises {
-            // Where priorities differ they come before what a replica has.
+            // Use equal priorities, because priority outranks the replication offset.
             true => 100,
             false => [100, 100, 100, 10, 0][rng.below(5) as usize],
         };
         let mut priorities: Vec<u32> = (0..from).map(|_| priority(rng)).collect();
         for group in &groups {
-            // Of each group two can be promoted, or the first failover might be the last.
+            // Each group needs two promotable servers to allow repeated failovers.
             priorities[group.servers.start] = 100;
             let second = &mut priorities[group.servers.start + 1];
             *second = (*second).max(1);
@@ -117,7 +117,7 @@ impl Scenario {
             let rounds = if self.leader_crashes { 1 } else { 1 + rng.below(2) };
             for round in 0..rounds {
                 let at = at(round, rng);
-                // Slow answers, and still none that takes longer than it is waited for.
+                // Replies are slow but stay within the timeout.
                 let weather = Weather { delay_max: 200, ..Weather::fair() };
                 faults.push((at, Fault::Special(rng.next_u64())));
                 if rng.below(3) > 0 {

@@ -1,11 +1,12 @@
-//! A server as far as sentinels can tell: role, INFO, PING, the hello channel, REPLICAOF, and replication by offsets.
+//! A model of the server behavior that sentinels observe: role, INFO, PING, the hello channel,
+//! REPLICAOF, and replication by offsets.
 //!
 //! The model replies in real protocol bytes. A restart keeps its data and the role saved by CONFIG
 //! REWRITE.
 //!
-//! Data is a history of writes: spans of one primary's time each, `(term, end)`, where `term` is a
-//! number that no other time as primary has, and `end` the offset after the last write. A replica
-//! has a prefix of its primary's history, or takes all of it over.
+//! Data is a list of `(term, end)` spans. `term` uniquely identifies one server's period as
+//! primary, and `end` is the offset after its last write. A replica holds a prefix of its primary's
+//! history, or copies it in full.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,17 +21,17 @@ pub type Follows = Option<usize>;
 /// The side effect of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Nothing.
+    /// No side effect.
     None,
     /// The server received REPLICAOF.
     Role,
-    /// Others are to hear a message.
+    /// Publish this message to subscribers.
     Publish(Vec<u8>),
-    /// All its other connections end.
+    /// Close the server's other connections.
     KillClients,
 }
 
-/// FAILOVER TO another: first it is waited for, without writes; then this one follows and the other is told.
+/// A FAILOVER TO in progress. Writes pause until the target catches up, and then the roles swap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Handover {
     /// The target server.
@@ -44,7 +45,7 @@ pub struct Handover {
 /// A model of a server as sentinels see it.
 #[derive(Debug, Clone)]
 pub struct Server {
-    /// Changes with each start.
+    /// The run ID, regenerated at each start.
     pub run_id: String,
     /// The current primary.
     pub follows: Follows,
@@ -52,15 +53,15 @@ pub struct Server {
     written: Follows,
     /// `replica-priority`
     pub priority: u32,
-    /// The writes that it has; ends are ascending.
+    /// The server's writes as `(term, end)` spans, in ascending order of offset.
     pub history: Vec<(u64, u64)>,
-    /// The number of its time as primary, when it is one.
+    /// The current term, if the server is a primary.
     term: Option<u64>,
-    /// FAILOVER is in progress.
+    /// The FAILOVER in progress, if any.
     pub handover: Option<Handover>,
-    /// Whether the link to its primary is up.
+    /// Whether the replication link is up.
     pub link_up: bool,
-    /// Since when it is down.
+    /// Time at which the replication link went down.
     pub link_down_at: Time,
     /// Connections that listen to hello messages.
     pub listeners: BTreeSet<ConnId>,
@@ -82,7 +83,7 @@ pub fn server_at(ip: &str) -> Option<usize> {
 pub const SERVER_PORT: u16 = 6379;
 
 impl Server {
-    /// A server that follows another or none.
+    /// Creates a replica of `follows`, or a primary for `None`.
     pub fn new(follows: Follows, priority: u32, rng: &mut Rng) -> Self {
         let mut server = Self {
             run_id: String::new(),
@@ -101,7 +102,7 @@ impl Server {
         server
     }
 
-    /// Starts anew, with what the configuration file says.
+    /// Restarts the server with the role in its configuration file.
     pub fn restart(&mut self, rng: &mut Rng, now: Time) {
         self.run_id =
             format!("{:040x}", u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64()));
@@ -113,7 +114,7 @@ impl Server {
         self.queued.clear();
     }
 
-    /// A connection has ended.
+    /// Discards the state of a closed connection.
     pub fn hung_up(&mut self, conn: ConnId) {
         self.listeners.remove(&conn);
         self.queued.remove(&conn);
@@ -124,12 +125,12 @@ impl Server {
         self.history.last().map_or(0, |(_, end)| *end)
     }
 
-    /// Whether it has a write, by the term in which it was made and the offset after it.
+    /// Whether the server has a write, identified by its term and end offset.
     pub fn has(&self, write: (u64, u64)) -> bool {
         self.history.iter().any(|(term, end)| *term == write.0 && *end >= write.1)
     }
 
-    /// Writes as a primary; `fresh` is a number that no other term has.
+    /// Appends a write as a primary. `fresh` is an unused term number.
     pub fn write(&mut self, bytes: u64, fresh: u64) {
         let term = *self.term.get_or_insert(fresh);
         let end = self.offset() + bytes;
@@ -139,14 +140,14 @@ impl Server {
         }
     }
 
-    /// Takes over what its primary has.
+    /// Copies the primary's history.
     pub fn copy(&mut self, primary: &[(u64, u64)]) {
         if self.history != primary {
             primary.clone_into(&mut self.history);
         }
     }
 
-    /// Follows another from here on, or none.
+    /// Switches to the primary `follows`, or becomes a primary for `None`.
     pub fn turn(&mut self, follows: Follows, now: Time) {
         self.term = None;
         if follows != self.follows {
@@ -248,7 +249,7 @@ impl Server {
     fn failover(&mut self, args: &[Vec<u8>], replicas: &[usize], now: Time, out: &mut Vec<u8>) {
         let text = |at: usize| args.get(at).map(|arg| String::from_utf8_lossy(arg).into_owned());
         if args.len() == 2 {
-            // One that has begun to follow comes back as a primary.
+            // A server that was already demoted becomes a primary again.
             if let Some(Handover { demoted: true, .. }) = self.handover.take() {
                 self.turn(None, now);
             }

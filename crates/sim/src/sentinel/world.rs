@@ -1,10 +1,10 @@
 //! The simulated nodes and their event queue.
 //!
-//! - [`chaos`]: what faults and operators do;
+//! - [`chaos`]: faults and operator actions;
 //! - [`wire`]: connections, requests and replies;
 //! - [`data`]: the servers' data;
-//! - [`choice`]: whether the replica that is chosen is the right one;
-//! - [`agreement`]: whether all agree.
+//! - [`choice`]: checks of replica selection;
+//! - [`agreement`]: checks of convergence.
 
 mod agreement;
 mod chaos;
@@ -37,7 +37,7 @@ const VOTE_CRASH_ONE_IN: u64 = 4;
 /// Downtime of a leader that crashes after a promotion. It outlasts the delay until the next
 /// attempt.
 const LEADER_AWAY: Time = 30_000;
-/// Periods of the servers' replication, and of looking whether all agree.
+/// Intervals between replication rounds and between convergence checks.
 const SERVER_TICK: Time = 250;
 
 enum Event {
@@ -46,7 +46,7 @@ enum Event {
     Arrive(ConnId, End),
     Connected(ConnId),
     ConnectFailed(usize, u64, LinkId),
-    /// Boxed: it is rare, and the queue moves its events all the time.
+    /// A fault begins. Boxed to keep the queue's events small.
     Begin(Box<Fault>),
     Restart(NodeId),
     Join(usize),
@@ -59,7 +59,7 @@ struct Process {
     /// The synced lines of the configuration file.
     disk: Vec<Vec<String>>,
     myid: String,
-    /// Grows with each start.
+    /// Generation number, incremented at each start.
     life: u64,
     /// Open and opening connections of its links.
     conns: Vec<(LinkId, ConnId)>,
@@ -73,21 +73,21 @@ pub(super) struct World {
     scenario: Scenario,
     servers: Vec<Server>,
     sentinels: Vec<Process>,
-    /// By node: servers first, then sentinels.
+    /// Whether each node is running; servers first, then sentinels.
     up: Vec<bool>,
     paused_until: Vec<Time>,
     partition: u64,
     storm: u64,
     last_fault_end: Time,
-    /// Until when a primary is isolated on purpose.
+    /// End time of a primary's deliberate isolation.
     isolated_until: Time,
-    /// Nothing goes wrong in this history at all.
+    /// Whether this run has no faults.
     is_faultless: bool,
     mutation: Option<Mutation>,
     seen: Seen,
-    /// Numbers of the primaries' times, given out so far.
+    /// Number of primary terms assigned so far.
     terms: u64,
-    /// The newest confirmed write of each time as primary.
+    /// The newest confirmed write of each term.
     confirmed: Vec<(u64, u64)>,
     agreed_since: Option<Time>,
     steps: u64,
@@ -149,7 +149,8 @@ impl World {
         world
     }
 
-    /// All but one that joins later know one another from an earlier life: a majority of those known must be one of all.
+    /// Adds the sentinels. Except for a late joiner, they already know each other, so they compute
+    /// the true majority.
     fn add_sentinels(&mut self) {
         let count = self.scenario.sentinels;
         let first = count - usize::from(self.scenario.joins_at.is_some());
@@ -253,7 +254,7 @@ impl World {
 
     // Sentinels.
 
-    /// Whether a node acts now; if it is paused, what was to happen happens afterwards.
+    /// Whether a node can handle an event now. A paused node handles its events after it resumes.
     fn is_awake(&self, node: NodeId) -> bool {
         self.up[node] && self.paused_until[node] <= self.now()
     }
@@ -276,8 +277,8 @@ impl World {
         self.queue.after(delay, Event::Tick(index, life));
     }
 
-    /// Whether an event is about a primary that is none: one that handed over to a replica of which no sentinel has heard
-    /// yet that it was promoted, which takes another failover.
+    /// Whether an event concerns a demoted primary whose successor no sentinel knows yet. That
+    /// justifies another failover.
     fn has_cause(&self, event: &str) -> bool {
         let mut words = event.split(' ');
         let server = match (words.next(), words.nth(1)) {
@@ -287,12 +288,12 @@ impl World {
         server.is_some_and(|server| server.follows.is_some())
     }
 
-    /// Whether processes end by themselves at this time of this history.
+    /// Whether random crashes are currently enabled.
     fn may_crash(&self) -> bool {
         self.scenario.crash_one_in > 0 && self.now() < FAULTS.1 && self.now() > FAULTS.0
     }
 
-    /// A sentinel ends soon after it has told of its vote, and is back while others still want it.
+    /// Crashes a sentinel just after its vote, and restarts it while the election is still open.
     fn fail_after_vote(&mut self, index: usize) {
         if self.may_crash() && self.rng.below(VOTE_CRASH_ONE_IN) == 0 {
             let (delay, for_ms) =
@@ -303,7 +304,7 @@ impl World {
         }
     }
 
-    /// A leader ends soon after it has told a replica to be a primary, and does not come back before another has led.
+    /// Crashes a leader just after a promotion, and keeps it down until another sentinel has led.
     fn fail_after_promotion(&mut self, index: usize) {
         if std::mem::take(&mut self.scenario.leader_crashes) {
             let delay = 5 + self.rng.below(120) as Time;
@@ -313,7 +314,7 @@ impl World {
         }
     }
 
-    /// Does what a sentinel wants done, in order; it may crash in between.
+    /// Executes a sentinel's outputs in order, possibly crashing it between two of them.
     fn after_step(&mut self, index: usize) {
         let Some(machine) = &mut self.sentinels[index].machine else { return };
         let outputs = machine.outputs();

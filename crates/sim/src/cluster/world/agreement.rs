@@ -1,4 +1,4 @@
-//! Whether all nodes agree.
+//! Checks that all nodes converge.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ impl World {
         }
     }
 
-    /// True at the end of the history: all have agreed for some time, or did not in time.
+    /// Checks for convergence. Returns true once agreement is stable or the deadline has passed.
     pub(super) fn look_for_agreement(&mut self) -> bool {
         let now = self.now();
         if now <= self.last_fault_end || !self.moves.is_empty() || now % 500 >= DATA_TICK {

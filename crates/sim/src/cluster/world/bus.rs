@@ -27,7 +27,7 @@ impl World {
         self.queue.after(2 * delay, Event::Connected(conn, End::Client));
     }
 
-    /// Number by which a node knows its end of a connection.
+    /// The node and link ID at one end of a connection.
     fn link_of(&self, id: ConnId, end: End) -> Option<(NodeId, LinkId)> {
         let conn = self.net.conn(id)?;
         let link = match end {
@@ -83,7 +83,7 @@ impl World {
         }
     }
 
-    /// A node says that a majority suspects another one.
+    /// Checks that a node's FAIL message is backed by a majority (C4).
     fn check_failure(&mut self, node: NodeId, id: &ochre_cluster::NodeId) {
         let Some(machine) = &self.nodes[node].machine else { return };
         let view = machine.view();
@@ -139,14 +139,14 @@ impl World {
         }
     }
 
-    /// A machine closes a connection; the other end hears of it.
+    /// Closes a link at a machine's request, and notifies the other end.
     pub(super) fn hang_up(&mut self, node: NodeId, link: LinkId) {
         if let Some((conn, end)) = self.nodes[node].links.get(&link).copied() {
             self.close(conn, Some(end));
         }
     }
 
-    /// Ends a connection. Each end but `by` is told.
+    /// Closes a connection and notifies each end except `by`.
     pub(super) fn close(&mut self, id: ConnId, by: Option<End>) {
         for end in [End::Client, End::Server] {
             let Some((node, link)) = self.link_of(id, end) else { continue };

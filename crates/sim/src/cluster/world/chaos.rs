@@ -23,7 +23,7 @@ pub(super) struct Move {
     pub(super) until: Time,
 }
 
-/// Identifiers of the given number of nodes.
+/// Generates `count` node IDs.
 pub(super) fn ids(count: usize) -> Vec<Id> {
     let mut rng = Rng::new(1);
     (0..count).map(|_| Id::random(&mut rng)).collect()
@@ -125,11 +125,11 @@ impl World {
         }
     }
 
-    /// An operator acts.
+    /// Performs the operator action selected by `number`.
     fn operate(&mut self, number: u64) {
         let mut rng = Rng::new(number);
         let node = rng.below(self.nodes.len() as u64) as NodeId;
-        // Its effects take some time.
+        // Allow time for the action to take effect.
         self.last_fault_end = self.last_fault_end.max(self.now() + 5000);
         match rng.below(6) {
             0 | 1 => drop(self.order(node, "FAILOVER")),
@@ -157,7 +157,7 @@ impl World {
         })
     }
 
-    /// Gives a node a command. Returns false if it does not run or refuses.
+    /// Runs a command on a node. Returns false if the node is down or refuses it.
     fn order(&mut self, node: NodeId, text: &str) -> bool {
         if !self.is_awake(node) {
             return false;
@@ -172,7 +172,7 @@ impl World {
         let replicated = slot.map(|_| order.words.clone());
         self.refused = false;
         self.input(node, Input::Command { ticket: 1, orders: vec![order] });
-        // Replicas that take over then know of the move.
+        // Replicate the command, so that a promoted replica knows of the move.
         if let Some(words) = replicated.filter(|_| !self.refused) {
             for follower in 0..self.nodes.len() {
                 if self.copies(follower, node) {
@@ -187,7 +187,7 @@ impl World {
         Some(self.nodes[node].machine.as_ref()?.view().me().id)
     }
 
-    /// The next step of each slot that is being moved. A step that fails is tried again.
+    /// Advances each slot move by one step. Failed steps are retried.
     pub(super) fn go_on_with_moves(&mut self) {
         for at in (0..self.moves.len()).rev() {
             let step = self.moves[at];

@@ -1,7 +1,7 @@
 //! A model of the data: numbered writes to some slots.
 //!
-//! A replica copies everything from its primary several times a second. That is less than the real stream does, and enough
-//! to see which writes a failover loses.
+//! A replica copies everything from its primary several times a second. That is coarser than real
+//! replication, but enough to see which writes a failover loses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use ochre_cluster::Facts;
 use super::{NODE_TIMEOUT, World, chaos};
 use crate::{NodeId, Time};
 
-/// Slots that are written to: some in the range of each primary.
+/// Number of slots that receive writes, spread across all primaries.
 const SLOTS_WRITTEN: u64 = 16;
 
 pub(super) fn slot(number: u64) -> u16 {
@@ -21,7 +21,7 @@ pub(super) fn slot(number: u64) -> u16 {
 /// The data of a node.
 #[derive(Debug, Default)]
 pub(super) struct Data {
-    /// Primary that it copies from.
+    /// The primary from which this node replicates.
     pub(super) follows: Option<NodeId>,
     /// Numbers of the writes by slot, in ascending order. Replicas share them until one of them changes.
     pub(super) slots: BTreeMap<u16, Arc<Vec<u64>>>,
@@ -34,7 +34,7 @@ pub(super) struct Data {
 }
 
 impl Data {
-    /// The server starts as a primary, and its machine tells it to follow.
+    /// Restarts the server as a primary, until its machine assigns the role.
     pub(super) fn restart(&mut self) {
         (self.follows, self.synced_at, self.held_until) = (None, None, 0);
     }
@@ -71,9 +71,9 @@ impl Data {
 /// All writes that were acknowledged.
 #[derive(Debug, Default)]
 pub(super) struct Writes {
-    /// Slot of each, by number.
+    /// The slot of each write, indexed by write number.
     slots: Vec<u16>,
-    /// Numbers of those that all replicas had at some time.
+    /// Numbers of the writes that reached all replicas.
     safe: BTreeSet<u64>,
     pub(super) lost: usize,
 }
@@ -85,7 +85,7 @@ impl Writes {
 }
 
 impl World {
-    /// Some clients write, each to the node that it believes to be the owner.
+    /// Simulates client writes, each sent to the presumed slot owner.
     pub(super) fn write(&mut self) {
         if self.now() > self.last_fault_end + 5000 {
             return;
@@ -141,7 +141,7 @@ impl World {
         }
     }
 
-    /// Replicas copy their primaries' data.
+    /// Copies each primary's data to its replicas.
     pub(super) fn replicate(&mut self) {
         let now = self.now();
         for node in 0..self.nodes.len() {
@@ -161,7 +161,7 @@ impl World {
         self.note_safe_writes();
     }
 
-    /// Writes that a primary and all nodes that follow it have.
+    /// Records the writes that have reached a primary and all its replicas.
     fn note_safe_writes(&mut self) {
         for primary in 0..self.nodes.len() {
             let followers: Vec<&Data> = self
@@ -188,7 +188,7 @@ impl World {
         }
     }
 
-    /// Checks the rules about data at the end: all nodes agree.
+    /// Checks the data invariants after all nodes have converged.
     pub(super) fn check_data(&mut self) {
         let now = self.now();
         let Some(view) = self.nodes[0].machine.as_ref().map(|machine| machine.view()) else {
@@ -226,8 +226,8 @@ impl World {
         }
     }
 
-    /// Moves the keys of a slot at once, with the replicas of the target. Returns false if a node
-    /// is not reached.
+    /// Moves a slot's keys atomically to the target and its replicas. Returns false if a node is
+    /// unreachable.
     pub(super) fn move_keys(&mut self, step: &chaos::Move) -> bool {
         let chaos::Move { slot, from, to, .. } = *step;
         let is_there = |node: NodeId| self.is_awake(node) && self.net.reaches(from, node);

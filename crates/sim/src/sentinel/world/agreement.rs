@@ -1,11 +1,11 @@
-//! Whether all have come to agree.
+//! Checks that sentinels and servers converge.
 
 use super::{GRACE, SETTLE, STABLE, World};
 use crate::sentinel::scenario::Group;
 use crate::sentinel::server::server_at;
 
 impl World {
-    /// Whether all agree, for long enough; true at the end of the history.
+    /// Checks for stable agreement. Returns true when the run is over.
     pub(super) fn look_for_agreement(&mut self) -> bool {
         if !self.is_calm() {
             return false;
@@ -30,7 +30,7 @@ impl World {
         }
     }
 
-    /// Whether all agree on all primaries; else who does not.
+    /// Checks that all nodes agree on all primaries. The error describes a disagreement.
     pub(super) fn agreement(&self) -> Result<(), String> {
         self.scenario.groups.iter().try_for_each(|group| self.agreement_on(group))
     }

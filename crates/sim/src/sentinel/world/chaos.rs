@@ -37,7 +37,7 @@ impl World {
         }
     }
 
-    /// An operator does something, right or wrong.
+    /// Performs the operator action selected by `number`, which may be a mistake.
     fn operate(&mut self, number: u64) {
         let mut rng = Rng::new(number);
         let group = rng.below(self.scenario.groups.len() as u64) as usize;
@@ -70,7 +70,7 @@ impl World {
         }
     }
 
-    /// Whether a sentinel that runs, other than one, has heard of a server.
+    /// Whether any running sentinel except `other_than` knows the server.
     fn is_known(&self, group: usize, server: usize, other_than: Option<usize>) -> bool {
         let (name, key) =
             (self.scenario.groups[group].name, format!("{}:{SERVER_PORT}", server_ip(server)));
@@ -83,8 +83,8 @@ impl World {
         })
     }
 
-    /// A sentinel gets a command about a primary, if it runs: `words` with the name after the
-    /// first.
+    /// Runs a command on a sentinel if it is up. The primary's name is inserted after the first
+    /// word.
     fn order(&mut self, sentinel: usize, group: usize, words: &[&str]) {
         let name = self.scenario.groups[group].name;
         if !self.is_awake(self.node(sentinel)) {
@@ -106,19 +106,20 @@ impl World {
             let epoch = machine.primaries().get(name).map_or(0, |one| one.failover.epoch);
             self.seen.forced(name, epoch);
         }
-        // Its effects take some time.
+        // Allow time for the command to take effect.
         self.last_fault_end = self.last_fault_end.max(self.now() + 6000);
         self.after_step(sentinel);
     }
 
-    /// The primary is lost for less or more time than is needed to replace it, or hands over, and not before all follow it.
+    /// Isolates a primary or starts a handover, once all replicas follow it. The isolation may be
+    /// shorter or longer than a failover.
     fn isolate(&mut self, number: u64) {
         let mut rng = Rng::new(number);
         let mut servers = self.scenario.groups[0].servers.clone();
         let primary = servers.find(|at| self.servers[*at].follows.is_none());
         let Some(primary) = primary.filter(|_| self.agreement().is_ok()) else { return };
         let for_ms = match rng.below(4) {
-            // Until another leader has made its attempt.
+            // Last until a second leader has attempted the failover.
             _ if self.scenario.leader_crashes => 18_000 + rng.below(6000) as Time,
             0 => 100 + rng.below(700) as Time,
             _ => 9000 + rng.below(3000) as Time,
@@ -178,7 +179,8 @@ impl World {
         let mut machine = Sentinel::new(globals, Box::new(NoNames), seed, now);
         machine.plant(self.mutation);
         let timing = machine.timing_mut();
-        // With promises an INFO of a healthy server is older than the news that it is down.
+        // When checking for lost writes, use a long period so that cached offsets are stale at the
+        // failure.
         timing.info_period = if self.scenario.promises { 8000 } else { 2000 };
         timing.ping_period = 500;
         timing.ask_period = 500;

@@ -1,6 +1,6 @@
-//! V8: whether the replica that a sentinel chooses is the right one, by what the sentinel itself shows of all of them.
+//! V8: checks a sentinel's choice of replica against its own SENTINEL REPLICAS output.
 //!
-//! The limits here are narrower than a sentinel's own, so that one on the edge may be taken or left.
+//! The limits are stricter than the sentinel's, so borderline replicas may be chosen or skipped.
 
 use ochre_resp::parse::{ReplyParser, Value};
 use ochre_resp::{Protocol, Reply};
@@ -9,9 +9,9 @@ use super::World;
 use crate::Time;
 use crate::sentinel::invariants::subject;
 
-/// An answer to PING or INFO that is no older than this is fresh for any sentinel.
+/// Maximum age of a PING or INFO reply that clearly counts as fresh.
 const FRESH: Time = 1000;
-/// A replica without its primary for no longer than this is fresh enough.
+/// Maximum replication downtime at which a replica is clearly eligible.
 const APART: Time = 15_000;
 
 /// One entry of SENTINEL REPLICAS.
@@ -68,7 +68,7 @@ impl Shown {
 }
 
 impl World {
-    /// A sentinel has chosen a replica of a primary.
+    /// Checks V8 after a sentinel has selected a replica.
     pub(super) fn check_choice(&mut self, index: usize, event: &str) {
         let name = subject(event);
         let Some(machine) = &mut self.sentinels[index].machine else { return };
@@ -88,7 +88,7 @@ impl World {
             Some(one) if one.priority == 0 || one.has("s_down") => {
                 Some(format!("priority {}, flags {}", one.priority, one.flags))
             }
-            // One that was promoted before comes first, if none has more.
+            // An already promoted replica wins unless another has more data.
             Some(one) if one.leads && shown.iter().all(|other| other.offset <= one.offset) => None,
             Some(one) => better(one),
         };

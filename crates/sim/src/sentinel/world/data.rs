@@ -1,8 +1,7 @@
-//! The data of the world's servers: writes, replication, the handing over that FAILOVER asks for, and which writes were
-//! confirmed.
+//! The simulated servers' data: writes, replication, FAILOVER handovers and confirmed writes.
 //!
-//! A replica has what its primary has or a little less, each its own. A primary writes only while as many follow it as
-//! its `min-replicas-to-write` says. A confirmed write is one that the replica that is ahead has: what WAIT 1 tells.
+//! Each replica may lag independently. A primary accepts writes only with `min-replicas-to-write`
+//! replicas. A write is confirmed once any replica has it, as with WAIT 1.
 
 use super::World;
 use crate::sentinel::server::Handover;
@@ -17,7 +16,7 @@ impl World {
         (0..self.servers.len()).filter(is_one).collect()
     }
 
-    /// One period of all servers.
+    /// Runs one replication round on all servers.
     pub(super) fn replicate(&mut self) {
         let now = self.now();
         for index in 0..self.servers.len() {
@@ -34,7 +33,7 @@ impl World {
                         && self.is_awake(primary)
                         && self.net.reaches(index, primary)
                         && self.servers[primary].follows != Some(index);
-                    // One that was not connected takes all; else it may lag behind.
+                    // A reconnecting replica copies everything; a connected one may lag.
                     if up && (!self.servers[index].link_up || self.rng.below(3) > 0) {
                         let theirs = std::mem::take(&mut self.servers[primary].history);
                         self.servers[index].copy(&theirs);
@@ -59,7 +58,8 @@ impl World {
         }
     }
 
-    /// FAILOVER continues: wait until the other has everything, follow it, tell it.
+    /// Advances a FAILOVER: waits for the target to catch up, demotes this server, and promotes the
+    /// target.
     fn hand_over(&mut self, index: usize, handover: Handover) {
         let now = self.now();
         let Handover { to, until, demoted } = handover;
@@ -102,7 +102,7 @@ impl World {
         }
     }
 
-    /// V9, when all agree at the end.
+    /// Checks V9 after all nodes have converged.
     pub(super) fn look_for_confirmed(&mut self) {
         let now = self.now();
         self.seen.confirmed = self.confirmed.len();

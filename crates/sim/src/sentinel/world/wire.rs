@@ -59,7 +59,7 @@ impl World {
         }
     }
 
-    /// A connection ends, and the sentinel at its end is told.
+    /// Closes a connection and notifies its sentinel.
     pub(super) fn close(&mut self, id: ConnId) {
         let Some(conn) = self.net.close(id) else { return };
         self.forget(id);
@@ -93,7 +93,7 @@ impl World {
         }
     }
 
-    /// Bytes for a sentinel: replies and messages.
+    /// Delivers replies and Pub/Sub messages to a sentinel.
     fn reply(&mut self, id: ConnId, bytes: &[u8]) {
         let Some(conn) = self.net.conn(id) else { return };
         let (index, link) = (conn.nodes[0] - self.servers.len(), conn.tag);
@@ -110,7 +110,7 @@ impl World {
         self.after_step(index);
     }
 
-    /// Bytes for a server or for a sentinel as a server: one request each.
+    /// Delivers one request to a server or sentinel.
     fn request(&mut self, id: ConnId, node: NodeId, bytes: &[u8]) {
         let mut parser = ReplyParser::default();
         let Ok((_, Some(Value::Array(items)))) = parser.next(bytes) else { return };
@@ -119,7 +119,7 @@ impl World {
         let mut out = Vec::new();
         if let Some(index) = node.checked_sub(self.servers.len()) {
             self.ask_sentinel(index, &args, &mut out);
-            // The reply is behind what had to be written.
+            // Persist the state before sending the reply.
             self.after_step(index);
             if !self.up[node] {
                 return;
