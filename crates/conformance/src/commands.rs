@@ -11,11 +11,11 @@
 //! Placeholders: `{k}` a key, `{v}` a value, `{m}` a member or field, `{i}` a small integer of
 //! either sign, `{n}` a count from 0, `{big}` an integer at the edges, `{f}` a float, `{s}` a score
 //! (also infinite, also nonsense), `{r}` a score bound, `{x}` a lexical bound, `{ttl}` seconds far
-//! ahead, `{?}` a word that is nothing sensible, `{l}` a key of a sorted set whose scores
-//! are all `{z}`, as ranges by text require, `{id}` an id of a stream's entry that rises with the
-//! commands, `{g}` a consumer group, `{c}` a consumer. Choices do not nest.
+//! ahead, `{?}` a nonsense word, `{l}` a key of a sorted set whose scores are all `{z}`, as lexical
+//! ranges require, `{id}` an increasing stream ID, `{g}` a consumer group, `{c}` a consumer.
+//! Choices do not nest.
 //!
-//! With a chance of 1 in 40 an argument is dropped or doubled, so that arity is tried throughout.
+//! One command in 40 has an argument dropped or duplicated, to exercise arity checks.
 
 use ochre_base::rng::Rng;
 
@@ -28,7 +28,7 @@ pub struct Commands<'a> {
 }
 
 impl<'a> Commands<'a> {
-    /// Commands from the lines of `templates`, all equally often.
+    /// Creates a generator that picks uniformly from the lines of `templates`.
     pub fn new(templates: &'a str, seed: u64) -> Commands<'a> {
         let templates = templates.lines().map(str::trim).filter(|l| !l.is_empty()).collect();
         Commands { rng: Rng::new(seed), templates, made: 0 }
@@ -78,7 +78,7 @@ impl<'a> Commands<'a> {
         args
     }
 
-    /// One word of a template; `{a}{b}+` repeats both in turn as separate arguments.
+    /// Expands one template word. `{a}{b}+` repeats the pair as separate arguments.
     fn word(&mut self, piece: &str, args: &mut Vec<Vec<u8>>) {
         let (piece, times) = match piece.strip_suffix('+') {
             Some(piece) => (piece, 1 + self.rng.below(4)),
@@ -154,7 +154,7 @@ impl<'a> Commands<'a> {
                 4 => self.pick(&["-", "+"]),
                 _ => format!("[m{}", r % 25).into_bytes(),
             },
-            // Rising with the commands, so that entries can be added, and near what is there.
+            // IDs increase so that XADD succeeds, but stay close to existing entries.
             "id" => format!("{}-{}", 1 + self.made / 8 + r % 12, r % 3).into_bytes(),
             "g" => self.pick(&["g1", "g2", "g3"]),
             "c" => self.pick(&["c1", "c2", "c3"]),
@@ -165,7 +165,7 @@ impl<'a> Commands<'a> {
     }
 }
 
-/// The text before `end` and that after it.
+/// Splits `text` at the delimiter `end`.
 fn cut<'a>(text: &'a str, end: &str) -> (&'a str, &'a str) {
     text.split_once(end).unwrap_or((text, ""))
 }

@@ -1,7 +1,7 @@
 //! Helpers of the black-box tests in `tests/it` that need tests of their own.
 //!
 //! * [`commands`]: random commands from templates, for the differential tests;
-//! * [`mutate`]: broken byte streams, for the protocol's torture;
+//! * [`mutate`]: corrupted byte streams, for protocol stress tests;
 //! * [`linear`]: a checker of recorded histories against a sequential model;
 //! * [`model`]: that model, a few registers and lists.
 //!

@@ -1,7 +1,7 @@
 //! Checks that a recorded history is linearisable: that every operation can be given one moment
 //! between its call and its return such that the outcomes follow from the model in that order.
 //!
-//! The search is that of Wing and Gong with the memory of Lowe: depth first over which pending
+//! The search is that of Wing and Gong with Lowe's memoization: depth first over which pending
 //! operation comes next, never twice from the same pair of (operations done, state). Each client
 //! runs one operation at a time, so "operations done" is one position per client. An operation may
 //! come next when no other pending one returned before it was called.
@@ -17,7 +17,7 @@ use crate::model::{Op, Outcome, State};
 use std::collections::HashSet;
 use std::time::Duration;
 
-/// Pairs of positions and state that may be visited.
+/// Maximum number of search states to visit.
 const VISITS_MAX: usize = 5_000_000;
 
 /// One finished operation.
@@ -36,16 +36,15 @@ pub struct Event {
 /// The verdict on a history.
 #[derive(Debug)]
 pub enum Verdict {
-    /// There is such an order.
+    /// A valid sequential order exists.
     Linearisable,
-    /// There is none. The longest explanation found stops before these operations, of which each
-    /// client's next is given.
+    /// No valid order exists. Holds each client's next operation after the longest valid prefix.
     Violated(Vec<Event>),
     /// The search was aborted.
     Undecided,
 }
 
-/// Checks the operations of several clients, each in its own order, from a state.
+/// Checks whether the clients' histories are linearisable, starting from `initial`.
 pub fn check(clients: &[Vec<Event>], initial: &State) -> Verdict {
     let start = vec![0u32; clients.len()];
     let mut seen = HashSet::new();
@@ -66,8 +65,7 @@ pub fn check(clients: &[Vec<Event>], initial: &State) -> Verdict {
             Some((positions, next))
         };
         let open = candidates(clients, &positions);
-        // A read that is possible here may come first without harm to any other order: no other
-        // branch is needed.
+        // A read that is valid now can always go first, so no other branch is needed.
         let is_read = |(_, event): &(usize, &Event)| event.op.is_read(&event.outcome);
         let read = open.iter().copied().filter(is_read).find_map(next);
         let steps = match read {
@@ -96,7 +94,7 @@ fn candidates<'a>(clients: &'a [Vec<Event>], positions: &'a [u32]) -> Vec<(usize
     let Some(first_return) = first_return else { return Vec::new() };
     let open = pending(clients, positions).filter(|(_, event)| event.called <= first_return);
     let mut open: Vec<_> = open.collect();
-    // The one that returned first is most often the right one; the stack takes the last first.
+    // Try the earliest-returning operation first. The stack pops in reverse order.
     open.sort_by_key(|(_, event)| std::cmp::Reverse(event.returned));
     open
 }

@@ -1,8 +1,8 @@
 //! The sequential model behind the linearisability tests: a few registers and lists.
 //!
-//! [`State::apply`] says whether an operation may have had its recorded outcome in a state, and
-//! what the state is thereafter. An outcome that leaves room (a transaction aborted by WATCH) is
-//! allowed in every state and changes nothing.
+//! [`State::apply`] checks whether an operation's recorded outcome is possible in a state, and
+//! returns the next state. A transaction aborted by WATCH is allowed in every state and changes
+//! nothing.
 
 use std::collections::VecDeque;
 
@@ -43,17 +43,17 @@ pub enum Op {
 /// The server's reply.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Outcome {
-    /// OK, or true of a compare-and-set.
+    /// OK, or a successful compare-and-set.
     Done,
-    /// An error for a missing key; a compare-and-set that was aborted.
+    /// A missing-key error, or an aborted compare-and-set.
     Refused,
-    /// A number or nothing.
+    /// An integer or nil.
     Number(Option<i64>),
-    /// Numbers or nothings.
+    /// An array of integers or nils.
     Numbers(Vec<Option<i64>>),
     /// A popped element and the list it came from.
     Popped(Option<(usize, i64)>),
-    /// One for each command of a transaction.
+    /// The outcomes of a transaction's commands.
     Each(Vec<Outcome>),
 }
 
@@ -72,7 +72,7 @@ impl Op {
     }
 }
 
-/// The whole state.
+/// The contents of all registers and lists.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct State {
     registers: Vec<Option<i64>>,

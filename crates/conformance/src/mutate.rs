@@ -1,9 +1,9 @@
 //! Byte streams that almost follow the protocol.
 //!
 //! A stream begins as a few valid commands (multibulk and inline) and is then damaged: bits
-//! flipped, bytes dropped, doubled or inserted, lengths and counts made to lie, the end cut off.
-//! None of the commands it starts from can stop or change the server for others (no SHUTDOWN,
-//! CONFIG, CLIENT, DEBUG), and a few flipped bits do not make one of them.
+//! flipped, bytes dropped, doubled or inserted, lengths and counts falsified, the end cut off. None
+//! of the commands it starts from can stop or change the server for others (no SHUTDOWN, CONFIG,
+//! CLIENT, DEBUG), and a few flipped bits do not make one of them.
 
 use ochre_base::rng::Rng;
 use ochre_testkit::push_command;
@@ -28,7 +28,7 @@ const NUMBERS: &[&str] = &[
     "",
 ];
 
-/// One damaged stream.
+/// Generates one corrupted stream.
 pub fn stream(rng: &mut Rng) -> Vec<u8> {
     let mut out = Vec::new();
     for _ in 0..=rng.below(3) {
@@ -76,7 +76,7 @@ fn damage(rng: &mut Rng, out: &mut Vec<u8>) {
     }
 }
 
-/// Replaces the number behind one of the `*` or `$`.
+/// Falsifies the length after one `*` or `$`.
 fn lie(rng: &mut Rng, out: &mut Vec<u8>) {
     let marks: Vec<usize> =
         out.iter().enumerate().filter(|(_, b)| b"*$".contains(b)).map(|(i, _)| i).collect();

@@ -1,6 +1,6 @@
-//! Users and their rights, side by side with all three families: Ochre is told to follow the one that
-//! it is compared with, and must say the same, word by word.
-//! A leading `!` leaves Redis 7.0 out: it shows rules in an order of its own and knows fewer fields.
+//! ACL tests against Redis 7.0, Redis 8 and Valkey. With the matching `compat`, Ochre's replies
+//! must be identical. A leading `!` skips Redis 7.0, which orders rules differently and has fewer
+//! fields.
 
 use std::path::PathBuf;
 
@@ -522,7 +522,7 @@ fn the_file_of_users() {
     }
 }
 
-/// A program that is given a configuration file first, and the file.
+/// Starts a server with `text` as its configuration file. Returns the server and the file's path.
 fn with_file(program: &Program, compat: Option<&str>, text: &str) -> (Server, PathBuf) {
     let stamp = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_nanos();
     let folder = std::env::temp_dir().join(format!("ochre-users-{}-{stamp}", std::process::id()));
@@ -566,7 +566,7 @@ fn users_of_the_configuration_file() {
     }
 }
 
-/// Only what the configuration says of users is written back, and the password stays one line.
+/// CONFIG REWRITE adds no users that were not configured, and keeps a single password line.
 #[test]
 fn a_configuration_without_users_gets_none() {
     let (server, file) = with_file(&Program::Ochre, None, "requirepass one\n");
@@ -583,8 +583,7 @@ fn a_configuration_without_users_gets_none() {
     std::fs::remove_dir_all(file.parent().unwrap()).unwrap();
 }
 
-/// Users change while others of theirs send commands from all loops: what is refused is refused from
-/// the reply to ACL SETUSER on.
+/// An ACL change applies on all event loops by the time ACL SETUSER replies.
 #[test]
 fn a_change_holds_for_all_loops_at_once() {
     let server = Server::ochre(&["--io-threads", "4"]);

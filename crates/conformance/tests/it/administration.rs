@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Server, Value};
 
-/// Rounds of each test: the race is lost in some, when it can be lost at all.
+/// Rounds per test; enough to expose a race.
 const ROUNDS: usize = 40;
-/// Commands that a client sends at once.
+/// Number of commands per pipeline.
 const PIPELINE: usize = 500;
 
 /// A server with an event loop for the administrator and others for the clients.
@@ -19,8 +19,8 @@ fn server() -> (Server, Client) {
     (server, client)
 }
 
-/// Has a client of user `app` count as fast as it can, runs `order` with its id, and looks whether the counter moves
-/// afterwards.
+/// Runs `order` with the ID of a client of user `app` that keeps incrementing a counter. Checks
+/// that the counter then stops.
 fn stops_at_once(order: impl Fn(&mut Client, i64)) {
     let (server, mut admin) = server();
     for round in 0..ROUNDS {
@@ -45,7 +45,7 @@ fn stops_at_once(order: impl Fn(&mut Client, i64)) {
                 assert_eq!(later, counted, "round {round}: it went on after the answer");
             }
             over.store(true, Ordering::Relaxed);
-            // Whatever the order was, its connection goes now.
+            // Clean up the client's connection, whichever command was tested.
             admin.line("CLIENT UNPAUSE");
             admin.line(&format!("CLIENT KILL ID {id}"));
         });

@@ -45,7 +45,7 @@ fn names(folder: &Path) -> BTreeSet<String> {
     entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
 }
 
-/// Starts a server that is to fail; what it printed.
+/// Starts a server that must fail, and returns its output.
 fn fails_to_start(prefix: &[String], folder: &Folder, url: &str) -> String {
     let binary = Program::Ochre.find().unwrap();
     let binary = binary.to_str().unwrap();
@@ -71,7 +71,7 @@ fn a_folder_end_to_end() {
     let (work, backups) = (Folder::new("backup-work"), Folder::new("backup-folder"));
     let folder = backups.path().join("of/this/server");
     fs::create_dir_all(&folder).unwrap();
-    // Of the same hour, of other hours, days and weeks; and what is not ours.
+    // Create backups from the same hour and from other periods, plus unrelated files.
     let old = |stamp: &str| format!("ochre-00000000-{stamp}Z.rdb");
     let [a, b, c, d, e, f] = [
         "20200101T000000",
@@ -103,7 +103,7 @@ fn a_folder_end_to_end() {
     for (name, value) in [("hourly", "3"), ("daily", "2"), ("weekly", "3")] {
         assert_eq!(client.shown(&format!("CONFIG SET backup-keep-{name} {value}")), "OK");
     }
-    // The week has none yet, and after this one it has.
+    // This week has no backup yet, so one is due.
     assert_eq!(client.shown("CONFIG SET backup-schedule weekly"), "OK");
     assert_eq!(client.shown(&format!("CONFIG SET backup-url {url}")), "OK");
     wait_until("the first backup and its clean-up", || {
@@ -124,12 +124,12 @@ fn a_folder_end_to_end() {
     let next: i64 = backup_field(&mut client, "next_time").parse().unwrap();
     let last: i64 = backup_field(&mut client, "last_time").parse().unwrap();
     assert!(next > last && next - last <= 7 * 24 * 3600 && (next + 3 * 86_400) % 604_800 == 0);
-    // Snapshots that clients ask for are another thing.
+    // Backups do not count as RDB saves.
     assert_eq!(client.info("persistence", "rdb_saves"), "0");
     assert_eq!(client.shown("SAVE"), "OK");
     fs::remove_file(work.path().join("dump.rdb")).unwrap();
 
-    // A faster schedule, and a change that the next one holds.
+    // Shorten the schedule, and make a change that the next backup must contain.
     assert_eq!(client.shown("CONFIG SET backup-schedule 1"), "OK");
     await_backup(&mut client);
     client.cmd(&["SET", "more", "x"]);
@@ -138,7 +138,7 @@ fn a_folder_end_to_end() {
     await_backup(&mut client);
     stop(server);
 
-    // A new server begins with the newest.
+    // A new server restores the newest backup.
     let fresh = Folder::new("backup-fresh");
     let server = fresh.server(&["--restore-url", &format!("{url}/")]);
     assert_eq!(digest(&mut server.client()), changed);
@@ -148,7 +148,7 @@ fn a_folder_end_to_end() {
     let own = digest(&mut server.client());
     assert_eq!(server.client().shown("SAVE"), "OK");
     stop(server);
-    // With a data file it goes by that.
+    // A local data file takes precedence over the backup.
     let server = fresh.server(&["--restore-url", &url]);
     assert_eq!(digest(&mut server.client()), own);
     assert!(server.log().contains("Starting from dump.rdb; ignoring restore-url"));
@@ -170,7 +170,7 @@ fn a_folder_end_to_end() {
 fn a_broken_backup_is_not_restored() {
     let backups = Folder::new("backup-broken");
     let url = format!("file://{}", backups.path().display());
-    // The byte in the middle is one of the value.
+    // Without compression, the file's middle byte belongs to the value.
     let options = ["--backup-schedule", "weekly", "--rdbcompression", "no"];
     let server = Server::ochre(&[&options[..], &["--enable-protected-configs", "yes"]].concat());
     let mut client = server.client();
@@ -184,7 +184,7 @@ fn a_broken_backup_is_not_restored() {
     let mut broken = bytes.clone();
     let middle = broken.len() / 2;
     broken[middle] ^= 1;
-    // Two newer ones: one changed in a byte, one cut off.
+    // Add two newer backups: one corrupted and one truncated.
     let [newer, newest] = ["21000101T000000", "21000102T000000"]
         .map(|stamp| backups.path().join(format!("ochre-00000000-{stamp}Z.rdb")));
     fs::write(&newer, &broken).unwrap();
@@ -198,7 +198,7 @@ fn a_broken_backup_is_not_restored() {
     assert!(log.contains(&format!("Restored {name}")), "{log}");
     stop(server);
 
-    // Nothing else will do when it is named, or when there is nothing else.
+    // There is no fallback if the broken backup is named explicitly or is the only one.
     let fresh = Folder::new("backup-broken-named");
     let named = format!("file://{}", newer.display());
     let text = fails_to_start(&[], &fresh, &named);
@@ -216,7 +216,7 @@ fn a_broken_backup_is_not_restored() {
 #[test]
 fn failures_are_shown_and_tried_again() {
     let backups = Folder::new("backup-failure");
-    // Where the directory should be there is a file.
+    // A file occupies the backup directory's path.
     let place = backups.path().join("place");
     fs::write(&place, "x").unwrap();
     let url = format!("file://{}/inside", place.display());
@@ -260,7 +260,7 @@ fn the_end_waits_for_no_destination() {
     let prefix: Vec<&str> = environment.iter().map(String::as_str).collect();
     let options = ["--backup-url", "s3://bucket/x", "--backup-schedule", "1"];
     let mut server = Server::start_behind(&prefix, &Program::Ochre, &options);
-    // Its request has come: the server waits for the answer.
+    // After the accept, the server is waiting for a response.
     let (mut connection, _) = silent.accept().unwrap();
     assert!(connection.read(&mut [0; 100]).unwrap() > 0);
     let began = Instant::now();
@@ -293,7 +293,7 @@ impl Moto {
         moto
     }
 
-    /// The body of an answer that says all is well.
+    /// Sends an HTTP request. Returns the body of a successful response.
     fn request(&self, what: &str) -> Option<Vec<u8>> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).ok()?;
         let text = format!(
@@ -312,7 +312,7 @@ impl Moto {
 
 impl Drop for Moto {
     fn drop(&mut self) {
-        // One that has ended is as good.
+        // The process may have exited already.
         drop(self.child.kill());
         drop(self.child.wait());
         if std::thread::panicking() {
@@ -332,7 +332,7 @@ fn an_s3_server_end_to_end() {
     let server = Server::start_behind(&prefix, &Program::Ochre, &options);
     let mut client = server.client();
     client.cmd(&["CONFIG", "SET", "proto-max-bulk-len", "100mb"]);
-    // More than one part.
+    // Make the backup large enough for a multipart upload.
     client.cmd(&["SETRANGE", "large", "20000000", "end"]);
     client.cmd(&["RPUSH", "list", "a", "b", "c"]);
     let size = wait_until("a backup of all of it", || {
@@ -343,7 +343,7 @@ fn an_s3_server_end_to_end() {
     stop(server);
     let path = last.strip_prefix("s3:/").unwrap();
     assert_eq!(moto.request(&format!("GET {path}")).unwrap().len() as u64, size);
-    // Older ones of the same hour are gone.
+    // Older backups from the same hour were deleted.
     let listed = moto.request("GET /bucket?list-type=2&prefix=deep/").unwrap();
     let count = String::from_utf8_lossy(&listed).matches("<Key>").count();
     assert!((1..=2).contains(&count), "{count} objects");

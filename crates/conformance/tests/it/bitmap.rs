@@ -325,7 +325,7 @@ fn fields() {
 
 #[test]
 fn combinations_of_redis_8_2() {
-    // No peer here has them yet: pinned to the documentation.
+    // No reference server supports these yet, so the expected replies come from the documentation.
     check(
         r#"
         MSET x "\xf0\x0f" y "\xcc" z "\xaa"

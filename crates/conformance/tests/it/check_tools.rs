@@ -1,5 +1,5 @@
-//! The tools that check files, as programs: under their own names and as options of the server, on
-//! our files and on those of Redis and Valkey: R4.4.
+//! Tests of the RDB and AOF checkers, invoked by name and by option, on files from Ochre, Redis and
+//! Valkey: R4.4.
 
 use std::io::Write;
 use std::os::unix::fs::symlink;
@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use ochre_testkit::{Program, Server};
 
-/// Runs a program; its exit code and what it printed.
+/// Runs a program. Returns its exit code and output.
 fn run(program: &Path, args: &[&str], input: &str) -> (i32, String) {
     let mut child = Command::new(program)
         .args(args)
@@ -16,7 +16,7 @@ fn run(program: &Path, args: &[&str], input: &str) -> (i32, String) {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    // One that reads no answer may have ended.
+    // The program may exit without reading its input.
     drop(child.stdin.take().unwrap().write_all(input.as_bytes()));
     let output = child.wait_with_output().unwrap();
     (output.status.code().unwrap_or(-1), String::from_utf8_lossy(&output.stdout).into_owned())
@@ -26,7 +26,7 @@ fn ochre() -> PathBuf {
     Program::Ochre.find().unwrap()
 }
 
-/// A server with some data, saved, and a file of appended commands.
+/// Starts a server with data in both an RDB file and an AOF.
 fn with_data(program: &Program) -> Server {
     let server = Server::start(program, &["--appendonly", "yes"]);
     let mut client = server.client();
@@ -85,7 +85,7 @@ fn the_tools_have_names_of_their_own() {
     let (code, text) = run(&aof, &["--fix", manifest], "y\n");
     assert!(code == 0 && text.contains("Successfully truncated AOF"), "{text}");
     assert_eq!(run(&aof, &[manifest], "").0, 0);
-    // What was cut off is gone, the rest is there.
+    // Only the truncated tail is lost.
     let dir = server.dir().to_str().unwrap();
     let again = Server::ochre(&["--dir", dir, "--appendonly", "yes"]);
     let mut client = again.client();

@@ -117,7 +117,7 @@ fn list_has_the_peers_fields() {
     assert_eq!(value("id"), id.to_string());
 }
 
-/// `qbuf` of the caller is its whole command, whether or not the command came at once.
+/// The caller's `qbuf` counts its whole command, even if that arrived in pieces.
 #[test]
 fn a_command_in_two_pieces_counts_whole() {
     let server = Server::ochre(&[]);
@@ -170,7 +170,7 @@ fn pause_holds_writes_or_all() {
     assert_eq!(control.shown("GET k"), "(nil)");
     control.line("CLIENT UNPAUSE");
     assert_eq!(other.reply(), Value::Status(b"OK".to_vec()));
-    // A pause of all commands holds UNPAUSE too: it ends by its time.
+    // Pausing all commands also blocks UNPAUSE, so the pause ends by timeout.
     let start = Instant::now();
     control.line("CLIENT PAUSE 200 ALL");
     assert_eq!(other.shown("GET k"), "\"v\"");

@@ -2,8 +2,8 @@
 //! BullMQ, Celery, RQ.
 //!
 //! The scripts are in `clients/`, with their versions pinned. They are installed once under
-//! `target/clients` by pip and npm (and so is the S3 server that backups are tested against); that the registries, Python or Node.js are missing is a failure
-//! with a message, never a silent pass.
+//! `target/clients` by pip and npm (and so is the S3 server that backups are tested against); a
+//! missing registry, Python or Node.js fails the test.
 
 use crate::sentinel::watch::{Kind, Watcher, watch};
 use ochre_testkit::{NO_PASSWORD, Program, Server};
@@ -25,7 +25,7 @@ fn installed(name: &str) -> PathBuf {
     dir
 }
 
-/// Runs `install` unless the directory holds what the file `pinned` says; one process at a time.
+/// Runs `install` under a lock, unless `dir` already matches the versions in `pinned`.
 fn install_once(dir: &Path, pinned: &Path, install: impl FnOnce()) {
     let lock = File::create(dir.join("lock")).unwrap();
     lock.lock().unwrap();
@@ -56,7 +56,7 @@ fn python(script: &str) {
     python_with(script, &[server.port()]);
 }
 
-/// The programs of an environment of Python with the packages of a file, which are installed if need be.
+/// Returns the `bin` directory of a Python environment, installing `requirements` if needed.
 pub(crate) fn python_programs(name: &str, requirements: &str) -> PathBuf {
     let (dir, pinned) = (installed(name), scripts().join(requirements));
     install_once(&dir, &pinned, || {
@@ -69,12 +69,12 @@ pub(crate) fn python_programs(name: &str, requirements: &str) -> PathBuf {
     dir.join("venv/bin")
 }
 
-/// Runs a script with the ports that it is to use.
+/// Runs a Python script against the given ports.
 pub(crate) fn python_with(script: &str, ports: &[u16]) {
     run(Command::new(python_programs("python", "requirements.txt").join("python"))
         .arg(scripts().join(script))
         .args(ports.iter().map(u16::to_string))
-        // Else they would be left among the sources.
+        // Keep bytecode files out of the source tree.
         .env("PYTHONDONTWRITEBYTECODE", "1"));
 }
 
@@ -98,15 +98,15 @@ fn node(script: &str) {
     node_with(script, &[server.port()]);
 }
 
-/// Runs a script with the ports that it is to use.
+/// Runs a Node.js script against the given ports.
 pub(crate) fn node_with(script: &str, ports: &[u16]) {
     let (dir, pinned) = (installed("node"), scripts().join("package-lock.json"));
     install_once(&dir, &pinned, || {
         for file in ["package.json", "package-lock.json"] {
             fs::copy(scripts().join(file), dir.join(file)).unwrap();
         }
-        // Versions are those of the lock file. Not `npm ci`: optional parts that are compiled are
-        // omitted, and it would miss them.
+        // The lock file pins the versions. `npm ci` would fail because optional native packages are
+        // omitted.
         let options = ["--silent", "--no-audit", "--no-fund", "--ignore-scripts"];
         run(Command::new("npm")
             .args(["install", "--omit=optional"])
@@ -211,7 +211,7 @@ fn pipelines_and_transactions(
     assert_eq!(pipe.query::<(i64,)>(con)?, (7,));
     let (old, new): (i64, i64) = redis::pipe().atomic().get("p1").incr("p1", 1).query(con)?;
     assert_eq!((old, new), (1, 2));
-    // The first attempt is spoiled by another client, the second one succeeds.
+    // Another client's write aborts the first attempt; the second succeeds.
     let mut attempts = 0;
     let mut other = client.get_connection()?;
     let (value,): (i64,) = redis::transaction(con, &["p2"], |con, pipe| {

@@ -12,7 +12,7 @@ fn used(client: &mut Client) -> usize {
     client.info("memory", "used_memory").parse().unwrap()
 }
 
-/// Drops the connection when the server has closed it.
+/// Whether the server has closed the connection.
 fn is_closed(client: &mut Client) -> bool {
     client.patience(Duration::from_millis(50));
     client.try_cmd(&["PING"]).is_err_and(|error| error.kind() != std::io::ErrorKind::TimedOut)
@@ -50,7 +50,7 @@ fn a_client_that_never_reads_is_closed_at_the_hard_limit() {
         admin.cmd(&["SET", "k", &"v".repeat(10_000)]);
         admin.cmd(&["SET", "large", &"v".repeat(MB)]);
         let before = used(&mut admin);
-        // Small commands with middling replies, and few with large ones that are not copied.
+        // Test many medium replies, and a few large zero-copy replies.
         for (key, count) in [("k", 20_000), ("large", 200)] {
             let mut deaf = server.client();
             let id = id_of(&mut deaf);
@@ -72,7 +72,7 @@ fn a_client_that_never_reads_is_closed_at_the_hard_limit() {
     }
 }
 
-/// Nothing is sent or read any more, so only the server's own look can notice.
+/// With no traffic, only the server's periodic check can enforce the soft limit.
 #[test]
 fn a_silent_client_is_closed_after_the_seconds_of_the_soft_limit() {
     let server = Server::ochre(&["--client-output-buffer-limit", "normal 0 4mb 1"]);
@@ -86,7 +86,7 @@ fn a_silent_client_is_closed_after_the_seconds_of_the_soft_limit() {
     wait_until("it is closed", || (!is_connected(&mut admin, id)).then_some(()));
     assert!(began.elapsed() >= Duration::from_secs(1));
     assert_eq!(admin.info("stats", "client_output_buffer_limit_disconnections"), "1");
-    // One that reads in time may have as much.
+    // A client that reads in time may receive the same amount.
     let mut reader = server.client();
     reader.send_raw("GET large\r\n".repeat(40).as_bytes());
     for _ in 0..40 {
@@ -111,7 +111,7 @@ fn a_monitor_that_does_not_read_is_closed() {
 
 #[test]
 fn large_pipelines_with_large_replies_arrive_whole() {
-    // Commands around the size of the window in which they are run, and replies far above it.
+    // Use commands near the input window's size, and much larger replies.
     let server = Server::ochre(&[]);
     let mut client = server.client();
     for size in [1usize, 100, 4000, 4096, 5000, 17_000, 70_000] {
@@ -145,7 +145,7 @@ fn unread_bytes_are_limited() {
     // The server closes before all is sent.
     let _ = large.try_send_raw(&stream);
     wait_until("it is closed", || (!is_connected(&mut admin, id)).then_some(()));
-    // What is queued for EXEC counts as unread.
+    // Commands queued for EXEC count toward the query buffer limit.
     let mut queueing = server.client();
     queueing.line("MULTI");
     let value = "x".repeat(100_000);
@@ -153,11 +153,11 @@ fn unread_bytes_are_limited() {
     assert!(closed);
     assert_eq!(admin.info("stats", "client_query_buffer_limit_disconnections"), "2");
     assert!(server.log().contains("reached max query buffer length"));
-    // Below the limit it works.
+    // A command below the limit succeeds.
     assert_eq!(admin.cmd(&["SET", "k", &"x".repeat(900_000)]), Value::Status(b"OK".to_vec()));
 }
 
-/// Half a command costs what has come of it, not what it promises, for as long as it takes.
+/// A partial command uses memory for the bytes received, not for its declared length.
 #[test]
 fn half_a_command_costs_little() {
     let server = Server::ochre(&["--timeout", "1"]);
@@ -179,7 +179,7 @@ fn half_a_command_costs_little() {
     });
     let grown = used(&mut admin).saturating_sub(before);
     assert!(grown < 21 * 9 * MB, "{} MB", grown / MB);
-    // It is idle when it sends nothing more, whatever it has promised.
+    // A client that stalls in the middle of a command counts as idle.
     admin.line("CONFIG SET timeout 1");
     for client in &mut halves {
         assert_eq!(client.until_closed(), b"");
@@ -234,14 +234,15 @@ fn the_largest_clients_go_when_all_take_too_much() {
         let memory = field(&mut admin, largest, "tot-mem");
         assert!((5 * MB..6 * MB).contains(&memory), "{memory}");
         assert_eq!(admin.info("stats", "evicted_clients"), "0");
-        // 15.5 MB are held: without the largest it fits.
+        // The clients hold 15.5 MB; evicting the largest meets the limit.
         assert_eq!(admin.shown("CONFIG SET maxmemory-clients 12mb"), "OK");
         assert_eq!(large.until_closed(), b"");
         wait_until("it is counted", || {
             (admin.info("stats", "evicted_clients") == "1").then_some(())
         });
         assert!(is_connected(&mut admin, middle) && is_connected(&mut admin, small));
-        // Growth is noticed at once. It takes the middle one first, and at last the one that grew.
+        // Growth triggers eviction immediately: first of the medium client, then of the growing
+        // one.
         let mut growing = server.client();
         growing.line("MULTI");
         let value = "x".repeat(400_000);
@@ -254,7 +255,8 @@ fn the_largest_clients_go_when_all_take_too_much() {
             (!is_connected(&mut admin, middle)).then_some(())
         });
         assert!(is_connected(&mut admin, small));
-        // A part of maxmemory. What is spared counts, but stays.
+        // Set the limit as a percentage of maxmemory. NO-EVICT clients count toward it but are
+        // kept.
         admin.line("CLIENT NO-EVICT ON");
         admin.line("CONFIG SET maxmemory-clients 0 maxmemory 100mb");
         assert_eq!(admin.shown("CONFIG SET maxmemory-clients 7%"), "OK");
@@ -313,7 +315,7 @@ trait UntilReplies {
 }
 
 impl UntilReplies for Client {
-    /// Takes the given number of replies; returns their bytes.
+    /// Reads `count` replies and returns their total size in bytes.
     fn until_replies(&mut self, count: usize) -> usize {
         (0..count).map(|_| self.reply().bytes().map_or(0, <[u8]>::len)).sum()
     }

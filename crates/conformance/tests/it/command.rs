@@ -8,8 +8,8 @@ use ochre_testkit::{NO_PASSWORD, Program, Server, Value, line};
 const GROUPS: &[&str] =
     &["string", "list", "hash", "set", "sorted-set", "generic", "transactions", "connection"];
 
-/// Commands of those groups that stop or shake the server, wait forever, or need a subsystem that
-/// comes later (DUMP and RESTORE with RDB, WAIT with replication).
+/// Commands that the walk excludes: they disrupt the server, block forever, or are tested
+/// separately.
 const NOT_WALKED: &[&str] = &[
     "quit", "reset", "client", "hello", "auth", "dump", "restore", "migrate", "wait", "waitaof",
     "select", "sort", "sort_ro",
@@ -220,7 +220,7 @@ fn counts_lists_and_docs_agree_with_each_other() {
 
 #[test]
 fn redis_cli_and_benchmark_run() {
-    // The tools that a user points at the server first.
+    // Check the standard command-line tools.
     let server = Server::ochre(&[&NO_PASSWORD[..], &["--unixsocket", "s.sock"]].concat());
     let port = server.port().to_string();
     let tool = |name: &str, args: &[&str]| {

@@ -89,8 +89,7 @@ fn get_and_set() {
 
 #[test]
 fn get_walks_over_every_directive_of_redis_7() {
-    // Each directive that Redis 7.0 names is known here, or refused on purpose: those of
-    // subsystems that come later are listed, so that the list can only shrink on purpose.
+    // Every Redis 7.0 directive must be known or deliberately refused, except those listed here.
     const LATER: &[&str] = &[
         "tls-",
         "cluster-",

@@ -198,7 +198,7 @@ fn too_many_clients() {
         let server = if theirs { pair.theirs() } else { pair.ours() };
         let mut clients: Vec<_> = (0..3).map(|_| server.client()).collect();
         for client in &mut clients {
-            // The check at the start may still be closing its connection.
+            // The startup probe may still be closing its connection.
             let answer = client.try_cmd(&["PING"]);
             if answer.is_err() {
                 *client = server.client();

@@ -1,7 +1,6 @@
-//! SIGKILL at random moments: R4, I8. Some clients write all the time, and note what was
-//! acknowledged; the server is killed, started again in the same directory, and asked. Rounds
-//! follow one another in one directory, so that a start after a crash is what the next crash
-//! happens to.
+//! SIGKILL at random moments: R4, I8. Clients write continuously and record acknowledgements. The
+//! server is killed, restarted and checked. All rounds share one directory, so each crash hits a
+//! recovered server.
 //!
 //! Data written to the kernel survives a killed process, and no reply goes out before that,
 //! whatever `appendfsync` says; so nothing that was acknowledged may be missing in any of the
@@ -16,9 +15,9 @@ use ochre_testkit::{Client, Folder, Program, Server, Value};
 
 use crate::{PrintSeed, seed};
 
-/// Clients that write.
+/// Number of writing clients.
 const WRITERS: usize = 3;
-/// Rounds of one mode; `OCHRE_ROUNDS` asks for more.
+/// Default rounds per mode; `OCHRE_ROUNDS` overrides it.
 const ROUNDS: usize = 50;
 /// A server is killed at most this many milliseconds after its clients began.
 const LIFE_MS: u64 = 120;
@@ -35,7 +34,7 @@ enum Meanwhile {
     Save,
 }
 
-/// A server on what is in a directory, when it has loaded it.
+/// Starts a server on `folder` and waits until it has loaded.
 fn start(folder: &Folder, fsync: &str) -> Server {
     start_behind(folder, &[], fsync)
 }
@@ -57,7 +56,7 @@ fn beside_a_script_that_does_not_end() {
     for client in [&mut writer, &mut runner] {
         client.cmd(&["PING"]);
     }
-    // While the loop sleeps, both come, in this order.
+    // Both commands arrive, in this order, while the event loop sleeps.
     sleeper.send(&["DEBUG", "SLEEP", "0.3"]);
     std::thread::sleep(Duration::from_millis(100));
     writer.send(&["SET", "k", "v"]);
@@ -72,12 +71,12 @@ fn beside_a_script_that_does_not_end() {
 /// One writer's progress.
 #[derive(Default)]
 struct Writer {
-    /// The last value of its counter that was acknowledged, and the last that was asked for.
+    /// The counter's last acknowledged value and last requested value.
     acknowledged: AtomicU64,
     asked: AtomicU64,
 }
 
-/// Counts, in a transaction that also counts elsewhere, until the server is gone.
+/// Increments counters together in transactions until the server dies.
 fn write(writer: &Writer, port: u16, number: usize, seed: u64) {
     let Ok(mut client) = Client::try_connect(port) else { return };
     let mut rng = Rng::new(seed);
@@ -139,7 +138,7 @@ fn rounds(name: &str, fsync: &str, meanwhile: Meanwhile) {
     assert!(written > 0, "nothing was written, so nothing was tested");
 }
 
-/// Asks for what `meanwhile` says, again and again.
+/// Repeatedly triggers the background activity `meanwhile`.
 fn disturb(port: u16, meanwhile: Meanwhile, stop: &AtomicBool) {
     let command = match meanwhile {
         Meanwhile::Nothing => return,
@@ -147,14 +146,13 @@ fn disturb(port: u16, meanwhile: Meanwhile, stop: &AtomicBool) {
         Meanwhile::Save => "BGSAVE",
     };
     let Ok(mut client) = Client::try_connect(port) else { return };
-    // One that is in progress is refused, which is as good.
+    // An error for a save or rewrite already in progress is harmless.
     while !stop.load(Ordering::SeqCst) && client.try_cmd(&[command]).is_ok() {
         std::thread::sleep(Duration::from_millis(3));
     }
 }
 
-/// Nothing that was acknowledged is missing, nothing is there that was not asked for, and no transaction is there
-/// in part.
+/// Checks for lost acknowledged writes, unrequested writes and partial transactions.
 fn check(client: &mut Client, writers: &[Writer], what: &str) {
     for (number, writer) in writers.iter().enumerate() {
         let mut count = |name: &str| {
@@ -195,7 +193,7 @@ fn while_a_snapshot_is_taken() {
 fn files(folder: &Folder) -> (BTreeSet<String>, BTreeSet<String>) {
     let dir = folder.join("appendonlydir");
     let manifest = std::fs::read_to_string(dir.join("appendonly.aof.manifest")).unwrap();
-    // Those of the history may be gone already.
+    // History files may already be deleted.
     let lines = manifest.lines().filter(|line| !line.ends_with("type h"));
     let listed = lines.filter_map(|line| line.split(' ').nth(1));
     let there = std::fs::read_dir(dir).unwrap();
@@ -209,7 +207,7 @@ fn files(folder: &Folder) -> (BTreeSet<String>, BTreeSet<String>) {
 fn at_every_step_of_a_rewrite() {
     let folder = Folder::new("crash-steps");
     let writers: Vec<Writer> = (0..WRITERS).map(|_| Writer::default()).collect();
-    // One more than there are: the rewrite that survives ends the test.
+    // Continue until a rewrite runs out of crash points and completes.
     for step in 1..100 {
         let fault = format!("OCHRE_FAULT={step}");
         let mut server = start_behind(&folder, &["env", &fault], "always");
@@ -226,7 +224,7 @@ fn at_every_step_of_a_rewrite() {
         check(&mut server.client(), &writers, &format!("step {step}"));
         let (there, listed) = files(&folder);
         assert!(listed.is_subset(&there), "step {step}: {listed:?} of {there:?}");
-        // The next one uses or removes what was begun.
+        // The next rewrite reuses or removes the leftover files.
         assert!(rewrite(&mut server), "step {step}: the server has ended");
         let (there, listed) = files(&folder);
         assert_eq!(there, listed, "step {step}: files that nobody will remove");
@@ -238,7 +236,7 @@ fn at_every_step_of_a_rewrite() {
     panic!("a rewrite has fewer steps than that");
 }
 
-/// Has the file rewritten. Returns false if the server did not survive it.
+/// Triggers an AOF rewrite. Returns false if the server died.
 fn rewrite(server: &mut Server) -> bool {
     let mut client = server.client();
     if client.try_cmd(&["BGREWRITEAOF"]).is_err() {

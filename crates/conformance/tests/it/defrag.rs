@@ -1,4 +1,4 @@
-//! Active defragmentation: memory comes back, and the data stays as it is.
+//! Active defragmentation releases memory without changing the data.
 
 use std::collections::BTreeSet;
 

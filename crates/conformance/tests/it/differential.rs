@@ -1,19 +1,19 @@
 //! A few thousand random commands of each family against redis-server 7.0, then everything is read
-//! back and compared: I5. Fewer of them go to Redis 8.0 and Valkey 9.1, beside an Ochre with the `compat` of each.
-//! `OCHRE_SEED` is the seed, or `random`; it is printed on failure.
+//! back and compared: I5. Fewer of them go to Redis 8.0 and Valkey 9.1, with the matching `compat`
+//! in Ochre. `OCHRE_SEED` is the seed, or `random`; it is printed on failure.
 
 use crate::{PrintSeed, redis7_pair, seed, tiny_thresholds};
 use ochre_conformance::commands::Commands;
 use ochre_testkit::Program;
 use ochre_testkit::oracle::{Norm, Pair, Resp};
 
-/// Commands of one run: two runs for each family, packed and unpacked. `OCHRE_COMMANDS` asks for more.
+/// Number of commands per run; `OCHRE_COMMANDS` overrides it. Each family runs packed and unpacked.
 fn commands_of_a_run() -> usize {
     let asked = std::env::var("OCHRE_COMMANDS").ok();
     asked.map_or(3000, |text| text.parse().expect("OCHRE_COMMANDS is a number"))
 }
 
-/// Part of the commands that newer peers get.
+/// Divisor of the command count for runs against newer servers.
 const NEWER_SHARE: usize = 10;
 
 const STRINGS: &str = "
@@ -343,9 +343,9 @@ fn norms(args: &[Vec<u8>]) -> Vec<Norm> {
         b"ZRANK" | b"ZREVRANK" => vec![Norm::Code],
         // Valkey 9.1 names the member that is missing.
         b"GEOSEARCH" | b"GEOSEARCHSTORE" | b"GEORADIUSBYMEMBER" => vec![Norm::Float, Norm::Code],
-        // The list of signs that the text names differs.
+        // The special IDs listed in the error text differ between releases.
         b"XREAD" | b"XREADGROUP" | b"DEBUG" => vec![Norm::Code],
-        // A pattern without a sign to replace asks for no order, which a set then has none of.
+        // A BY pattern without `*` disables sorting, so a set's order is unspecified.
         b"SORT" | b"SORT_RO" if is_unsorted(args) => vec![Norm::Size],
         // From Redis 7.2 on, a large set answers with its last members when the offset is negative, and a small one with
         // none.
@@ -369,7 +369,7 @@ fn is_unsorted(args: &[Vec<u8>]) -> bool {
         && !args.iter().any(|arg| arg == b"STORE")
 }
 
-/// Whether these are ends and a unit as 7.0 takes them.
+/// Whether `args` are a range and unit that Redis 7.0 accepts.
 fn is_part(args: &[Vec<u8>]) -> bool {
     let is_int = |arg: &Vec<u8>| ochre_base::num::parse_i64(arg).is_some();
     match args {
@@ -411,7 +411,7 @@ fn compare(pair: &mut Pair, templates: &str, round: u64, count: usize) {
     for i in 0..count {
         let args = commands.next_command();
         let name = args[0].to_ascii_uppercase();
-        // Within MULTI these are refused, which spoils the transaction only in newer releases.
+        // Within MULTI these are refused, which aborts the transaction only in newer releases.
         if in_multi && (name == b"MULTI" || name == b"WATCH") {
             continue;
         }
@@ -432,7 +432,7 @@ fn compare(pair: &mut Pair, templates: &str, round: u64, count: usize) {
     }
 }
 
-/// These families of commands against a newer peer.
+/// Compares the given command families with a newer server.
 fn newer(peer: &Program, compat: &str, families: &[&str]) {
     if peer.find().is_none() {
         println!("not compared: {} is not installed (see PEERS_DIR)", peer.name());
@@ -481,7 +481,7 @@ fn read_back(pair: &mut Pair) {
         }
     }
     pair.run(&["SELECT", "0"], &[]);
-    // Newer releases write scores in another way into the sum.
+    // Newer releases format scores differently in the digest.
     if pair.theirs().name() == Program::Redis7.name() {
         pair.run(&["DEBUG", "DIGEST"], &[]);
     }
@@ -548,8 +548,8 @@ fn mixed() {
     differential(MIXED);
 }
 
-/// Without places and streams: Redis 8.0 shows coordinates with other digits, and computes the lag of a group in another
-/// way when the group's `entries-read` is wrong.
+/// Excludes geo and streams: Redis 8.0 shows coordinates with other digits, and computes the lag of
+/// a group in another way when the group's `entries-read` is wrong.
 #[test]
 fn redis_8() {
     newer(&Program::Redis8, "redis-8", &FAMILIES);

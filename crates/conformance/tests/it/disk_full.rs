@@ -1,9 +1,7 @@
-//! A disk that is full: what is refused, what is still answered, what is on disk afterwards, and
-//! how it continues when there is room: R4.
+//! Behavior on a full disk, and recovery once space is available: R4.
 //!
-//! No file of the server may grow beyond a limit of its process (RLIMIT_FSIZE): writes there are cut short and
-//! then fail, as they do on a full disk. The signal that comes with it is ignored from the start on. Room comes
-//! back by raising the limit from outside.
+//! RLIMIT_FSIZE simulates the full disk: writes are truncated and then fail. SIGXFSZ is ignored.
+//! Raising the limit simulates freeing space.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,14 +9,14 @@ use std::time::{Duration, Instant};
 
 use ochre_testkit::{Client, Folder, Program, Server, Value};
 
-/// Longest time until something is to be seen.
+/// Timeout for an expected condition.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Bytes that a file may have until there is room again.
+/// File size limit while the disk is full, in bytes.
 const LIMIT: usize = 256 << 10;
 const LIMITED: [&str; 4] =
     ["sh", "-c", "trap '' XFSZ; exec prlimit --fsize=262144: \"$@\"", "limited"];
 
-/// A server that has loaded what is there.
+/// Starts a server on `folder` and waits until it has loaded.
 fn start(folder: &Folder, prefix: &[&str], options: &[&str]) -> Server {
     folder.run_behind(prefix, &Program::Ochre, options)
 }
@@ -59,7 +57,7 @@ fn make_room(server: &Server) {
     assert!(status.unwrap().success());
 }
 
-/// Some 1 KB that differs from key to key, and is not compressed away.
+/// An incompressible value of about 1 KB, unique to `n`.
 fn value(n: usize) -> String {
     (0..128).map(|at| format!("{:08x}", (n * 131 + at).wrapping_mul(0x9E37_79B1) as u32)).collect()
 }
@@ -105,7 +103,7 @@ fn the_append_only_file_goes_on_when_there_is_room() {
     await_that("writes are taken again", || client.cmd(&["SET", "after", "x"]) == ok("OK"));
     await_that("it says so", || info(&mut client, "aof_last_write_status") == "ok");
     server.kill();
-    // All that was acknowledged, also what came when it could not be written at once.
+    // All acknowledged writes survive, including those whose disk write was delayed.
     let server = start(&folder, &[], &options);
     let mut client = server.client();
     assert!((0..count).all(|n| has(&mut client, n)));
@@ -144,8 +142,8 @@ fn what_was_written_before_the_disk_was_full_is_whole() {
     let mut server = start(&folder, &LIMITED, &options);
     let (count, _) = fill(&mut server.client());
     server.kill();
-    // It may have been killed between another attempt and cutting it back. The reply to the write
-    // that failed was on its way, as it is with Redis and Valkey; all others are there.
+    // The kill may fall between a write attempt and its truncation. As in Redis and Valkey, the
+    // failed write may have been acknowledged; all others must survive.
     let server = start(&folder, &[], &options);
     let mut client = server.client();
     assert!((0..count - 1).all(|n| has(&mut client, n)));

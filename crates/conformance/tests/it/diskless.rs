@@ -1,5 +1,5 @@
 //! Full synchronisations without a file: `repl-diskless-sync` and similar on a primary,
-//! `repl-diskless-load swapdb` on a replica, and what a replica does whose disk fails.
+//! `repl-diskless-load swapdb` on a replica, and disk failures on a replica.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use ochre_testkit::{Client, Program, Server, Value};
 
 use crate::replica::{await_link, follow, is_linked, same, write};
 
-/// A primary of ours that sends snapshots without a file, this many seconds after it is asked to.
+/// Starts an Ochre primary with diskless sync and a delay of `delay` seconds.
 fn primary(delay: &str, options: &[&str]) -> Server {
     let mut all = vec!["--enable-debug-command", "yes", "--repl-diskless-sync-delay", delay];
     all.extend_from_slice(options);
@@ -32,7 +32,7 @@ fn state(client: &mut Client) -> String {
     state.unwrap_or_default().to_owned()
 }
 
-/// Some megabytes of keys that do not shrink.
+/// Writes a few megabytes of incompressible data.
 fn fill(client: &mut Client, keys: usize) {
     for n in 0..keys {
         let value: String =
@@ -44,7 +44,7 @@ fn fill(client: &mut Client, keys: usize) {
     }
 }
 
-/// A replica that is a bare connection: it says what it can, and asks for all.
+/// Opens a fake replica connection that announces `capa` and requests a full sync.
 fn bare(primary: &Server, capa: &[&str]) -> Client {
     let mut link = primary.client();
     for word in capa {
@@ -56,7 +56,7 @@ fn bare(primary: &Server, capa: &[&str]) -> Client {
     link
 }
 
-/// A line, empty ones skipped.
+/// Reads the next non-empty line.
 fn line(link: &mut Client) -> String {
     let mut text = String::new();
     loop {
@@ -74,7 +74,7 @@ fn servers_of_both_families_take_a_stream() {
     let mut client = primary.client();
     write(&mut client, 1, 2000);
     fill(&mut client, 3000);
-    // A channel of its own for the snapshot is offered, and is not taken.
+    // Dual-channel replication is offered but not used.
     let programs = [
         (Program::Redis7, &[][..]),
         (Program::Redis7, &["--repl-diskless-load", "swapdb"]),
@@ -121,7 +121,7 @@ fn the_stream_ends_with_its_mark_and_the_log_waits_for_an_acknowledgement() {
     }
     assert!(payload.starts_with(b"REDIS") || payload.starts_with(b"VALKEY"));
     wait_until("it counts as online", || (state(&mut client) == "online").then_some(()));
-    // The log is held back until it says that it has loaded the snapshot.
+    // The stream is withheld until the replica acknowledges the snapshot.
     let early = link.reply_within(Duration::from_millis(300));
     assert!(matches!(early, Ok(None)), "{early:?}");
     link.send(&["REPLCONF", "ACK", &offset.to_string()]);
@@ -142,7 +142,7 @@ fn replicas_that_cannot_take_a_stream_get_a_file() {
     let bytes: usize = announced.strip_prefix('$').and_then(|n| n.parse().ok()).expect("a size");
     assert!(link.raw(bytes).starts_with(b"REDIS"));
     assert!(primary.log().contains("Starting BGSAVE for SYNC with target: disk"));
-    // And all of them when the directive says so.
+    // With diskless sync disabled, all replicas get a file-based snapshot.
     client.cmd(&["CONFIG", "SET", "repl-diskless-sync", "no"]);
     let mut link = bare(&primary, &["eof", "psync2"]);
     assert!(line(&mut link).starts_with("+FULLRESYNC "));
@@ -151,7 +151,7 @@ fn replicas_that_cannot_take_a_stream_get_a_file() {
 
 #[test]
 fn replicas_that_come_together_share_a_snapshot() {
-    // They would wait for an hour, but three are enough.
+    // Three waiting replicas start the transfer despite the one-hour delay.
     let primary = primary("3600", &["--repl-diskless-sync-max-replicas", "3"]);
     let mut client = primary.client();
     write(&mut client, 5, 300);
@@ -173,7 +173,7 @@ fn replicas_that_come_together_share_a_snapshot() {
     let log = primary.log();
     assert_eq!(log.matches("target: replicas sockets").count(), 1, "{log}");
     assert!(log.contains("Delay next BGSAVE for diskless SYNC"), "{log}");
-    // The delay alone brings one too.
+    // The transfer also starts when the delay expires.
     client.cmd(&["CONFIG", "SET", "repl-diskless-sync-delay", "1"]);
     let began = Instant::now();
     let late = replica(&Program::Ochre, &[]);
@@ -188,7 +188,7 @@ fn who_comes_during_a_transfer_waits_for_the_next() {
     let primary = primary("0", &["--repl-timeout", "30"]);
     let mut client = primary.client();
     fill(&mut client, 20_000);
-    // One that does not read holds the snapshot up.
+    // A replica that does not read stalls the snapshot.
     let mut stalled = bare(&primary, &["eof", "psync2"]);
     assert!(line(&mut stalled).starts_with("+FULLRESYNC "));
     wait_until("a snapshot is under way", || {
@@ -243,7 +243,7 @@ fn when_replicas_are_too_slow_for_the_writes_the_next_snapshot_goes_by_a_file() 
     wait_until("a snapshot is under way", || {
         (client.info("persistence", "rdb_bgsave_in_progress") == "1").then_some(())
     });
-    // Each key that changes is kept as it was; that has a limit.
+    // The snapshot captures each changed key's old value, up to a memory limit.
     fill(&mut client, 80_000);
     wait_until("it is given up", || {
         primary.log().contains("the replicas are too slow").then_some(())
@@ -265,7 +265,7 @@ fn a_client_that_wants_no_stream_is_closed_after_its_snapshot() {
     assert!(all.ends_with(&all[start..start + 40]));
 }
 
-/// A replica with data that is to be replaced, and a primary whose history is the same or another one.
+/// Tests a `swapdb` load over existing data. `is_same` keeps the replication ID.
 fn swap(is_same: bool, fails: bool) {
     let primary = primary("0", &["--repl-backlog-size", "65536"]);
     let mut client = primary.client();
@@ -281,12 +281,12 @@ fn swap(is_same: bool, fails: bool) {
     same(&mut client, &mut [&mut theirs]);
     let mut watcher = server.client();
     if !is_same {
-        // It becomes a server of its own; what it has is another history then.
+        // Promotion gives the replica a different replication ID.
         theirs.cmd(&["REPLICAOF", "NO", "ONE"]);
         theirs.cmd(&["SET", "own", "1"]);
     }
-    // It falls behind by more than the backlog holds.
-    // Long enough to be seen, and for a broken link to be noticed: that is when something is sent, once a second.
+    // The replica falls behind the backlog. Slow its load enough to observe it, and to detect a
+    // broken link at the next once-a-second send.
     theirs.cmd(&["CONFIG", "SET", "key-load-delay", "3000"]);
     theirs.cmd(&["REPLICAOF", "127.0.0.1", "1"]);
     watcher.cmd(&["WATCH", "fresh"]);
@@ -352,7 +352,7 @@ fn a_transfer_that_fails_leaves_the_old_data() {
     swap(false, true);
 }
 
-/// One full disk must not end all replicas: a replica whose snapshots fail continues, and says so.
+/// A replica whose saves fail keeps replicating and reports the error.
 #[test]
 fn a_replica_that_cannot_write_to_its_disk_goes_on() {
     let primary = primary("0", &[]);
@@ -373,14 +373,14 @@ fn a_replica_that_cannot_write_to_its_disk_goes_on() {
     assert!(server.log().contains(text), "{}", server.log());
     let shown = theirs.info("replication", "replica_disk_error");
     assert_eq!(shown, "the last snapshot failed");
-    // Its own clients are told; but they may not write to a replica in any case.
+    // The replica's own clients get the error, once it is made writable.
     theirs.cmd(&["CONFIG", "SET", "replica-read-only", "no"]);
     assert!(theirs.shown("SET k w").contains("MISCONF"));
     theirs.cmd(&["REPLICAOF", "NO", "ONE"]);
     assert!(server.log().contains("but it could not save its data"), "{}", server.log());
 }
 
-/// A replica has its data on disk as soon as it has it at all.
+/// A replica's data is on disk as soon as its first synchronization completes.
 #[test]
 fn a_replica_that_was_killed_after_its_first_synchronisation_has_the_data() {
     let primary = primary("0", &[]);
@@ -399,7 +399,7 @@ fn a_replica_that_was_killed_after_its_first_synchronisation_has_the_data() {
     }
 }
 
-/// `rdb-del-sync-files`: where nothing is kept on disk, the primary's snapshot is not, either.
+/// With `rdb-del-sync-files` and no persistence, the received snapshot is deleted.
 #[test]
 fn the_snapshot_of_a_synchronisation_is_removed_where_nothing_is_kept() {
     let primary = primary("0", &[]);

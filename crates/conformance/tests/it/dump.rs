@@ -1,5 +1,4 @@
-//! DUMP and RESTORE: R4.1, payloads of real servers here and ours there, with equal DEBUG DIGEST-VALUE
-//! and equal reads.
+//! DUMP and RESTORE between Ochre, Redis and Valkey, checked by digests and reads: R4.1.
 
 use crate::redis7_pair;
 use ochre_testkit::oracle::{Norm, Resp};
@@ -10,7 +9,7 @@ const DEBUG: [&str; 2] = ["--enable-debug-command", "yes"];
 /// `hello`, as redis-server 7.0.15 dumps it.
 const HELLO: &[u8] = b"\x00\x05hello\x0A\x00\x63\x72\xDF\x76\x65\x34\x20\x0A";
 
-/// `rdbcompression` is examined by each DUMP, here and there; what comes of either loads.
+/// DUMP honors `rdbcompression` on both servers, and both kinds of payload can be restored.
 #[test]
 fn payloads_are_compressed_when_snapshots_are() {
     let mut pair = redis7_pair(&DEBUG);
@@ -92,7 +91,7 @@ fn options_and_errors() {
     pair.finish();
 }
 
-/// Payloads whose sums are right and whose values are not: all are refused by both.
+/// Both servers refuse payloads with a valid checksum but an invalid value.
 #[test]
 fn broken_values_are_refused() {
     let mut pair = redis7_pair(&[]);
@@ -109,7 +108,7 @@ fn broken_values_are_refused() {
         payload.extend_from_slice(&10_u16.to_le_bytes());
         let sum = crc64(&payload);
         payload.extend_from_slice(&sum.to_le_bytes());
-        // Redis checks the insides only where it is told to.
+        // Redis validates payload contents only with this setting.
         pair.run(&["CONFIG", "SET", "sanitize-dump-payload", "yes"], &[Norm::Any]);
         pair.run(&[&b"RESTORE"[..], b"k", b"0", &payload[..]], &[]);
     }
@@ -292,7 +291,7 @@ fn seen(client: &mut Client, key: &[u8], digest: bool) -> Vec<Value> {
         }
         "stream" => {
             let info = client.cmd(&[&b"XINFO"[..], b"STREAM", key]);
-            // The nodes of the index are each server's own.
+            // The number of index nodes is implementation-specific.
             let items = info.items().unwrap_or_default();
             let pairs = items
                 .chunks(2)
@@ -327,7 +326,7 @@ fn carry(from: &mut Client, to: &mut Client, what: &str) {
     }
 }
 
-/// From a peer here, from here back to the peer; with large and with small thresholds.
+/// Moves keys from a peer to Ochre and back, with large and small encoding thresholds.
 fn both_ways(peer: &Program, compat: &str) {
     if peer.find().is_none() {
         println!("not compared: {} is not installed (see PEERS_DIR)", peer.name());
@@ -350,7 +349,7 @@ fn both_ways(peer: &Program, compat: &str) {
         carry(&mut theirs, &mut ours, &format!("{} to ochre", peer.name()));
         theirs.cmd(&["FLUSHALL"]);
         carry(&mut ours, &mut theirs, &format!("ochre to {}", peer.name()));
-        // What was made here, not restored.
+        // Also test values that Ochre created itself.
         ours.cmd(&["FLUSHALL"]);
         theirs.cmd(&["FLUSHALL"]);
         fill(&mut ours, newer);
@@ -373,7 +372,7 @@ fn with_valkey_9() {
     both_ways(&Program::Valkey9, "valkey-9");
 }
 
-/// The form of Redis 7.2, which is the default, for both families.
+/// Both Redis and Valkey can restore payloads in the default format.
 #[test]
 fn the_default_is_read_by_both_families() {
     for peer in [Program::Redis8, Program::Valkey9] {
@@ -388,8 +387,8 @@ fn the_default_is_read_by_both_families() {
     }
 }
 
-/// Redis 8's payloads go to Valkey and back by way of us, hashes with expiring fields included, which
-/// neither takes from the other.
+/// Ochre translates payloads between Redis 8 and Valkey, including their incompatible hash field
+/// TTLs.
 #[test]
 fn between_the_families() {
     if Program::Redis8.find().is_none() || Program::Valkey9.find().is_none() {
@@ -422,8 +421,8 @@ fn events() {
     pair.finish();
 }
 
-/// Entries that were given back (XNACK) belong to no consumer, which no other server knows: they travel
-/// with a consumer without name, and come back as they were.
+/// Entries released by XNACK have no consumer, which other servers cannot represent. They
+/// round-trip under a consumer with an empty name.
 #[test]
 fn entries_that_were_given_back() {
     let server = Server::ochre(&[]);
@@ -450,15 +449,15 @@ fn entries_that_were_given_back() {
             let reply = clients[to].cmd(&[&b"RESTORE"[..], b"x", b"0", payload, b"REPLACE"]);
             assert!(reply.error().is_none(), "{}: {reply:?}", peer.name());
         }
-        // The times since delivery go on.
+        // Idle times keep advancing, so ignore the digits.
         let shown = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
         assert_eq!(shown(&as_peer.shown("XPENDING x g - + 10")), shown(&pending));
         assert_eq!(theirs.integer("XLEN x"), 5);
     }
 }
 
-/// A few elements are in one buffer here, long ones too. What OBJECT ENCODING says, and under which
-/// type a value is saved, follows the thresholds anyway, and stays when the long element is gone.
+/// Ochre packs small collections even if elements are long. OBJECT ENCODING and the saved type
+/// still follow the thresholds, and do not revert when the long element is removed.
 #[test]
 fn small_values_with_long_elements_are_named_as_by_the_peers() {
     let long = "x".repeat(100);

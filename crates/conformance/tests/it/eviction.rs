@@ -53,7 +53,7 @@ fn fill(server: &Server, expire: bool) -> (Client, i64) {
         assert_eq!(reply, Value::Status(b"OK".to_vec()), "key {i}");
         if i % 1000 == 0 {
             let used: i64 = client.info("memory", "used_memory").parse().unwrap();
-            // Exceeded by no more than 1 %.
+            // Memory exceeds the limit by at most 1 %.
             assert!(used <= limit + limit / 100, "{used} of {limit}");
         }
     }
@@ -81,7 +81,7 @@ fn every_policy_that_may_evict_does() {
         let server = Server::ochre(&["--maxmemory-policy", policy]);
         let (mut client, _) = fill(&server, policy.starts_with("volatile"));
         if policy == "volatile-ttl" {
-            // The nearest deadlines went first: the last keys are (nearly all) there.
+            // The keys closest to expiry were evicted first, so nearly all of the last keys remain.
             let there: i64 =
                 (WRITTEN - 1000..WRITTEN).map(|i| client.integer(&format!("EXISTS key:{i}"))).sum();
             assert!(there >= 990, "{there} of the last 1000");
@@ -131,7 +131,7 @@ fn lru_and_lfu_keep_what_is_used() {
                 client.reply();
             }
             if policy == "allkeys-lru" {
-                // The LRU clock has a resolution: without time passing nothing can be told apart.
+                // Let the LRU clock advance, so that access times differ.
                 client.line("BLPOP none 0.3");
             }
         }

@@ -1,9 +1,10 @@
 //! Failovers while clients write: downtime and lost writes.
 //!
-//! Three sentinels, a primary and two replicas. Clients ask the sentinels where to write, as the libraries do, and wait for
-//! one replica after each write: such a write is *confirmed*. Promised is that no confirmed write is lost when the primary
-//! dies, since the sentinels take the replica that is ahead; and that a primary which was cut off, with
-//! `min-replicas-to-write`, loses no more than `min-replicas-max-lag` says. A primary that hands over loses nothing.
+//! Three sentinels, a primary and two replicas. Clients ask the sentinels where to write, as the
+//! libraries do, and wait for one replica after each write: such a write is *confirmed*. No
+//! confirmed write may be lost when the primary dies, since the sentinels promote the replica that
+//! is ahead. A primary which was cut off, with `min-replicas-to-write`, loses no more than
+//! `min-replicas-max-lag` seconds of writes. A primary that hands over loses nothing.
 //!
 //! `OCHRE_ROUNDS` asks for more rounds.
 
@@ -19,9 +20,9 @@ use crate::replica::{await_link, follow, ochre, same};
 use crate::sentinel::settled;
 use crate::sentinel::watch::{Kind, Watcher, eventually};
 
-/// Rounds unless more are asked for.
+/// Default number of rounds.
 const ROUNDS: usize = 3;
-/// Clients that write.
+/// Number of writing clients.
 const WRITERS: usize = 4;
 /// `down-after-milliseconds`
 const DOWN_AFTER: Duration = Duration::from_millis(1000);
@@ -99,7 +100,7 @@ impl Traffic {
         taken.iter().find(|(port, _)| is_it(*port)).map(|(_, at)| *at)
     }
 
-    /// Writes until it is over, wherever the sentinels say.
+    /// Writes to the primary that the sentinels report, until the test ends.
     fn write(&self, writer: usize, sentinels: &[u16]) {
         let mut count = 0;
         while !self.over.load(Ordering::Relaxed) {
@@ -111,7 +112,7 @@ impl Traffic {
         }
     }
 
-    /// Writes to one server until it does not take it.
+    /// Writes to one server until a write fails.
     fn write_to(&self, port: u16, client: &mut Client, writer: usize, count: &mut usize) {
         while !self.over.load(Ordering::Relaxed) {
             *count += 1;
@@ -139,7 +140,7 @@ impl Traffic {
     }
 }
 
-/// A connection that gives up soon: a server that stalls is to be left.
+/// Connects with a short timeout, so that the writer abandons a stalled server.
 fn connect(port: u16) -> Option<Client> {
     let mut client = Client::try_connect(port).ok()?;
     client.patience(Duration::from_secs(2));
@@ -162,7 +163,7 @@ fn missing(client: &mut Client, keys: &[String]) -> Vec<String> {
     missing
 }
 
-/// A server that is started again where another was: on its port, without its data.
+/// A replacement server on the same port, without the old data.
 struct Again(Child);
 
 impl Again {
@@ -222,7 +223,7 @@ fn killed() -> Duration {
     outage
 }
 
-/// All agree, nothing that was confirmed is lost, and all have the same data.
+/// Checks that the sentinels agree, no confirmed write is lost, and all servers have the same data.
 fn check_end(servers: &[Server], watchers: &[Watcher], old: u16, confirmed: &[String]) {
     eventually("all sentinels name one", || {
         let named: Vec<u16> = watchers.iter().map(Watcher::primary_port).collect();
@@ -272,14 +273,14 @@ fn write_loyally(mut client: Client, writer: usize) -> Loyal {
                 loyal.refusal = Some(String::from_utf8_lossy(&text).into_owned());
                 break;
             }
-            // Cut off, by the sentinel that leads the server back.
+            // A sentinel disconnected the client while demoting the server.
             _ => break,
         }
     }
     loyal
 }
 
-/// A primary that stalls while another takes over, and then continues as if nothing had been.
+/// Stalls a primary during a failover, then resumes it.
 fn split() {
     let lag = LAG_MAX.as_secs().to_string();
     let (servers, watchers) =
@@ -324,7 +325,7 @@ fn split() {
         let keys: Vec<String> = loyal.taken.iter().map(|(key, _)| key.clone()).collect();
         let lost = missing(&mut primary, &keys);
         for (key, at) in loyal.taken.iter().filter(|(key, _)| lost.contains(key)) {
-            // No replica had acknowledged anything for longer than the lag before it went on.
+            // When the primary resumed, no replica had acknowledged within the maximum lag.
             let is_within =
                 *at <= stopped_at + LAG_MAX || (*at >= resumed_at && *at <= resumed_at + LAG_MAX);
             assert!(is_within, "{key} was taken {:?} after the stop", *at - stopped_at);

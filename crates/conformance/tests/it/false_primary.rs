@@ -21,7 +21,7 @@ fn start(announced: &'static str) -> u16 {
             let mut open = Vec::new();
             for stream in listener.incoming() {
                 let mut stream = stream.unwrap();
-                // A replica that has given up is another one soon.
+                // A replica that aborts will reconnect.
                 if converse(&mut stream, announced).is_ok() {
                     open.push(stream);
                 }

@@ -57,7 +57,7 @@ fn libraries_and_calls() {
             "return pairs",
             "",
         ] {
-            // Errors of the interpreter and its compiler have other words.
+            // Runtime and compiler errors are worded differently.
             let other_words = matches!(code, "local x = nil; x.y=1" | "syntax err");
             let norms: &[Norm] = if other_words { &[Norm::Code] } else { &[] };
             pair.run(&["FUNCTION", "LOAD", &load(code)], norms);
@@ -100,7 +100,7 @@ fn libraries_and_calls() {
             pair.run(words, &[]);
         }
         for name in ["w", "e", "e2", "e3", "e4", "e5", "e6", "e7", "e8", "e9", "ro"] {
-            // It calls a function that is absent.
+            // This case calls a nonexistent function.
             let norms: &[Norm] = if name == "e3" { &[Norm::Code] } else { &[] };
             pair.run(&["FCALL", name, "1", "key", "arg"], norms);
             pair.run(&["FCALL_RO", name, "1", "key", "arg"], norms);

@@ -1,4 +1,4 @@
-//! Geo commands: scripts, and searches around random places.
+//! Geo commands: scripts, and searches around random coordinates.
 
 use crate::bitmap::{facts_agree, walk};
 use crate::{PrintSeed, check_encodings, check_newer, redis7_pair, seed, tiny_thresholds};
@@ -201,8 +201,7 @@ fn refusals() {
     );
 }
 
-/// Searches around random places with random sizes: the members, their order without ASC, and all
-/// digits.
+/// Compares random searches: their members, unsorted order and exact digits.
 #[test]
 fn random_places() {
     let seed = seed();

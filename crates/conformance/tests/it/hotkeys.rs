@@ -45,7 +45,8 @@ fn finds_the_keys_that_take_the_most() {
             client.cmd(&["GET", &format!("cold:{n}")]);
         }
     }
-    // Commands of transactions and scripts count by their own keys; several keys share.
+    // Commands in transactions and scripts count toward their own keys. Multi-key commands split
+    // the cost.
     for line in ["MULTI", "GET warm", "EXEC", "EVAL \"return redis.call('GET', KEYS[1])\" 1 warm"] {
         a.line(line);
     }
@@ -108,7 +109,7 @@ fn options_and_mistakes() {
     ] {
         assert!(client.shown(line).starts_with("(err)"), "{line}");
     }
-    // It ends by itself.
+    // Tracking stops after DURATION.
     assert_eq!(client.shown("HOTKEYS START METRICS 1 NET DURATION 1 SAMPLE 2"), "OK");
     wait_until("it is over", || {
         (field(&mut client, "tracking-active").integer() == Some(0)).then_some(())
@@ -119,7 +120,7 @@ fn options_and_mistakes() {
     assert_eq!(field(&mut client, "sample-ratio").integer(), Some(2));
 }
 
-/// One name is the hottest among far more names than are kept.
+/// The hottest key is found among far more keys than the tracker can hold.
 #[test]
 fn memory_is_bounded() {
     let server = Server::ochre(&[]);

@@ -1,4 +1,4 @@
-//! HyperLogLog: replies, and the bytes of sketches, which both servers must make and take alike.
+//! HyperLogLog: replies and serialized sketches must match between both servers.
 
 use crate::bitmap::{facts_agree, walk};
 use crate::{PrintSeed, check, redis7_pair, seed};

@@ -7,7 +7,7 @@ use ochre_testkit::{Client, Folder, Program, Server};
 /// Entries of a stream that is saved part by part.
 const LARGE: usize = 20_000;
 
-/// Streams with messages of two producers; returns what the server knows of them.
+/// Fills streams from two producers, and returns the server's idempotency state.
 fn fill(client: &mut Client) -> Vec<String> {
     for line in [
         "XADD s 1-1 f v",
@@ -48,7 +48,7 @@ fn known(client: &mut Client) -> Vec<String> {
     known
 }
 
-/// The lines of XINFO STREAM about messages, but the repeats, which asking changes.
+/// The idempotency fields of XINFO STREAM, except the duplicate count, which probing changes.
 fn facts(client: &mut Client, key: &str) -> String {
     let shown = client.shown(&format!("XINFO STREAM {key}"));
     let words: Vec<&str> = shown.split_whitespace().collect();
@@ -76,7 +76,7 @@ fn a_snapshot_has_it() {
     let server = folder.server(&[]);
     let mut client = server.client();
     assert_eq!(known(&mut client), before);
-    // In parts, and while it changes.
+    // Save the stream incrementally while it changes.
     assert_eq!(client.shown("BGSAVE"), "Background saving started");
     client.shown("XADD large IDMP p two * f v");
     wait_until("it is saved", || {
@@ -121,7 +121,7 @@ fn a_replica_has_it() {
     wait_until("the link is up", || {
         (behind.info("replication", "master_link_status") == "up").then_some(())
     });
-    // One by the full synchronisation, one by the stream.
+    // One message arrives by full synchronization, and one by the replication stream.
     let id = client.shown("XADD s IDMP p three * f v");
     assert_eq!(client.shown("WAIT 1 30000"), "(int) 1");
     behind.shown("REPLICAOF NO ONE");
@@ -129,7 +129,7 @@ fn a_replica_has_it() {
     assert_eq!(known(&mut behind)[..5], before[..5]);
 }
 
-/// Servers that know nothing of it load the file.
+/// Servers without IDMP support can load the file.
 #[test]
 fn others_pass_over_it() {
     for (compat, program) in [

@@ -5,14 +5,14 @@
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Program, Server};
 
-/// Runs lines, each with what it answers.
+/// Runs each command and checks its expected reply.
 fn run(client: &mut Client, lines: &[(&str, &str)]) {
     for (line, expected) in lines {
         assert_eq!(client.shown(line), *expected, "{line}");
     }
 }
 
-/// Each server that knows the mode, with the same memory policy.
+/// Starts each server that supports import mode, with the same eviction policy.
 fn servers() -> Vec<Server> {
     let programs = [Program::Ochre, Program::Valkey9];
     let there = programs.iter().filter(|program| program.find().is_some());

@@ -21,7 +21,7 @@ fn sections(text: &str) -> BTreeMap<String, Vec<String>> {
 
 #[test]
 fn sections_and_fields_of_redis_7() {
-    // Fields of the peer's inside (fork, allocator, its own event loop) that have no meaning here.
+    // Fields about Redis internals (fork, allocator, event loop) that do not apply to Ochre.
     const NOT_HERE: &[&str] = &[
         "mem_cluster_links",
         "io_threaded_reads_processed",
@@ -137,8 +137,8 @@ fn numbers_move() {
 
 #[test]
 fn used_memory_returns_to_its_baseline() {
-    // I6: what keys took is given back when they are deleted. One loop: what it keeps of its own is there after a first
-    // round, and a second one adds nothing.
+    // I6: deleting keys releases their memory. The first round warms up the single event loop's
+    // buffers, so the second must add nothing.
     let server = Server::ochre(&["--io-threads", "1"]);
     let mut client = server.client();
     let used = |client: &mut ochre_testkit::Client| -> i64 {
@@ -146,7 +146,7 @@ fn used_memory_returns_to_its_baseline() {
     };
     let mut baseline = used(&mut client);
     for (round, tolerance) in [(1, 250_000), (2, 10_000)] {
-        // Its buffers go with it.
+        // Disconnecting the writer frees its buffers.
         let mut writer = server.client();
         for i in 0..20_000 {
             writer.send(&["SET", &format!("key:{i}"), &"v".repeat(i % 300)]);

@@ -11,13 +11,13 @@ use ochre_testkit::{Client, Server, Value};
 use std::sync::Barrier;
 use std::time::Instant;
 
-/// Clients of a history.
+/// Number of clients per history.
 const CLIENTS: usize = 8;
 
 /// Operations of one client in one history.
 const OPERATIONS: usize = 120;
 
-/// Histories of one test.
+/// Number of histories per test.
 const HISTORIES: u64 = 12;
 
 /// Registers and lists, spread over shards by their names.
@@ -77,8 +77,8 @@ fn operation(rng: &mut Rng, mix: Mix, value: i64) -> Op {
             let first = list(rng);
             Op::BlockingPop(vec![first, (first + 1) % LISTS])
         }
-        // Into one list: a client that waits for two gets from the one that was written first, even
-        // if the other stands first in its command (so the documentation of BLPOP).
+        // Push to only one list, because BLPOP serves the list written first, regardless of
+        // argument order.
         (Mix::Blocking, 5) => {
             let list = list(rng);
             Op::Transaction(vec![Op::Push(list, value), Op::Push(list, value + 1)])
@@ -146,7 +146,7 @@ fn outcome(op: &Op, value: &Value) -> Outcome {
 fn run(client: &mut Client, op: Op) -> (Op, Outcome) {
     match op {
         Op::Transaction(ops) => {
-            // One write of the whole transaction: more overlap than by round trips.
+            // Pipeline the transaction, to increase overlap between clients.
             client.send(&["MULTI"]);
             ops.iter().for_each(|op| client.send(&words(op)));
             client.send(&["EXEC"]);
@@ -191,7 +191,7 @@ fn histories(loops: &str, mix: Mix) {
     let _seed = PrintSeed(seed);
     let server = Server::ochre(&["--io-threads", loops, "--enable-debug-command", "yes"]);
     for history in 0..HISTORIES {
-        // In every second one commands take their keys out of their shards, and loops change their threads.
+        // In every second history, commands detach their keys and event loops switch threads.
         server.client().line(&format!("DEBUG SLOW-COMMANDS {}", history % 2));
         server.client().line("FLUSHALL");
         let start = Instant::now();

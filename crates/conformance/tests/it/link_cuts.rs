@@ -1,9 +1,9 @@
 //! A replica whose link is cut again and again, in the middle of the stream and in the middle of snapshots, while
 //! its primary is written to by commands of all families.
 //!
-//! Between the two stands a relay that cuts, holds bytes back for a while, swallows what it has read before it cuts,
-//! and slows down. After that the data has to be the same, each cut that the backlog bridges has to cost a
-//! partial synchronisation only, and nothing of the lost links may be left: clients, buffers, files.
+//! A proxy between them cuts, delays, drops and throttles traffic. Afterwards the data must match.
+//! A cut within the backlog must need only a partial synchronization. No clients, buffers or files
+//! may leak.
 //!
 //! `OCHRE_ROUNDS` is the number of cuts, `OCHRE_SEED` chooses their moments.
 
@@ -31,13 +31,13 @@ const CLOSED: u8 = 4;
 
 /// Polling interval of the relay's threads.
 const LOOK: Duration = Duration::from_millis(2);
-/// Bytes that a slow relay passes in one look.
+/// Bytes that the throttled relay forwards per poll.
 const SLOW_BYTES: usize = 32 << 10;
 
 #[derive(Debug, Default)]
 struct Control {
     mode: AtomicU8,
-    /// Grows with each cut: connections of an older number end.
+    /// Incremented at each cut, which closes all earlier connections.
     cuts: AtomicU64,
     /// Bytes from the primary that were passed on since the last cut.
     passed: AtomicU64,
@@ -81,7 +81,7 @@ impl Relay {
                     let shared = Arc::clone(&shared);
                     spawn("pump", move || {
                         pump(&shared, cuts, is_stream, (&from, &to));
-                        // The other direction ends with this one; it may have ended before.
+                        // Close the other direction too; it may already be closed.
                         let _ = from.shutdown(Shutdown::Both);
                         let _ = to.shutdown(Shutdown::Both);
                     });
@@ -109,7 +109,7 @@ impl Drop for Relay {
     fn drop(&mut self) {
         self.control.over.store(true, Ordering::Relaxed);
         self.cut();
-        // Wakes the thread that accepts; if it has gone already, so much the better.
+        // Wake the accepting thread, if it is still running.
         drop(TcpStream::connect(("127.0.0.1", self.port)));
     }
 }
@@ -168,7 +168,7 @@ fn follow(replica: &mut Client, relay: &Relay) {
     replica.cmd(&["REPLICAOF", "127.0.0.1", &relay.port.to_string()]);
 }
 
-/// Runs `body` while clients write; what they wrote is there when it ends.
+/// Runs `body` under write load, and waits for the writers to finish.
 fn under_load(primary: &Server, seed: u64, body: impl FnOnce()) {
     let over = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -183,14 +183,14 @@ fn under_load(primary: &Server, seed: u64, body: impl FnOnce()) {
                 }
             });
         }
-        // Also when it fails, or the others would write forever.
+        // Stop the writers even if `body` panics.
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(body));
         over.store(true, Ordering::Relaxed);
         result.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     });
 }
 
-/// Nothing of lost links is left on either side.
+/// Checks that neither server leaked resources of closed links.
 fn is_tidy(servers: [&Server; 2], before: [u64; 2]) {
     for (server, before) in servers.into_iter().zip(before) {
         let mut client = server.client();
@@ -232,14 +232,14 @@ fn every_cut_costs_a_partial_synchronisation_only() {
             relay.cut();
             relay.set(PASS);
             if rng.below(10) == 0 {
-                // Once more, somewhere in the greeting.
+                // Cut again during the handshake.
                 thread::sleep(Duration::from_millis(rng.below(8)));
                 relay.cut();
             }
             wait_until(&format!("it goes on after round {round}"), || {
                 (stat(&mut client, "sync_partial_ok") > partial).then_some(())
             });
-            // A link that is young when it breaks is tried again only a second later.
+            // A link that breaks right after connecting is retried only after a second.
             thread::sleep(Duration::from_millis(100));
         }
     });
@@ -247,7 +247,7 @@ fn every_cut_costs_a_partial_synchronisation_only() {
     assert_eq!(stat(&mut client, "sync_full"), 1);
     assert!(stat(&mut client, "sync_partial_ok") >= rounds(100));
     client.cmd(&["FLUSHALL"]);
-    // What is written last drops what the smaller backlog does not hold.
+    // A final write trims the backlog to its smaller size.
     for server in [&primary, &replica] {
         server.client().cmd(&["CONFIG", "SET", "repl-backlog-size", "65536"]);
     }
@@ -280,7 +280,7 @@ fn snapshots_that_are_cut_short_leave_nothing_behind() {
             let is_diskless = if round % 3 == 2 { "no" } else { "yes" };
             client.cmd(&["CONFIG", "SET", "repl-diskless-sync", is_diskless]);
             let mode = ["disabled", "swapdb", "flush-before-load"][rng.below(3) as usize];
-            // While it loads this is refused, and the last choice stays.
+            // This fails during loading, which leaves the previous mode in effect.
             theirs.cmd(&["CONFIG", "SET", "repl-diskless-load", mode]);
             let enough = 50_000 + rng.below(3_000_000);
             let deadline = Instant::now() + Duration::from_secs(30);

@@ -9,14 +9,14 @@ use crate::seed;
 
 /// The error during loading.
 const LOADING: &str = "(err) LOADING Redis is loading the dataset in memory";
-/// So long a pause after each key that nothing is loaded before the test says so.
+/// Options that stall loading until the test removes the delay.
 const FOREVER: [&str; 2] = ["--key-load-delay", "100000000"];
 
 fn dump(folder: &Folder) -> PathBuf {
     folder.join("dump.rdb")
 }
 
-/// Some of every type, and enough keys for every thread that loads.
+/// Writes values of every type, with enough keys to occupy all loader threads.
 fn fill(client: &mut Client) {
     for line in [
         "SET text hello",
@@ -45,13 +45,13 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// Ends a server that is loading, as soon as it may, and waits for the data.
+/// Removes the load delay and waits until loading completes.
 fn finish_loading(client: &mut Client) {
     assert_eq!(client.shown("CONFIG SET key-load-delay 0"), "OK");
     until("it loads", || client.shown("PING") == "PONG");
 }
 
-/// A file with data in it, and what it holds.
+/// Saves a populated snapshot in `folder`, and returns the data's digest.
 fn saved(folder: &Folder) -> String {
     let server = folder.start(&[]);
     let mut client = server.client();
@@ -70,10 +70,10 @@ fn clients_are_told_until_the_data_is_there() {
         let line = if line.starts_with("EVAL") { "EVAL 'return 1' 0" } else { line };
         assert_eq!(client.shown(line), LOADING, "{line}");
     }
-    // Who a client is and whether a command exists comes first, as in Redis and Valkey.
+    // Authentication and command lookup precede the loading check, as in Redis and Valkey.
     assert!(client.shown("NOSUCH").contains("unknown command"));
     assert!(client.shown("GET").contains("wrong number of arguments"));
-    // What needs no data is answered.
+    // Commands that need no data are served.
     assert_eq!(client.shown("ECHO x"), "\"x\"");
     assert_eq!(client.shown("MULTI"), "OK");
     assert_eq!(client.shown("GET text"), LOADING);
@@ -159,13 +159,13 @@ fn the_append_only_file_is_loaded_while_clients_are_told() {
     }
 }
 
-/// A key of the base that is expired is there for the commands that follow it.
+/// An expired key in the AOF base still exists while the following commands are replayed.
 #[test]
 fn keys_of_the_base_do_not_expire_before_the_commands_behind_it() {
     let folder = Folder::new("loading-base");
     let server = folder.start(&[]);
     let mut client = server.client();
-    // In the past by the time it is loaded, not yet when it is saved.
+    // The key expires after the save but before the load.
     let soon = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() + 4000;
     client.line(&format!("SET k v PXAT {soon}"));
     assert_eq!(client.shown("SAVE"), "OK");
@@ -214,8 +214,8 @@ fn the_end_comes_at_once_and_leaves_the_file() {
     }
 }
 
-/// Starts a server that is not expected to come up, and returns its exit code and its log; `None`:
-/// it runs.
+/// Starts a server that is not expected to come up, and returns its exit code and its log; the code
+/// is `None` if the server did start.
 fn try_start(folder: &Path, options: &[&str]) -> (Option<i32>, String) {
     let log = std::fs::File::create(folder.join("log")).unwrap();
     let port = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port();
@@ -232,7 +232,7 @@ fn try_start(folder: &Path, options: &[&str]) -> (Option<i32>, String) {
         status = child.try_wait().unwrap();
         status.is_some() || read().contains("Ready to accept connections")
     });
-    // One that runs has loaded, which is the answer.
+    // The server loaded the file successfully, so stop it.
     drop(child.kill());
     drop(child.wait());
     (status.map(|status| status.code().unwrap_or(-1)), read())
@@ -257,8 +257,8 @@ fn a_broken_file_ends_the_start_and_is_left_alone() {
     assert_eq!(try_start(folder.path(), &[]).0, None);
 }
 
-/// Single bits changed anywhere in an append-only file with a snapshot at its start: the server refuses it and
-/// says why, or runs; never anything else.
+/// After any single-bit flip in an AOF with an RDB preamble, the server either starts or reports
+/// the corruption.
 #[test]
 fn changed_bits_are_refused_or_harmless() {
     let folder = Folder::new("loading-bits");

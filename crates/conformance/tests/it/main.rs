@@ -108,13 +108,13 @@ const TINY: &[(&str, &str)] = &[
     ("stream-node-max-entries", "2"),
 ];
 
-/// A pair with Debian's redis-server, whose absence or other version is a failure.
+/// Pairs Ochre with redis-server 7.0. Panics if that is missing or has another version.
 fn redis7_pair(options: &[&str]) -> Pair {
     let version = Program::Redis7.version();
     let Some(version) = version else {
         panic!("redis-server is not installed: apt-get install -y redis-server redis-tools")
     };
-    // A release with other patches is no other behaviour; another minor version is.
+    // Any patch release is acceptable, but other minor versions behave differently.
     assert!(version.starts_with("7.0."), "redis-server is {version}, not {REDIS7_VERSION}");
     Pair::start(&Program::Redis7, options)
 }
@@ -172,7 +172,7 @@ fn seed() -> u64 {
     }
 }
 
-/// Prints a seed if the test fails while this lives.
+/// A guard that prints the seed if the test panics.
 struct PrintSeed(u64);
 
 impl Drop for PrintSeed {
@@ -183,7 +183,7 @@ impl Drop for PrintSeed {
     }
 }
 
-/// Runs `body` for some clients at once, each in a thread of its own; panics if one did.
+/// Runs `body` concurrently, with one thread per client. Propagates panics.
 fn at_once<T: Send>(
     count: usize,
     connect: impl Fn() -> Client,

@@ -1,4 +1,4 @@
-//! MIGRATE: to real servers and back, between two of ours, beside writers, and when things go wrong.
+//! MIGRATE between Ochre and other servers, with concurrent writers and failures.
 
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -65,7 +65,7 @@ fn send(client: &mut Client, to: &Server, rest: &[&str]) -> String {
     }
 }
 
-/// To a server and back, one key at a time and then all at once.
+/// Migrates keys to a server and back, singly and then all at once.
 fn there_and_back(program: &Program) {
     if program.find().is_none() {
         println!("not tried: {} is not installed (see PEERS_DIR)", program.name());
@@ -174,7 +174,7 @@ fn what_the_target_says() {
     assert_eq!(send(&mut ours, &there, &user), "OK");
     assert_eq!(theirs.shown("MGET a b"), r#"["1", "2"]"#);
 
-    // One that is there already stays on both sides; the others go.
+    // A key that exists on the target stays on both servers; the others move.
     ours.line("MSET a new d 4");
     let all = ["", "0", "10000", "AUTH", "secret", "KEYS", "a", "c", "d"];
     let busy = send(&mut ours, &there, &all);
@@ -187,7 +187,7 @@ fn what_the_target_says() {
     assert_eq!(ours.integer("DBSIZE"), 0);
 }
 
-/// More keys than go in one round, to a target that reads only the oldest form.
+/// Migrates more keys than fit in one round, to a target that reads only the oldest format.
 #[test]
 fn many_keys() {
     let (here, there) = (Server::ochre(&[]), Server::start(&Program::Redis7, &[]));
@@ -204,8 +204,8 @@ fn many_keys() {
     assert_eq!(theirs.shown("GET key:2499"), r#""key:2499""#);
 }
 
-/// A target that takes the connection and says nothing: writers of the key wait, all others go on, and
-/// the key stays. CLIENT UNBLOCK does not end it.
+/// With an unresponsive target, only the key's writers block, and the key is kept. CLIENT UNBLOCK
+/// does not abort MIGRATE.
 #[test]
 fn writers_wait_while_a_key_moves() {
     let here = Server::ochre(&[]);
@@ -232,12 +232,12 @@ fn writers_wait_while_a_key_moves() {
     assert_eq!(other.shown("GET k"), r#""new""#);
 }
 
-/// Counters that are moved away while others count: each count is either here or was moved.
+/// Migrating counters during concurrent increments loses no increment.
 #[test]
 fn no_write_is_lost() {
     let (here, there) = (Server::ochre(&["--io-threads", "2"]), Server::ochre(&[]));
     let stop = AtomicBool::new(false);
-    // By itself, in a transaction, in a script that names its key, in one that does not.
+    // Write directly, in a transaction, and in scripts with and without declared keys.
     let ways: &[&[&[&str]]] = &[
         &[&["INCR", "k"]],
         &[&["MULTI"], &["INCR", "k"], &["EXEC"]],
@@ -274,7 +274,7 @@ fn no_write_is_lost() {
                     total += theirs.integer("INCRBY k 0");
                     theirs.line("DEL k");
                 }
-                // A writer came between, each time: the copy there is void.
+                // A write intervened in every attempt, so the target's copy is invalid.
                 _ if reply.contains("changed while it was sent") => {
                     theirs.line("DEL k");
                 }

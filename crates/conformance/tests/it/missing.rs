@@ -25,7 +25,7 @@ fn words(value: &Value) -> Vec<String> {
 fn blmovem_waits_for_enough() {
     let server = Server::ochre(&[]);
     let (mut a, mut b, mut c) = (server.client(), server.client(), server.client());
-    // The first in the queue wants three; the one after it is served before it.
+    // The first waiter needs three elements, so the second is served before it.
     a.line("HELLO 3");
     a.send(&["BLMOVEM", "src", "dst", "LEFT", "RIGHT", "0", "EXACTLY", "3", "BULK"]);
     blocked(&mut c, 1);
@@ -69,7 +69,7 @@ fn scores_that_count_the_inputs() {
     assert_eq!(client.integer("ZINTERSTORE d 2 a b AGGREGATE count"), 1);
 }
 
-/// Messages of a listener to everything about parts of values.
+/// A subscriber to all subkey notifications.
 struct Parts(Client);
 
 impl Parts {
@@ -134,10 +134,10 @@ fn events_name_the_fields() {
         parts.next(2),
         ["__subkeyevent@0__:hset 1:h|1:x,1:y", "__subkeyevent@0__:hexpire 1:h|1:x,1:y"]
     );
-    // In the background, all at once.
+    // Active expiry reports the fields together.
     let expired = parts.next(1).remove(0);
     assert!(expired.starts_with("__subkeyevent@0__:hexpired 1:h|"), "{expired}");
-    // Other classes only: nothing. A key with a line end has no channel for its parts.
+    // Other event classes publish nothing. A key that contains a newline has no subkey channel.
     client.line("CONFIG SET notify-keyspace-events TIl");
     client.line("HSET h b 1");
     client.line("CONFIG SET notify-keyspace-events TIh");
@@ -205,7 +205,7 @@ fn waiting_commands_are_logged_when_served() {
     assert_eq!(logged(&mut b), 2);
 }
 
-/// SCAN and RANDOMKEY neither show expired keys nor leave them.
+/// SCAN and RANDOMKEY delete expired keys instead of returning them.
 #[test]
 fn walks_leave_expired_keys_out() {
     let server = Server::ochre(&["--enable-debug-command", "yes"]);
@@ -353,7 +353,7 @@ fn renamed_commands_as_the_peers() {
     pair.finish();
 }
 
-/// The log has the commands' own names: it is read with other renames, or none.
+/// The log uses the original command names, so it replays under any `rename-command` settings.
 #[test]
 fn renames_do_not_reach_the_log() {
     let mut options = vec!["--appendonly", "yes"];

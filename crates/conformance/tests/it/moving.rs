@@ -1,5 +1,6 @@
-//! Moving in from every peer and back out, with the default configuration: by a replica, by the snapshot's file, by
-//! DUMP and RESTORE, and by MIGRATE. All data types arrive; fields that expire, where both sides have them.
+//! Migration to and from each peer with the default configuration: by replication, RDB file, DUMP
+//! and RESTORE, and MIGRATE. All data types must survive, including field TTLs where both sides
+//! support them.
 
 use crate::save_format::{digest, fill, stop};
 use ochre_testkit::raw::wait_until;
@@ -48,7 +49,7 @@ fn keys(client: &mut Client) -> Vec<String> {
 fn compare(from: &mut Client, to: &mut Client, fields_expire: bool, what: &str) {
     let names = keys(from);
     assert_eq!(names, keys(to), "{what}");
-    // The families have digests of their own for hashes whose fields expire.
+    // Redis and Valkey compute different digests for hashes with field TTLs.
     for name in names.iter().filter(|name| *name != "soon") {
         let digest = ["DEBUG", "DIGEST-VALUE", name];
         assert_eq!(from.cmd(&digest), to.cmd(&digest), "{what}: {name}");
@@ -125,7 +126,7 @@ fn by_migrate(from: &Program, to: &Program, fields_expire: bool) {
     compare(&mut from, &mut to.client(), fields_expire, &what);
 }
 
-/// Both directions, all ways.
+/// Tests every migration method in both directions.
 fn both_ways(peer: &Program, options: &[bool]) {
     if peer.find().is_none() {
         println!("not compared: {} is not installed (see PEERS_DIR)", peer.name());
@@ -152,8 +153,8 @@ fn redis_8() {
 #[test]
 fn valkey_9() {
     both_ways(&Program::Valkey9, &[false]);
-    // Fields that expire have a form of their own in each family. By default files and payloads have that of Redis;
-    // a replica and MIGRATE get what they can read.
+    // Redis and Valkey encode field TTLs differently. Files and payloads default to the Redis
+    // format; replication and MIGRATE adapt to the receiver.
     if Program::Valkey9.find().is_some() {
         WAYS.iter().for_each(|way| way(&Program::Valkey9, &Program::Ochre, true));
         by_replica(&Program::Ochre, &Program::Valkey9, true);

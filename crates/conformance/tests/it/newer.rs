@@ -341,7 +341,7 @@ fn several_elements_from_list_to_list() {
 
 #[test]
 fn throttling() {
-    // A token each 1000 seconds: the script is over before one comes back.
+    // One token per 1000 seconds, so none is refilled during the script.
     check_pinned(
         Resp::Two,
         r#"

@@ -1,4 +1,4 @@
-//! SLOWLOG, LATENCY, MONITOR, DEBUG, LOLWUT, TIME: what looks inside.
+//! Introspection commands: SLOWLOG, LATENCY, MONITOR, DEBUG, LOLWUT and TIME.
 
 use crate::{check, redis7_pair};
 use ochre_testkit::{NO_PASSWORD, Server, Value, line};

@@ -65,18 +65,18 @@ fn snapshots_survive_a_restart() {
     assert_eq!(digest(&mut client), before);
     client.cmd(&["SET", "late", "x"]);
     let last = digest(&mut client);
-    // The end takes a snapshot, since there are save points.
+    // Shutdown saves a snapshot, because save points are configured.
     stop(server);
     let server = folder.server(&["--save", ""]);
     assert_eq!(digest(&mut server.client()), last);
-    // Without save points it does not.
+    // Without save points, shutdown does not save.
     server.client().cmd(&["SET", "never", "x"]);
     stop(server);
     let server = folder.server(&["--save", ""]);
     assert_eq!(digest(&mut server.client()), last);
 }
 
-/// A file of ours in Debian's redis-server, and one of its in ours.
+/// Ochre and redis-server load each other's RDB files.
 #[test]
 fn files_go_both_ways() {
     let folder = Folder::new("both-ways");
@@ -105,7 +105,7 @@ fn snapshots_in_the_background() {
     client.cmd(&["DEBUG", "POPULATE", "200000"]);
     let started = client.cmd(&["BGSAVE"]);
     assert_eq!(started, Value::Status(b"Background saving started".to_vec()));
-    // Writes go on, and are not in it.
+    // Writes during the save succeed but are not in the snapshot.
     let expected_keys = 200_000;
     for n in 0..2000 {
         client.cmd(&["SET", &format!("new:{n}"), "x"]);
@@ -172,7 +172,7 @@ fn the_append_only_file_survives_kill() {
     }
 }
 
-/// Debian's redis-server reads what we wrote, and we what it wrote.
+/// Ochre and redis-server load each other's append-only files.
 #[test]
 fn append_only_files_go_both_ways() {
     let folder = Folder::new("aof-both-ways");
@@ -227,7 +227,7 @@ fn a_torn_tail_is_cut_back() {
         let mut client = server.client();
         let (a, b) = (client.cmd(&["GET", "a"]), client.cmd(&["GET", "b"]));
         assert_eq!(a, b, "cut at {length}");
-        // It can be written again.
+        // The truncated file accepts new writes.
         assert_eq!(client.cmd(&["SET", "more", "x"]), Value::Status(b"OK".to_vec()));
         server.kill();
         let server = folder.server(&options);
@@ -236,7 +236,7 @@ fn a_torn_tail_is_cut_back() {
     }
 }
 
-/// A rewrite lists the next increment before it turns to it.
+/// A rewrite adds the next increment to the manifest before switching to it.
 #[test]
 fn a_torn_tail_may_have_an_empty_increment_behind_it() {
     let folder = Folder::new("torn-rewrite");
@@ -288,7 +288,7 @@ fn the_append_only_file_is_switched_on_and_off() {
     }
 }
 
-/// An old append-only file of one piece is taken over.
+/// A legacy single-file AOF is adopted.
 #[test]
 fn a_file_of_one_piece_is_taken_over() {
     let folder = Folder::new("old");
@@ -306,7 +306,7 @@ fn a_file_of_one_piece_is_taken_over() {
     assert_eq!(server.client().cmd(&["MGET", "k", "l"]), Value::Array(both));
 }
 
-/// A snapshot that cannot be written makes writes fail, until one can.
+/// After a failed save, writes are refused until a save succeeds.
 #[test]
 fn writes_stop_while_snapshots_fail() {
     let folder = Folder::new("misconf");

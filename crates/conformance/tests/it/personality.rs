@@ -1,5 +1,5 @@
-//! `compat`: side by side with all three families, Ochre is told to follow the one that it is compared with, and must say
-//! the same, word by word.
+//! With each `compat` value, Ochre's replies must be identical to those of the corresponding
+//! server.
 //!
 //! Lines are commands, `name: command` by another client. A leading `!` leaves Redis 7.0 out; `V` is for Valkey alone.
 
@@ -44,7 +44,7 @@ impl Side {
     }
 }
 
-/// A reply without what differs by nature: clients' descriptions, times, ages.
+/// Removes the volatile parts of a reply: client descriptions, times and ages.
 fn plain(value: Value) -> Value {
     match value {
         Value::Array(items) => {

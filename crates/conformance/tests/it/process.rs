@@ -1,4 +1,4 @@
-//! The process as its users meet it: start, background, supervision, log, signals, end: R2.2, R2.4.
+//! Process behavior: startup, daemonizing, supervision, logging, signals and shutdown: R2.2, R2.4.
 
 use crate::redis7_pair;
 use ochre_testkit::raw::{PATIENCE, wait_until};
@@ -55,7 +55,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // One that has ended cannot be killed, which is as good.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
         if std::thread::panicking() {
@@ -106,7 +106,7 @@ fn file_standard_input_and_options_override_one_another() {
     }
     let file = client.info("server", "config_file");
     assert_eq!(Path::new(&file), fs::canonicalize(&process.folder).unwrap().join("a.conf"));
-    // The file gets what is in force, also what did not come from it.
+    // The rewritten file includes settings that came from other sources.
     client.line("CONFIG SET timeout 3");
     assert_eq!(client.shown("CONFIG REWRITE"), "OK");
     let written = fs::read_to_string(process.folder.join("a.conf")).unwrap();
@@ -115,7 +115,7 @@ fn file_standard_input_and_options_override_one_another() {
     assert!(written.contains(&format!("\nport {port}\n")), "{written}");
 }
 
-/// Redis' report, line by line, behind the name of the server.
+/// Configuration errors match Redis line by line, apart from the server's name.
 #[test]
 fn configuration_errors_are_the_peers() {
     let folder = folder();
@@ -130,7 +130,7 @@ fn configuration_errors_are_the_peers() {
     ] {
         let ours = text(&ochre(&folder, args).output().unwrap());
         let run = Command::new(&theirs).args(args).current_dir(&folder).output().unwrap();
-        // Theirs begins with the line number of a file that it makes up; the rest is the same.
+        // Redis starts with a line number in a synthesized file; the rest must match.
         let rest = |all: &str| -> Vec<String> {
             let lines = all.lines().skip_while(|line| !line.contains("FATAL CONFIG FILE ERROR"));
             let lines = lines.skip(1).filter(|line| !line.starts_with("Reading the configuration"));
@@ -227,7 +227,7 @@ fn a_pid_file_is_written_in_the_foreground_too() {
     let path = server.dir().join("my.pid");
     assert_eq!(fs::read_to_string(&path).unwrap(), format!("{}\n", server.pid()));
     let mut client = server.client();
-    // It is found again although the working directory changes: the path was made absolute.
+    // The path was made absolute, so it survives the change of working directory.
     client.send(&["SHUTDOWN"]);
     wait_until("the pid file is gone", || (!path.exists()).then_some(()));
 }
@@ -248,7 +248,7 @@ fn systemd_is_told() {
         String::from_utf8_lossy(&buf[..bytes]).into_owned()
     };
     assert!(received().contains("READY=1\n"));
-    // It stays in the foreground, and accepts connections by now.
+    // The server stays in the foreground and now accepts connections.
     let mut client = Client::connect(port);
     assert_eq!(client.info("server", "process_supervised"), "systemd");
     assert_eq!(client.info("server", "process_id"), process.child.id().to_string());
@@ -315,7 +315,7 @@ fn the_log_file_may_be_rotated_and_its_form_changed() {
     assert!(!fs::read_to_string(&path).unwrap().contains("bye bye"));
 }
 
-/// Stamps are in the zone of `TZ`.
+/// Log timestamps use the time zone in `TZ`.
 #[test]
 fn stamps_are_in_local_time() {
     let folder = folder();
@@ -354,7 +354,7 @@ fn replies_go_out_before_the_end() {
 fn a_second_interrupt_ends_the_process_at_once() {
     let mut server = Server::ochre(&["--enable-debug-command", "yes", "--io-threads", "1"]);
     let mut client = server.client();
-    // The loop is held up, so that the first signal cannot end it.
+    // Block the event loop, so that the first signal cannot complete the shutdown.
     client.send(&["DEBUG", "SLEEP", "60"]);
     wait_until("the loop sleeps", || {
         let mut probe = server.client();
@@ -408,7 +408,7 @@ fn the_port_changes_while_the_server_runs() {
         assert_eq!(Client::connect(new).shown("PING"), "PONG", "{name}");
         assert!(Client::try_connect(old).is_err(), "{name}");
         assert_eq!(client.info("server", "tcp_port"), new.to_string(), "{name}");
-        // Without any address the connections that are there go on.
+        // Existing connections survive the removal of all listeners.
         assert_eq!(client.shown("CONFIG SET port 0"), "OK", "{name}");
         assert!(Client::try_connect(new).is_err(), "{name}");
         assert_eq!(client.shown(&format!("CONFIG SET port {old}")), "OK", "{name}");
@@ -435,7 +435,7 @@ fn addresses_change_while_the_server_runs() {
     assert_eq!(client.shown("CONFIG SET bind \"127.0.0.1 192.0.2.77\""), error);
     assert!(reaches("127.0.0.2") && !reaches("127.0.0.1"));
     assert_eq!(value_of(&mut client, "bind"), "127.0.0.2");
-    // The loop that accepts is not the one that serves the client: ask on several.
+    // Use several connections, to cover event loops other than the accepting one.
     for turn in 0..8 {
         let mut other = wait_connect("127.0.0.2", server.port());
         let host = if turn % 2 == 0 { "127.0.0.2 127.0.0.4" } else { "127.0.0.2" };
@@ -455,7 +455,7 @@ fn wait_connect(host: &str, port: u16) -> std::net::TcpStream {
 fn a_unix_socket_alone() {
     let folder = folder();
     let path = folder.join("only.sock");
-    // A file that is no socket is replaced, as by Redis and Valkey.
+    // An existing regular file is replaced, as in Redis and Valkey.
     fs::write(&path, "left by nobody").unwrap();
     let args = ["--port", "0", "--unixsocket", "only.sock", "--unixsocketperm", "740"];
     // A socket that a killed server left is replaced.
@@ -481,7 +481,7 @@ fn a_unix_socket_alone() {
     drop(fs::remove_dir_all(folder));
 }
 
-/// An address of this machine by which it is not local to itself.
+/// A non-loopback address of this machine.
 fn foreign_address() -> Option<String> {
     let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
     // Nothing is sent: the system only chooses the source address.
@@ -504,7 +504,7 @@ fn protected_mode_refuses_other_hosts() {
         stream.read_exact(&mut reply).unwrap();
         String::from_utf8_lossy(&reply).into_owned()
     };
-    // Naming addresses does not open a server without a password: peers, since 7.0.
+    // An explicit `bind` does not disable protected mode, as in Redis since 7.0.
     let options = [&NO_PASSWORD[..], &["--bind", "127.0.0.1", &host]].concat();
     for program in [Program::Ochre, Program::Redis7] {
         let server = Server::start(&program, &options);
@@ -587,8 +587,7 @@ fn immutable_and_failing_directives_answer_as_the_peer() {
         "#,
     );
     pair.finish();
-    // A relative directory is one from the directory in use, and is shown as what it is from
-    // anywhere.
+    // A relative `dir` is resolved against the current one and reported as an absolute path.
     let server = Server::ochre(&["--enable-protected-configs", "yes"]);
     fs::create_dir(server.dir().join("below")).unwrap();
     let mut client = server.client();
@@ -617,7 +616,7 @@ fn more_clients_than_open_files_are_refused() {
         assert_eq!(ours.client().shown(line), theirs.client().shown(line), "{line}");
     }
     assert!(ours.log().contains("maxclients has been reduced to 992"));
-    // With room in the limit it is raised.
+    // The soft limit is raised if the hard limit allows it.
     let server = Server::start_behind(
         &["prlimit", "--nofile=256:4096"],
         &Program::Ochre,
@@ -640,7 +639,7 @@ fn running_out_of_files_is_survived() {
         &Program::Ochre,
         &["--maxclients", "32"],
     );
-    // Files that are opened behind the server's back: nothing else takes them.
+    // Open more connections than the file limit allows.
     let mut first = server.client();
     first.cmd(&["PING"]);
     let mut clients: Vec<Client> = (0..80).map(|_| server.client()).collect();

@@ -1,12 +1,12 @@
-//! The protocol's edges, byte for byte as redis-server 7.0 answers: R2.1.
+//! Protocol edge cases, compared byte for byte with redis-server 7.0: R2.1.
 
 use crate::redis7_pair;
 use ochre_testkit::oracle::Pair;
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Server, Value, push_command};
 
-/// Sends the same bytes to both; what comes until the server closes must be equal. QUIT is added,
-/// so that a stream without a protocol error ends too.
+/// Sends the same bytes to both servers and compares their output until they disconnect. QUIT is
+/// added, so that a stream without a protocol error ends too.
 fn same_bytes(pair: &mut Pair, stream: &[u8], hello: bool) {
     let mut whole = stream.to_vec();
     whole.extend(b"\r\nQUIT\r\n");
@@ -22,7 +22,7 @@ fn same_answers(pair: &mut Pair, stream: &[u8], hello: bool) {
         if hello {
             client.line("HELLO 3");
         }
-        // The server may have closed already; what it said is read in any case.
+        // The server may have closed the connection already; read its output anyway.
         let _ = client.try_send_raw(stream);
         client.finish_sending();
         answers.push(client.until_closed());
@@ -129,11 +129,11 @@ fn limits() {
     let mut line = b"ECHO ".to_vec();
     line.extend(vec![b'x'; 65_000]);
     same_bytes(&mut pair, &[&line[..], b"\r\n"].concat(), false);
-    // Beyond it only what has no end of line is sure to be refused: with one it depends on how
-    // much came in one read.
+    // Only an unterminated overlong line is reliably refused. A terminated one depends on read
+    // sizes.
     line.extend(vec![b'x'; 70_000]);
     same_answers(&mut pair, &line, false);
-    // A number's line that does not end.
+    // An unterminated length line.
     same_answers(&mut pair, &[b"*".to_vec(), vec![b'1'; 140_000]].concat(), false);
     same_answers(&mut pair, &[b"*1\r\n$".to_vec(), vec![b'1'; 140_000]].concat(), false);
     pair.script("CONFIG SET proto-max-bulk-len 2mb");
@@ -196,7 +196,7 @@ fn deep_pipelines_and_every_split() {
     assert_eq!(client.cmd(&["GET", "split"]), Value::Bulk(b"a\r\nb".to_vec()));
 }
 
-/// Commands in one piece that begin with the same word are not the same command.
+/// Pipelined subcommands of the same command are dispatched separately.
 #[test]
 fn subcommands_in_one_pipeline() {
     let mut pair = redis7_pair(&[]);

@@ -186,7 +186,7 @@ fn evictions_are_told() {
     assert!(told.is_some(), "an eviction is told");
 }
 
-/// Messages of one channel reach every listener in one order, whichever loops they are on.
+/// All subscribers of a channel see the same message order, across event loops.
 #[test]
 fn listeners_on_two_loops_hear_one_order() {
     let server = Server::ochre(&["--io-threads", "2"]);
@@ -214,7 +214,7 @@ fn listeners_on_two_loops_hear_one_order() {
     }
 }
 
-/// RESP3: a client may listen and command; its own message comes after its reply.
+/// A RESP3 subscriber can run commands. Its own message arrives after the PUBLISH reply.
 #[test]
 fn listening_to_oneself_in_resp3() {
     let server = Server::ochre(&[]);
@@ -231,7 +231,7 @@ fn listening_to_oneself_in_resp3() {
     assert_eq!(client.cmd(&["PING"]), Value::Status(b"PONG".to_vec()));
 }
 
-/// A listener that does not read is closed by the limit of its class.
+/// A subscriber that does not read is disconnected at the Pub/Sub output limit.
 #[test]
 fn a_listener_that_does_not_read_is_closed() {
     let server = Server::ochre(&["--client-output-buffer-limit", "pubsub 1mb 0 0"]);

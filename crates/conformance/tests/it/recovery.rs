@@ -1,5 +1,5 @@
-//! Recovery to a moment before a mistake: the list of what removes much, the dry run, the start that stops
-//! there, and that nothing is lost by it: R4.6.
+//! Point-in-time recovery: listing destructive commands, dry runs, recovery and preservation of the
+//! original files: R4.6.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,7 +21,7 @@ impl Recovery {
         self.0.start(&[&AOF[..], options].concat())
     }
 
-    /// Runs the program to its end; whether it is content, and what it printed.
+    /// Runs the server to completion. Returns whether it succeeded, and its output.
     fn run(&self, options: &[&str]) -> (bool, String) {
         let output = Command::new(Program::Ochre.find().unwrap())
             .args(["--port", "0", "--unixsocket", self.0.join("socket").to_str().unwrap()])
@@ -73,7 +73,7 @@ fn files(folder: &Path) -> Vec<(String, Vec<u8>)> {
     found
 }
 
-/// The Unix second of the server, once it is a later one than `than`.
+/// Waits until the server's Unix time in seconds exceeds `than`, and returns it.
 fn later_second(client: &mut Client, than: i64) -> i64 {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
@@ -87,7 +87,8 @@ fn later_second(client: &mut Client, than: i64) -> i64 {
     }
 }
 
-/// Data, a mistake, and more data; returns what there was before the mistake, and its second.
+/// Writes data, runs `mistake`, and writes more. Returns the digest and Unix time before the
+/// mistake.
 fn with_mistake(folder: &Recovery, mistake: &str) -> (String, i64) {
     let mut server = folder.server(&[]);
     let mut client = server.client();
@@ -125,7 +126,7 @@ fn a_flush_is_left_out() {
     let mut client = server.client();
     await_data(&mut client);
     assert_eq!(client.shown("DEBUG DIGEST"), before);
-    // It continues from there.
+    // The recovered server accepts new writes.
     client.line("SET more x");
     let now = client.shown("DEBUG DIGEST");
     server.kill();
@@ -135,7 +136,7 @@ fn a_flush_is_left_out() {
     assert_eq!(client.shown("DEBUG DIGEST"), now);
     server.kill();
 
-    // The old files are whole, in a directory that is an append-only file of its own.
+    // The original files are preserved as a complete AOF directory.
     let aside = folder.aside();
     assert_eq!(aside.len(), 1);
     assert_eq!(files(&aside[0]), old);
@@ -158,7 +159,7 @@ fn a_time_and_an_offset() {
     assert_eq!(client.shown("DEBUG DIGEST"), before);
     client.line("SET more x");
     server.kill();
-    // Named once more, as by a service manager that starts the server again, it loses nothing.
+    // Repeating the option, as a service manager would on restart, loses no data.
     let (good, text) = folder.run(&["--recover-until", &until]);
     assert!(!good && text.contains("the base was written at"), "{text}");
 

@@ -97,7 +97,7 @@ pub(crate) fn await_link(replica: &mut Client) {
     wait_until("the link is up", || is_linked(replica).then_some(()));
 }
 
-/// Waits until all replicas have come as far as the primary is now, and compares the data.
+/// Waits until all replicas reach the primary's current offset, and compares the data.
 pub(crate) fn same(primary: &mut Client, replicas: &mut [&mut Client]) {
     let offset = |client: &mut Client| -> i64 {
         client.info("replication", "master_repl_offset").parse().unwrap_or(-1)
@@ -107,7 +107,7 @@ pub(crate) fn same(primary: &mut Client, replicas: &mut [&mut Client]) {
             let theirs = offset(primary);
             (is_linked(replica) && offset(replica) >= theirs).then_some(())
         });
-        // Keys that are expired go from the primary at its own pace.
+        // The primary deletes expired keys asynchronously.
         wait_until("the data is the same", || {
             let ours = replica.cmd(&["DEBUG", "DIGEST"]);
             (ours == primary.cmd(&["DEBUG", "DIGEST"])).then_some(())
@@ -126,7 +126,7 @@ pub(crate) fn refusal(reply: &Value) -> String {
     }
 }
 
-/// A full synchronisation beside writes, a cut, and a partial one.
+/// Tests a full synchronization under writes, then a disconnect and a partial one.
 fn follows(program: &Program, primary_options: &[&str], replica_options: &[&str]) {
     if program.find().is_none() {
         println!("not tried: {} is not installed (see PEERS_DIR)", program.name());
@@ -162,7 +162,7 @@ fn follows(program: &Program, primary_options: &[&str], replica_options: &[&str]
     assert_eq!(follower.shown("GET mine"), "(nil)");
     assert_eq!(follower.shown("FCALL f 0"), "(int) 7");
     assert_eq!(stat(&mut client, "sync_full"), 1);
-    // Cut by either side.
+    // Disconnect from each side in turn.
     client.cmd(&["CLIENT", "KILL", "TYPE", "replica"]);
     write(&mut client, seed ^ 2, 200);
     same(&mut client, &mut [&mut follower]);
@@ -173,7 +173,7 @@ fn follows(program: &Program, primary_options: &[&str], replica_options: &[&str]
     });
     same(&mut client, &mut [&mut follower]);
     assert_eq!(stat(&mut client, "sync_full"), 1, "one full synchronisation only");
-    // The primary knows how far the replica is.
+    // The primary knows the replica's offset.
     client.cmd(&["SET", "last", "1"]);
     assert_eq!(client.integer("WAIT 1 10000"), 1);
 }
@@ -221,7 +221,7 @@ fn between_two_redises() {
     write(&mut a, seed, 500);
     follow(&mut b, &first);
     await_link(&mut b);
-    // In the middle of things, with another database selected.
+    // Join mid-stream, with another database selected.
     a.cmd(&["SELECT", "2"]);
     a.cmd(&["INCR", "here"]);
     follow(&mut c, &second);
@@ -232,7 +232,7 @@ fn between_two_redises() {
     let ids: Vec<String> =
         [&mut a, &mut b, &mut c].map(|client| client.info("replication", "master_replid")).into();
     assert!(ids.windows(2).all(|pair| pair[0] == pair[1]), "{ids:?}");
-    // The last one continues without a snapshot, from the middle one or from the first.
+    // The last replica resynchronizes partially, from either upstream server.
     b.cmd(&["CLIENT", "KILL", "TYPE", "replica"]);
     write(&mut a, seed ^ 2, 200);
     same(&mut a, &mut [&mut b, &mut c]);
@@ -258,7 +258,7 @@ fn around_a_redis() {
     follow(&mut d, &third);
     write(&mut a, seed ^ 1, 500);
     same(&mut a, &mut [&mut b, &mut c, &mut d]);
-    // The history of the second one changes: those after it follow without a snapshot.
+    // When the second server's replication ID changes, its replicas need no full synchronization.
     let before = stat(&mut c, "sync_full");
     b.cmd(&["REPLICAOF", "NO", "ONE"]);
     write(&mut b, seed ^ 2, 200);
@@ -292,7 +292,7 @@ fn a_restart_needs_no_snapshot() {
     a.cmd(&["INCR", "n"]);
     same(&mut a, &mut [&mut b]);
     shut_down(replica);
-    // No key may be found expired by the replica's start: it could not know.
+    // A restarting replica must not expire keys itself.
     a.cmd(&["INCR", "n"]);
     let replica = in_folder(&mine, &["--replicaof", "127.0.0.1", &port]);
     let mut b = replica.client();
@@ -331,7 +331,7 @@ fn the_append_only_file_of_a_replica() {
     await_link(&mut b);
     a.cmd(&["SELECT", "1"]);
     a.cmd(&["INCR", "n"]);
-    // The file is begun anew within a stream that has another database selected.
+    // The AOF restarts while the stream has another database selected.
     wait_until("the file is on again", || {
         (b.info("persistence", "aof_enabled") == "1"
             && b.info("persistence", "aof_rewrite_in_progress") == "0")
@@ -343,7 +343,7 @@ fn the_append_only_file_of_a_replica() {
     replica.kill();
     let replica = in_folder(&folder, &["--appendonly", "yes"]);
     let mut b = replica.client();
-    // By itself, and while the primary was not written to; keys go from both when they are expired.
+    // The primary got no writes meanwhile, but keys may still expire on both servers.
     wait_until("the data is what it was", || {
         (b.cmd(&["DEBUG", "DIGEST"]) == a.cmd(&["DEBUG", "DIGEST"])).then_some(())
     });
@@ -367,7 +367,7 @@ fn a_replica_refuses_writes() {
     assert!(refusal(&b.cmd(&["WAIT", "1", "0"])).starts_with("ERR WAIT cannot be used"));
     b.cmd(&["CONFIG", "SET", "replica-read-only", "no"]);
     assert_eq!(b.cmd(&["SET", "own", "v"]), Value::Status(b"OK".to_vec()));
-    // What is written here stays here.
+    // A replica's local writes are not propagated.
     a.cmd(&["SET", "k", "v"]);
     wait_until("the key comes", || (b.shown("GET k") == "\"v\"").then_some(()));
     assert_eq!(a.shown("GET own"), "(nil)");
@@ -400,7 +400,7 @@ fn stale_data_is_served_or_not() {
     assert_eq!(b.cmd(&["SET", "k", "w"]), Value::Status(b"OK".to_vec()));
 }
 
-/// The primary does not delete expired data: the replica hides it, and keeps it.
+/// A replica hides expired keys but keeps them until the primary deletes them.
 #[test]
 fn keys_expire_by_the_primarys_word() {
     let (primary, replica) = (debug(&Program::Redis7, &[]), ochre(&[]));
@@ -419,17 +419,17 @@ fn keys_expire_by_the_primarys_word() {
     assert_eq!(b.shown("GET one"), "(nil)");
     assert_eq!(b.integer("TTL two"), -2);
     assert_eq!(b.shown("MGET one two"), "[(nil), (nil)]");
-    // They stay until the primary finds them.
+    // The keys remain until the primary expires them.
     assert_eq!(b.integer("DBSIZE"), 4);
     a.cmd(&["GET", "one"]);
     wait_until("one of them goes", || (b.integer("DBSIZE") == 3).then_some(()));
-    // A command of the primary's that renews a key finds it whatever the time is here.
+    // A command from the primary sees the key even if it has expired by the replica's clock.
     a.cmd(&["SET", "two", "again"]);
     wait_until("it is back", || (b.shown("GET two") == "\"again\"").then_some(()));
     a.cmd(&["DEBUG", "SET-ACTIVE-EXPIRE", "1"]);
     wait_until("all is gone", || (b.integer("DBSIZE") == 2).then_some(()));
     same(&mut a, &mut [&mut b]);
-    // A promoted replica expires by itself.
+    // A promoted replica expires keys itself.
     a.cmd(&["DEBUG", "SET-ACTIVE-EXPIRE", "0"]);
     a.cmd(&["SET", "late", "v", "PX", "30"]);
     wait_until("it is here", || (b.integer("DBSIZE") == 3).then_some(()));
@@ -452,10 +452,10 @@ fn wait_counts_replicas() {
     await_link(&mut c);
     a.cmd(&["SET", "k", "w"]);
     assert_eq!(a.integer("WAIT 2 20000"), 2);
-    // More than there are: the time runs out.
+    // Waiting for more replicas than exist times out.
     a.cmd(&["INCR", "n"]);
     assert_eq!(a.integer("WAIT 3 300"), 2);
-    // One that cannot answer does not count.
+    // An unresponsive replica is not counted.
     c.cmd(&["CLIENT", "KILL", "TYPE", "master"]);
     c.cmd(&["REPLICAOF", "NO", "ONE"]);
     a.cmd(&["INCR", "n"]);
@@ -469,7 +469,7 @@ fn wait_counts_replicas() {
     wait_until("it waits", || (a.info("clients", "blocked_clients") == "1").then_some(()));
     assert_eq!(a.integer(&format!("CLIENT UNBLOCK {id}")), 1);
     assert_eq!(blocked.reply(), Value::Integer(1));
-    // Replicas' disks: Redis 7.0 does not tell of its own.
+    // WAITAOF needs an Ochre replica, because Redis 7.0 does not report its synced offset.
     let third = ochre(&["--appendonly", "yes", "--appendfsync", "always"]);
     let mut d = third.client();
     follow(&mut d, &primary);
@@ -538,7 +538,7 @@ fn a_password_is_given() {
         let mut b = replica.client();
         a.cmd(&["SET", "k", "v"]);
         same(&mut a, &mut [&mut b]);
-        // A wrong one is tried again and again.
+        // A replica with a wrong password keeps retrying.
         b.cmd(&["CONFIG", "SET", "masterauth", "wrong"]);
         a.cmd(&["CLIENT", "KILL", "TYPE", "replica"]);
         wait_until("the link is down", || (!is_linked(&mut b)).then_some(()));

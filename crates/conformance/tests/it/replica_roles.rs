@@ -9,7 +9,7 @@ use ochre_testkit::{Client, Program, Server, Value};
 use crate::replica::{WRITES, await_link, debug, follow, ochre, refusal, same, stat, write};
 use crate::{PrintSeed, seed};
 
-/// A replica is promoted; its siblings of both kinds, and the old primary, go on with it.
+/// After a promotion, sibling replicas and the old primary resynchronize partially.
 #[test]
 fn promotion_needs_no_snapshot() {
     let seed = seed();
@@ -43,7 +43,7 @@ fn promotion_needs_no_snapshot() {
     assert!(refusal(&a.cmd(&["SET", "k", "v"])).starts_with("READONLY"));
 }
 
-/// FAILOVER, between all pairs of kinds; writes that are held back meanwhile are refused afterwards.
+/// FAILOVER between all server types. Writes paused during it are refused afterwards.
 #[test]
 fn a_primary_hands_over() {
     let kinds = [
@@ -96,7 +96,7 @@ fn a_failover_is_given_up() {
     // Its link's thread cannot apply anything while a script holds the key.
     let mut slow = replica.client();
     slow.send(&["EVAL_RO", "redis.call('get',KEYS[1]) while true do end", "1", "k"]);
-    // By connections of their own: the loop may know of bytes on an older one and not have read them.
+    // Use new connections: the event loop may have unread input pending on an older one.
     let ask = |word: &[&str]| {
         let mut client = Client::try_connect(replica.port()).ok()?;
         client.patience(Duration::from_secs(1));
@@ -107,7 +107,7 @@ fn a_failover_is_given_up() {
     assert_eq!(a.shown("FAILOVER TIMEOUT 300"), "OK");
     assert_eq!(refusal(&a.cmd(&["FAILOVER"])), "ERR FAILOVER already in progress.");
     assert_eq!(a.info("replication", "master_failover_state"), "waiting-for-sync");
-    // Held back until the time is up.
+    // The write is paused until the failover times out.
     assert_eq!(a.cmd(&["SET", "k", "x"]), Value::Status(b"OK".to_vec()));
     assert_eq!(a.info("replication", "master_failover_state"), "no-failover");
     assert_eq!(a.shown("FAILOVER TIMEOUT 100000"), "OK");
@@ -120,7 +120,7 @@ fn a_failover_is_given_up() {
     same(&mut a, &mut [&mut b]);
 }
 
-/// The old primary has writes that its replica never got: it takes a snapshot.
+/// An old primary with unreplicated writes needs a full synchronization.
 #[test]
 fn a_history_that_parted_is_not_gone_on_with() {
     let (old, heir) = (ochre(&[]), ochre(&[]));
@@ -167,7 +167,7 @@ fn sentinels_may_change_the_primary() {
     assert_eq!(b.cmd(&["SET", "k", "w"]), Value::Status(b"OK".to_vec()));
 }
 
-/// A primary that is written to all the time, and roles that change under load: at the end all agree.
+/// All servers converge after role changes under write load.
 #[test]
 fn roles_change_under_load() {
     let seed = seed();

@@ -1,4 +1,4 @@
-//! Real servers as replicas of ours: R5.
+//! Redis and Valkey as replicas of Ochre: R5.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ fn info(client: &mut Client, field: &str) -> String {
     line.unwrap_or_default().to_owned()
 }
 
-/// Waits until the replica has come as far as the primary is now, and compares the data.
+/// Waits until the replica reaches the primary's current offset, and compares the data.
 fn wait_for_same(primary: &mut Client, replica: &mut Client) {
     let deadline = Instant::now() + Duration::from_secs(20);
     loop {
@@ -23,7 +23,7 @@ fn wait_for_same(primary: &mut Client, replica: &mut Client) {
         assert!(Instant::now() < deadline, "the replica is at {theirs} of {ours}");
         std::thread::sleep(Duration::from_millis(20));
     }
-    // Keys that are expired go from both at their own pace.
+    // Expired keys are deleted asynchronously.
     loop {
         let ours = primary.cmd(&["DEBUG", "DIGEST"]);
         let theirs = replica.cmd(&["DEBUG", "DIGEST"]);
@@ -82,11 +82,11 @@ fn follows(io_threads: &str) {
     );
     let mut follower = replica.client();
     follower.cmd(&["REPLICAOF", "127.0.0.1", &port]);
-    // The full synchronisation continues beside writes.
+    // Keep writing during the full synchronization.
     write(&mut client, 200, 200);
     wait_for_same(&mut client, &mut follower);
     assert_eq!(info(&mut client, "connected_slaves"), "1");
-    // One replica is in touch; two are asked for, then one.
+    // With one replica connected, require two and then one.
     client.cmd(&["CONFIG", "SET", "min-replicas-to-write", "2"]);
     let Value::Error(text) = client.cmd(&["SET", "k", "v"]) else { panic!("refused") };
     assert!(text.starts_with(b"NOREPLICAS"), "{}", String::from_utf8_lossy(&text));

@@ -37,8 +37,7 @@ fn a_paused_replica_receives_only() {
     assert_eq!(stat(&mut a, "sync_full"), 1);
 }
 
-/// A replica that stalls makes no link meanwhile: one that was cut comes back afterwards, and has
-/// missed something.
+/// A stalled replica reconnects only after it resumes, and must then catch up.
 #[test]
 fn a_replica_that_stands_still_makes_no_link() {
     let (primary, replica) = (ochre(&["--repl-backlog-size", "16384"]), ochre(&[]));
@@ -90,7 +89,7 @@ fn what_is_kept_for_replicas() {
     });
 }
 
-/// Keys with an expiry that clients of a writable replica wrote go in time; those of the primary wait for it.
+/// A writable replica expires locally written keys itself, but not replicated keys.
 #[test]
 fn a_writable_replica_expires_its_own_keys() {
     let (primary, replica) = (ochre(&[]), ochre(&["--replica-read-only", "no"]));
@@ -107,12 +106,12 @@ fn a_writable_replica_expires_its_own_keys() {
     wait_until("only what is to stay is there", || (b.integer("DBSIZE") == 2).then_some(()));
     assert_eq!(b.line("GET primarys"), Value::NullBulk);
     assert_eq!(b.line("GET kept"), Value::Bulk(b"1".to_vec()));
-    // A write finds that it is expired, and restarts.
+    // A write treats the expired key as missing.
     assert_eq!(b.integer("INCR primarys"), 1);
     assert_eq!(b.integer("TTL primarys"), -1);
 }
 
-/// A primary that accepts and says nothing: the handshake is shown, and given up after repl-timeout.
+/// A handshake with a silent primary is reported, and aborted after `repl-timeout`.
 #[test]
 fn a_handshake_without_answers_is_given_up() {
     let silent = TcpListener::bind(("127.0.0.1", 0)).unwrap();
@@ -126,7 +125,7 @@ fn a_handshake_without_answers_is_given_up() {
     });
 }
 
-/// Replicas are no clients in `connected_clients`.
+/// `connected_clients` excludes replicas.
 #[test]
 fn replicas_are_counted_apart() {
     let (primary, replica) = (ochre(&[]), ochre(&[]));
@@ -139,7 +138,8 @@ fn replicas_are_counted_apart() {
     assert_eq!(a.info("replication", "connected_slaves"), "1");
 }
 
-/// A replica that asks for something would find the answer in its stream: it is closed instead.
+/// A replica whose command produces a reply is disconnected, because the reply would corrupt its
+/// stream.
 #[test]
 fn a_replica_gets_no_answers() {
     let primary = ochre(&[]);

@@ -1,5 +1,4 @@
-//! `save-format`: files that the named servers load with all that is in them, and saves that are refused since
-//! they could not.
+//! `save-format`: the named server loads the complete file, or the save is refused.
 
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Folder, Program, Server, Value};
@@ -61,7 +60,7 @@ fn is_there(program: &Program) -> bool {
     there
 }
 
-/// The formats, how their files begin, and who loads them.
+/// Each format with its file signature and the servers that load it.
 fn formats() -> [(&'static str, &'static [u8], Vec<Program>); 4] {
     let (seven, eight, valkey) = (Program::Redis7, Program::Redis8, Program::Valkey9);
     [
@@ -76,7 +75,7 @@ fn formats() -> [(&'static str, &'static [u8], Vec<Program>); 4] {
 fn files_are_loaded_by_those_they_are_for() {
     for (format, magic, programs) in formats() {
         let folder = Folder::new(&format!("format-{format}"));
-        // Whatever `compat` says.
+        // `save-format` overrides `compat`.
         let server = folder.server(&["--compat", "redis-8", "--save-format", format]);
         let mut client = server.client();
         fill(&mut client);
@@ -95,7 +94,7 @@ fn files_are_loaded_by_those_they_are_for() {
             assert_eq!(client.shown("XPENDING stream group"), pending);
             client.send(&["SHUTDOWN", "NOSAVE"]);
         }
-        // And by us.
+        // Ochre loads the file too.
         std::fs::write(&file, bytes).unwrap();
         let ours = folder.server(&[]);
         assert_eq!(digest(&mut ours.client()), expected, "we read {format}");
@@ -134,7 +133,7 @@ fn what_a_format_lacks_is_refused_and_not_lost() {
     let large: Vec<String> = (0..5000).map(|n| format!("field:{n}")).collect();
     let mut hset = vec!["HSET", "many"];
     large.iter().for_each(|field| hset.extend([field.as_str(), "v"]));
-    // In the entry, in a table, in parts; and a sketch.
+    // Cover inline hashes, large hashes and a sketch.
     let cases: [(&[&[&str]], &str); 3] = [
         (
             &[&["HSET", "few", "f", "v"], &["HEXPIRE", "few", "1000", "FIELDS", "1", "f"]],
@@ -161,12 +160,12 @@ fn what_a_format_lacks_is_refused_and_not_lost() {
                 && client.info("persistence", "rdb_bgsave_in_progress") == "0")
                 .then_some(())
         });
-        // The refused save changed nothing of the file, and the next one is not held up.
+        // The refused save leaves the file unchanged and does not block the next save.
         client.cmd(&["DEL", "few", "many", "bloom"]);
         assert_eq!(client.shown("SAVE"), "OK", "{what}");
         assert_eq!(client.info("persistence", "rdb_last_bgsave_status"), "ok");
     }
-    // A format that has it, and the default, write it.
+    // A format with field TTLs can save the hash, as can the default.
     client.cmd(&["HSET", "few", "f", "v"]);
     client.cmd(&["HEXPIRE", "few", "1000", "FIELDS", "1", "f"]);
     for format in ["redis-8", "valkey-9", "auto"] {
@@ -202,7 +201,7 @@ fn fields_that_expire_arrive() {
     }
 }
 
-/// A replica gets what it can load, whatever the files are written as.
+/// Replicas receive a format they can load, regardless of `save-format`.
 #[test]
 fn replicas_do_not_depend_on_it() {
     let folder = Folder::new("format-replica");

@@ -58,7 +58,7 @@ fn options() {
     );
 }
 
-/// Runs one scan to its end and returns what it gave, in order, with repetitions.
+/// Runs a complete scan and returns its results in order, including duplicates.
 pub(crate) fn scan(
     client: &mut Client,
     command: &str,

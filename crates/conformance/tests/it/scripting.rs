@@ -20,7 +20,7 @@ fn prepare(pair: &mut Pair) {
     );
 }
 
-/// Errors of the interpreter and its compiler have other words: see docs/scripting.md.
+/// Scripts whose runtime or compiler errors are worded differently: see docs/scripting.md.
 const OTHER_WORDS: &[&str] = &[
     "return redis.register_function('a',1)",
     "syntax error",
@@ -545,8 +545,8 @@ fn locks_of_client_libraries() {
     pair.finish();
 }
 
-/// Scripts that name none of their keys, on four loops at once, beside scripts that do and
-/// commands: none waits forever, and each moves its sum whole.
+/// Scripts with undeclared keys run on four event loops alongside other commands, atomically and
+/// without deadlock.
 #[test]
 fn undeclared_keys_on_several_loops() {
     const ACCOUNTS: usize = 16;
@@ -566,7 +566,8 @@ fn undeclared_keys_on_several_loops() {
             for step in 0..150usize {
                 let from = format!("account:{}", (index * 7 + step) % ACCOUNTS);
                 let to = format!("account:{}", (index * 3 + step * 5 + 1) % ACCOUNTS);
-                // A text of its own each time: it widens each time, and never learns to take all.
+                // Use a new script each time, so that the server never learns to lock all shards up
+                // front.
                 let undeclared = format!(
                     "redis.call('decrby', ARGV[1], 5) redis.call('incrby', ARGV[2], 5) \
                      return {index} + {step}"
@@ -588,7 +589,7 @@ fn undeclared_keys_on_several_loops() {
     assert_eq!(client.cmd(&["EVAL", sum, "0"]), Value::Integer(16_000));
 }
 
-/// A script that does not end: the other loop's clients are told, and may end it.
+/// During an endless script, clients of another event loop get BUSY and can kill it.
 #[test]
 fn a_script_that_does_not_end() {
     let server = Server::ochre(&["--io-threads", "2", "--busy-reply-threshold", "100"]);
@@ -616,8 +617,8 @@ fn a_script_that_does_not_end() {
     assert_eq!(others[0].cmd(&["GET", "x"]), Value::NullBulk);
 }
 
-/// Others whose commands came together with such a script, and the script's own client, are served too: no edge of
-/// their sockets tells of them again.
+/// Commands that arrive together with an endless script are served, although their sockets produce
+/// no new readiness event.
 #[test]
 fn who_came_with_a_script_that_does_not_end() {
     let server = Server::ochre(&[
@@ -634,13 +635,13 @@ fn who_came_with_a_script_that_does_not_end() {
     for client in [&mut runner, &mut other] {
         client.cmd(&["PING"]);
     }
-    // While the loop sleeps, all of it comes.
+    // All commands arrive while the event loop sleeps.
     sleeper.send(&["DEBUG", "SLEEP", "0.3"]);
     std::thread::sleep(Duration::from_millis(100));
     runner.send(&["EVAL", "while true do end", "0"]);
     std::thread::sleep(Duration::from_millis(20));
     other.send(&["GET", "x"]);
-    // It is answered, and told that the server is busy once the script has run for 50 ms.
+    // The other client is served, and gets BUSY once the script has run for 50 ms.
     let mut reply = other.reply();
     let until = std::time::Instant::now() + Duration::from_secs(30);
     while !matches!(&reply, Value::Error(text) if text.starts_with(b"BUSY")) {
@@ -656,7 +657,7 @@ fn who_came_with_a_script_that_does_not_end() {
     assert_eq!(runner.reply(), Value::Status(b"PONG".to_vec()));
 }
 
-/// EVAL's scripts make room for others; SCRIPT LOAD's stay.
+/// Scripts cached by EVAL can be evicted; those from SCRIPT LOAD cannot.
 #[test]
 fn scripts_are_evicted() {
     let server = Server::ochre(&[]);
@@ -676,7 +677,7 @@ fn scripts_are_evicted() {
     assert!(String::from_utf8_lossy(&info).contains("evicted_scripts:1\r\n"));
 }
 
-/// The two budgets of Ochre's own.
+/// Ochre's script memory and instruction limits are enforced.
 #[test]
 fn budgets() {
     let server =
@@ -698,7 +699,7 @@ fn monitors_see_scripts() {
     let (mut monitor, mut client) = (server.client(), server.client());
     monitor.cmd(&["MONITOR"]);
     client.cmd(&["EVAL", "return redis.call('get', KEYS[1])", "1", "k"]);
-    // Clients' own tests look for the one that failed, too.
+    // Client libraries' tests expect MONITOR to show a failed EVALSHA too.
     client.cmd(&["EVALSHA", "0000000000000000000000000000000000000000", "0"]);
     let mut line = || match monitor.reply() {
         Value::Status(line) => String::from_utf8_lossy(&line).into_owned(),

@@ -1,4 +1,4 @@
-//! Scripts that want to harm: what they reach, how they end, and what is left of them.
+//! Malicious scripts: isolation, termination and cleanup.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ fn text(value: Value) -> String {
     }
 }
 
-/// A user who may run scripts cannot put functions of their own into those of others.
+/// A script cannot inject functions into other users' scripts.
 #[test]
 fn scripts_of_others_cannot_be_changed() {
     let server = Server::ochre(&[]);
@@ -34,8 +34,7 @@ fn scripts_of_others_cannot_be_changed() {
     }
 }
 
-/// Loops in places that `pcall` and similar guard end with SCRIPT KILL, and do not hold up the end
-/// of the server.
+/// SCRIPT KILL and shutdown stop loops inside `pcall` and similar functions.
 #[test]
 fn loops_end_everywhere() {
     const LOOPS: [&str; 4] = [
@@ -113,7 +112,7 @@ fn a_script_to_debug_does_not_run() {
     assert_eq!(client.cmd(&script), Value::Status(b"OK".to_vec()));
 }
 
-/// Under `compat redis-7.0` only.
+/// Time advances within a script only under `compat redis-7.0`.
 #[test]
 fn time_goes_on_as_in_redis_7() {
     let script = "local a = redis.call('TIME') for i = 1, 1e6 do end local b = redis.call('TIME')

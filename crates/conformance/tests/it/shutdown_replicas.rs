@@ -1,4 +1,5 @@
-//! SHUTDOWN and signals with replicas that lag behind: `shutdown-timeout`, NOW, ABORT; and what else keeps a server.
+//! SHUTDOWN and signals with replicas that lag behind: `shutdown-timeout`, NOW, ABORT; and other
+//! conditions that delay shutdown.
 //!
 //! The replica is a bare connection, which acknowledges when the test says so.
 
@@ -9,7 +10,7 @@ use ochre_testkit::{Client, Server, Value};
 
 use crate::replica::{await_link, follow, ochre};
 
-/// A field of INFO that need not be there.
+/// Returns an INFO field, if present.
 fn field(client: &mut Client, section: &str, name: &str) -> Option<String> {
     let Value::Bulk(text) = client.cmd(&["INFO", section]) else { panic!("a text") };
     let text = String::from_utf8(text).unwrap();
@@ -57,7 +58,7 @@ fn it_waits_until_replicas_are_level_and_holds_writes_back() {
     let (mut client, _asker) = begin(&primary);
     let left: i64 = client.info("server", "shutdown_in_milliseconds").parse().unwrap();
     assert!((3_500_000..=3_600_000).contains(&left), "{left}");
-    // Reads go on, writes do not.
+    // Reads are served while writes are paused.
     let mut writer = primary.client();
     writer.send(&["SET", "k", "late"]);
     assert!(matches!(writer.reply_within(Duration::from_millis(300)), Ok(None)));
@@ -88,7 +89,7 @@ fn a_wait_can_be_called_off() {
     let mut primary = primary("3600");
     let mut link = lagging(&primary);
     let (mut client, mut asker) = begin(&primary);
-    // A second one waits with the first, whatever it says.
+    // A second SHUTDOWN waits with the first, regardless of its options.
     let mut second = primary.client();
     second.send(&["SHUTDOWN", "NOW"]);
     assert!(matches!(second.reply_within(Duration::from_millis(200)), Ok(None)));
@@ -105,7 +106,7 @@ fn a_wait_can_be_called_off() {
             (client.info("clients", "blocked_clients") == count).then_some(())
         });
     };
-    // The two before it, and the one that writes.
+    // The two earlier SHUTDOWN clients and the writer are blocked too.
     await_blocked("4");
     assert_eq!(operator.integer(&format!("CLIENT UNBLOCK {id}")), 0);
     drop(gone);

@@ -88,7 +88,7 @@ fn replies_in_resp3() {
     );
 }
 
-/// Wrong types, against the errors that every server has for keys of its own types.
+/// Type errors match the standard WRONGTYPE errors.
 #[test]
 fn other_types_are_refused() {
     check(
@@ -111,7 +111,7 @@ fn text(value: &Value) -> String {
     ochre_testkit::line::show(value)
 }
 
-/// The digest of every sketch is the same behind DUMP and RESTORE.
+/// DUMP and RESTORE preserve each sketch's digest.
 #[test]
 fn dumps_keep_every_sketch() {
     let server = Server::ochre(&["--enable-debug-command", "yes"]);

@@ -1,4 +1,4 @@
-//! Slow commands: other clients go on, and see what they would have seen without them: R2.1.
+//! Other clients are served, with consistent results, during slow commands: R2.1.
 //!
 //! A script that counts for a while is the slow command: it runs as long on any value. `SLOW` writes its key first.
 
@@ -8,13 +8,13 @@ use ochre_testkit::{Client, Program, Server, Value};
 
 use crate::sentinel::watch::eventually;
 
-/// Runs for a second or so.
+/// A script that runs for about a second.
 const SLOW: &str = "redis.call('rpush', KEYS[1], 'a') for i = 1, 20000000 do end \
                     return redis.call('rpush', KEYS[1], 'b')";
-/// Time to wait for what has come already.
+/// Timeout for checking whether a reply has already arrived.
 const MOMENT: Duration = Duration::from_millis(1);
 
-/// On a busy machine the script may take so long that others would be told BUSY.
+/// Starts a server with a high BUSY threshold, because the script is slower on a loaded machine.
 fn server(loops: &str) -> Server {
     Server::ochre(&["--io-threads", loops, "--busy-reply-threshold", "60000"])
 }
@@ -36,7 +36,7 @@ fn handovers(client: &mut Client) -> u64 {
     client.info("stats", "slow_command_handovers").parse().unwrap()
 }
 
-/// With one loop, and without a shard of its own for each of the keys.
+/// Other keys stay available, even on the same event loop and in the same shard.
 #[test]
 fn clients_of_other_keys_are_served() {
     let server = server("1");
@@ -110,7 +110,7 @@ fn observers_are_told() {
     assert!(ochre_testkit::line::show(&told).contains("invalidate"), "{told:?}");
 }
 
-/// Commands about all keys show the one that a slow command has, or wait for it.
+/// Whole-keyspace commands either include a detached key or wait for it.
 #[test]
 fn the_keyspace_is_whole() {
     let server = server("2");
@@ -123,7 +123,7 @@ fn the_keyspace_is_whole() {
     let scanned = other.cmd(&["SCAN", "0", "COUNT", "1000", "TYPE", "list"]);
     assert!(ochre_testkit::line::show(&scanned).contains("list"), "{scanned:?}");
     assert_eq!(slow.reply_within(MOMENT).unwrap(), None, "all of this was while it ran");
-    // This one needs all keys in their places.
+    // FLUSHALL must wait for detached keys.
     other.send(&["FLUSHALL"]);
     assert_eq!(slow.reply(), Value::Integer(2));
     assert_eq!(other.reply(), Value::Status(b"OK".to_vec()));

@@ -1,7 +1,7 @@
-//! Large collections in snapshots: as they were at the cut, whatever is done to them while they are saved (I9).
+//! Snapshots contain large collections as of the cut, despite concurrent writes (I9).
 //!
-//! The writers keep sums, orders and sizes that hold at every moment between two transactions, so a file
-//! that mixes two moments shows it. The files are read by redis-server 7.0.15.
+//! Each transaction preserves sums, orders and sizes, so an inconsistent snapshot is detectable.
+//! The files are read by redis-server 7.0.15.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,7 +11,7 @@ use ochre_testkit::{Client, Folder, Program, Server, Value, push_command};
 /// Elements of each collection.
 const SIZE: usize = 200_000;
 
-/// Sends commands all at once and reads all replies, of which none is an error.
+/// Pipelines commands and returns the replies. Panics on an error reply.
 fn pipeline(client: &mut Client, commands: &[Vec<String>]) -> Vec<Value> {
     let mut bytes = Vec::new();
     commands.iter().for_each(|command| push_command(&mut bytes, command));
@@ -50,8 +50,8 @@ fn fill(client: &mut Client, suffix: &str, size: usize) {
     }
 }
 
-/// One transaction: transfers between fields, members and sets; the list is turned, and the stream moves on.
-/// `tick` is in all of them.
+/// Builds a transaction that moves amounts and members, rotates the list and advances the stream.
+/// Each collection records `tick`.
 fn transaction(seed: u64, tick: usize) -> Vec<Vec<String>> {
     let at = |salt: u64| (seed.wrapping_mul(salt).wrapping_add(tick as u64 * 7919)) as usize % SIZE;
     let (a, b) = (at(1_000_003), at(998_244_353));
@@ -172,7 +172,7 @@ fn large_collections_are_saved_as_they_were_at_the_cut() {
     assert_consistent(&mut theirs.client());
 }
 
-/// Keys that go, move, are emptied or replaced right behind the cut are whole in the file.
+/// Keys that are deleted, moved, emptied or replaced just after the cut are intact in the file.
 #[test]
 fn what_goes_right_behind_the_cut_is_in_the_file() {
     let folder = Folder::new("behind-the-cut");
@@ -231,7 +231,7 @@ fn what_goes_right_behind_the_cut_is_in_the_file() {
     }
     pipeline(&mut client, &batch);
     wait_until_saved(&mut client);
-    // A second one, right away, of what there is now.
+    // Immediately take a second snapshot of the current data.
     let Value::Status(later) = client.cmd(&["DEBUG", "DIGEST"]) else { panic!("a digest") };
     let first = std::fs::read(folder.join("dump.rdb")).unwrap();
     assert_eq!(client.cmd(&["DEBUG", "RELOAD"]), Value::Status(b"OK".to_vec()));
@@ -243,7 +243,7 @@ fn what_goes_right_behind_the_cut_is_in_the_file() {
     assert_eq!(theirs.client().cmd(&["DEBUG", "DIGEST"]), Value::Status(digest));
 }
 
-/// A snapshot that is cancelled half way leaves clean values: the next one is whole.
+/// A cancelled snapshot does not affect the next one.
 #[test]
 fn cancelled_snapshots_leave_nothing_behind() {
     let folder = Folder::new("cancelled");
@@ -257,7 +257,7 @@ fn cancelled_snapshots_leave_nothing_behind() {
         let mut bytes = Vec::new();
         batch.iter().for_each(|command| push_command(&mut bytes, command));
         client.send_raw(&bytes);
-        // The last one is an error when the snapshot was faster.
+        // The cancellation fails if the snapshot has already finished.
         batch.iter().for_each(|_| drop(client.reply()));
         wait_until("it has ended", || {
             (client.info("persistence", "rdb_bgsave_in_progress") == "0").then_some(())
@@ -310,7 +310,7 @@ fn a_replica_that_comes_under_writes_gets_the_same_data() {
         });
     });
     let digest = client.cmd(&["DEBUG", "DIGEST"]);
-    // Comparing before it has caught up would keep it from catching up.
+    // Computing digests too early would keep the replica from catching up.
     let offset = |client: &mut Client, field| -> i64 {
         client.info("replication", field).parse().unwrap_or(-1)
     };

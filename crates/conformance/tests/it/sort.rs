@@ -188,7 +188,7 @@ fn refusals() {
     );
 }
 
-/// Weights that are equal are told apart by bytes; enough elements for every path of the selection.
+/// Equal weights are ordered by bytes. The input is large enough to cover every selection path.
 #[test]
 fn many_elements() {
     let mut pair = redis7_pair(&[]);

@@ -153,8 +153,7 @@ fn deleting_and_trimming() {
     );
 }
 
-/// Blocks end where they do in Redis and Valkey, by entries and by bytes: approximate trims leave
-/// the same.
+/// Block boundaries match Redis and Valkey, so approximate trims keep the same entries.
 #[test]
 fn blocks_are_the_peers() {
     let mut pair = redis7_pair(&[]);

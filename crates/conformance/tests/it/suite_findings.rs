@@ -43,7 +43,7 @@ fn the_logo_tells_port_and_process() {
     assert!(log.contains(&format!(" Port: {}", server.port())), "{log}");
 }
 
-/// A payload that is refused leaves a line in the log; one whose checksum is wrong is looked into on demand.
+/// A refused payload is logged. Checksum validation can be skipped on request.
 #[test]
 fn a_refused_payload_is_logged() {
     let server = server(&[]);
@@ -68,7 +68,7 @@ fn aof_folder(server: &Server) -> std::path::PathBuf {
     server.dir().join("appendonlydir")
 }
 
-/// The process ended after it had named the old file in its first manifest, and before it had moved it.
+/// Startup recovers from a crash between writing the first manifest and moving the legacy AOF.
 #[test]
 fn an_interrupted_migration_of_an_old_append_only_file_goes_on() {
     let folder = std::env::temp_dir().join(format!("ochre-take-over-{}", std::process::id()));
@@ -178,8 +178,7 @@ fn a_rewrite_leaves_the_append_only_file_off() {
     client.cmd(&["SET", "later", "v"]);
     assert_eq!(cmd(&mut client, &["DEBUG", "LOADAOF"]), "OK");
     assert_eq!(client.shown("EXISTS k later"), client.shown("EXISTS k"));
-    // Switched on, it continues from there, and a rewrite in progress ends when it is switched off
-    // again.
+    // Enabling the AOF continues from that base. Disabling it aborts a running rewrite.
     assert_eq!(cmd(&mut client, &["CONFIG", "SET", "appendonly", "yes"]), "OK");
     wait_until("the first rewrite", || {
         (client.info("persistence", "aof_rewrite_in_progress") == "0").then_some(())
@@ -194,7 +193,7 @@ fn a_rewrite_leaves_the_append_only_file_off() {
     });
 }
 
-/// A snapshot of what was flushed is of no use, and the file is not left with what is gone.
+/// FLUSHALL aborts a background save, so that the file does not retain flushed data.
 #[test]
 fn flushall_gives_a_snapshot_in_the_background_up() {
     let server = server(&["--save", "3600 1000000"]);
@@ -292,7 +291,8 @@ fn migrate_logs_in_each_time_and_keeps_passwords_to_itself() {
     }
 }
 
-/// Redis 7.0 takes all keys that a script declares for read; later ones, those that it read. Never fewer.
+/// Redis 7.0 tracks all keys that a script declares, and later versions the keys it reads. Ochre
+/// must track at least those.
 #[test]
 fn a_script_that_reads_registers_its_keys() {
     for (compat, told) in [("redis-7.0", true), ("redis-7.2", false)] {
@@ -319,7 +319,7 @@ fn a_script_that_reads_registers_its_keys() {
     }
 }
 
-/// The last STORE counts, for the key search as for the command; no other word hides it from the users' rules.
+/// Both SORT and its ACL check use the last STORE option. No other argument can hide it.
 #[test]
 fn the_store_of_sort_is_the_one_that_is_checked() {
     let server = server(&NO_PASSWORD);
@@ -334,7 +334,7 @@ fn the_store_of_sort_is_the_one_that_is_checked() {
     for hidden in ["SORT l STORE ok STORE other", "SORT l BY store STORE other"] {
         assert!(client.shown(hidden).contains("NOPERM"), "{hidden}");
     }
-    // The key search takes the pattern for the keyword.
+    // Key extraction could mistake the pattern for the keyword.
     let hidden = "SORT l STORE other GET store ASC";
     assert!(matches!(client.line(hidden), Value::Error(_)));
     client.line("AUTH default x");

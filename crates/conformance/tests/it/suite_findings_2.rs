@@ -24,7 +24,7 @@ fn cmd(client: &mut Client, words: &[&str]) -> String {
     text(&client.cmd(words))
 }
 
-/// Turns a connection into a replica's, and passes its snapshot: what comes then is the stream.
+/// Connects as a replica and skips the snapshot, leaving the replication stream to be read.
 fn stream(server: &Server) -> Client {
     let mut replica = server.client();
     replica.send(&["SYNC"]);
@@ -41,7 +41,8 @@ fn stream(server: &Server) -> Client {
     replica
 }
 
-/// The next commands of a stream, without SELECT and PING, up to and with one that begins with `last`.
+/// The next commands of a stream, without SELECT and PING, up to and including one that begins with
+/// `last`.
 fn commands(stream: &mut Client, last: &str) -> Vec<String> {
     let mut seen: Vec<String> = Vec::new();
     while seen.last().is_none_or(|line| !line.starts_with(last)) {
@@ -164,7 +165,7 @@ fn calls_of_debug_count_as_one_command() {
     assert!(!stats.contains("debug|"), "{stats}");
 }
 
-/// The hard limit is for what a reply takes, not for what the socket leaves over.
+/// The hard limit applies to the whole reply, not just the part that the socket has not accepted.
 #[test]
 fn a_client_above_the_hard_limit_gets_nothing() {
     let server = server(&["--client-output-buffer-limit", "normal 100000 0 0"]);
@@ -185,7 +186,7 @@ fn a_client_above_the_hard_limit_gets_nothing() {
     for line in ["LRANGE list 0 -1", "HRANDFIELD hash -999999999", "KEYS *"] {
         assert_eq!(sends(&[line]), b"", "{line}");
     }
-    // A transaction runs to its end. What was queued is not of the reply.
+    // The transaction still completes. The QUEUED replies are separate from its reply.
     let seen = sends(&["MULTI", "SET a 1", "LRANGE list 0 -1", "SET b 2", "EXEC"]);
     assert!(!seen.ends_with(b"x\r\n"), "{}", seen.escape_ascii());
     assert_eq!(text(&client.cmd(&["MGET", "a", "b"])), "1 2");
@@ -202,7 +203,7 @@ fn oom_score(server: &Server) -> i64 {
     std::fs::read_to_string(path).unwrap().trim().parse().unwrap()
 }
 
-/// The score is that of the role as soon as the command that changes either has answered.
+/// The OOM score is updated before the reply to a role or configuration change.
 #[test]
 fn the_score_for_the_kernel_follows_directives_and_role() {
     let server = server(&["--oom-score-adj-values", "10 20 30"]);
@@ -255,7 +256,7 @@ fn flushall_saves_before_it_answers() {
     }
 }
 
-/// Files that a rewrite has replaced stay, and are listed, until they may go.
+/// Files replaced by a rewrite stay in the manifest until their deletion is enabled.
 #[test]
 fn replaced_files_are_kept_on_demand() {
     let server = server(&["--appendonly", "yes", "--aof-disable-auto-gc", "yes"]);
@@ -301,7 +302,7 @@ fn monitor_shows_logins_without_their_secrets() {
     }
 }
 
-/// Texts and forms that came later than the server that Ochre is to be taken for.
+/// `compat` selects the older server's error texts and command syntax.
 #[test]
 fn older_texts_by_the_server_named() {
     for (compat, counts, shapes) in [
@@ -324,7 +325,7 @@ fn older_texts_by_the_server_named() {
     }
 }
 
-/// A consumer that has nothing to read is made by Redis 7.2 at once, by 7.0 with its first entry.
+/// Redis 7.2 creates a consumer on an empty read; 7.0 waits for its first entry.
 #[test]
 fn a_consumer_without_anything_to_read() {
     for (compat, made) in [("redis-7.0", 0), ("redis-7.2", 1)] {
@@ -374,13 +375,13 @@ fn libraries_know_the_version_and_their_place() {
     let script = "redis.setresp(3) return redis.call('debug', 'protocol', 'attrib')";
     let reply = cmd(&mut client, &["EVAL", script, "0"]);
     assert_eq!(reply, "Some real reply following the attribute");
-    // What is there already is loaded over with MERGE only.
+    // Loading over existing keys requires MERGE.
     let refused = cmd(&mut client, &["DEBUG", "RELOAD", "NOFLUSH"]);
     assert!(refused.contains("Error trying to load the RDB"), "{refused}");
     assert_eq!(cmd(&mut client, &["DEBUG", "RELOAD", "NOFLUSH", "MERGE"]), "OK");
 }
 
-/// Collections without elements are omitted of what is loaded, and the log names them.
+/// Empty collections are skipped during loading, and their keys are logged.
 #[test]
 fn keys_without_elements_are_named_in_the_log() {
     let folder = std::env::temp_dir().join(format!("ochre-empty-keys-{}", std::process::id()));

@@ -26,7 +26,7 @@ fn bulk(bytes: &[u8]) -> Vec<u8> {
     [format!("${}\r\n", bytes.len()).as_bytes(), bytes, b"\r\n"].concat()
 }
 
-/// Small and large, in both protocols and both versions of TLS, on one loop and on several.
+/// Small and large requests work with both RESP and TLS versions, on one or several event loops.
 #[test]
 fn conversations() {
     let setup = Setup::new("conversations");
@@ -86,7 +86,7 @@ fn pushes_and_waits() {
     let mut waits = setup.client(&server, Some(&own));
     let mut listens = setup.client(&server, Some(&own));
     listens.talk(b"SUBSCRIBE c\r\n", b"*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n");
-    // The command behind the wait has come with it, in the same record.
+    // The next command arrives in the same TLS record as the blocking one.
     waits.send(b"BLPOP list 0\r\nPING\r\n");
     let mut plain = server.plain.client();
     wait_until("a client waits", || {
@@ -101,7 +101,7 @@ fn pushes_and_waits() {
     assert!(listens.is_closed_cleanly());
 }
 
-/// Records cut anywhere, plain bytes cut anywhere: the conversation is the same.
+/// Replies are the same wherever TLS records or plaintext are split.
 #[test]
 fn a_conversation_in_random_pieces() {
     let seed = seed();
@@ -167,7 +167,8 @@ fn certificates_of_clients() {
     assert!(log.contains("(addr=127.0.0.1:"), "{log}");
 }
 
-/// The name in a certificate is a user's: no password is asked for. Texts and counters are Valkey 9.1's.
+/// A certificate logs in the user that it names, without a password. Texts and counters are Valkey
+/// 9.1's.
 #[test]
 fn a_certificate_names_its_user() {
     let setup = Setup::new("users");
@@ -190,14 +191,14 @@ fn a_certificate_names_its_user() {
     assert_eq!(plain.info("stats", "acl_access_denied_tls_cert"), "2");
     let entries = plain.shown("ACL LOG");
     assert!(entries.contains("tls-cert") && entries.contains("bob"), "{entries}");
-    // A user who needs no password is not let in by default any more.
+    // Require a password for the default user.
     assert!(plain.shown("CONFIG SET requirepass other").contains("OK"));
     assert!(plain.shown("AUTH other").contains("OK"));
     let mut alice = setup.client_unasked(&server, Some(&setup.issue("alice"))).unwrap();
     alice.talk(b"PING\r\n", b"+PONG\r\n");
     let mut bob = setup.client_unasked(&server, Some(&setup.issue("bob"))).unwrap();
     bob.talk(b"PING\r\n", b"-NOAUTH Authentication required.\r\n");
-    // RESET makes it the default user, as a new client without a certificate is.
+    // RESET switches the connection to the default user.
     alice.talk(b"RESET\r\nPING\r\n", b"+RESET\r\n-NOAUTH Authentication required.\r\n");
     assert!(plain.shown("CONFIG SET tls-auth-clients-user URI").contains("OK"));
     let mut carol = setup.client_unasked(&server, Some(&setup.issue("carol"))).unwrap();
@@ -237,7 +238,7 @@ fn certificates_are_reloaded() {
     let own = setup.issue("client");
     let mut plain = server.plain.client();
     let mut old = setup.client(&server, Some(&own));
-    // Another authority's server certificate over the old one's file: setting the same name reads it.
+    // Replace the certificate with one from another CA. Setting the same path reloads it.
     let next = Setup::new("reload-next");
     setup.replace_server(&next);
     assert!(setup.try_client(&server, Some(&own)).is_ok(), "nobody has asked to read it");
@@ -246,7 +247,7 @@ fn certificates_are_reloaded() {
     let mut new = TlsClient::connect(server.port, &next.client_config(Some(&own))).unwrap();
     new.talk(b"SET k v\r\n", b"+OK\r\n");
     old.talk(b"GET k\r\n", b"$1\r\nv\r\n");
-    // What cannot be put into effect changes nothing.
+    // An unusable setting changes nothing.
     for (name, value) in [
         ("tls-cert-file", "nosuch.crt"),
         ("tls-key-file", "client.key"),
@@ -266,7 +267,7 @@ fn certificates_are_reloaded() {
     }
     new.talk(b"PING\r\n", b"+PONG\r\n");
     assert!(TlsClient::connect(server.port, &next.client_config(Some(&own))).is_ok());
-    // By itself: the files are examined once a second.
+    // Automatic reloading checks the files once a second.
     assert!(plain.shown("CONFIG SET tls-auto-reload-interval 1").contains("OK"));
     setup.restore_server();
     wait_until("the files are read again", || setup.try_client(&server, Some(&own)).ok());
@@ -299,7 +300,7 @@ fn ports_come_and_go() {
     server.plain.client().line("PING");
 }
 
-/// Starts with the TLS port only; and does not start when something is missing, with Redis' texts.
+/// The server starts with only a TLS port, and reports missing settings with Redis' messages.
 #[test]
 fn the_start() {
     let setup = Setup::new("start");
@@ -370,7 +371,7 @@ fn await_failures(server: &setup::TlsServer, count: usize) {
     await_clients(server, 0);
 }
 
-/// Waits until there are the given number of clients beside the one that asks.
+/// Waits until `count` clients are connected, excluding the caller.
 fn await_clients(server: &setup::TlsServer, count: usize) {
     let mut plain = server.plain.client();
     let wanted = (count + 1).to_string();
@@ -379,7 +380,7 @@ fn await_clients(server: &setup::TlsServer, count: usize) {
     });
 }
 
-/// Bytes that are no TLS end the connection and nothing else.
+/// Non-TLS input closes only that connection.
 #[test]
 fn garbage_at_the_door() {
     let seed = seed();
@@ -392,7 +393,8 @@ fn garbage_at_the_door() {
         vec![b"PING\r\n".repeat(10), b"GET / HTTP/1.1\r\nHost: x\r\n\r\n".to_vec()];
     let hello = setup.client_hello(&own);
     for _ in 0..100 {
-        // A record's head keeps the connection waiting for the rest of it, so it is closed from here.
+        // A valid record header makes the server wait for more, so the client closes the
+        // connection.
         cases.push((0..50 + rng.below(500)).map(|_| rng.below(256) as u8).collect());
         let mut bent = hello.clone();
         let at = rng.below(bent.len() as u64) as usize;
@@ -402,11 +404,11 @@ fn garbage_at_the_door() {
     for (at, case) in cases.iter().enumerate() {
         let mut stream = TcpStream::connect(("127.0.0.1", server.port)).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-        // It may be closed before all has been sent.
+        // The server may disconnect before all bytes are sent.
         drop(stream.write_all(case));
         if at < 2 {
             let mut rest = Vec::new();
-            // Closed with unread bytes, a socket is reset: an error here, and an end anyway.
+            // Closing with unread input resets the socket, so an error also means closed.
             drop(stream.read_to_end(&mut rest));
             assert!(!rest.starts_with(b"+") && !rest.starts_with(b"-"), "{rest:?}");
         }
@@ -415,7 +417,7 @@ fn garbage_at_the_door() {
     await_failures(&server, cases.len());
 }
 
-/// A handshake may come byte by byte; one that does not go on is ended.
+/// A handshake may arrive byte by byte, but a stalled one times out.
 #[test]
 fn slow_handshakes() {
     let setup = Setup::new("slow");
@@ -426,7 +428,7 @@ fn slow_handshakes() {
     silent.write_all(&setup.client_hello(&own)[..20]).unwrap();
     let mut slow = setup.slow_client(&server, &own);
     slow.talk(b"PING\r\n", b"+PONG\r\n");
-    // It holds a place among the clients until then, but nothing else.
+    // Until the timeout, the connection counts as a client.
     await_clients(&server, 2);
     assert_eq!(silent.read(&mut [0; 10]).unwrap(), 0);
     assert!(
@@ -493,7 +495,7 @@ fn redis_cli_and_redis_benchmark() {
     assert_eq!(server.plain.client().line("PING"), Value::Status(b"PONG".to_vec()));
 }
 
-/// A replica by TLS: the snapshot as it is made, and then the stream.
+/// A replica receives a diskless snapshot and the replication stream over TLS.
 #[test]
 fn a_real_replica_follows_by_tls() {
     let setup = Setup::new("replica");

@@ -1,7 +1,6 @@
-//! TLS on links: replicas, MIGRATE and sentinels, ours among themselves and with real ones: R3.7, R5, R6.
+//! TLS for replication, MIGRATE and sentinels, between Ochre and other servers: R3.7, R5, R6.
 //!
-//! That a link has TLS shows from its port: each server listens for TLS on a port of its own, and only that one is
-//! ever named to others.
+//! Servers are given only each other's TLS ports, so any working link must use TLS.
 
 use std::fs;
 use std::io::{self, Read};
@@ -63,7 +62,7 @@ fn follow(replica: &mut Client, port: u16) {
     assert!(matches!(reply, Value::Status(_)), "{reply:?}");
 }
 
-/// A full synchronisation beside writes, a cut, and a partial one.
+/// Tests a full synchronization under writes, then a disconnect and a partial one.
 fn follows(primary: &TlsServer, replica: &TlsServer) {
     let (mut a, mut b) = (primary.plain.client(), replica.plain.client());
     write(&mut a, 1, 500);
@@ -72,7 +71,7 @@ fn follows(primary: &TlsServer, replica: &TlsServer) {
     write(&mut a, 2, 300);
     await_link(&mut b);
     same(&mut a, &mut [&mut b]);
-    // The port that the primary knows it by is the one that speaks TLS.
+    // The replica announces its TLS port to the primary.
     let line = a.info("replication", "slave0");
     assert!(line.contains(&format!("port={},", replica.port)), "{line}");
     let (full, partial) = (stat(&mut a, "sync_full"), stat(&mut a, "sync_partial_ok"));
@@ -85,7 +84,7 @@ fn follows(primary: &TlsServer, replica: &TlsServer) {
     assert_eq!(stat(&mut a, "sync_full"), full);
 }
 
-/// In both versions, with a snapshot by file and by stream at both ends.
+/// Ochre replicates from Ochre with both TLS versions, using file-based and diskless transfers.
 #[test]
 fn ours_of_ours() {
     let setup = Setup::new("links");
@@ -131,8 +130,8 @@ fn with_redis8() {
     both_ways(&Program::Redis8, "redis-8");
 }
 
-/// Passes connections on to a server and cuts each but the last after the given number of bytes
-/// from there. Returns its port, and the connections that were cut.
+/// Starts a proxy that cuts successive connections after `limits` bytes from the server. Returns
+/// its port and a count of the cuts.
 fn cutting_relay(server: u16, limits: Vec<u64>) -> (u16, Arc<AtomicUsize>) {
     let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -144,10 +143,10 @@ fn cutting_relay(server: u16, limits: Vec<u64>) -> (u16, Arc<AtomicUsize>) {
             let server = TcpStream::connect(("127.0.0.1", server)).unwrap();
             let (mut up, mut down) = (server.try_clone().unwrap(), client.try_clone().unwrap());
             let spawned = thread::Builder::new().spawn(move || {
-                // However it ends, it is over.
+                // An error only means that the connection ended.
                 drop(io::copy(&mut &client, &mut up));
             });
-            // A connection that is cut is what this is for.
+            // Errors are expected, because the proxy cuts connections.
             drop(io::copy(&mut (&server).take(limit), &mut down));
             for end in [&server, &down] {
                 // The other side may have closed it already.
@@ -174,7 +173,7 @@ fn a_link_that_is_cut_anywhere() {
     a.cmd(&["SET", "big", &"x".repeat(200_000)]);
     let mut limits = vec![rng.below(300), 300 + rng.below(1500), 1800 + rng.below(1500)];
     limits.extend([20_000 + rng.below(150_000), 20_000 + rng.below(150_000)]);
-    // One that gets past the snapshot, and then some that begin in the stream.
+    // Cut once after the snapshot, then several times within the stream.
     limits.push(260_000 + rng.below(60_000));
     limits.extend((0..6).map(|_| 5_000 + rng.below(20_000)));
     let wanted = limits.len();
@@ -190,8 +189,7 @@ fn a_link_that_is_cut_anywhere() {
     same(&mut a, &mut [&mut b]);
 }
 
-/// The parts change, and the old primary finds the new one by its TLS port; a chain below
-/// continues.
+/// After a failover, the old primary uses the new one's TLS port, and chained replicas continue.
 #[test]
 fn a_failover_goes_by_tls() {
     let setup = Setup::new("handover");
@@ -240,13 +238,13 @@ fn a_wrong_authority() {
     assert!(replica.plain.log().contains("TLS files changed: configuration reloaded."));
 }
 
-/// A primary that wants a certificate gets the one for links, else the server's own.
+/// A replica presents its client certificate if configured, and otherwise its server certificate.
 #[test]
 fn certificates_of_replicas() {
     let setup = Setup::new("shown");
     let primary = ours(&setup, &["--tls-auth-clients", "yes"]);
     let ca = setup.folder().join("ca.crt").display().to_string();
-    // It only follows: no TLS port, no certificate.
+    // This replica has no TLS port and no certificate.
     let options = [&COMMON[..], &["--tls-replication", "yes", "--tls-ca-cert-file", &ca]].concat();
     let replica = Server::ochre(&options);
     let (mut a, mut b) = (primary.plain.client(), replica.client());
@@ -270,7 +268,7 @@ fn certificates_of_replicas() {
     await_link(&mut b);
     write(&mut a, 1, 100);
     same(&mut a, &mut [&mut b]);
-    // One that is not of the authority is refused; a server that does not ask takes anyone.
+    // An untrusted certificate is refused, unless the server does not request one.
     let strange = Setup::new("shown-strange");
     strange.write(&strange.issue("stranger"));
     let theirs = |file: &str| strange.folder().join(file).display().to_string();
@@ -291,7 +289,7 @@ fn certificates_of_replicas() {
     await_link(&mut b);
 }
 
-/// Servers that do not speak TLS, or nothing at all; and the directive is live.
+/// Tests plaintext and silent primaries, and changing `tls-replication` at run time.
 #[test]
 fn who_does_not_speak_tls() {
     let setup = Setup::new("mute");
@@ -304,7 +302,7 @@ fn who_does_not_speak_tls() {
     let mute = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     follow(&mut b, mute.local_addr().unwrap().port());
     said("Error condition on socket for SYNC: TLS: handshake timed out");
-    // A handshake that hangs does not keep it from being led elsewhere.
+    // A stalled handshake does not prevent switching to another primary.
     ok(&mut b, "CONFIG SET repl-timeout 3600");
     follow(&mut b, primary.plain.port());
     follow(&mut b, mute.local_addr().unwrap().port());
@@ -336,13 +334,13 @@ fn migrate_by_tls() {
         fill(&mut from);
         assert_eq!(migrate(&mut from, target.port), "OK");
         assert_eq!((from.integer("DBSIZE"), to.integer("DBSIZE")), (0, 2));
-        // By the connection that was kept, and from there back.
+        // Migrate over the cached connection, and then back.
         fill(&mut from);
         assert_eq!(migrate(&mut from, target.port), "OK");
         assert_eq!(to.integer("STRLEN k"), 200_000);
         assert_eq!(migrate(&mut to, source.port), "OK");
         assert_eq!((from.integer("LLEN l"), to.integer("DBSIZE")), (2, 0));
-        // Where no TLS is, nothing gets lost.
+        // A failed migration to a plaintext port loses no keys.
         let reply = migrate(&mut from, target.plain.port());
         assert!(reply.contains("IOERR error or timeout connecting to the client"), "{reply}");
         assert_eq!(from.integer("DBSIZE"), 2);
@@ -429,7 +427,7 @@ fn mixed_sentinels() {
     fail_over([Kind::Ochre, Kind::Redis7, Kind::Ochre]);
 }
 
-/// A process that ends with the test.
+/// A child process that is killed on drop.
 struct Ends(Child);
 
 impl Drop for Ends {
@@ -440,8 +438,8 @@ impl Drop for Ends {
     }
 }
 
-/// A sentinel without a plain port at all. What it does not believe, it says once; it does not wait
-/// forever for a handshake; and its files are read again when they change.
+/// A TLS-only sentinel logs an untrusted peer once, times out handshakes, and reloads changed
+/// files.
 #[test]
 fn a_sentinel_by_tls_only() {
     let (setup, strange) = (Setup::new("only"), Setup::new("only-strange"));
@@ -474,7 +472,7 @@ fn a_sentinel_by_tls_only() {
         "Closing link to 127.0.0.1:{}: invalid peer certificate: UnknownIssuer (TLS handshake)",
         primary.port
     );
-    // Once for the link of commands, once for that of messages.
+    // The error is logged once for the command link and once for the subscription link.
     let told = log().matches(&line).count();
     assert!((1..=2).contains(&told), "{}", log());
     fs::write(folder.join("ca.crt"), own + &authorities(&strange)).unwrap();

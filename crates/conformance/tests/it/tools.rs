@@ -1,4 +1,4 @@
-//! Habits of tools and libraries that are run with a server unchanged.
+//! Behavior that existing tools and libraries rely on.
 
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, NO_PASSWORD, Server, Value};
@@ -50,7 +50,7 @@ fn built_in_modules_are_named() {
     assert!(shown.contains("size:1") && shown.contains("hashwidth:64 capacity:100"), "{shown}");
 }
 
-/// Consumers of a group read; that changes nothing that a transaction or a cache has seen of the stream.
+/// A consumer group read does not invalidate WATCH or client-side caches.
 #[test]
 fn reading_a_stream_is_no_change_of_it() {
     let server = Server::ochre(&["--compat", "valkey-9"]);

@@ -7,10 +7,10 @@ use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Server};
 use std::time::Duration;
 
-/// Streams in all.
+/// Total number of mutated streams.
 const STREAMS: usize = 100_000;
 
-/// Connections that send at the same time.
+/// Number of concurrent sending connections.
 const SENDERS: usize = 4;
 
 /// Streams that one connection sends before it is aborted (a stream may leave a command open that
@@ -26,7 +26,7 @@ fn mutated_streams() {
     let seed = seed();
     let _seed = PrintSeed(seed);
     let mut server = Server::ochre(&["--io-threads", "2"]);
-    // Warm up once, so that tables of statistics and buffers of loops are before the baseline.
+    // Warm up first, so that the baseline includes statistics tables and event loop buffers.
     torture(&server, seed ^ 1, STREAMS / 50);
     let baseline = settle(&server);
     torture(&server, seed, STREAMS);

@@ -182,7 +182,7 @@ fn redirection_to_a_listener() {
     let Value::Array(parts) = listener.reply() else { panic!("a message") };
     assert_eq!(parts[1], Value::Bulk(b"__redis__:invalidate".to_vec()));
     assert_eq!(parts[2], Value::Array(vec![Value::Bulk(b"k".to_vec())]));
-    // In RESP3 the tracker hears that the listener has gone.
+    // In RESP3, the tracking client is notified that its redirect target disconnected.
     tracker.cmd(&["HELLO", "3"]);
     tracker.cmd(&["GET", "k"]);
     drop(listener);
@@ -194,7 +194,7 @@ fn redirection_to_a_listener() {
     assert_eq!(parts[0], Value::Bulk(b"tracking-redir-broken".to_vec()));
 }
 
-/// The tables are bounded: beyond tracking-table-max-keys, keys are taken out and their clients told.
+/// Keys beyond `tracking-table-max-keys` are evicted from the table and invalidated.
 #[test]
 fn full_tables_are_trimmed() {
     let server = Server::ochre(&["--tracking-table-max-keys", "10"]);
@@ -208,16 +208,14 @@ fn full_tables_are_trimmed() {
             pushes += 1;
         }
     }
-    // The last ones go with the next look at the tables, about a second later.
+    // The next periodic check evicts the rest, about a second later.
     while pushes < 190 && client.reply_within(Duration::from_secs(5)).unwrap().is_some() {
         pushes += 1;
     }
     assert_eq!(pushes, 190, "every key that was taken out was told of");
 }
 
-/// A client that keeps what it read until it is told otherwise never sees a value older than one that
-/// it knows to have been written before its read: writers publish a counter, the cache may lag behind
-/// but never past an invalidation it has received.
+/// A client-side cache of a counter is never stale once it has processed pending invalidations.
 #[test]
 fn a_cache_is_never_stale_after_an_invalidation() {
     const KEYS: usize = 8;
@@ -267,9 +265,8 @@ fn cached_reads(mut client: Client, mut fresh: Client, keys: usize, reads: usize
             };
             cache.insert(key.clone(), value);
         }
-        // What another connection reads now is at least what is cached; and once everything that
-        // was posted before this moment has arrived (a PING's reply comes after it), a cached value
-        // is at least as new as that read.
+        // A fresh read is at least as new as the cache. After a PING has flushed pending
+        // invalidations, any cached value is at least as new as that read.
         let now: i64 = match fresh.cmd(&["GET", &key]) {
             Value::Bulk(digits) => std::str::from_utf8(&digits).unwrap().parse().unwrap(),
             _ => 0,

@@ -1,4 +1,4 @@
-//! Sorted sets by rank, by score and by text: R1.5.
+//! Sorted sets by rank, by score and lexically: R1.5.
 
 use crate::check_encodings;
 

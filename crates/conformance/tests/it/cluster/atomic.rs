@@ -63,7 +63,7 @@ fn digests(cluster: &Cluster, node: usize) -> Vec<Value> {
     names.iter().map(|name| client.cmd(&["DEBUG", "DIGEST-VALUE", name])).collect()
 }
 
-/// Slots with data go round all nodes while clients write: no client sees an error, no write is lost.
+/// Migrates slots through all nodes under write load, with no client errors or lost writes.
 fn goes_round(programs: &[&Program; 3]) {
     let cluster = Cluster::start(programs, 3);
     let mut client = cluster.0[0].client();

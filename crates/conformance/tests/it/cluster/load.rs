@@ -1,8 +1,9 @@
 //! Slots that move and nodes that fail while clients write: R7.3, R7.4, R7.5.
 //!
-//! Each writer counts with counters of its own, one in each of some slots. While no node fails, a reply is always the last
-//! one plus 1: no write is lost or done twice, and no client sees an error. Where a node may fail, the writer asks for a
-//! replica's confirmation by WAIT; a counter never falls below what was confirmed.
+//! Each writer increments its own counters, spread over several slots. While no node fails, a reply
+//! is always the last one plus 1: no write is lost or done twice, and no client sees an error.
+//! Where a node may fail, the writer asks for a replica's confirmation by WAIT; a counter never
+//! falls below what was confirmed.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -21,7 +22,7 @@ pub(super) const TAGS: [&str; 6] = ["hello", "bar", "c", "z", "foo", "key"];
 /// The writes that must survive.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sure {
-    /// Every reply: no node fails.
+    /// All acknowledged writes, because no node fails.
     Replies,
     /// Writes that a replica has confirmed.
     Confirmed,
@@ -39,7 +40,7 @@ pub(super) fn under_load(ports: Vec<u16>, sure: Sure, body: impl FnOnce(&dyn Fn(
                 .spawn_scoped(scope, write)
                 .unwrap();
         }
-        // Ends the writers also if the body panics.
+        // Stop the writers even if `body` panics.
         let _end = End(&is_over);
         let wait = || {
             let before = rounds.load(Ordering::Relaxed);
@@ -113,7 +114,7 @@ fn no_write_is_lost() {
     a_minority_refuses_writes(&mut cluster);
 }
 
-/// R7.4: slots go round all primaries, and back.
+/// R7.4: slots migrate through all primaries and back.
 fn slots_move(cluster: &Cluster, wait: &dyn Fn()) {
     for step in 0..3 {
         for (index, tag) in TAGS.iter().enumerate() {
@@ -146,8 +147,8 @@ fn a_primary_is_killed(cluster: &mut Cluster, wait: &dyn Fn()) {
     assert!(cluster.0[3].nodes()[&ids[0]].is_replica);
 }
 
-/// R7.3: one primary of three that is alone stops accepting writes. With a second one there is a majority again, which
-/// makes a replica take the place of the third.
+/// R7.3: one primary out of three refuses writes. A second restores the majority, which fails over
+/// the third.
 fn a_minority_refuses_writes(cluster: &mut Cluster) {
     let mut client = cluster.0[3].client();
     assert_eq!(client.shown("SET {hello}w 1"), "OK");

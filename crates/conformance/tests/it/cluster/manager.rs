@@ -10,8 +10,7 @@ use ochre_testkit::{Folder, NO_PASSWORD, Program, Server};
 use super::nodes::{Cluster, Node, text};
 use crate::sentinel::watch::eventually;
 
-/// Runs the manager, answers its questions with yes, and returns what it prints; as an error if it
-/// reports one.
+/// Runs `redis-cli --cluster`, confirming any prompt. Returns its output, as `Err` on failure.
 fn try_manage(arguments: &[&str]) -> Result<String, String> {
     let program = in_path("redis-cli").expect("apt-get install redis-tools");
     let mut command = Command::new(program);
@@ -22,7 +21,7 @@ fn try_manage(arguments: &[&str]) -> Result<String, String> {
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
-    // A manager that has no question may have ended already.
+    // redis-cli may exit without prompting.
     drop(child.stdin.take().unwrap().write_all(b"yes\n"));
     let output = child.wait_with_output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -37,7 +36,7 @@ fn manage(arguments: &[&str]) -> String {
     }
 }
 
-/// Nodes need a moment to agree after each change; the manager refuses to work until they do.
+/// Waits until the nodes agree, which redis-cli requires after each change.
 fn agreed(address: &str) {
     eventually("the nodes agree", || try_manage(&["check", address]).is_ok());
 }
@@ -73,12 +72,12 @@ fn create() -> Cluster {
         manage(&["call", first, "PING", "--cluster-only-masters"]).matches(": PONG").count(),
         3
     );
-    // Nodes of a cluster are no material for another one.
+    // Existing cluster members cannot form another cluster.
     assert!(try_manage(&arguments).is_err());
     cluster
 }
 
-/// `import`: from a server outside.
+/// Tests `import` from a standalone server.
 fn import(first: &str) {
     let outside = Server::start(&Program::Redis7, &NO_PASSWORD);
     let mut client = outside.client();
@@ -150,7 +149,7 @@ fn nodes_come_and_go(cluster: &mut Cluster) {
     assert_eq!(cluster.0[0].nodes().len(), 6);
 }
 
-/// `fix`: a move that was broken off, and a slot without an owner.
+/// Tests `fix` on an interrupted migration and an unassigned slot.
 fn fix(cluster: &Cluster) {
     let (first, from, to) = (cluster.0[0].address(), cluster.0[0].id(), cluster.0[1].id());
     let mut clients = [cluster.0[0].client(), cluster.0[1].client()];
@@ -168,7 +167,7 @@ fn fix(cluster: &Cluster) {
         node.client().line("CLUSTER DELSLOTS 5000");
     }
     eventually("the slot is not covered", || try_manage(&["check", &first]).is_err());
-    // It reports the slot as an error before it mends it.
+    // redis-cli reports the slot as an error before fixing it.
     assert!(try_manage(&["fix", &first]).unwrap_err().contains("Covering slot 5000 with"));
     agreed(&first);
     cluster.settle();

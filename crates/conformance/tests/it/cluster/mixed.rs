@@ -34,7 +34,7 @@ fn mix_with(peer: &Program) {
     for (from, to) in [(0, 3), (1, 4)] {
         fail_over(&mut cluster, from, to);
     }
-    // By hand, and back to the first owners.
+    // Fail back manually to the original owners.
     for (from, to) in [(3, 0), (4, 1)] {
         let (old, new) = (cluster.0[from].id(), cluster.0[to].id());
         assert_eq!(cluster.0[to].client().shown("CLUSTER FAILOVER"), "OK");
@@ -44,7 +44,7 @@ fn mix_with(peer: &Program) {
     read_all(&mut Router::new(cluster.ports()));
 }
 
-/// PUBLISH at any node reaches subscribers at all.
+/// PUBLISH on any node reaches subscribers on all nodes.
 fn messages_reach_all(cluster: &Cluster) {
     for from in [0, 1] {
         let mut subscribers: Vec<_> = cluster.0.iter().map(|node| node.client()).collect();
@@ -62,7 +62,7 @@ fn messages_reach_all(cluster: &Cluster) {
 /// Tags of slots of the first primary.
 const TAGS: [&str; 4] = ["hello", "bar", "b", "two"];
 
-/// A key of each type: how it is written and read, and what is read.
+/// For each type: a write command, a read command and the expected reply.
 const VALUES: [(&str, &str, &str); 6] = [
     ("SET K v", "GET K", "\"v\""),
     ("RPUSH K a b", "LRANGE K 0 -1", "[\"a\", \"b\"]"),
@@ -118,7 +118,7 @@ fn fail_over(cluster: &mut Cluster, from: usize, to: usize) {
     cluster.settle();
 }
 
-/// Bus, replication and slots on their way go over TLS, between nodes of both kinds.
+/// The bus, replication and slot migration use TLS between Ochre and Redis nodes.
 #[test]
 fn a_cluster_speaks_tls() {
     let setup = Setup::new("cluster");

@@ -1,9 +1,8 @@
 //! Nodes of a cluster under test, of all kinds, and the clusters that they form.
 //!
 //! A [`Node`] has a configuration file and a directory of its own, so that it can be stopped and
-//! come back with the same address. Its port and the port of the bus, which is 10000 above, lie
-//! below the ports that the system gives to outgoing connections; so none of those takes them while
-//! a node is away.
+//! come back with the same address. Its port and the port of the bus, which is 10000 above, are
+//! below the ephemeral range, so outgoing connections cannot take them while the node is down.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -18,7 +17,7 @@ use crate::sentinel::watch::eventually;
 /// The node timeout in milliseconds.
 const NODE_TIMEOUT: u32 = 1500;
 
-/// Clients' ports are taken from here on, 12000 of them.
+/// Start of the range of 12000 client ports.
 const FIRST_PORT: u16 = 10_500;
 
 /// A node; its process may be stopped.
@@ -34,7 +33,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Starts a node that knows no other.
+    /// Starts a node that has not joined a cluster.
     pub(crate) fn start(program: &Program) -> Node {
         Self::start_with(program, "")
     }
@@ -118,7 +117,7 @@ impl Node {
         self.child.is_some()
     }
 
-    /// A new connection.
+    /// Opens a new connection to the node.
     pub(crate) fn client(&self) -> Client {
         Client::connect(self.port)
     }
@@ -128,7 +127,7 @@ impl Node {
         self.port
     }
 
-    /// The port that other nodes are told, for CLUSTER MEET and MIGRATE.
+    /// The port that other nodes use in CLUSTER MEET and MIGRATE.
     fn meeting_port(&self) -> u16 {
         self.tls_port.unwrap_or(self.port)
     }
@@ -138,7 +137,7 @@ impl Node {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// The text that a command gives; a replica that loads its primary's data has none to give yet.
+    /// Returns a command's text reply, waiting while the node is loading.
     fn ask(&self, command: &str) -> String {
         let mut client = self.client();
         let mut reply = client.line(command);
@@ -199,7 +198,7 @@ impl Drop for Node {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Known {
     pub(crate) is_replica: bool,
-    /// No flag says that it fails, or is in handshake.
+    /// The node is neither failing nor in handshake.
     pub(crate) is_well: bool,
     pub(crate) primary: String,
     pub(crate) slots: String,
@@ -211,12 +210,12 @@ pub(crate) fn text(value: &Value) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// A port that is free, as the one 10000 above it is.
+/// Finds a free client port whose bus port, 10000 higher, is also free.
 fn free_ports() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
     loop {
-        // Test binaries that run at the same time begin at different places.
+        // Concurrent test binaries start at different offsets.
         let count = NEXT.fetch_add(1, Ordering::Relaxed) % 12_000;
         let start = (std::process::id().wrapping_mul(97) % 12_000) as u16;
         let port = FIRST_PORT + (start + count) % 12_000;
@@ -226,7 +225,7 @@ fn free_ports() -> u16 {
     }
 }
 
-/// Nodes that know one another.
+/// A cluster of test nodes.
 pub(crate) struct Cluster(pub(crate) Vec<Node>);
 
 impl Cluster {
@@ -267,7 +266,7 @@ impl Cluster {
         cluster
     }
 
-    /// The nodes that run.
+    /// Iterates over the running nodes.
     pub(crate) fn up(&self) -> impl Iterator<Item = &Node> {
         self.0.iter().filter(|node| node.is_up())
     }
@@ -290,17 +289,17 @@ impl Cluster {
         });
     }
 
-    /// The ids of all nodes, which all run.
+    /// The IDs of all nodes, which must all be running.
     pub(crate) fn ids(&self) -> Vec<String> {
         self.0.iter().map(Node::id).collect()
     }
 
-    /// The clients' ports of the nodes that run.
+    /// The client ports of the running nodes.
     pub(crate) fn ports(&self) -> Vec<u16> {
         self.up().map(Node::port).collect()
     }
 
-    /// Waits until the node `to` has the slots that were those of `from`, and all that run know it.
+    /// Waits until all running nodes see `to` as the owner of `from`'s slots.
     pub(crate) fn taken_over(&self, from: &str, to: &str) {
         eventually("a replica has taken over", || {
             self.up().all(|node| {

@@ -29,14 +29,14 @@ fn commands_may_have_keys_of_several_slots_of_a_node() {
     assert_eq!(first.shown("BLPOP {hello}l {bar}l 1"), cross_slot, "it may wait");
     let moved = format!("(err) MOVED 866 127.0.0.1:{}", cluster.0[0].port());
     assert_eq!(second.shown("MGET {hello}a {bar}a"), moved);
-    // A slot that is open: its target has no keys of the other one.
+    // A migrating slot's target does not have the other slot's keys.
     let target = cluster.0[1].id();
     assert_eq!(first.shown(&format!("CLUSTER SETSLOT 866 MIGRATING {target}")), "OK");
     assert!(first.shown("MGET {hello}none {bar}t").starts_with("(err) TRYAGAIN"));
     assert_eq!(first.shown("MGET {hello}t {bar}t"), r#"["1", "1"]"#);
 }
 
-/// Keys that are on their way to this node belong to the other one until the slot does.
+/// Imported keys stay hidden until this node owns their slot.
 #[test]
 fn keys_that_arrive_are_not_shown() {
     let cluster = Cluster::start(&[&Program::Ochre, &Program::Ochre], 2);

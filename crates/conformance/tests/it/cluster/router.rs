@@ -1,4 +1,4 @@
-//! A client of a cluster: it follows redirections, and repeats what a failing node left open.
+//! A cluster client that follows redirections and retries after node failures.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

@@ -1,11 +1,11 @@
-//! Which node runs a command, beside redis-server 7.0.15: R7.1, R7.5.
+//! Command routing, compared with redis-server 7.0.15: R7.1, R7.5.
 //!
 //! One script runs on a cluster of each kind: nodes 0 and 1 share the slots, node 2 replicates
 //! node 0. A step is the node's number, perhaps with the name of another connection to it, and a
 //! command: `0 GET k`, `0b GET k`. `0> …` sends only, and `0<` reads the next reply. `<id1>` and
 //! `<port1>` stand for those of node 1, in commands and in replies. `@until <text> <step>` repeats
-//! a step until its reply holds the text. After ` =?> ` stands what ours answers instead where
-//! Redis and Valkey differ among themselves: here as Valkey 9.1.
+//! a step until its reply holds the text. The text after ` =?> ` is Ochre's reply where it follows
+//! Valkey 9.1 instead of Redis.
 //!
 //! `{hello}` is slot 866 of node 0, `{bar}` slot 5061 of node 0, `{foo}` slot 12182 of node 1.
 
@@ -35,7 +35,7 @@ impl Runner {
         Self { cluster, clients: HashMap::new(), names }
     }
 
-    /// Runs a step and returns what it shows; nothing for one that only sends.
+    /// Runs a step and returns its reply as text; empty for a send-only step.
     fn step(&mut self, step: &str) -> String {
         let (name, command) = step.split_once(' ').unwrap_or((step, ""));
         let command =

@@ -7,7 +7,7 @@ use ochre_testkit::Program;
 use super::nodes::{Cluster, text};
 use super::router::Router;
 
-/// Every key is shown once, whichever kind of node has its slot, and whatever is asked for at once.
+/// A scan returns each key once, for any server type and COUNT.
 #[test]
 fn a_scan_shows_all_keys_of_all_nodes() {
     if Program::Valkey9.find().is_none() {
@@ -18,7 +18,7 @@ fn a_scan_shows_all_keys_of_all_nodes() {
     let mut router = Router::new(cluster.ports());
     let names: BTreeSet<String> = (0..300)
         .map(|n| format!("key:{n}"))
-        // One slot has many.
+        // Put many keys in one slot.
         .chain((0..200).map(|n| format!("{{hello}}:{n}")))
         .collect();
     for name in &names {

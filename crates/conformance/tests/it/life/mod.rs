@@ -1,11 +1,10 @@
-//! The life matrix: configurations that people use, crossed with the ways in which a server ends and starts again.
-//! Everything that was acknowledged, and the whole data set, must be there afterwards (R2.3, R4.4, R4.5).
+//! Restart tests: common configurations combined with each way of stopping a server. Everything
+//! that was acknowledged, and the whole data set, must be there afterwards (R2.3, R4.4, R4.5).
 //!
-//! Most faults of this kind came from commands that the server runs by itself (files, functions,
-//! the primary's stream) and that met what is set up for clients: passwords, access rules, limits,
-//! missing replicas.
+//! These tests catch internal commands (from files, functions or the primary) being subjected to
+//! client restrictions: passwords, ACLs, limits and missing replicas.
 //!
-//! Each configuration meets each way to end with one kind of files. With `OCHRE_ROUNDS` set it meets them all.
+//! Each combination runs with one persistence mode, or with all if `OCHRE_ROUNDS` is set.
 //!
 //! - [`moving_in`]: data directories of Redis and Valkey, taken over and given back;
 //! - [`return_of_the_primary`]: promotion, and the old primary as a replica, with passwords;
@@ -22,21 +21,21 @@ use ochre_testkit::{Client, Folder, Program, Server, Value};
 
 use crate::tls;
 
-/// Clients that write until the server has gone.
+/// Number of clients that write until the server exits.
 const WRITERS: usize = 2;
 
-/// A way to set a server up.
+/// A server configuration under test.
 struct Setup<'a> {
     name: &'a str,
-    /// Options of every start; a first one without dashes is a configuration file.
+    /// Options for every start. If the first has no dashes, it names a configuration file.
     options: &'a [&'a str],
-    /// Options of the starts that find data, besides.
+    /// Additional options for restarts with existing data.
     later: &'a [&'a str],
     /// User and password of the tests' clients, unless they are the testkit's.
     login: Option<(&'a str, &'a str)>,
 }
 
-/// No port for plain connections. The tests' clients come by the unix socket, and one over TLS.
+/// The setup without a plaintext port. Clients use the Unix socket, and one uses TLS.
 const TLS_ONLY: &str = "TLS only";
 
 const ADMIN: Option<(&str, &str)> = Some(("admin", "secret"));
@@ -141,7 +140,7 @@ const SETUPS: &[Setup<'_>] = &[
     },
 ];
 
-/// Files that the server keeps on disk, with their options.
+/// The persistence modes, with their options.
 const FILES: &[(&str, &[&str])] = &[
     ("a snapshot", &["--save", "3600 1000000"]),
     ("AOF, always", &["--appendonly", "yes", "--appendfsync", "always"]),
@@ -149,7 +148,7 @@ const FILES: &[(&str, &[&str])] = &[
     ("both, fsync no", &["--save", "3600 1000000", "--appendonly", "yes", "--appendfsync", "no"]),
 ];
 
-/// A way in which a server ends.
+/// A way to stop a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
     Shutdown,
@@ -217,7 +216,7 @@ fn fill(client: &mut Client, setup: &Setup<'_>) {
     }
 }
 
-/// A sum over all that [`fill`] made.
+/// A digest of the data written by [`fill`].
 fn digest(client: &mut Client) -> String {
     let keys = "string counter a g hash set zset stream sketch bits list other scripted long";
     let mut all = client.shown(&format!("DEBUG DIGEST-VALUE {keys}"));
@@ -234,7 +233,7 @@ fn digest(client: &mut Client) -> String {
     all
 }
 
-/// A counter of one client: its last value that was acknowledged, and the last that was asked for.
+/// A client's counter: its last acknowledged value and last requested value.
 #[derive(Default)]
 struct Count {
     acknowledged: AtomicU64,
@@ -301,7 +300,7 @@ fn live(setup: &Setup<'_>, (files, options): (&str, &[&str]), how: End) {
     assert!(!before.contains("ERR"), "{what}: {before}");
     let counts: Vec<Count> = (0..WRITERS).map(|_| Count::default()).collect();
     end(&mut server, setup, how, &counts);
-    // Twice: what the second start finds was written by the first.
+    // Restart twice, so that the second start loads files written by the first.
     for start_number in 1..=2 {
         server = start(&folder, setup, options, true);
         let mut client = connect(&server, setup);
@@ -339,8 +338,8 @@ fn all(how: End) {
     }
 }
 
-/// The configuration files of the Redis and Valkey packages. Only places change: port, directory,
-/// log and pid file.
+/// The configuration files of the Redis and Valkey packages. The test changes only the port,
+/// directory, log and pid file.
 #[test]
 fn unchanged_configuration_files() {
     let home = std::env::var("HOME").unwrap_or_default();

@@ -12,7 +12,7 @@ fn contents(client: &mut Client) -> String {
     format!("{:?}, {expiry}, {function}", digest(client))
 }
 
-/// Ends a server as its users do. With save points it takes a snapshot.
+/// Shuts a server down cleanly, which saves a snapshot if it has save points.
 fn end(mut server: Server) {
     // The connection closes without a reply.
     drop(server.client().try_cmd(&["SHUTDOWN"]));

@@ -1,5 +1,5 @@
-//! The primary fails, its replica is promoted, and the old primary comes back as a replica and takes over again: with
-//! the password of all, and with a user who may only replicate.
+//! The primary fails, its replica is promoted, and the old primary comes back as a replica and
+//! takes over again: with the shared password, and with a user who may only replicate.
 
 use ochre_testkit::{Client, Folder, Server, Value};
 
@@ -46,13 +46,13 @@ fn go_through(setup: &Setup<'_>, options: &[&str]) {
     primary.kill();
     promote(&mut b);
     write(&mut b, 2, 300);
-    // It finds its old data, and follows whom it is told to.
+    // The old primary loads its data and becomes a replica.
     let (primary, mut a) = begin(0);
     follow(&mut a, &replica);
     same(&mut b, &mut [&mut a]);
     write(&mut b, 3, 100);
     same(&mut b, &mut [&mut a]);
-    // And back, while the replica is there.
+    // Switch back while the other server is still running.
     promote(&mut a);
     follow(&mut b, &primary);
     write(&mut a, 4, 100);

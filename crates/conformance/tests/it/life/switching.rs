@@ -1,6 +1,6 @@
 //! The append-only file is switched off and on while the server runs, and the server starts again between.
 //!
-//! After a switch that only CONFIG SET knows of, the next start has `appendonly yes` again. The old
+//! After a CONFIG SET without CONFIG REWRITE, the next start has `appendonly yes` again. The old
 //! append-only file is older than the snapshot then. Redis and Valkey load the old file, and what
 //! was written since is lost.
 
@@ -9,8 +9,8 @@ use ochre_testkit::{Client, Folder};
 
 use super::End;
 
-/// Rounds: to what the directive is set, and how the server ends then. Without the append-only file only a snapshot
-/// keeps the data.
+/// Each round's `appendonly` value and way of stopping the server. Without the append-only file
+/// only a snapshot keeps the data.
 const ROUNDS: [(&str, End); 7] = [
     ("no", End::Shutdown),
     ("yes", End::Kill),

@@ -1,4 +1,4 @@
-//! Replies and texts beside redis-sentinel 7.0.15, and what it does not have.
+//! Sentinel replies compared with redis-sentinel 7.0.15, and newer commands.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use ochre_testkit::{Program, Server, Value};
 
 use super::watch::{Kind, Watcher, eventually, watch};
 
-/// Commands whose replies are the same to the byte.
+/// Commands whose replies must match byte for byte.
 const SAME: &[&str] = &[
     "SENTINEL",
     "SENTINEL FOO",
@@ -81,7 +81,7 @@ const SAME: &[&str] = &[
 
 fn pair() -> (Server, Watcher, Watcher) {
     let server = Server::start(&Program::Redis7, &[]);
-    // Two that watch one primary would find one another: theirs watches a second server.
+    // Both sentinels monitor the same primary.
     let theirs = watch(Kind::Redis7, server.port(), 1);
     let ours = Watcher::new(Kind::Ochre, server.port(), 1, &[]);
     (server, ours, theirs)
@@ -188,21 +188,21 @@ fn options_are_set_and_written() {
         told.contains("auth-pass ******")
     });
     assert!(told.contains("+monitor") && told.contains("parallel-syncs 3"), "{told}");
-    // A user may do what the rules say.
+    // ACL rules apply to sentinel users.
     let mut bob = watcher.client();
     assert_eq!(bob.shown("AUTH bob x"), "OK");
     assert_eq!(bob.shown("PING"), "PONG");
     assert!(bob.shown("SENTINEL MASTERS").contains("NOPERM"));
     assert_eq!(client.shown("SENTINEL REMOVE other"), "OK");
     eventually("the file forgets it", || !watcher.file().contains("other"));
-    // The protocol of version 3 shows maps.
+    // RESP3 replies use maps.
     client.line("HELLO 3");
     assert!(matches!(client.line("SENTINEL MASTER m"), Value::Map(_)));
-    // An operator's words do not matter in the newer form.
+    // The newer PRIMARY alias gives the same error text.
     assert_eq!(client.shown("SENTINEL PRIMARY nope"), "(err) ERR No such master with that name");
 }
 
-/// Names instead of addresses, when they are asked for.
+/// Host names replace IP addresses when configured.
 #[test]
 fn host_names() {
     let server = Server::ochre(&[]);

@@ -1,7 +1,7 @@
-//! Sentinels of all kinds over servers of all kinds: R6.
+//! Ochre, Redis and Valkey sentinels monitoring each kind of server: R6.
 //!
 //! - here: failovers, by real sentinels, by ours and by mixed sets; what sentinels must not do;
-//! - [`commands`]: replies and texts beside redis-sentinel 7.0.15;
+//! - [`commands`]: replies and texts compared with redis-sentinel 7.0.15;
 //! - [`watch`]: how sentinels are started.
 
 mod commands;
@@ -14,7 +14,7 @@ use ochre_testkit::{Program, Server, Value};
 
 use watch::{Kind, Watcher, eventually, watch};
 
-/// A field of a server's INFO; empty when it has none now, as a server that changes its part.
+/// An INFO field of a server; empty if it is unavailable, as during a role change.
 fn field(server: &Server, name: &str) -> String {
     let reply = server.client().cmd(&["INFO", "replication"]);
     let text = String::from_utf8_lossy(reply.bytes().unwrap_or_default()).into_owned();
@@ -29,7 +29,6 @@ pub(crate) fn three(program: &Program) -> Vec<Server> {
 
 pub(crate) fn three_with(program: &Program, more: &[&str]) -> Vec<Server> {
     let options: &[&str] = match program {
-        // Where replicas of an older kind may follow.
         Program::Ochre => &["--io-threads", "1", "--repl-diskless-sync-delay", "0"],
         _ => &["--repl-diskless-sync-delay", "0"],
     };
@@ -144,11 +143,12 @@ fn mixed_sets_agree() {
     check(&Program::Redis7, &[Kind::Ochre, Kind::Ochre, Kind::Redis8]);
 }
 
-/// Two sentinels of which one is gone cannot fail over; when it is back they do. The old primary comes back as a replica.
+/// One of two sentinels cannot fail over until the other returns. The old primary comes back as a
+/// replica.
 #[test]
 fn a_majority_is_needed() {
     let mut servers = three(&Program::Ochre);
-    // One that is down suffices for the quorum, and not for the majority.
+    // A single sentinel meets the quorum but is not a majority.
     let mut watchers: Vec<Watcher> =
         (0..2).map(|_| watch(Kind::Ochre, servers[0].port(), 1)).collect();
     settled(&watchers);
@@ -161,7 +161,7 @@ fn a_majority_is_needed() {
     servers[0].kill();
     let mut listener = watchers[0].client();
     listener.cmd(&["SUBSCRIBE", "-failover-abort-not-elected"]);
-    // It tries, and is not elected.
+    // The sentinel attempts a failover but is not elected.
     let message = ochre_testkit::line::show(&listener.reply());
     assert!(message.contains("-failover-abort-not-elected"), "{message}");
     assert_eq!(watchers[0].primary_port(), old);
@@ -173,7 +173,7 @@ fn a_majority_is_needed() {
     });
 }
 
-/// A primary that comes back, and a replica that was led astray, are made to follow.
+/// A returning primary and a misconfigured replica are pointed at the current primary.
 #[test]
 fn servers_are_corrected() {
     let servers = three(&Program::Ochre);
@@ -215,7 +215,7 @@ fn operators_fail_over() {
     }
 }
 
-/// State is kept in the file: a restarted sentinel knows what it knew, before it has heard of anyone.
+/// A restarted sentinel restores its state from the file, before it receives any message.
 #[test]
 fn a_restart_keeps_what_was_known() {
     let mut servers = three(&Program::Ochre);
@@ -242,7 +242,7 @@ fn a_restart_keeps_what_was_known() {
     assert_eq!(watchers[0].field("config-epoch"), "1");
 }
 
-/// Scripts run: for events, and when clients have to be told.
+/// Notification and client reconfiguration scripts are run.
 #[test]
 fn scripts_are_told() {
     let mut servers = three(&Program::Ochre);
@@ -273,7 +273,7 @@ fn scripts_are_told() {
     });
 }
 
-/// Passwords everywhere: of the servers, and of the sentinels among themselves.
+/// Sentinels authenticate to servers and to each other.
 #[test]
 fn passwords() {
     let options = ["--requirepass", "s3cret", "--masterauth", "s3cret"];

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use ochre_testkit::server::{in_path, peer_binary};
 use ochre_testkit::{Client, Program, Value, login};
 
-/// Patience with a failover on a loaded machine.
+/// Timeout for a failover, allowing for a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Waits until something is so.
+/// Polls until the condition holds.
 pub(crate) fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !is_so() {
@@ -23,7 +23,7 @@ pub(crate) fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     }
 }
 
-/// Which sentinel.
+/// A sentinel implementation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Ochre,
@@ -55,13 +55,13 @@ pub(crate) struct Watcher {
     password: Option<String>,
 }
 
-/// A sentinel of a primary on this port.
+/// Starts a sentinel that monitors the primary on the given port.
 pub(crate) fn watch(kind: Kind, primary: u16, quorum: u32) -> Watcher {
     Watcher::new(kind, primary, quorum, &[])
 }
 
 impl Watcher {
-    /// A sentinel with more lines in its file.
+    /// Creates a sentinel with extra configuration lines.
     pub(crate) fn new(kind: Kind, primary: u16, quorum: u32, lines: &[&str]) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
@@ -116,7 +116,7 @@ impl Watcher {
         }
     }
 
-    /// The port that it listens on.
+    /// The sentinel's listening port.
     pub(crate) fn port(&self) -> u16 {
         self.port
     }
@@ -130,7 +130,7 @@ impl Watcher {
         client
     }
 
-    /// The port of the primary that it names.
+    /// The primary's port according to this sentinel.
     pub(crate) fn primary_port(&self) -> u16 {
         let reply = self.client().cmd(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "m"]);
         match reply.items() {
@@ -166,7 +166,7 @@ impl Drop for Watcher {
         if std::thread::panicking() {
             eprintln!("---- log of {:?} on {} ----\n{}", self.kind, self.port, self.log());
         }
-        // A directory that stays does no harm.
+        // A leftover directory is harmless.
         drop(fs::remove_dir_all(&self.dir));
     }
 }

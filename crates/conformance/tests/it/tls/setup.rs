@@ -1,4 +1,4 @@
-//! An authority, its certificates in files, a server that uses them, and clients.
+//! TLS test fixtures: a CA, certificate files, servers and clients.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -13,7 +13,7 @@ use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, HandshakeKind, RootCertStore, StreamOwned};
 
-/// Times that another port is tried when one is taken meanwhile.
+/// Maximum attempts to bind a free port.
 const PORTS_MAX: usize = 20;
 
 /// A port that nothing listens on at this moment.
@@ -21,7 +21,7 @@ pub(crate) fn free_port() -> u16 {
     TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port()
 }
 
-/// Has a server listen for TLS on a port that is free, and says on which.
+/// Moves a server's TLS listener to a free port, and returns the port.
 pub(crate) fn move_tls_port(server: &Server) -> u16 {
     let mut client = server.client();
     for _ in 0..PORTS_MAX {
@@ -43,7 +43,7 @@ pub(crate) struct Identity {
     key: KeyPair,
 }
 
-/// A directory with `ca.crt`, `server.crt` and `server.key`; it goes with this.
+/// A directory with `ca.crt`, `server.crt` and `server.key`, removed on drop.
 pub(crate) struct Setup {
     folder: PathBuf,
     authority: CertifiedIssuer<'static, KeyPair>,
@@ -76,7 +76,7 @@ impl Setup {
         &self.folder
     }
 
-    /// A certificate for a name.
+    /// Issues a certificate for `name`.
     pub(crate) fn issue(&self, name: &str) -> Identity {
         issue(&self.authority, name)
     }
@@ -107,7 +107,7 @@ impl Setup {
     pub(crate) fn server(&self, options: &[&str]) -> TlsServer {
         let path = |file: &str| self.folder.join(file).display().to_string();
         let (cert, key, ca) = (path("server.crt"), path("server.key"), path("ca.crt"));
-        // The clients here say byte by byte what the tests tell them to.
+        // These clients send only the test's bytes and do not log in.
         let mut all = NO_PASSWORD.to_vec();
         all.extend(["--tls-cert-file", &cert, "--tls-key-file", &key, "--tls-ca-cert-file", &ca]);
         all.extend_from_slice(options);
@@ -133,7 +133,7 @@ impl Setup {
         })
     }
 
-    /// A client whose handshake is done; whether the server likes its certificate shows later.
+    /// Connects and completes the client's handshake. The server may still reject the certificate.
     pub(super) fn client_unasked(
         &self,
         server: &TlsServer,
@@ -142,7 +142,7 @@ impl Setup {
         TlsClient::connect(server.port, &self.client_config(own))
     }
 
-    /// A client that has been answered.
+    /// Connects and verifies that the server replies.
     pub(super) fn try_client(
         &self,
         server: &TlsServer,
@@ -190,7 +190,7 @@ impl Setup {
 
 impl Drop for Setup {
     fn drop(&mut self) {
-        // It is under the system's temporary directory, which is emptied anyway.
+        // A leftover temporary directory is harmless.
         drop(fs::remove_dir_all(&self.folder));
     }
 }
@@ -223,7 +223,7 @@ fn connect(port: u16) -> io::Result<TcpStream> {
     Ok(tcp)
 }
 
-/// A client.
+/// A blocking TLS test client.
 pub(crate) struct TlsClient(StreamOwned<ClientConnection, TcpStream>);
 
 impl TlsClient {
@@ -244,7 +244,7 @@ impl TlsClient {
         &mut self.0.sock
     }
 
-    /// Makes records of bytes without sending them.
+    /// Encrypts `bytes` into TLS records without sending them.
     pub(super) fn seal(&mut self, bytes: &[u8], records: &mut Vec<u8>) {
         self.0.conn.writer().write_all(bytes).unwrap();
         while self.0.conn.wants_write() {
@@ -286,7 +286,7 @@ impl TlsClient {
         }
     }
 
-    /// Reads one string.
+    /// Reads one bulk string.
     pub(crate) fn bulk(&mut self) -> String {
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n") {
@@ -307,7 +307,7 @@ impl TlsClient {
         matches!(self.0.read(&mut [0; 16]), Ok(0))
     }
 
-    /// Waits for the end, of whatever kind.
+    /// Waits for a disconnect, with or without close_notify.
     pub(super) fn is_closed(&mut self) -> bool {
         !matches!(self.0.read(&mut [0; 16]), Ok(1..))
     }
