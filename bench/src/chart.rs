@@ -20,7 +20,7 @@ const LEFT: f64 = 190.0;
 const WIDTH: f64 = 420.0;
 const TOP: f64 = 46.0;
 
-/// The chart as text. `better` says which way is good.
+/// Renders the chart as SVG. `better` labels the favorable direction.
 pub(crate) fn svg(title: &str, better: &str, bars: &[Bar]) -> String {
     let top_of = |bar: &Bar| bar.quartiles.map_or(bar.value, |(_, high)| high.max(bar.value));
     let largest = bars.iter().map(top_of).fold(1.0, f64::max);

@@ -189,7 +189,7 @@ fn outage(program: &Program) -> Result<f64> {
     Ok(began.elapsed().as_secs_f64() * 1000.0)
 }
 
-/// Returns the time for which the source held writes, as its log has it.
+/// Migrates the slots atomically. Returns the write pause reported in the source's log.
 fn move_atomically(nodes: &[Server]) -> Result<String> {
     let (mut source, last, began) = (connect(&nodes[0]), MOVED_SLOTS - 1, Instant::now());
     ok(&mut source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 {last} NODE {}", id(&nodes[1])))?;

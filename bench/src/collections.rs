@@ -1,11 +1,11 @@
-//! The small collections that people keep: profiles, carts, tags, sessions, boards, feeds.
+//! Typical small collections: profiles, carts, tags, sessions, leaderboards and feeds.
 //!
-//! Each can be loaded by one command a key, or element after element. The texts are a function of
-//! their number, of lengths spread evenly between two bounds.
+//! Each can be loaded with one command per key or per element. Elements are generated from their
+//! index, with uniformly distributed lengths.
 
 use crate::load::scrambled;
 
-/// A kind of value.
+/// The data type of a collection.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Kind {
     Strings,
@@ -17,7 +17,7 @@ pub(crate) enum Kind {
     Zsets,
 }
 
-/// A shape of small values.
+/// The type, size and element lengths of a small collection.
 #[derive(Clone, Copy)]
 pub(crate) struct Collection {
     kind: Kind,
@@ -68,7 +68,7 @@ impl Collection {
         format!("{}-{}x{}-{}", self.words().0, self.elements, self.len.0, self.len.1)
     }
 
-    /// Keys whose texts add up to about `bytes`.
+    /// Number of keys whose elements total about `bytes`.
     pub(crate) fn keys(&self, bytes: u64) -> u64 {
         let texts = if self.kind == Kind::Sessions { 1 } else { self.elements };
         2 * bytes / (texts * (self.len.0 + self.len.1))
@@ -93,14 +93,14 @@ impl Collection {
         vec![self.words().1.to_owned(), format!("key:{key}")]
     }
 
-    /// The command that makes key `key` at once.
+    /// The command that creates the whole collection for `key`.
     pub(crate) fn whole(&self, key: u64) -> Vec<String> {
         let mut words = self.head(key);
         (0..self.elements).for_each(|element| self.push_element(&mut words, key, element));
         words
     }
 
-    /// Command number `n` of those that add one element each, to one key after another.
+    /// The `n`th command when the keys are filled one element at a time.
     pub(crate) fn step(&self, n: u64) -> Vec<String> {
         let mut words = self.head(n / self.elements);
         self.push_element(&mut words, n / self.elements, n % self.elements);

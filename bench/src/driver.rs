@@ -8,10 +8,10 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-/// Connections of the client.
+/// Number of benchmark client connections.
 const CLIENTS: &str = "50";
 
-/// Requests of the run that measures how many fit into the wanted time.
+/// Number of requests in the calibration run.
 const CALIBRATION: u64 = 20_000;
 
 /// The pipelining and CPU placement of a run.
@@ -29,11 +29,11 @@ pub(crate) struct Regime {
 /// The result of one run.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Run {
-    /// Requests a second, as the client counts them.
+    /// Requests per second, as reported by the client.
     pub(crate) rps: f64,
-    /// CPU time of the server, in microseconds a request.
+    /// Server CPU time per request, in microseconds.
     pub(crate) cpu_us: f64,
-    /// CPUs that were busy with something else.
+    /// Average number of CPUs used by unrelated processes.
     pub(crate) ext: f64,
 }
 
@@ -45,18 +45,18 @@ pub(crate) struct Target<'a> {
     pub(crate) server: &'a Server,
     /// The port that the client talks to.
     pub(crate) port: u16,
-    /// Further words for the client.
+    /// Extra arguments for the client.
     pub(crate) words: &'a [String],
 }
 
 impl<'a> Target<'a> {
-    /// A server's own port, without TLS.
+    /// Targets a server's plaintext port.
     pub(crate) fn plain(client: &'a Path, server: &'a Server) -> Self {
         Self { client, server, port: server.port(), words: &[] }
     }
 }
 
-/// Runs `requests` requests on a server's own port.
+/// Runs `requests` requests on a server's plaintext port.
 pub(crate) fn run(
     client: &Path,
     server: &Server,
@@ -130,8 +130,8 @@ pub(crate) fn requests_for_at(
     Ok(count.max(1000))
 }
 
-/// The second column of the last line of the client's CSV, counted from the right, since a
-/// command in the first column may hold anything.
+/// Parses the request rate from the client's last CSV line. Columns are counted from the right,
+/// because the command may contain commas.
 fn requests_per_second(text: &str) -> Option<f64> {
     let mut lines = text.lines().filter(|line| line.starts_with('"'));
     let columns = lines.next()?.split("\",\"").count();

@@ -73,9 +73,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 /// One measurement.
 #[derive(Debug, Clone, Copy)]
 struct Run {
-    /// Commands a second.
+    /// Commands per second.
     rate: f64,
-    /// CPU time of a command.
+    /// CPU time per command, in nanoseconds.
     cpu_ns: f64,
 }
 
@@ -85,7 +85,7 @@ fn measure(options: &Options, workload: &str, threads: usize) -> Result<Run> {
     Ok(Run { rate: field(&line, "commands_per_s")?, cpu_ns: field(&line, "cpu_ns_per_command")? })
 }
 
-/// Commands a second of two processes beside each other.
+/// Combined commands per second of two concurrent processes.
 fn two_apart(options: &Options, workload: &str) -> Result<f64> {
     thread::scope(|scope| {
         let other = scope.spawn(|| measure(options, workload, 1));
@@ -95,7 +95,7 @@ fn two_apart(options: &Options, workload: &str) -> Result<f64> {
     })
 }
 
-/// The line that a run without sockets prints.
+/// Runs the in-process benchmark and returns its result line.
 pub(crate) fn in_process(options: &Options, words: &[&str]) -> Result<String> {
     let output = Command::new(&options.ochre_path).arg("--in-process").args(words).output()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -103,7 +103,7 @@ pub(crate) fn in_process(options: &Options, words: &[&str]) -> Result<String> {
     text.lines().last().map(str::to_owned).context("it printed nothing")
 }
 
-/// The number behind `name=` in such a line.
+/// Parses the number after `name=` in a result line.
 pub(crate) fn field(line: &str, name: &str) -> Result<f64> {
     let value = line.split_whitespace().find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
     Ok(value.with_context(|| format!("no {name} in: {line}"))?.parse()?)

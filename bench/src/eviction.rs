@@ -1,8 +1,9 @@
 //! Hit ratios when there is room for half of the keys.
 //!
-//! A cache as applications use one: GET, and on a miss SET. Keys are drawn from a Zipf distribution. Each server
-//! is first given all keys, to learn what they take of its memory, and then half of that; so both have room for
-//! the same number of keys. The hit ratio is that of the second half of the requests.
+//! The workload is cache-aside: GET, and on a miss SET. Keys are drawn from a Zipf distribution.
+//! Each server first loads all keys to measure their memory, and is then limited to half of it, so
+//! both have room for the same number of keys. The hit ratio is that of the second half of the
+//! requests.
 
 use crate::chart::{self, Bar};
 use crate::load::{load, scrambled};
@@ -13,13 +14,13 @@ use ochre_testkit::push_command;
 use ochre_testkit::{Client, Program, Server};
 
 const KEYS: u64 = 200_000;
-/// Requests of one run.
+/// Number of requests per run.
 const REQUESTS: usize = 2_000_000;
-/// GETs of one batch.
+/// Number of GETs per batch.
 const BATCH: usize = 100;
 /// Batches between two readings of memory.
 const LOOK: usize = 100;
-/// Exponent of the distribution, as YCSB has it.
+/// The Zipf exponent, as in YCSB.
 const EXPONENT: f64 = 0.99;
 
 const NOTES: &str = "GET, and SET on a miss, of 200,000 keys drawn from a Zipf distribution (0.99), \
@@ -53,9 +54,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 }
 
 struct Found {
-    /// Part of the GETs that found their key.
+    /// Share of GETs that hit.
     hits: f64,
-    /// Per cent above maxmemory, at most.
+    /// Peak memory above `maxmemory`, in percent.
     beyond: f64,
 }
 
@@ -114,9 +115,9 @@ fn used(client: &mut Client) -> Result<u64> {
     client.info("memory", "used_memory").parse().context("used_memory")
 }
 
-/// Numbers from 0, the k-th with a probability of 1 / (k + 1) ^ exponent.
+/// A Zipf distribution: `k`, counted from 0, has weight `1 / (k + 1) ^ exponent`.
 struct Zipf {
-    /// Sums of the probabilities.
+    /// The cumulative distribution.
     sums: Vec<f64>,
 }
 
@@ -133,7 +134,7 @@ impl Zipf {
         Zipf { sums }
     }
 
-    /// The number for these random bits.
+    /// Maps random bits to a sample.
     fn draw(&self, bits: u64) -> u64 {
         let at = (bits >> 11) as f64 / (1u64 << 53) as f64;
         (self.sums.partition_point(|sum| *sum < at) as u64).min(self.sums.len() as u64 - 1)

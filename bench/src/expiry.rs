@@ -13,11 +13,11 @@ use anyhow::{Context, Result, ensure};
 use ochre_testkit::{Client, Program, Server};
 use std::time::{Duration, Instant, SystemTime};
 
-/// Keys that are due.
+/// Number of keys that expire.
 const DUE: u64 = 1_000_000;
-/// Keys that stay.
+/// Number of keys without a TTL.
 const STAY: u64 = 100_000;
-/// Time before the keys are due in which the reads are measured without them.
+/// Duration of the baseline measurement before the keys expire.
 const BEFORE: Duration = Duration::from_secs(2);
 /// Interval between checks of the number of keys.
 const LOOK: Duration = Duration::from_millis(20);
@@ -66,7 +66,7 @@ fn now_ms() -> Result<u64> {
 fn measure(program: &Program) -> Result<Found> {
     let server = Server::start(program, &["--io-threads", "1"]);
     load(&server, 0, STAY, |i| vec!["SET".into(), stays(i), "v".into()])?;
-    // Far enough ahead for loading, and then for the reads before it.
+    // Leave time for loading and the baseline measurement.
     let due_ms = now_ms()? + 12_000;
     load(&server, 0, DUE, |i| {
         let (key, at) = (format!("due:{i:012}"), due_ms + i % 1000);
@@ -101,7 +101,7 @@ fn stays(i: u64) -> String {
     format!("stays:{i:010}")
 }
 
-/// Reads any of the keys that stay, one after the other; the time of each in microseconds.
+/// Reads persistent keys one at a time. Returns each latency in microseconds.
 fn reads(client: &mut Client, time: Duration) -> Vec<f64> {
     let (began, mut times) = (Instant::now(), Vec::new());
     while began.elapsed() < time {

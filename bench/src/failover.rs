@@ -4,7 +4,7 @@
 //! (SIGKILL); the client asks the sentinels where to write, one after the other, until a write is accepted. The time
 //! between the two is what is measured. Most of it is `down-after-milliseconds`.
 //!
-//! Runs of A and B take turns.
+//! Runs alternate between the two servers.
 
 use crate::chart::{self, Bar};
 use crate::options::Options;
@@ -39,7 +39,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     println!("\n## Failover\n");
     let mut pairs = Vec::new();
     for pair in 0..options.pairs {
-        // A B, B A, .. as everywhere.
+        // Alternate the order within each pair.
         let (ours, theirs) = if pair % 2 == 0 {
             let ours = outage(&options.ochre)?;
             (ours, outage(&options.peer)?)
@@ -143,7 +143,7 @@ pub(crate) fn eventually(what: &str, mut is_so: impl FnMut() -> bool) -> Result<
     Ok(())
 }
 
-/// Starts all of one kind; the primary is the first server.
+/// Starts servers and sentinels of one program. The first server is the primary.
 fn set_up(program: &Program) -> Result<(Vec<Server>, Vec<Sentinel>)> {
     let options = ["--repl-diskless-sync-delay", "0"];
     let servers: Vec<Server> = (0..3).map(|_| Server::start(program, &options)).collect();
@@ -170,7 +170,7 @@ fn set_up(program: &Program) -> Result<(Vec<Server>, Vec<Sentinel>)> {
     Ok((servers, sentinels))
 }
 
-/// One run; milliseconds.
+/// Measures the write downtime of one failover, in milliseconds.
 fn outage(program: &Program) -> Result<f64> {
     let (mut servers, sentinels) = set_up(program)?;
     let old = servers[0].port();
@@ -188,7 +188,7 @@ fn outage(program: &Program) -> Result<f64> {
             let reply = client.and_then(|mut client| client.try_cmd(&["SET", "k", "new"]).ok());
             if matches!(reply, Some(Value::Status(_))) {
                 if began.elapsed() > 2 * TARGET {
-                    // The reason it took so long: two candidates with as many votes, mostly.
+                    // Print the logs to explain the delay, which is usually a split vote.
                     sentinels.iter().for_each(|one| println!("{}", one.log()));
                 }
                 return Ok(began.elapsed().as_secs_f64() * 1000.0);

@@ -1,9 +1,7 @@
-//! From nothing to 20 million keys, and back to a tenth of them.
+//! Grows the keyspace to 20 million keys, then deletes 90 % of them.
 //!
-//! Two questions: does an insert ever take long (the table grows by small steps, or by one large
-//! one), and does memory follow the data, up without a peak and down without a residue. The first
-//! is asked without sockets, by the CPU time of each insert; the second of a server, whose memory
-//! is read on the way.
+//! An in-process run measures the CPU time of each insert, to detect resize pauses. A server run
+//! samples memory, to detect peaks during growth and unreleased memory after deletes.
 
 use crate::chart::{self, Bar};
 use crate::engine::{field, in_process};
@@ -68,7 +66,7 @@ fn bar(label: &str, value: f64, tick: f64) -> Bar {
     Bar { label: label.into(), value, quartiles: None, tick: Some(tick) }
 }
 
-/// Ratios, and the time that memory took to go back.
+/// Memory ratios, and the time taken to release memory.
 struct Memory {
     used_peak: f64,
     rss_peak: f64,

@@ -1,4 +1,4 @@
-//! Subscribers that read what they are sent, and do nothing with it.
+//! Subscribers that discard the messages they receive.
 
 use anyhow::{Context, Result};
 use ochre_testkit::Server;
@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Sleep after a round in which no subscriber had input.
 const REST: Duration = Duration::from_micros(200);
 
-/// Connections that listen to the channel `news`, until it is dropped.
+/// Subscribers to the channel `news`, disconnected on drop.
 #[derive(Debug)]
 pub(crate) struct Listeners {
     stop: Arc<AtomicBool>,

@@ -2,7 +2,7 @@
 //!
 //! Server and client share the same two CPUs, so that nothing is gained by spinning. Five servers
 //! take turns: Ochre with two loops and with one, the peer with `io-threads` 2 and 1, and the bare
-//! loop, which shows what the client leaves to any server.
+//! loop, which shows the limit imposed by the client.
 
 use crate::chart::{self, Bar};
 use crate::driver::{self, Regime, Run};
@@ -64,7 +64,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
                 driver::requests_for(client, &servers[3], workload, regime, options.seconds)?;
             let mut rounds: Vec<[Run; 5]> = Vec::new();
             for round in 0..options.pairs {
-                // The order turns by one each round.
+                // Rotate the order each round.
                 let mut runs = [None; 5];
                 for at in 0..5 {
                     let at = (at + round) % 5;

@@ -8,7 +8,7 @@ use std::fs;
 /// Nanoseconds of a tick of `/proc/stat` and `/proc/PID/stat`: USER_HZ is 100 on Linux.
 const TICK_NS: u64 = 10_000_000;
 
-/// Bytes of a page.
+/// Page size in bytes.
 const PAGE_BYTES: u64 = 4096;
 
 /// Nanoseconds that all threads of a process have run so far.
@@ -57,7 +57,7 @@ pub(crate) fn children_ns() -> Result<u64> {
     Ok((ticks(13) + ticks(14)) * TICK_NS)
 }
 
-/// The machine in a line: CPUs, model, kernel, load.
+/// A one-line description of the machine: CPUs, model, kernel and load.
 pub(crate) fn description() -> String {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let cpus = read("/proc/cpuinfo");

@@ -5,16 +5,16 @@
 //!     [eviction] [persistence] [failover] [replication] [slow] [cluster] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]
 //! ```
 //!
-//! * `speed`: requests/s and CPU time a request for each workload, in two regimes ([`speed`]);
-//! * `families`: the same for streams, scripts, bits, places, sorting, publishing
-//!   and GET under TLS ([`tls`]);
+//! * `speed`: requests/s and CPU time per request for each workload, in two regimes ([`speed`]);
+//! * `families`: the same for streams, scripts, bitmaps, geo, sorting, publishing and GET under TLS
+//!   ([`tls`]);
 //! * `loops`: two event loops against the peer's `io-threads 2` and its best setting ([`loops`]);
 //! * `memory`: bytes for each shape of data ([`memory`]);
 //! * `engine`: the engine without sockets, one thread against two ([`engine`]);
 //! * `growth`: from nothing to 20 million keys, and back to a tenth of them ([`growth`]);
 //! * `expiry`: a million keys that are due in the same second ([`expiry`]);
 //! * `eviction`: hit ratios with room for half of the keys ([`eviction`]);
-//! * `persistence`: saves, loads, a full sync, and the price of the log ([`persistence`]);
+//! * `persistence`: saves, loads, a full sync, and the cost of the AOF ([`persistence`]);
 //! * `failover`: write downtime when a primary dies ([`failover`]);
 //! * `replication`: what a replica costs its primary, and how far it lags ([`replication`]);
 //! * `slow`: what other clients notice of a slow command ([`slow`]);

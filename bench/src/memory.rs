@@ -22,7 +22,7 @@ use std::time::Duration;
 
 /// Time between the last command and the reading: both allocators release free pages by then.
 const SETTLE: Duration = Duration::from_secs(12);
-/// Shapes whose servers settle at the same time.
+/// Number of shapes whose servers settle concurrently.
 const TOGETHER: usize = 12;
 
 const MB: u64 = 1 << 20;
@@ -42,7 +42,7 @@ const SMALL: [(Collection, u64); 4] = [
     (Collection::new(Kind::Strings, 1, (200, 500)), 250_000),
 ];
 
-/// A shape of data.
+/// A data set whose memory use is measured.
 struct Shape {
     name: &'static str,
     /// Number of keys, fields, members or elements.
@@ -228,7 +228,7 @@ impl Loaded {
         Ok(Self { server, empty })
     }
 
-    /// Bytes a unit.
+    /// Memory per unit, in bytes.
     fn each(&self, units: u64) -> Result<Bytes> {
         let (now, units) = (Bytes::of(&self.server)?, units as f64);
         Ok(Bytes {

@@ -28,7 +28,7 @@ pub(crate) enum Part {
     Cluster,
 }
 
-/// All parts, by the names that they are asked for with.
+/// All benchmark parts, by command-line name.
 const PARTS: [(&str, Part); 13] = [
     ("speed", Part::Speed),
     ("families", Part::Families),
@@ -57,13 +57,13 @@ pub(crate) struct Options {
     pub(crate) peer: Program,
     /// valkey-benchmark or redis-benchmark.
     pub(crate) client: PathBuf,
-    /// Interleaved pairs of each workload.
+    /// Number of interleaved pairs of runs per workload.
     pub(crate) pairs: usize,
-    /// Length of one run.
+    /// Duration of one run, in seconds.
     pub(crate) seconds: f64,
     /// Names of the workloads or shapes to run; all when empty.
     pub(crate) only: Vec<String>,
-    /// Whether the bare loop runs beside the two.
+    /// Whether to also measure the bare event loop as a baseline.
     pub(crate) has_floor: bool,
     pub(crate) results: PathBuf,
 }

@@ -1,11 +1,10 @@
-//! Five million keys to a file and back, to a replica, and what a log of the writes costs.
+//! Saving, loading and replicating five million keys, and the cost of the AOF.
 //!
-//! Each server gets the same keys. Saved twice: at rest, and while a client writes random keys as fast as it can; the
-//! second tells what a save costs those who write, and what memory it takes. Then servers of the same kind are started on
-//! the file and on a log of plain commands, and one follows the other. The log's price is measured apart, by pairs.
+//! Each server saves the same keys while idle and under random writes. The latter shows the save's
+//! cost in throughput and memory. The benchmark then times loading the RDB, loading a plain AOF,
+//! and a full synchronization. The AOF's cost per write is measured separately, in paired runs.
 //!
-//! Figures of the save that only the server can know, how long it stood still and how long a lock was held for it, are
-//! read from Ochre's own log.
+//! The save's pause and lock hold times are read from Ochre's log.
 
 use crate::chart::{self, Bar};
 use crate::driver::{self, Regime};
@@ -29,7 +28,7 @@ const LOOK: Duration = Duration::from_millis(5);
 const LOOK_AT_SAVE: Duration = Duration::from_millis(25);
 /// Time for which writers run before the save.
 const BEFORE: Duration = Duration::from_secs(3);
-/// Saves under load.
+/// Number of saves under load.
 const SAVES: usize = 3;
 /// Timeout of a measurement.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -155,7 +154,7 @@ fn fill(server: &Server) -> Result<()> {
     })
 }
 
-/// A BGSAVE: its seconds, and the most resident memory meanwhile.
+/// Runs BGSAVE. Returns its duration in seconds and the peak resident memory.
 fn save(client: &mut Client, server: &Server) -> Result<(f64, u64)> {
     let (began, mut peak) = (Instant::now(), 0);
     let reply = client.cmd(&["BGSAVE"]);
@@ -211,12 +210,12 @@ impl Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        // After a failure of the measurement; it may have ended already.
+        // Clean up after a failed measurement. The process may have exited already.
         drop(self.stop());
     }
 }
 
-/// Starts a server on a directory's files: seconds until all keys are there.
+/// Starts a server on `folder`. Returns the load time in seconds.
 fn start_on(program: &Program, folder: &Path, options: &[&str]) -> Result<f64> {
     let folder = folder.to_str().context("the folder's name is no text")?;
     let began = Instant::now();
@@ -241,7 +240,7 @@ fn load_of_log(program: &Program) -> Result<f64> {
     start_on(program, server.dir(), &log)
 }
 
-/// An empty server of the same kind follows: seconds until it has everything.
+/// Times the full synchronization of a new replica, in seconds.
 fn sync(program: &Program, primary: &Server, options: &[&str]) -> Result<f64> {
     let replica = Server::start(program, options);
     let mut client = replica.client();

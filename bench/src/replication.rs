@@ -3,15 +3,14 @@
 //! One primary and one replica of one kind, under SETs of random keys with 16 in flight on each of 50 connections.
 //!
 //! - **Lag**: client, primary and replica share all CPUs. Every [`SAMPLE`] the primary is asked for
-//!   its offset; the bytes that the replica is behind at that moment are one sample, the time until
-//!   it has that offset is another. At the end the time until both offsets are equal. A lag is
-//!   bounded when it does not grow with the load's length: the median of the second half is at most
-//!   [`GROWTH_MAX`] times that of the first, plus [`SLACK_BYTES`].
-//! - **Price**: a fixed number of SETs to a primary with a replica and to one without; CPU time of
-//!   the primary's threads from before the first to when the replica has everything, by request.
-//!   The primary has a CPU for itself, client and replica share another.
+//!   its offset; the lag is recorded both in bytes and as the time to reach that offset. The final
+//!   catch-up time is also recorded. A lag is bounded when it does not grow with the load's length:
+//!   the median of the second half is at most [`GROWTH_MAX`] times that of the first, plus
+//!   [`SLACK_BYTES`].
+//! - **Cost**: the primary's CPU time per SET, with and without a replica, until the replica has
+//!   caught up. The primary has its own CPU; the client and replica share another.
 //!
-//! Runs of A and B take turns, and so do the runs with and without a replica.
+//! Runs alternate between the servers, and between having a replica and having none.
 
 use crate::chart::{self, Bar};
 use crate::machine;
@@ -28,7 +27,7 @@ use std::time::{Duration, Instant};
 
 /// Interval between two samples of the lag.
 const SAMPLE: Duration = Duration::from_millis(100);
-/// Interval between checks of the replica: how exact the time of a lag is.
+/// Polling interval for the replica's offset, which limits the precision of lag times.
 const LOOK: Duration = Duration::from_millis(5);
 /// Duration of the lag workload, as a multiple of `--seconds`.
 const LAG_RUNS: f64 = 10.0;
@@ -42,10 +41,10 @@ const SLACK_BYTES: f64 = 1_048_576.0;
 const TARGET: f64 = 1.15;
 /// Timeout of a measurement.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Requests of the run that measures how many fit into the wanted time.
+/// Number of requests in the calibration run.
 const CALIBRATION: u64 = 200_000;
 
-/// CPUs of the load of the lag.
+/// The CPU list for the lag workload.
 const ALL: &str = "0,1";
 const OF_PRIMARY: &str = "0";
 const OF_OTHERS: &str = "1";
@@ -68,7 +67,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             let middle = |lags: &[Lag]| median(&lags.iter().map(of).collect::<Vec<_>>());
             let (a, b) = (middle(&ours), middle(&theirs));
             table.row(&[name.to_owned(), format!("{a:.1}"), format!("{b:.1}")]);
-            // A difference has no ratio, and a peer without any lag is no measure.
+            // Omit the ratio for differences, and when the peer has no lag.
             if b > 0.0 && !name.starts_with("growth") {
                 bars.push(Bar { label: name.into(), value: a / b, quartiles: None, tick: None });
             }
@@ -125,7 +124,7 @@ impl Pair {
         Ok(Pair { primary, replica })
     }
 
-    /// Waits until the replica has what the primary has; how long it took.
+    /// Waits until the replica has caught up, and returns the time taken.
     fn level(&self) -> Result<Duration> {
         let (mut primary, mut replica) = (self.primary.client(), self.replica.client());
         let began = Instant::now();
@@ -151,7 +150,7 @@ fn applied(replica: &mut Client) -> Result<u64> {
     Ok(replica.info("replication", "slave_repl_offset").parse()?)
 }
 
-/// Clients that write as fast as they can; they end with this value.
+/// A benchmark client that writes at full speed, stopped on drop.
 struct Load(Child);
 
 impl Load {
@@ -192,17 +191,17 @@ impl Drop for Load {
 
 /// The lag measurements of one load.
 struct Lag {
-    /// Bytes behind, in the order of the samples.
+    /// The lag samples in bytes, in chronological order.
     bytes: Vec<f64>,
     /// Milliseconds until the replica had a sample's offset.
     ms: Vec<f64>,
-    /// Milliseconds from the load's end until both were equal.
+    /// Milliseconds from the end of the load until the replica caught up.
     level_ms: f64,
-    /// Thousands of writes a second.
+    /// Thousands of writes per second.
     rate: f64,
 }
 
-/// A row of the table: its name, and what it shows of a load.
+/// A table row: its label and the function that computes its value.
 type Field = (&'static str, fn(&Lag) -> f64);
 
 impl Lag {
@@ -278,7 +277,7 @@ fn commands(client: &mut Client) -> Result<f64> {
     Ok(client.info("stats", "total_commands_processed").parse()?)
 }
 
-/// Lags of A and of B, in turns.
+/// Measures the lag of both servers in alternating runs.
 fn lags(options: &Options) -> Result<(Vec<Lag>, Vec<Lag>)> {
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for pair in 0..options.pairs {
@@ -306,7 +305,7 @@ impl Contest {
         Ok(Contest { with, without: start(program, OF_PRIMARY) })
     }
 
-    /// Microseconds of the primary a request, with the replica.
+    /// The primary's CPU time per request with a replica, in microseconds.
     fn with(&self, options: &Options, requests: u64) -> Result<f64> {
         price(options, &self.with.primary, requests, || self.with.level().map(drop))
     }
@@ -315,7 +314,7 @@ impl Contest {
         price(options, &self.without, requests, || Ok(()))
     }
 
-    /// One pair of runs; which comes first takes turns.
+    /// Runs once with and once without a replica, alternating the order by round.
     fn pair(&self, options: &Options, requests: u64, round: usize) -> Result<(f64, f64)> {
         if round.is_multiple_of(2) {
             let with = self.with(options, requests)?;
@@ -327,7 +326,7 @@ impl Contest {
     }
 }
 
-/// Microseconds of a server's CPU time a request, up to when `settled` returns.
+/// A server's CPU time per request until `settled` returns, in microseconds.
 fn price(
     options: &Options,
     server: &Server,
@@ -337,15 +336,15 @@ fn price(
     let before = machine::cpu_ns(server.pid())?;
     Load::start(&options.client, server, requests, OF_OTHERS)?.finish()?;
     settled()?;
-    // A thread that ends takes its time with it, but none that serves writes does.
+    // Exited threads are not counted, but no thread that serves writes exits.
     let took = machine::cpu_ns(server.pid())?.saturating_sub(before);
     Ok(took as f64 / 1000.0 / requests as f64)
 }
 
-/// Microseconds a request, with a replica and without, of each pair of runs.
+/// Microseconds per request with and without a replica, for each pair of runs.
 type Prices = Vec<(f64, f64)>;
 
-/// Microseconds of A's and of B's primaries a request, each with a replica and without.
+/// Measures both servers' CPU time per request, with and without a replica.
 fn prices(options: &Options) -> Result<(Prices, Prices)> {
     let (ours, theirs) = (Contest::start(&options.ochre)?, Contest::start(&options.peer)?);
     let began = Instant::now();
@@ -353,7 +352,7 @@ fn prices(options: &Options) -> Result<(Prices, Prices)> {
     let rate = CALIBRATION as f64 / began.elapsed().as_secs_f64();
     let requests = (rate * options.seconds).ceil() as u64;
     for contest in [&ours, &theirs] {
-        // All keys are there before the first run that counts.
+        // Populate the keys before the first measured run.
         contest.pair(options, requests.max(CALIBRATION), 0)?;
     }
     let mut pairs = (Prices::new(), Prices::new());

@@ -1,8 +1,8 @@
 //! The effect of a slow command on other clients.
 //!
-//! Forty clients read random small keys, one request at a time each, while one more client runs one slow command on values
-//! of a million elements. Counted are the slices of 10 ms in which any of the forty got a reply, how many of them were
-//! served meanwhile, and the longest wait of any.
+//! Forty clients read random small keys, one request at a time each, while one more client runs one
+//! slow command on values of a million elements. The benchmark reports the 10 ms slices with any
+//! reply, the number of clients served, and the longest wait.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -16,13 +16,13 @@ use crate::load::{load, scrambled};
 use crate::options::Options;
 use crate::report::{self, Table};
 
-/// Clients that read.
+/// Number of reading clients.
 const READERS: usize = 40;
-/// Keys that they read.
+/// Number of small keys that the clients read.
 const KEYS: u64 = 100_000;
 /// Elements of each large value.
 const ELEMENTS: u64 = 1_000_000;
-/// Elements of one command while loading.
+/// Elements added per command during loading.
 const STEP: u64 = 1000;
 /// Length of a slice.
 const SLICE: Duration = Duration::from_millis(10);
@@ -35,7 +35,7 @@ const LOOP_ON_KEY: &str =
 const LIBRARY: &str = "#!lua name=l\nredis.register_function('f', function(keys) \
     redis.call('incr', keys[1]) for i = 1, 20000000 do end return redis.call('get', keys[1]) end)";
 
-/// The commands, by what the table calls them. One is a transaction.
+/// The slow commands with their table labels. One is a transaction.
 const COMMANDS: &[(&str, &[&[&str]])] = &[
     ("SMEMBERS", &[&["SMEMBERS", "set"]]),
     ("HGETALL", &[&["HGETALL", "hash"]]),
@@ -125,7 +125,7 @@ fn fill(server: &Server) -> Result<()> {
     load(server, 0, 1, |_| vec!["FUNCTION".into(), "LOAD".into(), LIBRARY.into()])
 }
 
-/// Runs a command beside the readers.
+/// Runs a slow command and measures the concurrent readers.
 fn watch(server: &Server, commands: &[&[&str]]) -> Result<Seen> {
     let stop = AtomicBool::new(false);
     let mut slow = server.client();
@@ -152,7 +152,7 @@ fn watch(server: &Server, commands: &[&[&str]]) -> Result<Seen> {
     })
 }
 
-/// Reads random keys until it is told to stop; when each reply came.
+/// Reads random keys until `stop` is set. Returns the arrival time of each reply.
 fn read(mut client: Client, seed: u64, stop: &AtomicBool) -> Vec<Instant> {
     let mut replies = Vec::new();
     while !stop.load(Ordering::Relaxed) {

@@ -1,9 +1,8 @@
-//! Requests/s and CPU time a request of each workload, Ochre beside the peer.
+//! Throughput and CPU time per request for each workload, comparing Ochre with a peer.
 //!
-//! Two regimes say something on a machine with two CPUs: without pipelining, server and client on
-//! the same one (the server's share of a fixed amount of CPU); with 16 requests in flight, one each
-//! (the server is the bottleneck). Between two clients on two CPUs without pipelining, the client
-//! is what is measured.
+//! Two setups are meaningful on two CPUs. Without pipelining, server and client share one CPU. With
+//! 16 requests in flight, each has its own CPU and the server is the bottleneck. Separate CPUs
+//! without pipelining would measure only the client.
 //!
 //! The bare loop (`ochre-server --ok`) runs in each round too: it parses nothing and answers OK,
 //! which is the floor that sockets set.
@@ -28,12 +27,12 @@ const NOTES: &str = "A us and B us: median CPU microseconds a request, all threa
     processors busy with something else, median of all runs. P=1: server and client on one \
     processor; P=16: one each. The target for the CPU of GET-TLS is 0.90.\n";
 
-/// Runs the workloads of the types.
+/// Runs the workloads of the basic data types.
 pub(crate) fn run(options: &Options) -> Result<()> {
     compare(options, ("speed", "Speed"), WORKLOADS)
 }
 
-/// Runs those of the other families.
+/// Runs the workloads of the other command families.
 pub(crate) fn run_families(options: &Options) -> Result<()> {
     compare(options, ("families", "Families"), FAMILIES)
 }
@@ -88,7 +87,7 @@ struct Servers {
     ours: Server,
     theirs: Server,
     floor: Option<Server>,
-    /// Present when they are talked to over TLS.
+    /// The TLS setup, if the workload uses TLS.
     tls: Option<Tls>,
     /// Extra arguments for the client.
     words: Vec<String>,
@@ -107,7 +106,7 @@ impl Servers {
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
             Server::start_behind(&["taskset", "-c", P1.server_cpus], program, &words)
         };
-        // The bare loop knows no TLS.
+        // The bare loop does not support TLS.
         let floor = (options.has_floor && tls.is_none())
             .then(|| Server::start_behind(&["taskset", "-c", P1.server_cpus], &options.floor, &[]));
         let peer = tls.as_ref().map_or(&options.peer, |tls| &tls.peer);
@@ -121,7 +120,7 @@ impl Servers {
         format!("{}{}", workload.name, self.tls.as_ref().map_or("", |tls| &tls.note))
     }
 
-    /// One of them, as the client is to talk to it.
+    /// The benchmark client's connection settings for `server`.
     fn target<'a>(&'a self, options: &'a Options, server: &'a Server) -> Target<'a> {
         let Some(tls) = &self.tls else { return Target::plain(&options.client, server) };
         let at = usize::from(!std::ptr::eq(server, &self.ours));

@@ -1,17 +1,17 @@
-//! Medians, quartiles, and what a series of pairs says.
+//! Medians, quartiles and ratios of paired measurements.
 //!
 //! The host of a virtual machine makes the same binary faster or slower for seconds at a time, so
-//! that only numbers taken next to each other compare. Each pair gives a ratio; the median of the
-//! ratios is the result, its quartiles the uncertainty, and the ratio of the medians a check: when
-//! the two differ by more than [`AGREEMENT`], the series says nothing and is marked.
+//! that only numbers taken next to each other are comparable. Each pair gives a ratio; the median
+//! of the ratios is the result, its quartiles the uncertainty, and the ratio of the medians a
+//! check: when the two differ by more than [`AGREEMENT`], the series is marked as unreliable.
 
-/// Maximum difference between the two measures.
+/// Maximum difference between the median of ratios and the ratio of medians.
 const AGREEMENT: f64 = 0.05;
 
 /// A pair whose ratio is further than this factor from the median was disturbed, and is omitted.
 const SPREAD_MAX: f64 = 2.0;
 
-/// A quantile by linear interpolation; 0 of an empty list.
+/// A quantile by linear interpolation; 0 for an empty list.
 pub(crate) fn quantile(values: &[f64], q: f64) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -33,16 +33,16 @@ pub(crate) struct Ratio {
     pub(crate) median: f64,
     /// The quartiles of the pairwise ratios.
     pub(crate) quartiles: (f64, f64),
-    /// Median of ours by median of theirs.
+    /// Ochre's median divided by the peer's median.
     pub(crate) of_medians: f64,
-    /// Pairs that count.
+    /// Number of pairs included.
     pub(crate) pairs: usize,
-    /// Pairs omitted.
+    /// Number of pairs discarded as outliers.
     pub(crate) discarded: usize,
 }
 
 impl Ratio {
-    /// Of pairs (ours, theirs).
+    /// Summarizes `(ours, theirs)` measurement pairs.
     pub(crate) fn of(pairs: &[(f64, f64)]) -> Ratio {
         let ratio = |(ours, theirs): &(f64, f64)| ours / theirs;
         let all: Vec<f64> = pairs.iter().map(ratio).collect();
@@ -64,7 +64,7 @@ impl Ratio {
         }
     }
 
-    /// Whether the two measures agree.
+    /// Whether the median of ratios agrees with the ratio of medians.
     pub(crate) fn agrees(&self) -> bool {
         (self.median / self.of_medians - 1.0).abs() <= AGREEMENT
     }

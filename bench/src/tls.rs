@@ -1,12 +1,10 @@
 //! The setup of a TLS workload: a certificate, ports, and a client and a peer with TLS support.
 //!
-//! The peer binaries are usually built without TLS. Where the peer is such a one, Debian's
-//! redis-server takes its place, and the line says so; where the client is, Debian's
-//! redis-benchmark does. Both sides are driven by the same client, and both use what they agree on
-//! with it by their defaults.
+//! Peer binaries often lack TLS. Debian's redis-server or redis-benchmark then replaces them, and
+//! the result row names a replaced server. Both servers use the same client and default TLS
+//! settings.
 //!
-//! Failure: without a peer or a client that knows TLS the workload is omitted, with a word about
-//! it.
+//! Without a TLS-capable peer and client, the workload is skipped with a message.
 
 use crate::options::Options;
 use anyhow::{Context, Result};
@@ -24,11 +22,11 @@ const DIRECTIVE: &[u8] = b"tls-auth-clients";
 #[derive(Debug)]
 pub(crate) struct Tls {
     folder: Folder,
-    /// Debian's server, when the peer knows no TLS.
+    /// The peer, or Debian's redis-server if the peer lacks TLS.
     pub(crate) peer: Program,
     /// A suffix for the row's label.
     pub(crate) note: String,
-    /// The client that drives both.
+    /// The benchmark client used for both servers.
     pub(crate) client: PathBuf,
     /// The servers' ports: ours and the peer's.
     pub(crate) ports: [u16; 2],
@@ -66,7 +64,7 @@ impl Tls {
         words.into_iter().flat_map(|(name, value)| [name.to_owned(), value]).collect()
     }
 
-    /// Words for the client.
+    /// The benchmark client's TLS arguments.
     pub(crate) fn client_words(&self) -> Vec<String> {
         let file = self.folder.join("server.crt").display().to_string();
         vec!["--tls".to_owned(), "--cacert".to_owned(), file]
@@ -84,7 +82,7 @@ fn write_certificate(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The peer, or Debian's server, with what to call it.
+/// Selects a TLS-capable peer, and returns it with its label suffix.
 fn peer(options: &Options) -> Result<Option<(Program, String)>> {
     let path = options.peer.find().context("the peer is gone")?;
     if knows(&path, DIRECTIVE)? {
@@ -98,7 +96,7 @@ fn peer(options: &Options) -> Result<Option<(Program, String)>> {
     Ok(Some((Program::At(path), format!(" (B: redis-server {version})"))))
 }
 
-/// Whether a binary holds some bytes.
+/// Whether the binary at `path` contains `needle`.
 fn knows(path: &Path, needle: &[u8]) -> Result<bool> {
     let bytes = fs::read(path).with_context(|| format!("reading {}", path.display()))?;
     Ok(bytes.windows(needle.len()).any(|window| window == needle))

@@ -19,7 +19,7 @@ pub(crate) enum Data {
     Nothing,
     Keys,
     Counters,
-    /// In database 1.
+    /// Keys with large values, in database 1.
     BigKeys,
     Hash,
     Set,
@@ -37,15 +37,16 @@ pub(crate) enum Data {
 pub(crate) struct Workload {
     pub(crate) name: &'static str,
     pub(crate) data: Data,
-    /// Arguments of the benchmark client behind host, count and pipeline.
+    /// Arguments of the benchmark client after host, count and pipeline.
     pub(crate) args: &'static [&'static str],
-    /// Commands before each run, which make all runs alike.
+    /// Commands that reset the state before each run.
     pub(crate) first: &'static [&'static [&'static str]],
-    /// Connections that subscribe to the channel `news`.
+    /// Number of subscribers to the channel `news`.
     pub(crate) listeners: usize,
-    /// Whether it is run without pipelining.
+    /// Whether the workload runs without pipelining.
     pub(crate) at_p1: bool,
-    /// Whether it is run over TLS: without pipelining only, since records are what is measured.
+    /// Whether the workload uses TLS. It then runs only without pipelining, to measure per-record
+    /// cost.
     pub(crate) tls: bool,
 }
 
@@ -173,7 +174,7 @@ pub(crate) const WORKLOADS: &[Workload] = &[
     },
 ];
 
-/// The script of three calls.
+/// A script that runs three commands.
 const SCRIPT: &str = "redis.call('set', KEYS[1], ARGV[1]) redis.call('incr', KEYS[2]) return redis.call('get', KEYS[1])";
 const SCRIPT_SHA: &str = "6f40bf73662bb4c9c5b29ef027fd14d5e6f353e8";
 
@@ -181,7 +182,7 @@ const fn family(name: &'static str, data: Data, args: &'static [&'static str]) -
     Workload { name, data, args, first: &[], listeners: 0, at_p1: false, tls: false }
 }
 
-/// Workloads of the families beside the five types.
+/// Workloads of the families other than the five basic types.
 pub(crate) const FAMILIES: &[Workload] = &[
     family(
         "EVALSHA",

@@ -45,7 +45,7 @@ pub(super) fn run(options: &Options) -> Result<()> {
     let mut bars = Vec::new();
     let servers = [&options.ochre, &options.peer].map(|program| Server::start(program, &[]));
     for (name, phase) in PHASES {
-        // Ochre goes last, so that its rest is not longer than stated.
+        // Ochre goes last, so that it gets no extra time to release memory.
         servers.iter().rev().try_for_each(phase)?;
         std::thread::sleep(REST);
         let mut row = vec![name.to_owned()];
