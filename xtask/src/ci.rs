@@ -29,8 +29,7 @@ pub(crate) fn run() -> Result<()> {
         doc.args(["doc", "--workspace", "--no-deps", "--quiet"]).env("RUSTDOCFLAGS", "-D warnings");
         succeed(doc.current_dir(root()))
     })?;
-    // With the server. Not the examples: each would be linked with a whole one. Clippy has examined
-    // them.
+    // Build the server but not the examples, which are slow to link. Clippy has checked them.
     stage("building the tests", || {
         cargo(&[&TESTS[..], &["--tests", "--no-run", "--quiet"]].concat())
     })?;
@@ -43,7 +42,7 @@ pub(crate) fn run() -> Result<()> {
     stage("tests of the whole server", whole_server)?;
     stage("default user off", || without_default_user(INTERNAL_CLIENTS))?;
     stage("upstream suite", || upstream::run(&[]))?;
-    // The feature changes what these crates are made of, so they are built again.
+    // The feature replaces the synchronization primitives, so these crates are rebuilt.
     stage("interleavings", || shuttle(&["base", "keyspace"]))?;
     println!("all checks passed");
     Ok(())
@@ -57,13 +56,13 @@ pub(crate) fn check() -> Result<()> {
     stage("unit and property tests", unit_tests)
 }
 
-/// Tests whose names contain one of these words, in all crates. The server is built first.
+/// Runs the tests whose names contain any of `names`, in all crates. The server is built first.
 pub(crate) fn test(names: &[&str]) -> Result<()> {
     cargo(&[&TESTS[..], &["--tests", "--quiet", "--"], names].concat())
 }
 
-/// Long random runs, each with seeds of its own, and the checks that need a build of their own. For a night, or after a
-/// change of what they are about.
+/// Runs long randomized tests with fresh seeds, and checks that need a separate build. Intended for
+/// nightly runs and after related changes.
 pub(crate) fn soak() -> Result<()> {
     stage("miri", || miri(SAFE_PARTS))?;
     stage("interleavings", || shuttle(&["base", "keyspace", "engine"]))?;
@@ -87,7 +86,7 @@ pub(crate) fn soak() -> Result<()> {
 /// Conformance modules in which the server runs commands without a client: from files and links.
 const INTERNAL_CLIENTS: &[&str] = &["function::", "persistence::", "recovery::", "replica_roles::"];
 
-/// Runs conformance tests again with the default user disabled. No names select all of them.
+/// Runs conformance tests again with the default user disabled. An empty `names` selects all tests.
 fn without_default_user(names: &[&str]) -> Result<()> {
     let mut tests = cargo_command();
     tests.args(TESTS).args(["--test", "it", "--quiet", "--"]).args(names);
@@ -106,7 +105,7 @@ fn unit_tests() -> Result<()> {
     succeed(tests.args(TESTS).args(["--lib", "--bins", "--quiet"]).current_dir(root()))
 }
 
-/// Tests of crates under a scheduler that tries many interleavings of their threads.
+/// Runs the crates' tests under a scheduler that tries many interleavings of their threads.
 fn shuttle(crates: &[&str]) -> Result<()> {
     let features: Vec<String> = crates.iter().map(|name| format!("ochre-{name}/shuttle")).collect();
     let mut tests = cargo_command();
@@ -168,7 +167,7 @@ const UNSAFE_PARTS: &[(&str, &[&str])] = &[
     ("ochre-base", &["word_lock::"]),
 ];
 
-/// Modules that work on these without any unsafe code of their own.
+/// Safe modules that exercise the unsafe ones.
 const SAFE_PARTS: &[(&str, &[&str])] = &[("ochre-types", &["arena::", "table::"])];
 
 /// Runs the tests of some modules under Miri.
@@ -185,7 +184,7 @@ fn miri(parts: &[(&str, &[&str])]) -> Result<()> {
     })
 }
 
-/// Licences, advisories and sources of dependencies, where cargo-deny is installed.
+/// Checks the dependencies' licences, advisories and sources, if cargo-deny is installed.
 fn deny() -> Result<()> {
     let installed = Command::new("cargo-deny").arg("--version").output().is_ok();
     if !installed {

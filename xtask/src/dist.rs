@@ -4,7 +4,7 @@
 //! small commands with and without pipelining, collections, scripts and a save. The final binary
 //! has all features, and uses less CPU time than that of `cargo build --release`.
 //!
-//! Failure: a step that fails ends it, with the step's output above.
+//! The task stops at the first failed step.
 //!
 //! Source: the rustc book, profile-guided optimization.
 
@@ -19,7 +19,7 @@ use anyhow::{Context, Result, ensure};
 use crate::{root, succeed};
 
 const HOST: &str = "x86_64-unknown-linux-gnu";
-/// Polls of a starting server, 100 ms apart.
+/// Maximum number of polls of a starting server, 100 ms apart.
 const LOOKS: u32 = 100;
 
 /// The training workloads, as options of redis-benchmark.
@@ -50,7 +50,7 @@ pub(crate) fn run() -> Result<()> {
         teach(&binary, &counts, loops)?;
     }
     let merged = folder.join("merged.profdata");
-    // Nothing but counts is left there.
+    // The directory now contains only profile data.
     let files = fs::read_dir(&counts)?.map(|file| Ok(file?.path())).collect::<Result<Vec<_>>>()?;
     ensure!(!files.is_empty(), "the server left no counts");
     let sysroot = Command::new("rustc").args(["--print", "sysroot"]).output()?.stdout;
@@ -64,7 +64,8 @@ pub(crate) fn run() -> Result<()> {
     Ok(())
 }
 
-/// Builds the server with these flags. With a target named, build scripts and macros do without them.
+/// Builds the server with these flags. An explicit target keeps them from applying to build scripts
+/// and macros.
 fn build(folder: &Path, flags: &str) -> Result<PathBuf> {
     let mut build = Command::new("cargo");
     build
@@ -98,7 +99,7 @@ fn teach(binary: &Path, folder: &Path, loops: &str) -> Result<()> {
     // The server writes its profile on a clean shutdown.
     let ended = end(&mut server);
     taught.and(ended)?;
-    // The next one begins with nothing.
+    // Let the next run start empty.
     fs::remove_file(folder.join("dump.rdb")).context("the server did not save")
 }
 

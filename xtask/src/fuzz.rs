@@ -1,6 +1,6 @@
-//! `cargo xtask fuzz [SECONDS [TARGET..]]`: builds the targets of `fuzz/` with a nightly compiler and coverage, and has
-//! libFuzzer run each for so long, from the corpus in `fuzz/corpus`. What is found on the way goes to `target/fuzz` and is
-//! where the next run begins; an input that fails is there too.
+//! `cargo xtask fuzz [SECONDS [TARGET..]]`: builds the targets of `fuzz/` with a nightly compiler
+//! and coverage, and has libFuzzer run each for SECONDS, from the corpus in `fuzz/corpus`. New and
+//! failing inputs are saved in `target/fuzz`, from which the next run continues.
 //!
 //! This replaces `cargo fuzz`, which need not be installed. No address sanitizer: nearly all of the
 //! code is safe Rust, and the panics, hangs and leaks that are searched for need none. The targets
@@ -13,13 +13,13 @@ use anyhow::{Context, Result, ensure};
 
 use crate::root;
 
-/// Seconds for each target, unless the command says otherwise.
+/// Default fuzzing time per target, in seconds.
 const SECONDS: u32 = 60;
 /// An input that takes longer than this many seconds counts as a hang.
 const HANG_S: u32 = 10;
-/// Megabytes that one input may take.
+/// Memory limit per input, in megabytes.
 const MEMORY_MB: u32 = 1024;
-/// The machine to build for. With one named, build scripts and macros do without the flags.
+/// The target triple. Naming it keeps the flags from applying to build scripts and macros.
 const HOST: &str = "x86_64-unknown-linux-gnu";
 
 /// Flags that record coverage for libFuzzer.
@@ -60,7 +60,7 @@ pub(crate) fn run(words: &[&str]) -> Result<()> {
         std::fs::create_dir_all(&found)?;
         std::fs::create_dir_all(&failures)?;
         let mut fuzz = Command::new(target.join(HOST).join("release/ochre-libfuzzer"));
-        // The first directory named is where new inputs are put.
+        // libFuzzer writes new inputs to the first directory.
         fuzz.env("OCHRE_FUZZ", &name).arg(&found).arg(folder.join("corpus").join(&name)).args([
             format!("-max_total_time={seconds}"),
             format!("-artifact_prefix={}/", failures.display()),

@@ -1,10 +1,10 @@
-//! Installs by package name what the tests need and the machine lacks.
+//! Installs missing test dependencies by package name.
 
 use std::process::{Command, Stdio};
 
 use anyhow::{Result, ensure};
 
-/// A program that the tests run, and the Debian package that brings it.
+/// Programs that the tests run, with the Debian packages that provide them.
 const PROGRAMS: &[(&str, &str)] = &[
     ("redis-server", "redis-server"),
     ("redis-sentinel", "redis-sentinel"),
@@ -19,7 +19,7 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("make", "make"),
 ];
 
-/// Installs what is missing; quiet when nothing is.
+/// Installs missing packages. Prints nothing if all are present.
 pub(crate) fn run() -> Result<()> {
     let mut missing: Vec<&str> = PROGRAMS
         .iter()

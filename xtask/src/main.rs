@@ -60,7 +60,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Writes docs/configuration.md and COMPAT.md: the tests that check them do, when told to.
+/// Regenerates docs/configuration.md and COMPAT.md by running their tests in update mode.
 fn codegen() -> Result<()> {
     let mut tests = cargo_command();
     tests.args(["test", "-p", "ochre-config", "-p", "ochre-engine", "--quiet"]);
@@ -68,10 +68,10 @@ fn codegen() -> Result<()> {
     succeed(tests.env("OCHRE_UPDATE_DOCS", "1").current_dir(root()))
 }
 
-/// Whether the machine is new. Then nothing is written that only makes the next build faster.
+/// Whether this is a fresh machine, on which incremental build data is not written.
 static IS_FRESH: AtomicBool = AtomicBool::new(false);
 
-/// The cargo that runs this program.
+/// Creates a command for the same cargo that runs this program.
 fn cargo_command() -> Command {
     let mut cargo = Command::new(env!("CARGO"));
     if IS_FRESH.load(Ordering::Relaxed) {

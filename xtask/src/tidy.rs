@@ -78,10 +78,10 @@ const ENGINE_LAYERS: &[(&str, &[&str])] = &[
     ("crates/engine/src/actions/", &["request::", "maintenance::", "commands::"]),
 ];
 
-/// Lines of a file, tests not counted.
+/// Maximum lines per file, excluding tests.
 const LINES_MAX: usize = 800;
 
-/// Runs all checks, and reports all that fails.
+/// Runs all checks and reports every failure.
 pub(crate) fn run() -> Result<()> {
     let mut complaints = edges()?;
     for path in sources(&root())? {
@@ -118,7 +118,7 @@ fn edges() -> Result<Vec<String>> {
     Ok(complaints)
 }
 
-/// Our crates among the dependencies of a manifest; those of its tests do not count.
+/// The workspace crates that a manifest depends on, excluding dev-dependencies.
 fn imports(manifest: &str) -> Vec<String> {
     let mut counts = false;
     let mut names = Vec::new();
@@ -169,7 +169,7 @@ fn file(name: &str, text: &str) -> Vec<String> {
         complaints.push(format!("{name}: unsafe code outside the allow-list"));
     }
     complaints.extend(upward_reference(name, code));
-    // Written in two halves, so that this file does not accuse itself.
+    // The strings are split so that this file passes its own check.
     for place in [concat!("/ro", "ot/"), concat!("/wo", "rk/")] {
         if text.contains(place) {
             complaints.push(format!("{name}: names a path of one machine ({place})"));

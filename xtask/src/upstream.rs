@@ -1,26 +1,26 @@
 //! `cargo xtask upstream [--suite NAME] [--drop-in | --sentinel | --cluster]`: a peer's own test suite against our binaries.
 //!
-//! The suites are Redis 7.0.15's (`redis-7.0`, the default) and Valkey 9.1's (`valkey-9.1`): see [`suite`]. There are two
-//! ways to run a unit, each under a time limit, so that a hang is a result:
+//! The suites are Redis 7.0.15's (`redis-7.0`, the default) and Valkey 9.1's (`valkey-9.1`): see
+//! [`suite`]. There are two ways to run a unit, each under a time limit, to detect hangs:
 //!
 //! - **External** (the default): against one server that runs already (with the `compat` of the
 //!   suite, one event loop, so that what two clients send takes effect in the order in which it was
 //!   sent). Tests that need a server of their own are omitted by the suite.
-//! - **Drop-in**: in a tree whose servers, sentinels and checking tools are `ochre-server`,
-//!   which acts by its name, while the clients are the peer's. The suite starts, stops, kills and reads the logs of
-//!   as many servers as it likes; the same two directives are given to each.
+//! - **Drop-in**: in a tree whose servers, sentinels and checking tools are `ochre-server`, which
+//!   selects its mode by program name, while the clients are the peer's. The suite starts, stops,
+//!   kills and reads the logs of as many servers as it likes; the same two directives are given to
+//!   each.
 //!
-//! Some tests restore payloads that Redis and Valkey accept and crash on later, and look for the
-//! assertion that ends them. Here such a payload is refused at once, which is more than the test
-//! asks for: the tests of `refused.txt` pass when all that fails is that there was a refusal, or no
-//! assertion.
+//! Some tests restore corrupt payloads and expect Redis or Valkey to crash later. Ochre refuses
+//! those payloads immediately. Tests in `refused.txt` therefore pass if their only failure is the
+//! refusal or the missing crash.
 //!
 //! In the suite's directory of `crates/conformance/upstream`, `units.txt` and `units-drop-in.txt`
 //! list the units; `skip.txt`, and for the drop-in `skip-drop-in.txt` too, the tests that are
-//! skipped, each under the reason for it. At the end it says how many tests there were, and how
-//! many were skipped, which must be under [`PASSED_OVER_MAX_PERCENT`].
+//! skipped, each under the reason for it. The task reports how many tests there were, and how many
+//! were skipped, which must be under [`PASSED_OVER_MAX_PERCENT`].
 //!
-//! `OCHRE_SERVER` names another binary than `target/debug/ochre-server`.
+//! `OCHRE_SERVER` overrides the default binary, `target/debug/ochre-server`.
 
 mod instances;
 mod suite;
@@ -39,21 +39,21 @@ use self::instances::Part;
 use self::suite::{SUITES, Suite};
 use crate::{root, succeed};
 
-/// Time for one unit against a server that runs.
+/// Timeout per unit in external mode.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// Time for one unit that starts its own servers, again and again.
+/// Timeout per unit in drop-in mode.
 const PATIENCE_DROP_IN: Duration = Duration::from_secs(600);
-/// Units that run at the same time, each against a server of its own.
+/// Number of units that run concurrently, each with its own server.
 const AT_ONCE: usize = 2;
-/// The suite's own port is one of the 32 below this one; units at the same time keep [`PORTS_APART`].
+/// Base port. The suite uses one of the 32 ports below it; concurrent units are [`PORTS_APART`]
+/// apart.
 const FIRST_PORT: usize = 21111;
 const PORTS_APART: usize = 100;
-/// Times that a unit is tried: some of its tests count milliseconds.
+/// Maximum attempts per unit, because some tests are timing-sensitive.
 const TRIES: usize = 3;
-/// Part of all tests that may be skipped in an external run, which has all of its units in its
-/// list.
+/// Maximum percentage of skipped tests in a complete external run.
 const PASSED_OVER_MAX_PERCENT: usize = 2;
-/// Programs that a suite looks for, without the peer's name before them.
+/// Programs that a suite needs, without the `redis-` or `valkey-` prefix.
 const PROGRAMS: &[&str] = &["server", "sentinel", "cli", "benchmark", "check-aof", "check-rdb"];
 /// The [`PROGRAMS`] that Ochre replaces when the suite starts the servers.
 const OURS: &[&str] = &["server", "sentinel", "check-aof", "check-rdb"];
@@ -104,7 +104,7 @@ pub(crate) fn run(words: &[&str]) -> Result<()> {
     };
     let mut failed = Vec::new();
     let (mut passed, mut wrong, mut over) = (0, 0, 0);
-    // Units that start their own servers take ports beside each other.
+    // Drop-in units run serially, because their ports would overlap.
     let at_once = if way == Way::External { AT_ONCE } else { 1 };
     for (unit, outcome) in run_units(suite, &tree, &units, way, at_once)? {
         let failures = outcome.failures.len();
@@ -137,7 +137,7 @@ pub(crate) fn run(words: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Runs units, some at the same time; their outcomes in the order of the list.
+/// Runs units concurrently, and returns their outcomes in list order.
 fn run_units<'u>(
     suite: &Suite,
     tree: &Path,
@@ -175,16 +175,16 @@ fn run_units<'u>(
     Ok(outcomes.into_iter().map(|(index, outcome)| (&units[index], outcome)).collect())
 }
 
-/// The lines of a list without comments and empty ones.
+/// Reads a list file, skipping comments and blank lines.
 fn lines(path: &Path) -> Result<Vec<String>> {
     let text = fs::read_to_string(path).with_context(|| path.display().to_string())?;
     let kept = text.lines().filter(|line| !line.starts_with('#') && !line.trim().is_empty());
     Ok(kept.map(str::to_owned).collect())
 }
 
-/// Lays out a directory in which the suite takes our binaries for its own.
+/// Prepares a directory in which the suite runs Ochre's binaries in place of its own.
 fn prepare(suite: &Suite, base: &Path, way: Way) -> Result<PathBuf> {
-    // One for each process, so that several runs may go on at once.
+    // Use one directory per process, to allow concurrent runs.
     let kind = if way == Way::DropIn { "tree-drop-in" } else { "tree" };
     let ours = if way == Way::DropIn { OURS } else { &["server"] };
     let tree = lay_out(suite, base, kind, ours)?;
@@ -196,7 +196,7 @@ fn prepare(suite: &Suite, base: &Path, way: Way) -> Result<PathBuf> {
     Ok(tree)
 }
 
-/// A copy of the suite's tests, for this process alone, beside links to the programs.
+/// Creates this process's copy of the suite's tests, with links to the programs.
 fn lay_out(suite: &Suite, base: &Path, kind: &str, ours: &[&str]) -> Result<PathBuf> {
     let tests = suite.tests(base)?;
     let tree = base.join(format!("{kind}-{}", std::process::id()));
@@ -233,7 +233,7 @@ impl Outcome {
     }
 }
 
-/// A server for one unit; it ends with it.
+/// The server for one unit, killed on drop.
 struct Server(Child);
 
 impl Drop for Server {
@@ -269,7 +269,7 @@ fn run_unit(from: &Suite, tree: &Path, unit: &str, way: Way, port: usize) -> Res
     Ok(outcome)
 }
 
-/// Runs the suite against a server of ours; whether it ended in time.
+/// Runs the suite against an external Ochre server. Returns false on timeout.
 fn external(from: &Suite, tree: &Path, mut suite: Command) -> Result<bool> {
     let port = TcpListener::bind(("127.0.0.1", 0))?.local_addr()?.port().to_string();
     let folder = tree.join(format!("data-{port}"));
@@ -290,7 +290,7 @@ fn external(from: &Suite, tree: &Path, mut suite: Command) -> Result<bool> {
     Ok(in_time)
 }
 
-/// Runs the suite with servers that it starts; whether it ended in time.
+/// Runs the suite, letting it start its own servers. Returns false on timeout.
 fn drop_in(from: &Suite, mut suite: Command) -> Result<bool> {
     suite.args([
         "--clients",
@@ -302,19 +302,19 @@ fn drop_in(from: &Suite, mut suite: Command) -> Result<bool> {
         "io-threads",
         "1",
     ]);
-    // Other ports than those of an external run, and of most other runs, so that several may go on at once.
+    // Derive the ports from the process ID, so that concurrent runs rarely collide.
     let base_port = (25_000 + std::process::id() % 10 * 700).to_string();
     suite.args(["--baseport", &base_port, "--portcount", "700"]);
     in_group(&mut suite, PATIENCE_DROP_IN)
 }
 
-/// Runs something that starts servers, in a group of its own: when its time is out, they have to go with it. Whether it
-/// ended in time.
+/// Runs the suite in its own process group, so that its servers can be killed with it. Returns
+/// false on timeout.
 fn in_group(suite: &mut Command, patience: Duration) -> Result<bool> {
     let mut suite = suite.process_group(0).spawn().context(TCL)?;
     let group = format!("-{}", suite.id());
     let in_time = ends_within(&mut suite, patience)?;
-    // An error says that nothing is left of the group.
+    // An error means that the process group is already gone.
     let kill = Command::new("kill").args(["-KILL", "--", &group]).stderr(Stdio::null()).status();
     kill.context("kill, to end what the suite has left running")?;
     Ok(in_time)
@@ -352,11 +352,12 @@ const REFUSALS: &[&str] = &[
     "ERR Bad data format",
     "count_log_message 0 \"ASSERTION FAILED\"] 1}",
     "count_log_message 0 \"listpack with dup elements\"] 1}",
-    // The suite's own: it looks for a server that it has given up after the refusal.
+    // The suite raises this when it looks up a server that it discarded after the refusal.
     "key \"pid\" not known in dictionary",
 ];
 
-/// Counts what the suite printed, colours taken out. Of the tests `refused` a refusal is no failure.
+/// Counts the results in the suite's output. For tests in `refused`, a refused payload counts as a
+/// pass.
 fn read(text: &str, refused: &[String]) -> Outcome {
     let mut outcome = Outcome::default();
     let mut seen_end = false;
@@ -377,7 +378,7 @@ fn read(text: &str, refused: &[String]) -> Outcome {
                 outcome.passed += 1;
                 continue;
             }
-            // The end of a text, without a test's name: the test itself comes next.
+            // This is the tail of an error message, not a test name. The test follows.
             let is_fragment = !refused.is_empty() && name == "ta format";
             if is_fragment && was_refused() {
                 continue;
@@ -402,7 +403,7 @@ fn read(text: &str, refused: &[String]) -> Outcome {
     outcome
 }
 
-/// A line without escape sequences.
+/// Strips terminal escape sequences from a line.
 fn plain(line: &str) -> String {
     let mut out = String::new();
     let mut rest = line;

@@ -1,13 +1,13 @@
 //! `cargo xtask upstream --sentinel` and `--cluster`: the suite's tests of Sentinel and of the cluster, with our binary.
 //!
 //! The suite starts five sentinels and servers, or twenty nodes, by itself, from `src/redis-server`
-//! and `src/redis-sentinel` of the tree that it is in, crashes them, and looks at what the others
-//! make of it. Each unit runs apart, with instances of its own, since a test that fails leaves its
+//! and `src/redis-sentinel` of the tree that it is in, crashes them, and checks how the others
+//! react. Each unit runs separately, with instances of its own, since a test that fails leaves its
 //! servers as they are.
 //!
 //! `units-sentinel.txt` and `units-cluster.txt` list the units; `skip-sentinel.txt` and
 //! `skip-cluster.txt` the tests that are skipped, each under its reason. These parts of the suite
-//! know no such list, so that they are taken out of the copy.
+//! do not support skip lists, so those tests are disabled in the copy.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -21,7 +21,7 @@ use super::suite::Suite;
 use super::{OURS, Outcome, TRIES, lay_out, lines, plain, server};
 use crate::root;
 
-/// Time for one unit.
+/// Timeout per unit.
 const PATIENCE: Duration = Duration::from_secs(600);
 
 /// A part of the suite that starts its own instances.
@@ -78,7 +78,7 @@ pub(super) fn run(suite: &Suite, part: Part, named: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Lays out a tree of this process; how many tests were taken out of it.
+/// Prepares this process's test tree. Returns its path and the number of disabled tests.
 fn prepare(suite: &Suite, part: Part, base: &Path) -> Result<(PathBuf, usize)> {
     let name = part.name();
     let tree = lay_out(suite, base, &format!("tree-{name}"), OURS)?;
@@ -100,7 +100,7 @@ fn prepare(suite: &Suite, part: Part, base: &Path) -> Result<(PathBuf, usize)> {
     Ok((tree, skipped.len()))
 }
 
-/// Turns a test into something that is never run.
+/// Disables the named test in the copied suite.
 fn take_out(folder: &Path, name: &str) -> Result<()> {
     let head = format!("test \"{name}\" {{");
     for entry in fs::read_dir(folder)? {
@@ -134,7 +134,7 @@ fn run_unit(part: Part, tree: &Path, unit: &str) -> Result<Outcome> {
     Ok(outcome)
 }
 
-/// Counts what was printed: `22:38:53> NAME: OK`, or `FAILED: why`.
+/// Counts result lines, such as `22:38:53> NAME: OK` and `FAILED: reason`.
 fn read(text: &str) -> Outcome {
     let mut outcome = Outcome::default();
     let mut seen_end = false;

@@ -11,11 +11,11 @@ use anyhow::{Context, Result, anyhow};
 
 use crate::{root, succeed};
 
-/// Directory of the lists.
+/// Directory of the unit and skip lists.
 const LISTS: &str = "crates/conformance/upstream";
 /// Debian's archive, if this machine's apt has no mirror of it.
 const ARCHIVE: &str = "http://deb.debian.org/debian";
-/// Keys of Debian's archive.
+/// Path of Debian's archive keyring.
 const KEYS: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 
 /// A peer's own test suite.
@@ -62,7 +62,7 @@ impl Suite {
         found.unwrap_or_else(|| Path::new("/usr/bin").join(name))
     }
 
-    /// One of the suite's lists.
+    /// The path of one of the suite's list files.
     pub(super) fn list(&self, file: &str) -> PathBuf {
         root().join(LISTS).join(self.name).join(file)
     }
