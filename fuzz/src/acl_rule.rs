@@ -7,8 +7,8 @@ use ochre_base::compat::Compat;
 pub fn check(data: &[u8]) {
     let table = ochre_engine::commands::table::standard();
     let context = Context { commands: table, all_channels: false, terse: false };
-    // A parenthesis within a pattern of a selector is written as it is, which cannot be read again:
-    // Redis and Valkey have the same gap.
+    // Parentheses in a selector's pattern are not escaped and cannot round-trip, as in Redis and
+    // Valkey.
     let nested = |rule: &[u8]| rule.iter().skip(1).rev().skip(1).any(|byte| b"()".contains(byte));
     if data.split(|byte| *byte == b' ').any(nested) {
         return;
@@ -16,7 +16,7 @@ pub fn check(data: &[u8]) {
     let mut users = Users::new(context, 1);
     let mut user = users.draft(b"user", context);
     for rule in data.split(|byte| *byte == b' ') {
-        // One that is refused changes nothing.
+        // A rejected rule changes nothing.
         let _ = user.apply(rule, context);
     }
     users.put(user);

@@ -1,4 +1,4 @@
-//! Append-only files, and manifests.
+//! Fuzzes the AOF and manifest parsers.
 
 use ochre_aof::manifest::Manifest;
 use ochre_aof::walk::{Step, Walk};

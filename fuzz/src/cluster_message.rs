@@ -1,4 +1,4 @@
-//! Messages of the cluster bus, as a stranger may send them: to the codec, and to a node that is part of a cluster.
+//! Fuzzes the bus codec and a cluster node with untrusted messages.
 
 use ochre_base::clock::Now;
 use ochre_cluster::wire::Message;

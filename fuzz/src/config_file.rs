@@ -1,4 +1,4 @@
-//! Configuration files: what is accepted can be written and read again.
+//! Fuzzes the configuration parser. Accepted input must round-trip.
 
 use std::ffi::OsString;
 use std::io;

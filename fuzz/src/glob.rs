@@ -1,8 +1,8 @@
-//! Patterns, beside a plain recursive matcher for those without brackets.
+//! Fuzzes glob matching. Patterns without brackets are compared with a reference matcher.
 
 use ochre_base::glob::{Case, matches};
 
-/// `*`, `?` and literals only.
+/// A reference matcher that supports only `*`, `?` and literals.
 fn plainly(pattern: &[u8], text: &[u8]) -> bool {
     match (pattern.split_first(), text.split_first()) {
         (None, None) => true,
@@ -24,7 +24,7 @@ pub fn check(data: &[u8]) {
     matches(pattern, text, Case::Ignored);
     let is_plain = !pattern.iter().any(|byte| b"[]\\^".contains(byte));
     let is_short = pattern.iter().filter(|byte| **byte == b'*').count() < 4 && text.len() < 30;
-    // Nothing but the empty pattern matches the empty text, as Redis and Valkey have it.
+    // Only the empty pattern matches the empty string, as in Redis and Valkey.
     if is_plain && is_short && !text.is_empty() {
         assert_eq!(found, plainly(pattern, text));
     }

@@ -1,11 +1,11 @@
-//! Shared setup of the Lua targets: an interpreter with bounds, and a server that knows no command.
+//! Shared setup of the Lua targets: a resource-limited interpreter and a stub server.
 
 use ochre_resp::{Protocol, Reply};
 use ochre_script::api::Constants;
 use ochre_script::vm::{Done, Entry};
 use ochre_script::{Host, Limits, Tick, Vm};
 
-/// A server that knows no command.
+/// A stub server that supports no commands.
 pub(crate) struct Nobody;
 
 impl Host for Nobody {
@@ -30,7 +30,7 @@ impl Host for Nobody {
     }
 }
 
-/// An interpreter with little memory and few instructions.
+/// Creates an interpreter with low memory and instruction limits.
 pub(crate) fn vm() -> Vm<Nobody> {
     let constants = Constants {
         version: "7.2.0",
@@ -43,7 +43,7 @@ pub(crate) fn vm() -> Vm<Nobody> {
     vm
 }
 
-/// Runs a script; its reply, or its error.
+/// Runs a script and returns its reply or error.
 pub(crate) fn run(vm: &mut Vm<Nobody>, code: &[u8], args: &[&[u8]]) -> Result<Vec<u8>, Vec<u8>> {
     let function = vm.compile(code)?;
     let mut out = Vec::new();

@@ -20,7 +20,7 @@ pub mod request;
 pub mod restore;
 pub mod tls_handshake;
 
-/// A target: it panics if it finds a fault.
+/// A fuzz target, which panics if it finds a bug.
 pub type Target = fn(&[u8]);
 
 /// All targets by name, which is also that of their directory in `corpus/`.
@@ -40,7 +40,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("tls_handshake", tls_handshake::check),
 ];
 
-/// The target of a name.
+/// Looks up a fuzz target by name.
 pub fn target(name: &str) -> Option<Target> {
     TARGETS.iter().find(|(known, _)| *known == name).map(|(_, check)| *check)
 }

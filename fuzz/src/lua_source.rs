@@ -1,4 +1,4 @@
-//! Lua sources against the sandbox: whatever a script does, the next one finds the interpreter as it was.
+//! Fuzzes the Lua sandbox. No script may change the state that the next script sees.
 
 use crate::host;
 
@@ -8,7 +8,7 @@ pub fn check(data: &[u8]) {
     drop(host::run(&mut vm, data, &[b"1", b"two"]));
     ochre_script::proof::is_confined(data, &|_, _| None);
     if vm.is_exhausted() {
-        // The server makes a new interpreter then.
+        // The server would replace the interpreter in this case.
         return;
     }
     let check = b"return tostring(redis ~= nil and cjson ~= nil and loadstring ~= nil) .. \

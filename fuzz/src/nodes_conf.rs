@@ -1,4 +1,4 @@
-//! nodes.conf, which an administrator may have edited.
+//! Fuzzes the nodes.conf parser.
 
 use ochre_cluster::file::Saved;
 

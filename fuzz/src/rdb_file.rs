@@ -1,4 +1,4 @@
-//! Snapshots: read at once, and by pieces that are decoded afterwards. Both agree whether the file is sound.
+//! Fuzzes the sequential and chunked RDB readers, which must agree on whether a file is valid.
 
 use ochre_rdb::{Item, Piece, RdbReader, ReadOptions, Records};
 
@@ -6,7 +6,7 @@ fn options(data: &[u8]) -> ReadOptions {
     ReadOptions { checksum: false, size: Some(data.len() as u64), ..ReadOptions::default() }
 }
 
-/// Keys of a file; `None` when it is broken.
+/// Counts the keys in an RDB file; `None` if it is corrupt.
 fn keys(data: &[u8]) -> Option<u64> {
     let mut reader = RdbReader::new(data, options(data)).ok()?;
     let mut keys = 0;

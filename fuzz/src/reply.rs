@@ -1,4 +1,4 @@
-//! Replies of a server, as a client reads them.
+//! Fuzzes the client-side reply parser.
 
 use ochre_resp::parse::ReplyParser;
 

@@ -1,12 +1,12 @@
-//! Bytes of a client: cut at any places, they give the same commands as in one piece, and no panic. In one piece short
-//! commands are taken as the server takes them, by a way of their own.
+//! Fuzzes the request parser. Split input must yield the same commands as whole input, which also
+//! exercises the fast path for short commands.
 
 use ochre_resp::request::{Args, short_command};
 use ochre_resp::{Limits, Parsed, Parser};
 
 const COMMANDS_MAX: usize = 1000;
 
-/// The commands of `bytes`, which come in pieces of `piece` bytes, and the error at their end.
+/// Parses `bytes` in chunks of `piece` bytes. Returns the commands and any final error.
 fn commands(bytes: &[u8], piece: usize, limits: &Limits) -> (Vec<Vec<Vec<u8>>>, Option<Vec<u8>>) {
     let (mut parser, mut args, mut found) = (Parser::new(), Args::new(), Vec::new());
     let mut pending: Vec<u8> = Vec::new();

@@ -16,6 +16,6 @@ pub fn check(data: &[u8]) {
         let mut text = Vec::new();
         drop(new_value(value, &mut text));
     }
-    // Without a right footer nothing is examined.
+    // A payload without a valid footer is rejected before parsing.
     assert!(ochre_rdb::restore(data, &Limits::default()).is_err() || data.len() > 10);
 }

@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 
 use ochre_net::tls::{Acceptor, Options, TlsStream, Verify};
 
-/// A key and its certificate, for nothing but this.
+/// A certificate and key used only for fuzzing.
 const CERTIFICATE: &str = include_str!("../tls/certificate.pem");
 const KEY: &str = include_str!("../tls/key.pem");
 

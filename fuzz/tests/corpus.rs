@@ -1,5 +1,5 @@
-//! The fuzzing targets on inputs that are known, as they are and damaged: R9.5. The same ones each time, unless
-//! `OCHRE_SEED` says otherwise.
+//! Runs the fuzz targets on the corpus and on mutated copies: R9.5. The mutations are fixed unless
+//! `OCHRE_SEED` is set.
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
 use std::fs;
@@ -8,13 +8,13 @@ use std::path::Path;
 use ochre_base::rng::Rng;
 use ochre_fuzz::TARGETS;
 
-/// Damaged inputs for each target.
+/// Number of mutated inputs per target.
 const DAMAGED: usize = 10_000;
 
-/// Longest input that is made.
+/// Maximum length of a generated input, in bytes.
 const LENGTH_MAX: usize = 4096;
 
-/// The inputs of a target.
+/// Reads a target's corpus.
 fn corpus(name: &str) -> Vec<Vec<u8>> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(name);
     let files = fs::read_dir(&folder).unwrap_or_else(|error| panic!("{folder:?}: {error}"));
@@ -23,7 +23,7 @@ fn corpus(name: &str) -> Vec<Vec<u8>> {
     paths.iter().map(|path| fs::read(path).unwrap()).collect()
 }
 
-/// Changes an input in one place, or puts a part of another one into it.
+/// Mutates `input` at one position, or splices in part of `other`.
 fn damage(rng: &mut Rng, input: &mut Vec<u8>, other: &[u8]) {
     let place = |rng: &mut Rng, length: usize| rng.below(length as u64 + 1) as usize;
     let at = place(rng, input.len());
