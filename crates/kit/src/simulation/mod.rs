@@ -39,7 +39,7 @@ struct Server {
     bench: Bench,
     /// The simulated time that the server's clock shows.
     time: Instant,
-    /// The way back to each connected client.
+    /// The reply channel of each connected client.
     clients: BTreeMap<String, UnboundedSender<Vec<u8>>>,
 }
 
