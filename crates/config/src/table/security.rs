@@ -19,7 +19,7 @@ pub(super) const ROWS: &[Directive] = &[
         "Length of the log of refused accesses.",
     ),
     row("tls-port", number(0, 65535), "0", "TLS port; 0 listens on none. See docs/tls.md."),
-    row("tls-cluster", Kind::Bool, "no", "Use TLS on the links of MIGRATE."),
+    row("tls-cluster", Kind::Bool, "no", "Use TLS on the cluster bus and for migrations."),
     row(
         "tls-replication",
         Kind::Bool,
