@@ -35,7 +35,10 @@ impl ReplyError {
 
     /// The error code (first word), as counted by INFO errorstats.
     pub fn code(&self) -> &str {
-        self.0.split(' ').next().unwrap_or_default()
+        // Scripts choose their error texts. A line end or colon would forge a field of INFO.
+        const CODE_MAX: usize = 32;
+        let start = &self.0[..self.0.floor_char_boundary(CODE_MAX)];
+        start.split(|c: char| !c.is_ascii_graphic() || c == ':').next().unwrap_or_default()
     }
 }
 

@@ -155,3 +155,12 @@ fn a_selector_that_could_not_be_loaded_again_is_refused() {
     let replies = Bench::new(1).pipeline("a", &[r#"ACL SETUSER u "(~a) +get)""#]);
     assert!(replies[0].ends_with("Syntax error"), "{replies:?}");
 }
+
+#[test]
+fn a_script_cannot_forge_a_line_of_info() {
+    let mut bench = Bench::new(1);
+    bench.pipeline("a", &[r#"EVAL "error({err = 'BAD\\r\\nrole:slave'})" 0"#]);
+    bench.write("a", b"INFO errorstats\r\n");
+    let info = String::from_utf8(bench.read("a")).unwrap();
+    assert!(info.contains("errorstat_BAD:count=1") && !info.contains("role"), "{info}");
+}
