@@ -30,6 +30,8 @@ const BATCH: usize = 16;
 const KEYS_AHEAD: usize = 64;
 /// Calls that an event loop may buffer before it adds them to the shared statistics.
 const CALLS_KEPT: usize = 512;
+/// Capacity for argument positions that a worker keeps after a huge command.
+const RANGES_KEPT: usize = 4096;
 
 /// The result of [`process`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -90,6 +92,8 @@ pub fn process(
         let (parsed, rest) = parse(cx, parser, input, &mut commands);
         let mut operands = Operands { args: SmallVec::new(), keys: SmallVec::new() };
         operands.args.extend(cx.worker.arg_ranges.iter().map(|range| range.of(input)));
+        cx.worker.arg_ranges.clear();
+        cx.worker.arg_ranges.shrink_to(RANGES_KEPT);
         look_up(cx, &mut commands, &mut operands);
         result.consumed += run_all(cx, &input[..parsed], &commands, &operands);
         match rest {
@@ -131,7 +135,6 @@ fn parse(
     // AUTH raises the limits, so commands before the login are parsed one at a time.
     let most = if authenticated { BATCH } else { 1 };
     let ranges = &mut cx.worker.arg_ranges;
-    ranges.clear();
     let mut args = Args::new();
     let mut end = 0;
     while commands.len() < most {
