@@ -24,7 +24,7 @@ use ochre_base::slot::hash_key;
 use ochre_types::arena::{Arena, Ref};
 use ochre_types::hash::Hash;
 use ochre_types::pool::Pool;
-use ochre_types::table::{EntryRef, Keyed, Lines, Stage, Table, prefetch};
+use ochre_types::table::{EntryRef, Keyed, Lines, Stage, Table, prefetch, prefetch_many};
 use ochre_types::value::Value;
 
 use crate::entry::{Entry, Kind, Parts, int_bytes, int_value, replace_value, set_access};
@@ -42,6 +42,8 @@ pub const INLINE_MAX: usize = 512;
 /// Maximum elements of an inline list larger than [`INLINE_MAX`]. Bounds the cost of LLEN, which
 /// must count them.
 const INLINE_LIST_ELEMENTS_MAX: usize = 64;
+/// Bytes of a cache line.
+const CACHE_LINE: usize = 64;
 /// Maximum number of stale index items that [`Db::has_field_expiry`] examines.
 const STALE_MAX: usize = 1000;
 
@@ -209,6 +211,21 @@ impl Db {
             if let Some(end) = bytes.get(55) {
                 lines.add(end);
             }
+        });
+    }
+
+    /// Whether the average entry spans more than three cache lines.
+    #[inline]
+    pub fn has_long_entries(&self) -> bool {
+        self.arena.live_bytes() > 3 * CACHE_LINE * self.table.len()
+    }
+
+    /// Prefetches the rest of a long entry, after [`Db::note_entries`] has fetched its start.
+    #[inline]
+    pub fn prefetch_rest(&self, hash: u64) {
+        self.table.candidates(hash, |value| {
+            let entry = Entry::parse(self.arena.bytes(Ref::from_raw(value))).bytes;
+            entry.iter().skip(CACHE_LINE).step_by(CACHE_LINE).for_each(prefetch_many);
         });
     }
 

@@ -50,6 +50,13 @@ pub fn fetch_keys(shards: &Shards, db: DbIndex, hashes: impl Iterator<Item = u64
     };
     each(Db::note_bucket);
     each(Db::note_entries);
+    // Values of about 1 KB gain a tenth from a third pass. The first key's shard stands for all.
+    let are_long = hashes.clone().next().and_then(|hash| {
+        shards.try_lock_one(shards.of(hash), |shard| shard.db(db).has_long_entries())
+    });
+    if are_long == Some(true) {
+        each(|db, hash, _| db.prefetch_rest(hash));
+    }
 }
 
 /// Prefetches elements of large collections.
