@@ -38,7 +38,7 @@ pub trait Host: Send + Sync {
     fn memory_facts(&self) -> MemoryFacts;
 
     /// Saves a snapshot to the configured file on the calling thread. Releases the claim that the
-    /// caller made with [`SnapshotStatus::begin`].
+    /// caller made with `SnapshotStatus::begin`.
     fn save(&self, engine: &'static Engine) -> Result<(), String>;
 
     /// Saves a snapshot on a background thread. The cut is now, or with `holds_locks` after the
@@ -61,7 +61,7 @@ pub trait Host: Send + Sync {
     fn write_log(&self, engine: &Engine, settings: &Settings, now_s: i64);
 
     /// Rewrites the AOF on a background thread. The caller must have claimed the rewrite with
-    /// [`SnapshotStatus::begin_rewrite`].
+    /// `SnapshotStatus::begin_rewrite`.
     fn rewrite_aof(&self, engine: &'static Engine) -> io::Result<()>;
 
     /// Reads the append-only file again: DEBUG LOADAOF.

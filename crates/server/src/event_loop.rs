@@ -574,7 +574,7 @@ impl EventLoop {
                 self.finish_wait(client, Unblocked::Served { reply: &reply, time_ns });
             }
             Message::Unblock { client, error } => {
-                self.finish_wait(client, Unblocked::by_command(error))
+                self.finish_wait(client, Unblocked::by_command(error));
             }
             Message::Kill { client } => {
                 if let Some(&index) = self.io.by_id.get(&client) {

@@ -7,7 +7,7 @@
 //! Most tests are scripts in `tests/scenarios` (`ochre_testkit::scenario`). The conformance
 //! tests run the same files against the real binary and against redis-server.
 
-#![cfg_attr(not(test), expect(clippy::unwrap_used, reason = "a failure here is a failed test"))]
+#![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
 mod host;
 #[cfg(all(test, not(feature = "shuttle")))]

@@ -235,7 +235,7 @@ impl<T: Value> Inbox<T> {
             // The caller may have been cancelled.
             (Some(caller), answer) => drop(caller.send(answer)),
             (None, Err(error)) => {
-                tracing::warn!(%error, "failed to requeue a job; it is redelivered when its lease expires")
+                tracing::warn!(%error, "failed to requeue a job; it is redelivered when its lease expires");
             }
             (None, Ok(())) => {}
         }

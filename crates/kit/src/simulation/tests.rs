@@ -116,9 +116,9 @@ async fn reads_are_current(network: Network, uses_update: bool) -> bool {
                 Ok::<_, io::Error>(())
             };
             if uses_update {
-                own.update(&0, write).await.unwrap()
+                own.update(&0, write).await.unwrap();
             } else {
-                write().await.unwrap()
+                write().await.unwrap();
             }
             history.push(Event {
                 op: Op::Set(0, value),
