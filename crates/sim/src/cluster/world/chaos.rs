@@ -200,11 +200,12 @@ impl World {
                 3 => self.order(step.to, &format!("SETSLOT {slot} NODE {to}")),
                 _ => self.order(step.from, &format!("SETSLOT {slot} NODE {to}")),
             };
+            // The slot has moved once the target owns it, even if the source fails before step 4.
+            if is_done && step.step == 3 {
+                self.moved.insert(slot);
+            }
             match is_done {
-                true if step.step == 4 => {
-                    self.moved.insert(slot);
-                    self.moves.remove(at);
-                }
+                true if step.step == 4 => drop(self.moves.remove(at)),
                 true => self.moves[at].step += 1,
                 false if self.now() > step.until => drop(self.moves.remove(at)),
                 false => {}

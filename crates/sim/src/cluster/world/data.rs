@@ -73,6 +73,8 @@ impl Data {
 pub(super) struct Writes {
     /// The slot of each write, indexed by write number.
     slots: Vec<u16>,
+    /// Replicas that the primary had at each write. A client would pass this number to WAIT.
+    replicas: Vec<usize>,
     /// Numbers of the writes that reached all replicas.
     safe: BTreeSet<u64>,
     pub(super) lost: usize,
@@ -131,6 +133,8 @@ impl World {
         Arc::make_mut(process.data.slots.entry(slot).or_default()).push(number);
         process.data.offset += 10;
         let silence = now - process.majority_at;
+        let replicas = self.nodes.iter().filter(|other| other.data.follows == Some(node));
+        self.writes.replicas.push(replicas.count());
         if !self.scenario.forces {
             self.seen.write(node, slot, view.me().config_epoch, now);
         }
@@ -180,8 +184,10 @@ impl World {
             for (slot, numbers) in data.slots.iter().filter(|(slot, _)| view.is_mine(**slot)) {
                 let newest =
                     numbers.iter().rev().take_while(|number| !self.writes.safe.contains(number));
-                let is_everywhere =
-                    |number: &&u64| followers.iter().all(|data| data.holds(*slot, **number));
+                let is_everywhere = |number: &&u64| {
+                    followers.len() >= self.writes.replicas[**number as usize]
+                        && followers.iter().all(|data| data.holds(*slot, **number))
+                };
                 let safe: Vec<u64> = newest.filter(is_everywhere).copied().collect();
                 self.writes.safe.extend(safe);
             }
