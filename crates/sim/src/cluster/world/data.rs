@@ -73,7 +73,7 @@ impl Data {
 pub(super) struct Writes {
     /// The slot of each write, indexed by write number.
     slots: Vec<u16>,
-    /// Replicas that the primary had at each write. A client would pass this number to WAIT.
+    /// Replicas that the primary knew at each write. A client would pass this number to WAIT.
     replicas: Vec<usize>,
     /// Numbers of the writes that reached all replicas.
     safe: BTreeSet<u64>,
@@ -133,8 +133,7 @@ impl World {
         Arc::make_mut(process.data.slots.entry(slot).or_default()).push(number);
         process.data.offset += 10;
         let silence = now - process.majority_at;
-        let replicas = self.nodes.iter().filter(|other| other.data.follows == Some(node));
-        self.writes.replicas.push(replicas.count());
+        self.writes.replicas.push(view.replicas(&view.me().id).count());
         if !self.scenario.forces {
             self.seen.write(node, slot, view.me().config_epoch, now);
         }
