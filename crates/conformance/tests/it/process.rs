@@ -199,12 +199,14 @@ fn in_the_background_with_a_pid_file() {
     assert_eq!((output.status.code(), text(&output).as_str()), (Some(0), ""));
     // The port is open by then.
     let mut client = Client::connect(port);
+    // The child writes the pid file before it answers.
+    let process_id = client.info("server", "process_id");
     // A second start by mistake fails, and leaves the first one's file alone.
     let port = port.to_string();
     let again = ["--port", &port, "--bind", "127.0.0.1", "--pidfile", "run.pid"];
     assert_eq!(ochre(&folder, &again).output().unwrap().status.code(), Some(1));
     let pid = fs::read_to_string(folder.join("run.pid")).unwrap();
-    assert_eq!(pid.trim(), client.info("server", "process_id"));
+    assert_eq!(pid.trim(), process_id);
     let status = fs::read_to_string(format!("/proc/{}/stat", pid.trim())).unwrap();
     let fields: Vec<&str> = status.rsplit(')').next().unwrap().split_whitespace().collect();
     // A session of its own (field 6) without a terminal (field 7).
