@@ -43,8 +43,13 @@ pub enum Kind {
     FileName(&'static str),
     /// An announced host name: up to 255 letters, digits, hyphens and dots.
     HostName,
-    /// Text that is stored unquoted in `nodes.conf`: no spaces, commas or control characters.
-    Label,
+    /// Text that is stored unquoted in `nodes.conf`: no spaces, control characters or `,="'\`. Holds
+    /// the maximum length in bytes.
+    Label(usize),
+    /// An IPv4 address, or the empty string.
+    Ipv4,
+    /// An IPv6 address, or the empty string.
+    Ipv6,
     /// A permission mask, in octal, up to 0777.
     Octal,
     /// An amount of memory, or a percentage of `maxmemory`.

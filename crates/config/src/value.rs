@@ -11,6 +11,8 @@ use crate::special::{
     show_percentile,
 };
 use ochre_base::num::{parse_i64, parse_memory};
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::str::FromStr;
 
 /// The value of a directive. The directive's kind determines the variant.
 #[derive(Debug, Clone, PartialEq)]
@@ -114,8 +116,21 @@ impl Value {
                     "Hostnames may only contain alphanumeric characters, hyphens or dots".into()
                 );
             }
-            Kind::Label if word.iter().any(|byte| matches!(byte, 0..=b' ' | b',' | 0x7F)) => {
-                return Err("invalid character: a space, comma or control character".into());
+            Kind::Label(_)
+                if word.iter().any(|byte| *byte <= b' ' || b",=\"'\\\x7F".contains(byte)) =>
+            {
+                return Err(
+                    "invalid character: a space, a control character or one of ,=\"'\\".into()
+                );
+            }
+            Kind::Label(max) if word.len() > max => {
+                return Err(format!("the value is too long: the limit is {max} bytes").into());
+            }
+            Kind::Ipv4 if !is_empty_or::<Ipv4Addr>(word) => {
+                return Err("Invalid IPv4 address".into());
+            }
+            Kind::Ipv6 if !is_empty_or::<Ipv6Addr>(word) => {
+                return Err("Invalid IPv6 address".into());
             }
             Kind::TitleTemplate if !is_title_template(word) => {
                 return Err("template format is invalid or contains unknown variables".into());
@@ -130,7 +145,9 @@ impl Value {
             Kind::Text
             | Kind::FileName(_)
             | Kind::HostName
-            | Kind::Label
+            | Kind::Label(_)
+            | Kind::Ipv4
+            | Kind::Ipv6
             | Kind::TitleTemplate
             | Kind::Schedule => Value::Text(word.to_vec()),
             Kind::Octal => Value::Int(parse_octal(word)?),
@@ -362,4 +379,8 @@ pub fn quoted(text: &[u8]) -> Vec<u8> {
     }
     out.push(b'"');
     out
+}
+
+fn is_empty_or<T: FromStr>(word: &[u8]) -> bool {
+    word.is_empty() || std::str::from_utf8(word).is_ok_and(|text| text.parse::<T>().is_ok())
 }

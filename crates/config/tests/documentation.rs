@@ -147,7 +147,7 @@ fn value(kind: Kind) -> String {
         Kind::Memory { .. } => "memory".into(),
         Kind::Choice(choices) => words(choices),
         Kind::Bits(choices) => format!("one or more of {}", words(choices)),
-        Kind::Text | Kind::Label => "text".into(),
+        Kind::Text | Kind::Label(_) | Kind::Ipv4 | Kind::Ipv6 => "text".into(),
         Kind::HostName => "host name".into(),
         Kind::FileName(_) => "file name".into(),
         Kind::Octal => "octal, up to 777".into(),

@@ -152,7 +152,7 @@ pub(super) const ROWS: &[Directive] = &[
         "1000000",
         "Most keys remembered for client-side caching; 0 for no limit.",
     ),
-    row("availability-zone", Kind::Label, "", "Name of the zone that HELLO and INFO report."),
+    row("availability-zone", Kind::Label(255), "", "Name of the zone that HELLO and INFO report."),
     row("rdma-bind", Kind::Text, "", "RDMA addresses to listen on.").immutable().later(NO_RDMA),
     row("rdma-port", number(0, 65535), "0", "RDMA port; 0 listens on none.").later(NO_RDMA),
     row(

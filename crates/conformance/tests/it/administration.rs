@@ -129,7 +129,9 @@ fn values_that_would_break_nodes_conf_are_refused() {
         "cluster-announce-client-ipv4",
         "cluster-announce-client-ipv6",
     ] {
-        for (value, is_valid) in [("a\nb", false), ("a b", false), ("a,b", false), ("", true)] {
+        for (value, is_valid) in
+            [("a\nb", false), ("a b", false), ("a,b", false), ("a=b", false), ("", true)]
+        {
             let reply = admin.cmd(&["CONFIG", "SET", name, value]);
             assert_eq!(reply.error().is_none(), is_valid, "{name} {value:?}");
         }
