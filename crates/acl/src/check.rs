@@ -165,7 +165,12 @@ fn check_databases(request: &Request<'_>, allowed: &[u32]) -> Result<(), Denied>
     match spec.name {
         "select" => named(1),
         "swapdb" => named(1).and(named(2)),
-        "flushall" => Err(Denied::Database(0)),
+        "flushall"
+        | "flushslot"
+        | "migrateslots"
+        | "cancelslotmigrations"
+        | "syncslots"
+        | "rebalance" => Err(Denied::Database(0)),
         "move" => named(2).and(selected),
         "copy" => {
             let options = (3..args.len()).filter(|&at| is(args[at], "db"));
