@@ -27,8 +27,7 @@ impl Default for SlotSet {
 
 /// Iterates over the bitmap as 64-bit words. Slot `s` is bit `s % 64` of word `s / 64`.
 fn words(bits: &[u8; SET_BYTES]) -> impl Iterator<Item = u64> {
-    let word = |bytes: &[u8]| bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
-    bits.chunks_exact(8).map(word)
+    bits.as_chunks().0.iter().map(|bytes| u64::from_le_bytes(*bytes))
 }
 
 impl SlotSet {
@@ -106,7 +105,7 @@ impl SlotSet {
     pub fn ranges(&self) -> Vec<(u16, u16)> {
         let mut ranges = Vec::new();
         let mut first = None;
-        for (at, word) in words(&self.bits).enumerate().filter(|_| !self.is_empty()) {
+        for (at, word) in words(&self.bits).enumerate().take_while(|_| !self.is_empty()) {
             // The next bit that differs from those before it starts or ends a range.
             let mut from = 0;
             while from < 64 {
