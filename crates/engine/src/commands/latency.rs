@@ -4,6 +4,7 @@ use std::sync::PoisonError;
 
 use ochre_command::spec::{Flags, Group};
 use ochre_command::{ReplyError, Result};
+use ochre_config::Compat;
 use ochre_observe::latency::{LatencyMonitor, graph};
 
 use crate::commands::help;
@@ -74,20 +75,22 @@ fn history(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn latest(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let events: Vec<(&str, i64, u64, u64)> = cx.engine.latency(|monitor| {
-        monitor
-            .events()
-            .filter_map(|(name, h)| h.latest().map(|s| (name, s.unix_s, s.ms, h.max_ms)))
-            .collect()
+    let events: Vec<(&str, i64, [u64; 4])> = cx.engine.latency(|monitor| {
+        let events = monitor.events().filter_map(|(name, history)| {
+            let last = history.latest()?;
+            Some((name, last.unix_s, [last.ms, history.max_ms, history.sum_ms, history.count]))
+        });
+        events.collect()
     });
+    // Only Valkey reports the sum and the count.
+    let shown = if cx.runtime().settings.compat == Compat::Valkey9 { 4 } else { 2 };
     let mut reply = cx.reply();
     reply.array(events.len());
-    for (name, at, ms, max) in events {
-        reply.array(4);
+    for (name, at, figures) in events {
+        reply.array(2 + shown);
         reply.bulk(name);
         reply.integer(at);
-        reply.integer(ms as i64);
-        reply.integer(max as i64);
+        figures[..shown].iter().for_each(|figure| reply.integer(*figure as i64));
     }
     Ok(())
 }

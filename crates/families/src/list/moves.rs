@@ -96,15 +96,14 @@ pub(super) fn move_element(ctx: &mut Ctx<'_>, from: End, to: End) -> Result<bool
     let Some(((), left)) = edited else {
         return Ok(false);
     };
-    if same {
-        ctx.data.tell(target, Class::List, push_event(to));
-    } else {
+    if !same {
         ctx.data.edit(target, Some(new_list), |value, limits, _| {
             list_mut(value)?.push(limits.list_page(), to, &element);
             Ok(())
         })?;
-        ctx.data.changed(target, Class::List, push_event(to));
     }
+    // A move counts as one change.
+    ctx.data.tell(target, Class::List, push_event(to));
     collection::changed(&mut ctx.data, source, left, Class::List, pop_names(from).1);
     ctx.reply.bulk(&element);
     Ok(true)
