@@ -110,6 +110,9 @@ fn a_script_to_debug_does_not_run() {
     assert_eq!(server.client().cmd(&["EVAL", "return 1", "0"]), Value::Integer(1));
     assert_eq!(client.cmd(&["SCRIPT", "DEBUG", "NO"]), Value::Status(b"OK".to_vec()));
     assert_eq!(client.cmd(&script), Value::Status(b"OK".to_vec()));
+    // `valkey-cli --ldb` names the engine.
+    client.cmd(&["SCRIPT", "DEBUG", "yes", "lua"]);
+    assert!(client.cmd(&script).error().is_some());
 }
 
 /// Time advances within a script only under `compat redis-7.0`.
@@ -121,4 +124,15 @@ fn time_goes_on_as_in_redis_7() {
         let server = Server::ochre(&["--compat", compat]);
         assert_eq!(text(server.client().cmd(&["EVAL", script, "0"])), expected, "{compat}");
     }
+}
+
+/// Lua 5.1 hashes only some bytes of a long string, and needed 25 s for these.
+#[test]
+fn similar_strings_do_not_collide() {
+    let server = Server::ochre(&[]);
+    let script = "local all, head, tail = {}, ('x'):rep(970), ('x'):rep(25)
+        for i = 10000, 49999 do all[head .. i .. tail] = true end return 1";
+    let began = std::time::Instant::now();
+    assert_eq!(server.client().cmd(&["EVAL", script, "0"]).error(), None);
+    assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
 }

@@ -119,14 +119,15 @@ const fn sub(
 const SCRIPT: &[SessionRow] = &[
     sub(
         "debug",
-        3,
+        // valkey-cli names the engine. An arity error would let its script run for real.
+        -3,
         ASK,
         debug,
         (
             "3.2.0",
             "Sets the debugging of scripts, of which there is none.",
             "O(1)",
-            "<YES | SYNC | NO>",
+            "<YES | SYNC | NO> [engine]",
         ),
     ),
     sub(
