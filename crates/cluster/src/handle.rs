@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use ochre_base::clock::Millis;
 
-use crate::input::{Facts, Order};
+use crate::input::{Facts, Order, Replicated};
 use crate::output::{Answer, PubSub};
 use crate::view::View;
 
@@ -32,11 +32,8 @@ pub enum Request {
         /// Callback for the subcommands' answers.
         answer: Answerer,
     },
-    /// A CLUSTER subcommand of the primary's replication stream.
-    Replicated {
-        /// The arguments after CLUSTER.
-        words: Vec<Vec<u8>>,
-    },
+    /// The primary's open slots, or a change to them.
+    Replicated(Replicated),
     /// A Pub/Sub message to forward to other nodes.
     Publish {
         /// Whether the channel is global or sharded.
@@ -54,7 +51,7 @@ impl fmt::Debug for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Command { .. } => "Command",
-            Self::Replicated { .. } => "Replicated",
+            Self::Replicated(_) => "Replicated",
             Self::Publish { .. } => "Publish",
             Self::WritesPaused => "WritesPaused",
         })
@@ -132,10 +129,9 @@ impl Handle {
         self.push(Request::Command { orders, answer }, 0);
     }
 
-    /// Enqueues a SETSLOT of the primary's replication stream, given as the arguments after
-    /// CLUSTER. Other subcommands are not replicated.
-    pub fn replicated(&self, words: Vec<Vec<u8>>) {
-        self.push(Request::Replicated { words }, 0);
+    /// Enqueues what the primary has replicated about its open slots.
+    pub fn replicated(&self, replicated: Replicated) {
+        self.push(Request::Replicated(replicated), 0);
     }
 
     /// Enqueues a message for the subscribers of other nodes. Returns false if the queue is full
@@ -179,7 +175,8 @@ pub trait Server: Send {
     /// The replication state. Called in each iteration of the bus thread, so it must be cheap.
     fn facts(&self) -> Facts;
 
-    /// Starts replicating from a primary. `is_same_shard` allows a partial synchronization.
+    /// Starts replicating from a primary. Unless `is_same_shard`, the present data must not count in
+    /// [`Server::facts`].
     fn follow(&mut self, ip: &str, port: u16, is_same_shard: bool);
 
     /// Stops replicating and accepts writes, keeping the data.

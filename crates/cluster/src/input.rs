@@ -7,6 +7,7 @@ use ochre_base::clock::Millis;
 use crate::LinkId;
 use crate::config::Config;
 use crate::output::PubSub;
+use crate::setslot::{SetSlot, parse_slot};
 
 /// An input event of the state machine. The driver passes it with the time at which it happened.
 #[derive(Debug)]
@@ -52,12 +53,8 @@ pub enum Input<'a> {
         /// The commands, run in order.
         orders: Vec<Order>,
     },
-    /// A CLUSTER SETSLOT from the primary's replication stream. It lets a promoted replica know
-    /// which slots are migrating, importing or newly acquired.
-    Replicated {
-        /// The arguments after CLUSTER.
-        words: Vec<Vec<u8>>,
-    },
+    /// The primary has replicated its open slots, or a change to them.
+    Replicated(Replicated),
     /// A client published a message: it is sent to the other nodes.
     Publish {
         /// Whether the message goes to all nodes or only to this shard.
@@ -79,6 +76,15 @@ pub enum Input<'a> {
     },
 }
 
+/// What a replica learns from its primary about slots that move key by key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Replicated {
+    /// A command of the replication stream.
+    Step(SetSlot),
+    /// All open slots, from a full synchronization.
+    Snapshot(Vec<SetSlot>),
+}
+
 /// A CLUSTER subcommand that modifies the cluster state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Order {
@@ -93,8 +99,7 @@ impl Order {
     /// The slot whose keys [`Order::keys`] counts; `None` if it counts all keys of the server.
     pub fn slot(words: &[Vec<u8>]) -> Option<u16> {
         let [name, slot, ..] = words else { return None };
-        let slot = ochre_base::num::parse_u64(slot).filter(|slot| *slot < crate::SLOTS as u64)?;
-        name.eq_ignore_ascii_case(b"setslot").then_some(slot as u16)
+        parse_slot(slot).ok().filter(|_| name.eq_ignore_ascii_case(b"setslot"))
     }
 }
 

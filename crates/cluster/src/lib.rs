@@ -12,6 +12,7 @@
 //! - [`machine`](mod@machine): the machine; [`input`] and [`output`]: its interface;
 //! - [`file`](mod@file): the text of nodes.conf;
 //! - [`config`]: the directives that concern the machine;
+//! - [`setslot`]: the command that moves a slot key by key;
 //! - [`wire`]: messages of the bus.
 //!
 //! Source: the cluster specification at redis.io; behaviour and texts of redis-server 7.0.15 and valkey-server 9.1.
@@ -27,13 +28,14 @@ pub mod input;
 pub mod machine;
 pub mod mutation;
 pub mod output;
+pub mod setslot;
 pub mod view;
 pub mod wire;
 
 pub use config::Config;
 pub use handle::{Handle, Server};
 pub use id::NodeId;
-pub use input::{Facts, Input, Order};
+pub use input::{Facts, Input, Order, Replicated};
 pub use machine::Machine;
 pub use mutation::Mutation;
 pub use ochre_base::slot::SLOTS;

@@ -23,4 +23,8 @@ pub enum Mutation {
     TrustOldClaims,
     /// A primary does not ping voters that gossip reports as alive.
     SkipLeasePings,
+    /// A replica ignores the SETSLOT commands of its primary.
+    ForgetOpenSlots,
+    /// Gives an imported slot back to a source that has raised its epoch.
+    YieldImportedSlots,
 }

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_acl::User;
 use ochre_base::clock::Millis;
+use ochre_cluster::setslot::SetSlot;
 use ochre_keyspace::detach::Obstacle;
 use ochre_keyspace::shard::{DbIndex, Waiter, WatchFlag};
 use ochre_pubsub::Kind;
@@ -51,10 +52,32 @@ pub struct Blocked {
     pub on_timeout: ochre_command::ctx::OnTimeout,
     /// The condition of WAIT or WAITAOF, which also determines the reply.
     pub acks: Option<AckWait>,
+    /// The step of a slot migration that follows the acknowledgements, in place of a reply.
+    pub next_step: Option<MigrationStep>,
     /// Start of the wait, in monotonic nanoseconds.
     pub since_ns: u64,
     /// The row of the blocking command.
     pub row: RowId,
+}
+
+impl Blocked {
+    /// The first key that the client waits for; `None` if it waits for something else.
+    pub fn first_key(&self) -> Option<&[u8]> {
+        self.waiter.as_ref()?.command.keys.first().map(Vec::as_slice)
+    }
+}
+
+/// A step of a slot migration that waits until the replicas have caught up.
+#[derive(Debug, Clone, Copy)]
+pub enum MigrationStep {
+    /// Runs a CLUSTER SETSLOT that was replicated.
+    SetSlot(SetSlot),
+    /// Replies to CLUSTER GETKEYSINSLOT that no key is left.
+    ReportEmpty,
+    /// Asks the source of an import to pause its writes.
+    RequestPause,
+    /// Asks the source of an import for the slots.
+    RequestFailover,
 }
 
 /// A blocked command, kept for the command logs until it unblocks.
@@ -165,6 +188,8 @@ pub struct Session {
     pub watch_flag: WatchFlag,
     /// Set while the client is blocked.
     pub blocked: Option<Blocked>,
+    /// In an import: the offset that the replicas must reach before REQUEST-PAUSE is sent.
+    pub pause_awaits: Option<u64>,
     /// The blocked command, kept for the command logs; `None` if no log needs it.
     pub waiting_call: Option<WaitingCall>,
     /// The client's commands wait for the end of CLIENT PAUSE.
@@ -215,6 +240,7 @@ impl Session {
             watches: Vec::new(),
             watch_flag: Arc::new(AtomicBool::new(false)),
             blocked: None,
+            pause_awaits: None,
             waiting_call: None,
             paused: false,
             held_up: None,

@@ -15,6 +15,7 @@
 //! [`ReplicationLog::begin_reader`] returns the selected database.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_base::num::{I64_TEXT_MAX, format_i64, push_header};
@@ -104,6 +105,8 @@ struct Window {
     selected: Option<DbIndex>,
     /// Pinned offsets by reader ID. Bytes from these offsets on are kept regardless of the limit.
     pins: BTreeMap<u64, u64>,
+    /// Ranges of offsets that replicas receive and the AOF omits, in ascending order.
+    replica_only: VecDeque<Range<u64>>,
     /// The log mirrors a primary's stream.
     follows: bool,
 }
@@ -139,6 +142,7 @@ impl ReplicationLog {
                 limit: limit.max(LIMIT_MIN),
                 selected: None,
                 pins: BTreeMap::new(),
+                replica_only: VecDeque::new(),
                 follows: false,
             }),
         }
@@ -217,6 +221,7 @@ impl ReplicationLog {
     pub fn restart_at(&self, offset: u64, selected: Option<DbIndex>) {
         let mut window = lock(&self.window);
         window.chunks.clear();
+        window.replica_only.clear();
         (window.start, window.end) = (offset, offset);
         window.selected = selected;
     }
@@ -240,6 +245,21 @@ impl ReplicationLog {
             let mut effects = Effects::default();
             effects.add(0, args.iter());
             window.write(&effects.bytes);
+            window.trim();
+        }
+        window.end
+    }
+
+    /// Appends an encoded command that the AOF must omit, because a replay would change the
+    /// cluster's state. `is_relayed` means that it comes from this server's primary. Returns the
+    /// new end offset.
+    pub fn append_for_replicas(&self, command: &[u8], is_relayed: bool) -> u64 {
+        let mut window = lock(&self.window);
+        let is_accepted = if is_relayed { window.follows } else { self.is_on() };
+        if is_accepted {
+            let start = window.end;
+            window.replica_only.push_back(start..start + command.len() as u64);
+            window.write(command);
             window.trim();
         }
         window.end
@@ -340,22 +360,39 @@ impl ReplicationLog {
 
     /// Appends up to about `max` bytes from `offset` to `out`. Returns the next offset to read.
     pub fn read(&self, offset: u64, max: usize, out: &mut Vec<u8>) -> Result<u64, ReadError> {
+        lock(&self.window).read(offset, max, out)
+    }
+
+    /// Appends all bytes from `offset` on to `out`, except the commands that only replicas receive.
+    /// Returns the end offset.
+    pub fn read_for_aof(&self, mut offset: u64, out: &mut Vec<u8>) -> Result<u64, ReadError> {
         let window = lock(&self.window);
-        if offset < window.start {
+        let first = window.replica_only.partition_point(|range| range.start < offset);
+        for omitted in window.replica_only.range(first..) {
+            window.read(offset, (omitted.start - offset) as usize, out)?;
+            offset = omitted.end;
+        }
+        window.read(offset, usize::MAX, out)
+    }
+}
+
+impl Window {
+    fn read(&self, offset: u64, max: usize, out: &mut Vec<u8>) -> Result<u64, ReadError> {
+        if offset < self.start {
             return Err(ReadError::Lost);
         }
-        if offset > window.end {
+        if offset > self.end {
             return Err(ReadError::Future);
         }
         // Readers are usually near the end, so search backwards.
-        let (mut first, mut begins) = (window.chunks.len(), window.end);
+        let (mut first, mut begins) = (self.chunks.len(), self.end);
         while begins > offset && first > 0 {
             first -= 1;
-            begins -= window.chunks[first].len() as u64;
+            begins -= self.chunks[first].len() as u64;
         }
         let mut skip = offset.saturating_sub(begins) as usize;
         let mut left = max;
-        for chunk in window.chunks.range(first..) {
+        for chunk in self.chunks.range(first..) {
             if skip >= chunk.len() {
                 skip -= chunk.len();
                 continue;
@@ -371,9 +408,7 @@ impl ReplicationLog {
         }
         Ok(offset + (max - left) as u64)
     }
-}
 
-impl Window {
     fn write(&mut self, bytes: &[u8]) {
         self.end += bytes.len() as u64;
         // A chunk from before the limit was lowered is not filled up: only whole chunks are dropped.
@@ -398,6 +433,8 @@ impl Window {
             }
             self.start += first;
             self.chunks.pop_front();
+            let gone = self.replica_only.partition_point(|range| range.end <= next);
+            self.replica_only.drain(..gone);
         }
     }
 }
@@ -405,6 +442,25 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_aof_skips_what_only_replicas_receive() {
+        let log = ReplicationLog::new(0);
+        log.follow();
+        log.append_for_replicas(b"ignored: not from the primary", false);
+        log.append_for_replicas(b"12", true);
+        log.append_raw(b"ab", 0);
+        log.append_for_replicas(b"34", true);
+        log.append_raw(b"cd", 0);
+        log.append_for_replicas(b"56", true);
+        assert_eq!(read_all(&log), "12ab34cd56");
+        for (offset, wanted) in [(0, "abcd"), (2, "abcd"), (4, "cd"), (8, ""), (10, "")] {
+            let mut out = Vec::new();
+            assert_eq!((log.read_for_aof(offset, &mut out), out), (Ok(10), wanted.into()));
+        }
+        (0..3).for_each(|_| log.append_raw(&vec![0; LIMIT_MIN], 0));
+        assert!(lock(&log.window).replica_only.is_empty());
+    }
 
     fn read_all(log: &ReplicationLog) -> String {
         let mut out = Vec::new();

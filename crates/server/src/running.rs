@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use ochre_config::{Config, Settings};
 use ochre_engine::actions::acl;
-use ochre_engine::cluster::data::NodeData;
+use ochre_engine::cluster::data::{NodeData, drop_foreign_keys};
 use ochre_engine::commands;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::config::RuntimeConfig;
@@ -51,7 +51,8 @@ pub(crate) fn assemble(
     manager: &Manager,
 ) -> anyhow::Result<Parts> {
     let seed = u64::from_le_bytes(random_bytes()?);
-    ochre_base::hash::seed(seed);
+    // Clients see random numbers, such as node IDs, so the hash function has a seed of its own.
+    ochre_base::hash::seed(u64::from_le_bytes(random_bytes()?));
     if instance::owns_process() {
         allocator::configure_decay();
         allocator::run_in_background(settings.allocator_thread);
@@ -212,7 +213,7 @@ impl Running {
             anyhow::anyhow!("Aborting Ochre startup because of ACL errors: {reason}")
         })?;
         let node = match settings.cluster.enabled {
-            true => Some(join_cluster(engine, shared, seed)?),
+            true => Some(join_cluster(engine, shared, u64::from_le_bytes(random_bytes()?))?),
             false => None,
         };
         if instance::owns_process() {
@@ -260,6 +261,7 @@ impl Running {
             drop(loading);
             link::start(engine, shared)?;
             if let Some((driver, data)) = node {
+                drop_foreign_keys(engine);
                 driver.start(Box::new(data))?;
             }
             self.backups = Some(Backups::start(engine, &shared.clock)?);

@@ -93,10 +93,12 @@ fn planted_bugs_are_found() {
         (Mutation::VoteTwice, &["C1"], 7),
         (Mutation::CountReplicas, &["C4"], 1),
         (Mutation::ReportsNeverAge, &["C4"], 5),
-        (Mutation::KeepEpoch, &["C2", "C7"], 9),
+        (Mutation::KeepEpoch, &["C2", "C7"], 12),
         (Mutation::WinByPlurality, &["C2", "C5", "C6", "C7"], 160),
         (Mutation::ServeInMinority, &["C5"], 221),
         (Mutation::TrustOldClaims, &["C2", "C6", "C7", "C8"], 1),
+        (Mutation::YieldImportedSlots, &["C6", "C7"], 657),
+        (Mutation::ForgetOpenSlots, &["C6", "C7", "C8"], 75),
     ] {
         let (found, totals) = histories(from..from + 1000, Some(mutation));
         let Some((seed, outcome)) = found else { panic!("{mutation:?} was not found: {totals:?}") };

@@ -6,6 +6,7 @@ use super::{Key, Machine, Node, WARM_UP};
 use crate::id::NodeId;
 use crate::mutation::Mutation;
 use crate::output::{Level, Output};
+use crate::setslot::Action;
 use crate::wire::{Body, Header};
 use crate::{SLOTS, SlotSet};
 
@@ -23,6 +24,9 @@ impl Machine {
                 None => return,
             },
         };
+        if header.primary.is_none() {
+            self.review_acquired(sender, &header.slots);
+        }
         if header.slots == self.nodes[claimant].slots
             && !header.slots.intersects(&self.nodes.unclaimed)
         {
@@ -78,7 +82,7 @@ impl Machine {
     fn take_claims(&mut self, sender: Key, epoch: u64, claims: &SlotSet) {
         let my_primary = self.my_shard_primary();
         let mut lost = SlotSet::default();
-        let mut finished = false;
+        let (mut finished, mut defended) = (false, false);
         for slot in 0..SLOTS as u16 {
             let owner = self.nodes.owner(slot);
             match (claims.contains(slot), owner == Some(sender)) {
@@ -90,6 +94,10 @@ impl Machine {
                     if !self.outbids(slot, epoch) {
                         continue;
                     }
+                    if self.defends(slot, sender) {
+                        defended = true;
+                        continue;
+                    }
                     if owner == Some(my_primary) {
                         lost.insert(slot);
                     }
@@ -98,7 +106,8 @@ impl Machine {
                 // The source has released a slot that this node was importing.
                 (false, true)
                     if self.importing.get(&slot) == Some(&sender)
-                        && !self.my().facts.is_replica =>
+                        && !self.my().facts.is_replica
+                        && !self.may_be_replaced() =>
                 {
                     self.importing.remove(&slot);
                     self.nodes.set_owner(slot, Some(self.me));
@@ -108,6 +117,9 @@ impl Machine {
                     self.nodes.unclaimed.insert(slot);
                 }
             }
+        }
+        if defended {
+            self.claim_again(sender);
         }
         if finished {
             self.log(
@@ -133,7 +145,12 @@ impl Machine {
 
     fn hand_over(&mut self, slot: u16, to: Key) {
         let shard = self.nodes[to].facts.shard;
-        self.migrating.remove(&slot);
+        if shard != self.my().facts.shard {
+            self.migrating.remove(&slot);
+        }
+        if let Some((Action::Node(_), _)) = self.deferred_steps.get(&slot) {
+            self.deferred_steps.remove(&slot);
+        }
         // The import continues from the source's successor, but ends if another shard takes the
         // slot.
         if let Some(source) = self.importing.get(&slot).copied() {
@@ -158,6 +175,10 @@ impl Machine {
     /// Handles the loss of this shard's slots to another primary.
     fn lose(&mut self, to: Key, my_primary: Key, lost: &SlotSet) {
         let is_same_shard = self.nodes[to].facts.shard == self.my().facts.shard;
+        if is_same_shard {
+            // The successor may have moved these slots on.
+            self.acquired.clear();
+        }
         let is_empty = self.nodes[my_primary].slots.is_empty();
         if is_empty && to != self.me && (self.config.allow_replica_migration || is_same_shard) {
             let text = format!(
@@ -176,7 +197,10 @@ impl Machine {
                 );
             }
             let first = lost.iter().next().unwrap_or_default();
-            let text = format!("Deleting keys in dirty slot {first} and {} more", lost.len() - 1);
+            let (owner, count) = (self.nodes[to].shown(), lost.len());
+            let text = format!(
+                "Node {owner} took {count} slot(s), starting with {first}. Deleting any keys left in them"
+            );
             self.log(Level::Notice, text);
             self.out.push(Output::DropSlots(lost.ranges()));
         }
@@ -188,18 +212,29 @@ impl Machine {
         if is_ok == self.is_ok {
             return;
         }
-        let is_primary = !self.my().facts.is_replica;
-        if is_ok && is_primary && self.now - self.started_at < WARM_UP {
-            return;
-        }
-        let rejoin = self.config.node_timeout.clamp(REJOIN_MIN, REJOIN_MAX);
-        if is_ok && is_primary && self.minority_at.is_some_and(|at| self.now - at < rejoin) {
+        if is_ok && !self.my().facts.is_replica && self.is_rejoining() {
             return;
         }
         self.is_ok = is_ok;
         self.is_view_stale = true;
         let state = if is_ok { "ok" } else { "fail" };
         self.log(Level::Notice, format!("Cluster state changed: {state}"));
+    }
+
+    /// Whether this node has started or left a minority too recently to know of all changes.
+    fn is_rejoining(&self) -> bool {
+        let delay = self.config.node_timeout.clamp(REJOIN_MIN, REJOIN_MAX);
+        self.now - self.started_at < WARM_UP
+            || self.minority_at.is_some_and(|at| self.now - at < delay)
+    }
+
+    /// Whether a replica may have taken over without this primary's knowledge. It must not raise its
+    /// epoch then: it would take its slots back, and the successor's writes would be lost.
+    pub(super) fn may_be_replaced(&self) -> bool {
+        let shard = self.my().facts.shard;
+        self.my().votes()
+            && (self.lease() < self.now || !self.is_ok && self.is_rejoining())
+            && self.nodes.iter().any(|(key, node)| key != self.me && node.facts.shard == shard)
     }
 
     fn can_serve(&mut self) -> bool {

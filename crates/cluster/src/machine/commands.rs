@@ -5,12 +5,13 @@
 
 use std::net::IpAddr;
 
-use ochre_base::num::{parse_i64, parse_u64};
+use ochre_base::num::parse_i64;
 
 use super::{Key, Machine, Unsaved};
 use crate::id::NodeId;
 use crate::input::Order;
 use crate::output::{Answer, Level, Output};
+use crate::setslot::{parse_slot, unknown_node};
 use crate::view::Stats;
 use crate::{SLOTS, SlotSet};
 
@@ -33,9 +34,10 @@ pub(super) fn shown(word: &[u8]) -> String {
     String::from_utf8_lossy(word).into_owned()
 }
 
-pub(super) fn slot(word: &[u8]) -> Result<u16, String> {
-    let slot = parse_u64(word).filter(|slot| *slot < SLOTS as u64);
-    slot.map(|slot| slot as u16).ok_or_else(|| "Invalid or out of range slot".into())
+/// Parses pairs of a first and a last slot.
+fn parse_ranges(words: &[&[u8]]) -> Result<SlotSet, String> {
+    let ranges = words.chunks_exact(2).map(|pair| Ok(parse_slot(pair[0])?..=parse_slot(pair[1])?));
+    Ok(ranges.collect::<Result<Vec<_>, String>>()?.into_iter().flatten().collect())
 }
 
 impl Machine {
@@ -43,6 +45,8 @@ impl Machine {
     pub(super) fn command(&mut self, ticket: u64, orders: &[Order]) {
         let mut answers = Vec::with_capacity(orders.len());
         for order in orders {
+            // SETSLOT is validated against the view, which must show the earlier commands.
+            self.settle(Unsaved::Promise);
             let answer =
                 self.run(order).unwrap_or_else(|text| Answer::Error(format!("ERR {text}")));
             answers.push(answer);
@@ -63,8 +67,14 @@ impl Machine {
             (b"delslots", slots) => self.change_slots(Change::Delete, slots, 1),
             (b"delslotsrange", ranges) => self.change_slots(Change::Delete, ranges, 2),
             (b"flushslots", []) => self.flush_slots(order.keys),
+            // An export begins, so the next claim of these slots is legitimate.
+            (b"exportslots", ranges) => {
+                let slots = parse_ranges(ranges)?;
+                self.acquired.retain(|slot, _| !slots.contains(*slot));
+                Ok(Answer::Ok)
+            }
             (b"takeslots", ranges) => self.take_slots(ranges),
-            (b"setslot", [slot, action @ ..]) => self.set_slot(slot, action, order.keys),
+            (b"setslot", args) => self.set_slot(args, order.keys),
             (b"replicate", [no, one])
                 if no.eq_ignore_ascii_case(b"no") && one.eq_ignore_ascii_case(b"one") =>
             {
@@ -102,7 +112,7 @@ impl Machine {
     /// Looks up a node by ID, or returns the error reply for an unknown node.
     pub(super) fn known(&self, id: &[u8]) -> Result<Key, String> {
         let key = NodeId::parse(id).and_then(|id| self.nodes.find(&id));
-        key.ok_or_else(|| format!("Unknown node {}", shown(id)))
+        key.ok_or_else(|| unknown_node(id))
     }
 
     fn meet(&mut self, ip: &[u8], port: &[u8], bus_port: Option<&&[u8]>) -> Outcome {
@@ -159,7 +169,9 @@ impl Machine {
             );
         }
         let mut set = SlotSet::default();
-        let ranges = words.chunks(step).map(|range| Ok((slot(range[0])?, slot(range[step - 1])?)));
+        let ranges = words
+            .chunks(step)
+            .map(|range| Ok((parse_slot(range[0])?, parse_slot(range[step - 1])?)));
         for (first, last) in ranges.collect::<Result<Vec<_>, String>>()? {
             if first > last {
                 return Err(format!(
@@ -196,17 +208,12 @@ impl Machine {
         if self.my().facts.is_replica {
             return Err("this node has become a replica".into());
         }
-        for range in ranges.chunks_exact(2) {
-            for slot in slot(range[0])?..=slot(range[1])? {
-                self.importing.remove(&slot);
-                self.nodes.set_owner(slot, Some(self.me));
-            }
-        }
-        // The claim must beat the source's, and no election raises the epoch.
-        self.bump_epoch();
-        self.promised();
-        self.changed();
-        self.announce();
+        self.check_claim()?;
+        parse_ranges(ranges)?.iter().for_each(|slot| self.acquire(slot));
+        // The claim must beat the source's, and no election raises the epoch. The epoch is always
+        // new, so that voters correct a replica that has missed the claim.
+        self.take_new_epoch();
+        self.announce_acquired();
         Ok(Answer::Ok)
     }
 
@@ -246,6 +253,7 @@ impl Machine {
 
     /// Turns this replica into an empty primary of a new shard.
     fn leave_primary(&mut self) {
+        self.close_all_slots();
         self.make_primary(self.me);
         self.nodes[self.me].facts.shard = NodeId::random(&mut self.rng);
         self.election.give_up();
@@ -306,8 +314,7 @@ impl Machine {
             }
         }
         self.forgotten.clear();
-        self.migrating.clear();
-        self.importing.clear();
+        self.close_all_slots();
         self.nodes[self.me].facts.shard = NodeId::random(&mut self.rng);
         if is_hard {
             let id = NodeId::random(&mut self.rng);

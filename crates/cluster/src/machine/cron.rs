@@ -21,6 +21,7 @@ impl Machine {
         let now = self.now;
         self.forgotten.retain(|_, until| *until > now);
         self.tick_manual();
+        self.expire_acquired();
         self.cut_strangers();
         for key in self.nodes.keys() {
             if key != self.me {
@@ -38,6 +39,7 @@ impl Machine {
         }
         self.watch_orphans();
         if self.my().facts.is_replica {
+            self.retry_deferred_steps();
             self.run_election();
             self.consider_migration();
         }

@@ -190,7 +190,9 @@ impl Machine {
     }
 
     fn ask_for_votes(&mut self) {
-        self.current_epoch = self.current_epoch.saturating_add(1);
+        // A failed primary may have saved the next epoch for an import and told nobody.
+        let step = if self.manual.is_some() { 1 } else { 2 };
+        self.current_epoch = self.current_epoch.saturating_add(step);
         self.promised();
         self.election.epoch = Some(self.current_epoch);
         let text = format!("Starting a failover election for epoch {}.", self.current_epoch);
@@ -211,7 +213,9 @@ impl Machine {
     fn count(&mut self) {
         let needed = if self.has(Mutation::WinByPlurality) { 1 } else { self.majority() };
         let Some(epoch) = self.election.epoch else { return };
-        if self.election.voters.len() < needed {
+        // A full synchronization may have dropped the data since the election began.
+        let is_manual = self.manual.as_ref().is_some_and(|manual| manual.can_start);
+        if self.election.voters.len() < needed || !(is_manual || self.has_fresh_data()) {
             return;
         }
         self.log(Level::Notice, "Failover election won: I'm the new master.".into());
@@ -236,6 +240,7 @@ impl Machine {
         for slot in self.nodes[old].slots.clone().iter() {
             self.nodes.set_owner(slot, Some(self.me));
         }
+        self.inherit_open_slots(old);
         self.nodes[self.me].wants_replicas = true;
         self.election.give_up();
         self.end_manual_failover();

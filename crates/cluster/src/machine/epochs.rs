@@ -24,13 +24,15 @@ impl Machine {
     }
 
     /// Resolves an epoch collision between primaries: the one with the smaller id takes a new
-    /// epoch.
+    /// epoch. So does a successor whose former primary returns with the same epoch.
     pub(super) fn settle_collision(&mut self, sender: Key, header: &Header) {
         let me = &self.my().facts;
         if me.is_replica
             || header.primary.is_some()
             || header.config_epoch != me.config_epoch
             || header.sender <= me.id
+                && !(header.is_down && self.nodes[sender].facts.shard == me.shard)
+            || self.may_be_replaced()
         {
             return;
         }
@@ -48,17 +50,27 @@ impl Machine {
     /// Takes a new epoch without a vote, unless this node's epoch is the highest already. Returns
     /// the new one.
     pub(super) fn bump_epoch(&mut self) -> Option<u64> {
-        let highest = self.nodes.iter().map(|(_, node)| node.facts.config_epoch).max();
-        let highest = highest.unwrap_or(0).max(self.current_epoch);
         let mine = self.my().facts.config_epoch;
-        if (mine != 0 && mine == highest) || self.has(Mutation::KeepEpoch) {
+        if (mine != 0 && mine == self.highest_epoch()) || self.has(Mutation::KeepEpoch) {
             return None;
         }
-        self.current_epoch = highest.saturating_add(1);
+        self.take_new_epoch();
+        Some(self.current_epoch)
+    }
+
+    fn highest_epoch(&self) -> u64 {
+        self.nodes
+            .iter()
+            .map(|(_, node)| node.facts.config_epoch)
+            .fold(self.current_epoch, u64::max)
+    }
+
+    /// Takes a new epoch without a vote.
+    pub(super) fn take_new_epoch(&mut self) {
+        self.current_epoch = self.highest_epoch().saturating_add(1);
         self.nodes[self.me].facts.config_epoch = self.current_epoch;
         self.promised();
         let text = format!("New configEpoch set to {}", self.current_epoch);
         self.log(Level::Notice, text);
-        Some(self.current_epoch)
     }
 }

@@ -100,7 +100,10 @@ impl Machine {
     pub(super) fn check_manual_offset(&mut self) {
         let offset = self.facts.offset;
         let Some(manual) = &mut self.manual else { return };
-        if !manual.can_start && manual.primary_offset.is_some_and(|last| offset >= last) {
+        // Without a synchronized link, the offset may belong to another history.
+        let is_level =
+            self.facts.link_is_up && manual.primary_offset.is_some_and(|last| offset >= last);
+        if !manual.can_start && is_level {
             manual.can_start = true;
             let text = "All master replication stream processed, manual failover can start.";
             self.log(Level::Notice, text.into());

@@ -6,6 +6,7 @@
 //! - `roles`, `claims`: node roles and slot ownership; `epochs`; `gossip`, `failure`: the health of
 //!   other nodes;
 //! - `election`, `manual`, `migration`: a replica takes over, or moves to another primary;
+//! - `setslot`, `acquire`: slots that move;
 //! - `commands`: CLUSTER subcommands that modify state; `publish`: the view and the file.
 //!
 //! Invariants, checked by the simulator in `crates/sim`:
@@ -16,6 +17,7 @@
 //!
 //! Time is the monotonic clock in milliseconds; wall-clock times appear only in messages, the file and the view.
 
+mod acquire;
 mod claims;
 mod commands;
 mod cron;
@@ -48,6 +50,7 @@ use crate::id::NodeId;
 use crate::input::{Facts, Input};
 use crate::mutation::Mutation;
 use crate::output::{Level, Output};
+use crate::setslot::Action;
 use crate::view::{self, Stats, View};
 use election::Election;
 use links::Link;
@@ -83,6 +86,10 @@ pub struct Machine {
     nodes: Nodes,
     migrating: BTreeMap<u16, Key>,
     importing: BTreeMap<u16, Key>,
+    /// Imported slots that their source may still claim.
+    acquired: BTreeMap<u16, acquire::Acquired>,
+    /// In a replica: SETSLOT steps of its primary that cannot be applied yet, with their time of arrival.
+    deferred_steps: BTreeMap<u16, (Action, Millis)>,
     links: BTreeMap<LinkId, Link>,
     next_link: LinkId,
     current_epoch: u64,
@@ -166,6 +173,8 @@ impl Machine {
             config,
             migrating: BTreeMap::new(),
             importing: BTreeMap::new(),
+            acquired: BTreeMap::new(),
+            deferred_steps: BTreeMap::new(),
             links: BTreeMap::new(),
             next_link: 1,
             current_epoch: 0,
@@ -246,7 +255,7 @@ impl Machine {
             Input::Received { link, bytes } => self.receive(link, bytes),
             Input::Queued { link, bytes } => self.link_queued(link, bytes),
             Input::Command { ticket, orders } => self.command(ticket, &orders),
-            Input::Replicated { words } => self.obey_primary(&words),
+            Input::Replicated(replicated) => self.obey_primary(replicated),
             Input::Publish { kind, channel, message } => self.forward(kind, channel, message),
             Input::WritesPaused => self.writes_paused(),
             Input::Resolved { host, addresses } => self.resolved(&host, &addresses),

@@ -151,11 +151,15 @@ impl Machine {
             node: self.shown(key, node.slots.ranges().into()),
             unknown: node.unknown.clone(),
         };
+        let acquired = self.acquired.iter().filter_map(|(slot, acquired)| {
+            let source = acquired.emptied_source.filter(|id| self.nodes.find(id).is_some())?;
+            self.my().slots.contains(*slot).then_some((*slot, source))
+        });
         Saved {
             myself: self.my().facts.id,
             nodes: nodes.map(entry).collect(),
             migrating: self.migrating.iter().map(id).collect(),
-            importing: self.importing.iter().map(id).collect(),
+            importing: self.importing.iter().map(id).chain(acquired).collect(),
             current_epoch: self.current_epoch,
             last_vote_epoch: self.last_vote_epoch,
             unknown_vars: self.unknown_vars.clone(),
@@ -189,11 +193,18 @@ impl Machine {
         for key in self.nodes.keys() {
             if let Some(primary) = self.primary_of(key) {
                 self.nodes[primary].wants_replicas = true;
+                // Redis 7.2 can write different shard IDs for a primary and its replica.
+                self.nodes[key].facts.shard = self.nodes[primary].facts.shard;
             }
         }
         let known = |(slot, id)| Some((slot, self.nodes.find(&id)?));
         self.migrating = saved.migrating.into_iter().filter_map(known).collect();
         self.importing = saved.importing.into_iter().filter_map(known).collect();
+        for slot in self.importing.clone().into_keys() {
+            if self.my().slots.contains(slot) {
+                self.acquire(slot);
+            }
+        }
     }
 
     /// Copies addresses and names of this node from the configuration.

@@ -128,6 +128,7 @@ impl Machine {
         self.settle_collision(sender, header);
         self.hear(sender, gossip);
         self.take_extensions(sender, extensions);
+        self.review_open_slots(sender);
     }
 
     /// Handles a MEET: adds an unknown node and connects to it. From a known node, it means that

@@ -2,6 +2,7 @@
 
 use super::{Key, Machine};
 use crate::output::Level;
+use crate::view::Health;
 use crate::wire::Header;
 
 impl Machine {
@@ -83,8 +84,13 @@ impl Machine {
     /// Marks another node as a primary.
     pub(super) fn make_primary(&mut self, key: Key) {
         let old = self.primary_of(key);
-        let facts = &mut self.nodes[key].facts;
-        (facts.is_replica, facts.primary) = (false, None);
+        let node = &mut self.nodes[key];
+        (node.facts.is_replica, node.facts.primary) = (false, None);
+        // A failure from before the promotion would make its replicas depose a working primary.
+        if node.failed_at.take().is_some() {
+            node.facts.health = Health::Up;
+            node.reports.clear();
+        }
         self.lost_replica(old);
         self.changed();
     }
@@ -119,8 +125,6 @@ impl Machine {
         debug_assert_ne!(primary, self.me);
         if !self.my().facts.is_replica {
             self.disown(self.me);
-            self.migrating.clear();
-            self.importing.clear();
         }
         self.end_manual_failover();
         self.election.give_up();
@@ -129,6 +133,9 @@ impl Machine {
         self.make_replica(self.me, Some(primary));
         let text = format!("I am a replica of node {} now", self.nodes[primary].shown());
         self.log(Level::Notice, text);
-        self.leaves_shard |= shard != self.my().facts.shard;
+        if shard != self.my().facts.shard {
+            self.leaves_shard = true;
+            self.close_all_slots();
+        }
     }
 }

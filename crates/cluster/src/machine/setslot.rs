@@ -1,40 +1,119 @@
-//! CLUSTER SETSLOT: the steps by which a slot moves key by key.
+//! Open slots on a primary and on its replicas. [`crate::setslot`] describes the steps of a move.
 //!
-//! 1. `IMPORTING` at the target.
-//! 2. `MIGRATING` at the source.
-//! 3. The keys move.
-//! 4. `NODE` at the target, which takes a new epoch for its claim, then at the source and the others.
+//! Open slots belong to a shard, so they survive a failover at either end. A replica receives each
+//! SETSLOT before its primary runs it. It opens and closes slots at once, but learns of new owners
+//! from the bus. It applies a `NODE` step only if it takes over before that news arrives.
 
-use ochre_base::num::parse_i64;
-
-use super::commands::{Outcome, shown, slot};
+use super::commands::Outcome;
 use super::{Key, Machine};
+use crate::input::Replicated;
+use crate::mutation::Mutation;
 use crate::output::{Answer, Level};
-
-const USAGE: &str = "Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP";
+use crate::setslot::{Action, SetSlot};
+use crate::wire::flags;
 
 impl Machine {
-    /// Applies a SETSLOT from the primary's stream, which is already validated. The migration state
-    /// takes effect once this replica takes over.
-    pub(super) fn obey_primary(&mut self, words: &[Vec<u8>]) {
-        let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-        let [name, slot_word, action, rest @ ..] = &words[..] else { return };
-        let Ok(slot) = slot(slot_word) else { return };
-        if !name.eq_ignore_ascii_case(b"setslot") || !self.my().facts.is_replica {
+    /// CLUSTER SETSLOT. `keys` is the number of keys in the slot.
+    pub(super) fn set_slot(&mut self, args: &[&[u8]], keys: u64) -> Outcome {
+        let (step, _) = SetSlot::parse(args)?;
+        step.check(&self.view, keys)?;
+        if step.action == Action::Node(self.my().facts.id)
+            && self.importing.contains_key(&step.slot)
+        {
+            self.check_claim()?;
+        }
+        match step.action {
+            Action::Node(id) => self.assign(step.slot, self.known(id.as_bytes())?),
+            _ => self.mark(step),
+        }
+        Ok(Answer::Ok)
+    }
+
+    /// Applies what the primary has replicated.
+    pub(super) fn obey_primary(&mut self, replicated: Replicated) {
+        if !self.my().facts.is_replica || self.has(Mutation::ForgetOpenSlots) {
             return;
         }
-        let other = rest.first().and_then(|id| self.known(id).ok());
-        match (action.to_ascii_lowercase().as_slice(), other) {
-            (b"migrating", Some(target)) => drop(self.migrating.insert(slot, target)),
-            (b"importing", Some(source)) => drop(self.importing.insert(slot, source)),
-            (b"stable", _) => self.close(slot),
-            (b"node", Some(owner)) => {
-                self.close(slot);
-                self.nodes.set_owner(slot, Some(owner));
+        match replicated {
+            Replicated::Step(step) => self.mark(step),
+            Replicated::Snapshot(open) => {
+                self.close_all_slots();
+                open.into_iter().for_each(|step| self.mark(step));
             }
-            _ => return,
+        }
+    }
+
+    /// Opens or closes a slot. The step is deferred while its node is unknown, or is not the owner yet.
+    fn mark(&mut self, SetSlot { slot, action }: SetSlot) {
+        self.deferred_steps.remove(&slot);
+        let owner = self.nodes.owner(slot).map(|key| self.nodes[key].facts.id);
+        match action {
+            Action::Migrating(id) if let Some(target) = self.nodes.find(&id) => {
+                self.acquired.remove(&slot);
+                self.migrating.insert(slot, target);
+            }
+            Action::Importing(id) if let Some(source) = self.nodes.find(&id) => {
+                self.importing.insert(slot, source);
+            }
+            Action::Stable => self.close(slot),
+            Action::Node(id) if owner == Some(id) => self.close(slot),
+            _ => {
+                self.deferred_steps.insert(slot, (action, self.now));
+                return;
+            }
         }
         self.changed();
+    }
+
+    /// Applies the deferred steps that have become possible.
+    pub(super) fn retry_deferred_steps(&mut self) {
+        let heard_at = self.my_primary().and_then(|primary| self.nodes[primary].heard_at);
+        for (slot, (action, since)) in std::mem::take(&mut self.deferred_steps) {
+            // The bus would have confirmed the step by now, so the slot has moved again since.
+            let is_outdated = matches!(action, Action::Node(_))
+                && heard_at.is_some_and(|at| at - since > self.config.node_timeout);
+            self.mark(SetSlot { slot, action: if is_outdated { Action::Stable } else { action } });
+            self.deferred_steps.entry(slot).and_modify(|(_, arrival)| *arrival = since);
+        }
+    }
+
+    /// Completes the moves that the former primary `old` was completing. This node has its slots already.
+    pub(super) fn inherit_open_slots(&mut self, old: Key) {
+        for (slot, (action, _)) in std::mem::take(&mut self.deferred_steps) {
+            let Action::Node(id) = action else { continue };
+            let (Some(to), Some(from)) = (self.nodes.find(&id), self.nodes.owner(slot)) else {
+                continue;
+            };
+            if to == old && self.importing.get(&slot) == Some(&from) {
+                self.nodes.set_owner(slot, Some(self.me));
+            } else if from == self.me && self.migrating.get(&slot) == Some(&to) {
+                self.nodes.set_owner(slot, Some(to));
+            }
+        }
+        let mine = &self.nodes[self.me].slots;
+        self.migrating.retain(|slot, _| mine.contains(*slot));
+        self.importing.retain(|slot, _| !mine.contains(*slot));
+    }
+
+    /// Updates the open slots after a heartbeat from `sender`.
+    pub(super) fn review_open_slots(&mut self, sender: Key) {
+        // Redis does not replicate SETSLOT, so nothing else would close the slots of its replica.
+        let is_redis = self.nodes[sender].capabilities & flags::LIGHT_PUBLISH == 0;
+        if is_redis && self.my_primary() == Some(sender) {
+            self.close_all_slots();
+        }
+        let new = &self.nodes[sender].facts;
+        let mut has_changed = false;
+        for other_end in self.migrating.values_mut().chain(self.importing.values_mut()) {
+            let old = &self.nodes[*other_end].facts;
+            let is_newer = new.shard == old.shard && new.config_epoch > old.config_epoch;
+            if is_newer && !new.is_replica && !self.nodes[*other_end].votes() {
+                (*other_end, has_changed) = (sender, true);
+            }
+        }
+        if has_changed {
+            self.changed();
+        }
     }
 
     /// Clears a slot's migrating or importing state.
@@ -43,83 +122,28 @@ impl Machine {
         self.importing.remove(&slot);
     }
 
-    /// CLUSTER SETSLOT. `keys` is the number of keys in the slot.
-    pub(super) fn set_slot(&mut self, word: &[u8], action: &[&[u8]], keys: u64) -> Outcome {
-        if self.my().facts.is_replica {
-            return Err("Please use SETSLOT only with masters.".into());
+    /// Clears the migrating and importing state of all slots.
+    pub(super) fn close_all_slots(&mut self) {
+        if !self.migrating.is_empty() || !self.importing.is_empty() {
+            self.changed();
         }
-        let slot = slot(word)?;
-        let Some((name, args)) = action.split_first() else { return Err(USAGE.into()) };
-        // Valkey's TIMEOUT bounds the wait for replicas. SETSLOT does not wait for them here.
-        let args = match args {
-            [.., word] if word.eq_ignore_ascii_case(b"timeout") => {
-                return Err("Missing timeout value".into());
-            }
-            [args @ .., word, ms] if word.eq_ignore_ascii_case(b"timeout") => match parse_i64(ms) {
-                Some(0..) => args,
-                Some(_) => return Err("timeout is negative".into()),
-                None => return Err("timeout is not an integer or out of range".into()),
-            },
-            args => args,
-        };
-        match (name.to_ascii_lowercase().as_slice(), args) {
-            (b"migrating", [id]) => {
-                if self.nodes.owner(slot) != Some(self.me) {
-                    return Err(format!("I'm not the owner of hash slot {slot}"));
-                }
-                let target = self.other_primary(id)?;
-                self.migrating.insert(slot, target);
-            }
-            (b"importing", [id]) => {
-                if self.nodes.owner(slot) == Some(self.me) {
-                    return Err(format!("I'm already the owner of hash slot {slot}"));
-                }
-                let source = self.other_primary(id)?;
-                self.importing.insert(slot, source);
-            }
-            (b"stable", []) => self.close(slot),
-            (b"node", [id]) => {
-                let owner = self.known(id)?;
-                if self.nodes[owner].facts.is_replica {
-                    return Err("Target node is not a master".into());
-                }
-                self.assign(slot, owner, keys)?;
-            }
-            _ => return Err(USAGE.into()),
-        }
-        self.changed();
-        Ok(Answer::Ok)
+        self.migrating.clear();
+        self.importing.clear();
+        self.deferred_steps.clear();
     }
 
-    /// Looks up a primary other than this node.
-    fn other_primary(&self, id: &[u8]) -> Result<Key, String> {
-        let Ok(key) = self.known(id) else {
-            return Err(format!("I don't know about node {}", shown(id)));
-        };
-        match key {
-            _ if key == self.me => Err("Target node is myself".into()),
-            _ if self.nodes[key].facts.is_replica => Err("Target node is not a master".into()),
-            _ => Ok(key),
-        }
-    }
-
-    fn assign(&mut self, slot: u16, owner: Key, keys: u64) -> Result<(), String> {
+    fn assign(&mut self, slot: u16, owner: Key) {
         let was_mine = self.nodes.owner(slot) == Some(self.me);
-        if was_mine && owner != self.me && keys > 0 {
-            return Err(format!(
-                "Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
-            ));
-        }
         self.migrating.remove(&slot);
-        let is_imported = self.importing.contains_key(&slot) && owner == self.me;
-        self.nodes.set_owner(slot, Some(owner));
-        if is_imported {
-            self.importing.remove(&slot);
+        self.changed();
+        if owner == self.me && self.importing.contains_key(&slot) {
+            self.acquire(slot);
             // The claim must beat the source's, and no election raises the epoch.
             self.bump_epoch();
-            self.promised();
-            self.announce();
+            self.announce_acquired();
+            return;
         }
+        self.nodes.set_owner(slot, Some(owner));
         let is_empty = self.my().slots.is_empty();
         if was_mine && owner != self.me && is_empty && self.config.allow_replica_migration {
             let text = format!(
@@ -129,6 +153,5 @@ impl Machine {
             self.log(Level::Notice, text);
             self.follow(owner);
         }
-        Ok(())
     }
 }

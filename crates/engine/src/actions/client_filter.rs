@@ -14,7 +14,8 @@ use crate::engine::Engine;
 use crate::state::clients::{
     ClientInfo, FLAG_BLOCKED, FLAG_CAPA_REDIRECT, FLAG_CLOSING, FLAG_IMPORTS, FLAG_MONITOR,
     FLAG_MULTI, FLAG_NO_EVICT, FLAG_NO_TOUCH, FLAG_PRIMARY, FLAG_PUBSUB, FLAG_READONLY,
-    FLAG_REPLICA, FLAG_TRACKING, FLAG_TRACKING_BCAST, FLAG_TRACKING_BROKEN,
+    FLAG_REPLICA, FLAG_SLOT_EXPORT, FLAG_SLOT_IMPORT, FLAG_TRACKING, FLAG_TRACKING_BCAST,
+    FLAG_TRACKING_BROKEN,
 };
 
 /// A filter condition, possibly negated.
@@ -235,7 +236,9 @@ fn holds(test: &Test, info: &ClientInfo, now: i64) -> bool {
         Test::User(user) => **user == *info.user(),
         Test::Kind(kind) => match kind {
             Kind::Normal => {
-                [FLAG_PUBSUB, FLAG_REPLICA, FLAG_PRIMARY].iter().all(|f| !info.has_flag(*f))
+                [FLAG_PUBSUB, FLAG_REPLICA, FLAG_PRIMARY, FLAG_SLOT_IMPORT, FLAG_SLOT_EXPORT]
+                    .iter()
+                    .all(|f| !info.has_flag(*f))
             }
             Kind::Replica => info.has_flag(FLAG_REPLICA),
             Kind::Pubsub => info.has_flag(FLAG_PUBSUB),
@@ -274,6 +277,8 @@ fn flags_of(info: &ClientInfo) -> String {
         (FLAG_NO_EVICT, 'e'),
         (FLAG_NO_TOUCH, 'T'),
         (FLAG_IMPORTS, 'I'),
+        (FLAG_SLOT_IMPORT, 'i'),
+        (FLAG_SLOT_EXPORT, 'E'),
     ];
     let mut flags: String =
         letters.iter().filter(|(bit, _)| info.has_flag(*bit)).map(|(_, letter)| *letter).collect();

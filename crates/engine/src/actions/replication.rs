@@ -8,7 +8,7 @@ use ochre_resp::{Protocol, Reply};
 
 use crate::engine::Engine;
 use crate::state::mailbox::Message;
-use crate::state::replicas::{AckWait, Replica};
+use crate::state::replicas::{AckWait, Replica, Required};
 
 /// REPLICAOF NO ONE: starts a new replication history that continues the old primary's. The caller
 /// holds no lock.
@@ -88,7 +88,9 @@ impl AckWait {
     /// The numbers of local AOFs (0 or 1) and of replicas that have reached the offset.
     fn counts(&self, engine: &Engine) -> (u64, u64) {
         let is_disk = self.local.is_some();
-        if !engine.cluster.is_trusted((engine.host.ticks_ns() / 1_000_000) as i64) {
+        if matches!(self.replicas, Required::Confirmed(_))
+            && !engine.cluster.is_trusted((engine.host.ticks_ns() / 1_000_000) as i64)
+        {
             // Another node may have taken over, so these replicas' acknowledgements guarantee
             // nothing.
             return (0, 0);
@@ -104,8 +106,12 @@ impl AckWait {
 
     /// Whether enough acknowledgements have arrived.
     pub fn is_met(&self, engine: &Engine) -> bool {
+        let required = match self.replicas {
+            Required::Confirmed(count) | Required::Count(count) => count,
+            Required::AllUp => engine.cluster.replicas_up(),
+        };
         let (local, replicas) = self.counts(engine);
-        local >= self.local.unwrap_or(0) && replicas >= self.replicas
+        local >= self.local.unwrap_or(0) && replicas >= required
     }
 
     /// Writes the current counts as the reply.

@@ -160,7 +160,10 @@ fn go_on(engine: &Engine, stage: &Stage) {
 fn promote_replica(engine: &'static Engine, end: u64) {
     let Some(view) = engine.cluster.handle().map(|handle| handle.view()) else { return };
     let linked = engine.replicas.all();
-    for node in view.replicas(&view.me().id).filter(|node| !node.no_failover) {
+    // `cluster-replica-no-failover` forbids automatic failovers only, so such replicas come last.
+    let mut candidates: Vec<_> = view.replicas(&view.me().id).collect();
+    candidates.sort_by_key(|node| node.no_failover);
+    for node in candidates {
         let is_level = linked.iter().any(|replica| {
             replica.ip == node.ip
                 && [node.port, node.tls_port].contains(&replica.port.load(Ordering::Relaxed))

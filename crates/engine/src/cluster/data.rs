@@ -20,11 +20,12 @@ use ochre_keyspace::notify::Class;
 use ochre_keyspace::shard::Shard;
 
 use crate::actions::{pubsub, replication};
+use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::apply;
 use crate::state::mailbox::Message;
 use crate::state::pause::Holder;
-use crate::state::primary_link::{LinkState, Primary};
+use crate::state::primary_link::{Freshness, LinkState, Primary};
 use crate::worker::Worker;
 
 /// Maximum keys deleted per acquisition of a shard lock.
@@ -34,7 +35,7 @@ const IDLE: Duration = Duration::from_secs(3600);
 
 /// A request to the `cluster-data` thread.
 enum Job {
-    Follow(Primary),
+    Follow { primary: Primary, is_same_shard: bool },
     Lead,
     DropAll(Now),
     Pause(Duration),
@@ -48,6 +49,8 @@ pub struct NodeData {
     /// Slots that this node has lost. Their deletion waits for the next view, because the old view
     /// would cancel it.
     lost: Vec<u16>,
+    /// The primary that the server was last asked to follow.
+    wanted: Option<Primary>,
     clock: Box<dyn Fn() -> Now + Send>,
 }
 
@@ -62,7 +65,7 @@ impl NodeData {
         std::thread::Builder::new()
             .name("cluster-data".into())
             .spawn(move || work(engine, &handle, &queue))?;
-        Ok(Self { engine, jobs, lost: Vec::new(), clock })
+        Ok(Self { engine, jobs, lost: Vec::new(), wanted: None, clock })
     }
 
     fn ask(&self, job: Job) {
@@ -80,11 +83,13 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
             Err(RecvTimeoutError::Disconnected) => return,
         };
         match job {
-            Job::Follow(primary) => {
-                if engine.primary_link.primary().as_ref() != Some(&primary) {
+            Job::Follow { primary, is_same_shard } => {
+                if !is_same_shard {
+                    engine.primary_link.follow_other_shard(primary);
+                } else if engine.primary_link.primary().as_ref() != Some(&primary) {
                     engine.primary_link.follow(primary);
-                    engine.send_to_all(|| Message::Wake);
                 }
+                engine.send_to_all(|| Message::Wake);
             }
             Job::Lead => {
                 if engine.primary_link.is_on() {
@@ -111,27 +116,35 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
 impl Server for NodeData {
     fn facts(&self) -> Facts {
         let primary_link = &self.engine.primary_link;
+        if self.wanted.is_some() && primary_link.primary() != self.wanted {
+            // The link still describes the previous primary.
+            return Facts::default();
+        }
         if !primary_link.is_on() {
             return Facts { offset: self.engine.log.end(), ..Facts::default() };
         }
         let (view, now) = (primary_link.view(), (self.clock)().unix_ms);
         let link_is_up = primary_link.is_linked();
-        let since = if link_is_up { view.last_io_ms } else { view.down_since_ms };
         // During a full synchronization there is no data, so clients must not be sent here.
-        let has_data = view.state != LinkState::Sync;
+        let has_data = view.state != LinkState::Sync && view.freshness != Freshness::Unrelated;
         Facts {
             offset: if has_data { self.engine.log.end() } else { 0 },
             link_is_up,
-            data_age: (since > 0).then(|| (now - since).max(0)),
+            data_age: match view.freshness {
+                Freshness::At(since) => Some((now - since).max(0)),
+                Freshness::Unknown | Freshness::Unrelated => None,
+            },
         }
     }
 
-    fn follow(&mut self, ip: &str, port: u16, _is_same_shard: bool) {
-        // The replication ID decides whether a partial synchronization is possible.
-        self.ask(Job::Follow(Primary { host: ip.to_owned(), port }));
+    fn follow(&mut self, ip: &str, port: u16, is_same_shard: bool) {
+        let primary = Primary { host: ip.to_owned(), port };
+        self.wanted = Some(primary.clone());
+        self.ask(Job::Follow { primary, is_same_shard });
     }
 
     fn lead(&mut self) {
+        self.wanted = None;
         self.ask(Job::Lead);
     }
 
@@ -167,6 +180,24 @@ impl Server for NodeData {
     }
 }
 
+/// Schedules the deletion of loaded keys whose slots belong to other shards, as Valkey does. They
+/// remain from an interrupted migration, and would reappear if the slot moved here key by key.
+pub fn drop_foreign_keys(engine: &Engine) {
+    let view = engine.cluster.handle().map(|handle| handle.view());
+    let Some(view) = view.filter(|view| !view.me().is_replica) else { return };
+    let has_keys = |&slot: &u16| {
+        !visit_slot(engine, slot, |shard| shard.dbs().all(|(_, db)| db.slot_len(slot) == 0))
+    };
+    let slots: Vec<u16> = view.elsewhere.iter().filter(has_keys).collect();
+    if !slots.is_empty() {
+        engine.host.log(&format!(
+            "Deleting the loaded keys of {} slots that other nodes own",
+            slots.len()
+        ));
+        engine.cluster.leaving().extend(slots);
+    }
+}
+
 /// Deletes some keys of slots that other nodes own now; true if more are left. Called by event loop 0.
 pub fn drop_some(engine: &'static Engine, worker: &Worker) -> bool {
     let Some(handle) = engine.cluster.handle() else { return false };
@@ -194,14 +225,36 @@ fn visit_slot(engine: &Engine, slot: u16, step: impl FnOnce(&mut Shard) -> bool)
     stretch(slot).is_none_or(|at| engine.shards.visit(engine.shards.of(at.hash), step))
 }
 
-/// Deletes all keys of a slot now. The caller holds no shard lock.
-pub(crate) fn purge(engine: &'static Engine, worker: &Worker, slot: u16) {
-    while !visit_slot(engine, slot, |shard| drop_keys(engine, worker, shard, slot)) {}
+/// Deletes all keys of a slot now. A transaction or script that calls this holds all shard locks.
+pub(crate) fn purge(cx: &mut Context<'_>, slot: u16) {
+    let (engine, worker) = (cx.engine, &mut **cx.worker);
+    match cx.held.as_mut().zip(stretch(slot)) {
+        Some((held, at)) => {
+            let shard = held.shard_mut(at.hash);
+            while !delete_some(engine, &worker.bin, shard, slot, &mut worker.work.effects) {}
+        }
+        None => while !visit_slot(engine, slot, |shard| drop_keys(engine, worker, shard, slot)) {},
+    }
 }
 
-/// Deletes some keys of a slot, in all databases; true if none is left.
+/// Deletes some keys of a slot and logs that; true if none is left.
 fn drop_keys(engine: &'static Engine, worker: &Worker, shard: &mut Shard, slot: u16) -> bool {
     let mut effects = Effects::default();
+    let is_empty = delete_some(engine, &worker.bin, shard, slot, &mut effects);
+    if !effects.is_empty() {
+        engine.log.append(&effects);
+    }
+    is_empty
+}
+
+/// Deletes up to [`STEP`] keys of a slot, in all databases; true if none is left.
+fn delete_some(
+    engine: &'static Engine,
+    bin: &LazyFree,
+    shard: &mut Shard,
+    slot: u16,
+    effects: &mut Effects,
+) -> bool {
     let mut left = STEP;
     for index in shard.numbers() {
         let entries = shard.db(index).slot_entries(slot);
@@ -209,11 +262,8 @@ fn drop_keys(engine: &'static Engine, worker: &Worker, shard: &mut Shard, slot: 
         left -= names.len();
         for name in names {
             let why = (Class::Generic, "del");
-            delete(shard, index, &name, why, &engine.log, &mut effects, &worker.bin, engine);
+            delete(shard, index, &name, why, &engine.log, effects, bin, engine);
         }
-    }
-    if !effects.is_empty() {
-        engine.log.append(&effects);
     }
     left > 0
 }

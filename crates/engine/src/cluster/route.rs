@@ -28,6 +28,7 @@ use ochre_command::keys::each_key;
 use ochre_command::spec::{Flags, Group, KeyFlags};
 use ochre_command::{Key, ReplyError};
 use ochre_config::Compat;
+use ochre_keyspace::shard::DbIndex;
 use ochre_pubsub::Kind;
 use ochre_resp::Reply;
 use smallvec::{SmallVec, smallvec};
@@ -68,7 +69,10 @@ const GET_ELSEWHERE: ReplyError = ReplyError::fixed(
 /// Keys that decide where a command runs, all of one slot.
 struct Keys<'a> {
     slot: u16,
-    names: SmallVec<[&'a [u8]; 4]>,
+    /// Each key with its database: a transaction may contain SELECT.
+    names: SmallVec<[(DbIndex, &'a [u8]); 4]>,
+    /// A command writes one of the keys into another database.
+    changes_database: bool,
     /// The names are shard channels.
     are_channels: bool,
 }
@@ -77,20 +81,33 @@ struct Keys<'a> {
 type Slots<'a> = SmallVec<[Keys<'a>; 1]>;
 
 /// Adds a command's keys; an error if SORT would read keys of other slots.
-fn collect<'a>(row: &Row, args: &[&'a [u8]], found: &mut Slots<'a>) -> Result<(), ReplyError> {
+fn collect<'a>(
+    row: &Row,
+    args: &[&'a [u8]],
+    db: DbIndex,
+    found: &mut Slots<'a>,
+) -> Result<(), ReplyError> {
+    let changes_database = changes_database(row, args, db);
     each_key(&row.spec, args, |at, flags| {
         // A scan may start on any node.
         let begins = row.spec.name == "clusterscan" && args[at] == b"0";
         if is_pattern(row, flags) || begins {
             return;
         }
-        let (name, slot) = (args[at], slot_of(args[at]));
-        let are_channels = flags.contains(KeyFlags::NOT_KEY);
+        let (name, slot) = ((db, args[at]), slot_of(args[at]));
+        let are_channels =
+            flags.contains(KeyFlags::NOT_KEY) && row.spec.flags.contains(Flags::PUBSUB);
         match found.iter_mut().find(|keys| keys.slot == slot) {
-            // Only "one key or several" matters, so other repetitions may stay.
-            Some(keys) if keys.names[0] == name => {}
-            Some(keys) => keys.names.push(name),
-            None => found.push(Keys { slot, names: smallvec![name], are_channels }),
+            Some(keys) => {
+                keys.changes_database |= changes_database;
+                // Only "one key or several" matters, so other repetitions may stay.
+                if keys.names[0] != name {
+                    keys.names.push(name);
+                }
+            }
+            None => {
+                found.push(Keys { slot, names: smallvec![name], changes_database, are_channels });
+            }
         }
     });
     refused_pattern(row, args).map_or(Ok(()), Err)
@@ -156,13 +173,18 @@ pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option
     if !is_exec && row.spec.keys.is_empty() {
         return None;
     }
-    let mut slots = Slots::new();
+    let (mut slots, mut db) = (Slots::new(), cx.session.db);
     let collected = match (is_exec, &cx.session.multi) {
         (true, Some(multi)) => multi.queue.iter().try_for_each(|queued| {
             let args: SmallVec<[&[u8]; 8]> = queued.args.iter().map(Vec::as_slice).collect();
-            collect(cx.engine.registry.row(queued.row), &args, &mut slots)
+            let row = cx.engine.registry.row(queued.row);
+            if row.full_name == "select" {
+                let index = parse_i64(args[1]).and_then(|index| DbIndex::try_from(index).ok());
+                db = index.filter(|index| *index < cx.worker.runtime.databases).unwrap_or(db);
+            }
+            collect(row, &args, db, &mut slots)
         }),
-        _ => collect(row, args, &mut slots),
+        _ => collect(row, args, db, &mut slots),
     };
     if let Err(error) = collected {
         return Some(error);
@@ -237,19 +259,20 @@ fn decide(
             return Err(READS_ONLY);
         }
     }
-    let is_importing = view.importing.contains_key(&slot);
-    let is_migrating = view.migrating.contains_key(&slot);
+    let may_read = keys.are_channels || cx.session.info.has_flag(FLAG_READONLY) && !writes();
+    let may_serve = !view.me().is_replica || may_read;
+    let is_importing = may_serve && view.importing.contains_key(&slot);
+    let is_migrating = may_serve && view.migrating.contains_key(&slot);
     if row.spec.name == "migrate" && (is_importing || is_migrating) {
         return Ok(());
     }
     // A manager moves one database after the other, and would miss a key that changes databases.
-    if (is_importing && cx.session.asking || is_migrating) && changes_database(cx, row, args) {
+    if (is_importing || is_migrating) && keys.changes_database {
         return Err(TRY_AGAIN);
     }
     let is_queueing = cx.session.multi.is_some() && row.spec.name != "exec";
-    let may_read = || keys.are_channels || cx.session.info.has_flag(FLAG_READONLY) && !writes();
-    if view.is_mine(slot) || view.is_my_primarys(slot) && may_read() {
-        if !is_migrating || keys.are_channels || is_queueing {
+    if view.is_mine(slot) || view.is_my_primarys(slot) && may_read {
+        if !is_migrating || keys.are_channels || is_queueing || row.spec.name == "clusterscan" {
             return Ok(());
         }
         return match missing(cx, &keys.names) {
@@ -266,18 +289,18 @@ fn decide(
     Err(view.moved(slot, client_of(cx.session)).map_or(NOT_SERVED, ReplyError::new))
 }
 
-/// Whether a command writes a key into another database than the selected one.
-fn changes_database(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> bool {
+/// Whether a command writes a key into another database than `db`.
+fn changes_database(row: &Row, args: &[&[u8]], db: DbIndex) -> bool {
     let is_other = |pair: &[&[u8]]| {
-        pair[0].eq_ignore_ascii_case(b"db") && parse_i64(pair[1]) != Some(cx.session.db.into())
+        pair[0].eq_ignore_ascii_case(b"db") && parse_i64(pair[1]) != Some(db.into())
     };
     row.spec.name == "move" || row.spec.name == "copy" && args[3..].windows(2).any(is_other)
 }
 
-/// Counts the keys that are absent or expired in the client's database.
-fn missing(cx: &Context<'_>, names: &[&[u8]]) -> usize {
-    let (shards, now, db) = (&cx.engine.shards, cx.worker.now.unix_ms, cx.session.db);
-    let is_missing = |name: &&&[u8]| {
+/// Counts the keys that are absent or expired.
+fn missing(cx: &Context<'_>, names: &[(DbIndex, &[u8])]) -> usize {
+    let (shards, now) = (&cx.engine.shards, cx.worker.now.unix_ms);
+    let is_missing = |&&(db, name): &&(DbIndex, &[u8])| {
         let key = Key::new(name);
         let mut is_there = false;
         shards.visit(shards.of(key.hash), |shard| {
@@ -297,16 +320,18 @@ pub fn refusal_of_wait(
     session: &Session,
 ) -> Option<ReplyError> {
     let view = worker.cluster_view(engine.cluster.handle()?);
-    let waiter = session.blocked.as_ref()?.waiter.as_ref()?;
-    let slot = slot_of(waiter.command.keys.first()?);
+    let blocked = session.blocked.as_ref()?;
+    let slot = slot_of(blocked.first_key()?);
     if view.owner(slot).is_none() {
         return Some(NOT_SERVED);
     }
     if !view.is_ok {
         return Some(DOWN);
     }
-    let reads = session.info.has_flag(FLAG_READONLY) && view.is_my_primarys(slot);
-    let stays = view.is_mine(slot) || view.importing.contains_key(&slot) || reads;
+    let writes = engine.registry.row(blocked.row).spec.flags.contains(Flags::WRITE);
+    let reads = !writes && session.info.has_flag(FLAG_READONLY) && view.is_my_primarys(slot);
+    let imports = view.importing.contains_key(&slot) && !view.me().is_replica;
+    let stays = view.is_mine(slot) || imports || reads;
     (!stays).then(|| view.moved(slot, client_of(session)).map_or(NOT_SERVED, ReplyError::new))
 }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 use ochre_base::num::parse_i64;
 use ochre_base::slot::{SLOTS, slot_of, stretch};
 use ochre_cluster::view::Listing;
-use ochre_cluster::{Answer, Handle, Order};
+use ochre_cluster::{Answer, Order, View};
 use ochre_command::args::is;
 use ochre_command::outcome::{SYNTAX, wrong_arity};
 use ochre_command::spec::{Categories, Flags, Group, KeyFlags, KeySpec};
@@ -39,6 +39,7 @@ use crate::state::slot_migration::Side;
 
 mod moves;
 mod rebalance;
+pub(crate) mod replicate;
 mod scan;
 mod stats;
 
@@ -150,15 +151,15 @@ const SUBCOMMANDS: &[SessionRow] = &[
         MANAGES,
         "3.0.0",
         "Makes this replica take its primary's place.",
-        "[FORCE|TAKEOVER]",
+        "[FORCE | TAKEOVER]",
     ),
     sub(
         "flushslot",
         -3,
-        MANAGES.union(Flags::NO_MULTI),
+        MANAGES.union(Flags::WRITE),
         "9.0.0",
         "Deletes all keys of a slot, in all databases.",
-        "slot [ASYNC|SYNC]",
+        "slot [ASYNC | SYNC]",
     ),
     sub("flushslots", 2, MANAGES, "3.0.0", "Takes all slots from this node.", ""),
     sub("forget", 3, MANAGES, "3.0.0", "Strikes a node off the list.", "node-id"),
@@ -188,7 +189,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub(
         "migrateslots",
         -4,
-        MOVES,
+        MANAGES,
         "9.0.0",
         "Moves slots to other nodes with all of their keys at once.",
         "SLOTSRANGE start-slot end-slot [start-slot end-slot ...] NODE node-id [SLOTSRANGE ...]",
@@ -202,7 +203,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         MOVES.union(Flags::NO_MULTI).union(Flags::NOSCRIPT),
         "",
         "Shows which slots have to move for equal shares of all primaries, and moves them with RUN.",
-        "[BY SLOTS|KEY-COUNT|MEMORY-BYTES|CPU-USEC|NETWORK-BYTES-IN|NETWORK-BYTES-OUT] [TOLERANCE percent] [RUN]",
+        "[BY <SLOTS | KEY-COUNT | MEMORY-BYTES | CPU-USEC | NETWORK-BYTES-IN | NETWORK-BYTES-OUT>] [TOLERANCE percent] [RUN]",
     )
     .tips(CHANGES),
     sub(
@@ -220,7 +221,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         MANAGES,
         "3.0.0",
         "Makes this node a replica of another, or an empty primary.",
-        "node-id|NO ONE",
+        "node-id | NO ONE",
     ),
     sub(
         "reset",
@@ -228,7 +229,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::STALE).union(Flags::WALKS_SHARDS),
         "3.0.0",
         "Makes this node forget the cluster.",
-        "[HARD|SOFT]",
+        "[HARD | SOFT]",
     ),
     sub("saveconfig", 2, MANAGES, "3.0.0", "Writes the nodes' file.", ""),
     sub(
@@ -242,10 +243,10 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub(
         "setslot",
         -4,
-        MANAGES,
+        MANAGES.union(Flags::MAY_REPLICATE),
         "3.0.0",
         "Sets a slot's state or owner.",
-        "slot IMPORTING|MIGRATING|NODE|STABLE [node-id]",
+        "slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE> [TIMEOUT milliseconds]",
     ),
     sub("shards", 2, ANY_TIME, "7.0.0", "Lists the shards with their slots and nodes.", "")
         .tips(CHANGES),
@@ -265,7 +266,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         COUNTS,
         "8.0.0",
         "Tells what the slots of this shard hold and take.",
-        "SLOTSRANGE start-slot end-slot | ORDERBY metric [LIMIT limit] [ASC|DESC]",
+        "SLOTSRANGE start-slot end-slot | ORDERBY metric [LIMIT limit] [ASC | DESC]",
     )
     .tips(CHANGES),
     sub(
@@ -327,25 +328,21 @@ fn run(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         "links" => view.links_reply(&mut cx.reply()),
         "replicas" | "slaves" => view.replicas_reply(args[2], client, &mut cx.reply()),
         "countkeysinslot" => return count_keys(cx, args),
-        "getkeysinslot" => return name_keys(cx, args),
-        // These take shard locks, which a transaction or a script may hold already.
-        "flushslot" | "migrateslots" | "syncslots"
-            if cx.held.is_some() && (row.spec.name != "syncslots" || !cx.worker.must_obey()) =>
-        {
+        "getkeysinslot" => return name_keys(cx, args, row, &view),
+        "flushslot" => return flush_slot(cx, args),
+        _ if cx.worker.must_obey() => return replicate::obey(cx, args, row, handle),
+        // An import takes shard locks, which a transaction or a script may hold already.
+        "syncslots" if cx.held.is_some() => {
             return Err(ReplyError::fixed("ERR Command not allowed inside a transaction"));
         }
-        "setslot" if !cx.worker.must_obey() && !view.me().is_replica => {
-            moves::before_set_slot(cx, args, &view)?;
-            return order(cx, args, row, handle);
-        }
-        "flushslot" => return flush_slot(cx, args),
+        "setslot" => return replicate::set_slot(cx, args, row),
         "migrateslots" => return moves::migrate(cx, args, &view),
         "cancelslotmigrations" => return moves::cancel(cx),
         "getslotmigrations" => moves::list(cx),
-        "syncslots" => return moves::sync(cx, args, &view),
+        "syncslots" => return moves::sync(cx, args, row, &view),
         "rebalance" => return rebalance::rebalance(cx, args, row, view),
         "slot-stats" => return stats::slot_stats(cx, args, &view),
-        _ => return order(cx, args, row, handle),
+        _ => return order(cx, args, row, |_| {}),
     }
     Ok(())
 }
@@ -353,9 +350,9 @@ fn run(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
 /// The subcommands of DEBUG that inject faults into the cluster.
 pub(crate) fn debug(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let cluster = &cx.engine.cluster;
-    let handle = cluster.handle().ok_or(DISABLED)?;
+    cluster.handle().ok_or(DISABLED)?;
     if row.spec.name != "slotmigration" {
-        return order(cx, args, row, handle);
+        return order(cx, args, row, |_| {});
     }
     let switch = match args[2] {
         word if is(word, "prevent-pause") => &cluster.prevents_pause,
@@ -380,7 +377,7 @@ fn count_keys(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
     Ok(())
 }
 
-fn name_keys(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
+fn name_keys(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, view: &View) -> Result {
     const INVALID: ReplyError = ReplyError::fixed("ERR Invalid slot or number of keys");
     let slot = parse_slot(args[2]).ok_or(INVALID)?;
     let most = parse_i64(args[3]).and_then(|most| usize::try_from(most).ok()).ok_or(INVALID)?;
@@ -388,6 +385,11 @@ fn name_keys(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
     visit_slot(cx, slot, |db| {
         names.extend(db.slot_entries(slot).take(most).map(|entry| entry.key.to_vec()));
     });
+    let is_leaving = view.is_mine(slot) && view.migrating.contains_key(&slot);
+    if names.is_empty() && is_leaving && cx.held.is_none() {
+        replicate::report_empty(cx, row);
+        return Ok(());
+    }
     let mut reply = cx.reply();
     reply.array(names.len());
     names.iter().for_each(|name| reply.bulk(name));
@@ -400,13 +402,10 @@ fn flush_slot(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
     if args.len() > 4 || args.get(3).is_some_and(|word| !is_known(word)) {
         return Err(SYNTAX);
     }
-    if cx.worker.is_read_only() {
-        return Err(ReplyError::fixed("READONLY You can't write against a read only replica."));
-    }
     for import in cx.engine.cluster.running(Side::Import).iter().filter(|job| job.has(slot)) {
         abort(cx.engine, import, FLUSHED, cx.worker.now.unix_ms / 1000);
     }
-    purge(cx.engine, cx.worker, slot);
+    purge(cx, slot);
     cx.reply().ok();
     Ok(())
 }
@@ -423,18 +422,18 @@ fn visit_slot(cx: &mut Context<'_>, slot: u16, visit: impl FnOnce(&Db)) {
     }
 }
 
-/// Forwards a CLUSTER subcommand to the bus thread.
-fn order(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, handle: &Arc<Handle>) -> Result {
+/// Forwards a CLUSTER subcommand to the bus thread, which calls `then` before the client gets the reply.
+fn order(
+    cx: &mut Context<'_>,
+    args: &[&[u8]],
+    row: &Row,
+    then: impl FnOnce(&[Answer]) + Send + 'static,
+) -> Result {
+    let handle = cx.engine.cluster.handle().ok_or(DISABLED)?;
     if row.spec.name.ends_with("slotsrange") && args.len() % 2 == 1 {
         return Err(wrong_arity(&row.full_name));
     }
     let words: Vec<Vec<u8>> = args[1..].iter().map(|word| word.to_vec()).collect();
-    if cx.worker.must_obey() {
-        // A primary of Valkey 9 replicates SETSLOT.
-        handle.replicated(words);
-        cx.reply().ok();
-        return Ok(());
-    }
     let keys = match Order::slot(&words) {
         Some(slot) => count_all(cx, slot),
         None => {
@@ -448,7 +447,13 @@ fn order(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, handle: &Arc<Handle>) 
     let orders = vec![Order { words, keys }];
     if cx.held.is_some() {
         let (answer, answered) = mpsc::channel();
-        handle.command(orders, Box::new(move |answers| drop(answer.send(answers))));
+        handle.command(
+            orders,
+            Box::new(move |answers| {
+                then(&answers);
+                drop(answer.send(answers));
+            }),
+        );
         let answers = answered.recv_timeout(PATIENCE).map_err(|_| {
             ReplyError::fixed("ERR The cluster's state could not be written in time")
         })?;
@@ -461,6 +466,7 @@ fn order(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, handle: &Arc<Handle>) 
     handle.command(
         orders,
         Box::new(move |answers| {
+            then(&answers);
             if waiter.claim() {
                 let mut reply = Vec::new();
                 write(&answers, &mut Reply::new(&mut reply, protocol));

@@ -104,7 +104,10 @@ pub fn change(engine: &'static Engine, pairs: &[&[u8]], context: SetContext) -> 
     for notice in &change.notices {
         engine.host.log(&notice.to_string());
     }
-    let concerns_cluster = engine.runtime().0.settings.cluster != settings.cluster;
+    let old = &engine.runtime().0.settings;
+    let concerns_cluster = old.cluster != settings.cluster
+        || (old.port, old.tls.port) != (settings.port, settings.tls.port)
+        || old.availability_zone != settings.availability_zone;
     engine.set_runtime(RuntimeConfig::of(settings));
     drop(config);
     if concerns_cluster {

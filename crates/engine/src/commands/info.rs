@@ -24,7 +24,7 @@ use crate::context::Context;
 use crate::host::Facts;
 use crate::request::gate;
 use crate::state::pause::Pause;
-use crate::state::primary_link::{LinkState, Primary};
+use crate::state::primary_link::{Freshness, LinkState, Primary};
 use crate::state::registry::Row;
 
 /// Specs of the commands in this file.
@@ -647,7 +647,9 @@ fn primary_link(numbers: &Numbers<'_>, primary: &Primary, out: &mut String) {
     let now_ms = numbers.cx.worker.now.unix_ms;
     let (view, replica) = (engine.primary_link.view(), &numbers.cx.runtime().settings.replica);
     let up = view.state == LinkState::Connected;
-    let received = if up { view.received } else { engine.log.end() };
+    // Sentinels promote the replica with the highest offset, which must not be an emptied one.
+    let applied = if view.freshness == Freshness::Unrelated { 0 } else { engine.log.end() };
+    let received = if up { view.received } else { applied };
     fields!(out,
         "role": "slave",
         "master_host": primary.host,
@@ -656,7 +658,7 @@ fn primary_link(numbers: &Numbers<'_>, primary: &Primary, out: &mut String) {
         "master_last_io_seconds_ago": if up { (now_ms - view.last_io_ms).max(0) / 1000 } else { -1 },
         "master_sync_in_progress": u8::from(view.state == LinkState::Sync),
         "slave_read_repl_offset": received,
-        "slave_repl_offset": engine.log.end(),
+        "slave_repl_offset": applied,
     );
     if let Some(incoming) = view.incoming {
         let total = incoming.total_bytes.unwrap_or(0);

@@ -88,6 +88,7 @@ pub fn empty(engine: &'static Engine, bin: &LazyFree, now: Now, lazy: bool) {
     {
         let mut locked = engine.shards.lock_all();
         engine.replicas.forget_history();
+        engine.primary_link.forget_data();
         for shard in locked.each_mut() {
             for index in shard.numbers() {
                 shard.mark_db_changed(index, None, now.unix_ms);

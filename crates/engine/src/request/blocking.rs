@@ -18,6 +18,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ochre_base::clock::Millis;
 use ochre_base::compat::Compat;
 use ochre_command::Key;
 use ochre_command::args::is;
@@ -32,14 +33,15 @@ use ochre_keyspace::shard::{BlockedCommand, Waiter};
 use ochre_resp::{Protocol, Reply};
 use ochre_types::value::Type;
 
-use crate::actions::acl;
+use crate::actions::{acl, replication};
 use crate::context::{Context, env};
 use crate::engine::Engine;
 use crate::request::run::{call, conclude, log_effects};
-use crate::session::{Blocked, Session};
+use crate::session::{Blocked, MigrationStep, Session};
 use crate::state::clients::FLAG_BLOCKED;
 use crate::state::mailbox::Message;
 use crate::state::registry::Row;
+use crate::state::replicas::AckWait;
 use crate::worker::Worker;
 
 /// Extends a writer's lock set to the destination keys of its shards' waiters.
@@ -89,6 +91,7 @@ pub(crate) fn enqueue(cx: &mut Context<'_>, locked: &mut Locked<'static>, row: &
         deadline: block.deadline,
         on_timeout: block.on_timeout,
         acks: None,
+        next_step: None,
         since_ns: cx.engine.host.ticks_ns(),
         row: row.id,
     });
@@ -121,12 +124,30 @@ pub(crate) fn begin(cx: &mut Context<'_>, row: &Row, waiter: Option<Arc<Waiter>>
         deadline: None,
         on_timeout: OnTimeout::Null,
         acks: None,
+        next_step: None,
         since_ns: cx.engine.host.ticks_ns(),
         row: row.id,
     });
     session.info.set_flag(FLAG_BLOCKED, true);
     cx.engine.blocked.fetch_add(1, Ordering::Relaxed);
     cx.worker.attention.push(session.id());
+}
+
+/// Blocks the client until `wait` is met, or until `deadline` in Unix milliseconds.
+pub(crate) fn await_acks(
+    cx: &mut Context<'_>,
+    row: &Row,
+    wait: AckWait,
+    deadline: Option<Millis>,
+    next_step: Option<MigrationStep>,
+) {
+    let waiter = waiter(cx);
+    cx.session.info.set_waiting(Some(Arc::clone(&waiter)));
+    begin(cx, row, Some(Arc::clone(&waiter)));
+    if let Some(blocked) = &mut cx.session.blocked {
+        (blocked.deadline, blocked.acks, blocked.next_step) = (deadline, Some(wait), next_step);
+    }
+    replication::wait(cx.engine, waiter, wait);
 }
 
 /// Serves the waiters of all keys that became ready, until none can be served.

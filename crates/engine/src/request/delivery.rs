@@ -9,11 +9,12 @@ use ochre_resp::{Protocol, Reply};
 
 use crate::actions::{pubsub, slowlog, tracking};
 use crate::cluster::moves;
+use crate::commands::cluster::replicate;
 use crate::commands::transaction;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::blocking;
-use crate::session::Session;
+use crate::session::{MigrationStep, Session};
 use crate::state::clients::{FLAG_CLOSING, FLAG_TRACKING_BROKEN};
 use crate::state::mailbox::Message;
 use crate::state::tracking::{Cause, Names};
@@ -51,6 +52,12 @@ pub fn unblock(cx: &mut Context<'_>, result: Unblocked<'_>) -> bool {
     let start = cx.out.buffer().len();
     let mut served_ns = 0;
     match (result, blocked.acks) {
+        _ if let Some(step) = blocked.next_step => {
+            replicate::resume(cx, engine.registry.row(blocked.row), step, result);
+            if cx.session.blocked.is_some() {
+                return true;
+            }
+        }
         (Unblocked::Served { reply, time_ns }, _) => {
             cx.out.buffer().extend_from_slice(reply);
             served_ns = time_ns;
@@ -125,6 +132,11 @@ fn report_broken_redirect(session: &mut Session, target: u64, out: &mut Vec<u8>)
 
 /// First step of a disconnect: removes the client's waits and watches. Takes shard locks.
 pub fn leave_shards(engine: &'static Engine, session: &mut Session) {
+    if let Some(MigrationStep::SetSlot(step)) =
+        session.blocked.as_ref().and_then(|blocked| blocked.next_step)
+    {
+        replicate::revoke(engine, step.slot);
+    }
     if !blocking::cancel(engine, session) {
         blocking::release(engine, session);
     }

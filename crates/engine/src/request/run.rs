@@ -129,6 +129,8 @@ fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) {
         row.spec.group == Group::Cluster && row.spec.flags.contains(Flags::WALKS_SHARDS);
     let _whole = match lists_slots.then(|| cx.engine.shards.try_whole()).transpose() {
         Ok(whole) => whole,
+        // A command from the primary cannot be put back.
+        Err(_) if !cx.worker.backs_off => Some(cx.engine.shards.whole()),
         Err(obstacle) => {
             cx.worker.put_back = Some(PutBack::InUse(obstacle));
             return;

@@ -186,6 +186,12 @@ pub const FLAG_DEBUGS: u32 = 1 << 17;
 /// The client is connected over TLS.
 pub const FLAG_TLS: u32 = 1 << 18;
 
+/// The connection brings the keys of an atomic slot migration.
+pub const FLAG_SLOT_IMPORT: u32 = 1 << 19;
+
+/// The connection sends the keys of an atomic slot migration.
+pub const FLAG_SLOT_EXPORT: u32 = 1 << 20;
+
 /// A client's connection name, library information and user name.
 #[derive(Debug, Default, Clone)]
 pub struct Names {

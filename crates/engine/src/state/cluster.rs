@@ -7,9 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use ochre_base::clock::Millis;
+use ochre_cluster::view::Health;
 use ochre_cluster::{Handle, Order};
 
-use crate::state::slot_migration::Moves;
+use crate::state::slot_migration::{Move, Moves};
 use crate::state::slot_stats::Usage;
 
 /// Maximum time that CONFIG SET waits for the bus thread.
@@ -74,6 +75,11 @@ impl Cluster {
         self.run_on_bus(Vec::new());
     }
 
+    /// Tells the bus thread that another node may soon claim the slots of an export.
+    pub fn announce_export(&self, job: &Move) {
+        self.run_on_bus(vec![job.order("EXPORTSLOTS")]);
+    }
+
     /// Resets the counters of CLUSTER INFO and SLOT-STATS.
     pub(crate) fn reset_stats(&self) {
         self.usage.reset();
@@ -83,6 +89,12 @@ impl Cluster {
     /// Whether this server is a cluster primary with slots.
     pub(crate) fn owns_slots(&self) -> bool {
         self.handle().is_some_and(|handle| !handle.view().me().ranges.is_empty())
+    }
+
+    /// Number of this node's replicas that are not suspected of failure.
+    pub(crate) fn replicas_up(&self) -> u64 {
+        let Some(view) = self.handle().map(|handle| handle.view()) else { return 0 };
+        view.replicas(&view.me().id).filter(|node| node.health == Health::Up).count() as u64
     }
 
     /// Number of open bus links, and the bytes queued on them.

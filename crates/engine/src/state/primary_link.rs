@@ -27,6 +27,13 @@ pub struct Primary {
     pub port: u16,
 }
 
+impl Primary {
+    /// The error that sends a client with CLIENT CAPA REDIRECT to this primary.
+    pub fn redirect(&self) -> String {
+        format!("REDIRECT {}:{}", self.host, self.port)
+    }
+}
+
 /// The state of the link to the primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LinkState {
@@ -52,6 +59,18 @@ pub struct Incoming {
     pub read_bytes: u64,
 }
 
+/// How a replica's data relates to its primary's. Failovers depend on it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Freshness {
+    /// The data comes from a file, from an earlier primary, or from this server itself.
+    #[default]
+    Unknown,
+    /// The data was dropped, or belongs to another shard. Its replication offset means nothing.
+    Unrelated,
+    /// The data was current at this time, in Unix milliseconds.
+    At(i64),
+}
+
 /// The link's status for INFO and ROLE.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LinkView {
@@ -65,6 +84,8 @@ pub struct LinkView {
     pub received: u64,
     /// The snapshot in progress.
     pub incoming: Option<Incoming>,
+    /// The age of the data.
+    pub freshness: Freshness,
 }
 
 /// The configured primary and the state of the link.
@@ -130,11 +151,20 @@ impl PrimaryLink {
 
     /// Changes the primary, which the link's thread will act on.
     pub(crate) fn set(&self, primary: Option<Primary>) {
+        self.change(primary, false);
+    }
+
+    /// Changes the primary. `is_other_shard` means that the data is of no use to the new one.
+    fn change(&self, primary: Option<Primary>, is_other_shard: bool) {
         let mut current = self.lock_primary();
         self.linked.store(false, Ordering::Release);
         self.follows.store(primary.is_some(), Ordering::Release);
         *current = primary;
-        *self.view.lock().unwrap_or_else(PoisonError::into_inner) = LinkView::default();
+        let mut view = self.view.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_unrelated =
+            is_other_shard || current.is_some() && view.freshness == Freshness::Unrelated;
+        let freshness = if is_unrelated { Freshness::Unrelated } else { Freshness::Unknown };
+        *view = LinkView { freshness, ..LinkView::default() };
         self.version.fetch_add(1, Ordering::AcqRel);
         self.changed.notify_all();
     }
@@ -142,6 +172,16 @@ impl PrimaryLink {
     /// Starts replicating from `primary`, for REPLICAOF or the `replicaof` directive.
     pub fn follow(&self, primary: Primary) {
         self.set(Some(primary));
+    }
+
+    /// Starts replicating from a primary of another cluster shard.
+    pub(crate) fn follow_other_shard(&self, primary: Primary) {
+        self.change(Some(primary), true);
+    }
+
+    /// Records that the data was dropped.
+    pub(crate) fn forget_data(&self) {
+        self.view.lock().unwrap_or_else(PoisonError::into_inner).freshness = Freshness::Unrelated;
     }
 
     /// Waits up to `patience` for the version to differ from `known`. Returns the primary and the
@@ -206,7 +246,13 @@ impl PrimaryLink {
             return;
         }
         let mut view = self.view.lock().unwrap_or_else(PoisonError::into_inner);
+        let was_linked = view.state == LinkState::Connected;
         change(&mut view);
+        if view.state == LinkState::Connected {
+            view.freshness = Freshness::At(view.last_io_ms);
+        } else if was_linked {
+            view.freshness = Freshness::At(view.down_since_ms);
+        }
         self.linked.store(view.state == LinkState::Connected, Ordering::Release);
     }
 }

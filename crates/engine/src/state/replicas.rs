@@ -50,6 +50,8 @@ pub struct Replica {
     pub acknowledged_ms: AtomicI64,
     /// The replica used PSYNC, so it sends acknowledgements.
     pub acknowledges: bool,
+    /// The replica resumed the stream, or has acknowledged since its snapshot.
+    pub has_loaded: AtomicBool,
 }
 
 impl Replica {
@@ -85,15 +87,26 @@ impl History {
     }
 }
 
-/// The condition of a WAIT or WAITAOF.
+/// The condition of a WAIT, a WAITAOF, or a step of a slot migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AckWait {
     /// The replication offset that must be acknowledged.
     pub offset: u64,
     /// Required number of local AOFs for WAITAOF; `None` for WAIT.
     pub local: Option<u64>,
-    /// Required number of replicas.
-    pub replicas: u64,
+    /// The replicas that must acknowledge.
+    pub replicas: Required,
+}
+
+/// The replicas that an [`AckWait`] waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Required {
+    /// This many, while no other node can have taken over (WAIT, WAITAOF).
+    Confirmed(u64),
+    /// This many, even while the cluster is down.
+    Count(u64),
+    /// As many as the cluster bus knows to be up, whether they are connected or not.
+    AllUp,
 }
 
 /// The connected replicas and the shared replication state.
@@ -109,6 +122,8 @@ pub struct Replicas {
     pub(crate) asked_at: AtomicU64,
     /// Time since which there has been no replica, in Unix milliseconds.
     alone_since_ms: AtomicI64,
+    /// A replica that accepts CLUSTER SETSLOT from its primary has connected. Redis does not accept it.
+    pub(crate) accept_setslot: AtomicBool,
     /// Number of full synchronizations.
     pub full: AtomicU64,
     /// Number of accepted partial synchronizations.
@@ -142,6 +157,7 @@ impl Replicas {
             waiting_count: AtomicUsize::new(0),
             asked_at: AtomicU64::new(u64::MAX),
             alone_since_ms: AtomicI64::new(0),
+            accept_setslot: AtomicBool::new(false),
             full: AtomicU64::new(0),
             partial: AtomicU64::new(0),
             refused: AtomicU64::new(0),

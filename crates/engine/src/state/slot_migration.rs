@@ -1,15 +1,18 @@
 //! The progress of atomic slot migrations, on the source and on the target. `cluster::moves`
 //! describes the protocol.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ochre_base::slot::slot_of;
-use ochre_cluster::{NodeId, SlotSet};
+use ochre_cluster::{NodeId, Order, SlotSet};
 use ochre_keyspace::lock::Shards;
 use ochre_resp::Reply;
 
 use crate::state::cluster::Cluster;
+
+/// The message of a cancelled export.
+pub const CANCELLED: &str = "Cancelled by an administrator";
 
 /// A step of a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,7 +99,6 @@ pub struct Move {
     flushes: u64,
     began_s: i64,
     progress: Mutex<Progress>,
-    is_cancelled: AtomicBool,
 }
 
 /// The progress of a migration, for CLUSTER GETSLOTMIGRATIONS.
@@ -112,8 +114,9 @@ struct Progress {
 }
 
 impl Move {
+    /// Creates a migration. `flushes` is the sum of the shards' flush counters.
     pub(crate) fn new(
-        shards: &Shards,
+        flushes: u64,
         name: NodeId,
         side: Side,
         ranges: Vec<(u16, u16)>,
@@ -129,8 +132,7 @@ impl Move {
             bytes_sent: 0,
         });
         let set = ranges.iter().flat_map(|(first, last)| *first..=*last).collect();
-        let (flushes, began_s, is_cancelled) = (flushes(shards), now_s, AtomicBool::new(false));
-        Self { name, side, ranges, source, target, set, flushes, began_s, progress, is_cancelled }
+        Self { name, side, ranges, source, target, set, flushes, began_s: now_s, progress }
     }
 
     /// Whether a database was flushed or replaced since the start. Takes shard locks.
@@ -159,6 +161,13 @@ impl Move {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Builds an internal command for the bus thread, with the slot ranges as its arguments.
+    pub(crate) fn order(&self, name: &str) -> Order {
+        let bounds = self.ranges.iter().flat_map(|(first, last)| [first, last]);
+        let bounds = bounds.map(|slot| slot.to_string().into_bytes());
+        Order { words: std::iter::once(name.into()).chain(bounds).collect(), keys: 0 }
+    }
+
     /// Whether the migration includes `slot`.
     pub fn has(&self, slot: u16) -> bool {
         self.set.contains(slot)
@@ -179,10 +188,9 @@ impl Move {
 
     /// Marks the migration as failed, unless it has ended.
     pub fn fail(&self, why: &str, now_s: i64) {
-        let state = if self.is_cancelled() { State::Cancelled } else { State::Failed };
         let mut progress = self.progress();
         if !is_end(progress.state) {
-            (progress.state, progress.changed_s) = (state, now_s);
+            (progress.state, progress.changed_s) = (State::Failed, now_s);
             why.clone_into(&mut progress.message);
         }
     }
@@ -197,14 +205,13 @@ impl Move {
         self.progress().heard_s = now_s;
     }
 
-    /// Asks the migration's thread to abort.
-    pub fn cancel(&self) {
-        self.is_cancelled.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether cancellation was requested.
-    pub fn is_cancelled(&self) -> bool {
-        self.is_cancelled.load(Ordering::Relaxed)
+    /// Cancels an export, unless the target may already claim the slots.
+    pub(crate) fn cancel(&self, now_s: i64) {
+        let mut progress = self.progress();
+        if !is_end(progress.state) && progress.state != State::Granted {
+            (progress.state, progress.changed_s) = (State::Cancelled, now_s);
+            CANCELLED.clone_into(&mut progress.message);
+        }
     }
 
     /// Writes the migration's entry of CLUSTER GETSLOTMIGRATIONS.
@@ -268,6 +275,8 @@ pub(crate) struct Moves {
     /// Running and recently finished migrations.
     pub(crate) all: Vec<Arc<Move>>,
     pub(crate) running: Vec<Arc<Move>>,
+    /// Slots that an export thread works on. A cancelled export keeps them until it has cleaned up.
+    reserved: SlotSet,
 }
 
 impl Moves {
@@ -310,6 +319,24 @@ impl Cluster {
     /// Whether a running import has this key's slot. One atomic load if no migration runs.
     pub(crate) fn imports_key(&self, name: &[u8]) -> bool {
         self.may_have_moves.load(Ordering::Acquire) && self.imports_slot(slot_of(name))
+    }
+
+    /// Reserves an export's slots for its thread. Returns false while an earlier export has some.
+    pub fn reserve(&self, job: &Move) -> bool {
+        let reserved = &mut self.moves().reserved;
+        let is_free = !reserved.intersects(&job.set);
+        if is_free {
+            *reserved = SlotSet::union([&*reserved, &job.set].into_iter());
+        }
+        is_free
+    }
+
+    /// Ends the reservation of an export's slots.
+    pub fn unreserve(&self, job: &Move) {
+        let reserved = &mut self.moves().reserved;
+        for slot in job.slots() {
+            reserved.remove(slot);
+        }
     }
 
     /// Registers migrations, all or none. The error is a slot that already moves in that direction.

@@ -225,7 +225,7 @@ impl Driver {
                     self.answerers.insert(self.next_ticket, answer);
                     self.pass(Input::Command { ticket: self.next_ticket, orders });
                 }
-                Request::Replicated { words } => self.pass(Input::Replicated { words }),
+                Request::Replicated(news) => self.pass(Input::Replicated(news)),
                 Request::Publish { kind, channel, message } => {
                     self.pass(Input::Publish { kind, channel: &channel, message: &message });
                 }

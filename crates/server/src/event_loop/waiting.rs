@@ -12,6 +12,7 @@ use ochre_engine::cluster::route::{end_subscriptions, refusal_of_wait};
 use ochre_engine::commands::migrate;
 use ochre_engine::context::Context;
 use ochre_engine::request::delivery::{self, Unblocked};
+use ochre_engine::state::clients::FLAG_CAPA_REDIRECT;
 use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::migrate_round::Round;
 use ochre_engine::state::pause::Pause;
@@ -107,11 +108,20 @@ impl EventLoop {
         while let Some(client) = self.io.demoted.pop() {
             let Some(&index) = self.io.by_id.get(&client) else { continue };
             let Some(Some(connection)) = self.io.connections.get_mut(index) else { continue };
-            if connection.session.blocked.is_none() || !connection.session.info.claim_wait() {
+            let Some(blocked) = &connection.session.blocked else { continue };
+            if self.engine.cluster.is_on() && blocked.first_key().is_some() {
+                self.redirect_waiter(index);
                 continue;
             }
-            connection.session.close_after_reply = true;
-            self.finish_wait(client, Unblocked::Error(TEXT));
+            if !connection.session.info.claim_wait() {
+                continue;
+            }
+            let takes_redirect = connection.session.info.has_flag(FLAG_CAPA_REDIRECT)
+                && blocked.first_key().is_some();
+            let primary = self.engine.primary_link.primary().filter(|_| takes_redirect);
+            let redirect = primary.map(|primary| primary.redirect());
+            connection.session.close_after_reply |= redirect.is_none();
+            self.finish_wait(client, Unblocked::Error(redirect.as_deref().unwrap_or(TEXT)));
         }
     }
 
@@ -124,12 +134,7 @@ impl EventLoop {
             if end_subscriptions(self.engine, &mut self.worker, session, output.buffer()) {
                 self.after_commands(index);
             }
-            let Some(Some(connection)) = self.io.connections.get(index) else { continue };
-            let (session, client) = (&connection.session, connection.session.id());
-            let refusal = refusal_of_wait(self.engine, &mut self.worker, session);
-            if let Some(error) = refusal.filter(|_| session.info.claim_wait()) {
-                self.finish_wait(client, Unblocked::Error(&error.0));
-            }
+            self.redirect_waiter(index);
         }
         if !self.has_loop() {
             // The event loop's new owner rechecks all clients.
@@ -137,6 +142,16 @@ impl EventLoop {
         }
         // Paused commands may now need a redirect.
         self.resume_paused();
+    }
+
+    /// Ends a blocking command if this cluster node can no longer serve it.
+    fn redirect_waiter(&mut self, index: usize) {
+        let Some(Some(connection)) = self.io.connections.get(index) else { return };
+        let (session, client) = (&connection.session, connection.session.id());
+        let refusal = refusal_of_wait(self.engine, &mut self.worker, session);
+        if let Some(error) = refusal.filter(|_| session.info.claim_wait()) {
+            self.finish_wait(client, Unblocked::Error(&error.0));
+        }
     }
 
     /// Handles the clients that were blocked or paused in this iteration.

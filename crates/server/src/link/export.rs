@@ -14,10 +14,12 @@ use ochre_cluster::View;
 use ochre_engine::cluster::export::Exporter;
 use ochre_engine::cluster::moves::{SILENT, say};
 use ochre_engine::engine::Engine;
-use ochre_engine::state::slot_migration::{Move, State};
+use ochre_engine::state::clients::{ClientInfo, FLAG_SLOT_EXPORT};
+use ochre_engine::state::slot_migration::{CANCELLED, Move, State};
 use ochre_resp::parse::Value;
 
 use super::node::NodeClient;
+use super::replica::pseudo_client;
 use crate::clock::Clock;
 use crate::tls::Tls;
 use crate::{instance, log};
@@ -39,7 +41,11 @@ pub(crate) fn start(
     job: Arc<Move>,
 ) -> io::Result<()> {
     instance::spawn("slot-export", move || {
+        while !engine.cluster.reserve(&job) {
+            std::thread::sleep(POLL);
+        }
         let result = Export::begin(engine, tls, clock, &job).and_then(Export::carry_out);
+        engine.cluster.unreserve(&job);
         let now_s = clock.now().unix_ms / 1000;
         match result {
             Ok(()) => {
@@ -60,6 +66,8 @@ struct Export {
     job: Arc<Move>,
     exporter: Exporter,
     target: NodeClient,
+    /// The connection's entry in CLIENT LIST.
+    info: Arc<ClientInfo>,
     /// Time of the last keepalive message, by [`Export::now_ms`].
     told_ms: i64,
     /// Time of the target's last message, by [`Export::now_ms`].
@@ -70,6 +78,12 @@ struct Export {
     owned_in: u64,
 }
 
+impl Drop for Export {
+    fn drop(&mut self) {
+        self.engine.clients.remove(self.info.id);
+    }
+}
+
 impl Export {
     /// Connects to the target and establishes the import there.
     fn begin(
@@ -78,12 +92,18 @@ impl Export {
         clock: &'static Clock,
         job: &Arc<Move>,
     ) -> Result<Self, String> {
+        engine.cluster.announce_export(job);
+        let target = NodeClient::connect(engine, tls, &job.target)?;
+        let info = Arc::new(pseudo_client(engine, target.stream.tcp(), clock.now().unix_ms / 1000));
+        info.set_flag(FLAG_SLOT_EXPORT, true);
+        engine.clients.add(Arc::clone(&info), usize::MAX);
         let mut export = Self {
             engine,
             clock,
             job: Arc::clone(job),
             exporter: Exporter::new(engine, Arc::clone(job)),
-            target: NodeClient::connect(engine, tls, &job.target)?,
+            target,
+            info,
             told_ms: 0,
             heard_ms: 0,
             request: Vec::new(),
@@ -178,8 +198,11 @@ impl Export {
 
     /// Returns an error if the export must be aborted.
     fn check(&mut self) -> Result<(), String> {
-        if self.job.is_cancelled() {
-            return Err("Cancelled by an administrator".into());
+        if self.job.is_over() {
+            return Err(CANCELLED.into());
+        }
+        if self.info.is_killed.load(Ordering::Relaxed) {
+            return Err("Connection lost to target: closed by CLIENT KILL".into());
         }
         if self.engine.stopping.load(Ordering::Relaxed) {
             return Err("The server is shutting down".into());
@@ -297,6 +320,10 @@ impl Export {
         }
         self.engine.hold_reads(self.job.slots());
         self.set(State::Granted);
+        // A cancellation before this state must win.
+        if self.job.is_over() {
+            return Err(CANCELLED.into());
+        }
         self.say("FAILOVER-GRANTED")?;
         // The target accepts a grant for up to two seconds, however short the time-out is.
         let until_ms = self.now_ms() + patience_ms.max(2000);

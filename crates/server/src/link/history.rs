@@ -9,6 +9,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+use ochre_cluster::setslot::{OPEN_SLOTS_FIELD, SetSlot, decode_open_slots};
 use ochre_config::{Value, table};
 use ochre_engine::engine::Engine;
 use ochre_engine::state::primary_link::Primary;
@@ -25,6 +26,8 @@ pub(crate) struct Origin {
     pub(crate) offset: Option<u64>,
     /// The database selected at that offset.
     pub(crate) db: u16,
+    /// The slots that the writer was moving key by key.
+    pub(crate) open_slots: Vec<SetSlot>,
 }
 
 impl Origin {
@@ -38,6 +41,10 @@ impl Origin {
                 b"repl-id" if text.len() == 40 => origin.id = Some(text.into_owned()),
                 b"repl-offset" => origin.offset = text.parse().ok(),
                 b"repl-stream-db" => origin.db = text.parse().unwrap_or(0),
+                OPEN_SLOTS_FIELD => match decode_open_slots(&text) {
+                    Some(open) => origin.open_slots = open,
+                    None => log::warning("Ignoring the malformed RDB field cluster-slot-states"),
+                },
                 _ => {}
             }
         }
@@ -69,7 +76,7 @@ pub(crate) fn take_primary(engine: &'static Engine) {
 /// Adopts a file's replication ID and offset at startup, after loading and before any write.
 pub(crate) fn take_up(engine: &'static Engine, path: &Path) {
     let Ok(file) = File::open(path) else { return };
-    let Origin { id: Some(id), offset: Some(offset), db } = Origin::read(file) else { return };
+    let Origin { id: Some(id), offset: Some(offset), db, .. } = Origin::read(file) else { return };
     let _all = engine.shards.lock_all();
     if engine.primary_link.is_on() {
         engine.log.restart_at(offset, Some(db));

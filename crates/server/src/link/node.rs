@@ -35,7 +35,7 @@ pub(crate) fn ask(
 
 /// A blocking client of another cluster node. Errors are readable messages.
 pub(super) struct NodeClient {
-    stream: Stream,
+    pub(super) stream: Stream,
     parser: ReplyParser,
     input: Vec<u8>,
 }

@@ -323,7 +323,7 @@ fn connect(primary: &Primary, source: Option<&str>) -> Result<TcpStream, Broken>
 }
 
 /// Creates the pseudo-client that represents the link in CLIENT LIST and CLIENT KILL.
-fn pseudo_client(engine: &Engine, stream: &TcpStream, now_s: i64) -> ClientInfo {
+pub(super) fn pseudo_client(engine: &Engine, stream: &TcpStream, now_s: i64) -> ClientInfo {
     let shown = |address: io::Result<SocketAddr>| {
         address.map(|address| address.to_string()).unwrap_or_default()
     };

@@ -25,6 +25,8 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::time::Duration;
 
+use ochre_cluster::Replicated;
+use ochre_cluster::setslot::OPEN_SLOTS_FIELD;
 use ochre_config::snapshot::DisklessLoad;
 use ochre_engine::engine::Engine;
 use ochre_engine::request::apply;
@@ -41,6 +43,8 @@ use crate::persist::received::Received;
 
 /// Size of the RDB prefix that is parsed for metadata.
 const HEADER: usize = 16 << 10;
+/// The same, if the metadata lists open slots. It has room for all slots.
+const LONG_HEADER: usize = 1 << 20;
 
 /// Receives and loads the announced RDB, which corresponds to replication ID `id` at `offset`.
 pub(super) fn receive(
@@ -62,7 +66,7 @@ pub(super) fn receive(
     if is_direct {
         let mut ready = Vec::new();
         let mut over = false;
-        while !over && ready.len() < HEADER {
+        while !over && ready.len() < header_size(&ready) {
             over = talk.pull(&mut ready)?;
         }
         let origin = Origin::read(&ready[..]);
@@ -72,6 +76,7 @@ pub(super) fn receive(
             true => swap(talk, from, total, history)?,
             false => replace(talk, from, total, history)?,
         }
+        adopt_open_slots(engine, origin);
         let settings = &engine.runtime().0.settings;
         let is_saved = !settings.save_points.is_empty() && !settings.append_only;
         engine.saves.change(|state| state.scheduled |= is_saved);
@@ -83,8 +88,22 @@ pub(super) fn receive(
     let file = File::open(received.path())?;
     let bytes = file.metadata()?.len();
     replace(talk, From::File(file), Some(bytes), (id, offset, origin.db))?;
+    adopt_open_slots(engine, origin);
     keep(talk, received);
     Ok(())
+}
+
+/// Number of bytes that hold all metadata of an RDB that begins with `start`.
+fn header_size(start: &[u8]) -> usize {
+    let mut names = start.windows(OPEN_SLOTS_FIELD.len()).take(HEADER);
+    if names.any(|name| name == OPEN_SLOTS_FIELD) { LONG_HEADER } else { HEADER }
+}
+
+/// Replaces the open slots of a cluster node with those of its primary.
+fn adopt_open_slots(engine: &Engine, origin: Origin) {
+    if let Some(handle) = engine.cluster.handle() {
+        handle.replicated(Replicated::Snapshot(origin.open_slots));
+    }
 }
 
 /// Installs the received RDB as this server's own, so that a restart finds the new data. A failure

@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ochre_base::clock::Now;
+use ochre_cluster::setslot::{OPEN_SLOTS_FIELD, encode_open_slots};
 use ochre_config::Settings;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::shutdown::LastSave;
@@ -167,6 +168,8 @@ struct Origin {
     offset: u64,
     /// The database selected in the replication stream at the cut.
     db: DbIndex,
+    /// The slots that move key by key, encoded for the aux field.
+    open_slots: String,
 }
 
 impl Origin {
@@ -174,7 +177,9 @@ impl Origin {
     fn at_cut(engine: &Engine) -> Option<Self> {
         engine.log.is_kept().then(|| {
             let (offset, db) = engine.log.position();
-            Self { id: engine.replicas.history().id, offset, db }
+            let view = engine.cluster.handle().map(|handle| handle.view());
+            let open_slots = encode_open_slots(view.iter().flat_map(|view| view.open_slots()));
+            Self { id: engine.replicas.history().id, offset, db, open_slots }
         })
     }
 }
@@ -395,6 +400,9 @@ fn header(
         facts.push((b"repl-stream-db", db.as_bytes()));
         facts.push((b"repl-id", origin.id.as_bytes()));
         facts.push((b"repl-offset", offset.as_bytes()));
+        if !origin.open_slots.is_empty() {
+            facts.push((OPEN_SLOTS_FIELD, origin.open_slots.as_bytes()));
+        }
     }
     facts.push((b"aof-base", if is_aof_base { b"1" } else { b"0" }));
     writer.header(&facts)

@@ -1,6 +1,8 @@
 //! Tests of administrative commands and of packets from unknown senders.
 
 use super::*;
+use crate::Replicated;
+use crate::setslot::{Action, SetSlot};
 
 fn error(text: &str) -> Answer {
     Answer::Error(format!("ERR {text}"))
@@ -78,16 +80,36 @@ fn a_slot_moves_key_by_key() {
 #[test]
 fn a_replica_that_takes_over_knows_the_open_slots() {
     let mut net = Net::cluster(1);
-    let other = net.id(1);
-    for (slot, action) in [("7", "MIGRATING"), ("6000", "IMPORTING"), ("8", "NODE")] {
-        let command = format!("SETSLOT {slot} {action} {other}");
-        let words = command.split(' ').map(|word| word.as_bytes().to_vec()).collect();
-        net.handle(3, Input::Replicated { words });
+    let (primary, other) = (net.id(0), net.id(1));
+    for (slot, action) in [
+        (7, Action::Migrating(other)),
+        (8, Action::Migrating(other)),
+        (8, Action::Node(other)),
+        (6000, Action::Importing(other)),
+        (6001, Action::Importing(other)),
+        (6001, Action::Node(primary)),
+    ] {
+        net.handle(3, Input::Replicated(Replicated::Step(SetSlot { slot, action })));
     }
+    // The primary fails to run these steps, and its heartbeats do not undo them at once.
+    net.pass(800);
     assert_eq!(net.run(3, "FAILOVER TAKEOVER"), Answer::Ok);
     let view = net.view(3);
     assert_eq!((view.target(7).unwrap().id, view.owner(8).unwrap().id), (other, other));
-    assert!(view.importing.contains_key(&6000) && view.is_mine(7));
+    assert!(view.importing.contains_key(&6000) && view.is_mine(7) && view.is_mine(6001));
+    assert_eq!(view.open_slots().count(), 2);
+}
+
+#[test]
+fn a_lagging_replica_forgets_the_steps_of_an_old_move() {
+    let mut net = Net::cluster(1);
+    for action in [Action::Importing(net.id(1)), Action::Node(net.id(0))] {
+        net.handle(3, Input::Replicated(Replicated::Step(SetSlot { slot: 6000, action })));
+    }
+    net.pass(10_000);
+    assert_eq!(net.view(3).open_slots().count(), 0);
+    assert_eq!(net.run(3, "FAILOVER TAKEOVER"), Answer::Ok);
+    assert!(!net.view(3).is_mine(6000));
 }
 
 #[test]

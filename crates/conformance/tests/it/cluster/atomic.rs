@@ -149,3 +149,27 @@ fn refusals_and_cancellation() {
     migrate(&cluster, "866 866", 0, 1);
     assert_eq!(cluster.0[1].client().shown("GET {hello}a"), "\"2\"");
 }
+
+#[test]
+fn a_cancelled_export_can_start_again_at_once() {
+    let cluster = Cluster::start(&[&Program::Ochre; 3], 3);
+    let source = &cluster.0[0];
+    source.ok("SET {hello}a 1");
+    source.ok("DEBUG SLOTMIGRATION PREVENT-PAUSE 1");
+    begin(&cluster, "866 866", 0, 1);
+    eventually("the keys are sent", || newest(&cluster, 0).0 == "waiting-to-pause");
+    assert!(source.client().shown("CLIENT LIST").contains("flags=E"));
+    assert!(cluster.0[1].client().shown("CLIENT LIST").contains("flags=i"));
+
+    let (mut client, target) = (source.client(), cluster.0[2].id());
+    assert_eq!(client.shown("MULTI"), "OK");
+    client.line("CLUSTER CANCELSLOTMIGRATIONS");
+    // valkey-cli 9.1 sends the NUL byte.
+    client.cmd(&["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE\0", "866", "866", "NODE", &target]);
+    assert_eq!(client.shown("EXEC"), "[OK, OK]");
+    eventually("the keys are sent", || newest(&cluster, 0).0 == "waiting-to-pause");
+    source.ok("SET {hello}a 2");
+    source.ok("DEBUG SLOTMIGRATION PREVENT-PAUSE 0");
+    finish(&cluster, 0, 2);
+    assert_eq!(cluster.0[2].client().shown("GET {hello}a"), "\"2\"");
+}

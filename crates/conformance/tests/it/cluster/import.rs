@@ -108,8 +108,9 @@ fn a_flush_of_either_end_fails_the_migration() {
         eventually("both ends fail", || (0..2).all(|node| newest(&cluster, node).0 == "failed"));
         assert_eq!(newest(&cluster, node).1, "Data was flushed");
     }
-    let reply = client.shown(r#"EVAL "redis.call('CLUSTER', 'FLUSHSLOT', 1)" 0"#);
-    assert!(reply.contains("not allowed"), "{reply}");
+    client.line("SET {hello}a 1");
+    assert_eq!(client.shown(r#"EVAL "return redis.call('CLUSTER', 'FLUSHSLOT', 866)" 0"#), "OK");
+    assert_eq!(client.integer("EXISTS {hello}a"), 0);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! - [`nodes`]: how nodes are started and joined; [`router`]: a client that follows redirections;
 //! - [`manager`]: `redis-cli --cluster`; [`routing`]: which node runs a command;
-//! - [`own`]: what Redis and Valkey lack;
+//! - [`own`]: what Redis and Valkey lack; [`replicas`]: failovers while slots or replicas move;
 //! - [`mixed`]: both kinds in one cluster; [`load`]: slots that move and nodes that fail while clients write.
 
 mod atomic;
@@ -14,6 +14,7 @@ mod manager;
 mod mixed;
 mod nodes;
 mod own;
+mod replicas;
 mod router;
 mod routing;
 mod scan;

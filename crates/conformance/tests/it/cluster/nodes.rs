@@ -180,7 +180,15 @@ impl Node {
         nodes.lines().map(parse).collect()
     }
 
-    fn log(&self) -> String {
+    /// The contents of all append-only files.
+    pub(crate) fn aof(&self) -> String {
+        let files = fs::read_dir(self.folder.join("appendonlydir")).unwrap();
+        let bytes: Vec<u8> =
+            files.flat_map(|file| fs::read(file.unwrap().path()).unwrap()).collect();
+        String::from_utf8_lossy(&bytes).into_owned()
+    }
+
+    pub(crate) fn log(&self) -> String {
         fs::read_to_string(self.folder.join("log")).unwrap_or_default()
     }
 }

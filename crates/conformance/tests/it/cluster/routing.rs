@@ -307,3 +307,21 @@ const DOWN: &str = "
     1 SET {key}a 1
     1 GET {foo}a
 ";
+
+#[test]
+fn routing_and_permissions_look_at_the_right_database() {
+    let cluster = Cluster::start_with(&[&Program::Ochre; 2], 2, "cluster-databases 2\n");
+    let source = &cluster.0[0];
+    source.ok("SET {hello}a 1");
+    source.ok(&format!("CLUSTER SETSLOT 866 MIGRATING {}", cluster.0[1].id()));
+    // The key exists in database 0 only. In database 1 it must be created at the target.
+    let mut client = source.client();
+    for line in ["MULTI", "SELECT 1", "SET {hello}a 2"] {
+        client.line(line);
+    }
+    assert!(client.shown("EXEC").contains("ASK 866"));
+
+    source.ok("ACL SETUSER tenant on nopass +@all ~* db=1");
+    assert_eq!(client.shown("AUTH tenant any"), "OK");
+    assert!(client.shown("CLUSTER FLUSHSLOT 866").starts_with("(err) NOPERM"));
+}

@@ -51,3 +51,18 @@ fn a_scan_shows_all_keys_of_all_nodes() {
     }
     assert_eq!(matched.len(), 200);
 }
+
+#[test]
+fn a_scan_passes_from_a_replica_to_the_next_shard() {
+    let cluster = Cluster::start(&[&Program::Ochre; 3], 2);
+    let mut replica = cluster.0[2].client();
+    assert!(replica.shown("CLUSTERSCAN 0-{06S}-0").starts_with("(err) MOVED 0"));
+    assert_eq!(replica.shown("READONLY"), "OK");
+    let cursor = text(&replica.line("CLUSTERSCAN 0-{06S}-0").items().unwrap()[0]);
+    assert_eq!(ochre_base::slot::slot_of(cursor.as_bytes()), 8192);
+
+    // A pattern with a hash tag ends the scan after its slot, whatever the count.
+    cluster.0[0].ok("SET {06S}a 1");
+    let scan = format!("CLUSTERSCAN 0-{{06S}}-0 MATCH {{06S}}* COUNT {}", i64::MAX);
+    assert_eq!(cluster.0[0].client().shown(&scan), "[\"0\", [\"{06S}a\"]]");
+}

@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ochre_base::num::parse_i64;
-use ochre_cluster::{NodeId, Order, View};
+use ochre_cluster::{NodeId, View};
 use ochre_command::args::is;
 use ochre_command::outcome::SYNTAX;
 use ochre_command::{ReplyError, Result};
 
-use super::{BAD_SLOT, parse_slot};
+use super::{BAD_SLOT, parse_slot, replicate};
 use crate::cluster::data::purge;
 use crate::cluster::moves::{FLUSHED, abort, say};
 use crate::context::Context;
+use crate::state::clients::FLAG_SLOT_IMPORT;
+use crate::state::registry::Row;
 use crate::state::slot_migration::{Move, Side, State};
 
 /// Parses the slot ranges at the start of `words`. Also returns the number of arguments consumed.
@@ -58,7 +60,7 @@ fn check_node(view: &View) -> Result {
 
 /// Refuses SETSLOT during an atomic migration, and deletes the old keys of a slot that returns to
 /// this node.
-pub(super) fn before_set_slot(cx: &Context<'_>, args: &[&[u8]], view: &View) -> Result {
+pub(super) fn before_set_slot(cx: &mut Context<'_>, slot: u16, view: &View) -> Result {
     let cluster = &cx.engine.cluster;
     if !cluster.running(Side::Import).is_empty() {
         return Err(ReplyError::fixed("ERR Slot import in progress."));
@@ -66,12 +68,8 @@ pub(super) fn before_set_slot(cx: &Context<'_>, args: &[&[u8]], view: &View) -> 
     if !cluster.running(Side::Export).is_empty() {
         return Err(ReplyError::fixed("ERR Slot export in progress."));
     }
-    let is_stale = |slot: &u16| view.elsewhere.contains(*slot) && cluster.leaving().contains(slot);
-    if let Some(slot) = parse_slot(args[2]).filter(is_stale) {
-        if cx.held.is_some() {
-            return Err(ReplyError::fixed("TRYAGAIN The slot's old keys are still being deleted"));
-        }
-        purge(cx.engine, cx.worker, slot);
+    if view.elsewhere.contains(slot) && cluster.leaving().contains(&slot) {
+        purge(cx, slot);
         cluster.leaving().retain(|other| *other != slot);
     }
     Ok(())
@@ -96,7 +94,8 @@ pub(super) fn migrate(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Resu
     let mut jobs: Vec<(Vec<(u16, u16)>, NodeId)> = Vec::new();
     let mut rest = &args[2..];
     while let [word, words @ ..] = rest {
-        if !is(word, "slotsrange") {
+        // valkey-cli 9.1 sends this word with a trailing NUL byte.
+        if !is(word.strip_suffix(b"\0").unwrap_or(word), "slotsrange") {
             return Err(SYNTAX);
         }
         let (ranges, count) = parse_ranges(words)?;
@@ -130,16 +129,10 @@ pub(super) fn migrate(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Resu
     }
     let (engine, now_s) = (cx.engine, cx.worker.now.unix_ms / 1000);
     let remembered = cx.worker.runtime.settings.cluster.moves_remembered;
+    let flushes = count_flushes(cx);
     let new = |(ranges, target)| {
         let name = NodeId::random(&mut cx.worker.work.rng);
-        Arc::new(Move::new(
-            &engine.shards,
-            name,
-            Side::Export,
-            ranges,
-            (view.me().id, target),
-            now_s,
-        ))
+        Arc::new(Move::new(flushes, name, Side::Export, ranges, (view.me().id, target), now_s))
     };
     let jobs: Vec<Arc<Move>> = jobs.into_iter().map(new).collect();
     let begun = engine.cluster.begin_moves(&jobs, remembered);
@@ -154,12 +147,18 @@ pub(super) fn migrate(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Resu
     Ok(())
 }
 
+fn count_flushes(cx: &mut Context<'_>) -> u64 {
+    let mut flushes = 0;
+    cx.each_shard(|shard| flushes += shard.flushes());
+    flushes
+}
+
 pub(super) fn cancel(cx: &mut Context<'_>) -> Result {
     let running = cx.engine.cluster.running(Side::Export);
     if running.is_empty() {
         return Err(ReplyError::fixed("ERR No migrations ongoing"));
     }
-    running.iter().for_each(|job| job.cancel());
+    running.iter().for_each(|job| job.cancel(cx.worker.now.unix_ms / 1000));
     cx.reply().ok();
     Ok(())
 }
@@ -172,13 +171,8 @@ pub(super) fn list(cx: &mut Context<'_>) {
 }
 
 /// Handles SYNCSLOTS from the source of an import.
-pub(super) fn sync(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Result {
+pub(super) fn sync(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, view: &View) -> Result {
     let now_s = cx.worker.now.unix_ms / 1000;
-    if cx.worker.must_obey() {
-        // A primary replicates its imports. The keys arrive as ordinary writes.
-        cx.reply().ok();
-        return Ok(());
-    }
     let word = String::from_utf8_lossy(args[2]).to_ascii_uppercase();
     let Some(import) = cx.session.import.clone() else {
         return match word.as_str() {
@@ -191,7 +185,7 @@ pub(super) fn sync(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Result 
         };
     };
     import.hear(now_s);
-    if let Err(why) = advance(cx, &import, &word, view) {
+    if let Err(why) = advance(cx, row, &import, &word, view) {
         abort(cx.engine, &import, why, now_s);
         cx.session.close_after_reply = true;
     }
@@ -201,6 +195,7 @@ pub(super) fn sync(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Result 
 /// Handles a message of the source. An error ends the import.
 fn advance(
     cx: &mut Context<'_>,
+    row: &Row,
     import: &Arc<Move>,
     word: &str,
     view: &View,
@@ -226,15 +221,18 @@ fn advance(
     match (word, state) {
         ("ACK", State::WaitingForAck) => import.set(State::Receiving, now_s),
         // The periodic ACK does not reach a connection that is busy all the time.
-        ("ACK", _) if state != State::Failed => say(cx.out.buffer(), &["ACK"]),
+        ("ACK", _) if state != State::Failed => {
+            say(cx.out.buffer(), &["ACK"]);
+            replicate::retry_pause(cx);
+        }
         ("CAPA", _) if state != State::Failed => {}
         ("SNAPSHOT-EOF", State::WaitingForAck | State::Receiving) => {
             import.set(State::WaitingForPaused, now_s);
-            say(cx.out.buffer(), &["REQUEST-PAUSE"]);
+            replicate::request_pause(cx, row);
         }
         ("PAUSED", State::WaitingForPaused) => {
             import.set(State::Requested, now_s);
-            say(cx.out.buffer(), &["REQUEST-FAILOVER"]);
+            replicate::request_failover(cx, row, limit_s * 1000);
         }
         ("FAILOVER-GRANTED", State::Requested) => import.set(State::Granted, now_s),
         _ => return Err("The source sent SYNCSLOTS out of order"),
@@ -249,10 +247,7 @@ fn advance(
 
 fn take_slots(cx: &Context<'_>, import: &Arc<Move>) {
     let Some(handle) = cx.engine.cluster.handle() else { return };
-    let numbers = import.ranges.iter().flat_map(|(first, last)| [first, last]);
-    let words = std::iter::once(b"TAKESLOTS".to_vec())
-        .chain(numbers.map(|slot| slot.to_string().into_bytes()))
-        .collect();
+    let order = import.order("TAKESLOTS");
     let (engine, import, now_s) = (cx.engine, Arc::clone(import), cx.worker.now.unix_ms / 1000);
     let answer = move |answers: Vec<ochre_cluster::Answer>| match answers.first() {
         Some(ochre_cluster::Answer::Ok) => {
@@ -264,7 +259,7 @@ fn take_slots(cx: &Context<'_>, import: &Arc<Move>) {
         }
         _ => import.fail("The slots could not be taken", now_s),
     };
-    handle.command(vec![Order { words, keys: 0 }], Box::new(answer));
+    handle.command(vec![order], Box::new(answer));
 }
 
 fn establish(cx: &mut Context<'_>, words: &[&[u8]], view: &View) -> Result {
@@ -303,7 +298,7 @@ fn establish(cx: &mut Context<'_>, words: &[&[u8]], view: &View) -> Result {
     }
     let (engine, now_s) = (cx.engine, cx.worker.now.unix_ms / 1000);
     let job =
-        Arc::new(Move::new(&engine.shards, name, Side::Import, ranges, (source, me.id), now_s));
+        Arc::new(Move::new(count_flushes(cx), name, Side::Import, ranges, (source, me.id), now_s));
     let remembered = cx.worker.runtime.settings.cluster.moves_remembered;
     if engine.cluster.begin_moves(std::slice::from_ref(&job), remembered).is_err() {
         return Err(ReplyError::fixed(
@@ -312,8 +307,9 @@ fn establish(cx: &mut Context<'_>, words: &[&[u8]], view: &View) -> Result {
     }
     // Keys of an earlier migration may be left, which the source has deleted since.
     engine.cluster.leaving().retain(|slot| !job.has(*slot));
-    job.slots().for_each(|slot| purge(engine, cx.worker, slot));
+    job.slots().for_each(|slot| purge(cx, slot));
     cx.session.import = Some(job);
+    cx.session.info.set_flag(FLAG_SLOT_IMPORT, true);
     // The source decides when a key has expired.
     cx.session.imports = true;
     cx.reply().ok();

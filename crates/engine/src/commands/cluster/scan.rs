@@ -10,6 +10,7 @@
 //!
 //! Source: behaviour of Valkey 9.1.2 and its documentation of the command.
 
+use std::ops::Range;
 use std::sync::OnceLock;
 
 use ochre_base::glob::{Case, matches};
@@ -20,7 +21,7 @@ use ochre_command::outcome::SYNTAX;
 use ochre_command::{ReplyError, Result};
 use ochre_types::value::Type;
 
-use super::{parse_slot, visit_slot};
+use super::{count_all, parse_slot, visit_slot};
 use crate::cluster::DISABLED;
 use crate::context::Context;
 use crate::state::registry::Row;
@@ -68,6 +69,12 @@ impl<'a> Query<'a> {
         }
         Ok(query)
     }
+
+    /// The slots that can hold matching keys: all, one or none.
+    fn slots(&self) -> Range<u16> {
+        let limits = [self.slot, self.pattern.and_then(slot_of_pattern)].into_iter().flatten();
+        limits.fold(0..SLOTS as u16, |all, slot| all.start.max(slot)..all.end.min(slot + 1))
+    }
 }
 
 fn is_type(name: &[u8]) -> bool {
@@ -80,8 +87,8 @@ fn slot_of_pattern(pattern: &[u8]) -> Option<u16> {
     let first = pattern.iter().position(|byte| b"*?[\\".contains(byte));
     let fixed = &pattern[..first.unwrap_or(pattern.len())];
     let open = fixed.iter().position(|byte| *byte == b'{');
-    let tag = open.and_then(|open| fixed.get(open + 2..));
-    let closes = tag.is_some_and(|rest| rest.contains(&b'}'));
+    let length = open.and_then(|open| fixed[open + 1..].iter().position(|byte| *byte == b'}'));
+    let closes = length.is_some_and(|length| length > 0);
     (first.is_none() || closes).then(|| slot_of(fixed))
 }
 
@@ -138,9 +145,9 @@ pub(super) fn clusterscan(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> R
     let Some(handle) = cx.engine.cluster.handle() else { return Err(DISABLED) };
     let own = &own_name();
     let query = Query::parse(args)?;
+    let slots = query.slots();
     if args[1] == b"0" {
-        let first = query.slot.or_else(|| query.pattern.and_then(slot_of_pattern)).unwrap_or(0);
-        answer(cx, &begin(Some(first)), &[]);
+        answer(cx, &begin(slots.min()), &[]);
         return Ok(());
     }
     let (first, mut next) = parse(args[1], own).ok_or(BAD_CURSOR)?;
@@ -150,8 +157,10 @@ pub(super) fn clusterscan(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> R
     let view = handle.view();
     let mut names = Vec::new();
     let mut seen = 0;
-    for slot in first..SLOTS as u16 {
-        if slot != first && !view.is_mine(slot) && !cx.worker.follows {
+    for slot in first.max(slots.start)..slots.end {
+        let is_here = view.is_mine(slot) || view.is_my_primarys(slot);
+        let is_enough = seen >= query.count && count_all(cx, slot) > 0;
+        if slot != first && (!is_here || is_enough || first < slots.start) {
             answer(cx, &begin(Some(slot)), &names);
             return Ok(());
         }
@@ -165,13 +174,6 @@ pub(super) fn clusterscan(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> R
             }
         }
         next = 0;
-        if query.slot.is_some() {
-            break;
-        }
-        if seen >= query.count && usize::from(slot) + 1 < SLOTS {
-            answer(cx, &begin(Some(slot + 1)), &names);
-            return Ok(());
-        }
     }
     answer(cx, "0", &names);
     Ok(())
@@ -197,7 +199,7 @@ fn step(
             return;
         }
         // Hashes are spread evenly.
-        let width = (u64::from(end - start) + 1) * (query.count - *seen) as u64 / len;
+        let width = (u64::from(end - start) + 1) * len.min((query.count - *seen) as u64) / len;
         let last = u64::from(start) + u64::from(from) + width.max(1) - 1;
         let last = u32::try_from(last).map_or(end, |last| last.min(end));
         for entry in db.slot_entries_between(slot, start.saturating_add(from)..=last) {
@@ -250,7 +252,7 @@ mod tests {
         assert_eq!(slot_of_pattern(b"{abc}*"), Some(slot_of(b"abc")));
         assert_eq!(slot_of_pattern(b"a{k}b"), Some(slot_of(b"k")));
         assert_eq!(slot_of_pattern(b"key"), Some(slot_of(b"key")));
-        for several in ["k*", "{k*}x", "k[1]", "*{abc}", "{}*", "{*"] {
+        for several in ["k*", "{k*}x", "k[1]", "*{abc}", "{}*", "{*", "{}a}*"] {
             assert_eq!(slot_of_pattern(several.as_bytes()), None, "{several}");
         }
     }

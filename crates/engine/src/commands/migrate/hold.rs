@@ -94,7 +94,8 @@ fn names_granted(held: &Held, row: &Row, args: &[&[u8]]) -> bool {
 
 fn names_held(held: &Held, now_ms: i64, row: &Row, args: &[&[u8]]) -> bool {
     // A script may write keys that it does not declare.
-    let anywhere = row.spec.flags.contains(Flags::WRITE.union(Flags::ALL_KEYS));
+    let anywhere = row.spec.flags.contains(Flags::WRITE)
+        && row.spec.flags.intersects(Flags::ALL_KEYS | Flags::WALKS_SHARDS);
     if anywhere || row.spec.group == Group::Scripting {
         return !held.slots.is_empty() || held.keys.values().any(|one| one.until_ms > now_ms);
     }

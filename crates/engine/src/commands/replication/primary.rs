@@ -19,13 +19,15 @@ use crate::session::{ReplicaState, Supply};
 use crate::state::clients::FLAG_REPLICA;
 use crate::state::mailbox::Message;
 use crate::state::registry::Row;
-use crate::state::replicas::{AckWait, Replica};
+use crate::state::replicas::{AckWait, Replica, Required};
 use crate::state::transfer::{SnapshotContent, SyncRequest};
 
 /// Characters of a reply that are shown in the log.
 const SHOWN_MAX: usize = 200;
 /// First version of Valkey that reads its own format.
 const VALKEY_FORMAT_SINCE: u8 = 9;
+/// First version of Valkey whose replicas accept CLUSTER SETSLOT.
+const SETSLOT_SINCE: u8 = 8;
 const NOT_ZERO_OR_ONE: ReplyError =
     ReplyError::fixed("ERR value is out of range, value must between 0 and 1");
 const NO_LINK: ReplyError =
@@ -164,6 +166,7 @@ fn become_replica(
         synced: 0.into(),
         acknowledged_ms: cx.worker.now.unix_ms.into(),
         acknowledges,
+        has_loaded: from.is_some().into(),
     });
     let rdb_only = says.rdb_only;
     let supply = if from.is_some() { Supply::Log } else { Supply::Nothing };
@@ -219,6 +222,7 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
                 ReplyError::new(format!("ERR Unrecognized version format: {value}"))
             })?;
             says.wants.reads_valkey = major >= VALKEY_FORMAT_SINCE;
+            cx.engine.replicas.accept_setslot.fetch_or(major >= SETSLOT_SINCE, Ordering::Relaxed);
         } else {
             let word = String::from_utf8_lossy(word);
             return Err(ReplyError::new(format!("ERR Unrecognized REPLCONF option: {word}")));
@@ -248,6 +252,7 @@ fn acknowledge(cx: &mut Context<'_>, offset: Option<u64>, synced: Option<u64>) {
     if let Supply::Acknowledgement { came } = &mut state.supply {
         *came = true;
     }
+    state.replica.has_loaded.store(true, Ordering::Relaxed);
     state.replica.acknowledged.fetch_max(offset, Ordering::Relaxed);
     if let Some(synced) = synced {
         state.replica.synced.fetch_max(synced, Ordering::Relaxed);
@@ -312,17 +317,12 @@ fn wait_for(
         ms => Some(now_ms.checked_add(ms).ok_or(TIMEOUT_RANGE)?),
     };
     let engine = cx.engine;
-    let wait = AckWait { offset: cx.session.written_to, local, replicas };
+    let wait =
+        AckWait { offset: cx.session.written_to, local, replicas: Required::Confirmed(replicas) };
     if wait.is_met(engine) || cx.held.is_some() {
         wait.write(engine, &mut cx.reply());
         return Ok(());
     }
-    let waiter = blocking::waiter(cx);
-    cx.session.info.set_waiting(Some(Arc::clone(&waiter)));
-    blocking::begin(cx, row, Some(Arc::clone(&waiter)));
-    if let Some(blocked) = &mut cx.session.blocked {
-        (blocked.deadline, blocked.acks) = (deadline, Some(wait));
-    }
-    replication::wait(engine, waiter, wait);
+    blocking::await_acks(cx, row, wait, deadline, None);
     Ok(())
 }

@@ -107,7 +107,9 @@ fn may_stand_in_stream(row: &Row) -> bool {
     const ALONE: [&str; 9] =
         ["multi", "exec", "discard", "select", "ping", "echo", "replconf", "publish", "spublish"];
     const SCRIPTS: [&str; 5] = ["eval", "evalsha", "fcall", "script", "function"];
+    const CLUSTER: [&str; 4] = ["setslot", "syncslots", "flushslot", "failover"];
     matches!(row.run, Run::Data)
+        || row.full_name.strip_prefix("cluster|").is_some_and(|name| CLUSTER.contains(&name))
         || ALONE.contains(&row.spec.name)
         || SCRIPTS.iter().any(|name| {
             row.full_name == *name
@@ -272,7 +274,9 @@ pub(super) fn redirect(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
         && any_has(cx, request, for_primary)
         && let Some(primary) = cx.engine.primary_link.primary()
     {
-        return refuse(format!("REDIRECT {}:{}", primary.host, primary.port));
+        // The target of a FAILOVER would send the client back until it has taken over.
+        let is_early = cx.engine.failover.is_in_progress();
+        return if is_early { Err(Stop::Wait) } else { refuse(primary.redirect()) };
     }
     Ok(())
 }

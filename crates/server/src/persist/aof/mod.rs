@@ -293,7 +293,7 @@ fn write_pending(
         scratch.extend_from_slice(&notes::time(now_s));
     }
     let note = scratch.len();
-    let read = engine.log.read(state.written, usize::MAX, &mut scratch);
+    let read = engine.log.read_for_aof(state.written, &mut scratch);
     let end =
         read.map_err(|_| io::Error::other("unwritten data is missing from the replication log"))?;
     let wait_us = engine.aof_flush_sleep_us.load(Ordering::Relaxed);
@@ -305,11 +305,13 @@ fn write_pending(
         true => (&*file).write_all(&scratch),
         false => Ok(()),
     };
-    if result.is_ok() && scratch.len() > note {
-        state.file_bytes += scratch.len() as u64;
+    if result.is_ok() && end > state.written {
+        if scratch.len() > note {
+            state.file_bytes += scratch.len() as u64;
+            state.head.clear();
+            state.noted_s = now_s;
+        }
         state.written = end;
-        state.head.clear();
-        state.noted_s = now_s;
         engine.log.pin(PIN, end);
     } else if result.is_err() {
         // Remove any partial write, so that the retry starts at a record boundary.

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use ochre_base::rng::Rng;
 use ochre_cluster::file::{Entry, Saved};
+use ochre_cluster::setslot::{Action, SetSlot};
 use ochre_cluster::view::Node;
-use ochre_cluster::{Input, Machine, NodeId as Id, Order};
+use ochre_cluster::{Input, Machine, NodeId as Id, Order, Replicated};
 
-use super::{Event, World, config, data, ip_of, now_of};
+use super::{Event, Process, World, config, data, ip_of, now_of};
 use crate::faults::Fault;
 use crate::{NodeId, Time};
 
@@ -17,6 +18,8 @@ pub(super) struct Move {
     pub(super) slot: u16,
     pub(super) from: NodeId,
     pub(super) to: NodeId,
+    /// The shards of `from` and `to`.
+    shards: [Option<Id>; 2],
     /// Number of steps that are done.
     pub(super) step: usize,
     /// Time after which the operator gives up.
@@ -56,6 +59,13 @@ pub(crate) fn first_files(primaries: usize, count: usize) -> Vec<String> {
         unknown_vars: String::new(),
     };
     ids.iter().map(|id| file(id).text(false)).collect()
+}
+
+impl Process {
+    /// The node's shard; `None` while it is down.
+    fn shard(&self) -> Option<Id> {
+        Some(self.machine.as_ref()?.view().me().shard)
+    }
 }
 
 impl World {
@@ -144,7 +154,8 @@ impl World {
                 let Some(from) = from else { return };
                 let until = self.now() + 30_000;
                 if self.moves.iter().all(|other| other.slot != slot) {
-                    self.moves.push(Move { slot, from, to, step: 0, until });
+                    let shards = [from, to].map(|node| self.nodes[node].shard());
+                    self.moves.push(Move { slot, from, to, shards, step: 0, until });
                 }
             }
         }
@@ -169,40 +180,89 @@ impl World {
         let slot = Order::slot(&words);
         let has_keys = slot.is_some_and(|slot| self.nodes[node].data.slots.contains_key(&slot));
         let order = Order { words, keys: u64::from(has_keys) };
-        let replicated = slot.map(|_| order.words.clone());
         self.refused = false;
         self.input(node, Input::Command { ticket: 1, orders: vec![order] });
-        // Replicate the command, so that a promoted replica knows of the move.
-        if let Some(words) = replicated.filter(|_| !self.refused) {
-            for follower in 0..self.nodes.len() {
-                if self.copies(follower, node) {
-                    self.input(follower, Input::Replicated { words: words.clone() });
-                }
-            }
-        }
         !self.refused
+    }
+
+    /// Runs SETSLOT as the server does: on the replicas first. Returns false if the node refuses
+    /// it, or if a replica does not acknowledge it.
+    fn set_slot(&mut self, node: NodeId, slot: u16, action: Action) -> bool {
+        let (step, process) = (SetSlot { slot, action }, &self.nodes[node]);
+        let keys = u64::from(process.data.slots.contains_key(&slot));
+        let is_valid = |machine: &Machine| step.check(&machine.view(), keys).is_ok();
+        let (is_valid, is_heard) =
+            (process.machine.as_ref().is_some_and(is_valid), self.reaches_replicas(node));
+        let names_other_owner = matches!(action, Action::Node(id) if id != self.ids[node]);
+        if !is_valid || !(is_heard || names_other_owner) {
+            return false;
+        }
+        for replica in self.online_replicas(node).into_iter().filter(|_| is_heard) {
+            self.copy(replica, node);
+            self.input(replica, Input::Replicated(Replicated::Step(step)));
+        }
+        self.order(node, &String::from_utf8_lossy(&step.command()[1..].join(&b' ')))
     }
 
     fn id(&self, node: NodeId) -> Option<Id> {
         Some(self.nodes[node].machine.as_ref()?.view().me().id)
     }
 
+    /// Runs GETKEYSINSLOT on an emptied slot, whose reply waits for the replicas.
+    fn confirm_empty(&mut self, node: NodeId) -> bool {
+        let is_confirmed = self.reaches_replicas(node);
+        if is_confirmed {
+            self.online_replicas(node).into_iter().for_each(|replica| self.copy(replica, node));
+        }
+        is_confirmed
+    }
+
+    /// Lets the operator continue a move on the successors of demoted nodes. If keys are left, the
+    /// move starts again, as with `redis-cli --cluster fix`.
+    fn follow_failovers(&mut self, at: usize) {
+        let Move { from, to, step, shards, .. } = &mut self.moves[at];
+        for (end, shard) in [from, to].into_iter().zip(*shards) {
+            let leads = |node: &Process| node.data.follows.is_none() && node.shard() == shard;
+            let is_demoted = self.nodes[*end].data.follows.is_some();
+            let Some(successor) = is_demoted.then(|| self.nodes.iter().position(leads)).flatten()
+            else {
+                continue;
+            };
+            *end = successor;
+            if *step <= 2 {
+                *step = 0;
+            }
+        }
+    }
+
+    /// Sometimes crashes the source or the target. Random faults rarely fall between two steps.
+    fn maybe_crash_an_end(&mut self, step: &Move) {
+        let Some(&node) = [step.from, step.to].get(self.rng.below(16) as usize) else { return };
+        let for_ms = 20 + self.rng.below(4000) as Time;
+        self.last_fault_end = self.last_fault_end.max(self.now() + for_ms);
+        self.crash(node, for_ms);
+    }
+
     /// Advances each slot move by one step. Failed steps are retried.
     pub(super) fn go_on_with_moves(&mut self) {
         for at in (0..self.moves.len()).rev() {
+            self.follow_failovers(at);
             let step = self.moves[at];
             let (Some(from), Some(to)) = (self.id(step.from), self.id(step.to)) else { continue };
             let Move { slot, .. } = step;
             let is_done = match step.step {
-                0 => self.order(step.to, &format!("SETSLOT {slot} IMPORTING {from}")),
-                1 => self.order(step.from, &format!("SETSLOT {slot} MIGRATING {to}")),
-                2 => self.move_keys(&step),
-                3 => self.order(step.to, &format!("SETSLOT {slot} NODE {to}")),
-                _ => self.order(step.from, &format!("SETSLOT {slot} NODE {to}")),
+                0 => self.set_slot(step.to, slot, Action::Importing(from)),
+                1 => self.set_slot(step.from, slot, Action::Migrating(to)),
+                2 => self.move_keys(&step) && self.confirm_empty(step.from),
+                3 => self.set_slot(step.to, slot, Action::Node(to)),
+                _ => self.set_slot(step.from, slot, Action::Node(to)),
             };
             // The slot has moved once the target owns it, even if the source fails before step 4.
             if is_done && step.step == 3 {
                 self.moved.insert(slot);
+            }
+            if is_done {
+                self.maybe_crash_an_end(&step);
             }
             match is_done {
                 true if step.step == 4 => drop(self.moves.remove(at)),

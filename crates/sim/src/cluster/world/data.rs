@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ochre_cluster::Facts;
+use ochre_cluster::{Facts, Input, Replicated};
 
 use super::{NODE_TIMEOUT, World, chaos};
 use crate::{NodeId, Time};
@@ -40,9 +40,9 @@ impl Data {
     }
 
     pub(super) fn follow(&mut self, primary: NodeId, is_same_shard: bool) {
-        // A former primary has nothing of the new one's data yet.
-        if self.follows.is_none() || !is_same_shard {
-            self.synced_at = None;
+        self.synced_at = None;
+        if !is_same_shard {
+            self.offset = 0;
         }
         self.follows = Some(primary);
         self.is_linked = false;
@@ -62,7 +62,7 @@ impl Data {
     pub(super) fn facts(&self, now: Time) -> Facts {
         Facts {
             offset: self.offset + 1,
-            link_is_up: self.is_linked,
+            link_is_up: self.is_linked && self.synced_at.is_some(),
             data_age: self.synced_at.map(|at| now - at),
         }
     }
@@ -100,10 +100,31 @@ impl World {
         }
     }
 
-    /// Whether a node copies the data of another one at this moment.
-    pub(super) fn copies(&self, node: NodeId, primary: NodeId) -> bool {
-        let data = &self.nodes[node].data;
-        data.follows == Some(primary) && data.is_linked && self.is_awake(node)
+    /// The running replicas that have synchronized with a primary. A partition does not end that.
+    pub(super) fn online_replicas(&self, primary: NodeId) -> Vec<NodeId> {
+        let is_online = |node: &NodeId| {
+            let data = &self.nodes[*node].data;
+            self.is_up(*node) && data.follows == Some(primary) && data.synced_at.is_some()
+        };
+        (0..self.nodes.len()).filter(is_online).collect()
+    }
+
+    /// Whether a primary would get acknowledgements from all its online replicas now.
+    pub(super) fn reaches_replicas(&self, primary: NodeId) -> bool {
+        let answers = |node: NodeId| self.is_awake(node) && self.net.reaches(node, primary);
+        self.is_awake(primary) && self.online_replicas(primary).into_iter().all(answers)
+    }
+
+    /// Brings a replica up to date. Its first synchronization carries the primary's open slots.
+    pub(super) fn copy(&mut self, node: NodeId, primary: NodeId) {
+        let (now, source) = (self.now(), &self.nodes[primary]);
+        let Some(view) = source.machine.as_ref().map(|machine| machine.view()) else { return };
+        let (slots, offset) = (source.data.slots.clone(), source.data.offset);
+        let data = &mut self.nodes[node].data;
+        (data.slots, data.offset) = (slots, offset);
+        if data.synced_at.replace(now).is_none() {
+            self.input(node, Input::Replicated(Replicated::Snapshot(view.open_slots().collect())));
+        }
     }
 
     /// Whether a node serves: it runs, its cluster is up, and its view is not too old.
@@ -146,7 +167,6 @@ impl World {
 
     /// Copies each primary's data to its replicas.
     pub(super) fn replicate(&mut self) {
-        let now = self.now();
         for node in 0..self.nodes.len() {
             let Some(primary) = self.nodes[node].data.follows else { continue };
             let is_reached = self.is_awake(node)
@@ -155,10 +175,7 @@ impl World {
                 && self.nodes[primary].data.follows.is_none();
             self.nodes[node].data.is_linked = is_reached;
             if is_reached && self.rng.below(4) > 0 {
-                let source = &self.nodes[primary].data;
-                let (slots, offset) = (source.slots.clone(), source.offset);
-                let data = &mut self.nodes[node].data;
-                (data.slots, data.offset, data.synced_at) = (slots, offset, Some(now));
+                self.copy(node, primary);
             }
         }
         self.note_safe_writes();
@@ -188,6 +205,9 @@ impl World {
                         && followers.iter().all(|data| data.holds(*slot, **number))
                 };
                 let safe: Vec<u64> = newest.filter(is_everywhere).copied().collect();
+                if self.trace && !safe.is_empty() {
+                    println!("{:7} node {primary} confirms writes {safe:?}", self.now());
+                }
                 self.writes.safe.extend(safe);
             }
         }

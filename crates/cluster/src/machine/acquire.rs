@@ -1,0 +1,121 @@
+//! Slots that this node has just imported, until their source has stopped claiming them.
+//!
+//! The target of a migration claims the slots with the highest epoch that it knows. The source may
+//! raise its own epoch at the same moment, because it imports other slots or resolves a collision.
+//! Its old claim would then win, and the target would delete the only copy of the keys. So the
+//! target answers such a claim with a new epoch.
+//!
+//! A new epoch covers all slots of this node. A primary that may have been replaced must not take
+//! one. It completes no import, and keeps a contested slot in silence until it has rejoined.
+//!
+//! The defence ends after the node timeout. A slot that came key by key has no other copy, so its
+//! time runs only after rejoining, and it survives a restart: nodes.conf lists it as importing.
+
+use ochre_base::clock::Millis;
+
+use super::{Key, Machine, Unsaved};
+use crate::SlotSet;
+use crate::id::NodeId;
+use crate::mutation::Mutation;
+use crate::output::Level;
+
+/// An imported slot that its source may still claim.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Acquired {
+    source_shard: NodeId,
+    /// The source, if the slot came key by key.
+    pub(super) emptied_source: Option<NodeId>,
+    until: Millis,
+}
+
+impl Machine {
+    /// Checks that this node may claim imported slots now.
+    pub(super) fn check_claim(&self) -> Result<(), String> {
+        match self.may_be_replaced() {
+            true => Err("This node has not rejoined the cluster yet and cannot claim slots. Try again later.".into()),
+            false => Ok(()),
+        }
+    }
+
+    /// Makes this node the owner of an imported slot. [`Machine::announce_acquired`] must follow.
+    pub(super) fn acquire(&mut self, slot: u16) {
+        let emptied = self.importing.remove(&slot);
+        if let Some(source) = emptied.or(self.nodes.owner(slot)) {
+            let emptied_source = emptied.map(|key| self.nodes[key].facts.id);
+            let source_shard = self.nodes[source].facts.shard;
+            let until = self.now + self.config.node_timeout;
+            self.acquired.insert(slot, Acquired { source_shard, emptied_source, until });
+        }
+        self.nodes.set_owner(slot, Some(self.me));
+    }
+
+    /// Announces this node's claims, and asks the sources for theirs.
+    pub(super) fn announce_acquired(&mut self) {
+        self.promised();
+        self.announce();
+        let mut shards: Vec<NodeId> =
+            self.acquired.values().map(|slot| slot.source_shard).collect();
+        shards.dedup();
+        for key in self.nodes.keys() {
+            let facts = &self.nodes[key].facts;
+            if !facts.is_replica && shards.contains(&facts.shard) {
+                self.ping(key);
+            }
+        }
+    }
+
+    /// Ends the defence of the slots that `sender` has released.
+    pub(super) fn review_acquired(&mut self, sender: Key, claims: &SlotSet) {
+        let (theirs, me) = (&self.nodes[sender].facts, &self.nodes[self.me]);
+        let count = self.acquired.len();
+        // While the source has the higher epoch, a delayed message with its old claim could still win.
+        let is_final = theirs.config_epoch < me.facts.config_epoch;
+        self.acquired.retain(|slot, acquired| {
+            let is_released =
+                is_final && acquired.source_shard == theirs.shard && !claims.contains(*slot);
+            !is_released
+        });
+        if self.acquired.len() < count {
+            self.unsaved = self.unsaved.max(Unsaved::Facts);
+        }
+    }
+
+    /// Ends the defence of slots whose time is over.
+    pub(super) fn expire_acquired(&mut self) {
+        let count = self.acquired.len();
+        let is_away = count > 0 && self.may_be_replaced();
+        self.acquired.retain(|slot, acquired| {
+            if is_away && acquired.emptied_source.is_some() {
+                acquired.until = self.now + self.config.node_timeout;
+            }
+            self.now <= acquired.until && self.nodes.owner(*slot) == Some(self.me)
+        });
+        if self.acquired.len() < count {
+            self.unsaved = self.unsaved.max(Unsaved::Facts);
+        }
+    }
+
+    /// Whether this node keeps a slot although `sender` claims it with a higher epoch.
+    pub(super) fn defends(&self, slot: u16, sender: Key) -> bool {
+        let is_from_sender =
+            |acquired: &Acquired| acquired.source_shard == self.nodes[sender].facts.shard;
+        self.acquired.get(&slot).is_some_and(is_from_sender)
+            && self.nodes.owner(slot) == Some(self.me)
+            && !self.has(Mutation::YieldImportedSlots)
+            && !self.has(Mutation::KeepEpoch)
+    }
+
+    /// Outbids the source of imported slots.
+    pub(super) fn claim_again(&mut self, source: Key) {
+        if self.manual.is_some() || self.may_be_replaced() {
+            return;
+        }
+        let text = format!(
+            "Node {} still claims slots that it has migrated here",
+            self.nodes[source].shown()
+        );
+        self.log(Level::Notice, text);
+        self.take_new_epoch();
+        self.announce_acquired();
+    }
+}
