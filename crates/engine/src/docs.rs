@@ -123,7 +123,9 @@ fn repeat(items: &mut Vec<Argument>, words: &[&str]) {
     if count == 1 {
         if let Some(last) = items.last_mut() {
             last.multiple = true;
-            last.repeats_token = words.first().is_some_and(|word| is_token(word));
+            // redis-cli and valkey-cli crash on this flag without a token.
+            last.repeats_token =
+                last.token.is_some() && words.first().is_some_and(|word| is_token(word));
         }
         return;
     }
@@ -373,6 +375,16 @@ mod tests {
         check("", "");
     }
 
+    fn check_arguments(command: &str, arguments: &[Argument]) {
+        for argument in arguments {
+            assert!(argument.token.is_some() || !argument.repeats_token, "{command}");
+            assert!(!argument.name.contains('|'), "{command}: a bar needs spaces around it");
+            if let Kind::OneOf(inner) | Kind::Block(inner) = &argument.kind {
+                check_arguments(command, inner);
+            }
+        }
+    }
+
     /// Every row's syntax parses to something that names its arguments.
     #[test]
     fn every_row_parses() {
@@ -382,6 +394,7 @@ mod tests {
             assert_eq!(parsed.is_empty(), row.spec.syntax.is_empty(), "{}", row.full_name);
             assert!(!row.spec.summary.is_empty(), "{} has no summary", row.full_name);
             assert!(!row.spec.complexity.is_empty(), "{} has no complexity", row.full_name);
+            check_arguments(&row.full_name, &parsed);
             let brackets = row.spec.syntax.matches('[').count();
             assert_eq!(brackets, row.spec.syntax.matches(']').count(), "{}", row.full_name);
         }

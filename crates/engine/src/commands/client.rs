@@ -48,7 +48,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
     SUBCOMMANDS,
 )];
 
-const KILL_SYNTAX: &str = "old-format | [ID client-id [client-id ...]] \
+const KILL_SYNTAX: &str = "ip:port | [ID client-id [client-id ...]] \
     [TYPE normal | master | slave | replica | pubsub] [USER username] [ADDR ip:port] \
     [LADDR ip:port] [SKIPME yes | no] [MAXAGE maxage]";
 const LIST_SYNTAX: &str =

@@ -212,7 +212,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
             NONE,
             slow_commands,
             "1: takes every command on data for a slow one, which changes its loop's thread.",
-            "0|1",
+            "<0 | 1>",
         ),
         sub("sleep", 3, NONE, sleep, "Holds the client's event loop back.", "seconds"),
         sub("stringmatch-len", 4, NONE, stringmatch, "Matches a pattern.", "length pattern"),
