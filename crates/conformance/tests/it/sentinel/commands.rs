@@ -220,3 +220,12 @@ fn host_names() {
     let written = format!("sentinel monitor byname localhost {} 1", server.port());
     assert!(watcher.file().contains(&written), "{}", watcher.file());
 }
+
+#[test]
+fn the_log_is_a_sentinels_and_its_level_can_change() {
+    let watcher = watch(Kind::Ochre, 1, 1);
+    let mut client = watcher.client();
+    assert_eq!(client.shown("SENTINEL CONFIG SET loglevel debug"), "OK");
+    assert_eq!(client.shown("SENTINEL CONFIG GET loglevel"), "[\"loglevel\", \"debug\"]");
+    assert!(watcher.log().contains(":X ") && !watcher.log().contains(":M "));
+}

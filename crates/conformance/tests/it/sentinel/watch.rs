@@ -155,7 +155,7 @@ impl Watcher {
         fs::read_to_string(self.dir.join("sentinel.conf")).unwrap()
     }
 
-    fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         fs::read_to_string(self.dir.join("log")).unwrap_or_default()
     }
 }

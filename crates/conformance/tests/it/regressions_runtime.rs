@@ -1,8 +1,11 @@
-//! More regression tests for bugs that Redis' test suite found: counters, output limits,
+//! Regression tests for bugs that other suites and tools found: counters, output limits,
 //! replication, and directives that act on the process.
 
+use std::os::unix::fs::PermissionsExt;
+use std::time::{Duration, Instant};
+
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Server, Value};
+use ochre_testkit::{Client, Program, Server, Value};
 
 const DEBUG: [&str; 2] = ["--enable-debug-command", "yes"];
 
@@ -416,4 +419,67 @@ fn debug_holds_writes_back_and_sends_anything() {
     client.cmd(&["SET", "k", "v"]);
     assert!(began.elapsed().as_millis() >= 300);
     client.cmd(&["DEBUG", "AOF-FLUSH-SLEEP", "0"]);
+}
+
+#[test]
+fn a_move_between_lists_is_one_change() {
+    let server = server(&[]);
+    let mut client = server.client();
+    client.line("RPUSH from a");
+    client.line("LMOVE from to LEFT LEFT");
+    assert_eq!(client.info("persistence", "rdb_changes_since_last_save"), "2");
+}
+
+#[test]
+fn latency_latest_has_totals_as_valkey_only() {
+    for (compat, fields) in [("redis-8", 4), ("valkey-9", 6)] {
+        let server = server(&["--compat", compat, "--latency-monitor-threshold", "1"]);
+        let mut client = server.client();
+        client.line("DEBUG SLEEP 0.01");
+        let events = client.line("LATENCY LATEST");
+        assert_eq!(events.items().unwrap()[0].items().unwrap().len(), fields);
+    }
+}
+
+#[test]
+fn a_blocked_client_that_follows_redirects_gets_one_at_a_demotion() {
+    let server = server(&[]);
+    let (mut admin, mut client) = (server.client(), server.client());
+    client.line("CLIENT CAPA redirect");
+    client.send(&["BLPOP", "list", "0"]);
+    wait_until("the client waits", || {
+        (admin.info("clients", "blocked_clients") == "1").then_some(())
+    });
+    admin.line("REPLICAOF 127.0.0.1 1");
+    assert_eq!(text(&client.reply()), "REDIRECT 127.0.0.1:1");
+    assert_eq!(client.shown("PING"), "PONG");
+}
+
+#[test]
+fn the_aof_directory_is_writable_for_its_owner_only() {
+    let no_umask = ["sh", "-c", "umask 0; exec \"$@\"", "sh"];
+    let server = Server::start_behind(&no_umask, &Program::Ochre, &["--appendonly", "yes"]);
+    let folder = wait_until("the directory", || server.dir().join("appendonlydir").metadata().ok());
+    assert_eq!(folder.permissions().mode() & 0o022, 0);
+}
+
+#[test]
+fn an_idle_client_gives_its_input_buffer_back() {
+    let server = server(&[]);
+    let (mut admin, mut client) = (server.client(), server.client());
+    let list = format!("CLIENT LIST ID {}", client.integer("CLIENT ID"));
+    client.cmd(&["SET", "key", &"x".repeat(400_000)]);
+    wait_until("the buffer is gone", || {
+        text(&admin.line(&list)).contains(" qbuf-free=0 ").then_some(())
+    });
+}
+
+#[test]
+fn watching_many_keys_takes_linear_time() {
+    let server = server(&[]);
+    let mut command: Vec<String> = (0..200_000).map(|key| key.to_string()).collect();
+    command[0] = "WATCH".into();
+    let began = Instant::now();
+    assert_eq!(text(&server.client().cmd(&command)), "OK");
+    assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
 }
