@@ -483,3 +483,15 @@ fn watching_many_keys_takes_linear_time() {
     assert_eq!(text(&server.client().cmd(&command)), "OK");
     assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
 }
+
+#[test]
+fn killing_a_users_clients_spares_the_link_to_the_primary() {
+    let (primary, replica) = (server(&["--repl-diskless-sync-delay", "0"]), server(&[]));
+    let mut client = replica.client();
+    client.line(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    wait_until("the link", || {
+        (client.info("replication", "master_link_status") == "up").then_some(())
+    });
+    assert_eq!(client.integer("CLIENT KILL USER default TYPE master"), 0);
+    assert_eq!(client.integer("CLIENT KILL TYPE master"), 1);
+}

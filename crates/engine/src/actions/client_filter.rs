@@ -233,6 +233,8 @@ fn holds(test: &Test, info: &ClientInfo, now: i64) -> bool {
             let host = info.addr.rsplit_once(':').map_or("", |(host, _)| host);
             host.trim_matches(['[', ']']).as_bytes() == ip
         }
+        // Connections that this server opens are not logged in as one of its users.
+        Test::User(_) if info.has_flag(FLAG_PRIMARY) || info.has_flag(FLAG_SLOT_EXPORT) => false,
         Test::User(user) => **user == *info.user(),
         Test::Kind(kind) => match kind {
             Kind::Normal => {

@@ -260,7 +260,6 @@ impl Follower {
         let now_ms = wire.shared.clock.now().unix_ms;
         let link = Link::connected(who, now_ms, &mut out);
         let info = Arc::new(pseudo_client(wire.engine, stream.tcp(), now_ms / 1000));
-        wire.engine.clients.add(Arc::clone(&info), usize::MAX);
         let mut talk = Conversation {
             wire,
             version: self.version,
@@ -516,6 +515,8 @@ impl Conversation<'_> {
         let wire = self.wire;
         let (_, db) = wire.engine.log.begin_reader();
         let mut applier = Applier::new(wire.engine, wire.bin.clone(), Arc::clone(&self.info), db);
+        // Until now the link would look like a normal client, which sentinels kill.
+        wire.engine.clients.add(Arc::clone(&self.info), usize::MAX);
         let now_ms = self.now_ms();
         wire.engine.primary_link.show(self.version, |view| {
             view.state = LinkState::Connected;
