@@ -335,7 +335,7 @@ fn of_primary(
         ("down-after-milliseconds", [ms]) => options.down_after = positive(ms)?,
         ("failover-timeout", [ms]) => options.failover_timeout = positive(ms)?,
         ("parallel-syncs", [count]) => options.parallel_syncs = number(count)?,
-        ("master-reboot-down-after-period", [ms]) => {
+        ("master-reboot-down-after-period" | "primary-reboot-down-after-period", [ms]) => {
             let ms: i64 = number(ms)?;
             if ms < 0 {
                 return Err("negative time parameter.".into());

@@ -96,6 +96,9 @@ pub(crate) fn start(core: &mut Core, primary: &mut Primary, cause: Cause) {
     warn(core, primary, "+try-failover");
     let step = if cause == Cause::Down { Step::WaitStart } else { Step::SelectReplica };
     if cause != Cause::Down {
+        if core.simulated.after_election {
+            core.out.push(Output::Crash);
+        }
         warn(core, primary, "+failover-state-select-slave");
     }
     go(core, primary, step);
@@ -273,10 +276,16 @@ fn replicaof(core: &mut Core, options: &Options, link: LinkId, to: Option<&Addr>
 
 /// Sends REPLICAOF to one of a primary's replicas.
 pub(crate) fn point_at(core: &mut Core, primary: &Primary, key: &str, to: Option<&Addr>) -> bool {
-    match primary.replicas.get(key) {
-        Some(replica) => replicaof(core, &primary.options, replica.node.link, to),
-        None => false,
+    let Some(node) = primary.replicas.get(key).map(|replica| &replica.node) else { return false };
+    if node.failover_since.is_some() {
+        // A server refuses REPLICAOF during a FAILOVER.
+        core.send(
+            node.link,
+            Purpose::Other,
+            &[&*server_command(&primary.options, "failover"), "ABORT"],
+        );
     }
+    replicaof(core, &primary.options, node.link, to)
 }
 
 fn send_promotion(core: &mut Core, primary: &mut Primary) {

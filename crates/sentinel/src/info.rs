@@ -31,6 +31,8 @@ struct Facts<'a> {
     /// The end offset of the replication log, in either role.
     end: Option<u64>,
     announced: Option<bool>,
+    /// The server runs a FAILOVER command.
+    in_failover: bool,
 }
 
 fn facts(text: &str) -> Facts<'_> {
@@ -48,6 +50,7 @@ fn facts(text: &str) -> Facts<'_> {
             "master_link_down_since_seconds" => {
                 facts.link_down_s = value.parse::<i64>().unwrap_or(0).max(0);
             }
+            "master_failover_state" => facts.in_failover = value != "no-failover",
             "slave_priority" => facts.priority = value.parse().ok(),
             "slave_repl_offset" => facts.offset = value.parse().ok(),
             "master_repl_offset" => facts.end = value.parse().ok(),
@@ -104,6 +107,7 @@ pub(crate) fn received(
 fn note(core: &Core, node: &mut Node, facts: &Facts<'_>, text: &str) -> (bool, bool) {
     text.clone_into(&mut node.info_text);
     node.info_at = Some(core.now);
+    node.failover_since = facts.in_failover.then(|| node.failover_since.unwrap_or(core.now));
     let restarted = !node.run_id.is_empty() && node.run_id != facts.run_id;
     facts.run_id.clone_into(&mut node.run_id);
     let changed = facts.role.is_some_and(|role| role != node.role);
@@ -218,14 +222,14 @@ fn claims_primary(core: &mut Core, primary: &mut Primary, key: &str) {
     }
 }
 
-/// Corrects a replica that follows a server other than the primary.
+/// Corrects a replica that follows a server other than the primary, or is stuck in a FAILOVER.
 fn check_followed(core: &mut Core, primary: &mut Primary, key: &str) {
     let Some(replica) = primary.replicas.get(key) else { return };
-    if is_at(core, &replica.follows, &primary.node.addr) {
+    if is_at(core, &replica.follows, &primary.node.addr) && replica.node.failover_since.is_none() {
         return;
     }
     let wait = primary.options.failover_timeout;
-    let since = core.now - replica.follows_at;
+    let since = core.now - replica.node.failover_since.unwrap_or(replica.follows_at);
     if since > wait
         && is_sane(core, primary)
         && !primary.is_failing_over()

@@ -54,6 +54,8 @@ pub struct Node {
     pub role: Role,
     /// Time at which the reported role last changed.
     pub role_at: Millis,
+    /// Time since which the server has reported a running FAILOVER command.
+    pub failover_since: Option<Millis>,
 }
 
 impl Node {
@@ -71,6 +73,7 @@ impl Node {
             info_sent_at: None,
             role,
             role_at: now,
+            failover_since: None,
         }
     }
 

@@ -61,7 +61,8 @@ impl Round<'_> {
             self.ask_info(core, node, part == Part::Replica && (self.busy || lags));
         }
         ping(core, node.link, self.options);
-        if now - node.hello_sent_at > core.timing.publish_period {
+        // A FAILOVER pauses PUBLISH, and with it all later commands on the link.
+        if now - node.hello_sent_at > core.timing.publish_period && node.failover_since.is_none() {
             let text = self.hello.encode(core, node.link);
             let name = renamed(self.options, part, "publish");
             if core.send(node.link, Purpose::Hello, &[&*name, HELLO_CHANNEL, &text]) {

@@ -149,7 +149,7 @@ impl Sentinel {
             "failover-timeout" => options.failover_timeout = positive()?,
             "parallel-syncs" => options.parallel_syncs = count()?,
             "quorum" => options.quorum = count()?,
-            "master-reboot-down-after-period" => {
+            "master-reboot-down-after-period" | "primary-reboot-down-after-period" => {
                 let ms = number()?;
                 if ms < 0 {
                     return Err(SetError::Value);

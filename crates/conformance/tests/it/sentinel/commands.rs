@@ -229,3 +229,13 @@ fn the_log_is_a_sentinels_and_its_level_can_change() {
     assert_eq!(client.shown("SENTINEL CONFIG GET loglevel"), "[\"loglevel\", \"debug\"]");
     assert!(watcher.log().contains(":X ") && !watcher.log().contains(":M "));
 }
+
+/// The line is in the sentinel.conf that Valkey ships.
+#[test]
+fn valkeys_name_for_the_reboot_period_is_accepted() {
+    let watcher =
+        Watcher::new(Kind::Ochre, 1, 1, &["SENTINEL primary-reboot-down-after-period m 0"]);
+    assert_eq!(watcher.client().shown("SENTINEL SET m primary-reboot-down-after-period 77"), "OK");
+    assert_eq!(watcher.file().matches("reboot-down-after-period").count(), 1);
+    assert!(watcher.file().contains("reboot-down-after-period m 77"));
+}
