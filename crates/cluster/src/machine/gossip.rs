@@ -72,7 +72,9 @@ impl Machine {
         facts.bus_port = entry.bus_port;
         facts.is_replica = entry.flags & flags::REPLICA != 0;
         self.set_ports(&mut facts, (entry.port, entry.other_port));
-        if self.nodes.add(Node::new(facts, self.now)).is_some() {
+        // The first PING then carries the host name, so the node never shows these slots without it.
+        let capabilities = entry.flags & flags::EXTENSIONS;
+        if self.nodes.add(Node { capabilities, ..Node::new(facts, self.now) }).is_some() {
             self.changed();
         }
     }

@@ -9,6 +9,12 @@ use crate::wire::{Body, Extensions, Gossip, Header, Heartbeat, Message, flags, m
 const CAPABILITIES: u16 =
     flags::EXTENSIONS | flags::LIGHT_PUBLISH | flags::LIGHT_MODULE | flags::PRIMARY_FAILED;
 
+/// The capabilities that the sender of a message advertises.
+fn capabilities(header: &Header) -> u16 {
+    let has_extensions = header.message_flags & message_flags::EXTENSIONS != 0;
+    header.flags & CAPABILITIES | if has_extensions { flags::EXTENSIONS } else { 0 }
+}
+
 impl Machine {
     pub(super) fn message(&mut self, link: LinkId, message: Message, length: usize) {
         let number = usize::from(message.body.number());
@@ -71,10 +77,7 @@ impl Machine {
         }
         let node = &mut self.nodes[sender];
         node.heard_at = Some(now);
-        node.capabilities = header.flags & CAPABILITIES;
-        if header.message_flags & message_flags::EXTENSIONS != 0 {
-            node.capabilities |= flags::EXTENSIONS;
-        }
+        node.capabilities = capabilities(header);
         node.facts.offset = header.offset;
         let no_failover = header.flags & flags::NO_FAILOVER != 0;
         if node.facts.no_failover != no_failover {
@@ -110,6 +113,8 @@ impl Machine {
         let Some(sender) = self.identify(link, header).filter(|key| *key != self.me) else {
             return;
         };
+        // A handshake has identified the sender only now.
+        self.nodes[sender].capabilities = capabilities(header);
         let is_mine = self.links.get(&link).is_some_and(|link| link.is_outbound);
         match kind {
             Heartbeat::Ping if !is_mine => self.follow_caller(sender, link, header),
