@@ -76,7 +76,7 @@ pub enum Input<'a> {
     },
 }
 
-/// What a replica learns from its primary about slots that move key by key.
+/// A primary's update to its replicas about slots that move key by key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Replicated {
     /// A command of the replication stream.

@@ -26,7 +26,7 @@ const USAGE: &str = "Invalid CLUSTER SETSLOT action or number of arguments. Try 
 /// Default of the TIMEOUT option, in milliseconds.
 pub const TIMEOUT: Millis = 2000;
 
-/// What SETSLOT does to a slot.
+/// The change that SETSLOT makes to a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// The keys start to leave for this node.

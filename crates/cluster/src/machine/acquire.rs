@@ -2,7 +2,7 @@
 //!
 //! The target of a migration claims the slots with the highest epoch that it knows. The source may
 //! raise its own epoch at the same moment, because it imports other slots or resolves a collision.
-//! Its old claim would then win, and the target would delete the only copy of the keys. So the
+//! The old claim would then win, and the target would delete the only copy of the keys. So the
 //! target answers such a claim with a new epoch.
 //!
 //! A new epoch covers all slots of this node. A primary that may have been replaced must not take

@@ -190,7 +190,7 @@ impl Machine {
     }
 
     fn ask_for_votes(&mut self) {
-        // A failed primary may have saved the next epoch for an import and told nobody.
+        // A failed primary may have saved the next epoch for an import without announcing it.
         let step = if self.manual.is_some() { 1 } else { 2 };
         self.current_epoch = self.current_epoch.saturating_add(step);
         self.promised();

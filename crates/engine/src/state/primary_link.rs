@@ -59,7 +59,7 @@ pub struct Incoming {
     pub read_bytes: u64,
 }
 
-/// How a replica's data relates to its primary's. Failovers depend on it.
+/// The age of a replica's data. Failovers depend on it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Freshness {
     /// The data comes from a file, from an earlier primary, or from this server itself.
