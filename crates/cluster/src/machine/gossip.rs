@@ -75,6 +75,7 @@ impl Machine {
         // The first PING then carries the host name, so the node never shows these slots without it.
         let capabilities = entry.flags & flags::EXTENSIONS;
         if self.nodes.add(Node { capabilities, ..Node::new(facts, self.now) }).is_some() {
+            self.assign_links_of(entry.id);
             self.changed();
         }
     }

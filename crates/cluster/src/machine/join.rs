@@ -99,6 +99,7 @@ impl Machine {
         let text = format!("Handshake with node {} completed.", header.sender);
         self.log(Level::Debug, text);
         self.nodes.rename(key, header.sender);
+        self.assign_links_of(header.sender);
         let node = &mut self.nodes[key];
         (node.facts.in_handshake, node.needs_meet) = (false, false);
         node.facts.shard = header.sender;

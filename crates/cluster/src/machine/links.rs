@@ -13,11 +13,11 @@ use std::sync::Arc;
 use ochre_base::clock::Millis;
 
 use super::{Key, Machine, Unsaved};
-use crate::LinkId;
 use crate::mutation::Mutation;
 use crate::output::{Level, Output};
 use crate::view::MESSAGE_TYPES;
 use crate::wire::{self, Body, Message};
+use crate::{LinkId, NodeId};
 
 /// Maximum message size from an unknown sender; enough for gossip about the largest cluster.
 const STRANGER_MAX: usize = 2 * 1024 * 1024;
@@ -36,6 +36,8 @@ const KNOWN_MAX: usize = 1024 * 1024 * 1024 + 4096;
 pub(super) struct Link {
     /// The remote node, if identified.
     pub(super) node: Option<Key>,
+    /// The sender of the last message with a full header. It may be unknown so far.
+    pub(super) sender: Option<NodeId>,
     pub(super) is_outbound: bool,
     pub(super) is_open: bool,
     pub(super) created_at: Millis,
@@ -55,6 +57,7 @@ impl Link {
     fn new(node: Option<Key>, now: Millis) -> Self {
         Self {
             node,
+            sender: None,
             is_outbound: node.is_some(),
             is_open: node.is_none(),
             created_at: now,
@@ -129,6 +132,26 @@ impl Machine {
                 format!("Closing the cluster link to node {node}: {bytes} bytes wait to be sent, more than cluster-link-sendbuf-limit {limit}"),
             );
             self.cut(id);
+        }
+    }
+
+    /// Assigns an inbound connection to its sender, if that is a known node.
+    pub(super) fn assign_link(&mut self, id: LinkId) {
+        if let Some(link) = self.links.get_mut(&id).filter(|link| !link.is_outbound)
+            && let Some(key) = link.sender.and_then(|sender| self.nodes.find(&sender))
+            && key != self.me
+        {
+            link.node = Some(key);
+            self.nodes[key].inbound = Some(id);
+        }
+    }
+
+    /// Assigns the connections that a new node opened before it was known. Its next message may have
+    /// a light header, which names no sender.
+    pub(super) fn assign_links_of(&mut self, sender: NodeId) {
+        let links = self.links.iter().filter(|(_, link)| link.sender == Some(sender));
+        for id in links.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.assign_link(id);
         }
     }
 

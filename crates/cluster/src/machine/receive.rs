@@ -32,6 +32,9 @@ impl Machine {
             self.light(link, message.body);
             return;
         };
+        if let Some(link) = self.links.get_mut(&link) {
+            link.sender = Some(header.sender);
+        }
         let known = self.nodes.find(&header.sender).filter(|key| *key != self.me);
         if let Some(sender) = known {
             self.note_sender(sender, link, &header);
@@ -51,13 +54,17 @@ impl Machine {
 
     /// Handles a message with a light header. Its sender is the connection's node.
     fn light(&mut self, id: LinkId, body: Body) {
-        let sender = self.links.get(&id).and_then(|link| link.node);
-        let Some(sender) = sender.filter(|key| !self.nodes[*key].facts.in_handshake) else {
+        let Some(link) = self.links.get(&id) else { return };
+        if link.sender.is_none() {
             self.log(
                 Level::Verbose,
                 "Closing a connection to the cluster bus: its first message does not name the sender".into(),
             );
             self.cut(id);
+            return;
+        }
+        // A message from an unknown node is ignored, as it is with a full header.
+        let Some(sender) = link.node.filter(|key| !self.nodes[*key].facts.in_handshake) else {
             return;
         };
         self.nodes[sender].heard_at = Some(self.now);
@@ -69,12 +76,7 @@ impl Machine {
     /// Records the header fields that apply to every message type.
     fn note_sender(&mut self, sender: Key, id: LinkId, header: &Header) {
         let now = self.now;
-        if let Some(link) = self.links.get_mut(&id)
-            && !link.is_outbound
-        {
-            link.node = Some(sender);
-            self.nodes[sender].inbound = Some(id);
-        }
+        self.assign_link(id);
         let node = &mut self.nodes[sender];
         node.heard_at = Some(now);
         node.capabilities = capabilities(header);

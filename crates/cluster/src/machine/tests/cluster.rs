@@ -156,3 +156,34 @@ fn messages_reach_all_nodes_or_those_of_the_shard() {
     let counts: Vec<usize> = net.hosts.iter().map(|host| host.delivered.len()).collect();
     assert_eq!(counts, [0, 1, 1, 2]);
 }
+
+/// A node may connect before the receiver has heard of it. Its messages have no sender field.
+#[test]
+fn messages_arrive_as_soon_as_two_nodes_know_each_other() {
+    // The second size exceeds the limit for unknown senders.
+    for message in [vec![b'm'], vec![b'm'; 3 << 20]] {
+        for delay in (0..1500).step_by(100) {
+            let mut net = Net::new(4);
+            for at in 1..4 {
+                assert_eq!(net.run(0, &format!("MEET 10.0.0.{} 6379", at + 1)), Answer::Ok);
+                net.pass(delay);
+            }
+            let is_linked = |host: &Host| {
+                let nodes = host.machine.nodes.iter();
+                nodes.filter(|(_, node)| node.link.is_some() && !node.facts.in_handshake).count()
+                    == 3
+            };
+            while !net.hosts.iter().all(is_linked) {
+                assert!(net.now < 60_000, "the nodes do not find each other");
+                net.pass(100);
+            }
+            for at in 0..4 {
+                let kind = PubSub::Everywhere;
+                net.handle(at, Input::Publish { kind, channel: b"c", message: &message });
+                net.deliver();
+            }
+            let counts: Vec<usize> = net.hosts.iter().map(|host| host.delivered.len()).collect();
+            assert_eq!(counts, [3; 4], "{} bytes, {delay} ms between the MEETs", message.len());
+        }
+    }
+}
