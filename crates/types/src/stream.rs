@@ -29,6 +29,7 @@ mod block;
 mod capture;
 mod group;
 mod id;
+mod id_map;
 mod idempotence;
 pub mod listpack;
 mod range;

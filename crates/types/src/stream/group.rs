@@ -19,6 +19,7 @@ use std::ops::RangeInclusive;
 
 use super::capture::PendingById;
 use super::id::StreamId;
+use super::id_map::IdMap;
 use super::map_bytes;
 use crate::capture::Capture;
 
@@ -52,7 +53,7 @@ pub struct Consumer {
     pub seen_ms: i64,
     /// Time of the last successful read or claim, in Unix milliseconds; -1 if none.
     pub active_ms: i64,
-    pending: BTreeSet<StreamId>,
+    pending: IdMap<()>,
 }
 
 impl Consumer {
@@ -68,7 +69,7 @@ impl Consumer {
 
     /// The consumer's pending IDs from `start` on, ascending.
     pub fn pending_from(&self, start: StreamId) -> impl Iterator<Item = StreamId> + '_ {
-        self.pending.range(start..).copied()
+        self.pending.range(start..=StreamId::MAX).map(|(id, ())| id)
     }
 }
 
@@ -79,7 +80,7 @@ pub struct Group {
     pub last_id: StreamId,
     /// Logical number of entries read up to `last_id`; `None` if unknown.
     pub entries_read: Option<i64>,
-    pending: BTreeMap<StreamId, Pending>,
+    pending: IdMap<Pending>,
     consumers: Vec<Option<Consumer>>,
     names: BTreeMap<Box<[u8]>, ConsumerId>,
     by_time: Option<BTreeSet<(i64, StreamId)>>,
@@ -113,7 +114,7 @@ impl Group {
             return (id, false);
         }
         let consumer =
-            Some(Consumer { name: name.into(), seen_ms, active_ms: -1, pending: BTreeSet::new() });
+            Some(Consumer { name: name.into(), seen_ms, active_ms: -1, pending: IdMap::default() });
         // Vacancies are rare, because consumers are only removed explicitly, one at a time.
         let at = match self.consumers.iter().position(Option::is_none) {
             Some(hole) if self.consumers.len() > self.names.len() => {
@@ -134,13 +135,13 @@ impl Group {
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let id = self.names.remove(name)?;
         let consumer = self.consumers.get_mut(id.0 as usize)?.take()?;
-        for entry in &consumer.pending {
+        for entry in consumer.pending_from(StreamId::MIN) {
             let Some(old) = self.pending.remove(entry) else { continue };
             if let Some(capture) = &mut self.capture.0 {
-                capture.keep(*entry, Some(old));
+                capture.keep(entry, Some(old));
             }
             if let Some(times) = &mut self.by_time {
-                times.remove(&(old.delivered_ms, *entry));
+                times.remove(&(old.delivered_ms, entry));
             }
         }
         Some(consumer.pending.len())
@@ -160,7 +161,7 @@ impl Group {
 
     /// The delivery state of a pending entry.
     pub fn pending(&self, id: StreamId) -> Option<&Pending> {
-        self.pending.get(&id)
+        self.pending.get(id)
     }
 
     /// Pending entries of a range of ids, ascending.
@@ -168,14 +169,7 @@ impl Group {
         &self,
         range: RangeInclusive<StreamId>,
     ) -> impl DoubleEndedIterator<Item = (StreamId, &Pending)> {
-        // `BTreeMap::range` panics on an inverted range.
-        let range =
-            if range.start() <= range.end() { range } else { StreamId::MAX..=StreamId::MAX };
-        let wanted = range.clone();
-        self.pending
-            .range(range)
-            .filter(move |(id, _)| wanted.contains(id))
-            .map(|(id, pending)| (*id, pending))
+        self.pending.range(range)
     }
 
     /// Inserts or updates a pending entry, including its owner.
@@ -187,10 +181,10 @@ impl Group {
         let old_owner = old.and_then(|old| old.owner);
         if old_owner != now.owner {
             if let Some(consumer) = old_owner.and_then(|owner| self.consumer_mut(owner)) {
-                consumer.pending.remove(&id);
+                consumer.pending.remove(id);
             }
             if let Some(consumer) = now.owner.and_then(|owner| self.consumer_mut(owner)) {
-                consumer.pending.insert(id);
+                consumer.pending.insert(id, ());
             }
         }
         if let Some(times) = &mut self.by_time {
@@ -203,12 +197,12 @@ impl Group {
 
     /// Removes an acknowledged or deleted entry from the PEL. Returns false if it was not pending.
     pub fn acknowledge(&mut self, id: StreamId) -> bool {
-        let Some(old) = self.pending.remove(&id) else { return false };
+        let Some(old) = self.pending.remove(id) else { return false };
         if let Some(capture) = &mut self.capture.0 {
             capture.keep(id, Some(old));
         }
         if let Some(consumer) = old.owner.and_then(|owner| self.consumer_mut(owner)) {
-            consumer.pending.remove(&id);
+            consumer.pending.remove(id);
         }
         if let Some(times) = &mut self.by_time {
             times.remove(&(old.delivered_ms, id));
@@ -229,7 +223,8 @@ impl Group {
     pub fn oldest(&mut self, latest_ms: i64, count: usize) -> Vec<StreamId> {
         let pending = &self.pending;
         let times = self.by_time.get_or_insert_with(|| {
-            pending.iter().map(|(id, pending)| (pending.delivered_ms, *id)).collect()
+            let all = pending.range(StreamId::MIN..=StreamId::MAX);
+            all.map(|(id, pending)| (pending.delivered_ms, id)).collect()
         });
         let due = times.range(..=(latest_ms, StreamId::MAX));
         due.take(count).map(|&(_, id)| id).collect()
@@ -243,13 +238,13 @@ impl Group {
 
     /// Whether an entry is still to be delivered to this group, or delivered and not acknowledged.
     pub fn needs(&self, id: StreamId) -> bool {
-        id > self.last_id || self.pending.contains_key(&id)
+        id > self.last_id || self.pending.get(id).is_some()
     }
 
     /// An estimate of the heap bytes held. O(consumers).
     pub fn heap_bytes(&self) -> usize {
-        let owned = |c: &Consumer| 2 * c.name.len() + map_bytes::<StreamId>(c.pending.len());
-        map_bytes::<(StreamId, Pending)>(self.pending.len())
+        let owned = |c: &Consumer| 2 * c.name.len() + c.pending.heap_bytes();
+        self.pending.heap_bytes()
             + map_bytes::<(i64, StreamId)>(self.by_time.as_ref().map_or(0, BTreeSet::len))
             + map_bytes::<(Box<[u8]>, ConsumerId)>(self.names.len())
             + self.consumers.capacity() * size_of::<Option<Consumer>>()
