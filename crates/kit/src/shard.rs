@@ -120,12 +120,12 @@ impl Slots {
     /// takes an equal share of the slots of every other one, and no other slot moves.
     pub fn new(servers: usize) -> Slots {
         let mut owners = vec![0; SLOTS];
-        for server in 1..servers {
-            // Counts the slots of each server; every (server + 1)th of them moves.
+        for server in 1..servers.min(SLOTS) {
+            // Each server keeps its new share, and gives the rest of its slots away.
             let mut seen = vec![0; server];
             for owner in &mut owners {
                 seen[*owner] += 1;
-                if seen[*owner] % (server + 1) == 0 {
+                if seen[*owner] > (SLOTS - *owner).div_ceil(server + 1) {
                     *owner = server;
                 }
             }
@@ -223,6 +223,20 @@ mod tests {
         check(&Ring::new(5), 0.25);
         check(&Rendezvous::new(5), 0.05);
         check(&Slots::new(5), 0.05);
+    }
+
+    #[test]
+    fn shares_of_slots_differ_by_at_most_one() {
+        for servers in [2, 7, 100, 300] {
+            let (before, after) = (Slots::new(servers - 1), Slots::new(servers));
+            let mut shares = vec![0; servers];
+            for (old, new) in before.owners.into_iter().zip(after.owners) {
+                assert!(new == old || new == servers - 1);
+                shares[new] += 1;
+            }
+            let fair = SLOTS / servers..=SLOTS.div_ceil(servers);
+            assert!(shares.iter().all(|share| fair.contains(share)), "{shares:?}");
+        }
     }
 
     #[test]

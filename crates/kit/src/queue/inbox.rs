@@ -256,6 +256,9 @@ impl Shared {
 
     /// Waits for the next job. Returns its attempt number, token and body.
     async fn next(&self, id: &str, tries: u32) -> Result<(u32, u64, Vec<u8>)> {
+        if self.group.as_deref() == Some("") {
+            return Err(Error::Misuse("the name of a topic's group must not be empty"));
+        }
         let _turn = self.turn.lock().await;
         let mut is_subscribed = false;
         loop {

@@ -126,7 +126,8 @@ impl<T: Value> Topic<T> {
     }
 
     /// Returns the inbox of a consumer group. Members of a group share its messages. A new group
-    /// begins with the oldest message that is kept.
+    /// begins with the oldest message that is kept. With an empty name, reading fails with
+    /// [`Error::Misuse`].
     pub fn inbox(&self, group: impl Into<String>) -> Inbox<T> {
         Inbox::new(&self.kit, &self.name, Some(group.into()))
     }

@@ -142,3 +142,10 @@ async fn a_worker_waits_through_a_long_outage() {
     let work = inbox.work(1, |_: Arc<u32>| async { Ok::<_, io::Error>(()) });
     assert!(timeout(Duration::from_secs(20), work).await.is_err());
 }
+
+#[tokio::test]
+async fn a_group_needs_a_name() {
+    let (_server, kit) = start().await;
+    let inbox = kit.topic::<u32>("news").inbox("");
+    assert!(matches!(soon(inbox.take()).await, Err(Error::Misuse(_))));
+}
