@@ -1,9 +1,12 @@
 //! CPU times, memory usage and the machine's description, read from the kernel.
 //!
-//! Source: proc(5). `schedstat` counts nanoseconds on a CPU; `stat` counts ticks of 10 ms.
+//! Source: proc(5) and clock_getcpuclockid(3). `stat` counts ticks of 10 ms.
 
 use anyhow::{Context, Result};
+use nix::time::clock_getcpuclockid;
+use nix::unistd::Pid;
 use std::fs;
+use std::time::Duration;
 
 /// Nanoseconds of a tick of `/proc/stat` and `/proc/PID/stat`: USER_HZ is 100 on Linux.
 const TICK_NS: u64 = 10_000_000;
@@ -11,15 +14,10 @@ const TICK_NS: u64 = 10_000_000;
 /// Page size in bytes.
 const PAGE_BYTES: u64 = 4096;
 
-/// Nanoseconds that all threads of a process have run so far.
+/// Nanoseconds that a process has run so far, including its threads that have ended.
 pub(crate) fn cpu_ns(pid: u32) -> Result<u64> {
-    let mut sum = 0;
-    for task in fs::read_dir(format!("/proc/{pid}/task"))? {
-        let text = fs::read_to_string(task?.path().join("schedstat"))?;
-        let first = text.split_whitespace().next().context("schedstat is empty")?;
-        sum += first.parse::<u64>()?;
-    }
-    Ok(sum)
+    let time = clock_getcpuclockid(Pid::from_raw(pid.try_into()?))?.now()?;
+    Ok(Duration::from(time).as_nanos().try_into()?)
 }
 
 /// Resident bytes of a process.
