@@ -13,6 +13,8 @@
 //! collections are never empty; `expires` of an entry agrees with its segment's deadline count.
 
 mod defrag;
+mod due;
+mod prefetching;
 mod slots;
 mod walk;
 
@@ -24,7 +26,7 @@ use ochre_base::slot::hash_key;
 use ochre_types::arena::{Arena, Ref};
 use ochre_types::hash::Hash;
 use ochre_types::pool::Pool;
-use ochre_types::table::{EntryRef, Keyed, Lines, Stage, Table, prefetch, prefetch_many};
+use ochre_types::table::{EntryRef, Keyed, Table, prefetch};
 use ochre_types::value::Value;
 
 use crate::entry::{Entry, Kind, Parts, int_bytes, int_value, replace_value, set_access};
@@ -42,10 +44,6 @@ pub const INLINE_MAX: usize = 512;
 /// Maximum elements of an inline list larger than [`INLINE_MAX`]. Bounds the cost of LLEN, which
 /// must count them.
 const INLINE_LIST_ELEMENTS_MAX: usize = 64;
-/// Bytes of a cache line.
-const CACHE_LINE: usize = 64;
-/// Maximum number of stale index items that [`Db::has_field_expiry`] examines.
-const STALE_MAX: usize = 1000;
 
 /// A key with its hash, so that it is hashed once for lock, prefetch and lookup.
 #[derive(Clone, Copy, Debug)]
@@ -192,56 +190,6 @@ impl Db {
     #[inline]
     pub fn table(&self) -> &Table {
         &self.table
-    }
-
-    /// Adds the bucket of `hash` to the cache lines to prefetch.
-    #[inline]
-    pub fn note_bucket(&self, hash: u64, lines: &mut Lines) {
-        self.table.note_bucket(hash, lines);
-    }
-
-    /// Adds the candidate entries of `hash` to the lines to prefetch. Call it after prefetching the
-    /// bucket.
-    #[inline]
-    pub fn note_entries(&self, hash: u64, lines: &mut Lines) {
-        self.table.candidates(hash, |value| {
-            let bytes = self.arena.bytes(Ref::from_raw(value));
-            lines.add(&bytes[0]);
-            // A typical entry is just under a cache line long, so it usually spans two.
-            if let Some(end) = bytes.get(55) {
-                lines.add(end);
-            }
-        });
-    }
-
-    /// Whether the average entry spans more than three cache lines.
-    #[inline]
-    pub fn has_long_entries(&self) -> bool {
-        self.arena.live_bytes() > 3 * CACHE_LINE * self.table.len()
-    }
-
-    /// Prefetches the rest of a long entry, after [`Db::note_entries`] has fetched its start.
-    #[inline]
-    pub fn prefetch_rest(&self, hash: u64) {
-        self.table.candidates(hash, |value| {
-            let entry = Entry::parse(self.arena.bytes(Ref::from_raw(value))).bytes;
-            entry.iter().skip(CACHE_LINE).step_by(CACHE_LINE).for_each(prefetch_many);
-        });
-    }
-
-    /// Adds the cache lines for looking up one element of a large collection. Returns false for a
-    /// small one.
-    pub fn note_element(
-        &self,
-        key: Key<'_>,
-        element: &[u8],
-        stage: Stage,
-        lines: &mut Lines,
-    ) -> bool {
-        let Some(slot) = self.find(key) else { return false };
-        let Stored::Object(value) = self.stored(&self.entry(slot)) else { return false };
-        value.note(element, stage, lines);
-        true
     }
 
     /// Finds a key's position, even if the key has expired.
@@ -610,61 +558,6 @@ impl Db {
         self.table.scan(cursor, Blocks(&self.arena), |value| {
             emit(self.entry_of(value));
         })
-    }
-
-    /// Appends up to `max` expired key names from one segment to `due`, and updates the segment's
-    /// earliest deadline. Returns whether the whole segment was scanned.
-    pub fn due_in_segment(
-        &mut self,
-        segment: usize,
-        now: Millis,
-        max: usize,
-        due: &mut Vec<Vec<u8>>,
-    ) -> bool {
-        let mut earliest = u64::MAX;
-        let before = due.len();
-        for value in self.table.segment_values(segment) {
-            let bytes = self.arena.bytes(Ref::from_raw(value));
-            if !Entry::expires(bytes) {
-                continue;
-            }
-            let entry = Entry::parse(bytes);
-            let Some(at) = entry.expiry else { continue };
-            if entry.is_live(now) {
-                earliest = earliest.min(deadline(at));
-            } else if due.len() - before < max {
-                due.push(entry.key.to_vec());
-            } else {
-                return false;
-            }
-        }
-        // The due keys are about to be deleted, so the bound can exclude them.
-        self.table.set_earliest(segment, earliest);
-        true
-    }
-
-    /// Whether any hash has expiring fields. To bound the cost, answers true after `STALE_MAX`
-    /// stale index items.
-    pub fn has_field_expiry(&self) -> bool {
-        let mut names = self.field_expiries.names().enumerate();
-        names.any(|(at, name)| at >= STALE_MAX || self.has_expiring_fields(name))
-    }
-
-    /// Number of hashes with expiring fields. Beyond `STALE_MAX`, stale index items are counted
-    /// too.
-    pub fn hashes_with_field_expiry(&self) -> usize {
-        let names = self.field_expiries.names().enumerate();
-        names.filter(|(at, name)| *at >= STALE_MAX || self.has_expiring_fields(name)).count()
-    }
-
-    fn has_expiring_fields(&self, name: &[u8]) -> bool {
-        let Some(slot) = self.find(Key::new(name)) else { return false };
-        self.stored(&self.entry(slot)).hash().is_some_and(|hash| hash.expiring() > 0)
-    }
-
-    /// Pops the name of a hash that may have an expired field.
-    pub fn take_due_hash(&mut self, now: Millis) -> Option<Arc<[u8]>> {
-        self.field_expiries.take_due(now.max(0) as u64)
     }
 
     /// Heap bytes held by the table and by the arena, in that order.

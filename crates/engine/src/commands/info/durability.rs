@@ -1,0 +1,181 @@
+//! The INFO sections about files and replicas.
+
+use std::fmt::Write;
+use std::sync::atomic::Ordering;
+
+use ochre_config::Compat;
+
+use super::{Numbers, fields};
+use crate::request::gate;
+use crate::state::primary_link::{Freshness, LinkState, Primary};
+
+pub(super) fn persistence(numbers: &Numbers<'_>, out: &mut String) {
+    let engine = numbers.cx.engine;
+    let (saves, under_way) = (engine.saves.state(), engine.saves.is_under_way());
+    let now_s = numbers.cx.worker.now.unix_ms / 1000;
+    let (aof_on, aof_bytes, aof_base_bytes) = engine.host.aof_facts();
+    let under_way = under_way && !saves.is_rewrite;
+    out.push_str("# Persistence\r\n");
+    fields!(out,
+        "loading": u8::from(engine.loading.is_on()),
+        "async_loading": u8::from(engine.loading.is_aside()),
+        "current_cow_peak": 0,
+        "current_cow_size": 0,
+        "current_cow_size_age": 0,
+        "current_fork_perc": "0.00",
+        "current_save_keys_processed": 0,
+        "current_save_keys_total": 0,
+        "rdb_changes_since_last_save": engine.unsaved_changes(),
+        "rdb_bgsave_in_progress": u8::from(under_way),
+        "rdb_last_save_time": saves.last_s,
+        "rdb_last_bgsave_status": if engine.saves.has_failed() { "err" } else { "ok" },
+        "rdb_last_bgsave_time_sec": saves.took_s.unwrap_or(-1),
+        "rdb_current_bgsave_time_sec": if under_way { now_s - saves.began_s } else { -1 },
+        "rdb_saves": saves.count,
+        "rdb_last_cow_size": 0,
+        "rdb_last_load_keys_expired": saves.expired_keys,
+        "rdb_last_load_keys_loaded": saves.loaded_keys,
+        "aof_enabled": u8::from(aof_on),
+        "aof_rewrite_in_progress": u8::from(saves.is_rewrite),
+        "aof_rewrite_scheduled": u8::from(saves.rewrite_scheduled),
+        "aof_last_rewrite_time_sec": saves.rewrite_took_s.unwrap_or(-1),
+        "aof_current_rewrite_time_sec": if saves.is_rewrite { now_s - saves.began_s } else { -1 },
+        "aof_last_bgrewrite_status": if saves.rewrite_failed { "err" } else { "ok" },
+        "aof_rewrites": saves.rewrites,
+        "aof_rewrites_consecutive_failures": 0,
+        "aof_last_write_status": if engine.saves.aof_error().is_some() { "err" } else { "ok" },
+        "aof_last_cow_size": 0,
+        "module_fork_in_progress": 0,
+        "module_fork_last_cow_size": 0,
+    );
+    let backup = &saves.backup;
+    fields!(out,
+        "backup_enabled": u8::from(backup.enabled),
+        "backup_in_progress": u8::from(backup.in_progress),
+        "backup_last_time": backup.last_s,
+        "backup_last_status": if backup.error.is_empty() { "ok" } else { "err" },
+        "backup_last_error": backup.error,
+        "backup_last_size": backup.last_bytes,
+        "backup_last_url": backup.last_url,
+        "backup_next_time": backup.next_s,
+    );
+    if aof_on {
+        fields!(out,
+            "aof_current_size": aof_bytes,
+            "aof_base_size": aof_base_bytes,
+            "aof_pending_rewrite": 0,
+            "aof_buffer_length": 0,
+            "aof_pending_bio_fsync": 0,
+            "aof_delayed_fsync": 0,
+        );
+    }
+    if let Some(progress) = engine.loading.progress() {
+        fields!(out,
+            "loading_start_time": progress.began_s,
+            "loading_total_bytes": progress.total_bytes,
+            "loading_rdb_used_mem": progress.used_memory,
+            "loading_loaded_bytes": progress.loaded_bytes,
+            "loading_loaded_perc": format!("{:.2}", progress.percent()),
+            "loading_eta_seconds": progress.eta_s(now_s),
+        );
+    }
+}
+
+pub(super) fn replication(numbers: &Numbers<'_>, out: &mut String) {
+    let engine = numbers.cx.engine;
+    let replicas = engine.replicas.all();
+    let (start, end) = (engine.log.start(), engine.log.end());
+    let now_ms = numbers.cx.worker.now.unix_ms;
+    out.push_str("# Replication\r\n");
+    match engine.primary_link.primary() {
+        Some(primary) => primary_link(numbers, &primary, out),
+        None => out.push_str("role:master\r\n"),
+    }
+    fields!(out, "connected_slaves": replicas.len(),);
+    let settings = &numbers.cx.runtime().settings;
+    if settings.min_replicas > 0 {
+        let since = now_ms - settings.min_replicas_lag_ms;
+        let good = replicas.iter().filter(|replica| replica.is_good(since)).count();
+        fields!(out, "min_slaves_good_slaves": good,);
+    }
+    for (at, replica) in replicas.iter().enumerate() {
+        let lag_ms = now_ms - replica.acknowledged_ms.load(Ordering::Relaxed);
+        let state = replica.state();
+        // Writing to a string cannot fail.
+        let _ = write!(
+            out,
+            "slave{at}:ip={},port={},state={state},offset={},lag={}",
+            replica.ip,
+            replica.port.load(Ordering::Relaxed),
+            replica.acknowledged.load(Ordering::Relaxed),
+            lag_ms / 1000,
+        );
+        out.push_str(if settings.compat == Compat::Valkey9 { ",type=replica\r\n" } else { "\r\n" });
+    }
+    let history = engine.replicas.history();
+    let (before, until) = match history.before {
+        Some((id, until)) => (id, until as i64 + 1),
+        None => ("0".repeat(40), -1),
+    };
+    if settings.compat == Compat::Valkey9 {
+        let waiting = replicas.iter().filter(|r| !r.online.load(Ordering::Relaxed)).count();
+        fields!(out, "replicas_waiting_psync": waiting,);
+    }
+    fields!(out,
+        "master_failover_state": engine.failover.name(),
+        "master_replid": history.id,
+        "master_replid2": before,
+        "master_repl_offset": end,
+        "second_repl_offset": until,
+        "repl_backlog_active": u8::from(engine.log.is_kept()),
+        "repl_backlog_size": engine.log.limit(),
+        "repl_backlog_first_byte_offset": if engine.log.is_kept() { start + 1 } else { 0 },
+        "repl_backlog_histlen": end - start,
+    );
+}
+
+/// Writes the INFO fields that describe the link to the primary.
+fn primary_link(numbers: &Numbers<'_>, primary: &Primary, out: &mut String) {
+    let engine = numbers.cx.engine;
+    let now_ms = numbers.cx.worker.now.unix_ms;
+    let (view, replica) = (engine.primary_link.view(), &numbers.cx.runtime().settings.replica);
+    let up = view.state == LinkState::Connected;
+    // Sentinels promote the replica with the highest offset, which must not be an emptied one.
+    let applied = if view.freshness == Freshness::Unrelated { 0 } else { engine.log.end() };
+    let received = if up { view.received } else { applied };
+    fields!(out,
+        "role": "slave",
+        "master_host": primary.host,
+        "master_port": primary.port,
+        "master_link_status": if up { "up" } else { "down" },
+        "master_last_io_seconds_ago": if up { (now_ms - view.last_io_ms).max(0) / 1000 } else { -1 },
+        "master_sync_in_progress": u8::from(view.state == LinkState::Sync),
+        "slave_read_repl_offset": received,
+        "slave_repl_offset": applied,
+    );
+    if let Some(incoming) = view.incoming {
+        let total = incoming.total_bytes.unwrap_or(0);
+        let percent = 100.0 * incoming.read_bytes as f64 / total.max(1) as f64;
+        fields!(out,
+            "master_sync_total_bytes": total,
+            "master_sync_read_bytes": incoming.read_bytes,
+            "master_sync_left_bytes": total as i64 - incoming.read_bytes as i64,
+            "master_sync_perc": format!("{:.2}", if total > 0 { percent } else { 0.0 }),
+            "master_sync_last_io_seconds_ago": (now_ms - view.last_io_ms).max(0) / 1000,
+        );
+    }
+    if !up {
+        let since = if view.down_since_ms > 0 { (now_ms - view.down_since_ms) / 1000 } else { -1 };
+        fields!(out, "master_link_down_since_seconds": since,);
+    }
+    if gate::disk_error(numbers.cx).is_some() {
+        // Unlike a primary, a replica keeps applying writes, so its copy on disk becomes stale.
+        let why = engine.saves.aof_error().unwrap_or("the last snapshot failed".to_owned());
+        fields!(out, "replica_disk_error": why,);
+    }
+    fields!(out,
+        "slave_priority": replica.priority,
+        "slave_read_only": u8::from(replica.read_only),
+        "replica_announced": u8::from(replica.announced),
+    );
+}
