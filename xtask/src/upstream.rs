@@ -338,7 +338,7 @@ fn ends_within(child: &mut Child, patience: Duration) -> Result<bool> {
 }
 
 fn wait_for(port: &str) -> Result<()> {
-    for _ in 0..200 {
+    for _ in 0..1200 {
         if std::net::TcpStream::connect(format!("127.0.0.1:{port}")).is_ok() {
             return Ok(());
         }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Folder, Program, Server, Value};
 
 /// Values of every type and form, with and without expiry, in two databases.
@@ -315,17 +316,17 @@ fn writes_stop_while_snapshots_fail() {
     client.cmd(&["SET", "k", "v"]);
     std::fs::create_dir(folder.join("dump.rdb")).unwrap();
     client.cmd(&["BGSAVE"]);
-    while info(&mut client, "rdb_last_bgsave_status") != "err" {
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    wait_until("the status is err", || {
+        (info(&mut client, "rdb_last_bgsave_status") == "err").then_some(())
+    });
     let Value::Error(text) = client.cmd(&["SET", "k", "w"]) else { panic!("refused") };
     assert!(text.starts_with(b"MISCONF "), "{}", String::from_utf8_lossy(&text));
     assert_eq!(client.cmd(&["GET", "k"]), Value::Bulk(b"v".to_vec()));
     std::fs::remove_dir(folder.join("dump.rdb")).unwrap();
-    client.cmd(&["BGSAVE"]);
-    while info(&mut client, "rdb_last_bgsave_status") != "ok" {
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    wait_until("the next save starts", || client.cmd(&["BGSAVE"]).error().is_none().then_some(()));
+    wait_until("the status is ok", || {
+        (info(&mut client, "rdb_last_bgsave_status") == "ok").then_some(())
+    });
     assert_eq!(client.cmd(&["SET", "k", "w"]), Value::Status(b"OK".to_vec()));
 }
 

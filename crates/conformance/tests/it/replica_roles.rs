@@ -14,7 +14,8 @@ use crate::{PrintSeed, seed};
 fn promotion_needs_no_snapshot() {
     let seed = seed();
     let _print = PrintSeed(seed);
-    let old = ochre(&["--compat", "redis-7.0"]);
+    // A PING after the promotion would make the histories differ.
+    let old = ochre(&["--compat", "redis-7.0", "--repl-ping-replica-period", "3600"]);
     let (heir, sibling) = (ochre(&["--compat", "redis-7.0"]), ochre(&[]));
     let redis = debug(&Program::Redis7, &[]);
     let (mut a, mut b) = (old.client(), heir.client());
@@ -63,6 +64,9 @@ fn a_primary_hands_over() {
         write(&mut a, 7, 100);
         follow(&mut b, &primary);
         same(&mut a, &mut [&mut b]);
+        wait_until("the replica is online", || {
+            a.info("replication", "slave0").contains("state=online").then_some(())
+        });
         let port = replica.port().to_string();
         let wrong = refusal(&a.cmd(&["FAILOVER", "TO", "127.0.0.1", "1"]));
         assert_eq!(wrong, "ERR FAILOVER target HOST and PORT is not a replica.");
@@ -105,12 +109,12 @@ fn a_failover_is_given_up() {
     wait_until("the script runs", || matches!(ask(&["PING"]), Some(Value::Error(_))).then_some(()));
     a.cmd(&["SET", "k", "w"]);
     assert_eq!(a.shown("FAILOVER TIMEOUT 300"), "OK");
-    assert_eq!(refusal(&a.cmd(&["FAILOVER"])), "ERR FAILOVER already in progress.");
-    assert_eq!(a.info("replication", "master_failover_state"), "waiting-for-sync");
     // The write is paused until the failover times out.
     assert_eq!(a.cmd(&["SET", "k", "x"]), Value::Status(b"OK".to_vec()));
     assert_eq!(a.info("replication", "master_failover_state"), "no-failover");
     assert_eq!(a.shown("FAILOVER TIMEOUT 100000"), "OK");
+    assert_eq!(refusal(&a.cmd(&["FAILOVER"])), "ERR FAILOVER already in progress.");
+    assert_eq!(a.info("replication", "master_failover_state"), "waiting-for-sync");
     assert_eq!(a.shown("FAILOVER ABORT"), "OK");
     assert_eq!(a.cmd(&["SET", "k", "y"]), Value::Status(b"OK".to_vec()));
     wait_until("the script is ended", || {
@@ -176,13 +180,14 @@ fn roles_change_under_load() {
     let mut control: Vec<Client> = servers.iter().map(Server::client).collect();
     follow(&mut control[1], &servers[0]);
     await_link(&mut control[1]);
-    let over = std::sync::atomic::AtomicBool::new(false);
     std::thread::scope(|scope| {
+        // The writers stop when this is dropped, also by a panic.
+        let running = std::sync::Arc::new(());
         for (at, server) in servers.iter().enumerate() {
-            let (over, mut client) = (&over, server.client());
+            let (running, mut client) = (std::sync::Arc::downgrade(&running), server.client());
             scope.spawn(move || {
                 let mut commands = Commands::new(WRITES, seed ^ at as u64);
-                while !over.load(std::sync::atomic::Ordering::Relaxed) {
+                while running.strong_count() > 0 {
                     // Refused while the server is a replica.
                     client.cmd(&commands.next_command());
                 }
@@ -195,7 +200,6 @@ fn roles_change_under_load() {
             follow(&mut control[old], &servers[new]);
             await_link(&mut control[old]);
         }
-        over.store(true, std::sync::atomic::Ordering::Relaxed);
     });
     let [a, b] = &mut control[..] else { panic!("two") };
     same(a, &mut [b]);

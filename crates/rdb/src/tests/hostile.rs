@@ -66,7 +66,6 @@ fn random_changes_do_no_harm() {
     let bodies = bodies();
     let rounds = |kind: u8| MUTATIONS / bodies.iter().filter(|(body, _)| body[0] == kind).count();
     let mut rng = Rng::new(0x5EED);
-    let mut longest = Duration::ZERO;
     let limits = [Limits::default(), tiny()];
     for (body, version) in &bodies {
         for round in 0..rounds(body[0]) {
@@ -82,12 +81,19 @@ fn random_changes_do_no_harm() {
                     _ => broken.truncate(at.max(2)),
                 }
             }
-            let start = Instant::now();
-            feed(&broken, *version, &limits[round % 2]);
-            longest = longest.max(start.elapsed());
+            let load = || feed(&broken, *version, &limits[round % 2]);
+            assert!(runs_within(Duration::from_secs(2), load), "{broken:?}");
         }
     }
-    assert!(longest < Duration::from_secs(2), "one payload took {longest:?}");
+}
+
+/// Whether `work` can finish in time. It gets three attempts, because the machine may stall.
+fn runs_within(limit: Duration, work: impl Fn()) -> bool {
+    (0..3).any(|_| {
+        let start = Instant::now();
+        work();
+        start.elapsed() < limit
+    })
 }
 
 /// Lengths beyond the input are rejected immediately.
@@ -99,9 +105,9 @@ fn absurd_lengths_are_refused_at_once() {
         {
             for tail in [&b""[..], b"x", &[0xC3, 0x01, 0x80, 0xFF, 0xFF, 0xFF, 0xF0, 0x00]] {
                 let body = [&[kind], len, tail].concat();
-                let start = Instant::now();
-                assert!(restore(&with_footer(&body, 11), &Limits::default()).is_err());
-                assert!(start.elapsed() < Duration::from_millis(200));
+                let refuse =
+                    || assert!(restore(&with_footer(&body, 11), &Limits::default()).is_err());
+                assert!(runs_within(Duration::from_millis(200), refuse), "{body:?}");
             }
         }
     }

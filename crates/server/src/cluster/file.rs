@@ -20,7 +20,15 @@ pub(super) struct NodesFile {
     /// The file at `path` is synced but not yet linked as the fallback.
     is_synced: bool,
     /// The lock file, which stays locked while it is open.
-    _lock: File,
+    lock: File,
+}
+
+impl Drop for NodesFile {
+    fn drop(&mut self) {
+        // A child process shares the descriptor until it calls exec, which would keep the lock.
+        // If this fails, the lock ends with the last descriptor.
+        drop(self.lock.unlock());
+    }
 }
 
 /// Appends `suffix` to the file name.
@@ -57,7 +65,7 @@ impl NodesFile {
         {
             text = Some(older);
         }
-        Ok((Self { path: path.to_owned(), is_synced: true, _lock: lock }, text))
+        Ok((Self { path: path.to_owned(), is_synced: true, lock }, text))
     }
 
     /// Replaces the contents, durably if `is_promise` is set.
