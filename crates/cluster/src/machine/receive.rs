@@ -55,7 +55,7 @@ impl Machine {
     /// Handles a message with a light header. Its sender is the connection's node.
     fn light(&mut self, id: LinkId, body: Body) {
         let Some(link) = self.links.get(&id) else { return };
-        if link.sender.is_none() {
+        if link.sender.is_none() && link.node.is_none() {
             self.log(
                 Level::Verbose,
                 "Closing a connection to the cluster bus: its first message does not name the sender".into(),

@@ -95,6 +95,7 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
                 if engine.primary_link.is_on() {
                     replication::promote(engine);
                     engine.send_to_all(|| Message::Wake);
+                    report_foreign_keys(engine);
                 }
             }
             Job::DropAll(now) => apply::empty(engine, &LazyFree::inline(), now, false),
@@ -183,12 +184,7 @@ impl Server for NodeData {
 /// Schedules the deletion of loaded keys whose slots belong to other shards, as Valkey does. They
 /// remain from an interrupted migration, and would reappear if the slot moved here key by key.
 pub fn drop_foreign_keys(engine: &Engine) {
-    let view = engine.cluster.handle().map(|handle| handle.view());
-    let Some(view) = view.filter(|view| !view.me().is_replica) else { return };
-    let has_keys = |&slot: &u16| {
-        !visit_slot(engine, slot, |shard| shard.dbs().all(|(_, db)| db.slot_len(slot) == 0))
-    };
-    let slots: Vec<u16> = view.elsewhere.iter().filter(has_keys).collect();
+    let slots = foreign_slots(engine);
     if !slots.is_empty() {
         engine.host.log(&format!(
             "Deleting the loaded keys of {} slots that other nodes own",
@@ -196,6 +192,32 @@ pub fn drop_foreign_keys(engine: &Engine) {
         ));
         engine.cluster.leaving().extend(slots);
     }
+}
+
+/// Logs the hidden keys that a promoted replica holds. They are not deleted: if the former primary
+/// claimed their slots just before it failed, they are the only copy.
+fn report_foreign_keys(engine: &Engine) {
+    let slots = foreign_slots(engine);
+    let runs = slots.chunk_by(|slot, next| slot + 1 == *next);
+    let ranges: Vec<String> =
+        runs.map(|run| format!("{}-{}", run[0], run[run.len() - 1])).collect();
+    if !ranges.is_empty() {
+        engine.host.log(&format!(
+            "This node holds hidden keys, probably from an interrupted migration. Delete them with \
+             CLUSTER FLUSHSLOT if another node serves their slots: {}",
+            ranges.join(" ")
+        ));
+    }
+}
+
+/// The slots of other shards in which this primary has keys, ascending.
+fn foreign_slots(engine: &Engine) -> Vec<u16> {
+    let view = engine.cluster.handle().map(|handle| handle.view());
+    let Some(view) = view.filter(|view| !view.me().is_replica) else { return Vec::new() };
+    let has_keys = |&slot: &u16| {
+        !visit_slot(engine, slot, |shard| shard.dbs().all(|(_, db)| db.slot_len(slot) == 0))
+    };
+    view.elsewhere.iter().filter(has_keys).collect()
 }
 
 /// Deletes some keys of slots that other nodes own now; true if more are left. Called by event loop 0.
@@ -233,7 +255,10 @@ pub(crate) fn purge(cx: &mut Context<'_>, slot: u16) {
             let shard = held.shard_mut(at.hash);
             while !delete_some(engine, &worker.bin, shard, slot, &mut worker.work.effects) {}
         }
-        None => while !visit_slot(engine, slot, |shard| drop_keys(engine, worker, shard, slot)) {},
+        None => {
+            while !visit_slot(engine, slot, |shard| drop_keys(engine, worker, shard, slot)) {}
+            worker.work.logged_to = engine.log.end();
+        }
     }
 }
 

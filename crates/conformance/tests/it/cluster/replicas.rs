@@ -185,6 +185,22 @@ fn a_restart_deletes_the_keys_of_an_interrupted_import() {
 }
 
 #[test]
+fn a_promoted_replica_reports_the_keys_of_an_interrupted_import() {
+    let mut cluster = Cluster::start(&[&Ochre; 3], 2);
+    cluster.0[1].ok("SET foo 1");
+    cluster.0[1].ok("DEBUG SLOTMIGRATION PREVENT-PAUSE 1");
+    begin(&cluster, "12182 12182", 1, 0);
+    let count = |node: &Node| node.client().shown("CLUSTER COUNTKEYSINSLOT 12182");
+    eventually("the replica has the key", || count(&cluster.0[2]) == "(int) 1");
+    cluster.0[0].kill();
+    let replica = &cluster.0[2];
+    replica.ok("CLUSTER FAILOVER TAKEOVER");
+    eventually("the slot is logged", || replica.log().contains("their slots: 12182-12182"));
+    replica.ok("CLUSTER FLUSHSLOT 12182");
+    assert_eq!([count(replica), count(&cluster.0[1])], ["(int) 0", "(int) 1"]);
+}
+
+#[test]
 fn setslot_waits_for_a_slow_reader_on_the_replica() {
     let cluster = Cluster::start(&[&Ochre; 2], 1);
     let (primary, replica) = (&cluster.0[0], &cluster.0[1]);
