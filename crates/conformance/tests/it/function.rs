@@ -1,6 +1,7 @@
 //! FUNCTION and FCALL, side by side with redis-server 7.0.15.
 
 use crate::redis7_pair;
+use crate::replica::{follow, ochre, same};
 use ochre_testkit::oracle::{Norm, Resp};
 use ochre_testkit::{Server, Value};
 
@@ -173,5 +174,42 @@ fn all_loops_have_the_library() {
         for client in &mut clients {
             assert_eq!(client.cmd(&["FCALL", "f", "0"]), Value::Integer(round as i64));
         }
+    }
+}
+
+#[test]
+fn wait_covers_a_change_of_the_libraries() {
+    let (primary, replica) = (ochre(&[]), ochre(&[]));
+    let (mut a, mut b) = (primary.client(), replica.client());
+    follow(&mut b, &primary);
+    a.line("SET k v");
+    same(&mut a, &mut [&mut b]);
+    assert_eq!(a.integer("WAIT 1 20000"), 1);
+    assert_eq!(b.shown("CLIENT PAUSE 60000 WRITE"), "OK");
+    assert_eq!(a.cmd(&["FUNCTION", "LOAD", &load(FUNCTIONS)]).error(), None);
+    assert_eq!(a.integer("WAIT 1 100"), 0);
+    b.line("CLIENT UNPAUSE");
+    assert_eq!(a.integer("WAIT 1 20000"), 1);
+    assert_eq!(b.line("FUNCTION LIST"), a.line("FUNCTION LIST"));
+}
+
+/// SHUTDOWN and FAILOVER stop writes in the same way, and would lose such a library.
+#[test]
+fn a_slow_load_does_not_end_during_a_pause() {
+    let server = ochre(&["--io-threads", "2"]);
+    let (mut loader, mut admin) = (server.client(), server.client());
+    let code = load(&format!("for i = 1, 2000000 do end {FUNCTIONS}"));
+    for delay in 0..6 {
+        loader.send(&["FUNCTION", "LOAD", &code]);
+        std::thread::sleep(std::time::Duration::from_millis(delay));
+        assert_eq!(admin.shown("CLIENT PAUSE 60000 WRITE"), "OK");
+        // This waits for writes that already hold their locks.
+        admin.line("KEYS *");
+        let paused = admin.line("FUNCTION LIST");
+        std::thread::sleep(std::time::Duration::from_millis(150));
+        assert_eq!(admin.line("FUNCTION LIST"), paused);
+        admin.line("CLIENT UNPAUSE");
+        loader.reply();
+        admin.line("FUNCTION FLUSH");
     }
 }

@@ -12,17 +12,21 @@ use ochre_base::glob;
 use ochre_command::args::is;
 use ochre_command::spec::{Categories, Flags, Group};
 use ochre_command::{ReplyError, Result};
-use ochre_script::store::{FunctionFacts, Library};
+use ochre_script::store::{FunctionFacts, Libraries, Library};
 use ochre_script::{dump, shebang};
+use smallvec::smallvec;
 
 use crate::commands::help;
 use crate::commands::scripting::{ANY_KEYS, ANY_KEYS_RO, RUNS, RUNS_RO, split_keys};
 use crate::commands::table::SessionRow;
 use crate::context::{Context, SessionFn};
+use crate::request::lockplan::Plan;
 use crate::request::script::local::{self, Local};
 use crate::request::script::running::{self, Call};
+use crate::request::{detach, gate};
 use crate::state::registry::Row;
 use crate::state::scripts::Kind;
+use crate::worker::PutBack;
 
 const COST: &str = "Depends on the function that is executed.";
 
@@ -61,13 +65,16 @@ const fn sub(
         .docs("7.0.0", summary, complexity, syntax)
 }
 
+/// Flags of the subcommands that change libraries. A transaction takes all locks for them.
+const CHANGES: Flags = Flags::WRITE.union(Flags::WALKS_SHARDS);
+
 const ALL: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
 
 const FUNCTION: &[SessionRow] = &[
     sub(
         "delete",
         3,
-        Flags::WRITE,
+        CHANGES,
         delete,
         ("Deletes a library with its functions.", "O(1)", "library-name"),
     )
@@ -82,7 +89,7 @@ const FUNCTION: &[SessionRow] = &[
     sub(
         "flush",
         -2,
-        Flags::WRITE,
+        CHANGES,
         flush,
         (
             "Deletes all libraries.",
@@ -109,7 +116,7 @@ const FUNCTION: &[SessionRow] = &[
     sub(
         "load",
         -3,
-        Flags::WRITE.union(Flags::DENYOOM),
+        CHANGES.union(Flags::DENYOOM),
         load,
         (
             "Makes a library.",
@@ -121,7 +128,7 @@ const FUNCTION: &[SessionRow] = &[
     sub(
         "restore",
         -3,
-        Flags::WRITE.union(Flags::DENYOOM),
+        CHANGES.union(Flags::DENYOOM),
         restore,
         (
             "Makes the libraries of a payload.",
@@ -181,6 +188,31 @@ fn build(local: &Local, source: &[u8]) -> Result<Library> {
     Ok(Library { name, code: source.to_vec(), functions })
 }
 
+/// Changes the libraries and logs the command. Returns false if the command was put back instead.
+///
+/// A client holds the lock of shard 0 for both steps, as if the libraries were a key. So the log has
+/// the order of the changes, and a change lies wholly before or after a snapshot or a pause.
+fn commit(
+    cx: &mut Context<'_>,
+    args: &[&[u8]],
+    change: impl FnOnce(&mut Libraries) -> Result,
+) -> Result<bool> {
+    let _locked;
+    if cx.held.is_none() && !cx.worker.must_obey() {
+        let Some(locked) = detach::lock(cx, &Plan::Set(smallvec![0]), |_| None) else {
+            return Ok(false);
+        };
+        _locked = locked;
+        if gate::is_outdated(cx) {
+            cx.worker.put_back = Some(PutBack::Outdated);
+            return Ok(false);
+        }
+    }
+    cx.engine.scripts.change_libraries(change)?;
+    running::log_command(cx, args);
+    Ok(true)
+}
+
 fn load(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let Some((&source, options)) = args[2..].split_last() else {
         return Err(ReplyError::fixed("ERR Function code is missing"));
@@ -199,22 +231,20 @@ fn load(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         return Err(ReplyError::new(format!("ERR Library '{name}' already exists")));
     }
     let library = local::with(cx, |local, _| build(local, source))?;
-    let scripts = &cx.engine.scripts;
-    scripts
-        .change_libraries(|libraries| libraries.add(library, replace))
-        .map_err(ReplyError::new)?;
-    running::log_command(cx, args);
-    cx.reply().bulk(name);
+    if commit(cx, args, |libraries| libraries.add(library, replace).map_err(ReplyError::new))? {
+        cx.reply().bulk(name);
+    }
     Ok(())
 }
 
 fn delete(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let name = String::from_utf8_lossy(args[2]);
-    if !cx.engine.scripts.change_libraries(|libraries| libraries.remove(&name)) {
-        return Err(ReplyError::fixed("ERR Library not found"));
+    let change = |libraries: &mut Libraries| {
+        libraries.remove(&name).then_some(()).ok_or(ReplyError::fixed("ERR Library not found"))
+    };
+    if commit(cx, args, change)? {
+        cx.reply().ok();
     }
-    running::log_command(cx, args);
-    cx.reply().ok();
     Ok(())
 }
 
@@ -230,9 +260,13 @@ fn flush(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         }
         _ => return Err(ReplyError::fixed("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")),
     }
-    cx.engine.scripts.change_libraries(|libraries| libraries.clear());
-    running::log_command(cx, args);
-    cx.reply().ok();
+    let change = |libraries: &mut Libraries| {
+        libraries.clear();
+        Ok(())
+    };
+    if commit(cx, args, change)? {
+        cx.reply().ok();
+    }
     Ok(())
 }
 
@@ -380,8 +414,8 @@ fn restore(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         codes.iter().map(|code| build(local, code)).collect::<Result<_>>()
     })?;
     // For atomicity, conflicts are first checked on a copy of the names.
-    cx.engine.scripts.change_libraries(|libraries| {
-        let mut trial = ochre_script::store::Libraries::default();
+    let change = |libraries: &mut Libraries| {
+        let mut trial = Libraries::default();
         if policy != Policy::Flush {
             for library in libraries.iter() {
                 trial.add(copy_of(library), false).map_err(ReplyError::new)?;
@@ -393,9 +427,10 @@ fn restore(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         trial.epoch = libraries.epoch + 1;
         *libraries = trial;
         Ok(())
-    })?;
-    running::log_command(cx, args);
-    cx.reply().ok();
+    };
+    if commit(cx, args, change)? {
+        cx.reply().ok();
+    }
     Ok(())
 }
 
