@@ -20,6 +20,9 @@ pub trait Host: Send + Sync {
     /// A reading of the monotonic clock in nanoseconds, cheap enough for every command.
     fn ticks_ns(&self) -> u64;
 
+    /// The wall clock in Unix seconds. Commands use their event loop's cached time instead.
+    fn unix_s(&self) -> i64;
+
     /// Applies changed directives: ports, addresses, the log. On failure nothing is changed, and
     /// the first directive that cannot be applied is named with the reason.
     fn apply(&self, settings: &Settings, changed: &[Id]) -> Result<(), (Id, String)>;
@@ -58,7 +61,7 @@ pub trait Host: Send + Sync {
 
     /// Writes the replication log to the AOF, and syncs as `appendfsync` requires before a reply.
     /// No lock is held.
-    fn write_log(&self, engine: &Engine, settings: &Settings, now_s: i64);
+    fn write_log(&self, engine: &Engine, settings: &Settings);
 
     /// Rewrites the AOF on a background thread. The caller must have claimed the rewrite with
     /// `SnapshotStatus::begin_rewrite`.

@@ -258,11 +258,7 @@ impl Connection {
             if self.output.pending() > WRITE_AT {
                 if !self.stuck {
                     // Write the AOF before sending any reply.
-                    engine.host.write_log(
-                        engine,
-                        &worker.runtime.settings,
-                        worker.now.unix_ms / 1000,
-                    );
+                    engine.host.write_log(engine, &worker.runtime.settings);
                     self.flush(traffic)?;
                 }
                 if self.over_hard_limit(worker) {

@@ -11,12 +11,14 @@
 //! - [`read_ahead`]: batched key prefetch across ready clients;
 //! - [`waiting`]: blocked and paused clients;
 //! - [`hand_off`]: takeover by another thread during a slow command;
+//! - [`periodic`]: statistics, maintenance and saves;
 //! - [`push`]: push messages;
 //! - [`limits`]: client memory limits and timeouts.
 
 mod accept;
 mod hand_off;
 mod limits;
+mod periodic;
 mod push;
 mod read_ahead;
 mod replicas;
@@ -30,7 +32,6 @@ use std::time::Duration;
 
 use mio::{Events, Poll, Registry, Token, Waker};
 use ochre_base::desk::Owner;
-use ochre_engine::actions::{failover, shutdown, tracking};
 use ochre_engine::engine::Engine;
 use ochre_engine::request::delivery::{self, Unblocked};
 use ochre_engine::state::clients::ClientInfo;
@@ -47,7 +48,6 @@ use crate::listening::{FIRST_TOKEN, Listening};
 use crate::maintenance::Maintenance;
 use crate::oom_score::OomScore;
 use crate::persist::aof::Aof;
-use crate::persist::save;
 
 pub(crate) use self::accept::Intake;
 pub(crate) use self::hand_off::Crew;
@@ -58,8 +58,6 @@ const WAKER: Token = Token(usize::MAX);
 const EVENTS: usize = 256;
 /// Time allowed at shutdown for clients to read their pending replies.
 const FAREWELL: Duration = Duration::from_millis(500);
-/// Tracked keys evicted per step when the tracking tables are full.
-const TRACKED_KEYS: usize = 10_000;
 /// Time between two inspections of all clients, in milliseconds.
 const INSPECTION_MS: i64 = 1000;
 /// Poll timeout in milliseconds while another thread runs this loop's keyspace maintenance.
@@ -388,8 +386,7 @@ impl EventLoop {
 
     /// Writes this iteration's changes to the AOF, before replies are sent.
     fn write_log(&self) {
-        let now_s = self.worker.now.unix_ms / 1000;
-        self.shared.aof.end_iteration(self.engine, &self.worker.runtime.settings, now_s);
+        self.shared.aof.end_iteration(self.engine, &self.worker.runtime.settings);
     }
 
     fn begin_iteration(&mut self) {
@@ -592,95 +589,5 @@ impl EventLoop {
             Message::DateChanged(_told) => self.worker.now = self.shared.clock.now(),
             Message::Wake => self.resume_paused(),
         }
-    }
-
-    fn end_iteration(&mut self, began_ns: u64) {
-        let now_ms = self.worker.now.unix_ms;
-        let rests = self.engine.cron_paused.load(Ordering::Relaxed);
-        if !rests && now_ms - self.io.inspected_ms >= INSPECTION_MS {
-            self.io.inspected_ms = now_ms;
-            self.inspect_clients();
-            self.tend_replicas();
-            if self.worker.index == 0 {
-                self.engine.measure(self.worker.now.mono_us);
-                let tls = &self.worker.runtime.settings.tls;
-                self.shared.listening.tls.reload_when_due(tls, now_ms);
-                self.ping_replicas();
-            }
-        }
-        self.watch_memory();
-        self.count_traffic();
-        let mut stats = self.engine.stats(self.worker.index);
-        stats.cycles += 1;
-        stats.cycle_us += (self.shared.clock.ticks_ns() - began_ns) / 1000;
-    }
-
-    /// Runs keyspace maintenance if it is due.
-    fn work_on_data(&mut self) {
-        let (engine, worker) = (self.engine, &self.worker);
-        let Some(maintenance) = &self.io.maintenance else { return };
-        let ends = engine.failover.is_on() || engine.shutdown.is_on();
-        if maintenance.is_due(worker, &self.shared.clock) || (worker.index == 0 && ends) {
-            self.work_aside(keep_data);
-        }
-    }
-
-    fn count_traffic(&mut self) {
-        let traffic = std::mem::take(&mut self.traffic);
-        let mut stats = self.engine.stats(self.worker.index);
-        stats.reads += traffic.reads;
-        stats.net_in += traffic.net_in;
-        stats.writes += traffic.writes;
-        stats.net_out += traffic.net_out;
-    }
-}
-
-/// One step of keyspace maintenance. Loop 0 also runs the server-wide periodic tasks.
-fn keep_data(maintenance: &mut Maintenance, hands: &mut Hands<'_>) {
-    let Hands { engine, shared, worker, .. } = hands;
-    // No expiry, eviction or saving while loading.
-    let loading = engine.loading.is_on();
-    maintenance.run(engine, worker, &shared.clock);
-    let now_ms = worker.now.unix_ms;
-    if worker.index != 0 {
-        return;
-    }
-    if engine.failover.is_on() {
-        failover::tick(engine, now_ms);
-    }
-    if engine.shutdown.is_on() {
-        shutdown::tick(engine, now_ms);
-    }
-    if engine.cron_paused.load(Ordering::Relaxed) || !maintenance.files_are_due(now_ms) {
-        return;
-    }
-    if !loading {
-        keep_aof(engine, shared, worker);
-    }
-    replicas::keep_log(engine, shared, worker);
-    if !loading && save::when_due(engine, now_ms / 1000) {
-        // A failure is logged, shown in INFO and retried later.
-        drop(engine.host.save_in_background(engine, false));
-    }
-    let max = worker.runtime.settings.tracking_table_max_keys;
-    if max > 0 {
-        tracking::trim(engine, max, TRACKED_KEYS);
-    }
-}
-
-/// About once a second: switches the append-only file on or off as configured, and rewrites it when that is due.
-fn keep_aof(engine: &'static Engine, shared: &Shared, worker: &Worker) {
-    let (settings, aof) = (&worker.runtime.settings, &shared.aof);
-    if aof.is_on() && !settings.append_only {
-        aof.finish(engine, worker.now.unix_ms / 1000);
-        aof.switch_off(engine);
-        return;
-    }
-    let wanted = (settings.append_only && !aof.is_on())
-        || engine.saves.state().rewrite_scheduled
-        || aof.is_rewrite_due(settings);
-    if wanted && engine.saves.begin_rewrite(worker.now.unix_ms / 1000) {
-        // A failure is logged, shown in INFO and retried later.
-        drop(engine.host.rewrite_aof(engine));
     }
 }

@@ -7,6 +7,7 @@
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use ochre_cluster::NodeId;
@@ -53,6 +54,8 @@ pub(crate) struct Process {
     loops: usize,
     /// Memory in use just after startup, in bytes.
     startup_memory: usize,
+    /// Whether the start has loaded the data.
+    pub(crate) has_loaded: AtomicBool,
     /// Directory in use; `dir` may change it.
     folder: Mutex<PathBuf>,
     /// The service manager that started the process.
@@ -107,6 +110,7 @@ impl Process {
             fixed,
             loops: settings.io_threads.max(1),
             startup_memory: ochre_base::memory::used(),
+            has_loaded: AtomicBool::new(false),
             folder: Mutex::new(settings.dir.clone()),
             manager: manager.clone(),
         }
@@ -141,17 +145,25 @@ impl Process {
     fn switch_aof(&self, engine: &'static Engine, on: bool) {
         let now_s = self.clock.now().unix_ms / 1000;
         if !on {
-            self.aof.finish(engine, now_s);
             self.aof.switch_off(engine);
-            if engine.saves.cancel_rewrite() {
-                log::notice("Killing the running AOF rewrite (a thread, not a child process)");
-            }
         } else if !self.aof.is_on() && engine.saves.begin_rewrite(now_s) {
             // A failure is in the log and in INFO; the loop's periodic work tries again.
             drop(self.start_rewrite(engine, After::Written));
         } else if !self.aof.is_on() && !engine.saves.state().is_rewrite {
             engine.saves.change(|state| state.rewrite_scheduled = true);
         }
+    }
+
+    /// Brings the AOF up to date before shutdown. Returns false if that fails.
+    fn complete_aof(&self, engine: &'static Engine) -> bool {
+        if !engine.runtime().0.settings.append_only || engine.loading.is_on() {
+            return true;
+        }
+        // The AOF is off for up to a second after a full synchronization.
+        if !self.aof.is_on() && engine.saves.begin_rewrite(self.unix_s()) {
+            self.aof.rewrite(engine, After::Written, &|| self.clock.now());
+        }
+        self.aof.finish(engine)
     }
 
     fn start_rewrite(&self, engine: &'static Engine, after: After) -> io::Result<()> {
@@ -349,6 +361,10 @@ impl Host for Process {
         text_file::read(path)
     }
 
+    fn unix_s(&self) -> i64 {
+        self.clock.now().unix_ms / 1000
+    }
+
     fn facts(&self) -> Facts {
         Facts {
             port: self.listening.port(),
@@ -373,10 +389,18 @@ impl Host for Process {
     }
 
     fn save_before_end(&self, engine: &'static Engine, how: LastSave) -> bool {
+        if !self.has_loaded.load(Ordering::Acquire) {
+            // The empty keyspace must not replace the files that are about to be loaded.
+            return true;
+        }
         if self.aof.writes_first(engine) {
             // Acknowledged writes are not on disk until the initial AOF exists.
             log::warning("Writing initial AOF, can't exit.");
             return false;
+        }
+        let is_logged = how == LastSave::Never || self.complete_aof(engine);
+        if !is_logged {
+            log::warning("The AOF lacks acknowledged writes, can't exit.");
         }
         let saves = match how {
             LastSave::Never => false,
@@ -384,7 +408,7 @@ impl Host for Process {
             LastSave::Always => true,
         };
         let _busy = saves.then(|| self.manager.busy("Saving data before shutdown"));
-        save::before_end(engine, &|| self.clock.now(), how)
+        save::before_end(engine, &|| self.clock.now(), how) && is_logged
     }
 
     fn reload(&self, engine: &'static Engine) -> Result<(), String> {
@@ -401,8 +425,8 @@ impl Host for Process {
         self.syncs.add(engine, self.clock, request)
     }
 
-    fn write_log(&self, engine: &Engine, settings: &Settings, now_s: i64) {
-        self.aof.end_iteration(engine, settings, now_s);
+    fn write_log(&self, engine: &Engine, settings: &Settings) {
+        self.aof.end_iteration(engine, settings);
     }
 
     fn rewrite_aof(&self, engine: &'static Engine) -> io::Result<()> {
@@ -411,7 +435,7 @@ impl Host for Process {
     }
 
     fn reload_aof(&self, engine: &'static Engine) -> Result<(), String> {
-        self.aof.finish(engine, self.clock.now().unix_ms / 1000);
+        self.aof.finish(engine);
         self.aof.reload(engine, &|| self.clock.now()).inspect_err(|why| {
             log::warning(&format!("Error loading the AOF: {why}"));
         })

@@ -168,7 +168,7 @@ impl Running {
         let (engine, shared) = (self.engine, self.shared);
         shared.crew.join();
         self.backups.into_iter().for_each(Backups::finish);
-        shared.aof.finish(engine, shared.clock.now().unix_ms / 1000);
+        shared.aof.finish(engine);
         self.manager.stopping();
         if let Some(path) = &self.unixsocket {
             log::notice("Removing the unix socket file.");
@@ -250,6 +250,7 @@ impl Running {
             self.stop_loops();
             return loaded;
         }
+        self.host.has_loaded.store(loaded.is_ok(), Ordering::Release);
         instance::spawn("aof-sync", move || shared.aof.sync_forever(engine))?;
         if loading.is_none() {
             self.start_loops(polls, seed)?;

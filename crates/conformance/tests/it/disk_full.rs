@@ -234,3 +234,14 @@ fn a_rewrite_that_does_not_fit_harms_nothing() {
     assert!((0..count).all(|n| has(&mut client, n)));
     assert_eq!(client.cmd(&["EXISTS", "after:0", "after:1", "last"]), Value::Integer(3));
 }
+
+#[test]
+fn a_full_aof_stops_the_shutdown_until_it_is_switched_off() {
+    let folder = Folder::new("full-aof-off");
+    let server = start(&folder, &LIMITED, &["--appendonly", "yes"]);
+    let mut client = server.client();
+    fill(&mut client);
+    assert_eq!(client.shown("SHUTDOWN"), "(err) ERR Errors trying to SHUTDOWN. Check logs.");
+    assert_eq!(client.shown("CONFIG SET appendonly no"), "OK");
+    assert_eq!(client.shown("SET after x"), "OK");
+}

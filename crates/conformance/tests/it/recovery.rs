@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Folder, Program, Server};
 
 const AOF: [&str; 4] = ["--appendonly", "yes", "--aof-timestamp-enabled", "yes"];
@@ -100,10 +101,11 @@ fn with_mistake(folder: &Recovery, mistake: &str) -> (String, i64) {
     while client.info("persistence", "aof_rewrite_in_progress") != "0" {
         std::thread::sleep(Duration::from_millis(2));
     }
-    let second = later_second(&mut client, 0);
-    let second = later_second(&mut client, second);
+    let rewritten = later_second(&mut client, 0);
+    later_second(&mut client, rewritten);
     client.line("SET b 2");
     let before = client.shown("DEBUG DIGEST");
+    let second = later_second(&mut client, 0);
     later_second(&mut client, second);
     assert!(!client.shown(mistake).starts_with("(err)"), "{mistake}");
     client.line("SET later x");
@@ -146,6 +148,28 @@ fn a_flush_is_left_out() {
     let mut client = server.client();
     await_data(&mut client);
     assert_eq!(client.shown("KEYS *"), "[\"later\"]");
+}
+
+/// The rewrite's cut waits for a script that deletes a key in the next second.
+#[test]
+fn a_base_is_not_dated_before_the_writes_in_it() {
+    let folder = Recovery::new("slow");
+    let mut server = folder.server(&["--io-threads", "2", "--compat", "redis-7.0"]);
+    let (mut client, mut slow) = (server.client(), server.client());
+    client.line("SET a 1");
+    let began = later_second(&mut client, 0);
+    let second = later_second(&mut client, began);
+    let script = "redis.call('KEYS', '*') repeat until redis.call('TIME')[1] > ARGV[1] redis.call('DEL', 'a')";
+    slow.send(&["EVAL", script, "0", &second.to_string()]);
+    std::thread::sleep(Duration::from_millis(300));
+    assert!(client.shown("BGREWRITEAOF").contains("started"));
+    assert_eq!(slow.reply().error(), None);
+    wait_until("the rewrite ends", || {
+        (client.info("persistence", "aof_rewrite_in_progress") == "0").then_some(())
+    });
+    server.kill();
+    let (_, text) = folder.run(&["--recover-list", "--recover-until", &format!("time:{second}")]);
+    assert!(text.contains("the base was written at"), "{text}");
 }
 
 #[test]

@@ -10,6 +10,9 @@
 //! and refuses writes. An event loop calls [`tick`] at least every 100 ms, and the link thread
 //! reports the result.
 //!
+//! Each step holds the role lock from its check to its last effect, as REPLICAOF does. So an abort
+//! never finds a step half done.
+//!
 //! Failure: without a replica that catches up before the timeout the failover is aborted, unless
 //! FORCE names one. A target that refuses leaves this server a primary. When the link breaks before
 //! the answer, the target may have taken over: it is asked again, and a target that says that it is
@@ -22,7 +25,7 @@ use ochre_config::{Value, table};
 
 use crate::actions::replication;
 use crate::engine::Engine;
-use crate::state::failover::{FailoverRequest, Stage};
+use crate::state::failover::{FailoverRequest, RoleChange, Stage};
 use crate::state::mailbox::Message;
 use crate::state::pause::Holder;
 use crate::state::primary_link::Primary;
@@ -42,7 +45,7 @@ pub(crate) fn show_primary(engine: &Engine, primary: Option<&Primary>) {
 }
 
 /// Starts a failover. Returns false if one is in progress.
-pub(crate) fn begin(engine: &Engine, wish: FailoverRequest) -> bool {
+pub(crate) fn begin(engine: &Engine, _: &RoleChange<'_>, wish: FailoverRequest) -> bool {
     let mut stage = engine.failover.lock();
     if stage.is_some() {
         return false;
@@ -56,7 +59,7 @@ pub(crate) fn begin(engine: &Engine, wish: FailoverRequest) -> bool {
 }
 
 /// Ends the failover and resumes clients. Returns false if none was in progress.
-pub fn end(engine: &Engine, how: &str) -> bool {
+fn end(engine: &Engine, _: &RoleChange<'_>, how: &str) -> bool {
     let was = engine.failover.lock().take();
     engine.failover.on.store(false, Ordering::Release);
     if was.is_some() {
@@ -69,16 +72,33 @@ pub fn end(engine: &Engine, how: &str) -> bool {
 
 /// Aborts the failover, even during the handover. Returns false if none is in progress.
 pub(crate) fn abort(engine: &'static Engine) -> bool {
+    let role = engine.failover.change_role();
     if engine.failover.is_in_progress() {
         lead_again(engine);
     }
-    end(engine, "Failover manually aborted")
+    end(engine, &role, "Failover manually aborted")
 }
 
-/// Handles a refusal by the target: this server stays the primary.
-pub fn refused(engine: &'static Engine, why: &str) {
-    lead_again(engine);
-    end(engine, &format!("Failover target rejected psync request: {why}"));
+/// Whether the link that was made under this role version carries the current handover.
+fn hands_over(engine: &Engine, version: u64) -> bool {
+    engine.failover.is_in_progress() && engine.primary_link.version() == version
+}
+
+/// Handles the target's promotion. Does nothing unless the link of this role `version` hands over.
+pub fn complete(engine: &Engine, version: u64) {
+    let role = engine.failover.change_role();
+    if hands_over(engine, version) {
+        end(engine, &role, "Failover complete");
+    }
+}
+
+/// Handles a refusal by the target: this server stays the primary. `version` is as in [`complete`].
+pub fn refused(engine: &'static Engine, version: u64, why: &str) {
+    let role = engine.failover.change_role();
+    if hands_over(engine, version) {
+        lead_again(engine);
+        end(engine, &role, &format!("Failover target rejected psync request: {why}"));
+    }
 }
 
 fn lead_again(engine: &'static Engine) {
@@ -89,6 +109,7 @@ fn lead_again(engine: &'static Engine) {
 /// Advances the failover if a replica has caught up or the timeout has passed.
 #[cold]
 pub fn tick(engine: &'static Engine, now_ms: i64) {
+    let role = engine.failover.change_role();
     let Some(Stage::Waiting(wish)) = engine.failover.lock().clone() else { return };
     let log_end = engine.settled_end();
     let fits = |replica: &Replica| {
@@ -107,18 +128,12 @@ pub fn tick(engine: &'static Engine, now_ms: i64) {
             target
         }
         (None, _) if late => {
-            end(engine, "Failover aborted: no replica has caught up in time");
+            end(engine, &role, "Failover aborted: no replica has caught up in time");
             return;
         }
         (None, _) => return,
     };
-    {
-        let mut stage = engine.failover.lock();
-        if !matches!(*stage, Some(Stage::Waiting(_))) {
-            return;
-        }
-        *stage = Some(Stage::InProgress);
-    }
+    *engine.failover.lock() = Some(Stage::InProgress);
     engine.host.log(&format!("Failover target is {}:{}", target.host, target.port));
     show_primary(engine, Some(&target));
     engine.primary_link.follow(target);

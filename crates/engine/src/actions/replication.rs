@@ -13,12 +13,14 @@ use crate::state::replicas::{AckWait, Replica, Required};
 /// REPLICAOF NO ONE: starts a new replication history that continues the old primary's. The caller
 /// holds no lock.
 pub fn promote(engine: &'static Engine) {
-    engine.primary_link.set(None);
+    engine.primary_link.interrupt();
     let _batch = engine.primary_link.applying.lock().unwrap_or_else(PoisonError::into_inner);
     let _all = engine.shards.lock_all();
     if engine.log.follows() {
         engine.replicas.begin_history(engine.log.lead());
     }
+    // The role changes last. A write that is accepted before the log leads would not be logged.
+    engine.primary_link.set(None);
     if engine.saves.has_trouble() {
         engine.host.log(
                 "This server is a primary now, but it could not save its data. It may refuse writes until a save \

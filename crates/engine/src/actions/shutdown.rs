@@ -5,6 +5,9 @@
 //! ABORT cancels the wait. The calling client blocks, and gets a reply only if the server keeps
 //! running.
 //!
+//! Writes stay held during the final save: a write after its cut would be acknowledged and lost. The
+//! hold lasts exactly as long as the stage exists, and both change only under the stage's lock.
+//!
 //! Failure: if the data cannot be saved, the server keeps running unless FORCE was given. Lock: the
 //! stage, taken before the log and mailboxes.
 //!
@@ -18,7 +21,7 @@ use crate::engine::Engine;
 use crate::state::mailbox::Message;
 use crate::state::pause::Holder;
 use crate::state::replicas::Replica;
-use crate::state::shutdown::{Order, Stage};
+use crate::state::shutdown::{LastSave, Order, Stage};
 
 /// The error for a SHUTDOWN that was aborted or failed.
 pub(crate) const FAILED: ReplyError = ReplyError::fixed(FAILED_TEXT);
@@ -57,12 +60,9 @@ fn finish(engine: &'static Engine, order: Order) -> bool {
         let of = all.len();
         engine.host.log(&format!("{level} of {of} replicas are in sync when shutting down."));
     }
-    // A write after the cut of the last snapshot would be acknowledged and lost.
-    engine.hold_writes(Holder::Shutdown, true);
     if !engine.host.save_before_end(engine, order.save) && !order.force {
         engine.host.log("Error trying to save the DB, can't exit.");
-        engine.hold_writes(Holder::Shutdown, false);
-        engine.send_to_all(|| Message::Wake);
+        engine.host.log("Errors trying to shut down the server. It keeps running.");
         return false;
     }
     if order.failover && engine.cluster.owns_slots() {
@@ -73,26 +73,30 @@ fn finish(engine: &'static Engine, order: Order) -> bool {
     true
 }
 
-/// Shuts down, or starts to wait for replicas. A shutdown in progress is unaffected.
+/// Shuts down, or starts to wait for replicas. Joins a shutdown that is in progress.
 pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> Begun {
     let mut stage = engine.shutdown.lock();
-    if stage.is_some() {
-        return Begun::Waits;
+    if let Some(Stage { is_final, .. }) = *stage {
+        drop(stage);
+        // The final save may wait for a script that never ends. NOSAVE is the way out.
+        let ends = is_final && order.save == LastSave::Never && finish(engine, order);
+        return if ends { Begun::Ends } else { Begun::Waits };
     }
     let timeout_s = engine.runtime().0.settings.shutdown_timeout_s;
     let end = engine.log.end();
     // Before a failover, writes must stop first: a replica could fall behind again.
     let is_ready =
         engine.replicas.all().iter().all(|replica| !order.failover && is_level(replica, end));
-    if order.now || timeout_s == 0 || is_ready {
-        drop(stage);
-        return if finish(engine, order) { Begun::Ends } else { Begun::Failed };
-    }
+    let is_final = order.now || timeout_s == 0 || is_ready;
     let timeout_ms = i64::try_from(timeout_s).unwrap_or(i64::MAX).saturating_mul(1000);
     let deadline_ms = now_ms.saturating_add(timeout_ms);
-    *stage = Some(Stage { order, deadline_ms, waiting: Vec::new() });
-    engine.shutdown.on.store(true, Ordering::Release);
+    *stage = Some(Stage { order, deadline_ms, is_final, waiting: Vec::new() });
     engine.hold_writes(Holder::Shutdown, true);
+    if is_final {
+        drop(stage);
+        return finish_or_go_on(engine, order);
+    }
+    engine.shutdown.on.store(true, Ordering::Release);
     engine.host.log("Waiting for replicas before shutting down.");
     // Ask the replicas for their offsets.
     engine.log.append_control(&[b"REPLCONF", b"GETACK", b"*"]);
@@ -104,20 +108,26 @@ pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> Begun {
 /// Completes the shutdown if all replicas have caught up or the timeout has passed.
 #[cold]
 pub fn tick(engine: &'static Engine, now_ms: i64) {
-    let stage = {
-        let end = engine.settled_end();
+    let end = engine.settled_end();
+    let order = {
         let mut stage = engine.shutdown.lock();
-        let all = engine.replicas.all();
-        let is_due = |stage: &mut Stage| {
-            now_ms >= stage.deadline_ms || all.iter().all(|replica| is_level(replica, end))
-        };
-        stage.take_if(is_due)
+        let Some(stage) = stage.as_mut().filter(|stage| !stage.is_final) else { return };
+        stage.is_final = now_ms >= stage.deadline_ms
+            || engine.replicas.all().iter().all(|replica| is_level(replica, end));
+        stage.is_final.then_some(stage.order)
     };
-    if let Some(stage) = stage
-        && !finish(engine, stage.order)
-    {
-        go_on(engine, &stage);
+    if let Some(order) = order {
+        finish_or_go_on(engine, order);
     }
+}
+
+/// Runs the final stage. Only the thread that made the stage final calls this.
+fn finish_or_go_on(engine: &'static Engine, order: Order) -> Begun {
+    if finish(engine, order) {
+        return Begun::Ends;
+    }
+    go_on(engine, &mut engine.shutdown.lock());
+    Begun::Failed
 }
 
 /// Delays a signal's shutdown while periodic work is paused. Returns false if it was aborted
@@ -138,14 +148,18 @@ pub(crate) fn abort(engine: &Engine) -> bool {
         engine.host.log("Shutdown manually aborted.");
         return true;
     }
-    let Some(stage) = engine.shutdown.lock().take() else { return false };
+    let mut stage = engine.shutdown.lock();
+    if stage.as_ref().is_none_or(|stage| stage.is_final) {
+        return false;
+    }
     engine.host.log("Shutdown manually aborted.");
-    go_on(engine, &stage);
+    go_on(engine, &mut stage);
     true
 }
 
 /// Resumes service after a failed or aborted shutdown.
-fn go_on(engine: &Engine, stage: &Stage) {
+fn go_on(engine: &Engine, stage: &mut Option<Stage>) {
+    let Some(stage) = stage.take() else { return };
     engine.shutdown.on.store(false, Ordering::Release);
     engine.hold_writes(Holder::Shutdown, false);
     for waiter in stage.waiting.iter().filter(|waiter| waiter.claim()) {

@@ -64,7 +64,7 @@ fn bgsave(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         [word] if is(word, "cancel") => {
             let scheduled = saves.state().scheduled;
             saves.change(|state| state.scheduled = false);
-            if saves.is_under_way() {
+            if saves.is_under_way() && !saves.state().is_rewrite {
                 saves.cancel();
                 cx.reply().status("Background saving cancelled");
             } else if scheduled {

@@ -27,9 +27,18 @@ pub(crate) enum Stage {
 pub struct Failover {
     pub(crate) on: AtomicBool,
     pub(crate) stage: Mutex<Option<Stage>>,
+    role: Mutex<()>,
 }
 
+/// The exclusive right to change the server's role or the stage of a failover.
+pub(crate) type RoleChange<'a> = MutexGuard<'a, ()>;
+
 impl Failover {
+    /// Waits for any other role change to end. The caller must hold no shard lock.
+    pub(crate) fn change_role(&self) -> RoleChange<'_> {
+        self.role.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn lock(&self) -> MutexGuard<'_, Option<Stage>> {
         self.stage.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -195,7 +195,7 @@ impl PrimaryLink {
         (waited.0.clone(), self.version())
     }
 
-    /// Wakes the link thread from [`PrimaryLink::await_change`] at shutdown.
+    /// Ends the link thread's connection or its wait, before a promotion or at shutdown.
     pub fn interrupt(&self) {
         let _current = self.lock_primary();
         self.version.fetch_add(1, Ordering::AcqRel);

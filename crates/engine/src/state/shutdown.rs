@@ -1,4 +1,4 @@
-//! The progress of a shutdown that waits for replicas.
+//! The progress of a shutdown.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -34,6 +34,8 @@ pub(crate) struct Stage {
     pub(crate) order: Order,
     /// End of the wait for replicas, in Unix milliseconds.
     pub(crate) deadline_ms: i64,
+    /// The final save has begun, so the shutdown can no longer be aborted.
+    pub(crate) is_final: bool,
     /// Clients blocked in SHUTDOWN.
     pub(crate) waiting: Vec<Arc<Waiter>>,
 }

@@ -32,6 +32,10 @@ impl Host for NoProcess {
         0
     }
 
+    fn unix_s(&self) -> i64 {
+        unsupported()
+    }
+
     fn apply(&self, _: &Settings, _: &[Id]) -> Result<(), (Id, String)> {
         Ok(())
     }
@@ -72,7 +76,7 @@ impl Host for NoProcess {
         unsupported()
     }
 
-    fn write_log(&self, _: &Engine, _: &Settings, _: i64) {}
+    fn write_log(&self, _: &Engine, _: &Settings) {}
 
     fn rewrite_aof(&self, _: &'static Engine) -> io::Result<()> {
         unsupported()

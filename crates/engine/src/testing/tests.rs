@@ -10,6 +10,9 @@ use ochre_testkit::line::{show, words};
 use ochre_testkit::scenario::{self, Target};
 
 use super::Bench;
+use crate::actions::failover;
+use crate::state::failover::FailoverRequest;
+use crate::state::primary_link::Primary;
 
 impl Bench {
     /// Sends commands in one write. Returns all replies that are ready, as text.
@@ -163,4 +166,25 @@ fn a_script_cannot_forge_a_line_of_info() {
     bench.write("a", b"INFO errorstats\r\n");
     let info = String::from_utf8(bench.read("a")).unwrap();
     assert!(info.contains("errorstat_BAD:count=1") && !info.contains("role"), "{info}");
+}
+
+/// Loop 0 advances a failover while a client on another loop aborts it and starts the next.
+#[test]
+fn an_aborted_failover_leaves_a_primary_that_accepts_writes() {
+    let engine = Bench::new(2).engine;
+    let target = Some(Primary { host: "replica".into(), port: 6379 });
+    let forced = FailoverRequest { target, force: true, deadline_ms: Some(0) };
+    std::thread::scope(|scope| {
+        let client = scope.spawn(|| {
+            for round in 0..5000 {
+                assert!(failover::begin(engine, &engine.failover.change_role(), forced.clone()));
+                (0..round % 1000).for_each(|_| std::hint::spin_loop());
+                assert!(failover::abort(engine));
+                assert!(!engine.primary_link.is_on() && !engine.pauses.holds_writes(), "{round}");
+            }
+        });
+        while !client.is_finished() {
+            failover::tick(engine, 1);
+        }
+    });
 }

@@ -174,13 +174,10 @@ impl Follower {
     /// broke before its earlier reply.
     fn hand_over_refused(&self, why: &str) {
         let engine = self.wire.engine;
-        if !engine.failover.is_in_progress() {
-            return;
-        }
         if why.contains("can't be sent to a master") {
-            failover::end(engine, "Failover complete: the target is a primary");
+            failover::complete(engine, self.version);
         } else {
-            failover::refused(engine, why);
+            failover::refused(engine, self.version, why);
         }
     }
 
@@ -458,7 +455,7 @@ impl Conversation<'_> {
             }
             match event {
                 Event::FullSync { id, offset } => {
-                    self.handed_over();
+                    failover::complete(self.wire.engine, self.version);
                     log::notice(&format!("Full resync from master: {id}:{offset}"));
                     announced = Some((id, offset));
                 }
@@ -475,7 +472,7 @@ impl Conversation<'_> {
                     return self.send();
                 }
                 Event::Continue { id } => {
-                    self.handed_over();
+                    failover::complete(self.wire.engine, self.version);
                     self.rename(id)?;
                     log::notice(
                         "MASTER <-> REPLICA sync: Master accepted a Partial Resynchronization.",
@@ -488,14 +485,6 @@ impl Conversation<'_> {
                     ));
                 }
             }
-        }
-    }
-
-    /// Completes a failover after the target accepts PSYNC FAILOVER.
-    fn handed_over(&self) {
-        let engine = self.wire.engine;
-        if engine.failover.is_in_progress() {
-            failover::end(engine, "Failover complete");
         }
     }
 
@@ -586,7 +575,7 @@ impl Conversation<'_> {
         if self.input.is_empty() {
             self.input.shrink_to(ROOM);
         }
-        engine.host.write_log(engine, &engine.runtime().0.settings, now.unix_ms / 1000);
+        engine.host.write_log(engine, &engine.runtime().0.settings);
         replication::wake_loops(engine, None);
         self.info.last_seen.store(now.unix_ms / 1000, Ordering::Relaxed);
         self.info.query_bytes.store(self.input.len() as u64, Ordering::Relaxed);

@@ -250,10 +250,7 @@ fn swap(
         }
     };
     let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Void)?;
-    if shared.aof.is_on() {
-        shared.aof.finish(engine, now.unix_ms / 1000);
-        shared.aof.switch_off(engine);
-    }
+    shared.aof.switch_off(engine);
     log::notice("MASTER <-> REPLICA sync: Swapping active DB with loaded DB");
     *talk.resumable = false;
     apply::exchange(engine, (&bin, lazy), now, fresh, (id, offset, db));
@@ -293,10 +290,7 @@ fn replace(
     let loading = {
         let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Void)?;
         let loading = engine.loading.begin(now.unix_ms / 1000, size.unwrap_or(0));
-        if shared.aof.is_on() {
-            shared.aof.finish(engine, now.unix_ms / 1000);
-            shared.aof.switch_off(engine);
-        }
+        shared.aof.switch_off(engine);
         log::notice("MASTER <-> REPLICA sync: Flushing old data");
         apply::empty(engine, &bin, now, lazy);
         loading

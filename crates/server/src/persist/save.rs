@@ -151,6 +151,8 @@ pub(super) struct Cut {
     /// Duration of the cut in nanoseconds, including the wait for locks.
     cut_ns: u64,
     sizes: Sizes,
+    /// The source code of the function libraries at the cut.
+    libraries: Vec<Vec<u8>>,
     /// The dirty counter at the cut.
     dirty: u64,
     /// The AOF was disabled before the cut, so this snapshot is newer.
@@ -205,15 +207,19 @@ impl Cut {
         let sizes = sizes(engine);
         let timer = Clock::new();
         let began_ns = timer.ticks_ns();
+        let mut libraries = Vec::new();
         let (walker, (records, form, origin, dirty)) = snapshot::cut(&engine.shards, |locked| {
             let mut dbs = locked.each().flat_map(Shard::dbs);
             let form = Form::of(settings, reader, dbs.any(|(_, db)| db.has_field_expiry()));
             let records = Arc::new(Records::new(form, clock, with_access, limit));
+            libraries = engine.scripts.sources();
             at_cut();
             let origin = Origin::at_cut(engine);
             let capture: Arc<dyn Capture> = Arc::clone(&records) as Arc<dyn Capture>;
             (capture, (records, form, origin, engine.all_stats().dirty))
         });
+        // The cut may have waited for a slow command. The file must not be dated before that write.
+        let now = Now { unix_ms: engine.host.unix_s() * 1000, ..now };
         let cut_ns = timer.ticks_ns() - began_ns;
         let (clock, is_newer_than_aof) = (timer, engine.saves.state().aof_left);
         Self {
@@ -223,6 +229,7 @@ impl Cut {
             clock,
             cut_ns,
             sizes,
+            libraries,
             dirty,
             now,
             form,
@@ -284,7 +291,7 @@ impl Cut {
         let records = &self.records;
         let origin = self.origin.as_ref().filter(|_| !is_aof_base);
         let mut result = header(self.form, self.now, (is_aof_base, origin), writer)
-            .and_then(|()| functions(engine, writer));
+            .and_then(|()| self.libraries.iter().try_for_each(|source| writer.function(source)));
         let (mut sections, mut synced) = (Sections::default(), 0);
         let mut share = Share::new(&self.clock);
         let holds = self.walker.walk(&engine.shards, &|| self.clock.ticks_ns(), || {
@@ -358,7 +365,7 @@ pub(super) fn without_keys(
     let mut writer = RdbWriter::new(sink, form.dialect, settings.rdb_checksum);
     header(form, now, (reader == Reader::AofBase, None), &mut writer)?;
     if with_functions {
-        functions(engine, &mut writer)?;
+        engine.scripts.sources().iter().try_for_each(|source| writer.function(source))?;
     }
     let mut buffer = writer.finish()?.0;
     buffer.flush()?;
@@ -406,10 +413,6 @@ fn header(
     }
     facts.push((b"aof-base", if is_aof_base { b"1" } else { b"0" }));
     writer.header(&facts)
-}
-
-fn functions(engine: &Engine, writer: &mut RdbWriter<IoSink<impl Write>>) -> io::Result<()> {
-    engine.scripts.sources().iter().try_for_each(|source| writer.function(source))
 }
 
 fn drain(

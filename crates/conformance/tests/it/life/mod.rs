@@ -10,6 +10,7 @@
 //! - [`return_of_the_primary`]: promotion, and the old primary as a replica, with passwords;
 //! - [`switching`]: the append-only file switched off and on.
 
+mod interruptions;
 mod moving_in;
 mod return_of_the_primary;
 mod switching;

@@ -33,6 +33,7 @@ pub(super) fn failover(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
         return Ok(());
     }
     let wish = parse(cx, args)?;
+    let role = engine.failover.change_role();
     if engine.failover.is_on() {
         return Err(ReplyError::fixed("ERR FAILOVER already in progress."));
     }
@@ -58,7 +59,7 @@ pub(super) fn failover(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
         }
     }
     engine.host.log("FAILOVER requested");
-    if !failover::begin(engine, wish) {
+    if !failover::begin(engine, &role, wish) {
         return Err(ReplyError::fixed("ERR FAILOVER already in progress."));
     }
     cx.reply().ok();

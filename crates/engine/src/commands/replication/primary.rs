@@ -95,6 +95,7 @@ pub(crate) fn answered(cx: &mut Context<'_>, name: &str, start: usize) {
 /// Handles PSYNC FAILOVER: the primary asks this replica to take over.
 fn take_over(cx: &mut Context<'_>, id: &[u8]) -> Result {
     let engine = cx.engine;
+    let _role = engine.failover.change_role();
     if !engine.primary_link.is_on() {
         return Err(ReplyError::fixed("ERR PSYNC FAILOVER can't be sent to a master."));
     }

@@ -18,7 +18,7 @@ use ochre_engine::engine::Engine;
 
 use super::recover::{Place, Until};
 use super::replay::{Commands, End, replay, workers};
-use super::{Aof, PIN, State, open_increment};
+use super::{Aof, PIN, State, create_increment, open_increment};
 use crate::host::reason;
 use crate::log;
 use crate::persist::load::{How, Twice, at_start, load_from, seconds_since, size_at_start};
@@ -183,7 +183,8 @@ fn open(state: &mut State, engine: &'static Engine, now: Now) -> std::io::Result
     let is_base_new = state.manifest.increments.is_empty();
     if is_base_new {
         let stem = state.stem.clone();
-        state.manifest.add_increment(&stem);
+        let name = state.manifest.add_increment(&stem);
+        create_increment(&state.folder.join(name))?;
     }
     if is_base_new || was_outdated {
         state.write_manifest()?;

@@ -131,6 +131,17 @@ fn open_increment(path: &Path) -> io::Result<Arc<File>> {
     Ok(Arc::new(OpenOptions::new().create(true).append(true).open(path)?))
 }
 
+/// Opens an incremental file that the manifest does not list yet. A crash during the first rewrite
+/// leaves such a file behind, and its commands must not be replayed.
+fn create_increment(path: &Path) -> io::Result<Arc<File>> {
+    if std::fs::metadata(path).is_ok_and(|file| file.is_file() && file.len() > 0) {
+        let aside = path.with_extension("unlisted");
+        std::fs::rename(path, &aside)?;
+        log::warning(&format!("Moved an AOF file that no manifest lists to {}", aside.display()));
+    }
+    open_increment(path)
+}
+
 impl Aof {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
@@ -144,20 +155,20 @@ impl Aof {
 
     /// Writes new log data, and fsyncs under `always`. Called after each iteration, before replies
     /// are sent.
-    pub(crate) fn end_iteration(&self, engine: &Engine, settings: &Settings, now_s: i64) {
+    pub(crate) fn end_iteration(&self, engine: &Engine, settings: &Settings) {
         if !self.is_on() {
             return;
         }
         let mut state = self.state();
-        if let Err(error) = write_pending(&mut state, engine, settings, now_s) {
-            self.complain(&mut state, engine, settings, now_s, &error);
+        if let Err(error) = write_pending(&mut state, engine, settings) {
+            self.complain(&mut state, engine, settings, &error);
             return;
         }
         if settings.append_sync == AppendSync::Always
             && state.synced < state.written
             && let Err(error) = sync(&mut state)
         {
-            self.complain(&mut state, engine, settings, now_s, &error);
+            self.complain(&mut state, engine, settings, &error);
             return;
         }
         engine.saves.aof_works();
@@ -165,14 +176,7 @@ impl Aof {
         replication::serve_waiting(engine);
     }
 
-    fn complain(
-        &self,
-        state: &mut State,
-        engine: &Engine,
-        settings: &Settings,
-        now_s: i64,
-        error: &io::Error,
-    ) {
+    fn complain(&self, state: &mut State, engine: &Engine, settings: &Settings, error: &io::Error) {
         let reason = reason(error);
         if settings.append_sync == AppendSync::Always {
             instance::fail(&format!(
@@ -180,6 +184,7 @@ impl Aof {
                  Exiting..."
             ));
         }
+        let now_s = engine.host.unix_s();
         if now_s - state.complained_s >= COMPLAIN_EVERY_S {
             state.complained_s = now_s;
             log::warning(&format!("Error writing to the AOF file: {reason}"));
@@ -187,18 +192,18 @@ impl Aof {
         engine.saves.aof_fails(&reason);
     }
 
-    /// Writes and fsyncs everything. Called at shutdown and before reloading the AOF.
-    pub(crate) fn finish(&self, engine: &Engine, now_s: i64) {
+    /// Writes and fsyncs everything. Returns whether the files now hold all data. An error is logged.
+    pub(crate) fn finish(&self, engine: &Engine) -> bool {
         if !self.is_on() {
-            return;
+            return false;
         }
         let settings = &engine.runtime().0.settings;
         let mut state = self.state();
-        let result =
-            write_pending(&mut state, engine, settings, now_s).and_then(|()| sync(&mut state));
-        if let Err(error) = result {
-            log::warning(&format!("Error writing to the AOF file: {}", reason(&error)));
+        let result = write_pending(&mut state, engine, settings).and_then(|()| sync(&mut state));
+        if let Err(error) = &result {
+            log::warning(&format!("Error writing to the AOF file: {}", reason(error)));
         }
+        result.is_ok() && !state.writes_first
     }
 
     /// Closes the files and frees the buffers after shutdown.
@@ -217,9 +222,11 @@ impl Aof {
             || self.state().writes_first
     }
 
-    /// The log offset up to which data is fsynced; `None` if the AOF is off.
+    /// The log offset up to which data is fsynced; `None` if the AOF is off, or if no manifest
+    /// lists its files yet.
     pub(crate) fn synced(&self) -> Option<u64> {
-        self.is_on().then(|| self.state().synced)
+        let state = self.is_on().then(|| self.state())?;
+        (self.is_on() && !state.writes_first).then_some(state.synced)
     }
 
     /// The AOF's current size and its size after the last rewrite.
@@ -263,9 +270,17 @@ impl Aof {
             files.extend(state.file.clone());
             (files, state.written)
         };
-        match files.iter().try_for_each(|file| file.sync_data()) {
+        let result = files.iter().try_for_each(|file| file.sync_data());
+        let mut state = self.state();
+        // If the AOF was switched off meanwhile, the offset may belong to another history.
+        let mut current = state.to_sync.iter().chain(&state.file);
+        if !current.any(|file| files.last().is_some_and(|last| Arc::ptr_eq(file, last))) {
+            return;
+        }
+        match result {
             Ok(()) => {
-                self.state().synced = written;
+                state.synced = state.synced.max(written);
+                drop(state);
                 replication::serve_waiting(engine);
             }
             Err(error) => {
@@ -273,40 +288,39 @@ impl Aof {
                 log::warning(&format!("Asynchronous AOF fsync is failing: {reason}"));
                 engine.saves.aof_fails(&reason);
                 // Retry in one second.
-                self.state().to_sync.extend(files);
+                state.to_sync.extend(files);
             }
         }
     }
 }
 
-fn write_pending(
-    state: &mut State,
-    engine: &Engine,
-    settings: &Settings,
-    now_s: i64,
-) -> io::Result<()> {
+fn write_pending(state: &mut State, engine: &Engine, settings: &Settings) -> io::Result<()> {
     let Some(file) = state.file.clone() else { return Ok(()) };
     let mut scratch = std::mem::take(&mut state.scratch);
     scratch.clear();
     scratch.extend_from_slice(&state.head);
-    if settings.aof_timestamps && now_s != state.noted_s {
-        scratch.extend_from_slice(&notes::time(now_s));
-    }
-    let note = scratch.len();
+    let head = scratch.len();
     let read = engine.log.read_for_aof(state.written, &mut scratch);
     let end =
         read.map_err(|_| io::Error::other("unwritten data is missing from the replication log"))?;
+    // The clock is read after the log, so that no command is dated before it ran. Recovery to a
+    // point in time relies on that.
+    let is_dated = settings.aof_timestamps && scratch.len() > head;
+    let now_s = if is_dated { engine.host.unix_s() } else { state.noted_s };
+    if now_s != state.noted_s {
+        scratch.splice(head..head, notes::time(now_s));
+    }
     let wait_us = engine.aof_flush_sleep_us.load(Ordering::Relaxed);
-    if wait_us > 0 && scratch.len() > note {
+    if wait_us > 0 && scratch.len() > head {
         // DEBUG AOF-FLUSH-SLEEP, for tests.
         std::thread::sleep(std::time::Duration::from_micros(wait_us));
     }
-    let result = match scratch.len() > note {
+    let result = match scratch.len() > head {
         true => (&*file).write_all(&scratch),
         false => Ok(()),
     };
     if result.is_ok() && end > state.written {
-        if scratch.len() > note {
+        if scratch.len() > head {
             state.file_bytes += scratch.len() as u64;
             state.head.clear();
             state.noted_s = now_s;

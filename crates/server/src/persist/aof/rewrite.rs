@@ -13,9 +13,10 @@ use std::sync::atomic::Ordering;
 use ochre_aof::manifest::Manifest;
 use ochre_base::clock::Now;
 use ochre_config::Settings;
+use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
 
-use super::{Aof, PIN, State, open_increment, write_pending};
+use super::{Aof, PIN, State, create_increment, write_pending};
 use crate::host::reason;
 use crate::persist::save;
 use crate::{fault, log};
@@ -23,6 +24,12 @@ use crate::{fault, log};
 /// Temporary path of the base file being written.
 fn temporary(settings: &Settings) -> PathBuf {
     settings.dir.join(format!("temp-rewriteaof-bg-{}.aof", std::process::id()))
+}
+
+/// Fails if the rewrite was cancelled. [`Aof::switch_off`] cancels under the AOF mutex, so the result
+/// holds while the caller has that mutex.
+fn check_wanted(engine: &Engine) -> io::Result<()> {
+    if engine.saves.is_cancelled() { Err(io::Error::other("cancelled")) } else { Ok(()) }
 }
 
 impl State {
@@ -140,7 +147,7 @@ impl Aof {
             let base = state.manifest.next_base(&state.stem);
             let stem = state.stem.clone();
             let name = state.manifest.add_increment(&stem);
-            let next = open_increment(&state.folder.join(&name)).inspect_err(|_| {
+            let next = create_increment(&state.folder.join(&name)).inspect_err(|_| {
                 // A listed but missing file would prevent startup.
                 state.manifest.increments.pop();
             })?;
@@ -152,18 +159,21 @@ impl Aof {
             state.writes_first = is_first;
             (base.clone(), state.folder.join(&base.name), next, name)
         };
-        let now_s = now.unix_ms / 1000;
         let temporary = temporary(settings);
         let mut switched = Ok(());
         let written = save::write(engine, settings, &temporary, now, true, || {
             let mut state = self.state();
+            switched = check_wanted(engine);
+            if switched.is_err() {
+                return;
+            }
             if is_first {
                 engine.log.turn_on();
                 state.written = engine.log.end();
                 state.synced = state.written;
                 self.on.store(true, Ordering::Release);
                 engine.saves.change(|state| state.aof_left = false);
-            } else if let Err(error) = write_pending(&mut state, engine, settings, now_s) {
+            } else if let Err(error) = write_pending(&mut state, engine, settings) {
                 // Keep appending to the old incremental file; the new one stays empty.
                 switched = Err(error);
                 return;
@@ -183,8 +193,9 @@ impl Aof {
         });
         let result = switched.and(written.map(drop)).and_then(|()| {
             fault::point();
-            std::fs::rename(&temporary, &path)?;
             let mut state = self.state();
+            check_wanted(engine)?;
+            std::fs::rename(&temporary, &path)?;
             // Make the base file's name durable before the manifest refers to it.
             state.sync_folder()?;
             let from = state.manifest.last_increment();
@@ -194,16 +205,17 @@ impl Aof {
             state.base_bytes = state.size();
             state.forget_history(settings)
         });
-        self.state().writes_first = false;
         if result.is_err() {
             // Best-effort cleanup; the original error is reported.
             drop(std::fs::remove_file(&temporary));
             if is_first {
-                self.switch_off(engine);
+                self.stop(&mut self.state(), engine);
                 engine.saves.change(|state| state.aof_left = had_left);
                 drop(std::fs::remove_file(settings.append_folder.join(name)));
             }
         }
+        self.state().writes_first = false;
+        replication::serve_waiting(engine);
         result
     }
 
@@ -222,19 +234,26 @@ impl Aof {
         }
     }
 
-    /// Stops the AOF on `CONFIG SET appendonly no`.
-    pub(crate) fn switch_off(&self, engine: &'static Engine) {
-        let _all = engine.shards.lock_all();
+    /// Flushes and stops the AOF, and cancels its rewrite. Takes no shard lock, because CONFIG SET may
+    /// run in a transaction. The replication log stays on until `repl-backlog-ttl` has passed.
+    pub(crate) fn switch_off(&self, engine: &Engine) {
+        self.finish(engine);
+        let mut state = self.state();
+        if engine.saves.cancel_rewrite() {
+            log::notice("Killing the running AOF rewrite (a thread, not a child process)");
+        }
+        self.stop(&mut state, engine);
+    }
+
+    fn stop(&self, state: &mut State, engine: &Engine) {
         if self.on.swap(false, Ordering::AcqRel) {
             engine.saves.change(|state| state.aof_left = true);
         }
-        if engine.replicas.count() == 0 {
-            engine.stop_log();
-        }
         engine.log.unpin(PIN);
-        let mut state = self.state();
+        engine.saves.aof_works();
         state.file = None;
         state.file_bytes = 0;
         state.head.clear();
+        state.to_sync.clear();
     }
 }
