@@ -8,6 +8,7 @@ use ochre_config::{Compat, Config};
 use ochre_keyspace::lock::{ShardId, Shards};
 use ochre_keyspace::log::ReplicationLog;
 use ochre_keyspace::notify::Interest;
+use ochre_keyspace::shard::Shard;
 use ochre_observe::latency::LatencyMonitor;
 use ochre_observe::slowlog::CommandLog;
 use ochre_observe::stats::LoopStats;
@@ -235,6 +236,12 @@ impl Engine {
             let context = crate::state::acl::context(self.registry, &new.settings);
             self.acl.set_default_password(&password, context);
         }
+    }
+
+    /// Removes a spent waiter or watch from a shard. It is left behind if a busy script holds the
+    /// lock: waiting for that script would take the threads that SCRIPT KILL needs.
+    pub(crate) fn tidy_shard(&self, id: ShardId, remove: impl FnMut(&mut Shard)) {
+        self.shards.visit_unless(id, || self.scripts.busy().is_some(), remove);
     }
 
     /// Disables the replication log. Later writes are not logged, so earlier offsets become

@@ -146,6 +146,23 @@ impl Shards {
 }
 
 impl Shards {
+    /// Like [`Shards::visit`], but does nothing if `gives_up` returns true while the lock is busy.
+    pub fn visit_unless(
+        &self,
+        id: ShardId,
+        gives_up: impl Fn() -> bool,
+        mut visit: impl FnMut(&mut Shard),
+    ) {
+        while self.try_lock_one(id, &mut visit).is_none() {
+            if self.find_taken(std::iter::once(id)).is_some() {
+                if gives_up() {
+                    return;
+                }
+                rest();
+            }
+        }
+    }
+
     /// Waits until a retry may succeed. The caller holds no lock, and has detached no keys.
     pub fn wait_for(&self, obstacle: Obstacle) {
         while !self.is_clear(obstacle) {

@@ -70,6 +70,7 @@ mod replication_stalls;
 mod save_format;
 mod scan;
 mod scenarios;
+mod script_locks;
 mod scripting;
 mod scripting_hostile;
 mod sentinel;

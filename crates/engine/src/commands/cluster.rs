@@ -436,6 +436,8 @@ fn order(
     let words: Vec<Vec<u8>> = args[1..].iter().map(|word| word.to_vec()).collect();
     let keys = match Order::slot(&words) {
         Some(slot) => count_all(cx, slot),
+        // Such a subcommand needs no count, and a transaction has not locked the shards for it.
+        None if !row.spec.flags.contains(Flags::WALKS_SHARDS) => 0,
         None => {
             let mut keys = 0;
             cx.each_shard(|shard| {

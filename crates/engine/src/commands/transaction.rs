@@ -4,6 +4,7 @@
 //! whether a watched key changed, runs the queue to the end, serves blocked clients, appends all
 //! effects as one record, and only then releases the locks, so no other client interleaves.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -146,7 +147,7 @@ fn unwatch(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 pub fn drop_watches(engine: &crate::engine::Engine, session: &mut Session) {
     for Watch { db, name, .. } in session.watches.drain(..) {
         let id = engine.shards.of(Key::new(&name).hash);
-        engine.shards.visit(id, |shard| shard.unwatch(db, &name, &session.watch_flag));
+        engine.tidy_shard(id, |shard| shard.unwatch(db, &name, &session.watch_flag));
     }
     forget_watches(session);
 }
@@ -263,7 +264,8 @@ fn is_long(cx: &Context<'_>, locked: &Locked<'static>, queue: &[Queued]) -> bool
     });
     // Reads of a tracking client are recorded in the keys' shards.
     let is_plain = !locked.holds_all() && cx.session.tracking.is_none();
-    is_plain && long.next().is_some() && queue.iter().all(is_data)
+    let names = || keys_of(cx.engine, queue).map(|key| key.name).collect::<BTreeSet<_>>();
+    is_plain && long.next().is_some() && queue.iter().all(is_data) && names().len() <= detach::KEYS
 }
 
 /// Computes the lock set for all queued commands and watched keys.

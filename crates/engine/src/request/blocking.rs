@@ -299,7 +299,7 @@ pub fn release(engine: &'static Engine, session: &mut Session) -> Option<Blocked
     if let Some(waiter) = &blocked.waiter {
         for name in &waiter.command.keys {
             let id = engine.shards.of(Key::new(name).hash);
-            engine.shards.visit(id, |shard| {
+            engine.tidy_shard(id, |shard| {
                 shard.forget_waiter(waiter.command.db, name, waiter);
             });
         }

@@ -31,8 +31,8 @@ use crate::worker::{PutBack, Worker};
 const LARGE: usize = 512 << 10;
 /// Argument count from which a command counts as slow.
 const ARGS: usize = 5000;
-/// Maximum keys detached for one command.
-const KEYS: usize = 64;
+/// Maximum keys detached for one command, script or transaction. They are searched linearly.
+pub(crate) const KEYS: usize = 64;
 /// Largest number of requested elements that still counts as a small read.
 const FEW: i64 = 2000;
 
@@ -174,15 +174,19 @@ pub(crate) fn reattach(
     detached: Detached<'static>,
     private: Locked<'static>,
 ) -> Locked<'static> {
-    let engine = cx.engine;
-    let mut locked = put_keys_back(engine, cx.worker, cx.session.db, detached, private);
+    let locked = put_keys_back(cx.engine, cx.worker, cx.session.db, detached, private);
+    conclude(cx, locked)
+}
+
+/// Logs the effects and serves blocked clients, including those that came while keys were detached.
+pub(crate) fn conclude(cx: &mut Context<'_>, mut locked: Locked<'static>) -> Locked<'static> {
     if !cx.worker.work.ready.is_empty() && !destinations_held(&locked) {
         // Some blocked clients will write other keys. The effects are logged first, since others
         // may change the keys next.
         let ready = std::mem::take(&mut cx.worker.work.ready);
         conclude_transaction(cx, &mut locked);
         drop(locked);
-        locked = engine.shards.lock_all();
+        locked = cx.engine.shards.lock_all();
         cx.worker.work.ready = ready;
     }
     conclude_transaction(cx, &mut locked);

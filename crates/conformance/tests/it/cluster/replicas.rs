@@ -216,3 +216,15 @@ fn setslot_waits_for_a_slow_reader_on_the_replica() {
     let offset = |node: &Node| node.client().info("replication", "master_repl_offset");
     eventually("the offsets agree", || offset(primary) == offset(replica));
 }
+
+#[test]
+fn failure_reports_can_be_counted_in_a_transaction() {
+    let cluster = Cluster::start(&[&Ochre], 1);
+    let mut client = cluster.0[0].client();
+    for line in
+        ["MULTI", "SET a 1", &format!("CLUSTER COUNT-FAILURE-REPORTS {}", cluster.0[0].id())]
+    {
+        client.line(line);
+    }
+    assert_eq!(client.shown("EXEC"), "[OK, (int) 0]");
+}

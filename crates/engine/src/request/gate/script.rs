@@ -53,10 +53,10 @@ pub(super) fn malformed(_: &mut Context<'_>, request: &Request<'_>) -> Verdict {
 pub(super) fn forbidden(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
     let (name, flags) = (request.row.spec.name, request.row.spec.flags);
-    refuse_if(
-        flags.contains(Flags::NOSCRIPT) && !cx.engine.scripts_run_all.load(Ordering::Relaxed),
-        NOT_ALLOWED,
-    )?;
+    // A command that is refused in transactions cannot run under locks, whatever DEBUG allows.
+    let is_excused =
+        cx.engine.scripts_run_all.load(Ordering::Relaxed) && !flags.contains(Flags::NO_MULTI);
+    refuse_if(flags.contains(Flags::NOSCRIPT) && !is_excused, NOT_ALLOWED)?;
     // Redis 7.0 refuses blocking commands. Later versions let them time out at once.
     if flags.contains(Flags::BLOCKING) && cx.worker.runtime.settings.compat == Compat::Redis70 {
         refuse_if(!name.starts_with("xread"), NOT_ALLOWED)?;

@@ -7,6 +7,7 @@
 //!
 //! After a millisecond, the script's declared keys are detached and the locks are released
 //! ([`crate::request::detach`]). The keys are reattached before the script accesses another key.
+//! A script that has accessed another key keeps its locks, because nothing else protects that key.
 //!
 //! **Commands** run as in EXEC: the row is looked up, the script's own rules are checked, the
 //! handler runs under the locks that are held, its effects are collected. They use the client's
@@ -191,7 +192,8 @@ pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Cal
         local.spare = Some(state);
         return;
     }
-    state.may_detach = !in_transaction && cx.session.tracking.is_none();
+    state.may_detach =
+        !in_transaction && cx.session.tracking.is_none() && call.keys.len() <= detach::KEYS;
     (state.locked, state.right) = (Some(locked), right);
     let (db, protocol) = (cx.session.db, cx.session.protocol);
     state.swap(cx);
@@ -246,14 +248,25 @@ pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Cal
 
 /// Serves blocked clients, logs the effects, and releases the locks, unless EXEC will.
 fn finish(cx: &mut Context<'_>, state: &mut Running, in_transaction: bool) {
-    let Some(mut locked) = state.locked.take() else { return };
+    let Some(locked) = state.locked.take() else { return };
     if in_transaction {
         cx.held = Some(locked);
         return;
     }
-    run::conclude_transaction(cx, &mut locked);
-    drop(locked);
+    drop(detach::conclude(cx, locked));
     state.right = None;
+}
+
+/// The keys that a command names.
+#[inline]
+fn keys_of<'a>(row: &Row, args: &[&'a [u8]]) -> SmallVec<[Key<'a>; 8]> {
+    let mut keys = SmallVec::new();
+    each_key(&row.spec, args, |at, flags| {
+        if !flags.contains(KeyFlags::NOT_KEY) {
+            keys.push(Key::new(args[at]));
+        }
+    });
+    keys
 }
 
 /// Takes a script's initial locks. `None` if the command was put back.
@@ -349,19 +362,22 @@ impl Running {
 
     /// Acquires the locks of a command's keys, or fails if the script may not take them.
     fn reach(&mut self, row: &Row, keys: &[Key<'_>]) -> Result {
-        if self.detached.is_some() {
+        let everything = row.spec.flags.intersects(Flags::ALL_KEYS.union(Flags::WALKS_SHARDS));
+        if self.may_detach || self.detached.is_some() {
             let is_declared = |key: &Key<'_>| self.declared_keys().any(|name| name == key.name);
-            let walks = row.spec.flags.intersects(Flags::ALL_KEYS.union(Flags::WALKS_SHARDS));
-            if !walks && matches!(row.run, Run::Data) && keys.iter().all(is_declared) {
-                return Ok(());
+            let stays_within = !everything && keys.iter().all(is_declared);
+            self.may_detach &= stays_within;
+            if self.detached.is_some() {
+                if stays_within && matches!(row.run, Run::Data) {
+                    return Ok(());
+                }
+                self.attach();
             }
-            self.attach();
         }
         let locked = self.locked.as_mut().ok_or(NO_LOCKS)?;
         if locked.holds_all() {
             return Ok(());
         }
-        let everything = row.spec.flags.intersects(Flags::ALL_KEYS.union(Flags::WALKS_SHARDS));
         if everything {
             let right = self.right.as_ref().ok_or(UNDECLARED)?;
             locked.widen_all(right);
@@ -390,12 +406,7 @@ impl Running {
         protocol: Protocol,
         out: &mut Vec<u8>,
     ) -> Result {
-        let mut keys: SmallVec<[Key<'_>; 8]> = SmallVec::new();
-        each_key(&row.spec, args, |at, flags| {
-            if !flags.contains(KeyFlags::NOT_KEY) {
-                keys.push(Key::new(args[at]));
-            }
-        });
+        let keys = keys_of(row, args);
         self.reach(row, &keys)?;
         if keys.iter().any(|key| self.may_have_migrated(*key)) {
             return Err(cluster::route::NOT_LOCAL);
@@ -442,13 +453,12 @@ impl Running {
 
     fn run_session(
         &mut self,
-
         row: &Row,
         args: &[&[u8]],
         protocol: Protocol,
         out: &mut Vec<u8>,
     ) -> Result {
-        self.reach(row, &[])?;
+        self.reach(row, &keys_of(row, args))?;
         self.session.protocol = protocol;
         let held = self.locked.take();
         // Time is frozen during a script, even across DEBUG SLEEP. In Redis 7.0, only TIME

@@ -1,0 +1,85 @@
+//! The locks of slow scripts, and of keys that a script did not declare: I1, I2, I4.
+
+use std::time::Duration;
+
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Server};
+
+use crate::replica::ochre;
+
+/// Lua code that runs long enough for the script's keys to be detached.
+const SPIN: &str = "for i = 1, 20000000 do end";
+
+fn begin(server: &Server, command: &[&str]) -> Client {
+    let mut client = server.client();
+    client.line("PING");
+    client.send(command);
+    std::thread::sleep(Duration::from_millis(20));
+    client
+}
+
+#[test]
+fn a_slow_script_is_atomic_for_undeclared_keys() {
+    let server = ochre(&["--appendonly", "yes"]);
+    let script = format!("redis.call('SET', 'x', 1) {SPIN} return redis.call('INCR', 'x')");
+    let mut other = server.client();
+    let mut slow = begin(&server, &["EVAL", &script, "1", "k"]);
+    other.line("SET x 100");
+    assert_eq!(slow.reply().integer(), Some(2));
+    let live = other.line("GET x");
+    assert_eq!(other.shown("DEBUG LOADAOF"), "OK");
+    assert_eq!(other.line("GET x"), live);
+}
+
+#[test]
+fn a_server_command_locks_its_undeclared_key() {
+    let server = ochre(&[]);
+    let mut client = server.client();
+    client.line("SET x 1");
+    let script = "return redis.call('MEMORY', 'USAGE', 'x')";
+    assert_eq!(client.cmd(&["EVAL", script, "0"]), client.line("MEMORY USAGE x"));
+}
+
+#[test]
+fn a_slow_script_serves_a_move_that_began_meanwhile() {
+    let server = ochre(&[]);
+    let mut client = server.client();
+    // KEYS lists shard after shard, so the first two keys share one.
+    client.line("DEBUG POPULATE 20000");
+    let keys = client.line("KEYS *");
+    let key = |at: usize| std::str::from_utf8(keys.items().unwrap()[at].bytes().unwrap()).unwrap();
+    client.line("FLUSHALL");
+    let script = format!("{SPIN} return redis.call('LPUSH', ARGV[1], 'job')");
+    let mut slow = begin(&server, &["EVAL", &script, "1", key(0), key(1)]);
+    let moved = client.cmd(&["BLMOVE", key(1), key(19_999), "LEFT", "LEFT", "0"]);
+    assert_eq!(moved.bytes(), Some(&b"job"[..]));
+    assert_eq!(slow.reply().integer(), Some(1));
+}
+
+#[test]
+fn a_script_can_be_killed_while_many_waits_time_out() {
+    let server = ochre(&["--busy-reply-threshold", "1000"]);
+    let mut waiters: Vec<Client> = (0..40).map(|_| server.client()).collect();
+    waiters.iter_mut().for_each(|waiter| waiter.send(&["BLPOP", "a", "0.3"]));
+    std::thread::sleep(Duration::from_millis(100));
+    let mut slow = begin(&server, &["EVAL", "redis.call('EXISTS', 'a') while true do end", "0"]);
+    std::thread::sleep(Duration::from_millis(1200));
+    let mut client = server.client();
+    wait_until("the script ends", || (client.shown("SCRIPT KILL") == "OK").then_some(()));
+    assert!(slow.reply().error().is_some());
+    waiters.iter_mut().for_each(|waiter| drop(waiter.reply()));
+    client.line("RPUSH a job");
+    assert_eq!(client.integer("LLEN a"), 1);
+}
+
+/// Quadratic time would take minutes, and exceed the client's timeout.
+#[test]
+fn a_script_may_declare_very_many_keys() {
+    let server = ochre(&[]);
+    let keys: Vec<String> = (0..100_000).map(|n| format!("key:{n}")).collect();
+    let script = "for i = 1, #KEYS do redis.call('SET', KEYS[i], 1) end";
+    let mut command = vec!["EVAL", script, "100000"];
+    command.extend(keys.iter().map(String::as_str));
+    assert_eq!(server.client().cmd(&command).error(), None);
+    assert_eq!(server.client().integer("DBSIZE"), 100_000);
+}
