@@ -242,8 +242,8 @@ impl Worker {
         }
     }
 
-    /// Acknowledges that the event loop's gate applies the new role. No command of the loop may be
-    /// in progress: one that began under an older role may still write.
+    /// Acknowledges that the event loop's gate applies the new role. No command that began under an
+    /// older role may be in progress, because it may still write.
     #[inline]
     pub fn confirm_role(&mut self, engine: &Engine) {
         if self.confirmed_role != Some(self.role_version) {

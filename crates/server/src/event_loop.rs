@@ -391,7 +391,7 @@ impl EventLoop {
 
     fn begin_iteration(&mut self) {
         self.worker.begin_iteration(self.engine, self.shared.clock.now());
-        if self.io.away.is_empty() {
+        if self.io.away.values().all(|away| away.role_version == self.worker.role_version) {
             self.worker.confirm_role(self.engine);
         }
     }

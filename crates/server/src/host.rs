@@ -156,9 +156,11 @@ impl Process {
 
     /// Brings the AOF up to date before shutdown. Returns false if that fails.
     fn complete_aof(&self, engine: &'static Engine) -> bool {
-        if !engine.runtime().0.settings.append_only || engine.loading.is_on() {
+        let lacks_data = engine.loading.is_on() || engine.loading.is_incomplete();
+        if !engine.runtime().0.settings.append_only || lacks_data {
             return true;
         }
+        self.aof.leave_old_folder(engine);
         // The AOF is off for up to a second after a full synchronization.
         if !self.aof.is_on() && engine.saves.begin_rewrite(self.unix_s()) {
             self.aof.rewrite(engine, After::Written, &|| self.clock.now());

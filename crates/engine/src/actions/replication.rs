@@ -19,6 +19,11 @@ pub fn promote(engine: &'static Engine) {
     if engine.log.follows() {
         engine.replicas.begin_history(engine.log.lead());
     }
+    engine.loading.set_incomplete(false);
+    let settings = &engine.runtime().0.settings;
+    // The AOF of a writable replica lacks its clients' writes.
+    let is_behind = settings.append_only && !settings.replica.read_only;
+    engine.saves.change(|state| state.rewrite_scheduled |= is_behind);
     // The role changes last. A write that is accepted before the log leads would not be logged.
     engine.primary_link.set(None);
     if engine.saves.has_trouble() {

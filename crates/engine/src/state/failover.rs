@@ -31,11 +31,11 @@ pub struct Failover {
 }
 
 /// The exclusive right to change the server's role or the stage of a failover.
-pub(crate) type RoleChange<'a> = MutexGuard<'a, ()>;
+pub type RoleChange<'a> = MutexGuard<'a, ()>;
 
 impl Failover {
     /// Waits for any other role change to end. The caller must hold no shard lock.
-    pub(crate) fn change_role(&self) -> RoleChange<'_> {
+    pub fn change_role(&self) -> RoleChange<'_> {
         self.role.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -2,7 +2,7 @@
 //!
 //! During loading, event loops serve only commands with [`ochre_command::spec::Flags::LOADING`] and
 //! do no periodic work on the data. The loading thread holds the guard from [`Loading::begin`], and
-//! is the only writer of these atomics.
+//! is the only writer of the progress.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
@@ -12,6 +12,8 @@ pub struct Loading {
     on: AtomicBool,
     /// The old data set is served while the new one loads.
     aside: AtomicBool,
+    /// See [`Loading::is_incomplete`].
+    incomplete: AtomicBool,
     /// Start time, in Unix seconds.
     began_s: AtomicI64,
     /// Total bytes to load; 0 if unknown.
@@ -93,6 +95,17 @@ impl Loading {
     pub fn begin_aside(&self) -> UnderWay<'_> {
         self.aside.store(true, Ordering::Release);
         UnderWay(self)
+    }
+
+    /// Whether a full synchronization has dropped the data and not replaced it yet. The files are
+    /// then the only copy here, so no snapshot is taken. This outlasts a failed load.
+    pub fn is_incomplete(&self) -> bool {
+        self.incomplete.load(Ordering::Acquire)
+    }
+
+    /// Marks the data as incomplete before it is dropped, or as complete after a load or a promotion.
+    pub fn set_incomplete(&self, incomplete: bool) {
+        self.incomplete.store(incomplete, Ordering::Release);
     }
 
     /// Records the number of bytes read.

@@ -60,6 +60,11 @@ impl Shutdown {
         self.on.load(Ordering::Acquire)
     }
 
+    /// Whether the final save has begun.
+    pub fn is_final(&self) -> bool {
+        self.lock().as_ref().is_some_and(|stage| stage.is_final)
+    }
+
     /// Remaining wait for replicas in milliseconds; `None` without a shutdown.
     pub(crate) fn left_ms(&self, now_ms: i64) -> Option<i64> {
         self.lock().as_ref().map(|stage| (stage.deadline_ms - now_ms).max(0))

@@ -199,7 +199,7 @@ pub(super) struct Away {
     /// Close the connection when it returns.
     is_doomed: bool,
     /// The role version when the connection left.
-    role_version: u64,
+    pub(super) role_version: u64,
 }
 
 /// The watchdog's observations of one event loop.

@@ -58,8 +58,7 @@ impl EventLoop {
 /// One step of keyspace maintenance. Loop 0 also runs the server-wide periodic tasks.
 fn keep_data(maintenance: &mut Maintenance, hands: &mut Hands<'_>) {
     let Hands { engine, shared, worker, .. } = hands;
-    // No expiry, eviction or saving while loading.
-    let loading = engine.loading.is_on();
+    let loading = engine.loading.is_on() || engine.loading.is_incomplete();
     maintenance.run(engine, worker, &shared.clock);
     let now_ms = worker.now.unix_ms;
     if worker.index != 0 {
@@ -95,6 +94,7 @@ fn keep_aof(engine: &'static Engine, shared: &Shared, worker: &Worker) {
         aof.switch_off(engine);
         return;
     }
+    aof.leave_old_folder(engine);
     let wanted = (settings.append_only && !aof.is_on())
         || engine.saves.state().rewrite_scheduled
         || aof.is_rewrite_due(settings);

@@ -16,7 +16,7 @@
 //! Clients get -LOADING during a load (`Engine::loading`). From dropping the old data until the
 //! load completes, the server uses a fresh replication ID, so that neither a promotion nor a
 //! sub-replica can mistake partial data for a known state. A failed in-place load leaves an empty
-//! keyspace.
+//! keyspace, which is never saved (`Loading::is_incomplete`).
 //!
 //! The AOF describes the old data, so it is off during the load. The event loop's periodic work
 //! restarts it afterwards.
@@ -119,7 +119,9 @@ fn keep(talk: &Conversation<'_>, received: Received) {
     }
     // A running save holds the old data and must not overwrite this file.
     while !engine.saves.begin(clock.now().unix_ms / 1000) {
-        engine.saves.cancel();
+        if !engine.shutdown.is_final() {
+            engine.saves.cancel();
+        }
         std::thread::sleep(STEP);
     }
     let dirty = engine.all_stats().dirty;
@@ -250,11 +252,12 @@ fn swap(
         }
     };
     let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Void)?;
-    shared.aof.switch_off(engine);
+    give_up_data(talk)?;
     log::notice("MASTER <-> REPLICA sync: Swapping active DB with loaded DB");
     *talk.resumable = false;
     apply::exchange(engine, (&bin, lazy), now, fresh, (id, offset, db));
     let loaded = functions.iter().try_for_each(|source| load_functions(engine, now, source));
+    engine.loading.set_incomplete(loaded.is_err());
     drop(loading);
     if let Err(why) = loaded {
         apply::empty(engine, &bin, now, lazy);
@@ -262,6 +265,17 @@ fn swap(
     }
     *talk.resumable = true;
     show_counts(engine, counts);
+    Ok(())
+}
+
+/// Protects the files before the old data is dropped. Fails if the server is about to exit.
+fn give_up_data(talk: &Conversation<'_>) -> Result<(), Broken> {
+    let engine = talk.wire.engine;
+    if engine.shutdown.is_final() {
+        return Err(Broken::Void);
+    }
+    engine.loading.set_incomplete(true);
+    talk.wire.shared.aof.switch_off(engine);
     Ok(())
 }
 
@@ -288,9 +302,10 @@ fn replace(
     let lazy = engine.runtime().0.settings.replica.lazy_flush;
     *talk.resumable = false;
     let loading = {
+        let _role = engine.failover.change_role();
         let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Void)?;
+        give_up_data(talk)?;
         let loading = engine.loading.begin(now.unix_ms / 1000, size.unwrap_or(0));
-        shared.aof.switch_off(engine);
         log::notice("MASTER <-> REPLICA sync: Flushing old data");
         apply::empty(engine, &bin, now, lazy);
         loading
@@ -308,6 +323,7 @@ fn replace(
         let _all = engine.shards.lock_all();
         engine.log.restart_at(offset, Some(db));
         engine.replicas.join_history(id);
+        engine.loading.set_incomplete(false);
     }
     drop(loading);
     *talk.resumable = true;

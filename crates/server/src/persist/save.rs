@@ -212,6 +212,11 @@ impl Cut {
             let mut dbs = locked.each().flat_map(Shard::dbs);
             let form = Form::of(settings, reader, dbs.any(|(_, db)| db.has_field_expiry()));
             let records = Arc::new(Records::new(form, clock, with_access, limit));
+            if engine.loading.is_incomplete() {
+                log::warning("No snapshot is taken before the full synchronization is complete");
+                engine.saves.cancel();
+                records.give_up();
+            }
             libraries = engine.scripts.sources();
             at_cut();
             let origin = Origin::at_cut(engine);
@@ -500,7 +505,7 @@ pub(crate) fn in_background(
 /// Saves at shutdown if required. Returns false on failure. Cancels a running snapshot, whose cut
 /// may be old.
 pub(crate) fn before_end(engine: &'static Engine, now: &dyn Fn() -> Now, how: LastSave) -> bool {
-    if engine.loading.is_on() {
+    if engine.loading.is_on() || engine.loading.is_incomplete() {
         // Partially loaded data must not overwrite its source file.
         return true;
     }
@@ -513,7 +518,7 @@ pub(crate) fn before_end(engine: &'static Engine, now: &dyn Fn() -> Now, how: La
         std::thread::sleep(CANCEL_STEP);
     }
     log::notice("Saving the final RDB snapshot before exiting.");
-    save(engine, now, false).is_ok()
+    save(engine, now, false).is_ok() || engine.loading.is_incomplete()
 }
 
 /// Claims the save and returns true if a save point or a scheduled save is due. Called about once a

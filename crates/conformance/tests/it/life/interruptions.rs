@@ -145,3 +145,66 @@ fn nosave_ends_a_final_save_that_takes_too_long() {
     client.send(&["SHUTDOWN", "NOSAVE"]);
     assert_eq!(server.await_exit(), Some(0));
 }
+
+#[test]
+fn an_interrupted_full_synchronization_leaves_the_files_alone() {
+    for files in [["--appendonly", "yes"], ["--save", "1 1"]] {
+        let (folder, mut primary) = (Folder::new("interrupted"), ochre(&[]));
+        primary.client().line("DEBUG POPULATE 20000 key 1000");
+        primary.client().line("CONFIG SET rdbcompression no");
+        let mut replica = folder.server(&files);
+        let mut client = replica.client();
+        client.line("CONFIG SET repl-diskless-load flush-before-load key-load-delay 50");
+        primary.client().line("CONFIG SET rdb-key-save-delay 500");
+        client.line("SET old 1");
+        wait_until("the data is saved", || client.line("SAVE").error().is_none().then_some(()));
+        follow(&mut client, &primary);
+        await_info(&mut client, "loading", "1");
+        primary.kill();
+        await_info(&mut client, "loading", "0");
+        // The periodic work runs once a second.
+        std::thread::sleep(Duration::from_millis(1200));
+        client.line("SAVE");
+        shut_down(&mut replica);
+        assert_eq!(folder.server(&files).client().shown("KEYS *"), "[\"old\"]");
+    }
+}
+
+#[test]
+fn a_full_synchronization_does_not_cancel_the_final_save() {
+    let primary = ochre(&["--repl-diskless-sync-delay", "1"]);
+    let mut replica = ochre(&["--save", "3600 1", "--rdb-key-save-delay", "25000"]);
+    let mut client = replica.client();
+    client.line("DEBUG POPULATE 100");
+    follow(&mut client, &primary);
+    wait_until("the link is made", || replica.log().contains("sync started").then_some(()));
+    assert!(client.try_cmd(&["SHUTDOWN"]).is_err());
+    assert_eq!(replica.await_exit(), Some(0));
+}
+
+#[test]
+fn the_aof_follows_a_change_of_dir() {
+    let (old, new) = (Folder::new("old-dir"), Folder::new("new-dir"));
+    let mut server = old.server(&["--appendonly", "yes", "--enable-protected-configs", "yes"]);
+    let mut client = server.client();
+    client.line("INCR n");
+    assert_eq!(client.cmd(&["CONFIG", "SET", "dir", new.path().to_str().unwrap()]).error(), None);
+    client.line("INCR n");
+    shut_down(&mut server);
+    assert_eq!(new.server(&AOF).client().integer("INCR n"), 3);
+}
+
+#[test]
+fn a_promotion_saves_the_writes_of_a_writable_replica() {
+    let (folder, primary) = (Folder::new("writable"), ochre(&[]));
+    let mut replica = folder.server(&["--appendonly", "yes", "--replica-read-only", "no"]);
+    let mut client = replica.client();
+    follow(&mut client, &primary);
+    await_info(&mut client, "aof_rewrites", "1");
+    client.line("SET n 100");
+    client.line("REPLICAOF NO ONE");
+    await_info(&mut client, "aof_rewrite_scheduled", "0");
+    await_info(&mut client, "aof_rewrite_in_progress", "0");
+    replica.kill();
+    assert_eq!(folder.server(&AOF).client().integer("INCR n"), 101);
+}

@@ -10,6 +10,7 @@ use ochre_command::{ReplyError, Result};
 use crate::actions::failover::show_primary;
 use crate::actions::replication;
 use crate::context::Context;
+use crate::request::gate::loading_error;
 use crate::request::run;
 use crate::state::mailbox::Message;
 use crate::state::primary_link::{LinkState, Primary};
@@ -46,6 +47,10 @@ fn change_role(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
     }
     if engine.failover.is_on() {
         return Err(ReplyError::fixed("ERR REPLICAOF not allowed while failing over."));
+    }
+    // A load may have begun since the gate. Ending it would leave no data.
+    if engine.loading.is_on() {
+        return Err(loading_error(cx.runtime().settings.compat));
     }
     show_primary(engine, target.as_ref());
     match target {

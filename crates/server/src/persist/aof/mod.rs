@@ -217,7 +217,8 @@ impl Aof {
         // Before the snapshot cut only the request is visible: the rewrite thread may not have
         // started.
         let saves = engine.saves.state();
-        let is_ordered = saves.is_rewrite || saves.rewrite_scheduled;
+        let is_ordered =
+            (saves.is_rewrite || saves.rewrite_scheduled) && !engine.loading.is_incomplete();
         !self.is_on() && is_ordered && engine.runtime().0.settings.append_only
             || self.state().writes_first
     }
