@@ -474,11 +474,18 @@ impl<'a> Data<'a> {
     /// Reports a change invisible to reads, such as to a consumer group. Like [`Data::changed`],
     /// but does not trigger WATCH or invalidate client caches.
     pub fn changed_aside(&mut self, key: Key<'_>, class: Class, event: &'static str) {
-        self.work.counts.dirty += 1;
+        self.changed_quietly(key, 1);
         self.announce(key, class, event);
-        self.locked.shard(key.hash).note_export(self.db, key.name);
         if self.locked.shard(key.hash).is_awaited(self.db, key.name) {
             self.work.note_ready(self.db, key.name);
+        }
+    }
+
+    /// Reports `count` changes that notify no client. They still reach the log and a slot migration.
+    pub fn changed_quietly(&mut self, key: Key<'_>, count: u64) {
+        if count > 0 {
+            self.work.counts.dirty += count;
+            self.locked.shard(key.hash).note_export(self.db, key.name);
         }
     }
 

@@ -128,7 +128,14 @@ fn each_of(
 
 fn keyword(word: &str, from: i32, args: &[&[u8]]) -> Option<i64> {
     let matches = |at: &usize| args[*at].eq_ignore_ascii_case(word.as_bytes());
-    let found = if from >= 0 {
+    let found = if word == "STREAMS" {
+        // A group or a consumer may have this name too.
+        let is_group =
+            |at: usize| args.get(at).is_some_and(|arg| arg.eq_ignore_ascii_case(b"group"));
+        let options =
+            std::iter::successors(Some(1), |&at| Some(at + if is_group(at) { 3 } else { 1 }));
+        options.take_while(|at| *at < args.len()).find(matches)
+    } else if from >= 0 {
         (from as usize..args.len()).find(matches)
     } else {
         let last = args.len().checked_sub(from.unsigned_abs() as usize)?;

@@ -267,6 +267,10 @@ impl<'k> Detached<'k> {
                 let key = Key::new(name);
                 let shard = locked.shard_mut(key.hash);
                 for index in source.numbers() {
+                    if source.db(index).find(key).is_some() {
+                        // The private shard does not record changes to consumer groups.
+                        shard.note_export(index, name);
+                    }
                     source.db_mut(index).move_to(shard.db_mut(index), key);
                 }
                 shard.forget_missing(key.hash, name);

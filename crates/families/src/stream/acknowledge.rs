@@ -44,7 +44,7 @@ fn xack(ctx: &mut Ctx<'_>) -> Result {
     })?;
     let count = done.map_or(0, |(count, _)| count);
     // No keyspace event is sent, because the entries are unchanged.
-    ctx.data.work.counts.dirty += count as u64;
+    ctx.data.changed_quietly(key, count as u64);
     ctx.reply.integer(count as i64);
     Ok(())
 }
@@ -69,7 +69,7 @@ fn xackdel(ctx: &mut Ctx<'_>) -> Result {
     if codes.iter().any(|(_, deleted)| *deleted == Deleted::Gone) {
         ctx.data.changed(key, Class::Stream, "xdel");
     } else if codes.iter().any(|(acknowledged, _)| *acknowledged) {
-        ctx.data.work.counts.dirty += 1;
+        ctx.data.changed_quietly(key, 1);
     }
     ctx.reply.array(codes.len());
     codes.into_iter().for_each(|(_, deleted)| ctx.reply.integer(code(deleted)));
@@ -151,7 +151,7 @@ fn xnack(ctx: &mut Ctx<'_>) -> Result {
     })?;
     if count > 0 {
         // Readers blocked with CLAIM may be waiting for the released entries.
-        ctx.data.work.counts.dirty += count - 1;
+        ctx.data.changed_quietly(key, count - 1);
         ctx.data.changed_aside(key, Class::Stream, "xnack");
     }
     ctx.reply.integer(count as i64);

@@ -57,11 +57,11 @@ impl Claims {
             data.changed_aside(key, Class::Stream, "xgroup-createconsumer");
             effects::consumer_made(data, key, group, consumer);
         }
-        data.work.counts.dirty += (self.claimed.len() + self.dropped.len()) as u64;
+        data.changed_quietly(key, (self.claimed.len() + self.dropped.len()) as u64);
         effects::acknowledged(data, key, group, &self.dropped);
         effects::claims(data, key, group, consumer, &self.claimed);
         if let Some((last_id, entries_read)) = self.position {
-            data.work.counts.dirty += 1;
+            data.changed_quietly(key, 1);
             effects::position(data, key, group, last_id, entries_read);
         }
     }

@@ -99,7 +99,7 @@ fn xdelex(ctx: &mut Ctx<'_>) -> Result {
         ctx.data.changed(key, Class::Stream, "xdel");
     } else if is_there && references == References::Remove {
         // References to already deleted entries may have been removed.
-        ctx.data.work.counts.dirty += 1;
+        ctx.data.changed_quietly(key, 1);
     }
     ctx.reply.array(codes.len());
     codes.into_iter().for_each(|deleted| ctx.reply.integer(code(deleted)));

@@ -394,7 +394,7 @@ fn log(ctx: &mut Ctx<'_>, key: Key<'_>, group: &[u8], consumer: &[u8], delivery:
         effects::consumer_made(data, key, group, consumer);
     }
     let changes = delivery.claimed.len() + delivery.dropped.len();
-    data.work.counts.dirty += changes as u64 + u64::from(delivery.position.is_some());
+    data.changed_quietly(key, changes as u64 + u64::from(delivery.position.is_some()));
     effects::acknowledged(data, key, group, &delivery.dropped);
     effects::claims(data, key, group, consumer, &delivery.claimed);
     if let Some((last_id, entries_read)) = delivery.position {

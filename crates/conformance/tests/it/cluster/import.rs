@@ -163,3 +163,25 @@ fn no_key_is_created_in_a_slot_that_leaves_key_by_key() {
         assert!(reply.contains(wanted), "{command}: {reply}");
     }
 }
+
+#[test]
+fn changes_to_consumer_groups_move_with_the_slot() {
+    let (cluster, mut client) = start(&Program::Ochre);
+    for key in ["{hello}a", "{hello}b", "{hello}c"] {
+        repeat(&mut client, 3, &format!("'XADD', '{key}', i, 'f', 'v'"));
+        client.line(&format!("XGROUP CREATE {key} g 0"));
+        client.line(&format!("XREADGROUP GROUP g one COUNT 1 STREAMS {key} >"));
+        client.line(&format!("XREADGROUP GROUP g two COUNT 1 STREAMS {key} >"));
+    }
+    copy(&cluster);
+    client.line("XACK {hello}a g 1");
+    client.line("XREADGROUP GROUP g one STREAMS {hello}b >");
+    client.line("XCLAIM {hello}c g two 0 1");
+    let pending = |client: &mut Client| {
+        ["a", "b", "c"].map(|key| client.shown(&format!("XPENDING {{hello}}{key} g")))
+    };
+    let before = pending(&mut client);
+    client.line("DEBUG SLOTMIGRATION PREVENT-PAUSE 0");
+    finish(&cluster, 0, 1);
+    assert_eq!(pending(&mut cluster.0[1].client()), before);
+}

@@ -106,6 +106,15 @@ impl Node {
     pub(crate) fn signal(&self, signal: &str) {
         let pid = self.child.as_ref().unwrap().id().to_string();
         assert!(Command::new("kill").args([signal, &pid]).status().unwrap().success());
+        if signal == "-STOP" {
+            // The other threads run on until the kernel has scheduled the one that got the signal.
+            eventually("all threads have stopped", || {
+                std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten().all(|task| {
+                    std::fs::read_to_string(task.path().join("stat"))
+                        .is_ok_and(|stat| stat.contains(") T "))
+                })
+            });
+        }
     }
 
     /// Runs a command that must reply OK.
