@@ -88,7 +88,7 @@ impl<'t> Code<'t> {
             return !self.sign(at + 1, b"=");
         }
         if at > 1 && self.sign(at - 1, b"(") && self.name(at - 2) == Some(b"unpack") {
-            return self.sign(at + 1, b")");
+            return self.sign(at + 1, b")") && !self.is_field(at - 2);
         }
         self.element(at).is_some_and(|end| self.reads(at, end))
     }
@@ -174,7 +174,7 @@ impl<'t> Code<'t> {
         for (index, token) in self.0[..at].iter().enumerate().rev() {
             match token {
                 Token::Sign(b")" | b"]" | b"}") => depth += 1,
-                Token::Sign(b"(" | b"[" | b"{") if depth == 0 => return false,
+                Token::Sign(b"(" | b"[" | b"{" | b";") if depth == 0 => return false,
                 Token::Sign(b"(" | b"[" | b"{") => depth -= 1,
                 Token::Sign(b"=") | Token::Name(b"return") if depth == 0 => {
                     // In `y = 2 x, KEYS[1] = 1, 2`, only the two adjacent values reveal the start
