@@ -18,6 +18,20 @@ pub struct Now {
     pub mono_us: Micros,
 }
 
+impl Now {
+    /// Advances all clocks to a later reading of the monotonic one, in nanoseconds. Less than a
+    /// millisecond is ignored.
+    #[inline]
+    pub fn catch_up(&mut self, mono_ns: u64) {
+        let passed_us = (mono_ns / 1000).saturating_sub(self.mono_us);
+        if passed_us >= 1000 {
+            self.mono_us += passed_us;
+            self.unix_us += passed_us;
+            self.unix_ms = self.unix_ms.max((self.unix_us / 1000) as Millis);
+        }
+    }
+}
+
 /// Whether a key with this expiry time has expired at `now`. It is still live in
 /// the millisecond of its expiry, as in Redis.
 #[inline]

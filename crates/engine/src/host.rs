@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use ochre_base::clock::Now;
 use ochre_cluster::NodeId;
 use ochre_config::{Id, Settings};
 use ochre_resp::parse::Value;
@@ -20,8 +21,8 @@ pub trait Host: Send + Sync {
     /// A reading of the monotonic clock in nanoseconds, cheap enough for every command.
     fn ticks_ns(&self) -> u64;
 
-    /// The wall clock in Unix seconds. Commands use their event loop's cached time instead.
-    fn unix_s(&self) -> i64;
+    /// Reads the clocks. Commands use their event loop's cached time instead.
+    fn now(&self) -> Now;
 
     /// Applies changed directives: ports, addresses, the log. On failure nothing is changed, and
     /// the first directive that cannot be applied is named with the reason.

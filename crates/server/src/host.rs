@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use ochre_base::clock::Now;
 use ochre_cluster::NodeId;
 use ochre_config::{Id, Settings, table};
 use ochre_engine::engine::Engine;
@@ -162,7 +163,7 @@ impl Process {
         }
         self.aof.leave_old_folder(engine);
         // The AOF is off for up to a second after a full synchronization.
-        if !self.aof.is_on() && engine.saves.begin_rewrite(self.unix_s()) {
+        if !self.aof.is_on() && engine.saves.begin_rewrite(self.now().unix_ms / 1000) {
             self.aof.rewrite(engine, After::Written, &|| self.clock.now());
         }
         self.aof.finish(engine)
@@ -363,8 +364,8 @@ impl Host for Process {
         text_file::read(path)
     }
 
-    fn unix_s(&self) -> i64 {
-        self.clock.now().unix_ms / 1000
+    fn now(&self) -> Now {
+        self.clock.now()
     }
 
     fn facts(&self) -> Facts {

@@ -8,7 +8,16 @@ use ochre_testkit::{Client, Server};
 use crate::replica::ochre;
 
 /// Lua code that runs long enough for the script's keys to be detached.
-const SPIN: &str = "for i = 1, 20000000 do end";
+const SPIN: &str = "for i = 1, 50000000 do end";
+
+/// Two unused keys of one shard, and one of another. KEYS lists shard after shard.
+fn neighbours(client: &mut Client) -> [String; 3] {
+    client.line("DEBUG POPULATE 20000");
+    let keys = client.line("KEYS *");
+    client.line("FLUSHALL");
+    [0, 1, 19_999]
+        .map(|at| String::from_utf8_lossy(keys.items().unwrap()[at].bytes().unwrap()).into())
+}
 
 fn begin(server: &Server, command: &[&str]) -> Client {
     let mut client = server.client();
@@ -44,14 +53,10 @@ fn a_server_command_locks_its_undeclared_key() {
 fn a_slow_script_serves_a_move_that_began_meanwhile() {
     let server = ochre(&[]);
     let mut client = server.client();
-    // KEYS lists shard after shard, so the first two keys share one.
-    client.line("DEBUG POPULATE 20000");
-    let keys = client.line("KEYS *");
-    let key = |at: usize| std::str::from_utf8(keys.items().unwrap()[at].bytes().unwrap()).unwrap();
-    client.line("FLUSHALL");
+    let [declared, source, target] = neighbours(&mut client);
     let script = format!("{SPIN} return redis.call('LPUSH', ARGV[1], 'job')");
-    let mut slow = begin(&server, &["EVAL", &script, "1", key(0), key(1)]);
-    let moved = client.cmd(&["BLMOVE", key(1), key(19_999), "LEFT", "LEFT", "0"]);
+    let mut slow = begin(&server, &["EVAL", &script, "1", &declared, &source]);
+    let moved = client.cmd(&["BLMOVE", &source, &target, "LEFT", "LEFT", "0"]);
     assert_eq!(moved.bytes(), Some(&b"job"[..]));
     assert_eq!(slow.reply().integer(), Some(1));
 }
@@ -82,4 +87,44 @@ fn a_script_may_declare_very_many_keys() {
     command.extend(keys.iter().map(String::as_str));
     assert_eq!(server.client().cmd(&command).error(), None);
     assert_eq!(server.client().integer("DBSIZE"), 100_000);
+}
+
+#[test]
+fn a_script_that_changes_keys_is_not_taken_for_confined() {
+    let server = ochre(&[]);
+    let mut client = server.client();
+    for change in [
+        "local a, b = 1; a, KEYS[1], b = 1, 'other', 2",
+        "local t = {} function t.unpack(k) k[1] = 'other' end t.unpack(KEYS)",
+    ] {
+        let script = format!("{change} {SPIN} return redis.call('INCR', KEYS[1])");
+        assert_eq!(client.cmd(&["EVAL", &script, "1", "k"]).error(), None);
+    }
+    assert_eq!(client.integer("INCR other"), 3);
+}
+
+#[test]
+fn a_ttl_does_not_count_the_slow_command_before_it() {
+    let server = ochre(&[]);
+    let mut client = server.client();
+    let pipeline = format!("SET a 1 PX 99999\r\nEVAL '{SPIN}' 0\r\nSET b 1 PX 99999\r\n");
+    client.send_raw(pipeline.as_bytes());
+    (0..3).for_each(|_| assert_eq!(client.reply().error(), None));
+    assert!(client.integer("PEXPIRETIME b") > client.integer("PEXPIRETIME a") + 2);
+}
+
+#[test]
+fn a_blocked_reader_does_not_take_detached_streams_for_deleted() {
+    let server = ochre(&[]);
+    let mut client = server.client();
+    let [a, b, _] = neighbours(&mut client);
+    for key in [&a, &b] {
+        client.line(&format!("XGROUP CREATE {key} streams $ MKSTREAM"));
+    }
+    // The group's name must not be taken for the keyword either.
+    let read = format!("XREADGROUP BLOCK 0 GROUP streams c STREAMS {a} {b} > >");
+    let mut reader = begin(&server, &read.split(' ').collect::<Vec<_>>());
+    let _slow = begin(&server, &["EVAL", SPIN, "1", &b]);
+    client.line(&format!("XADD {a} 1 f v"));
+    assert_eq!(reader.reply().items().map(<[_]>::len), Some(1));
 }

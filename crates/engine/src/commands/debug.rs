@@ -374,16 +374,12 @@ fn slow_commands(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 
 fn sleep(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let seconds = parse_f64(args[2]).filter(|s| (0.0..1e6).contains(s)).ok_or(SYNTAX)?;
-    let began_ns = cx.engine.host.ticks_ns();
     // Redis' replication link stalls too.
     cx.engine.primary_link.halt(true);
     cx.engine.host.sleep(seconds);
     cx.engine.primary_link.halt(false);
-    // Advance the clock, so that later commands of the batch see keys as expired.
-    let slept_us = cx.engine.host.ticks_ns().saturating_sub(began_ns) / 1000;
-    cx.worker.now.unix_us += slept_us;
-    cx.worker.now.unix_ms = (cx.worker.now.unix_us / 1000) as i64;
-    cx.worker.now.mono_us += slept_us;
+    // Later commands of a transaction must see keys as expired.
+    cx.worker.now.catch_up(cx.engine.host.ticks_ns());
     cx.reply().ok();
     Ok(())
 }

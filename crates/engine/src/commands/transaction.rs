@@ -112,7 +112,7 @@ fn watch(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         let Some(locked) = detach::lock(cx, &plan, |locked| locked.missing(&[key])) else {
             return Ok(());
         };
-        let mut locked = blocking::with_destinations(engine, locked);
+        let mut locked = blocking::with_destinations(engine, &mut cx.worker.now, locked);
         let (worker, session) = (&mut *cx.worker, &mut *cx.session);
         worker.work.writes = false;
         let env = env!(engine, worker, true);
@@ -194,7 +194,7 @@ fn exec(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let writes =
         |queued: &Queued| engine.registry.row(queued.row).spec.flags.contains(Flags::WRITE);
     if multi.queue.iter().any(writes) {
-        locked = blocking::with_destinations(engine, locked);
+        locked = blocking::with_destinations(engine, &mut cx.worker.now, locked);
     }
     if gate::is_outdated(cx) {
         cx.worker.put_back = Some(PutBack::Outdated);

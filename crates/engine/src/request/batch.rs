@@ -251,6 +251,8 @@ fn run_all(
         if obeys {
             obey::begin(cx, command.row, &input[consumed..command.end]);
         }
+        // A TTL counts from now, however long the commands before took.
+        cx.worker.now.catch_up(start_ns);
         let step = execute(cx, &mut gate, command.row, args, keys);
         if obeys {
             obey::end(cx, reply_start);

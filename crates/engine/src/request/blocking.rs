@@ -18,7 +18,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ochre_base::clock::Millis;
+use ochre_base::clock::{Millis, Now};
 use ochre_base::compat::Compat;
 use ochre_command::Key;
 use ochre_command::args::is;
@@ -48,6 +48,7 @@ use crate::worker::Worker;
 #[inline]
 pub(crate) fn with_destinations(
     engine: &'static Engine,
+    now: &mut Now,
     locked: Locked<'static>,
 ) -> Locked<'static> {
     if locked.each().all(|shard| !shard.has_waiters()) {
@@ -57,15 +58,21 @@ pub(crate) fn with_destinations(
         return locked;
     }
     drop(locked);
-    engine.shards.lock_all()
+    let all = engine.shards.lock_all();
+    now.catch_up(engine.host.ticks_ns());
+    all
 }
 
 /// Whether the destination keys of these shards' waiters are all locked and attached.
 pub(crate) fn destinations_held(locked: &Locked<'static>) -> bool {
     locked.each().flat_map(|shard| shard.waiters()).all(|(_, _, waiter)| {
-        let is_there = |&hash: &u64| locked.holds(hash) && !locked.shard(hash).misses(hash);
-        waiter.is_claimed() || waiter.command.also.iter().all(is_there)
+        waiter.is_claimed() || waiter.command.also.iter().all(|&hash| is_at_hand(locked, hash))
     })
+}
+
+/// Whether the key with this hash is locked and attached.
+fn is_at_hand(locked: &Locked<'_>, hash: u64) -> bool {
+    locked.holds(hash) && !locked.shard(hash).misses(hash)
 }
 
 /// Puts the client into its keys' queues, under the locks its command holds.
@@ -216,8 +223,7 @@ fn serve_readers(engine: &'static Engine, data: &mut Data<'_>, key: Key<'_>) {
         // so the reply has them all: a client that continues with `$` would never see what was
         // omitted.
         let locked = &*data.locked;
-        let all =
-            waiting::narrow(&args, |name| name == key.name || locked.holds(Key::new(name).hash));
+        let all = waiting::narrow(&args, |name| is_at_hand(locked, Key::new(name).hash));
         serve_one(engine, data, &all.unwrap_or(one), &waiter);
     }
 }
@@ -256,7 +262,7 @@ fn serve_one(engine: &'static Engine, data: &mut Data<'_>, args: &[&[u8]], waite
 pub fn serve_deleted_keys(engine: &'static Engine, worker: &mut Worker, gone: &mut Gone) {
     for (db, name) in gone.drain(..) {
         let locked = engine.shards.lock_one(engine.shards.of(Key::new(&name).hash));
-        let mut locked = with_destinations(engine, locked);
+        let mut locked = with_destinations(engine, &mut worker.now, locked);
         worker.work.ready.push((db, name));
         let env = env!(engine, worker, true);
         let mut data =

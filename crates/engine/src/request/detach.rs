@@ -180,7 +180,11 @@ pub(crate) fn reattach(
 
 /// Logs the effects and serves blocked clients, including those that came while keys were detached.
 pub(crate) fn conclude(cx: &mut Context<'_>, mut locked: Locked<'static>) -> Locked<'static> {
-    if !cx.worker.work.ready.is_empty() && !destinations_held(&locked) {
+    let has_mover = |(db, name): &(DbIndex, Vec<u8>)| {
+        let mut waiters = locked.shard(Key::new(name).hash).waiters();
+        waiters.any(|(at, key, waiter)| (at, key) == (*db, name) && !waiter.command.also.is_empty())
+    };
+    if cx.worker.work.ready.iter().any(has_mover) && !destinations_held(&locked) {
         // Some blocked clients will write other keys. The effects are logged first, since others
         // may change the keys next.
         let ready = std::mem::take(&mut cx.worker.work.ready);

@@ -177,7 +177,7 @@ fn run_data<'a>(
     };
     let Some(mut locked) = locked else { return };
     if row.spec.flags.contains(Flags::WRITE) {
-        locked = blocking::with_destinations(engine, locked);
+        locked = blocking::with_destinations(engine, &mut cx.worker.now, locked);
     }
     if gate::is_outdated(cx) {
         cx.worker.put_back = Some(PutBack::Outdated);

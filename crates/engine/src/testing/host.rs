@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use ochre_base::clock::Now;
 use ochre_cluster::NodeId;
 use ochre_config::{Id, Settings};
 use ochre_resp::parse::Value;
@@ -32,7 +33,7 @@ impl Host for NoProcess {
         0
     }
 
-    fn unix_s(&self) -> i64 {
+    fn now(&self) -> Now {
         unsupported()
     }
 

@@ -224,7 +224,7 @@ impl Cut {
             (capture, (records, form, origin, engine.all_stats().dirty))
         });
         // The cut may have waited for a slow command. The file must not be dated before that write.
-        let now = Now { unix_ms: engine.host.unix_s() * 1000, ..now };
+        let now = engine.host.now();
         let cut_ns = timer.ticks_ns() - began_ns;
         let (clock, is_newer_than_aof) = (timer, engine.saves.state().aof_left);
         Self {

@@ -69,3 +69,20 @@ fn by_config_set_alone() {
 fn with_the_configuration_rewritten() {
     go_through(true);
 }
+
+#[test]
+fn replayed_keys_and_consumers_are_not_idle_since_1970() {
+    let folder = Folder::new("replay-time");
+    let mut server = folder.server(&["--appendonly", "yes"]);
+    for line in ["XADD s 1 f v", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >"] {
+        server.client().line(line);
+    }
+    server.kill();
+    let server = folder.server(&["--appendonly", "yes"]);
+    let mut client = server.client();
+    assert!(client.integer("OBJECT IDLETIME s") < 600);
+    assert_eq!(client.shown("XPENDING s g IDLE 600000 - + 1"), "[]");
+    let consumers = client.line("XINFO CONSUMERS s g");
+    let idle_ms = consumers.items().unwrap()[0].items().unwrap()[5].integer().unwrap();
+    assert!(idle_ms < 600_000);
+}

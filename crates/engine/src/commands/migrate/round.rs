@@ -181,7 +181,8 @@ fn settle(
     let keys: Vec<Key<'_>> = items.iter().map(|item| Key::new(&item.name)).collect();
     let mut plan = Plan::none();
     plan.add_keys(&engine.shards, &keys);
-    let mut locked = with_destinations(engine, lock_patiently(&engine.shards, &plan, &keys));
+    let mut locked =
+        with_destinations(engine, &mut worker.now, lock_patiently(&engine.shards, &plan, &keys));
     let mut moved: Vec<Vec<u8>> = Vec::new();
     let (mut changed, mut is_foreign) = (false, false);
     let mut answers = answers.into_iter();

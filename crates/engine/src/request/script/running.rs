@@ -299,7 +299,7 @@ fn lock(
     if call.script.is_read_only() {
         return Some((locked, right));
     }
-    Some((blocking::with_destinations(engine, locked), right))
+    Some((blocking::with_destinations(engine, &mut cx.worker.now, locked), right))
 }
 
 impl Running {

@@ -19,7 +19,6 @@
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::Scope;
 
-use ochre_base::clock::Now;
 use ochre_engine::engine::Engine;
 use ochre_engine::request::replay::Replay;
 use ochre_keyspace::lazyfree::LazyFree;
@@ -83,7 +82,7 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
             db: 0,
             in_flight_bytes: 0,
             spare: Vec::new(),
-            here: Replay::new(engine, LazyFree::inline(), Now::default()),
+            here: Replay::new(engine, LazyFree::inline(), engine.host.now()),
         }
     }
 
@@ -201,7 +200,7 @@ impl<'scope, 'env> Lanes<'scope, 'env> {
 
 /// The main function of a lane's thread.
 fn work(engine: &'static Engine, at: usize, batches: &Receiver<Vec<u8>>, done: &Sender<Ran>) {
-    let mut runner = Replay::counted_by(engine, at, LazyFree::inline(), Now::default());
+    let mut runner = Replay::counted_by(engine, at, LazyFree::inline(), engine.host.now());
     while let Ok(mut batch) = batches.recv() {
         let result = runner.run(&mut batch).map(|()| batch);
         let result = result.map_err(|refusal| explain(&refusal, None));

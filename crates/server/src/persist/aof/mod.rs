@@ -184,7 +184,7 @@ impl Aof {
                  Exiting..."
             ));
         }
-        let now_s = engine.host.unix_s();
+        let now_s = engine.host.now().unix_ms / 1000;
         if now_s - state.complained_s >= COMPLAIN_EVERY_S {
             state.complained_s = now_s;
             log::warning(&format!("Error writing to the AOF file: {reason}"));
@@ -307,7 +307,7 @@ fn write_pending(state: &mut State, engine: &Engine, settings: &Settings) -> io:
     // The clock is read after the log, so that no command is dated before it ran. Recovery to a
     // point in time relies on that.
     let is_dated = settings.aof_timestamps && scratch.len() > head;
-    let now_s = if is_dated { engine.host.unix_s() } else { state.noted_s };
+    let now_s = if is_dated { engine.host.now().unix_ms / 1000 } else { state.noted_s };
     if now_s != state.noted_s {
         scratch.splice(head..head, notes::time(now_s));
     }

@@ -19,7 +19,6 @@ use std::io::Read;
 use std::sync::atomic::Ordering;
 
 use ochre_aof::walk::{Step, Walk};
-use ochre_base::clock::Now;
 use ochre_command::keys::each_key;
 use ochre_command::spec::{Flags, KeyFlags};
 use ochre_engine::engine::Engine;
@@ -94,7 +93,7 @@ fn run_here<R: Read>(
     mut walk: Walk<R>,
     before: u64,
 ) -> Result<End, String> {
-    let mut runner = Replay::new(engine, LazyFree::inline(), Now::default());
+    let mut runner = Replay::new(engine, LazyFree::inline(), engine.host.now());
     let mut pace = Pace::new(engine);
     loop {
         let most = if pace.waits() { 1 } else { usize::MAX };
@@ -221,7 +220,7 @@ struct Router<'scope, 'env> {
 
 impl<'scope, 'env> Router<'scope, 'env> {
     fn new(engine: &'static Engine, lanes: Lanes<'scope, 'env>) -> Self {
-        let runner = Replay::new(engine, LazyFree::inline(), Now::default());
+        let runner = Replay::new(engine, LazyFree::inline(), engine.host.now());
         Self { engine, lanes, runner, alone: Batch::default(), transaction: None }
     }
 
