@@ -161,9 +161,12 @@ impl Process {
         if !engine.runtime().0.settings.append_only || lacks_data {
             return true;
         }
-        self.aof.leave_old_folder(engine);
         // The AOF is off for up to a second after a full synchronization.
-        if !self.aof.is_on() && engine.saves.begin_rewrite(self.now().unix_ms / 1000) {
+        if !self.aof.is_on() || engine.saves.state().rewrite_scheduled {
+            while !engine.saves.begin_rewrite(self.now().unix_ms / 1000) {
+                engine.saves.cancel();
+                std::thread::sleep(save::CANCEL_STEP);
+            }
             self.aof.rewrite(engine, After::Written, &|| self.clock.now());
         }
         self.aof.finish(engine)
@@ -236,6 +239,11 @@ impl Process {
             return Err(refused);
         }
         let (dir, maxclients) = const { (table::id("dir"), table::id("maxclients")) };
+        let runtime = self.engine.get().map(|engine| engine.runtime().0);
+        if settings.append_only && runtime.is_some_and(|old| old.settings.dir != settings.dir) {
+            let text = "the AOF would stay in the old directory. Set appendonly to no first";
+            return Err((dir, text.to_owned()));
+        }
         if changed.contains(&maxclients) && instance::owns_process() {
             open_files::allow(settings.maxclients, self.loops).map_err(|most| {
                 let text = format!(

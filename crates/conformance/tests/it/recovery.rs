@@ -159,9 +159,10 @@ fn a_base_is_not_dated_before_the_writes_in_it() {
     client.line("SET a 1");
     let began = later_second(&mut client, 0);
     let second = later_second(&mut client, began);
-    let script = "redis.call('KEYS', '*') repeat until redis.call('TIME')[1] > ARGV[1] redis.call('DEL', 'a')";
+    let script = "redis.call('KEYS', '*') redis.log(redis.LOG_WARNING, 'all locked')
+        repeat until redis.call('TIME')[1] > ARGV[1] redis.call('DEL', 'a')";
     slow.send(&["EVAL", script, "0", &second.to_string()]);
-    std::thread::sleep(Duration::from_millis(300));
+    wait_until("the script runs", || server.log().contains("all locked").then_some(()));
     assert!(client.shown("BGREWRITEAOF").contains("started"));
     assert_eq!(slow.reply().error(), None);
     wait_until("the rewrite ends", || {

@@ -53,6 +53,7 @@ pub(crate) fn begin(engine: &Engine, _: &RoleChange<'_>, wish: FailoverRequest) 
     *stage = Some(Stage::Waiting(wish));
     engine.failover.on.store(true, Ordering::Release);
     engine.hold_writes(Holder::Failover, true);
+    engine.failover.begun.fetch_add(1, Ordering::AcqRel);
     // Ask the replicas for their offsets.
     engine.log.append_control(&[b"REPLCONF", b"GETACK", b"*"]);
     true
@@ -109,9 +110,18 @@ fn lead_again(engine: &'static Engine) {
 /// Advances the failover if a replica has caught up or the timeout has passed.
 #[cold]
 pub fn tick(engine: &'static Engine, now_ms: i64) {
+    let begun = engine.failover.begun.load(Ordering::Acquire);
+    if engine.failover.is_in_progress() {
+        return;
+    }
+    // This may wait for a slow script, so it precedes the lock that FAILOVER ABORT needs.
+    let log_end = engine.settled_end();
     let role = engine.failover.change_role();
     let Some(Stage::Waiting(wish)) = engine.failover.lock().clone() else { return };
-    let log_end = engine.settled_end();
+    if engine.failover.begun.load(Ordering::Acquire) != begun {
+        // Writes may have run between two failovers, so the offset is stale.
+        return;
+    }
     let fits = |replica: &Replica| {
         replica.online.load(Ordering::Relaxed)
             && replica.acknowledged.load(Ordering::Relaxed) >= log_end

@@ -79,7 +79,9 @@ pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> Begun {
     if let Some(Stage { is_final, .. }) = *stage {
         drop(stage);
         // The final save may wait for a script that never ends. NOSAVE is the way out.
-        let ends = is_final && order.save == LastSave::Never && finish(engine, order);
+        let ends = is_final
+            && order.save == LastSave::Never
+            && finish(engine, Order { force: true, ..order });
         return if ends { Begun::Ends } else { Begun::Waits };
     }
     let timeout_s = engine.runtime().0.settings.shutdown_timeout_s;

@@ -1,6 +1,6 @@
 //! The progress of a FAILOVER.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::state::primary_link::Primary;
@@ -27,6 +27,8 @@ pub(crate) enum Stage {
 pub struct Failover {
     pub(crate) on: AtomicBool,
     pub(crate) stage: Mutex<Option<Stage>>,
+    /// Number of failovers that have begun.
+    pub(crate) begun: AtomicU64,
     role: Mutex<()>,
 }
 

@@ -94,7 +94,6 @@ fn keep_aof(engine: &'static Engine, shared: &Shared, worker: &Worker) {
         aof.switch_off(engine);
         return;
     }
-    aof.leave_old_folder(engine);
     let wanted = (settings.append_only && !aof.is_on())
         || engine.saves.state().rewrite_scheduled
         || aof.is_rewrite_due(settings);

@@ -250,10 +250,7 @@ impl BackupTask {
             if self.is_stopping() {
                 break Err("stopped".to_owned());
             }
-            if engine.loading.is_on()
-                || engine.loading.is_incomplete()
-                || !engine.saves.begin_beside(self.now_s())
-            {
+            if engine.loading.is_on() || !engine.saves.begin_beside(self.now_s()) {
                 std::thread::sleep(STEP);
                 continue;
             }

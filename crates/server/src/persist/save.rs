@@ -36,7 +36,7 @@ const QUEUE_SHARE: usize = 8;
 /// Bytes between incremental fsyncs, which keep the final one short.
 const SYNC_EVERY: u64 = 4 << 20;
 /// Polling interval while a cancelled snapshot finishes.
-const CANCEL_STEP: Duration = Duration::from_millis(2);
+pub(crate) const CANCEL_STEP: Duration = Duration::from_millis(2);
 /// Maximum sleep before a delayed snapshot checks for cancellation.
 const WAIT_STEP: Duration = Duration::from_millis(10);
 /// Capacity of the write buffer.
@@ -507,6 +507,7 @@ pub(crate) fn in_background(
 pub(crate) fn before_end(engine: &'static Engine, now: &dyn Fn() -> Now, how: LastSave) -> bool {
     if engine.loading.is_on() || engine.loading.is_incomplete() {
         // Partially loaded data must not overwrite its source file.
+        log::notice("Not saving: the data is not completely loaded.");
         return true;
     }
     let configured = !engine.runtime().0.settings.save_points.is_empty();

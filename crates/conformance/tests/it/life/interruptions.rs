@@ -183,12 +183,16 @@ fn a_full_synchronization_does_not_cancel_the_final_save() {
 }
 
 #[test]
-fn the_aof_follows_a_change_of_dir() {
+fn a_change_of_dir_does_not_leave_the_aof_behind() {
     let (old, new) = (Folder::new("old-dir"), Folder::new("new-dir"));
     let mut server = old.server(&["--appendonly", "yes", "--enable-protected-configs", "yes"]);
     let mut client = server.client();
     client.line("INCR n");
-    assert_eq!(client.cmd(&["CONFIG", "SET", "dir", new.path().to_str().unwrap()]).error(), None);
+    let change = format!("CONFIG SET dir '{}'", new.path().display());
+    assert!(client.shown(&change).contains("Set appendonly to no first"));
+    for line in ["CONFIG SET appendonly no", &change, "CONFIG SET appendonly yes"] {
+        assert_eq!(client.shown(line), "OK");
+    }
     client.line("INCR n");
     shut_down(&mut server);
     assert_eq!(new.server(&AOF).client().integer("INCR n"), 3);
@@ -207,4 +211,15 @@ fn a_promotion_saves_the_writes_of_a_writable_replica() {
     await_info(&mut client, "aof_rewrite_in_progress", "0");
     replica.kill();
     assert_eq!(folder.server(&AOF).client().integer("INCR n"), 101);
+}
+
+#[test]
+fn a_shutdown_writes_the_aof_that_waits_for_a_snapshot() {
+    let folder = Folder::new("scheduled-aof");
+    let mut server = folder.server(&["--rdb-key-save-delay", "20000"]);
+    let mut client = server.client();
+    client.line("DEBUG POPULATE 100");
+    client.send_raw(b"BGSAVE\r\nCONFIG SET appendonly yes\r\nSET late 1\r\nSHUTDOWN\r\n");
+    assert_eq!(server.await_exit(), Some(0));
+    assert_eq!(folder.server(&AOF).client().integer("DBSIZE"), 101);
 }

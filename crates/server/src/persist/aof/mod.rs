@@ -216,9 +216,7 @@ impl Aof {
     pub(crate) fn writes_first(&self, engine: &Engine) -> bool {
         // Before the snapshot cut only the request is visible: the rewrite thread may not have
         // started.
-        let saves = engine.saves.state();
-        let is_ordered =
-            (saves.is_rewrite || saves.rewrite_scheduled) && !engine.loading.is_incomplete();
+        let is_ordered = engine.saves.state().is_rewrite;
         !self.is_on() && is_ordered && engine.runtime().0.settings.append_only
             || self.state().writes_first
     }

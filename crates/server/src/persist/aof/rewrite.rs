@@ -245,16 +245,6 @@ impl Aof {
         self.stop(&mut state, engine);
     }
 
-    /// Stops an AOF that `CONFIG SET dir` has left behind. The next rewrite creates the new one.
-    pub(crate) fn leave_old_folder(&self, engine: &Engine) {
-        let settings = &engine.runtime().0.settings;
-        let can_restart = self.is_on() && !engine.saves.is_under_way();
-        if can_restart && self.state().folder != settings.append_folder {
-            log::notice(&format!("Moving the AOF to {}", settings.append_folder.display()));
-            self.switch_off(engine);
-        }
-    }
-
     fn stop(&self, state: &mut State, engine: &Engine) {
         if self.on.swap(false, Ordering::AcqRel) {
             engine.saves.change(|state| state.aof_left = true);
