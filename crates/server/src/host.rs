@@ -239,7 +239,8 @@ impl Process {
             return Err(refused);
         }
         let (dir, maxclients) = const { (table::id("dir"), table::id("maxclients")) };
-        let runtime = self.engine.get().map(|engine| engine.runtime().0);
+        let runtime =
+            self.engine.get().filter(|_| changed.contains(&dir)).map(|engine| engine.runtime().0);
         if settings.append_only && runtime.is_some_and(|old| old.settings.dir != settings.dir) {
             let text = "the AOF would stay in the old directory. Set appendonly to no first";
             return Err((dir, text.to_owned()));
