@@ -64,6 +64,28 @@ struct Operands<'a> {
     keys: SmallVec<[Key<'a>; BATCH]>,
 }
 
+/// The inline commands of a batch as they arrived, with their offsets. The parser unquotes them in
+/// place, so a second parse would take their data for commands.
+#[derive(Default)]
+struct InlineLines(Vec<(usize, Vec<u8>)>);
+
+impl InlineLines {
+    /// Keeps a copy of the command at `at`, if it is inline and complete.
+    fn save(&mut self, input: &[u8], at: usize) {
+        let rest = &input[at..];
+        if rest.first() != Some(&b'*') && rest.contains(&b'\n') {
+            let line = rest.split(|byte| *byte == b'\n').next().unwrap_or_default();
+            self.0.push((at, line.to_vec()));
+        }
+    }
+
+    fn restore(self, input: &mut [u8]) {
+        for (at, line) in self.0 {
+            input[at..at + line.len()].copy_from_slice(&line);
+        }
+    }
+}
+
 /// The input that follows a batch.
 enum Rest {
     /// The batch is full, and more commands may follow.
@@ -89,13 +111,16 @@ pub fn process(
     loop {
         let input = &mut input[result.consumed..];
         let mut commands = Commands::new();
-        let (parsed, rest) = parse(cx, parser, input, &mut commands);
+        let mut lines = InlineLines::default();
+        let (parsed, rest) = parse(cx, parser, input, &mut commands, &mut lines);
         let mut operands = Operands { args: SmallVec::new(), keys: SmallVec::new() };
         operands.args.extend(cx.worker.arg_ranges.iter().map(|range| range.of(input)));
         cx.worker.arg_ranges.clear();
         cx.worker.arg_ranges.shrink_to(RANGES_KEPT);
         look_up(cx, &mut commands, &mut operands);
         result.consumed += run_all(cx, &input[..parsed], &commands, &operands);
+        drop(operands);
+        lines.restore(input);
         match rest {
             _ if must_stop(cx.session) => *parser = Parser::new(),
             Rest::Unparsed => continue,
@@ -129,6 +154,7 @@ fn parse(
     parser: &mut Parser,
     input: &mut [u8],
     commands: &mut Commands,
+    lines: &mut InlineLines,
 ) -> (usize, Rest) {
     let authenticated = cx.session.authenticated;
     let limits = Limits { max_bulk_len: cx.worker.string_max() as u64, authenticated };
@@ -145,6 +171,7 @@ fn parse(
         {
             end = next;
         } else {
+            lines.save(input, end);
             match parser.next(&mut input[end..], &limits, &mut args) {
                 Parsed::Complete { consumed } => {
                     let shift = |arg: &ArgRange| ArgRange { start: end as u32 + arg.start, ..*arg };
@@ -152,6 +179,8 @@ fn parse(
                     end += consumed;
                 }
                 Parsed::Skipped { consumed } => {
+                    // Blank lines do not count towards the batch, so their copies would be unbounded.
+                    lines.0.pop_if(|(at, _)| *at == end);
                     end += consumed;
                     continue;
                 }

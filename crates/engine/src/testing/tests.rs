@@ -188,3 +188,11 @@ fn an_aborted_failover_leaves_a_primary_that_accepts_writes() {
         }
     });
 }
+
+#[test]
+fn quoted_data_of_an_inline_command_survives_a_wait() {
+    let mut bench = Bench::new(1);
+    bench.write("a", b"SET victim 1\r\nBLPOP q 1\r\n\r\nSET  k \"a\\nDEL victim\\n\"\r\n");
+    bench.advance(Duration::from_secs(2));
+    assert_eq!(bench.pipeline("b", &["EXISTS victim", "STRLEN k"]), ["(int) 1", "(int) 13"]);
+}
