@@ -317,3 +317,20 @@ fn writers_do_not_wait_for_ever_for_a_silent_target() {
     assert_eq!(writer.shown("SET k w"), "OK");
     assert_eq!(writer.shown("FLUSHALL"), "OK");
 }
+
+#[test]
+fn a_group_that_is_created_during_a_slow_move_arrives() {
+    let (source, target) = (Server::ochre(&[]), Server::ochre(&[]));
+    let (mut mover, mut writer, mut there) = (source.client(), source.client(), target.client());
+    writer.line("XADD s 1 f v");
+    there.line("CLIENT PAUSE 60000 WRITE");
+    let port = target.port().to_string();
+    let mut command = vec!["MIGRATE", "127.0.0.1", &port, "s", "0", "60000"];
+    command.extend(login(target.port()).iter().flat_map(|(user, word)| ["AUTH2", user, word]));
+    mover.send(&command);
+    wait_until("it waits", || (there.info("clients", "blocked_clients") == "1").then_some(()));
+    assert_eq!(writer.shown("XGROUP CREATE s late 0"), "OK");
+    there.line("CLIENT UNPAUSE");
+    assert_eq!(mover.reply().error(), None);
+    assert!(there.shown("XINFO GROUPS s").contains("late"));
+}

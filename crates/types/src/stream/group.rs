@@ -210,14 +210,6 @@ impl Group {
         true
     }
 
-    /// Removes all pending entries of a range of ids.
-    pub(super) fn acknowledge_range(&mut self, range: RangeInclusive<StreamId>) {
-        let ids: Vec<StreamId> = self.pending_in(range).map(|(id, _)| id).collect();
-        for id in ids {
-            self.acknowledge(id);
-        }
-    }
-
     /// Up to `count` pending entries that were last delivered at `latest_ms` or before, oldest
     /// first. The index that this needs is built by the first call: O(n log n), then O(count).
     pub fn oldest(&mut self, latest_ms: i64, count: usize) -> Vec<StreamId> {

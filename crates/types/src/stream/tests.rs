@@ -331,3 +331,18 @@ fn memory_of_many_entries() {
     let each = stream.heap_bytes() / 20_000;
     assert!((14..=18).contains(&each), "{each}");
 }
+
+/// A replica may have other blocks, and must keep the same references.
+#[test]
+fn a_trim_keeps_the_references_to_deleted_entries_in_any_block() {
+    for deleted in 1..10 {
+        let mut stream = numbered(10, SMALL);
+        let mut group = Group::new(id(10), None);
+        group.pend(id(deleted), Pending { delivered_ms: 1, deliveries: 1, owner: None });
+        stream.add_group(b"g", group);
+        stream.delete_with(id(deleted), References::Keep);
+        let bound = Bound::From(id(10));
+        stream.trim(&Trim { bound, approximate: false, limit: 0, references: References::Remove });
+        assert_eq!(stream.group(b"g").unwrap().pending_count(), 1, "{deleted}");
+    }
+}

@@ -86,7 +86,7 @@ impl Stream {
     pub fn delete_with(&mut self, id: StreamId, references: References) -> Deleted {
         match references {
             References::Keep => {}
-            References::Remove => self.forget_range(id, id),
+            References::Remove => self.forget(id),
             References::Respect if !self.contains(id) => return Deleted::Absent,
             References::Respect if self.is_needed(id) => return Deleted::Referenced,
             References::Respect => {}
@@ -99,14 +99,15 @@ impl Stream {
         self.groups.values().any(|group| group.needs(id))
     }
 
-    fn forget_range(&mut self, from: StreamId, to: StreamId) {
+    /// Removes an entry from the PELs of all groups.
+    fn forget(&mut self, id: StreamId) {
         for group in self.groups.values_mut() {
-            group.acknowledge_range(from..=to);
+            group.acknowledge(id);
         }
     }
 
-    /// Removes old entries. O(blocks removed), plus a scan of one block; with
-    /// [`References::Respect`] O(entries examined).
+    /// Removes old entries. O(blocks removed), plus a scan of one block; O(entries examined) unless
+    /// references are kept.
     pub fn trim(&mut self, trim: &Trim) -> Trimmed {
         let respect = trim.references == References::Respect && !self.groups.is_empty();
         let trimmed = if respect { self.trim_unneeded(trim) } else { self.trim_front(trim) };
@@ -141,9 +142,13 @@ impl Stream {
                 break;
             }
             if self.may_go(block, trim.bound) {
-                let last = block.last_id();
                 if remove {
-                    self.forget_range(master, last);
+                    // References to deleted entries stay, so that the result is the same for any blocks.
+                    let first = block.place(block.first_at());
+                    let places = std::iter::successors(first, |place| block.place(place.next));
+                    let ids: Vec<StreamId> =
+                        places.filter(|place| !place.deleted).map(|place| place.id).collect();
+                    ids.into_iter().for_each(|id| self.forget(id));
                 }
                 self.drop_block(master);
                 self.len -= live;
@@ -183,7 +188,7 @@ impl Stream {
                 continue;
             }
             if trim.references == References::Remove {
-                self.forget_range(place.id, place.id);
+                self.forget(place.id);
             }
             block.kill(&place);
             self.len -= 1;

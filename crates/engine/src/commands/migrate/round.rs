@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_command::Key;
+use ochre_command::data::Env;
 use ochre_command::data::{Class, Data};
 use ochre_families::dump::{Form, payload};
 use ochre_keyspace::db::Stored;
@@ -19,6 +20,7 @@ use ochre_keyspace::entry::Kind;
 use ochre_keyspace::lock::Locked;
 use ochre_keyspace::shard::{DbIndex, WatchFlag};
 use ochre_resp::Reply;
+use ochre_types::value::Value;
 
 use super::{ROUND_BYTES, ROUND_KEYS, TRIES};
 use crate::context::env;
@@ -187,7 +189,8 @@ fn settle(
     let (mut changed, mut is_foreign) = (false, false);
     let mut answers = answers.into_iter();
     for item in items {
-        let is_same = end_watch(&mut locked, migration.db, &item);
+        let is_same = end_watch(&mut locked, migration.db, &item)
+            && !has_changed_stream(&locked, &env!(engine, worker, true), migration, &item);
         match answers.next() {
             None => {}
             Some(Ok(())) if migration.copy => {}
@@ -227,6 +230,23 @@ fn end_watch(locked: &mut Locked<'static>, db: DbIndex, item: &Item) -> bool {
     let Some(flag) = &item.watch else { return true };
     locked.shard_mut(Key::new(&item.name).hash).unwatch(db, &item.name, flag);
     !flag.load(Ordering::Acquire)
+}
+
+/// Whether an item is a stream that differs from its payload. A watch misses changes to its groups.
+fn has_changed_stream(
+    locked: &Locked<'_>,
+    env: &Env<'_>,
+    migration: &Migration,
+    item: &Item,
+) -> bool {
+    let key = Key::new(&item.name);
+    let db = locked.db(migration.db, key);
+    let (Some(slot), Some(put), false) = (db.find(key), &item.put, migration.copy) else {
+        return false;
+    };
+    let stored = db.stored(&db.entry(slot));
+    matches!(stored, Stored::Object(Value::Stream(_)))
+        && payload(&stored, env, migration.form) != put.payload
 }
 
 /// Deletes migrated keys. Returns the replication offset after the deletions.
