@@ -352,9 +352,17 @@ pub(super) fn explain(refusal: &Refusal, offset: Option<u64>) -> String {
         true => ". Set 'databases' to at least what it was when the file was written",
         false => "",
     };
+    // Tools look for the words that Redis logs.
+    let reason = match refusal
+        .reason
+        .strip_prefix("ERR unknown command '")
+        .and_then(|rest| rest.split_once('\''))
+    {
+        Some((name, _)) => format!("Unknown command '{name}' reading the append only file"),
+        None => refusal.reason.clone(),
+    };
     format!(
-        "cannot be loaded: the command{place} is refused: {}{hint}. Nothing in the file was changed",
-        refusal.reason
+        "cannot be loaded: the command{place} is refused: {reason}{hint}. Nothing in the file was changed"
     )
 }
 

@@ -189,7 +189,7 @@ fn failures_come_after_all_before_them() {
     push_command(&mut bytes, &["NOSUCH".to_owned(), "x".to_owned()]);
     let (result, digest) = replayed(engine, &bytes, 4);
     let why = result.unwrap_err();
-    assert!(why.contains(&format!("at offset {whole} is refused: ERR unknown command")), "{why}");
+    assert!(why.contains(&format!("at offset {whole} is refused: Unknown command")), "{why}");
     // All preceding commands have run.
     assert_eq!(digest, replayed(engine, &bytes[..whole as usize], 1).1);
     bytes.truncate(whole as usize);
