@@ -128,3 +128,15 @@ fn a_blocked_reader_does_not_take_detached_streams_for_deleted() {
     client.line(&format!("XADD {a} 1 f v"));
     assert_eq!(reader.reply().items().map(<[_]>::len), Some(1));
 }
+
+#[test]
+fn a_script_can_be_killed_above_maxmemory() {
+    let server = ochre(&["--maxmemory", "30mb", "--maxmemory-policy", "allkeys-lru"]);
+    let mut client = server.client();
+    client.line("CONFIG SET busy-reply-threshold 100");
+    let script = "redis.call('GET', 'k') local s = ('x'):rep(4e7) while true do end";
+    let mut slow = begin(&server, &["EVAL", script, "0"]);
+    wait_until("the script is busy", || server.log().contains("Slow script").then_some(()));
+    assert_eq!(client.shown("SCRIPT KILL"), "OK");
+    assert!(slow.reply().error().is_some());
+}

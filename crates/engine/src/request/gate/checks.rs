@@ -188,8 +188,10 @@ pub(super) fn busy_script(cx: &mut Context<'_>, request: &Request<'_>) -> Verdic
 
 /// Evicts keys if necessary. If that fails, refuses commands that can allocate.
 pub(super) fn out_of_memory(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
-    // No key is evicted from a data set that is still loading.
-    let fits = cx.engine.loading.is_on() || make_room(cx.engine, cx.worker);
+    // No key is evicted from a data set that is still loading. SCRIPT KILL must not wait for the
+    // locks of the busy script.
+    let fits =
+        cx.engine.loading.is_on() || cx.engine.scripts.is_busy() || make_room(cx.engine, cx.worker);
     refuse_if(!fits && any_has(cx, request, Flags::DENYOOM), OOM)
 }
 

@@ -514,13 +514,6 @@ impl Running {
 
     #[cold]
     fn become_slow(&mut self, since_ns: u64, elapsed_ns: u64) {
-        let name = String::from_utf8_lossy(&self.name);
-        self.engine.host.log(&format!(
-            "Slow script detected: still in execution after {} milliseconds. You can try killing \
-             the script using the {} command. Script name is: {name}.",
-            elapsed_ns / 1_000_000,
-            if self.kind == Kind::Script { "SCRIPT KILL" } else { "FUNCTION KILL" },
-        ));
         let slow = Arc::new(Slow {
             kind: self.kind,
             name: self.name.clone(),
@@ -531,6 +524,13 @@ impl Running {
         });
         self.engine.scripts.add_slow(Arc::clone(&slow));
         self.slow = Some(slow);
+        let name = String::from_utf8_lossy(&self.name);
+        self.engine.host.log(&format!(
+            "Slow script detected: still in execution after {} milliseconds. You can try killing \
+             the script using the {} command. Script name is: {name}.",
+            elapsed_ns / 1_000_000,
+            if self.kind == Kind::Script { "SCRIPT KILL" } else { "FUNCTION KILL" },
+        ));
     }
 }
 
