@@ -13,7 +13,8 @@
 //! busy, it releases everything, waits for that lock and restarts. This permits one exception. A
 //! script that touches an undeclared key can neither roll back nor release its locks, so it blocks
 //! while holding them ([`Locked::widen`]). Only the holder of the [`ScriptLock`] may do so, and the
-//! threads it waits for never block.
+//! threads it waits for never block. A set that has restarted too often borrows that right, because
+//! overlapping slow commands could delay it for ever.
 //!
 //! Global order: the script lock, shards, the log, the channels' registry, a mailbox. Taking a second
 //! set while one is held is a debug panic.
@@ -27,6 +28,9 @@ use crate::sync::{Mutex, MutexGuard, is_taken, lock, lock_walking, try_lock};
 
 /// The index of a shard.
 pub type ShardId = u16;
+
+/// Restarts after which a lock set tries to take the script lock. The interleaving tests are short.
+const RESTARTS: u64 = if cfg!(feature = "shuttle") { 1 } else { 4 };
 
 /// A shard with its lock, on cache lines of its own.
 #[repr(align(128))]
@@ -198,12 +202,21 @@ impl Shards {
         Locked { shards: self, held, all: true, counted: true }
     }
 
-    /// Locks the shards in `ids`, which must ascend. Blocks only while holding no lock.
+    /// Locks the shards in `ids`, which must ascend. Blocks only while it holds no shard, or has the
+    /// script lock.
     fn take(&self, ids: impl ExactSizeIterator<Item = ShardId> + Clone) -> Held<'_> {
         let mut held = Vec::with_capacity(ids.len());
         let Some(mut busy) = ids.clone().next() else { return Held::Set(held) };
         self.fetch_locks(ids.clone());
+        let mut restarts = 0;
         loop {
+            if restarts >= RESTARTS
+                && let Some(_right) = try_lock(&self.script)
+            {
+                held.extend(ids.map(|id| (id, lock(&self.cells[usize::from(id)].shard))));
+                return Held::Set(held);
+            }
+            restarts += 1;
             let mut waited_for = Some(lock(&self.cells[usize::from(busy)].shard));
             let first = busy;
             let taken = ids.clone().all(|id| {

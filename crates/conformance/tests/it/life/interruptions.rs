@@ -223,3 +223,25 @@ fn a_shutdown_writes_the_aof_that_waits_for_a_snapshot() {
     assert_eq!(server.await_exit(), Some(0));
     assert_eq!(folder.server(&AOF).client().integer("DBSIZE"), 101);
 }
+
+#[test]
+fn overlapping_slow_commands_starve_neither_a_save_nor_replicaof() {
+    let (primary, server) = (ochre(&[]), ochre(&["--io-threads", "1"]));
+    std::thread::scope(|scope| {
+        // The readers stop when this is dropped, also by a panic.
+        let running = std::sync::Arc::new(());
+        for n in 0..12 {
+            let (running, mut reader) = (std::sync::Arc::downgrade(&running), server.client());
+            reader.line(&format!("SETRANGE k{n} {} x", 2000 + 50 * n));
+            scope.spawn(move || {
+                while running.strong_count() > 0 {
+                    reader.line(&format!("LCS k{n} k{n} LEN"));
+                }
+            });
+        }
+        let mut client = server.client();
+        assert_eq!(client.shown("SAVE"), "OK");
+        follow(&mut client, &primary);
+        await_link(&mut client);
+    });
+}
