@@ -509,6 +509,27 @@ mod tests {
         let _second = shards.lock_one(2);
     }
 
+    /// One of two shards is always busy, until the set keeps the other one.
+    #[test]
+    fn overlapping_holders_do_not_starve_a_set() {
+        let shards = Shards::new(64);
+        let take = |at: usize| {
+            (0..200).find_map(|_| {
+                std::thread::sleep(std::time::Duration::from_millis(1));
+                try_lock(&shards.cells[at].shard)
+            })
+        };
+        std::thread::scope(|scope| {
+            let mut busy = take(1);
+            scope.spawn(|| drop(shards.lock_all()));
+            let is_kept = (0..5000).any(|round| {
+                busy = take(2 - round % 2);
+                busy.is_none()
+            });
+            assert!(is_kept);
+        });
+    }
+
     #[test]
     fn a_set_widens() {
         let shards = Shards::new(64);
