@@ -123,7 +123,8 @@ fn dead_waiters_hold_the_line_up_once() {
         }
         until_count(&server, "ZCARD ochre:line:{desk}", 20).await;
     });
-    dead.shutdown_background();
+    // This waits for the tasks to end. One that still ran could take the lock, and keep it for a lease.
+    drop(dead);
     live.block_on(async {
         guard.release().await.unwrap();
         let started = Instant::now();
