@@ -7,7 +7,8 @@
 //! * [`raw`]: a client that shows every byte and every type of a reply;
 //! * [`line`](mod@line): words of a command line, as redis-cli reads them, and replies as short text;
 //! * [`scenario`]: scripts with expected replies, for a server or the engine's test bench;
-//! * [`oracle`]: the same script against Ochre and a real server, compared reply by reply.
+//! * [`oracle`]: the same script against Ochre and a real server, compared reply by reply;
+//! * [`skip`]: the one way to leave a check out, so that it is counted.
 //!
 //! Any error fails the test: the functions panic with the request, the reply and, through
 //! [`server::Server`], the process's log. Functions that return errors say so.
@@ -26,6 +27,7 @@ pub mod oracle;
 pub mod raw;
 pub mod scenario;
 pub mod server;
+pub mod skip;
 
 pub use access::{NO_PASSWORD, login, login_options};
 pub use folder::Folder;

@@ -66,6 +66,14 @@ impl Program {
         std::path::absolute(path?).ok()
     }
 
+    /// Whether a test can run this program. If it cannot, the check is recorded as skipped: see
+    /// [`skip`](crate::skip). Ochre and Debian's Redis are never skipped: their start fails instead.
+    #[must_use]
+    pub fn is_available(&self) -> bool {
+        matches!(self, Program::Ochre | Program::Redis7)
+            || crate::skip::may_use(&self.name(), self.find().is_some())
+    }
+
     /// A short name for messages.
     pub fn name(&self) -> String {
         match self {
@@ -90,7 +98,7 @@ impl Program {
         match self {
             Program::Ochre => "build it first: cargo build -p ochre-server (or set OCHRE_SERVER)",
             Program::Redis7 => "apt-get install -y redis-server redis-tools",
-            _ => "set PEERS_DIR to the folder that holds it",
+            _ => "`cargo xtask install` installs it (or set PEERS_DIR)",
         }
     }
 }
