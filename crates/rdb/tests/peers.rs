@@ -1,6 +1,6 @@
 //! R4.1: files from real servers are read, rewritten, and loaded back into the same server.
 //!
-//! Requires Redis 7.0. Newer servers are tested if installed.
+//! Requires Redis 7.0. Newer servers belong to the second tier: see `ochre_testkit::skip`.
 
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
@@ -91,8 +91,7 @@ fn rewrite(from: &std::path::Path, to: &std::path::Path, dialect: Dialect) -> (u
 }
 
 fn there_and_back(peer: &Program, dialect: Dialect, options: &[&str]) {
-    if peer.find().is_none() {
-        println!("not compared: {} is not installed (see PEERS_DIR)", peer.name());
+    if !peer.is_available() {
         return;
     }
     let options = [&["--enable-debug-command", "yes"], options].concat();

@@ -39,8 +39,7 @@ fn with_data(program: &Program) -> Server {
 #[test]
 fn files_of_all_families_are_good() {
     for program in [Program::Ochre, Program::Redis7, Program::Valkey9, Program::Redis8] {
-        if program.find().is_none() {
-            println!("not checked: {} is not installed (see PEERS_DIR)", program.name());
+        if !program.is_available() {
             continue;
         }
         let server = with_data(&program);

@@ -3,6 +3,7 @@
 
 use crate::redis7_pair;
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::skip::skip;
 use ochre_testkit::{Client, Server, Value, push_command};
 use std::time::{Duration, Instant};
 
@@ -333,6 +334,10 @@ fn open_files_max() -> usize {
 #[test]
 fn ten_thousand_idle_connections_cost_little() {
     let count = (open_files_max() - 400).min(10_000);
+    if count < 10_000 {
+        // The test goes on with fewer connections.
+        skip("the limit of open files is too low for 10,000 connections");
+    }
     let server = Server::ochre(&["--io-threads", "2", "--maxclients", "10010"]);
     let mut admin = server.client();
     let before = used(&mut admin);

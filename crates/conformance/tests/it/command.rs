@@ -2,7 +2,8 @@
 
 use crate::{check, redis7_pair};
 use ochre_testkit::oracle::{Norm, Resp};
-use ochre_testkit::{NO_PASSWORD, Program, Server, Value, line};
+use ochre_testkit::skip::may_use;
+use ochre_testkit::{NO_PASSWORD, Server, Value, line};
 
 /// The groups whose commands the walk covers.
 const GROUPS: &[&str] =
@@ -243,7 +244,9 @@ fn redis_cli_and_benchmark_run() {
     tool("redis-benchmark", &["-p", &port, "-n", "2000", "-q", "-3", "-t", "get,set"]);
     let socket = server.dir().join("s.sock").display().to_string();
     tool("redis-benchmark", &["-s", &socket, "-n", "2000", "-q"]);
-    if let Some(path) = ochre_testkit::server::peer_binary("valkey-benchmark") {
+    let path = ochre_testkit::server::peer_binary("valkey-benchmark");
+    if may_use("valkey-benchmark", path.is_some()) {
+        let path = path.unwrap();
         let run = |args: &[&str]| {
             let output =
                 std::process::Command::new(&path).args(["-p", &port, "-q"]).args(args).output();
@@ -259,8 +262,5 @@ fn redis_cli_and_benchmark_run() {
         run(&["-t", list, "-n", "5000", "-P", "16", "-r", "1000"]);
         run(&["-t", list, "-n", "2000", "--threads", "2"]);
         run(&["-t", list, "-n", "2000", "-3"]);
-    } else {
-        println!("not tried: valkey-benchmark is not installed (see PEERS_DIR)");
     }
-    assert!(Program::Redis7.find().is_some());
 }

@@ -2,6 +2,7 @@
 
 use crate::{check, redis7_pair};
 use ochre_testkit::oracle::{Norm, Pair, Resp};
+use ochre_testkit::skip::skip;
 use ochre_testkit::{Client, NO_PASSWORD, Program, Server, Value};
 
 #[test]
@@ -186,7 +187,7 @@ fn ipv6() {
             // Some containers have no IPv6 at all; a listener that is merely missing must fail.
             let own = std::net::TcpListener::bind(("::1", 0));
             assert!(own.is_err(), "::1 exists, but the server refuses: {error}");
-            println!("not tested: this machine has no ::1");
+            skip("this machine has no ::1");
         }
     }
 }

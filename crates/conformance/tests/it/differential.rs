@@ -434,8 +434,7 @@ fn compare(pair: &mut Pair, templates: &str, round: u64, count: usize) {
 
 /// Compares the given command families with a newer server.
 fn newer(peer: &Program, compat: &str, families: &[&str]) {
-    if peer.find().is_none() {
-        println!("not compared: {} is not installed (see PEERS_DIR)", peer.name());
+    if !peer.is_available() {
         return;
     }
     let _seed = PrintSeed(seed());
@@ -535,8 +534,7 @@ fn sorts() {
 /// Redis 7.2 changed when a consumer appears and some texts, so this is compared with a later peer.
 #[test]
 fn streams() {
-    if Program::Valkey9.find().is_none() {
-        println!("not compared: valkey-server is not installed (see PEERS_DIR)");
+    if !Program::Valkey9.is_available() {
         return;
     }
     let options = ["--enable-debug-command", "yes"];

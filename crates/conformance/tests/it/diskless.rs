@@ -83,7 +83,7 @@ fn servers_of_both_families_take_a_stream() {
         (Program::Ochre, &[]),
     ];
     for (program, options) in programs {
-        if program.find().is_none() {
+        if !program.is_available() {
             continue;
         }
         let server = replica(&program, options);

@@ -328,8 +328,7 @@ fn carry(from: &mut Client, to: &mut Client, what: &str) {
 
 /// Moves keys from a peer to Ochre and back, with large and small encoding thresholds.
 fn both_ways(peer: &Program, compat: &str) {
-    if peer.find().is_none() {
-        println!("not compared: {} is not installed (see PEERS_DIR)", peer.name());
+    if !peer.is_available() {
         return;
     }
     let theirs = Server::start(peer, &DEBUG);
@@ -376,8 +375,7 @@ fn with_valkey_9() {
 #[test]
 fn the_default_is_read_by_both_families() {
     for peer in [Program::Redis8, Program::Valkey9] {
-        if peer.find().is_none() {
-            println!("not compared: {} is not installed (see PEERS_DIR)", peer.name());
+        if !peer.is_available() {
             continue;
         }
         let (theirs, ours) = (Server::start(&peer, &DEBUG), Server::ochre(&DEBUG));
@@ -391,8 +389,7 @@ fn the_default_is_read_by_both_families() {
 /// TTLs.
 #[test]
 fn between_the_families() {
-    if Program::Redis8.find().is_none() || Program::Valkey9.find().is_none() {
-        println!("not compared: a peer is not installed (see PEERS_DIR)");
+    if !Program::Redis8.is_available() || !Program::Valkey9.is_available() {
         return;
     }
     let (redis, valkey) =
@@ -435,8 +432,7 @@ fn entries_that_were_given_back() {
     assert_eq!(ours.shown("XNACK x g FAIL IDS 2 2-1 4-1"), "(int) 2");
     let pending = ours.shown("XPENDING x g - + 10");
     for peer in [Program::Redis7, Program::Redis8, Program::Valkey9] {
-        if peer.find().is_none() {
-            println!("not compared: {} is not installed (see PEERS_DIR)", peer.name());
+        if !peer.is_available() {
             continue;
         }
         let compat = if matches!(peer, Program::Redis7) { "redis-7.0" } else { "redis-7.2" };
@@ -471,8 +467,7 @@ fn small_values_with_long_elements_are_named_as_by_the_peers() {
         &[&["ZADD", "k", "1", "a"], &["ZADD", "k", "2", &long], &["ZREM", "k", &long]],
     ];
     for (peer, compat) in [(Program::Redis8, "redis-8"), (Program::Valkey9, "valkey-9")] {
-        if peer.find().is_none() {
-            println!("not compared: {} is not installed (see PEERS_DIR)", peer.name());
+        if !peer.is_available() {
             continue;
         }
         let theirs = Server::start(&peer, &DEBUG);

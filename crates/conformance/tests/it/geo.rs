@@ -308,8 +308,7 @@ fn polygons() {
 #[test]
 fn random_polygons() {
     let program = Program::Valkey9;
-    if program.find().is_none() {
-        println!("not compared: {} is not installed (see PEERS_DIR)", program.name());
+    if !program.is_available() {
         return;
     }
     let seed = seed();

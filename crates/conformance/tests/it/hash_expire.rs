@@ -150,8 +150,7 @@ fn expired_fields_go_without_being_read() {
 
 #[test]
 fn an_expired_field_is_never_seen() {
-    if Program::Valkey9.find().is_none() {
-        println!("not compared: valkey9 is not installed (see PEERS_DIR)");
+    if !Program::Valkey9.is_available() {
         return;
     }
     let mut pair = Pair::start(&Program::Valkey9, &["--enable-debug-command", "yes"]);

@@ -145,7 +145,7 @@ fn sizes(client: &mut Client) -> Vec<String> {
 #[test]
 fn key_sizes_as_redis_8() {
     let ours = Server::ochre(&[]);
-    let theirs = Program::Redis8.find().map(|_| Server::start(&Program::Redis8, &[]));
+    let theirs = Program::Redis8.is_available().then(|| Server::start(&Program::Redis8, &[]));
     let mut clients = vec![ours.client()];
     clients.extend(theirs.iter().map(Server::client));
     let long = "y".repeat(70_000);

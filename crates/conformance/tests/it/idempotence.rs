@@ -137,8 +137,7 @@ fn others_pass_over_it() {
         ("redis-8", Program::Redis8),
         ("valkey-9", Program::Valkey9),
     ] {
-        if program.find().is_none() {
-            println!("not compared: {} is not installed (see PEERS_DIR)", program.name());
+        if !program.is_available() {
             continue;
         }
         let folder = Folder::new("idmp-others");

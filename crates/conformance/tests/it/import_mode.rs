@@ -1,6 +1,6 @@
 //! import-mode and CLIENT IMPORT-SOURCE: nothing expires or is evicted while another server's data
-//! comes in, and the importing client sees expired keys. The same script on Valkey 9.1, where it is
-//! installed.
+//! comes in, and the importing client sees expired keys. The same script on Valkey 9.1, in the
+//! second tier.
 
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Program, Server};
@@ -15,7 +15,7 @@ fn run(client: &mut Client, lines: &[(&str, &str)]) {
 /// Starts each server that supports import mode, with the same eviction policy.
 fn servers() -> Vec<Server> {
     let programs = [Program::Ochre, Program::Valkey9];
-    let there = programs.iter().filter(|program| program.find().is_some());
+    let there = programs.iter().filter(|program| program.is_available());
     there.map(|program| Server::start(program, &["--maxmemory-policy", "allkeys-lru"])).collect()
 }
 

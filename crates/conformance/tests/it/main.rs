@@ -3,8 +3,8 @@
 //! One binary, one module for each family of commands. Most tests are scripts (see
 //! `ochre_testkit::oracle`) that run against Ochre and Debian's redis-server 7.0.15 and compare
 //! reply by reply, in RESP2 and RESP3 and, where there are two, for both encodings of a type.
-//! What Redis 7.0 does not have is compared with Valkey 9.1 or Redis 8.0 where they are installed
-//! (a line says so where they are not), and pinned by `==>` lines where the families differ.
+//! What Redis 7.0 does not have is compared with Valkey 9.1 or Redis 8.0 in the second tier (see
+//! `ochre_testkit::skip`), and pinned by `==>` lines where the families differ.
 #![forbid(unsafe_code)]
 #![expect(
     clippy::disallowed_methods,
@@ -17,6 +17,7 @@ mod administration;
 mod backups;
 mod bitmap;
 mod blocking;
+mod buckets;
 mod check_tools;
 mod client;
 mod client_libraries;
@@ -137,10 +138,9 @@ fn check_encodings(script: &str) {
 }
 
 /// Runs a script of commands that Redis 7.0 lacks against a newer peer, in both protocols and both
-/// encodings; prints a line and passes when the peer is not installed.
+/// encodings; records a skip if the peer is not available.
 fn check_newer(oracle: &Program, script: &str) {
-    if oracle.find().is_none() {
-        println!("not compared: {} is not installed (see PEERS_DIR)", oracle.name());
+    if !oracle.is_available() {
         return;
     }
     let mut pair = Pair::start(oracle, &[]);

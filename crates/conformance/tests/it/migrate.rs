@@ -67,8 +67,7 @@ fn send(client: &mut Client, to: &Server, rest: &[&str]) -> String {
 
 /// Migrates keys to a server and back, singly and then all at once.
 fn there_and_back(program: &Program) {
-    if program.find().is_none() {
-        println!("not tried: {} is not installed (see PEERS_DIR)", program.name());
+    if !program.is_available() {
         return;
     }
     let (here, there) = (Server::ochre(&[]), Server::start(program, &[]));

@@ -128,8 +128,7 @@ fn by_migrate(from: &Program, to: &Program, fields_expire: bool) {
 
 /// Tests every migration method in both directions.
 fn both_ways(peer: &Program, options: &[bool]) {
-    if peer.find().is_none() {
-        println!("not compared: {} is not installed (see PEERS_DIR)", peer.name());
+    if !peer.is_available() {
         return;
     }
     for &fields_expire in options {
@@ -155,7 +154,7 @@ fn valkey_9() {
     both_ways(&Program::Valkey9, &[false]);
     // Redis and Valkey encode field TTLs differently. Files and payloads default to the Redis
     // format; replication and MIGRATE adapt to the receiver.
-    if Program::Valkey9.find().is_some() {
+    if Program::Valkey9.is_available() {
         WAYS.iter().for_each(|way| way(&Program::Valkey9, &Program::Ochre, true));
         by_replica(&Program::Ochre, &Program::Valkey9, true);
         by_migrate(&Program::Ochre, &Program::Valkey9, true);

@@ -15,12 +15,7 @@ pub(crate) fn families() -> Vec<(&'static str, Program)> {
         ("redis-8", Program::Redis8),
         ("valkey-9", Program::Valkey9),
     ];
-    let (there, missing): (Vec<_>, Vec<_>) =
-        all.into_iter().partition(|(_, program)| program.find().is_some());
-    for (_, program) in missing {
-        println!("not compared: {} is not installed (see PEERS_DIR)", program.name());
-    }
-    there
+    all.into_iter().filter(|(_, program)| program.is_available()).collect()
 }
 
 /// A server and its named clients.

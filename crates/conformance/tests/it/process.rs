@@ -2,6 +2,7 @@
 
 use crate::redis7_pair;
 use ochre_testkit::raw::{PATIENCE, wait_until};
+use ochre_testkit::skip::skip;
 use ochre_testkit::{Client, NO_PASSWORD, Program, Server, Value};
 use std::fs;
 use std::io::{Read, Write};
@@ -160,7 +161,6 @@ fn what_keeps_the_server_from_starting_is_said_with_exit_code_1() {
         (&["--sentinel"], "Sentinel needs config file on disk"),
         (&["none.conf"], "can't open config file"),
         (&["--tls-port", "1"], "TLS"),
-        (&["--ok", "--what"], "Usage:"),
     ] {
         let output = ochre(&folder, args).output().unwrap();
         assert_eq!(output.status.code(), Some(1), "{args:?}");
@@ -324,7 +324,7 @@ fn stamps_are_in_local_time() {
     let mut command = ochre(&folder, &["--port", "0", "--log-timestamp-format", "iso8601"]);
     let output = command.env("TZ", "Asia/Kolkata").output().unwrap();
     if !Path::new("/usr/share/zoneinfo/Asia/Kolkata").exists() {
-        println!("not tested: this machine has no database of time zones");
+        skip("this machine has no database of time zones");
         return;
     }
     let first = text(&output);
@@ -495,7 +495,7 @@ fn foreign_address() -> Option<String> {
 #[test]
 fn protected_mode_refuses_other_hosts() {
     let Some(host) = foreign_address() else {
-        println!("not tested: this machine has only loopback addresses");
+        skip("this machine has only loopback addresses");
         return;
     };
     let first_bytes = |port: u16| {

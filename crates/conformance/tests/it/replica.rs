@@ -128,8 +128,7 @@ pub(crate) fn refusal(reply: &Value) -> String {
 
 /// Tests a full synchronization under writes, then a disconnect and a partial one.
 fn follows(program: &Program, primary_options: &[&str], replica_options: &[&str]) {
-    if program.find().is_none() {
-        println!("not tried: {} is not installed (see PEERS_DIR)", program.name());
+    if !program.is_available() {
         return;
     }
     let seed = seed();

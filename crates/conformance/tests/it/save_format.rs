@@ -52,14 +52,6 @@ pub(crate) fn stop(mut server: Server) {
     assert_eq!(server.await_exit(), Some(0), "the server ends");
 }
 
-fn is_there(program: &Program) -> bool {
-    let there = program.find().is_some();
-    if !there {
-        println!("not compared: {} is not installed (see PEERS_DIR)", program.name());
-    }
-    there
-}
-
 /// Each format with its file signature and the servers that load it.
 fn formats() -> [(&'static str, &'static [u8], Vec<Program>); 4] {
     let (seven, eight, valkey) = (Program::Redis7, Program::Redis8, Program::Valkey9);
@@ -85,7 +77,7 @@ fn files_are_loaded_by_those_they_are_for() {
         let file = folder.join("dump.rdb");
         let bytes = std::fs::read(&file).unwrap();
         assert_eq!(&bytes[..9], magic, "{format}");
-        for program in programs.iter().filter(|program| is_there(program)) {
+        for program in programs.iter().filter(|program| program.is_available()) {
             let theirs = folder.run(program, &[]);
             let mut client = theirs.client();
             assert_eq!(digest(&mut client), expected, "{} reads {format}", program.name());
@@ -179,7 +171,7 @@ fn what_a_format_lacks_is_refused_and_not_lost() {
 #[test]
 fn fields_that_expire_arrive() {
     for (format, program) in [("redis-8", Program::Redis8), ("valkey-9", Program::Valkey9)] {
-        if !is_there(&program) {
+        if !program.is_available() {
             continue;
         }
         let folder = Folder::new(&format!("format-fields-{format}"));

@@ -465,13 +465,8 @@ fn redis_cli_and_redis_benchmark() {
     let setup = Setup::new("tools");
     let server = setup.server(&["--io-threads", "2"]);
     setup.write(&setup.issue("client"));
-    let tool = |name: &str, words: &[&str]| -> Option<String> {
-        let binary = ochre_testkit::server::in_path(name)?;
-        let help = Command::new(&binary).arg("--help").output().unwrap();
-        let help = [help.stdout, help.stderr].concat();
-        if !String::from_utf8_lossy(&help).contains("--cacert") {
-            return None;
-        }
+    let tool = |name: &str, words: &[&str]| -> String {
+        let binary = ochre_testkit::server::in_path(name).expect("apt-get install redis-tools");
         let port = server.port.to_string();
         let output = Command::new(&binary)
             .current_dir(setup.folder())
@@ -481,17 +476,13 @@ fn redis_cli_and_redis_benchmark() {
             .output()
             .unwrap();
         assert!(output.status.success(), "{name}: {}", String::from_utf8_lossy(&output.stderr));
-        Some(String::from_utf8_lossy(&output.stdout).into_owned())
+        String::from_utf8_lossy(&output.stdout).into_owned()
     };
-    match tool("redis-cli", &["SET", "k", "v"]) {
-        Some(printed) => assert_eq!(printed.trim(), "OK"),
-        None => println!("not tried: redis-cli with TLS is not installed"),
-    }
+    assert_eq!(tool("redis-cli", &["SET", "k", "v"]).trim(), "OK");
     let words = ["-t", "get,set", "-n", "5000", "-c", "20", "-P", "8", "-q", "-d", "3000"];
-    if let Some(printed) = tool("redis-benchmark", &words) {
-        assert!(printed.contains("SET") && printed.contains("GET"), "{printed}");
-        assert!(!printed.contains("rror"), "{printed}");
-    }
+    let printed = tool("redis-benchmark", &words);
+    assert!(printed.contains("SET") && printed.contains("GET"), "{printed}");
+    assert!(!printed.contains("rror"), "{printed}");
     assert_eq!(server.plain.client().line("PING"), Value::Status(b"PONG".to_vec()));
 }
 

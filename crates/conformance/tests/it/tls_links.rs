@@ -102,8 +102,7 @@ fn ours_of_ours() {
 
 /// With a real server at the other end, as primary and as replica.
 fn both_ways(program: &Program, compat: &str) {
-    if program.find().is_none() {
-        println!("not tried: {} is not installed (see PEERS_DIR)", program.name());
+    if !program.is_available() {
         return;
     }
     let setup = Setup::new(&format!("links-{}", program.name()));
@@ -373,8 +372,7 @@ fn replication(server: &TlsServer, name: &str) -> String {
 
 /// The primary dies; the sentinels find each other and a new one, all by TLS ports.
 fn fail_over(kinds: [Kind; 3]) {
-    if kinds.iter().any(|kind| kind.find().is_none()) {
-        println!("not tried: {kinds:?} (see PEERS_DIR)");
+    if !kinds.iter().all(|kind| kind.is_available()) {
         return;
     }
     let setup = Setup::new(&format!("watched-{}", free_port()));

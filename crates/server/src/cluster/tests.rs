@@ -148,8 +148,8 @@ struct Redis {
 }
 
 impl Redis {
-    /// Starts redis-server; `None` if it is not installed.
-    fn start() -> Option<Self> {
+    /// Starts redis-server. Panics if it is not installed.
+    fn start() -> Self {
         let (port, bus_port) = (free_port(), free_port());
         let options = [("port", port), ("cluster-port", bus_port), ("cluster-node-timeout", 5000)];
         let mut command = std::process::Command::new("redis-server");
@@ -158,10 +158,10 @@ impl Redis {
         }
         command.args(["--cluster-enabled", "yes", "--save", "", "--bind", "127.0.0.1"]);
         command.current_dir(scratch_folder("redis")).stdout(std::process::Stdio::null());
-        let process = command.spawn().ok()?;
+        let process = command.spawn().expect("apt-get install redis-server");
         let redis = Self { process, port };
         wait_until("redis-server answers", || redis.ask("PING").contains("PONG"));
-        Some(redis)
+        redis
     }
 
     /// The raw reply to an inline command; empty if there is none.
@@ -187,10 +187,7 @@ impl Drop for Redis {
 
 #[test]
 fn a_node_joins_a_cluster_of_redis() {
-    let Some(redis) = Redis::start() else {
-        println!("skipped: there is no redis-server");
-        return;
-    };
+    let redis = Redis::start();
     let node = Node::start();
     assert_eq!(node.run("ADDSLOTSRANGE 0 99"), Answer::Ok);
     assert!(redis.ask("CLUSTER ADDSLOTSRANGE 100 16383").starts_with("+OK"));

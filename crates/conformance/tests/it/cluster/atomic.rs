@@ -97,8 +97,7 @@ fn slots_move_whole() {
 
 #[test]
 fn slots_move_from_and_to_valkey() {
-    if Program::Valkey9.find().is_none() {
-        println!("not tried: Valkey 9 is not installed");
+    if !Program::Valkey9.is_available() {
         return;
     }
     goes_round(&[&Program::Ochre, &Program::Valkey9, &Program::Ochre]);

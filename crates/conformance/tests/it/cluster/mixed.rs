@@ -19,9 +19,8 @@ fn both_kinds_form_one_cluster() {
 #[test]
 fn newer_peers_form_one_cluster_with_ochre() {
     for peer in [Program::Valkey9, Program::Redis8] {
-        match peer.find() {
-            Some(_) => mix_with(&peer),
-            None => println!("not tried: {} is not installed", peer.name()),
+        if peer.is_available() {
+            mix_with(&peer);
         }
     }
 }

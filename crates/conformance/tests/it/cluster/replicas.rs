@@ -59,8 +59,8 @@ fn both_ends_fail_during_a_move(primary: &Program, replica: &Program) {
 #[test]
 fn a_move_survives_failovers_at_both_ends() {
     both_ends_fail_during_a_move(&Ochre, &Ochre);
-    if Valkey9.find().is_none() {
-        return println!("not tried with Valkey: it is not installed");
+    if !Valkey9.is_available() {
+        return;
     }
     both_ends_fail_during_a_move(&Valkey9, &Ochre);
     both_ends_fail_during_a_move(&Ochre, &Valkey9);
@@ -101,7 +101,7 @@ fn no_slot_moves_past_a_silent_replica() {
 /// A replay of SETSLOT would change the cluster, and once stopped the start.
 #[test]
 fn the_aof_omits_the_steps_of_a_migration() {
-    for primary in [Ochre, Valkey9].iter().filter(|program| program.find().is_some()) {
+    for primary in [Ochre, Valkey9].iter().filter(|program| program.is_available()) {
         let mut cluster = Cluster::start_with(&[primary, primary, &Ochre], 2, "appendonly yes\n");
         write_confirmed(&cluster.0[0], "{hello}a");
         eventually("the replica's AOF is on", || {

@@ -10,8 +10,7 @@ use super::router::Router;
 /// A scan returns each key once, for any server type and COUNT.
 #[test]
 fn a_scan_shows_all_keys_of_all_nodes() {
-    if Program::Valkey9.find().is_none() {
-        println!("not tried: Valkey 9 is not installed");
+    if !Program::Valkey9.is_available() {
         return;
     }
     let cluster = Cluster::start(&[&Program::Ochre, &Program::Valkey9, &Program::Ochre], 3);

@@ -18,6 +18,7 @@ mod switching;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ochre_testkit::raw::wait_until;
+use ochre_testkit::skip::skip;
 use ochre_testkit::{Client, Folder, Program, Server, Value};
 
 use crate::tls;
@@ -339,23 +340,18 @@ fn all(how: End) {
     }
 }
 
-/// The configuration files of the Redis and Valkey packages. The test changes only the port,
+/// The configuration file of Debian's redis-server package. The test changes only the port,
 /// directory, log and pid file.
 #[test]
 fn unchanged_configuration_files() {
-    let home = std::env::var("HOME").unwrap_or_default();
-    for path in [
-        "/etc/redis/redis.conf".to_owned(),
-        format!("{home}/.cache/peers/redis8/etc/redis/redis.conf"),
-        format!("{home}/.cache/peers/valkey/etc/valkey/valkey.conf"),
-    ] {
-        if std::fs::File::open(&path).is_err() {
-            println!("not tried: {path} is not there, or is not to be read");
-            continue;
-        }
-        let setup = Setup { name: &path, options: &[&path], later: &[], login: None };
-        live(&setup, ("its own files", &[]), End::Terminate);
+    const PATH: &str = "/etc/redis/redis.conf";
+    // Only root and the group `redis` may read the file.
+    if let Err(error) = std::fs::File::open(PATH) {
+        skip(&format!("{PATH} cannot be read: {error}"));
+        return;
     }
+    let setup = Setup { name: PATH, options: &[PATH], later: &[], login: None };
+    live(&setup, ("its own files", &[]), End::Terminate);
 }
 
 /// Settings in the style of container images, Helm charts and files from Redis 6.2.

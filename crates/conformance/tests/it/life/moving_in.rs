@@ -20,8 +20,7 @@ fn end(mut server: Server) {
 }
 
 fn there_and_back(peer: &Program) {
-    if peer.find().is_none() {
-        println!("not tried: {} is not installed (see PEERS_DIR)", peer.name());
+    if !peer.is_available() {
         return;
     }
     // "AOF, always" and "AOF, everysec" leave the same files.

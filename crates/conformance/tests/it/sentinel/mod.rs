@@ -91,8 +91,7 @@ fn fail_over(servers: &mut [Server], watchers: &[Watcher]) -> usize {
 }
 
 fn check(program: &Program, kinds: &[Kind]) {
-    if program.find().is_none() || kinds.iter().any(|kind| kind.find().is_none()) {
-        println!("not tried: {} with {kinds:?} (see PEERS_DIR)", program.name());
+    if !program.is_available() || !kinds.iter().all(|kind| kind.is_available()) {
         return;
     }
     let mut servers = three(program);

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use ochre_testkit::server::{in_path, peer_binary};
+use ochre_testkit::skip::may_use;
 use ochre_testkit::{Client, Program, Value, login};
 
 /// Timeout for a failover, allowing for a loaded machine.
@@ -33,8 +34,17 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
+    /// Whether a test can run this sentinel. If it cannot, the check is recorded as skipped.
+    pub(crate) fn is_available(self) -> bool {
+        match self {
+            Kind::Ochre | Kind::Redis7 => true,
+            Kind::Valkey9 => may_use("valkey-sentinel", self.find().is_some()),
+            Kind::Redis8 => may_use("redis8-sentinel", self.find().is_some()),
+        }
+    }
+
     /// The program's path, if installed. Debian's is required: its absence fails the test.
-    pub(crate) fn find(self) -> Option<PathBuf> {
+    fn find(self) -> Option<PathBuf> {
         match self {
             Kind::Ochre => Program::Ochre.find(),
             Kind::Redis7 => {
