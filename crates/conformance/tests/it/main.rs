@@ -1,10 +1,26 @@
 //! Black-box tests: anything seen through a socket.
 //!
-//! One binary, one module for each family of commands. Most tests are scripts (see
-//! `ochre_testkit::oracle`) that run against Ochre and Debian's redis-server 7.0.15 and compare
-//! reply by reply, in RESP2 and RESP3 and, where there are two, for both encodings of a type.
-//! What Redis 7.0 does not have is compared with Valkey 9.1 or Redis 8.0 in the second tier (see
-//! `ochre_testkit::skip`), and pinned by `==>` lines where the families differ.
+//! One binary, with one directory for each subject. A regression test goes to the module of its
+//! subject, like any other test.
+//!
+//! | directory | subject |
+//! |---|---|
+//! | [`types`] | commands on values |
+//! | [`keys`] | commands on keys of any type, expiry, eviction |
+//! | [`clients`] | connections, ACLs, TLS, blocking, Pub/Sub, transactions, client libraries |
+//! | [`scripts`] | Lua scripts and functions |
+//! | [`persistence`] | snapshots, the append-only file, crashes, backups |
+//! | [`replication`] | primaries and replicas |
+//! | [`sentinel`] | sentinels and their failovers |
+//! | [`cluster`] | cluster mode |
+//! | [`process`] | startup, shutdown, configuration, introspection |
+//! | [`concurrency`] | guarantees while many clients run at once |
+//! | [`peers`] | compatibility with Redis and Valkey as a whole |
+//!
+//! Most tests are scripts (see `ochre_testkit::oracle`) that run against Ochre and Debian's
+//! redis-server 7.0.15. They compare reply by reply, in RESP2 and RESP3, and for both encodings of
+//! a type. Features that Redis 7.0 lacks are compared with Valkey 9.1 or Redis 8.0 in the second
+//! tier (see `ochre_testkit::skip`). Lines with `==>` pin a reply where the families differ.
 #![forbid(unsafe_code)]
 #![expect(
     clippy::disallowed_methods,
@@ -12,86 +28,21 @@
 )]
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
-mod acl;
-mod administration;
-mod backups;
-mod bitmap;
-mod blocking;
-mod buckets;
-mod check_tools;
-mod client;
-mod client_libraries;
-mod client_limits;
+mod clients;
 mod cluster;
-mod command;
-mod config;
-mod connection;
-mod crash;
-mod defrag;
-mod differential;
-mod disk_full;
-mod diskless;
-mod dump;
-mod eviction;
-mod expire;
-mod failover_load;
-mod false_primary;
-mod function;
-mod generic;
-mod geo;
-mod hash;
-mod hash_expire;
-mod hotkeys;
-mod hyperloglog;
-mod idempotence;
-mod import_mode;
-mod info;
-mod life;
-mod linearisable;
-mod link_cuts;
-mod list;
-mod loading;
-mod migrate;
-mod moving;
+mod concurrency;
+mod keys;
 mod newer;
-mod observe;
+mod peers;
 mod persistence;
-mod personality;
 mod process;
-mod protocol;
-mod pubsub;
 mod recent_commands;
-mod recovery;
 mod regressions_files;
 mod regressions_runtime;
-mod replica;
-mod replica_roles;
 mod replication;
-mod replication_stalls;
-mod save_format;
-mod scan;
-mod scenarios;
-mod script_locks;
-mod scripting;
-mod scripting_hostile;
+mod scripts;
 mod sentinel;
-mod set;
-mod shutdown_replicas;
-mod sketch;
-mod slow;
-mod snapshot;
-mod sort;
-mod stream;
-mod stream_groups;
-mod string;
-mod tls;
-mod tls_links;
-mod tools;
-mod torture;
-mod tracking;
-mod transactions;
-mod zset;
-mod zset_range;
+mod types;
 
 use ochre_testkit::oracle::{Pair, Resp};
 use ochre_testkit::{Client, Program};

@@ -7,8 +7,8 @@ use ochre_testkit::line::show;
 
 use super::nodes::Cluster;
 use super::router::Router;
+use crate::clients::tls::setup::Setup;
 use crate::sentinel::watch::eventually;
-use crate::tls::setup::Setup;
 
 /// Primaries: Ochre, Redis, Ochre. Replicas of the first two: Redis and Ochre.
 #[test]

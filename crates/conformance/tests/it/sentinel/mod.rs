@@ -2,9 +2,11 @@
 //!
 //! - here: failovers, by real sentinels, by ours and by mixed sets; what sentinels must not do;
 //! - [`commands`]: replies and texts compared with redis-sentinel 7.0.15;
+//! - [`failover_load`]: downtime and lost writes in failovers while clients write;
 //! - [`watch`]: how sentinels are started.
 
 mod commands;
+mod failover_load;
 pub(crate) mod watch;
 
 use std::fs;

@@ -1,0 +1,15 @@
+//! Connections and their state: the protocol, authentication, TLS, limits, blocking,
+//! subscriptions and transactions. Tests with real client libraries also belong here.
+
+mod acl;
+mod blocking;
+mod client;
+mod command;
+mod connection;
+pub(crate) mod libraries;
+mod limits;
+mod protocol;
+mod pubsub;
+pub(crate) mod tls;
+mod tracking;
+mod transactions;

@@ -1,0 +1,9 @@
+//! Guarantees that hold while many clients run at once: linearizability, isolation, progress
+//! during slow commands, and robustness against malformed input.
+
+mod administration;
+mod linearisable;
+mod scenarios;
+mod script_locks;
+mod slow;
+mod torture;

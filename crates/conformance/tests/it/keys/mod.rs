@@ -1,0 +1,12 @@
+//! Keys of any type: generic commands, expiry, iteration, serialization, eviction and
+//! defragmentation.
+
+mod defrag;
+mod dump;
+mod eviction;
+mod expire;
+mod generic;
+mod import_mode;
+mod migrate;
+mod scan;
+mod sort;

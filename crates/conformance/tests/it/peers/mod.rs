@@ -1,0 +1,6 @@
+//! Compatibility with Redis and Valkey as a whole: random commands, the `compat` directive, and
+//! transfers of a data set. A comparison of one command belongs with that command.
+
+mod data_transfer;
+mod differential;
+pub(crate) mod personality;

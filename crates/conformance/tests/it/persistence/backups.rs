@@ -1,0 +1,240 @@
+//! Backups into a directory, and restoring from them. Backups into S3 are in `buckets`.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::Read;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Folder, Program, Server};
+
+use crate::persistence::save_format::{digest, fill, stop};
+
+pub(crate) fn backup_field(client: &mut Client, name: &str) -> String {
+    client.info("persistence", &format!("backup_{name}"))
+}
+
+/// Waits for a backup that was taken after this moment of the server's clock; returns its URL.
+pub(crate) fn await_backup(client: &mut Client) -> String {
+    let now: i64 = {
+        let reply = client.shown("TIME");
+        reply.trim_start_matches("[\"").split('"').next().unwrap().parse().unwrap()
+    };
+    wait_until("a backup", || {
+        let last: i64 = backup_field(client, "last_time").parse().unwrap();
+        (last > now).then(|| backup_field(client, "last_url"))
+    })
+}
+
+fn names(folder: &Path) -> BTreeSet<String> {
+    let entries = fs::read_dir(folder).into_iter().flatten();
+    entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+}
+
+/// Starts a server that must fail, and returns its output.
+pub(crate) fn fails_to_start(prefix: &[String], folder: &Folder, url: &str) -> String {
+    let binary = Program::Ochre.find().unwrap();
+    let binary = binary.to_str().unwrap();
+    let mut words = prefix.iter().map(String::as_str).chain([binary]);
+    let mut child = Command::new(words.next().unwrap())
+        .args(words)
+        .args(["--port", "0", "--unixsocket", "socket", "--restore-url", url, "--dir"])
+        .arg(folder.path())
+        .current_dir(folder.path())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut text = String::new();
+    child.stdout.take().unwrap().read_to_string(&mut text).unwrap();
+    assert_eq!(child.wait().unwrap().code(), Some(1), "{text}");
+    assert!(!folder.path().join("dump.rdb").exists(), "nothing half is left: {text}");
+    assert!(names(folder.path()).iter().all(|name| !name.starts_with("temp-")), "{text}");
+    text
+}
+
+#[test]
+fn a_folder_end_to_end() {
+    let (work, backups) = (Folder::new("backup-work"), Folder::new("backup-folder"));
+    let folder = backups.path().join("of/this/server");
+    fs::create_dir_all(&folder).unwrap();
+    // Create backups from the same hour and from other periods, plus unrelated files.
+    let old = |stamp: &str| format!("ochre-00000000-{stamp}Z.rdb");
+    let [a, b, c, d, e, f] = [
+        "20200101T000000",
+        "20200101T003000",
+        "20200108T120000",
+        "20200115T120000",
+        "20200115T121000",
+        "20200115T130000",
+    ]
+    .map(old);
+    let foreign = ["dump.rdb".to_owned(), "ochre-notes.txt".to_owned()];
+    for name in [&a, &b, &c, &d, &e, &f].into_iter().chain(&foreign) {
+        fs::write(folder.join(name), "x").unwrap();
+    }
+    let url = format!("file://{}", folder.display());
+    let mut server = work.server(&[]);
+    let mut client = server.client();
+    fill(&mut client);
+    let expected = digest(&mut client);
+    assert_eq!(backup_field(&mut client, "enabled"), "0");
+    // CONFIG SET may not change the destination, unless that was enabled at startup.
+    let refused = client.cmd(&["CONFIG", "SET", "backup-url", &url]);
+    assert!(format!("{refused:?}").contains("Error"), "{refused:?}");
+    stop(server);
+
+    server = work.server(&["--enable-protected-configs", "yes"]);
+    let mut client = server.client();
+    fill(&mut client);
+    for (name, value) in [("hourly", "3"), ("daily", "2"), ("weekly", "3")] {
+        assert_eq!(client.shown(&format!("CONFIG SET backup-keep-{name} {value}")), "OK");
+    }
+    // This week has no backup yet, so one is due.
+    assert_eq!(client.shown("CONFIG SET backup-schedule weekly"), "OK");
+    assert_eq!(client.shown(&format!("CONFIG SET backup-url {url}")), "OK");
+    wait_until("the first backup and its clean-up", || {
+        (backup_field(&mut client, "in_progress") == "0" && names(&folder).len() == 6).then_some(())
+    });
+    let now = names(&folder);
+    for name in [&c, &e, &f].into_iter().chain(&foreign) {
+        assert!(now.contains(name), "{name}: {now:?}");
+    }
+    let newest = now.iter().rfind(|name| name.starts_with("ochre-") && name.ends_with(".rdb"));
+    let newest = newest.unwrap();
+    assert!(!newest.starts_with("ochre-00000000"), "{newest}");
+    assert_eq!(backup_field(&mut client, "enabled"), "1");
+    assert_eq!(backup_field(&mut client, "last_status"), "ok");
+    assert_eq!(backup_field(&mut client, "last_url"), format!("{url}/{newest}"));
+    let size = fs::metadata(folder.join(newest)).unwrap().len().to_string();
+    assert_eq!(backup_field(&mut client, "last_size"), size);
+    let next: i64 = backup_field(&mut client, "next_time").parse().unwrap();
+    let last: i64 = backup_field(&mut client, "last_time").parse().unwrap();
+    assert!(next > last && next - last <= 7 * 24 * 3600 && (next + 3 * 86_400) % 604_800 == 0);
+    // Backups do not count as RDB saves.
+    assert_eq!(client.info("persistence", "rdb_saves"), "0");
+    assert_eq!(client.shown("SAVE"), "OK");
+    fs::remove_file(work.path().join("dump.rdb")).unwrap();
+
+    // Shorten the schedule, and make a change that the next backup must contain.
+    assert_eq!(client.shown("CONFIG SET backup-schedule 1"), "OK");
+    await_backup(&mut client);
+    client.cmd(&["SET", "more", "x"]);
+    let changed = digest(&mut client);
+    assert_ne!(changed, expected);
+    await_backup(&mut client);
+    stop(server);
+
+    // A new server restores the newest backup.
+    let fresh = Folder::new("backup-fresh");
+    let server = fresh.server(&["--restore-url", &format!("{url}/")]);
+    assert_eq!(digest(&mut server.client()), changed);
+    assert_eq!(server.client().integer("FCALL one 0"), 1);
+    assert!(fresh.path().join("dump.rdb").exists());
+    server.client().cmd(&["SET", "own", "x"]);
+    let own = digest(&mut server.client());
+    assert_eq!(server.client().shown("SAVE"), "OK");
+    stop(server);
+    // A local data file takes precedence over the backup.
+    let server = fresh.server(&["--restore-url", &url]);
+    assert_eq!(digest(&mut server.client()), own);
+    assert!(server.log().contains("Starting from dump.rdb; ignoring restore-url"));
+    stop(server);
+
+    // With an append-only file the backup is its base.
+    let fresh = Folder::new("backup-aof");
+    let options = ["--restore-url", &url, "--appendonly", "yes"];
+    let server = fresh.server(&options);
+    assert_eq!(digest(&mut server.client()), changed);
+    server.client().cmd(&["SET", "own", "x"]);
+    stop(server);
+    let server = fresh.server(&options);
+    assert_eq!(digest(&mut server.client()), own);
+    assert!(server.log().contains("appendonly.aof.manifest; ignoring restore-url"));
+}
+
+#[test]
+fn a_broken_backup_is_not_restored() {
+    let backups = Folder::new("backup-broken");
+    let url = format!("file://{}", backups.path().display());
+    // Without compression, the file's middle byte belongs to the value.
+    let options = ["--backup-schedule", "weekly", "--rdbcompression", "no"];
+    let server = Server::ochre(&[&options[..], &["--enable-protected-configs", "yes"]].concat());
+    let mut client = server.client();
+    client.cmd(&["SET", "key", &"value ".repeat(1000)]);
+    assert_eq!(client.shown(&format!("CONFIG SET backup-url {url}")), "OK");
+    wait_until("a backup", || (backup_field(&mut client, "last_size") != "0").then_some(()));
+    stop(server);
+    let name = names(backups.path()).first().unwrap().clone();
+    let good = backups.path().join(&name);
+    let bytes = fs::read(&good).unwrap();
+    let mut broken = bytes.clone();
+    let middle = broken.len() / 2;
+    broken[middle] ^= 1;
+    // Add two newer backups: one corrupted and one truncated.
+    let [newer, newest] = ["21000101T000000", "21000102T000000"]
+        .map(|stamp| backups.path().join(format!("ochre-00000000-{stamp}Z.rdb")));
+    fs::write(&newer, &broken).unwrap();
+    fs::write(&newest, &bytes[..bytes.len() - 3]).unwrap();
+
+    let fresh = Folder::new("backup-broken-fresh");
+    let server = fresh.server(&["--restore-url", &url]);
+    assert_eq!(server.client().integer("EXISTS key"), 1);
+    let log = server.log();
+    assert_eq!(log.matches("Skipping corrupt backup").count(), 2, "{log}");
+    assert!(log.contains(&format!("Restored {name}")), "{log}");
+    stop(server);
+
+    // There is no fallback if the broken backup is named explicitly or is the only one.
+    let fresh = Folder::new("backup-broken-named");
+    let named = format!("file://{}", newer.display());
+    let text = fails_to_start(&[], &fresh, &named);
+    assert!(text.contains("Fatal error restoring from"), "{text}");
+    assert!(text.contains("checksum") || text.contains("CRC"), "{text}");
+    fs::remove_file(&good).unwrap();
+    let text = fails_to_start(&[], &fresh, &url);
+    assert!(text.contains("all 2 backups are corrupt"), "{text}");
+    let text = fails_to_start(&[], &fresh, "file:///no/such/folder");
+    assert!(text.contains("there is no backup"), "{text}");
+    let text = fails_to_start(&[], &fresh, "ftp://host/x");
+    assert!(text.contains("is no destination for backups"), "{text}");
+}
+
+#[test]
+fn failures_are_shown_and_tried_again() {
+    let backups = Folder::new("backup-failure");
+    // A file occupies the backup directory's path.
+    let place = backups.path().join("place");
+    fs::write(&place, "x").unwrap();
+    let url = format!("file://{}/inside", place.display());
+    let mut server = Server::ochre(&["--backup-url", &url, "--backup-schedule", "1"]);
+    let mut client = server.client();
+    wait_until("a failure", || (backup_field(&mut client, "last_status") == "err").then_some(()));
+    assert!(!backup_field(&mut client, "last_error").is_empty());
+    assert_eq!(backup_field(&mut client, "last_time"), "0");
+    fs::remove_file(&place).unwrap();
+    wait_until("a backup", || {
+        (backup_field(&mut client, "last_status") == "ok"
+            && backup_field(&mut client, "last_time") != "0")
+            .then_some(())
+    });
+    assert!(server.log().contains("Backup failed: "));
+    assert!(server.is_alive());
+    assert!(names(server.dir()).iter().all(|name| !name.starts_with("temp-backup")));
+}
+
+#[test]
+fn schedules_are_checked() {
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    for good in ["hourly", "DAILY", "weekly", "1", "31536000"] {
+        assert_eq!(client.shown(&format!("CONFIG SET backup-schedule {good}")), "OK");
+        let shown = client.shown("CONFIG GET backup-schedule");
+        assert_eq!(shown, format!("[\"backup-schedule\", \"{good}\"]"));
+    }
+    for bad in ["0", "-1", "31536001", "yearly", "''", "1.5", "every"] {
+        let shown = client.shown(&format!("CONFIG SET backup-schedule {bad}"));
+        assert!(shown.starts_with("(err)") && shown.contains("hourly"), "{bad}: {shown}");
+    }
+    assert!(client.shown("CONFIG SET restore-url x").starts_with("(err)"));
+}

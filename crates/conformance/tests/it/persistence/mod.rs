@@ -1,0 +1,12 @@
+//! Data on disk: snapshots, the append-only file, loading, crashes, recovery and backups.
+
+mod backups;
+mod buckets;
+mod check_tools;
+mod crash;
+mod disk_full;
+mod loading;
+mod recovery;
+mod restart;
+pub(crate) mod save_format;
+mod snapshot;

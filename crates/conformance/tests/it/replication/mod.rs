@@ -1,0 +1,13 @@
+//! Primaries and replicas: synchronization, the replication stream, role changes and failing links.
+//!
+//! Automatic failovers are in `sentinel` and `cluster`.
+
+mod diskless;
+mod false_primary;
+mod link_cuts;
+mod primary;
+pub(crate) mod replica;
+mod roles;
+mod shutdown;
+mod stalls;
+mod tls_links;

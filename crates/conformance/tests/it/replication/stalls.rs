@@ -1,0 +1,166 @@
+//! Paused and stalled replicas, silent primaries, and backlog retention: R5.
+
+use std::net::TcpListener;
+
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Value};
+
+use crate::replication::replica::{await_link, follow, ochre, refusal, same, stat};
+
+fn offset(client: &mut Client, field: &str) -> i64 {
+    client.info("replication", field).parse().unwrap_or(-1)
+}
+
+/// A paused replica receives and does not apply; it continues where it was.
+#[test]
+fn a_paused_replica_receives_only() {
+    let (primary, replica) = (ochre(&[]), ochre(&[]));
+    let (mut a, mut b) = (primary.client(), replica.client());
+    follow(&mut b, &primary);
+    await_link(&mut b);
+    a.line("SET before 1");
+    same(&mut a, &mut [&mut b]);
+    b.line("CLIENT PAUSE 100000 WRITE");
+    let applied = offset(&mut b, "slave_repl_offset");
+    a.line("SET meanwhile 1");
+    wait_until("it has received", || {
+        let end = offset(&mut a, "master_repl_offset");
+        (offset(&mut b, "slave_read_repl_offset") >= end).then_some(())
+    });
+    // A PING of the primary may have come before the pause was seen; the write has not been applied.
+    assert!(offset(&mut b, "slave_repl_offset") < offset(&mut a, "master_repl_offset"));
+    assert!(offset(&mut b, "slave_repl_offset") >= applied);
+    assert_eq!(b.line("GET meanwhile"), Value::NullBulk);
+    b.line("CLIENT UNPAUSE");
+    same(&mut a, &mut [&mut b]);
+    assert_eq!(b.line("GET meanwhile"), Value::Bulk(b"1".to_vec()));
+    assert_eq!(stat(&mut a, "sync_full"), 1);
+}
+
+/// A stalled replica reconnects only after it resumes, and must then catch up.
+#[test]
+fn a_replica_that_stands_still_makes_no_link() {
+    let (primary, replica) = (ochre(&["--repl-backlog-size", "16384"]), ochre(&[]));
+    let (mut a, mut b) = (primary.client(), replica.client());
+    follow(&mut b, &primary);
+    await_link(&mut b);
+    let value = "v".repeat(1000);
+    b.line("MULTI");
+    b.line(&format!("CLIENT KILL 127.0.0.1:{}", primary.port()));
+    b.line("DEBUG SLEEP 1.5");
+    b.send(&["EXEC"]);
+    wait_until("it is gone", || (a.info("replication", "connected_slaves") == "0").then_some(()));
+    for n in 0..200 {
+        a.cmd(&["SET", &format!("k{n}"), &value]);
+    }
+    assert_eq!(a.info("replication", "connected_slaves"), "0");
+    b.reply();
+    same(&mut a, &mut [&mut b]);
+    assert_eq!((stat(&mut a, "sync_full"), stat(&mut a, "sync_partial_err")), (2, 1));
+    a.line("CONFIG RESETSTAT");
+    assert_eq!((stat(&mut a, "sync_full"), stat(&mut a, "sync_partial_err")), (0, 0));
+}
+
+/// Lag within the backlog size does not disconnect a replica. Data retained for a replica is freed
+/// when it disconnects.
+#[test]
+fn what_is_kept_for_replicas() {
+    let (primary, replica) = (ochre(&["--repl-backlog-size", "100mb"]), ochre(&[]));
+    let (mut a, mut b) = (primary.client(), replica.client());
+    a.line("CONFIG SET client-output-buffer-limit 'replica 512k 0 0'");
+    follow(&mut b, &primary);
+    await_link(&mut b);
+    let value = "v".repeat(4 << 20);
+    b.line("CLIENT PAUSE 100000 WRITE");
+    for _ in 0..4 {
+        a.cmd(&["SET", "k", &value]);
+    }
+    b.line("CLIENT UNPAUSE");
+    same(&mut a, &mut [&mut b]);
+    assert_eq!((stat(&mut a, "sync_full"), stat(&mut a, "sync_partial_ok")), (1, 0));
+    a.line("CONFIG SET repl-backlog-size 16384");
+    for _ in 0..40 {
+        a.cmd(&["SET", "k", &value[..1024]]);
+    }
+    same(&mut a, &mut [&mut b]);
+    wait_until("little is kept", || {
+        let kept: i64 = a.info("memory", "mem_total_replication_buffers").parse().ok()?;
+        (kept < 128 << 10).then_some(())
+    });
+}
+
+/// A writable replica expires locally written keys itself, but not replicated keys.
+#[test]
+fn a_writable_replica_expires_its_own_keys() {
+    let (primary, replica) = (ochre(&[]), ochre(&["--replica-read-only", "no"]));
+    let (mut a, mut b) = (primary.client(), replica.client());
+    a.line("DEBUG SET-ACTIVE-EXPIRE 0");
+    follow(&mut b, &primary);
+    await_link(&mut b);
+    for n in 0..5 {
+        b.line(&format!("SET own{n} 1 PX 50"));
+    }
+    b.line("SET kept 1 PX 50");
+    b.line("PERSIST kept");
+    a.line("SET primarys 1 PX 50");
+    wait_until("only what is to stay is there", || (b.integer("DBSIZE") == 2).then_some(()));
+    assert_eq!(b.line("GET primarys"), Value::NullBulk);
+    assert_eq!(b.line("GET kept"), Value::Bulk(b"1".to_vec()));
+    // A write treats the expired key as missing.
+    assert_eq!(b.integer("INCR primarys"), 1);
+    assert_eq!(b.integer("TTL primarys"), -1);
+}
+
+/// A handshake with a silent primary is reported, and aborted after `repl-timeout`.
+#[test]
+fn a_handshake_without_answers_is_given_up() {
+    let silent = TcpListener::bind(("127.0.0.1", 0)).unwrap();
+    let port = silent.local_addr().unwrap().port().to_string();
+    let replica = ochre(&["--repl-timeout", "2"]);
+    let mut b = replica.client();
+    b.cmd(&["REPLICAOF", "127.0.0.1", &port]);
+    wait_until("it introduces itself", || b.shown("ROLE").contains("handshake").then_some(()));
+    wait_until("it gives up", || {
+        replica.log().contains("Timeout connecting to the MASTER").then_some(())
+    });
+}
+
+/// `connected_clients` excludes replicas.
+#[test]
+fn replicas_are_counted_apart() {
+    let (primary, replica) = (ochre(&[]), ochre(&[]));
+    let (mut a, mut b) = (primary.client(), replica.client());
+    follow(&mut b, &primary);
+    await_link(&mut b);
+    wait_until("one client is left", || {
+        (a.info("clients", "connected_clients") == "1").then_some(())
+    });
+    assert_eq!(a.info("replication", "connected_slaves"), "1");
+}
+
+/// A replica whose command produces a reply is disconnected, because the reply would corrupt its
+/// stream.
+#[test]
+fn a_replica_gets_no_answers() {
+    let primary = ochre(&[]);
+    let mut other = primary.client();
+    let reply = other.line("PSYNC x offset");
+    assert!(refusal(&reply).contains("not an integer"), "{reply:?}");
+    for (line, said) in [
+        (
+            "GET k",
+            "sending an error to its replica: 'ERR Replica can't interact with the keyspace'",
+        ),
+        ("SLOWLOG GET", "Replica generated a reply to command 'slowlog|get', disconnecting it"),
+    ] {
+        let mut client = primary.client();
+        client.line("PSYNC x -1");
+        let words: Vec<&str> = line.split(' ').collect();
+        client.send(&words);
+        client.until_closed();
+        assert!(primary.log().contains(said), "{line}");
+        wait_until("it is forgotten", || {
+            (other.info("replication", "connected_slaves") == "0").then_some(())
+        });
+    }
+}

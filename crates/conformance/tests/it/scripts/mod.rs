@@ -1,0 +1,7 @@
+//! Lua scripts and functions: their commands, their environment and their limits.
+//!
+//! The locks that scripts hold are tested in `concurrency::script_locks`.
+
+mod eval;
+mod function;
+mod hostile;
