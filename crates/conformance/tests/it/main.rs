@@ -32,16 +32,13 @@ mod clients;
 mod cluster;
 mod concurrency;
 mod keys;
-mod newer;
 mod peers;
 mod persistence;
 mod process;
-mod recent_commands;
-mod regressions_files;
-mod regressions_runtime;
 mod replication;
 mod scripts;
 mod sentinel;
+mod support;
 mod types;
 
 use ochre_testkit::oracle::{Pair, Resp};
@@ -98,6 +95,14 @@ fn check_newer(oracle: &Program, script: &str) {
     both_protocols(&mut pair, script, "packed");
     tiny_thresholds(&mut pair);
     both_protocols(&mut pair, script, "unpacked");
+    pair.finish();
+}
+
+/// Runs a script whose replies are all pinned, in one protocol.
+fn check_pinned(resp: Resp, script: &str) {
+    let mut pair = redis7_pair(&[]);
+    pair.restart(resp, "pinned");
+    pair.script(script);
     pair.finish();
 }
 

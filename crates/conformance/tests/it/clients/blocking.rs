@@ -1,10 +1,13 @@
 //! Blocking commands: R1.3 and invariant I3 (arrival order, exactly once).
 
-use crate::{at_once, check, redis7_pair};
-use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Server, Value};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
+
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Server, Value};
+
+use crate::support::{await_blocked, strings_of};
+use crate::{at_once, check, redis7_pair};
 
 #[test]
 fn served_and_not_served() {
@@ -386,4 +389,61 @@ fn a_transaction_that_fills_several_keys_is_seen_whole() {
     case("XREAD BLOCK 0 STREAMS a b $ $", ["XADD b 1-1 f v", "XADD a 1-1 f v"], both);
     case("BLPOP k1 k2 0", ["RPUSH k2 x", "RPUSH k1 y"], "[\"k1\", \"y\"]");
     case("BZPOPMIN k1 k2 0", ["ZADD k2 1 x", "ZADD k1 2 y"], "[\"k1\", \"y\", \"2\"]");
+}
+
+#[test]
+fn blmovem_waits_for_enough() {
+    let server = Server::ochre(&[]);
+    let (mut a, mut b, mut c) = (server.client(), server.client(), server.client());
+    // The first waiter needs three elements, so the second is served before it.
+    a.line("HELLO 3");
+    a.send(&["BLMOVEM", "src", "dst", "LEFT", "RIGHT", "0", "EXACTLY", "3", "BULK"]);
+    await_blocked(&mut c, 1);
+    b.send(&["BLPOP", "src", "0"]);
+    await_blocked(&mut c, 2);
+    c.line("RPUSH src 1 2");
+    assert_eq!(strings_of(&b.reply()), ["src", "1"]);
+    await_blocked(&mut c, 1);
+    c.line("RPUSH src 3");
+    assert_eq!(c.integer("LLEN src"), 2);
+    c.line("RPUSH src 4 5");
+    assert_eq!(strings_of(&a.reply()), ["2", "3", "4"]);
+    assert_eq!(strings_of(&c.line("LRANGE dst 0 -1")), ["2", "3", "4"]);
+    assert_eq!(strings_of(&c.line("LRANGE src 0 -1")), ["5"]);
+
+    // COUNT takes what there is; one element is the default.
+    assert_eq!(strings_of(&b.line("BLMOVEM src dst LEFT LEFT 0 COUNT 9 OBO")), ["5"]);
+    b.send(&["BLMOVEM", "src", "dst", "RIGHT", "LEFT", "0"]);
+    await_blocked(&mut c, 1);
+    c.line("RPUSH src 6 7");
+    assert_eq!(strings_of(&b.reply()), ["7"]);
+
+    assert_eq!(b.shown("BLMOVEM none dst LEFT LEFT 0.05 COUNT 2 OBO"), "(nil-array)");
+    b.line("MULTI");
+    b.line("BLMOVEM src dst LEFT LEFT 0 EXACTLY 2 OBO");
+    assert_eq!(b.shown("EXEC"), "[(nil-array)]");
+    assert!(b.shown("BLMOVEM src dst LEFT LEFT 0 EXACTLY 0 OBO").contains("greater than 0"));
+}
+
+/// A consumer group's blocked readers are notified when their key expires or is evicted without an
+/// access.
+#[test]
+fn readers_of_a_stream_that_goes_by_itself() {
+    let server = Server::ochre(&[]);
+    let (mut reader, mut writer) = (server.client(), server.client());
+    writer.line("XGROUP CREATE s g $ MKSTREAM");
+    reader.send(&["XREADGROUP", "GROUP", "g", "c", "BLOCK", "0", "STREAMS", "s", ">"]);
+    await_blocked(&mut writer, 1);
+    writer.line("PEXPIRE s 50");
+    let Value::Error(text) = reader.reply() else { panic!("no error") };
+    assert!(text.starts_with(b"NOGROUP"), "{}", String::from_utf8_lossy(&text));
+
+    writer.line("XGROUP CREATE s g $ MKSTREAM");
+    reader.send(&["XREADGROUP", "GROUP", "g", "c", "BLOCK", "0", "STREAMS", "s", ">"]);
+    await_blocked(&mut writer, 1);
+    writer.line("CONFIG SET maxmemory-policy allkeys-random");
+    writer.line("CONFIG SET maxmemory 1");
+    writer.line("PING");
+    writer.line("GET none");
+    assert!(matches!(reader.reply(), Value::Error(text) if text.starts_with(b"NOGROUP")));
 }

@@ -1,10 +1,12 @@
 //! The CLIENT command.
 
-use crate::{check, redis7_pair};
+use std::time::{Duration, Instant};
+
 use ochre_testkit::oracle::Resp;
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{NO_PASSWORD, Server, Value};
-use std::time::{Duration, Instant};
+use ochre_testkit::{NO_PASSWORD, Program, Server, Value};
+
+use crate::{check, check_newer, redis7_pair};
 
 #[test]
 fn names_and_ids() {
@@ -275,4 +277,28 @@ fn keys_that_clients_wait_for_are_counted_once() {
         (control.info("clients", "blocked_clients") == "2").then_some(())
     });
     assert_eq!(control.info("clients", "total_blocking_keys"), "1");
+}
+
+#[test]
+fn client_of_newer_releases() {
+    check_newer(
+        &Program::Valkey9,
+        r#"
+        CLIENT SETINFO lib-name mylib
+        CLIENT SETINFO lib-ver 1.2.3
+        CLIENT SETINFO lib-name "a b"
+        CLIENT SETINFO foo x
+        CLIENT SETINFO lib-name
+        CLIENT SETINFO lib-name ""
+        CLIENT NO-TOUCH on
+        CLIENT NO-TOUCH off
+        CLIENT NO-TOUCH x
+        CLIENT NO-TOUCH
+        CLIENT CAPA redirect
+        CLIENT CAPA foo
+        CLIENT CAPA
+        CLIENT KILL MAXAGE 100000
+        CLIENT KILL MAXAGE x
+        "#,
+    );
 }

@@ -1,9 +1,10 @@
 //! COMMAND and its subcommands, and a walk over every data command with 0 to n arguments.
 
-use crate::{check, redis7_pair};
 use ochre_testkit::oracle::{Norm, Resp};
 use ochre_testkit::skip::may_use;
 use ochre_testkit::{NO_PASSWORD, Server, Value, line};
+
+use crate::{check, check_pinned, redis7_pair};
 
 /// The groups whose commands the walk covers.
 const GROUPS: &[&str] =
@@ -263,4 +264,55 @@ fn redis_cli_and_benchmark_run() {
         run(&["-t", list, "-n", "2000", "--threads", "2"]);
         run(&["-t", list, "-n", "2000", "-3"]);
     }
+}
+
+/// The new options leave Redis 7.0's forms of the commands unchanged.
+#[test]
+fn old_forms_are_unchanged() {
+    let mut pair = redis7_pair(&[]);
+    pair.restart(Resp::Two, "old forms");
+    pair.script(
+        r#"
+        ZADD z 1 a
+        ZRANK z a
+        HSET h a 1
+        HSCAN h 0
+        SET k v NX GET
+        SET k v NX GET
+        "#,
+    );
+    pair.finish();
+}
+
+/// The command metadata that routing and ACLs depend on.
+#[test]
+fn facts_of_commands_of_newer_releases() {
+    check_pinned(
+        Resp::Two,
+        r#"
+        COMMAND GETKEYS DIGEST a ==> ["a"]
+        COMMAND GETKEYS DELEX a IFEQ b ==> ["a"]
+        COMMAND GETKEYS INCREX a BYINT 1 ==> ["a"]
+        COMMAND GETKEYS SUNIONCARD 2 a b LIMIT 1 ==> ["a", "b"]
+        COMMAND GETKEYS SDIFFCARD 2 a b ==> ["a", "b"]
+        COMMAND GETKEYS LMOVEM a b LEFT LEFT ==> ["a", "b"]
+        COMMAND GETKEYS CL.THROTTLE a 1 1 1 ==> ["a"]
+        "#,
+    );
+}
+
+#[test]
+fn modules_as_the_peers_without_any() {
+    check(
+        r#"
+        MODULE LOAD x
+        MODULE UNLOAD x
+        MODULE LOADEX x
+        MODULE FOO
+        MODULE
+        MODULE LOAD
+        ~kind MODULE HELP
+        COMMAND INFO MODULE|LIST MODULE|LOAD MODULE|UNLOAD
+        "#,
+    );
 }

@@ -1,11 +1,14 @@
 //! Client limits on output, input, memory and time, and the cost of ten thousand idle clients:
 //! R2.1, R2.3.
 
-use crate::redis7_pair;
+use std::time::{Duration, Instant};
+
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::skip::skip;
 use ochre_testkit::{Client, Server, Value, push_command};
-use std::time::{Duration, Instant};
+
+use crate::redis7_pair;
+use crate::support::{debug_server, text_of};
 
 const MB: usize = 1 << 20;
 
@@ -133,6 +136,39 @@ fn large_pipelines_with_large_replies_arrive_whole() {
     }
 }
 
+/// The hard limit applies to the whole reply, not just the part that the socket has not accepted.
+#[test]
+fn a_client_above_the_hard_limit_gets_nothing() {
+    let server = debug_server(&["--client-output-buffer-limit", "normal 100000 0 0"]);
+    let mut client = server.client();
+    let item = "x".repeat(1000);
+    for _ in 0..150 {
+        client.cmd(&["RPUSH", "list", &item]);
+    }
+    client.cmd(&["HSET", "hash", "field", "value"]);
+    client.cmd(&["DEBUG", "POPULATE", "2000", &"long".repeat(25)]);
+    let sends = |lines: &[&str]| {
+        let mut client = server.client();
+        for line in lines {
+            client.send(&line.split(' ').collect::<Vec<_>>());
+        }
+        client.until_closed()
+    };
+    for line in ["LRANGE list 0 -1", "HRANDFIELD hash -999999999", "KEYS *"] {
+        assert_eq!(sends(&[line]), b"", "{line}");
+    }
+    // The transaction still completes. The QUEUED replies are separate from its reply.
+    let seen = sends(&["MULTI", "SET a 1", "LRANGE list 0 -1", "SET b 2", "EXEC"]);
+    assert!(!seen.ends_with(b"x\r\n"), "{}", seen.escape_ascii());
+    assert_eq!(text_of(&client.cmd(&["MGET", "a", "b"])), "1 2");
+    // Below the limit nothing is cut, and a script sees all.
+    assert_eq!(text_of(&client.cmd(&["LRANGE", "list", "0", "89"])).len(), 90 * 1001 - 1);
+    let script = "return {#redis.call('keys', '*'), #redis.call('hrandfield', 'hash', -90000)}";
+    let counted = client.cmd(&["EVAL", script, "0"]);
+    assert_eq!(counted, Value::Array(vec![Value::Integer(2004), Value::Integer(90000)]));
+    assert_eq!(client.info("stats", "client_output_buffer_limit_disconnections"), "4");
+}
+
 // ---- input ----
 
 #[test]
@@ -206,6 +242,17 @@ fn a_slow_sender_is_not_idle() {
         assert!(closed, "{}: the silent one stayed", server.name());
         assert_eq!(slow.reply(), Value::Bulk(b"0123456789".to_vec()), "{}", server.name());
     }
+}
+
+#[test]
+fn an_idle_client_gives_its_input_buffer_back() {
+    let server = debug_server(&[]);
+    let (mut admin, mut client) = (server.client(), server.client());
+    let list = format!("CLIENT LIST ID {}", client.integer("CLIENT ID"));
+    client.cmd(&["SET", "key", &"x".repeat(400_000)]);
+    wait_until("the buffer is gone", || {
+        text_of(&admin.line(&list)).contains(" qbuf-free=0 ").then_some(())
+    });
 }
 
 // ---- memory of all clients ----

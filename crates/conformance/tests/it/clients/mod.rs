@@ -10,6 +10,7 @@ pub(crate) mod libraries;
 mod limits;
 mod protocol;
 mod pubsub;
+mod subkey_events;
 pub(crate) mod tls;
 mod tracking;
 mod transactions;

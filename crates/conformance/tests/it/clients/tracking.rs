@@ -1,10 +1,13 @@
 //! CLIENT TRACKING and similar: R1.9, client-side caching.
 
-use crate::{check, redis7_pair};
-use ochre_testkit::oracle::Resp;
-use ochre_testkit::{Client, Server, Value};
 use std::collections::HashMap;
 use std::time::Duration;
+
+use ochre_testkit::oracle::Resp;
+use ochre_testkit::{Client, Server, Value};
+
+use crate::support::{debug_server, text_of};
+use crate::{check, redis7_pair};
 
 /// A script whose tracking client speaks RESP3.
 fn check_resp3(script: &str) {
@@ -280,5 +283,33 @@ fn cached_reads(mut client: Client, mut fresh: Client, keys: usize, reads: usize
         if let Some(&cached) = cache.get(&key) {
             assert!(cached >= now, "{key}: cached {cached} after all news, read {now}");
         }
+    }
+}
+
+/// Redis 7.0 tracks all keys that a script declares, and later versions the keys it reads. Ochre
+/// must track at least those.
+#[test]
+fn a_script_that_reads_registers_its_keys() {
+    for (compat, told) in [("redis-7.0", true), ("redis-7.2", false)] {
+        let server = debug_server(&["--compat", compat]);
+        let (mut client, mut other) = (server.client(), server.client());
+        client.cmd(&["HELLO", "3"]);
+        client.cmd(&["CLIENT", "TRACKING", "on"]);
+        client.cmd(&["EVAL", "return redis.call('get', KEYS[1])", "2", "read", "named"]);
+        other.cmd(&["SET", "read", "1"]);
+        other.cmd(&["SET", "named", "1"]);
+        // Invalidations come before the answer to what is sent after them.
+        client.send(&["ECHO", "end"]);
+        let mut heard = String::new();
+        while !heard.ends_with("end") {
+            heard.push_str(&text_of(&client.reply()));
+        }
+        assert!(heard.contains("read"), "{compat}: {heard}");
+        assert_eq!(heard.contains("named"), told, "{compat}: {heard}");
+        // Flushing forgets the registrations of clients that do not track any more.
+        client.cmd(&["GET", "read"]);
+        client.cmd(&["CLIENT", "TRACKING", "off"]);
+        other.cmd(&["FLUSHALL"]);
+        assert_eq!(other.info("stats", "tracking_total_keys"), "0");
     }
 }

@@ -1,8 +1,12 @@
 //! MULTI, EXEC, DISCARD, WATCH, UNWATCH: R1.10.
 
-use crate::{at_once, check, redis7_pair};
+use std::time::{Duration, Instant};
+
 use ochre_testkit::oracle::Resp;
 use ochre_testkit::{Server, Value};
+
+use crate::support::{debug_server, text_of};
+use crate::{at_once, check, redis7_pair};
 
 #[test]
 fn queue_and_run() {
@@ -312,4 +316,14 @@ fn nothing_comes_between() {
     let last = client.line("MGET a b c");
     let items = last.items().unwrap();
     assert!(items.iter().all(|item| *item == items[0]), "{last:?}");
+}
+
+#[test]
+fn watching_many_keys_takes_linear_time() {
+    let server = debug_server(&[]);
+    let mut command: Vec<String> = (0..200_000).map(|key| key.to_string()).collect();
+    command[0] = "WATCH".into();
+    let began = Instant::now();
+    assert_eq!(text_of(&server.client().cmd(&command)), "OK");
+    assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
 }

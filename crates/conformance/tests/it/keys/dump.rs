@@ -1,8 +1,10 @@
 //! DUMP and RESTORE between Ochre, Redis and Valkey, checked by digests and reads: R4.1.
 
-use crate::redis7_pair;
 use ochre_testkit::oracle::{Norm, Resp};
 use ochre_testkit::{Client, Program, Server, Value};
+
+use crate::redis7_pair;
+use crate::support::{debug_server, reply_text, text_of};
 
 const DEBUG: [&str; 2] = ["--enable-debug-command", "yes"];
 
@@ -501,4 +503,25 @@ fn small_values_with_long_elements_are_named_as_by_the_peers() {
             );
         }
     }
+}
+
+/// A refused payload is logged. Checksum validation can be skipped on request.
+#[test]
+fn a_refused_payload_is_logged() {
+    let server = debug_server(&[]);
+    let mut client = server.client();
+    // A quicklist of one node, which is a ziplist of garbage; version 9, no checksum.
+    let payload: &[u8] = b"\x0E\x01\x04AAAA\x09\x00\0\0\0\0\0\0\0\0";
+    let restore: [&[u8]; 4] = [b"RESTORE", b"k", b"0", payload];
+    assert!(text_of(&client.cmd(&restore)).contains("version or checksum"));
+    assert_eq!(reply_text(&mut client, &["DEBUG", "SET-SKIP-CHECKSUM-VALIDATION", "1"]), "OK");
+    assert_eq!(text_of(&client.cmd(&restore)), "ERR Bad data format");
+    assert!(server.log().contains("Quicklist ziplist integrity check failed"), "{}", server.log());
+    // Too short, or of a version that is not known.
+    for broken in [&b"\x00\x01"[..], b"\x00\x01a\xFF\xFF\0\0\0\0\0\0\0\0"] {
+        let reply = text_of(&client.cmd(&[&b"RESTORE"[..], b"k", b"0", broken]));
+        assert!(reply.contains("version or checksum"), "{reply}");
+    }
+    assert_eq!(reply_text(&mut client, &["DEBUG", "SET-SKIP-CHECKSUM-VALIDATION", "0"]), "OK");
+    assert!(text_of(&client.cmd(&restore)).contains("version or checksum"));
 }

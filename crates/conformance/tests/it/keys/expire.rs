@@ -1,9 +1,12 @@
 //! Times to live: R1.8, R3.1, R3.2.
 
-use crate::{check, redis7_pair};
+use std::time::{Duration, Instant};
+
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Server, Value};
-use std::time::{Duration, Instant};
+
+use crate::support::{debug_server, text_of};
+use crate::{check, redis7_pair};
 
 #[test]
 fn setting_and_reading() {
@@ -200,4 +203,73 @@ fn a_key_past_its_time_is_never_returned_while_expiry_is_off() {
         "#,
     );
     pair.finish();
+}
+
+/// During CLIENT PAUSE keys that are expired are hidden, and stay.
+#[test]
+fn nothing_expires_during_a_pause() {
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    client.line("CLIENT PAUSE 100000 WRITE");
+    client.line("CLIENT UNPAUSE");
+    client.line("SET k v PX 1500");
+    client.line("CLIENT PAUSE 100000 WRITE");
+    wait_until("it is past its time", || (client.shown("GET k") == "(nil)").then_some(()));
+    std::thread::sleep(Duration::from_millis(300));
+    assert_eq!(client.integer("DBSIZE"), 1);
+    assert_eq!(client.info("stats", "expired_keys"), "0");
+    client.line("CLIENT UNPAUSE");
+    wait_until("it goes", || (client.integer("DBSIZE") == 0).then_some(()));
+    assert_eq!(client.info("stats", "expired_keys"), "1");
+}
+
+/// SCAN and RANDOMKEY delete expired keys instead of returning them.
+#[test]
+fn walks_leave_expired_keys_out() {
+    let server = Server::ochre(&["--enable-debug-command", "yes"]);
+    let mut client = server.client();
+    client.line("DEBUG SET-ACTIVE-EXPIRE 0");
+    for n in 0..500 {
+        client.cmd(&["SET", &format!("old:{n}"), "v", "PX", "1"]);
+    }
+    client.line("SET new v");
+    client.line("SET old:last v PX 1");
+    wait_until("all are past their time", || {
+        (client.shown("GET old:last") == "(nil)").then_some(())
+    });
+    for _ in 0..5 {
+        assert_eq!(client.shown("RANDOMKEY"), r#""new""#);
+    }
+    let before = client.integer("DBSIZE");
+    assert!(before < 500, "{before}");
+    assert_eq!(client.shown("SCAN 0 COUNT 100000"), r#"["0", ["new"]]"#);
+    assert_eq!(client.integer("DBSIZE"), 1);
+    assert_eq!(client.info("stats", "expired_keys"), "501");
+    client.line("DEL new");
+    client.line("SET old v PX 1");
+    std::thread::sleep(Duration::from_millis(5));
+    assert_eq!(client.shown("RANDOMKEY"), "(nil)");
+    // Inside a transaction, with all locks held.
+    client.line("SET old v PX 1");
+    std::thread::sleep(Duration::from_millis(5));
+    client.line("MULTI");
+    client.line("SCAN 0 COUNT 100000");
+    client.line("DBSIZE");
+    assert_eq!(client.shown("EXEC"), r#"[["0", []], (int) 0]"#);
+}
+
+/// Time passes while a transaction sleeps, and stalls in a script.
+#[test]
+fn time_in_transactions_and_scripts() {
+    let server = debug_server(&[]);
+    let mut client = server.client();
+    for line in ["MULTI", "SET k v PX 20", "DEBUG SLEEP 0.1", "EXISTS k"] {
+        client.line(line);
+    }
+    assert_eq!(text_of(&client.line("EXEC")), "OK OK Integer(0)");
+    client.cmd(&["DEBUG", "SET-DISABLE-DENY-SCRIPTS", "1"]);
+    let script = "redis.call('set', KEYS[1], 1, 'px', 20) redis.call('debug', 'sleep', '0.1') \
+                  return redis.call('exists', KEYS[1])";
+    assert_eq!(client.cmd(&["EVAL", script, "1", "k"]), Value::Integer(1));
+    assert_eq!(client.integer("EXISTS k"), 0);
 }

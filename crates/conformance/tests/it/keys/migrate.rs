@@ -4,9 +4,11 @@ use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::check;
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Program, Server, Value, login};
+
+use crate::check;
+use crate::support::{debug_server, reply_text, text_of};
 
 /// One key of every type, one of them with an expiry, one large.
 const FILL: &str = r#"
@@ -332,4 +334,40 @@ fn a_group_that_is_created_during_a_slow_move_arrives() {
     there.line("CLIENT UNPAUSE");
     assert_eq!(mover.reply().error(), None);
     assert!(there.shown("XINFO GROUPS s").contains("late"));
+}
+
+/// The password of a target may change while a connection to it is kept; it never appears in
+/// MONITOR or the slow log.
+#[test]
+fn migrate_logs_in_each_time_and_keeps_passwords_to_itself() {
+    let (source, target) = (
+        debug_server(&["--slowlog-log-slower-than", "0"]),
+        debug_server(&["--requirepass", "first"]),
+    );
+    let mut client = source.client();
+    let mut monitor = source.client();
+    monitor.cmd(&["MONITOR"]);
+    let port = target.port().to_string();
+    let migrate = |client: &mut Client, login: &[&str]| {
+        client.cmd(&["SET", "k", "v"]);
+        let words = ["MIGRATE", "127.0.0.1", &port, "k", "0", "5000", "REPLACE"];
+        reply_text(client, &[&words, login].concat())
+    };
+    assert_eq!(migrate(&mut client, &["AUTH", "first"]), "OK");
+    let mut admin = target.client();
+    admin.cmd(&["AUTH", "first"]);
+    assert_eq!(reply_text(&mut admin, &["CONFIG", "SET", "requirepass", "second"]), "OK");
+    let refused = migrate(&mut client, &["AUTH", "first"]);
+    assert!(refused.contains("WRONGPASS"), "{refused}");
+    assert_eq!(migrate(&mut client, &["AUTH2", "default", "second"]), "OK");
+    client.cmd(&["PING", "last"]);
+    let mut seen = String::new();
+    while !seen.contains("\"last\"") {
+        seen.push_str(&text_of(&monitor.reply()));
+    }
+    let log = client.shown("SLOWLOG GET 100");
+    for shown in [seen, log] {
+        assert!(shown.contains("(redacted)"), "{shown}");
+        assert!(!shown.contains("first") && !shown.contains("second"), "{shown}");
+    }
 }

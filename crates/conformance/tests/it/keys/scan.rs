@@ -1,9 +1,11 @@
 //! SCAN, HSCAN, SSCAN, ZSCAN: options, and the guarantee while the table grows and shrinks.
 
-use crate::check;
-use ochre_testkit::{Client, Server, Value};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
+
+use ochre_testkit::{Client, Program, Server, Value};
+
+use crate::{check, check_newer};
 
 #[test]
 fn options() {
@@ -178,4 +180,18 @@ fn sscan_while_growing_and_shrinking() {
 #[test]
 fn zscan_while_growing_and_shrinking() {
     whole_while_growing_and_shrinking("ZSCAN", Some("k"), "ZADD k 1 {e}", "ZREM k {e}");
+}
+
+#[test]
+fn scans_without_values_or_scores() {
+    check_newer(
+        &Program::Valkey9,
+        r#"
+        HSET h a 1
+        HSCAN h 0 NOVALUES
+        HSCAN h 0 NOVALUES COUNT 10 MATCH a
+        HSCAN none 0 NOVALUES
+        ~code SSCAN h 0 NOVALUES
+        "#,
+    );
 }

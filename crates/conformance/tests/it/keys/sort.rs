@@ -1,8 +1,11 @@
 //! SORT and SORT_RO.
 
-use crate::types::bitmap::{facts_agree, walk};
-use crate::{check_encodings, redis7_pair};
 use ochre_testkit::oracle::Resp;
+use ochre_testkit::{NO_PASSWORD, Value};
+
+use crate::support::{debug_server, reply_text};
+use crate::types::bitmap::{facts_agree, walk};
+use crate::{check, check_encodings, redis7_pair};
 
 #[test]
 fn facts() {
@@ -216,4 +219,52 @@ fn many_elements() {
         pair.run(&line.split(' ').collect::<Vec<_>>(), &[]);
     }
     pair.finish();
+}
+
+#[test]
+fn key_specifications_of_sort() {
+    check(
+        r#"
+        ~size COMMAND INFO SORT SORT_RO
+        COMMAND GETKEYS SORT k STORE d
+        COMMAND GETKEYS SORT_RO k BY w_*
+        "#,
+    );
+    let mut pair = redis7_pair(&[]);
+    pair.restart(Resp::Two, "");
+    let (ours, theirs) = pair.client("a");
+    for name in ["SORT", "SORT_RO"] {
+        let shown = [
+            ours.shown(&format!("COMMAND INFO {name}")),
+            theirs.shown(&format!("COMMAND INFO {name}")),
+        ];
+        let unknown = |text: &String| text.matches("\"unknown\"").count();
+        assert_eq!(unknown(&shown[0]), unknown(&shown[1]), "{shown:?}");
+        let notes = |text: &String| text.matches("\"notes\"").count();
+        assert_eq!(notes(&shown[0]), notes(&shown[1]), "{shown:?}");
+    }
+}
+
+/// Both SORT and its ACL check use the last STORE option. No other argument can hide it.
+#[test]
+fn the_store_of_sort_is_the_one_that_is_checked() {
+    let server = debug_server(&NO_PASSWORD);
+    let mut client = server.client();
+    client.cmd(&["RPUSH", "l", "3", "1"]);
+    let keys =
+        reply_text(&mut client, &["COMMAND", "GETKEYS", "SORT", "l", "STORE", "a", "STORE", "b"]);
+    assert_eq!(keys, "l b");
+    client.line("ACL SETUSER limited on nopass +@all %R~* %W~ok");
+    client.line("AUTH limited x");
+    assert_eq!(client.integer("SORT l STORE ok"), 2);
+    assert_eq!(client.integer("SORT l STORE other STORE ok"), 2);
+    for hidden in ["SORT l STORE ok STORE other", "SORT l BY store STORE other"] {
+        assert!(client.shown(hidden).contains("NOPERM"), "{hidden}");
+    }
+    // Key extraction could mistake the pattern for the keyword.
+    let hidden = "SORT l STORE other GET store ASC";
+    assert!(matches!(client.line(hidden), Value::Error(_)));
+    client.line("AUTH default x");
+    assert_eq!(client.line(hidden), Value::Error(b"ERR syntax error".to_vec()));
+    assert_eq!(client.integer("EXISTS other"), 0);
 }

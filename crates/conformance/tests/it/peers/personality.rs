@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use ochre_testkit::line::{show, words};
 use ochre_testkit::{Client, Program, Server, Value};
 
+use crate::support::{debug_server, reply_text, text_of};
+
 /// Each `compat` value with its reference server.
 pub(crate) fn families() -> Vec<(&'static str, Program)> {
     let all = [
@@ -141,4 +143,27 @@ fn scripts_ask_for_replicas_without_waiting() {
         EVAL "return redis.pcall('blpop', 'k', '0')" 0
         "#,
     );
+}
+
+/// `compat` selects the older server's error texts and command syntax.
+#[test]
+fn older_texts_by_the_server_named() {
+    for (compat, counts, shapes) in [
+        ("redis-7.0", "ERR syntax error", "exactly one of BYRADIUS and BYBOX can"),
+        ("redis-7.2", "ERR syntax error", "exactly one of BYRADIUS and BYBOX can"),
+        ("valkey-9", "Integer(0)", "exactly one of BYRADIUS, BYBOX and BYPOLYGON can"),
+    ] {
+        let server = debug_server(&["--compat", compat]);
+        let mut client = server.client();
+        assert_eq!(reply_text(&mut client, &["BITCOUNT", "k", "0"]), counts, "{compat}");
+        client.line("GEOADD g 13 38 a");
+        let reply = text_of(&client.line("GEOSEARCH g FROMLONLAT 13 38 ASC"));
+        // Too few words for the command as it is: one more option each.
+        let reply = if reply.contains("wrong number") {
+            text_of(&client.line("GEOSEARCH g FROMLONLAT 13 38 ASC WITHDIST WITHHASH"))
+        } else {
+            reply
+        };
+        assert!(reply.contains(shapes), "{compat}: {reply}");
+    }
 }

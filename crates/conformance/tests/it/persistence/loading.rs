@@ -3,9 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Folder, Program, Value};
 
 use crate::seed;
+use crate::support::debug_server;
 
 /// The error during loading.
 const LOADING: &str = "(err) LOADING Redis is loading the dataset in memory";
@@ -283,4 +285,27 @@ fn changed_bits_are_refused_or_harmless() {
         }
         std::fs::write(&path, &whole).unwrap();
     }
+}
+
+/// Empty collections are skipped during loading, and their keys are logged.
+#[test]
+fn keys_without_elements_are_named_in_the_log() {
+    let folder = std::env::temp_dir().join(format!("ochre-empty-keys-{}", std::process::id()));
+    drop(std::fs::remove_dir_all(&folder));
+    std::fs::create_dir_all(&folder).unwrap();
+    // Database 0; an empty set and an empty hash; the end, without a checksum.
+    let file = b"REDIS0009\xFE\0\x02\x05a_set\0\x04\x06a_hash\0\xFF\0\0\0\0\0\0\0\0";
+    std::fs::write(folder.join("dump.rdb"), file).unwrap();
+    let server = debug_server(&["--dir", folder.to_str().unwrap()]);
+    let log = wait_until("the file to be loaded", || {
+        let log = server.log();
+        log.contains("Done loading RDB").then_some(log)
+    });
+    for words in
+        ["skipping empty key: a_set", "skipping empty key: a_hash", "empty keys skipped: 2"]
+    {
+        assert!(log.contains(words), "{words}: {log}");
+    }
+    drop(server);
+    drop(std::fs::remove_dir_all(&folder));
 }

@@ -1,5 +1,6 @@
 //! Data on disk: snapshots, the append-only file, loading, crashes, recovery and backups.
 
+mod aof_files;
 mod backups;
 mod buckets;
 mod check_tools;

@@ -6,6 +6,8 @@ use std::time::Duration;
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Folder, Program, Server, Value};
 
+use crate::support::{debug_server, reply_text};
+
 /// Values of every type and form, with and without expiry, in two databases.
 fn fill(client: &mut Client) {
     let lines = [
@@ -352,4 +354,38 @@ fn replies_come_after_what_they_acknowledge() {
     let server = folder.server(&options);
     let counter = server.client().cmd(&["GET", "counter"]);
     assert!(matches!(counter, Value::Bulk(_)), "what was acknowledged is there: {counter:?}");
+}
+
+/// FLUSHALL aborts a background save, so that the file does not retain flushed data.
+#[test]
+fn flushall_gives_a_snapshot_in_the_background_up() {
+    let server = debug_server(&["--save", "3600 1000000"]);
+    let mut client = server.client();
+    client.cmd(&["DEBUG", "POPULATE", "100"]);
+    assert_eq!(reply_text(&mut client, &["SAVE"]), "OK");
+    let full = std::fs::metadata(server.dir().join("dump.rdb")).unwrap().len();
+    client.cmd(&["SET", "k", "v"]);
+    assert_eq!(reply_text(&mut client, &["CONFIG", "SET", "rdb-key-save-delay", "1000000"]), "OK");
+    client.cmd(&["BGSAVE"]);
+    assert_eq!(client.info("persistence", "rdb_bgsave_in_progress"), "1");
+    assert_eq!(reply_text(&mut client, &["FLUSHALL"]), "OK");
+    wait_until("a file without keys", || {
+        let now = std::fs::metadata(server.dir().join("dump.rdb")).unwrap().len();
+        (now < full / 2).then_some(())
+    });
+}
+
+#[test]
+fn flushall_saves_before_it_answers() {
+    let server = debug_server(&["--save", "3600 1000000"]);
+    let mut client = server.client();
+    for lines in [&["FLUSHALL"][..], &["MULTI", "FLUSHALL", "SET k v", "EXEC"]] {
+        client.cmd(&["DEBUG", "POPULATE", "100"]);
+        client.cmd(&["SAVE"]);
+        let full = std::fs::metadata(server.dir().join("dump.rdb")).unwrap().len();
+        client.cmd(&["SET", "k", "v"]);
+        lines.iter().for_each(|line| drop(client.line(line)));
+        assert_eq!(client.info("persistence", "rdb_changes_since_last_save"), "0");
+        assert!(std::fs::metadata(server.dir().join("dump.rdb")).unwrap().len() < full);
+    }
 }

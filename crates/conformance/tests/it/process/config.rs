@@ -1,9 +1,12 @@
 //! Configuration: R2.2.
 
-use crate::{check, redis7_pair};
-use ochre_testkit::oracle::{Norm, Resp};
-use ochre_testkit::{Program, Server, Value};
 use std::process::Command;
+
+use ochre_testkit::oracle::{Norm, Resp};
+use ochre_testkit::{Client, Program, Server, Value};
+
+use crate::support::{debug_server, reply_text};
+use crate::{check, redis7_pair};
 
 #[test]
 fn get_and_set() {
@@ -338,4 +341,34 @@ fn a_set_of_several_is_all_or_nothing_over_loops() {
     pair.run(&["CONFIG", "SET", "maxmemory", "5mb", "maxclients", "x", "timeout", "3"], &[]);
     pair.run(&["CONFIG", "GET", "maxmemory", "timeout"], &[Norm::Pairs]);
     pair.finish();
+}
+
+fn oom_score(server: &Server) -> i64 {
+    let path = format!("/proc/{}/oom_score_adj", server.pid());
+    std::fs::read_to_string(path).unwrap().trim().parse().unwrap()
+}
+
+/// The OOM score is updated before the reply to a role or configuration change.
+#[test]
+fn the_score_for_the_kernel_follows_directives_and_role() {
+    let server = debug_server(&["--oom-score-adj-values", "10 20 30"]);
+    let mut client = server.client();
+    let base = oom_score(&server);
+    let set =
+        |client: &mut Client, value| reply_text(client, &["CONFIG", "SET", "oom-score-adj", value]);
+    assert_eq!(set(&mut client, "yes"), "OK");
+    assert_eq!(oom_score(&server), base + 10);
+    client.cmd(&["CONFIG", "SET", "oom-score-adj-values", "15 20 30"]);
+    assert_eq!(oom_score(&server), base + 15);
+    client.cmd(&["REPLICAOF", "127.0.0.1", "1"]);
+    assert_eq!(oom_score(&server), base + 20);
+    client.cmd(&["REPLICAOF", "NO", "ONE"]);
+    assert_eq!(oom_score(&server), base + 15);
+    client.cmd(&["CONFIG", "SET", "oom-score-adj-values", "900 950 1000"]);
+    assert_eq!(set(&mut client, "absolute"), "OK");
+    assert_eq!(oom_score(&server), 900);
+    assert_eq!(set(&mut client, "no"), "OK");
+    assert_eq!(oom_score(&server), base);
+    client.cmd(&["CONFIG", "SET", "oom-score-adj-values", "1 2 3"]);
+    assert_eq!(oom_score(&server), base);
 }

@@ -1,8 +1,12 @@
 //! INFO: sections and field names.
 
-use crate::{check, redis7_pair};
-use ochre_testkit::Server;
 use std::collections::BTreeMap;
+
+use ochre_testkit::Server;
+use ochre_testkit::raw::wait_until;
+
+use crate::support::{debug_server, reply_text, text_of};
+use crate::{check, redis7_pair};
 
 /// Section name (lower case) to the names of its fields.
 fn sections(text: &str) -> BTreeMap<String, Vec<String>> {
@@ -165,4 +169,45 @@ fn used_memory_returns_to_its_baseline() {
         });
         baseline += left;
     }
+}
+
+#[test]
+fn a_wait_that_ends_with_an_error_is_a_failed_call() {
+    let server = debug_server(&[]);
+    let (mut client, mut waiting) = (server.client(), server.client());
+    let id = waiting.integer("CLIENT ID").to_string();
+    client.cmd(&["XGROUP", "CREATE", "s", "g", "$", "MKSTREAM"]);
+    client.cmd(&["CONFIG", "RESETSTAT"]);
+    waiting.send(&["BLPOP", "list", "0"]);
+    wait_until("the wait", || {
+        (reply_text(&mut client, &["CLIENT", "UNBLOCK", &id, "ERROR"]) == "Integer(1)")
+            .then_some(())
+    });
+    assert!(text_of(&waiting.reply()).starts_with("UNBLOCKED"));
+    waiting.send(&["XREADGROUP", "GROUP", "g", "c", "BLOCK", "0", "STREAMS", "s", ">"]);
+    wait_until("the wait", || (client.info("clients", "blocked_clients") == "1").then_some(()));
+    client.cmd(&["XGROUP", "DESTROY", "s", "g"]);
+    assert!(text_of(&waiting.reply()).starts_with("NOGROUP"));
+    let stats = reply_text(&mut client, &["INFO", "commandstats"]);
+    for name in ["blpop", "xreadgroup"] {
+        let line = stats.lines().find(|line| line.starts_with(&format!("cmdstat_{name}:")));
+        let line = line.unwrap_or_else(|| panic!("{stats}"));
+        assert!(line.contains("calls=1,") && line.ends_with("failed_calls=1"), "{line}");
+    }
+    let errors = reply_text(&mut client, &["INFO", "errorstats"]);
+    assert!(errors.contains("errorstat_UNBLOCKED:count=1"), "{errors}");
+    assert!(errors.contains("errorstat_NOGROUP:count=1"), "{errors}");
+    assert_eq!(client.info("stats", "total_error_replies"), "2");
+}
+
+/// DEBUG counts as one command in the statistics.
+#[test]
+fn calls_of_debug_count_as_one_command() {
+    let server = debug_server(&[]);
+    let mut client = server.client();
+    client.cmd(&["DEBUG", "SLEEP", "0"]);
+    client.cmd(&["DEBUG", "DIGEST"]);
+    let stats = reply_text(&mut client, &["INFO", "commandstats"]);
+    assert!(stats.contains("cmdstat_debug:calls=2,"), "{stats}");
+    assert!(!stats.contains("debug|"), "{stats}");
 }

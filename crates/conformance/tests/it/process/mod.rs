@@ -6,5 +6,6 @@ mod hotkeys;
 mod info;
 mod life;
 mod observe;
+mod renamed_commands;
 mod start;
 mod tools;

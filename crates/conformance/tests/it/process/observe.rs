@@ -1,7 +1,9 @@
 //! Introspection commands: SLOWLOG, LATENCY, MONITOR, DEBUG, LOLWUT and TIME.
 
-use crate::{check, redis7_pair};
-use ochre_testkit::{NO_PASSWORD, Server, Value, line};
+use ochre_testkit::{Client, NO_PASSWORD, Program, Server, Value, line};
+
+use crate::support::{await_blocked, debug_server, text_of};
+use crate::{check, check_newer, redis7_pair};
 
 #[test]
 fn slow_log() {
@@ -148,4 +150,82 @@ fn debug_commands_that_tests_lean_on() {
     let server = Server::ochre(&[]);
     let reply = server.client().shown("DEBUG SLEEP 0");
     assert!(reply.starts_with("(err) ERR DEBUG command not allowed."), "{reply}");
+}
+
+#[test]
+fn command_log() {
+    check_newer(
+        &Program::Valkey9,
+        r#"
+        COMMANDLOG LEN slow
+        COMMANDLOG LEN large-request
+        COMMANDLOG LEN large-reply
+        COMMANDLOG LEN foo
+        COMMANDLOG LEN
+        COMMANDLOG GET 10 slow
+        COMMANDLOG GET x slow
+        COMMANDLOG GET 10
+        COMMANDLOG GET 10 foo
+        COMMANDLOG RESET slow
+        COMMANDLOG RESET foo
+        COMMANDLOG foo
+        COMMANDLOG
+        ~kind COMMANDLOG HELP
+        CONFIG SET commandlog-request-larger-than 100
+        SET k <v*500>
+        COMMANDLOG LEN large-request
+        ~size COMMANDLOG GET 10 large-request
+        CONFIG SET commandlog-request-larger-than 1048576
+        CONFIG SET commandlog-reply-larger-than 100
+        GET k
+        COMMANDLOG LEN large-reply
+        COMMANDLOG RESET large-reply
+        COMMANDLOG LEN large-reply
+        CONFIG SET commandlog-reply-larger-than 1048576
+        COMMANDLOG RESET large-request
+        "#,
+    );
+}
+
+/// A command that waited is in the slow log once, when it is served.
+#[test]
+fn waiting_commands_are_logged_when_served() {
+    let server = Server::ochre(&["--slowlog-log-slower-than", "0"]);
+    let (mut a, mut b) = (server.client(), server.client());
+    a.line("CONFIG SET slowlog-max-len 1000");
+    b.line("SLOWLOG RESET");
+    a.send(&["BLPOP", "list", "0"]);
+    await_blocked(&mut b, 1);
+    let logged = |client: &mut Client| client.shown("SLOWLOG GET 100").matches("BLPOP").count();
+    assert_eq!(logged(&mut b), 0);
+    b.line("RPUSH list 1");
+    a.reply();
+    assert_eq!(logged(&mut b), 1);
+    a.send(&["BLPOP", "list", "0.02"]);
+    a.reply();
+    assert_eq!(logged(&mut b), 2);
+}
+
+#[test]
+fn monitor_shows_logins_without_their_secrets() {
+    let server = debug_server(&[]);
+    let (mut client, mut monitor) = (server.client(), server.client());
+    monitor.cmd(&["MONITOR"]);
+    client.cmd(&["AUTH", "somebody", "secret"]);
+    client.cmd(&["HELLO", "2", "AUTH", "somebody", "secret"]);
+    for words in [r#""AUTH" "(redacted)" "(redacted)""#, r#""HELLO" "2" "AUTH" "(redacted)""#] {
+        let line = text_of(&monitor.reply());
+        assert!(line.contains(words) && !line.contains("secret"), "{line}");
+    }
+}
+
+#[test]
+fn latency_latest_has_totals_as_valkey_only() {
+    for (compat, fields) in [("redis-8", 4), ("valkey-9", 6)] {
+        let server = debug_server(&["--compat", compat, "--latency-monitor-threshold", "1"]);
+        let mut client = server.client();
+        client.line("DEBUG SLEEP 0.01");
+        let events = client.line("LATENCY LATEST");
+        assert_eq!(events.items().unwrap()[0].items().unwrap().len(), fields);
+    }
 }

@@ -1,9 +1,5 @@
 //! Process behavior: startup, daemonizing, supervision, logging, signals and shutdown: R2.2, R2.4.
 
-use crate::redis7_pair;
-use ochre_testkit::raw::{PATIENCE, wait_until};
-use ochre_testkit::skip::skip;
-use ochre_testkit::{Client, NO_PASSWORD, Program, Server, Value};
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{TcpListener, UdpSocket};
@@ -12,6 +8,13 @@ use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
+
+use ochre_testkit::raw::{PATIENCE, wait_until};
+use ochre_testkit::skip::skip;
+use ochre_testkit::{Client, NO_PASSWORD, Program, Server, Value};
+
+use crate::redis7_pair;
+use crate::support::debug_server;
 
 /// An Ochre started with exactly these arguments, in a directory of its own.
 struct Process {
@@ -699,4 +702,13 @@ fn the_process_title_shows_the_address() {
         // The other arguments are in force.
         assert_eq!(server.client().shown("CONFIG GET bind"), "[\"bind\", \"127.0.0.1\"]");
     }
+}
+
+/// Tools that start a server search its log for the process id.
+#[test]
+fn the_logo_tells_port_and_process() {
+    let server = debug_server(&["--always-show-logo", "yes"]);
+    let log = server.log();
+    assert!(log.contains(&format!(" PID: {}", server.pid())), "{log}");
+    assert!(log.contains(&format!(" Port: {}", server.port())), "{log}");
 }

@@ -6,6 +6,7 @@ mod diskless;
 mod false_primary;
 mod link_cuts;
 mod primary;
+mod propagation;
 pub(crate) mod replica;
 mod roles;
 mod shutdown;

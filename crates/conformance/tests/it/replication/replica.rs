@@ -6,6 +6,7 @@ use ochre_conformance::commands::Commands;
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Folder, NO_PASSWORD, Program, Server, Value};
 
+use crate::support::debug_server;
 use crate::{PrintSeed, seed};
 
 /// Writes of all families that Redis 7.0 and all later ones know.
@@ -559,4 +560,35 @@ fn messages_reach_listeners_of_replicas() {
         let Value::Array(parts) = &message else { panic!("{message:?}") };
         assert_eq!(parts[2], Value::Bulk(b"hello".to_vec()));
     }
+}
+
+#[test]
+fn a_replica_comes_from_the_address_that_is_configured() {
+    let primary = debug_server(&["--protected-mode", "no"]);
+    let port = primary.port().to_string();
+    let replica = debug_server(&[
+        "--bind-source-addr",
+        "127.0.0.2",
+        "--replicaof",
+        &format!("127.0.0.1 {port}"),
+    ]);
+    let mut follower = replica.client();
+    wait_until("the link", || {
+        (follower.info("replication", "master_link_status") == "up").then_some(())
+    });
+    let shown = primary.client().info("replication", "slave0");
+    assert!(shown.contains("ip=127.0.0.2"), "{shown}");
+}
+
+#[test]
+fn killing_a_users_clients_spares_the_link_to_the_primary() {
+    let (primary, replica) =
+        (debug_server(&["--repl-diskless-sync-delay", "0"]), debug_server(&[]));
+    let mut client = replica.client();
+    client.line(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    wait_until("the link", || {
+        (client.info("replication", "master_link_status") == "up").then_some(())
+    });
+    assert_eq!(client.integer("CLIENT KILL USER default TYPE master"), 0);
+    assert_eq!(client.integer("CLIENT KILL TYPE master"), 1);
 }

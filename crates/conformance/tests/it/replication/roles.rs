@@ -9,6 +9,7 @@ use ochre_testkit::{Client, Program, Server, Value};
 use crate::replication::replica::{
     WRITES, await_link, debug, follow, ochre, refusal, same, stat, write,
 };
+use crate::support::{debug_server, reply_text, text_of};
 use crate::{PrintSeed, seed};
 
 /// After a promotion, sibling replicas and the old primary resynchronize partially.
@@ -205,4 +206,63 @@ fn roles_change_under_load() {
     });
     let [a, b] = &mut control[..] else { panic!("two") };
     same(a, &mut [b]);
+}
+
+/// A role may change in the middle of a transaction on keys; what comes after it sees the new one.
+#[test]
+fn replicaof_in_a_transaction_with_keys() {
+    let server = debug_server(&[]);
+    let mut client = server.client();
+    for line in ["MULTI", "SET k v", "REPLICAOF 127.0.0.1 1", "ROLE", "GET k"] {
+        client.line(line);
+    }
+    let Value::Array(replies) = client.cmd(&["EXEC"]) else { panic!("no array") };
+    assert_eq!(text_of(&replies[1]), "OK");
+    let Value::Array(role) = &replies[2] else { panic!("{:?}", replies[2]) };
+    assert_eq!(text_of(&role[0]), "slave");
+    assert_eq!(text_of(&replies[3]), "v");
+    assert!(reply_text(&mut client, &["SET", "k", "w"]).starts_with("READONLY"));
+    for line in ["MULTI", "GET k", "REPLICAOF NO ONE", "ROLE"] {
+        client.line(line);
+    }
+    let Value::Array(replies) = client.cmd(&["EXEC"]) else { panic!("no array") };
+    assert_eq!(text_of(&replies[1]), "OK");
+    assert!(text_of(&replies[2]).starts_with("master"));
+    assert_eq!(reply_text(&mut client, &["SET", "k", "w"]), "OK");
+}
+
+/// A transaction queued before a replica became stale is refused afterwards.
+#[test]
+fn a_stale_replica_refuses_transactions_and_what_scripts_read() {
+    let server = debug_server(&["--replica-serve-stale-data", "no"]);
+    let (mut client, mut other) = (server.client(), server.client());
+    let library = "#!lua name=l\nredis.register_function{function_name='f', \
+                   callback=function(keys) return redis.call('get', keys[1]) end, \
+                   flags={'no-writes', 'allow-stale'}}";
+    assert_eq!(reply_text(&mut client, &["FUNCTION", "LOAD", library]), "l");
+    client.cmd(&["SET", "k", "v"]);
+    client.cmd(&["MULTI"]);
+    client.cmd(&["GET", "k"]);
+    assert_eq!(reply_text(&mut other, &["REPLICAOF", "127.0.0.1", "1"]), "OK");
+    let reply = reply_text(&mut client, &["EXEC"]);
+    assert!(reply.starts_with("EXECABORT") && reply.contains("MASTERDOWN"), "{reply}");
+    let reply = reply_text(&mut client, &["FCALL", "f", "1", "k"]);
+    assert!(reply.contains("Can not execute the command on a stale replica"), "{reply}");
+    client.cmd(&["MULTI"]);
+    client.cmd(&["INFO", "replication"]);
+    assert!(matches!(client.cmd(&["EXEC"]), Value::Array(_)));
+}
+
+#[test]
+fn a_blocked_client_that_follows_redirects_gets_one_at_a_demotion() {
+    let server = debug_server(&[]);
+    let (mut admin, mut client) = (server.client(), server.client());
+    client.line("CLIENT CAPA redirect");
+    client.send(&["BLPOP", "list", "0"]);
+    wait_until("the client waits", || {
+        (admin.info("clients", "blocked_clients") == "1").then_some(())
+    });
+    admin.line("REPLICAOF 127.0.0.1 1");
+    assert_eq!(text_of(&client.reply()), "REDIRECT 127.0.0.1:1");
+    assert_eq!(client.shown("PING"), "PONG");
 }

@@ -1,9 +1,11 @@
 //! FUNCTION and FCALL, side by side with redis-server 7.0.15.
 
-use crate::redis7_pair;
-use crate::replication::replica::{follow, ochre, same};
 use ochre_testkit::oracle::{Norm, Resp};
 use ochre_testkit::{Server, Value};
+
+use crate::redis7_pair;
+use crate::replication::replica::{follow, ochre, same};
+use crate::support::{debug_server, reply_text};
 
 fn load(code: &str) -> String {
     format!("#!lua name=l\n{code}")
@@ -212,4 +214,29 @@ fn a_slow_load_does_not_end_during_a_pause() {
         loader.reply();
         admin.line("FUNCTION FLUSH");
     }
+}
+
+#[test]
+fn libraries_know_the_version_and_their_place() {
+    let server = debug_server(&[]);
+    let mut client = server.client();
+    let mut load = |code: &str| reply_text(&mut client, &["FUNCTION", "LOAD", "REPLACE", code]);
+    assert_eq!(load("#! name=l\nreturn 1"), "ERR Engine '' not found");
+    let code = "#!lua name=l\nlocal known = redis.REDIS_VERSION .. redis.REDIS_VERSION_NUM\n\
+                local keep = redis\n\
+                redis.register_function('v', function() return known end)\n\
+                redis.register_function('late', function()\n\
+                  keep.register_function('x', function() return 1 end)\nend)";
+    assert_eq!(load(code), "l");
+    assert!(reply_text(&mut client, &["FCALL", "v", "0"]).starts_with("7."));
+    let refused = reply_text(&mut client, &["FCALL", "late", "0"]);
+    assert!(refused.contains("can only be called on FUNCTION LOAD command"), "{refused}");
+    client.cmd(&["DEBUG", "SET-DISABLE-DENY-SCRIPTS", "1"]);
+    let script = "redis.setresp(3) return redis.call('debug', 'protocol', 'attrib')";
+    let reply = reply_text(&mut client, &["EVAL", script, "0"]);
+    assert_eq!(reply, "Some real reply following the attribute");
+    // Loading over existing keys requires MERGE.
+    let refused = reply_text(&mut client, &["DEBUG", "RELOAD", "NOFLUSH"]);
+    assert!(refused.contains("Error trying to load the RDB"), "{refused}");
+    assert_eq!(reply_text(&mut client, &["DEBUG", "RELOAD", "NOFLUSH", "MERGE"]), "OK");
 }

@@ -1,7 +1,10 @@
 //! Lists: R1.3. Blocking commands are in `clients::blocking`.
 
-use crate::{check, check_encodings, check_newer};
 use ochre_testkit::Program;
+use ochre_testkit::oracle::Resp;
+
+use crate::support::debug_server;
+use crate::{check, check_encodings, check_newer, check_pinned};
 
 #[test]
 fn push_pop_and_range() {
@@ -283,4 +286,42 @@ fn encodings_follow_the_thresholds() {
         OBJECT ENCODING l
         "#,
     );
+}
+
+#[test]
+fn several_elements_from_list_to_list() {
+    check_pinned(
+        Resp::Two,
+        r#"
+        RPUSH mylist 1 2 3 4
+        LMOVEM mylist other LEFT LEFT COUNT 2 OBO ==> ["2", "1"]
+        LRANGE mylist 0 -1 ==> ["3", "4"]
+        LRANGE other 0 -1 ==> ["2", "1"]
+        LMOVEM mylist other LEFT LEFT EXACTLY 5 BULK ==> (nil-array)
+        LMOVEM mylist other RIGHT RIGHT COUNT 5 BULK ==> ["3", "4"]
+        EXISTS mylist ==> (int) 0
+        LRANGE other 0 -1 ==> ["2", "1", "3", "4"]
+        LMOVEM other mylist RIGHT LEFT ==> ["4"]
+        LMOVEM none other LEFT LEFT COUNT 2 OBO ==> []
+        RPUSH somelist a b c
+        LMOVEM somelist somelist LEFT LEFT EXACTLY 2 OBO ==> ["b", "a"]
+        LRANGE somelist 0 -1 ==> ["b", "a", "c"]
+        LMOVEM somelist somelist LEFT LEFT COUNT 2 BULK ==> ["b", "a"]
+        LRANGE somelist 0 -1 ==> ["b", "a", "c"]
+        LMOVEM somelist other LEFT LEFT COUNT 2 ==> (err) ERR syntax error
+        LMOVEM somelist other LEFT LEFT COUNT 0 OBO ==> (err) ERR count should be greater than 0
+        SET s x
+        LMOVEM somelist s LEFT LEFT ==> (err) WRONGTYPE Operation against a key holding the wrong kind of value
+        LLEN somelist ==> (int) 3
+        "#,
+    );
+}
+
+#[test]
+fn a_move_between_lists_is_one_change() {
+    let server = debug_server(&[]);
+    let mut client = server.client();
+    client.line("RPUSH from a");
+    client.line("LMOVE from to LEFT LEFT");
+    assert_eq!(client.info("persistence", "rdb_changes_since_last_save"), "2");
 }

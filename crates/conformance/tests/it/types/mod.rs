@@ -14,5 +14,7 @@ mod stream;
 mod stream_groups;
 mod stream_idempotence;
 mod string;
+mod string_conditions;
+mod throttle;
 mod zset;
 mod zset_range;

@@ -1,7 +1,9 @@
 //! Sets: R1.4.
 
-use crate::{check, check_encodings, check_newer};
 use ochre_testkit::Program;
+use ochre_testkit::oracle::Resp;
+
+use crate::{check, check_encodings, check_newer, check_pinned};
 
 #[test]
 fn members() {
@@ -261,6 +263,33 @@ fn encodings_follow_the_thresholds() {
         OBJECT ENCODING r
         SDIFFSTORE r p q
         OBJECT ENCODING r
+        "#,
+    );
+}
+
+#[test]
+fn sizes_of_unions_and_differences() {
+    check_pinned(
+        Resp::Two,
+        r#"
+        SADD key1 a b c
+        SADD key2 c d e
+        SADD key3 1 2 3 4
+        SUNIONCARD 2 key1 key2 ==> (int) 5
+        SUNIONCARD 2 key1 key2 LIMIT 3 ==> (int) 3
+        SUNIONCARD 4 key1 none key2 key3 ==> (int) 9
+        SUNIONCARD 3 key1 key2 key3 APPROX ==> (int) 9
+        SUNIONCARD 3 key1 key2 key3 APPROX LIMIT 4 ==> (int) 4
+        SDIFFCARD 2 key1 key2 ==> (int) 2
+        SDIFFCARD 2 key1 key2 LIMIT 1 ==> (int) 1
+        SDIFFCARD 2 none key1 ==> (int) 0
+        SET s x
+        SUNIONCARD 2 key1 s ==> (err) WRONGTYPE Operation against a key holding the wrong kind of value
+        SDIFFCARD 2 none s ==> (err) WRONGTYPE Operation against a key holding the wrong kind of value
+        SUNIONCARD 0 key1 ==> (err) ERR numkeys should be greater than 0
+        SDIFFCARD 2 key1 ==> (err) ERR Number of keys can't be greater than number of args
+        SUNIONCARD 1 key1 LIMIT -1 ==> (err) ERR LIMIT can't be negative
+        SDIFFCARD 1 key1 APPROX ==> (err) ERR syntax error
         "#,
     );
 }

@@ -2,9 +2,11 @@
 //! module, so every reply is pinned, by the documentation's examples where it has some. Transactions
 //! and scripts carry them, and DUMP and RESTORE keep them.
 
-use crate::{check, redis7_pair};
 use ochre_testkit::oracle::Resp;
 use ochre_testkit::{Server, Value};
+
+use crate::support::strings_of;
+use crate::{check, redis7_pair};
 
 /// Runs a script of pinned replies in one protocol.
 fn pinned(resp: Resp, script: &str) {
@@ -138,4 +140,26 @@ fn dumps_keep_every_sketch() {
         assert_eq!(text(&client.cmd(&["DEBUG", "DIGEST-VALUE", key])), before, "{key}");
     }
     assert_eq!(text(&client.cmd(&["DEBUG", "DIGEST"])), digest);
+}
+
+#[test]
+fn categories_of_the_sketches() {
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    let all = strings_of(&client.line("ACL CAT"));
+    for (name, member) in [
+        ("bloom", "bf.add"),
+        ("cuckoo", "cf.add"),
+        ("cms", "cms.query"),
+        ("topk", "topk.add"),
+        ("tdigest", "tdigest.add"),
+    ] {
+        assert!(all.contains(&name.to_owned()), "{name}");
+        assert!(strings_of(&client.line(&format!("ACL CAT {name}"))).contains(&member.to_owned()));
+        assert!(client.shown(&format!("COMMAND INFO {member}")).contains(&format!("@{name}")));
+    }
+    client.line("ACL SETUSER u on nopass ~* +@bloom");
+    client.line("AUTH u x");
+    assert_eq!(client.integer("BF.ADD b x"), 1);
+    assert!(client.shown("CF.ADD c x").contains("NOPERM"));
 }

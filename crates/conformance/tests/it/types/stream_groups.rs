@@ -1,7 +1,9 @@
 //! Consumer groups of streams: R1.3.
 
+use ochre_testkit::{Program, Value};
+
+use crate::support::debug_server;
 use crate::{check, check_newer};
-use ochre_testkit::Program;
 
 #[test]
 fn groups_and_consumers() {
@@ -354,4 +356,19 @@ fn newer_counters() {
         XREADGROUP STREAMS s a b c 0
         "#,
     );
+}
+
+/// Redis 7.2 creates a consumer on an empty read; 7.0 waits for its first entry.
+#[test]
+fn a_consumer_without_anything_to_read() {
+    for (compat, made) in [("redis-7.0", 0), ("redis-7.2", 1)] {
+        let server = debug_server(&["--compat", compat]);
+        let mut client = server.client();
+        client.line("XGROUP CREATE s g $ MKSTREAM");
+        client.line("XREADGROUP GROUP g c STREAMS s >");
+        let Value::Array(consumers) = client.line("XINFO CONSUMERS s g") else {
+            panic!("no array")
+        };
+        assert_eq!(consumers.len(), made, "{compat}");
+    }
 }

@@ -1,6 +1,9 @@
 //! Sorted sets: adding, scores, ranks, pops, algebra: R1.5. Ranges are in `zset_range`.
 
-use crate::{check, check_encodings};
+use ochre_testkit::{Program, Server};
+
+use crate::support::strings_of;
+use crate::{check, check_encodings, check_newer};
 
 #[test]
 fn add_and_scores() {
@@ -300,6 +303,53 @@ fn encodings_follow_the_thresholds() {
         CONFIG SET zset-max-listpack-entries 0
         ZADD none 1 a
         OBJECT ENCODING none
+        "#,
+    );
+}
+
+#[test]
+fn rank_with_score() {
+    check_newer(
+        &Program::Valkey9,
+        r#"
+        ZADD z 1 a 2.5 b inf c
+        ZRANK z b WITHSCORE
+        ZREVRANK z b WITHSCORE
+        ZRANK z none WITHSCORE
+        ZRANK none a WITHSCORE
+        ZREVRANK z c WITHSCORE
+        ZRANK z b foo
+        ZRANK z b WITHSCORE x
+        "#,
+    );
+}
+
+#[test]
+fn scores_that_count_the_inputs() {
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    client.line("ZADD a 10 x 20 y");
+    client.line("ZADD b 30 y");
+    client.line("SADD s y z");
+    assert_eq!(client.integer("ZUNIONSTORE d 3 a b s AGGREGATE COUNT"), 3);
+    assert_eq!(
+        strings_of(&client.line("ZRANGE d 0 -1 WITHSCORES")),
+        ["x", "1", "z", "1", "y", "3"]
+    );
+    let weighed = client.line("ZINTER 3 a b s WEIGHTS 2 3 5 AGGREGATE COUNT WITHSCORES");
+    assert_eq!(strings_of(&weighed), ["y", "10"]);
+    assert_eq!(client.integer("ZINTERSTORE d 2 a b AGGREGATE count"), 1);
+}
+
+#[test]
+fn aggregate_words_as_redis_8() {
+    check_newer(
+        &Program::Redis8,
+        r#"
+        ZADD a 1 x
+        ZUNION 1 a AGGREGATE
+        ZUNION 1 a AGGREGATE FOO
+        ZUNION 1 a AGGREGATE max WITHSCORES
         "#,
     );
 }

@@ -1,0 +1,186 @@
+//! The directory of the append-only file: its manifest, file names, permissions and rewrites.
+
+use std::os::unix::fs::PermissionsExt;
+
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Program, Server};
+
+use crate::support::{debug_server, reply_text, text_of};
+
+fn loaded(server: &Server) -> Client {
+    let mut client = server.client();
+    wait_until("the server to be loaded", || {
+        (text_of(&client.cmd(&["PING"])) == "PONG").then_some(())
+    });
+    client
+}
+
+fn aof_folder(server: &Server) -> std::path::PathBuf {
+    server.dir().join("appendonlydir")
+}
+
+/// Startup recovers from a crash between writing the first manifest and moving the legacy AOF.
+#[test]
+fn an_interrupted_migration_of_an_old_append_only_file_goes_on() {
+    let folder = std::env::temp_dir().join(format!("ochre-take-over-{}", std::process::id()));
+    drop(std::fs::remove_dir_all(&folder));
+    std::fs::create_dir_all(folder.join("appendonlydir")).unwrap();
+    std::fs::write(folder.join("appendonly.aof"), "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n")
+        .unwrap();
+    let manifest = folder.join("appendonlydir/appendonly.aof.manifest");
+    std::fs::write(&manifest, "file appendonly.aof seq 1 type b\n").unwrap();
+    let server = debug_server(&["--appendonly", "yes", "--dir", folder.to_str().unwrap()]);
+    assert_eq!(reply_text(&mut loaded(&server), &["GET", "k"]), "v");
+    assert!(!folder.join("appendonly.aof").exists());
+    assert!(folder.join("appendonlydir/appendonly.aof").exists());
+    drop(server);
+    drop(std::fs::remove_dir_all(&folder));
+}
+
+/// A name that needs quoting in the manifest is found again.
+#[test]
+fn a_file_name_with_line_ends_survives_a_restart() {
+    let folder = std::env::temp_dir().join(format!("ochre-odd-name-{}", std::process::id()));
+    drop(std::fs::remove_dir_all(&folder));
+    std::fs::create_dir_all(&folder).unwrap();
+    let options = [
+        "--appendonly",
+        "yes",
+        "--appendfilename",
+        " a\nb \t'.aof",
+        "--dir",
+        folder.to_str().unwrap(),
+    ];
+    let mut first = debug_server(&options);
+    assert_eq!(reply_text(&mut first.client(), &["SET", "k", "v"]), "OK");
+    first.kill();
+    drop(first);
+    let second = debug_server(&options);
+    assert_eq!(reply_text(&mut loaded(&second), &["GET", "k"]), "v");
+    drop(second);
+    drop(std::fs::remove_dir_all(&folder));
+}
+
+/// Writes a manifest and starts a server on it, which must refuse it and say why.
+fn refused_manifest(manifest: &str) -> String {
+    let folder = std::env::temp_dir().join(format!(
+        "ochre-manifest-{}-{:x}",
+        std::process::id(),
+        manifest
+            .bytes()
+            .fold(7_u32, |sum, byte| sum.wrapping_mul(31).wrapping_add(u32::from(byte)))
+    ));
+    drop(std::fs::remove_dir_all(&folder));
+    std::fs::create_dir_all(folder.join("appendonlydir")).unwrap();
+    std::fs::write(folder.join("appendonlydir/appendonly.aof.manifest"), manifest).unwrap();
+    let log = folder.join("log");
+    let program = ochre_testkit::Program::Ochre.find().unwrap();
+    let status = std::process::Command::new(program)
+        .args([
+            "--port",
+            "0",
+            "--unixsocket",
+            folder.join("socket").to_str().unwrap(),
+            "--appendonly",
+            "yes",
+            "--dir",
+            folder.to_str().unwrap(),
+            "--logfile",
+        ])
+        .arg(&log)
+        .status()
+        .unwrap();
+    assert!(!status.success());
+    let text = std::fs::read_to_string(&log).unwrap();
+    drop(std::fs::remove_dir_all(&folder));
+    text
+}
+
+#[test]
+fn a_damaged_manifest_is_refused_in_the_peers_words() {
+    for (manifest, words) in [
+        ("", "Found an empty AOF manifest"),
+        ("file a seq 1 type i\n\nfile b seq 2 type i\n", "Invalid AOF manifest file format"),
+        ("file a seq 1 type x\n", "Unknown AOF file type"),
+        ("file a seq 1 type b\nfile b seq 2 type b\n", "Found duplicate base file information"),
+        ("file a seq 2 type i\nfile b seq 1 type i\n", "Found a non-monotonic sequence number"),
+    ] {
+        let log = refused_manifest(manifest);
+        assert!(log.contains(words), "{manifest:?}: {log}");
+    }
+}
+
+/// BGREWRITEAOF while `appendonly` is off writes a base and switches nothing on; DEBUG LOADAOF reads it.
+#[test]
+fn a_rewrite_leaves_the_append_only_file_off() {
+    let server = debug_server(&["--appendonly", "no", "--save", ""]);
+    let mut client = server.client();
+    client.cmd(&["SET", "k", "v"]);
+    client.cmd(&["BGREWRITEAOF"]);
+    wait_until("the rewrite", || {
+        let log = server.log();
+        assert!(!log.contains("AOF rewrite failed"), "{log}");
+        log.contains("Background AOF rewrite finished successfully").then_some(())
+    });
+    assert_eq!(client.info("persistence", "aof_enabled"), "0");
+    let manifest =
+        std::fs::read_to_string(aof_folder(&server).join("appendonly.aof.manifest")).unwrap();
+    assert_eq!(manifest, "file appendonly.aof.1.base.rdb seq 1 type b\n");
+    client.cmd(&["SET", "later", "v"]);
+    assert_eq!(reply_text(&mut client, &["DEBUG", "LOADAOF"]), "OK");
+    assert_eq!(client.shown("EXISTS k later"), client.shown("EXISTS k"));
+    // Enabling the AOF continues from that base. Disabling it aborts a running rewrite.
+    assert_eq!(reply_text(&mut client, &["CONFIG", "SET", "appendonly", "yes"]), "OK");
+    wait_until("the first rewrite", || {
+        (client.info("persistence", "aof_rewrite_in_progress") == "0").then_some(())
+    });
+    assert_eq!(client.info("persistence", "aof_enabled"), "1");
+    assert_eq!(reply_text(&mut client, &["CONFIG", "SET", "rdb-key-save-delay", "10000000"]), "OK");
+    client.cmd(&["BGREWRITEAOF"]);
+    assert_eq!(client.info("persistence", "aof_rewrite_in_progress"), "1");
+    assert_eq!(reply_text(&mut client, &["CONFIG", "SET", "appendonly", "no"]), "OK");
+    wait_until("the rewrite to be given up", || {
+        (client.info("persistence", "aof_rewrite_in_progress") == "0").then_some(())
+    });
+}
+
+/// Files replaced by a rewrite stay in the manifest until their deletion is enabled.
+#[test]
+fn replaced_files_are_kept_on_demand() {
+    let server = debug_server(&["--appendonly", "yes", "--aof-disable-auto-gc", "yes"]);
+    let mut client = server.client();
+    let rewrites = |client: &mut Client| {
+        client.cmd(&["BGREWRITEAOF"]);
+        wait_until("the rewrite", || {
+            let scheduled = client.info("persistence", "aof_rewrite_scheduled");
+            let running = client.info("persistence", "aof_rewrite_in_progress");
+            (scheduled == "0" && running == "0").then_some(())
+        });
+    };
+    rewrites(&mut client);
+    rewrites(&mut client);
+    let folder = server.dir().join("appendonlydir");
+    let manifest = || std::fs::read_to_string(folder.join("appendonly.aof.manifest")).unwrap();
+    let lines: Vec<String> = manifest().lines().map(|line| line[5..].to_owned()).collect();
+    let expected = [
+        "appendonly.aof.3.base.rdb seq 3 type b",
+        "appendonly.aof.2.incr.aof seq 2 type h",
+        "appendonly.aof.2.base.rdb seq 2 type h",
+        "appendonly.aof.1.incr.aof seq 1 type h",
+        "appendonly.aof.1.base.rdb seq 1 type h",
+        "appendonly.aof.3.incr.aof seq 3 type i",
+    ];
+    assert_eq!(lines, expected);
+    assert!(folder.join("appendonly.aof.1.incr.aof").exists());
+    client.cmd(&["CONFIG", "SET", "aof-disable-auto-gc", "no"]);
+    assert_eq!(manifest().lines().count(), 2);
+    assert!(!folder.join("appendonly.aof.1.incr.aof").exists());
+}
+
+#[test]
+fn the_aof_directory_is_writable_for_its_owner_only() {
+    let no_umask = ["sh", "-c", "umask 0; exec \"$@\"", "sh"];
+    let server = Server::start_behind(&no_umask, &Program::Ochre, &["--appendonly", "yes"]);
+    let folder = wait_until("the directory", || server.dir().join("appendonlydir").metadata().ok());
+    assert_eq!(folder.permissions().mode() & 0o022, 0);
+}
