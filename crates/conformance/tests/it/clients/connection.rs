@@ -1,9 +1,10 @@
 //! PING, ECHO, HELLO, AUTH, RESET, QUIT, SELECT, and the ways to connect: R2.1.
 
-use crate::{check, redis7_pair};
 use ochre_testkit::oracle::{Norm, Pair, Resp};
 use ochre_testkit::skip::skip;
 use ochre_testkit::{Client, NO_PASSWORD, Program, Server, Value};
+
+use crate::{check, redis7_pair};
 
 #[test]
 fn small_talk() {
@@ -270,5 +271,37 @@ fn shutdown_ends_the_process() {
     }
     let mut pair = Pair::start(&Program::Redis7, &[]);
     pair.script("SHUTDOWN foo\nSHUTDOWN SAVE NOSAVE\nSHUTDOWN ABORT\nSHUTDOWN NOSAVE ABORT");
+    pair.finish();
+}
+
+#[test]
+fn before_authentication() {
+    let mut pair = redis7_pair(&["--requirepass", "secret"]);
+    for theirs in [false, true] {
+        let server = if theirs { pair.theirs() } else { pair.ours() };
+        let raw = |bytes: &[u8]| {
+            let mut client = server.client();
+            // The server may close before all is sent.
+            let _ = client.try_send_raw(bytes);
+            String::from_utf8_lossy(&client.until_closed()).into_owned()
+        };
+        assert_eq!(raw(b"*11\r\n"), "-ERR Protocol error: unauthenticated multibulk length\r\n");
+        assert_eq!(
+            raw(b"*1\r\n$16385\r\n"),
+            "-ERR Protocol error: unauthenticated bulk length\r\n"
+        );
+        let mut client = server.client();
+        client.send(&["ECHO", &"x".repeat(16384)]);
+        assert_eq!(client.reply().error(), Some(&b"NOAUTH Authentication required."[..]));
+    }
+    pair.script(
+        r#"
+        a: GET k
+        b: AUTH secret
+        b: CONFIG SET requirepass ""
+        a: SET k v
+        a: GET k
+        "#,
+    );
     pair.finish();
 }

@@ -1,10 +1,13 @@
 //! Configuration: R2.2.
 
+use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use ochre_testkit::oracle::{Norm, Resp};
 use ochre_testkit::{Client, Program, Server, Value};
 
+use super::launch::value_of;
 use crate::support::{debug_server, reply_text};
 use crate::{check, redis7_pair};
 
@@ -371,4 +374,42 @@ fn the_score_for_the_kernel_follows_directives_and_role() {
     assert_eq!(oom_score(&server), base);
     client.cmd(&["CONFIG", "SET", "oom-score-adj-values", "1 2 3"]);
     assert_eq!(oom_score(&server), base);
+}
+
+#[test]
+fn immutable_and_failing_directives_answer_as_the_peer() {
+    let mut pair = redis7_pair(&["--enable-protected-configs", "yes"]);
+    pair.script(
+        r#"
+        CONFIG SET tcp-backlog 100
+        CONFIG SET unixsocket /tmp/x
+        CONFIG SET unixsocketperm 700
+        CONFIG SET logfile /tmp/x
+        CONFIG SET pidfile /tmp/x
+        CONFIG SET supervised no
+        CONFIG SET daemonize no
+        CONFIG SET syslog-enabled no
+        CONFIG SET databases 3
+        CONFIG SET dir /no/such/folder
+        CONFIG SET timeout 12 dir /no/such/folder
+        CONFIG GET timeout
+        CONFIG SET dir /tmp
+        CONFIG GET dir
+        CONFIG SET maxmemory-clients 10%
+        CONFIG GET maxmemory-clients
+        CONFIG SET maxmemory-clients 0
+        CONFIG SET tcp-keepalive 5 timeout 0 protected-mode yes loglevel warning
+        CONFIG SET loglevel notice
+        "#,
+    );
+    pair.finish();
+    // A relative `dir` is resolved against the current one and reported as an absolute path.
+    let server = Server::ochre(&["--enable-protected-configs", "yes"]);
+    fs::create_dir(server.dir().join("below")).unwrap();
+    let mut client = server.client();
+    client.line("CONFIG SET dir below");
+    let shown = value_of(&mut client, "dir");
+    let expected = fs::canonicalize(server.dir().join("below")).unwrap();
+    assert_eq!(fs::canonicalize(&shown).unwrap(), expected);
+    assert!(Path::new(&shown).is_absolute());
 }

@@ -1,11 +1,16 @@
 //! The server as a process: startup, shutdown, configuration, logging and introspection, and the
 //! tools that depend on them.
 
+mod addresses;
 mod config;
 mod hotkeys;
 mod info;
+mod launch;
 mod life;
+mod log;
 mod observe;
+mod open_files;
 mod renamed_commands;
 mod start;
+mod stop;
 mod tools;

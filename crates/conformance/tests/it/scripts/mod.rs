@@ -2,6 +2,8 @@
 //!
 //! The locks that scripts hold are tested in `concurrency::script_locks`.
 
+mod environment;
 mod eval;
 mod function;
 mod hostile;
+mod limits;

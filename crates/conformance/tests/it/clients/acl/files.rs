@@ -1,0 +1,150 @@
+//! Users in the ACL file and in the configuration file.
+
+use std::path::PathBuf;
+
+use ochre_testkit::line::words;
+use ochre_testkit::{Program, Server};
+
+use crate::peers::personality::{Side, families};
+
+/// Ochre and each family start with the same ACL file and change it in the same way.
+#[test]
+fn the_file_of_users() {
+    for (compat, program) in families() {
+        let files = ["ours.acl", "theirs.acl"].map(|name| {
+            std::env::temp_dir().join(format!("ochre-{}-{compat}-{name}", std::process::id()))
+        });
+        let put = |text: &str| files.iter().for_each(|file| std::fs::write(file, text).unwrap());
+        put("user x on nopass +get ~*\nuser w on nopass +@all ~* &foo\n");
+        let names = files.each_ref().map(|file| file.to_str().unwrap());
+        let mut sides = [
+            Side::new(&Program::Ochre, &["--aclfile", names[0], "--compat", compat]),
+            Side::new(&program, &["--aclfile", names[1]]),
+        ];
+        let mut both = |line: &str| {
+            let (name, command) = line.split_once(": ").unwrap_or(("", line));
+            let args = words(command);
+            let mut at = 0;
+            let [ours, theirs] = sides.each_mut().map(|side| {
+                at += 1;
+                side.run(name, &args).replace(names[at - 1], "FILE")
+            });
+            assert_eq!(ours, theirs, "{compat}> {line}");
+        };
+        both("ACL LIST");
+        both("x: AUTH x p");
+        both("w: AUTH w p");
+        both("w: SUBSCRIBE foo");
+        both("ACL LOAD");
+        both("x: GET k");
+        both("w: PING");
+        both("ACL SETUSER x (~q +@read) >p");
+        both("ACL SAVE");
+        let saved = files.each_ref().map(|file| std::fs::read_to_string(file).unwrap());
+        if compat != "redis-7.0" {
+            assert_eq!(saved[0], saved[1]);
+        }
+        both("ACL LOAD");
+        both("ACL USERS");
+        for text in [
+            "user x on ~k nosuch",
+            "user x on ~k\nuser x off",
+            "foo x",
+            "# c",
+            "user",
+            "user x on )",
+            "user x\ty on",
+            "user x on +get|",
+            "user a b c",
+            "user default off\nuser x on\r\nuser z on +@nosuch",
+            "user x on ~k\n user",
+            "user \"x y\" on",
+            "  user x  on   ~k  ",
+            "\n\n",
+            "user default on +@all ~* nopass\nuser d2 on (+get)",
+            "user default on +@all ~* nopass\nuser w on nopass +set",
+        ] {
+            put(text);
+            both("ACL LOAD");
+            both("ACL LIST");
+        }
+        files.iter().for_each(|file| std::fs::remove_file(file).unwrap());
+        both("ACL LOAD");
+    }
+}
+
+/// Starts a server with `text` as its configuration file. Returns the server and the file's path.
+fn with_file(program: &Program, compat: Option<&str>, text: &str) -> (Server, PathBuf) {
+    let stamp = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_nanos();
+    let folder = std::env::temp_dir().join(format!("ochre-users-{}-{stamp}", std::process::id()));
+    std::fs::create_dir_all(&folder).unwrap();
+    let file = folder.join("redis.conf");
+    std::fs::write(&file, text).unwrap();
+    let launcher = folder.join("launch.sh");
+    let (binary, file_name) = (program.find().unwrap(), file.display());
+    let compat = compat.map(|name| format!(" --compat {name}")).unwrap_or_default();
+    let script = format!("#!/bin/sh\nexec {} {file_name} \"$@\"{compat}\n", binary.display());
+    std::fs::write(&launcher, script).unwrap();
+    let run = std::process::Command::new("chmod").arg("755").arg(&launcher).status().unwrap();
+    assert!(run.success());
+    (Server::start(&Program::At(launcher), &[]), file)
+}
+
+#[test]
+fn users_of_the_configuration_file() {
+    const TEXT: &str = "# first\nuser default on nopass ~* &* +@all -flushdb\nmaxclients 50\n\
+                        user b on >pw (~a +get)\n";
+    for (compat, program) in families() {
+        let starts = [(Program::Ochre, Some(compat)), (program, None)];
+        let [ours, theirs] = starts.map(|(program, compat)| {
+            let (server, file) = with_file(&program, compat, TEXT);
+            let mut client = server.client();
+            let mut seen = vec![client.shown("FLUSHDB"), client.shown("ACL LIST")];
+            client.line("ACL SETUSER two on >p +get");
+            client.line("ACL DELUSER b");
+            client.line("ACL SETUSER three");
+            seen.push(client.shown("CONFIG REWRITE"));
+            drop(client);
+            let text = std::fs::read_to_string(&file).unwrap();
+            seen.extend(text.lines().filter(|line| line.starts_with("user ")).map(str::to_owned));
+            assert!(text.starts_with("# first\nuser default"), "{text}");
+            let (again, _) = with_file(&program, compat, &text.replace("daemonize yes", ""));
+            seen.push(again.client().shown("ACL LIST"));
+            std::fs::remove_dir_all(file.parent().unwrap()).unwrap();
+            seen
+        });
+        assert_eq!(ours, theirs, "{compat}");
+    }
+}
+
+/// CONFIG REWRITE adds no users that were not configured, and keeps a single password line.
+#[test]
+fn a_configuration_without_users_gets_none() {
+    let (server, file) = with_file(&Program::Ochre, None, "requirepass one\n");
+    let mut client = server.client();
+    client.line("AUTH one");
+    client.line("CONFIG SET requirepass two");
+    assert_eq!(client.shown("CONFIG REWRITE"), "OK");
+    let text = std::fs::read_to_string(&file).unwrap();
+    assert!(text.contains("requirepass \"two\"") && !text.contains("user "), "{text}");
+    client.line("ACL SETUSER more on nopass");
+    assert_eq!(client.shown("CONFIG REWRITE"), "OK");
+    let text = std::fs::read_to_string(&file).unwrap();
+    assert!(text.contains("\nuser default on") && text.contains("\nuser more on nopass"), "{text}");
+    std::fs::remove_dir_all(file.parent().unwrap()).unwrap();
+}
+
+#[test]
+fn users_with_quotes_survive_config_rewrite() {
+    let (server, file) = with_file(&Program::Ochre, None, "");
+    let mut client = server.client();
+    for (name, rule) in [("o'hara", "&it's"), ("", "on"), ("\"a", "(~b\"\\* +get)")] {
+        assert_eq!(client.cmd(&["ACL", "SETUSER", name, rule]).error(), None);
+    }
+    assert_eq!(client.shown("CONFIG REWRITE"), "OK");
+    let (again, copy) = with_file(&Program::Ochre, None, &std::fs::read_to_string(&file).unwrap());
+    assert_eq!(again.client().shown("ACL LIST"), client.shown("ACL LIST"));
+    for file in [file, copy] {
+        std::fs::remove_dir_all(file.parent().unwrap()).unwrap();
+    }
+}

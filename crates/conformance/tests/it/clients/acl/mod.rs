@@ -1,0 +1,7 @@
+//! ACL tests against Redis 7.0, Redis 8 and Valkey. With the matching `compat`, Ochre's replies
+//! must be identical. A leading `!` skips Redis 7.0, which orders rules differently and has fewer
+//! fields.
+
+mod files;
+mod permissions;
+mod rules;

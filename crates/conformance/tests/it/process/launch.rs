@@ -1,0 +1,85 @@
+//! Starts Ochre with an exact command line, for tests that the defaults of `Server` would disturb.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Program};
+
+/// An Ochre started with exactly these arguments, in a directory of its own.
+pub(super) struct Process {
+    pub(super) child: Child,
+    pub(super) folder: PathBuf,
+}
+
+impl Process {
+    pub(super) fn spawn(folder: PathBuf, command: &mut Command) -> Process {
+        let log = fs::File::create(folder.join("out")).unwrap();
+        let errors = log.try_clone().unwrap();
+        let child = command.stdout(log).stderr(errors).spawn().unwrap();
+        Process { child, folder }
+    }
+
+    pub(super) fn out(&self) -> String {
+        fs::read_to_string(self.folder.join("out")).unwrap_or_default()
+    }
+
+    pub(super) fn exit_code(&mut self) -> Option<i32> {
+        wait_until("the process ends", || self.child.try_wait().unwrap()).code()
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // The process may have exited already.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        if std::thread::panicking() {
+            eprintln!("---- output ----\n{}", self.out());
+        }
+        let _ = fs::remove_dir_all(&self.folder);
+    }
+}
+
+pub(super) fn folder() -> PathBuf {
+    static COUNT: AtomicU32 = AtomicU32::new(0);
+    let count = COUNT.fetch_add(1, Ordering::Relaxed);
+    let path = std::env::temp_dir().join(format!("ochre-process-{}-{count}", std::process::id()));
+    fs::create_dir_all(&path).unwrap();
+    path
+}
+
+pub(super) fn free_port() -> u16 {
+    TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port()
+}
+
+pub(super) fn ochre(folder: &Path, args: &[&str]) -> Command {
+    let mut command = Command::new(Program::Ochre.find().expect("ochre-server is built"));
+    command.args(args).current_dir(folder).stdin(Stdio::null());
+    command
+}
+
+pub(super) fn await_client(port: u16) -> Client {
+    wait_until("the server answers", || {
+        let mut client = Client::try_connect(port).ok()?;
+        client.try_cmd(&["PING"]).ok().map(|_| client)
+    })
+}
+
+pub(super) fn signal(pid: u32, name: &str) {
+    let done = Command::new("kill").args([&format!("-{name}"), &pid.to_string()]).status().unwrap();
+    assert!(done.success(), "kill -{name} {pid}");
+}
+
+pub(super) fn text(output: &Output) -> String {
+    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
+}
+
+pub(super) fn value_of(client: &mut Client, directive: &str) -> String {
+    let reply = client.cmd(&["CONFIG", "GET", directive]);
+    let value = reply.items().unwrap()[1].bytes().unwrap().to_vec();
+    String::from_utf8(value).unwrap()
+}

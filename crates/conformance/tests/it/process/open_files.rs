@@ -1,0 +1,59 @@
+//! The limit of open files: `maxclients` above it, and running out of descriptors.
+
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Program, Server, Value};
+
+#[test]
+fn more_clients_than_open_files_are_refused() {
+    let limit = ["prlimit", "--nofile=1024:1024"];
+    let options = ["--maxclients", "5000"];
+    let ours = Server::start_behind(&limit, &Program::Ochre, &options);
+    let theirs = Server::start_behind(&limit, &Program::Redis7, &options);
+    for line in [
+        "CONFIG GET maxclients",
+        "CONFIG SET maxclients 2000",
+        "CONFIG SET timeout 3 maxclients 2000",
+        "CONFIG GET timeout",
+        "CONFIG GET maxclients",
+        "CONFIG SET maxclients 100",
+        "CONFIG GET maxclients",
+    ] {
+        assert_eq!(ours.client().shown(line), theirs.client().shown(line), "{line}");
+    }
+    assert!(ours.log().contains("maxclients has been reduced to 992"));
+    // The soft limit is raised if the hard limit allows it.
+    let server = Server::start_behind(
+        &["prlimit", "--nofile=256:4096"],
+        &Program::Ochre,
+        &["--maxclients", "100"],
+    );
+    assert_eq!(server.client().shown("CONFIG SET maxclients 3000"), "OK");
+    let clients: Vec<Client> = (0..400).map(|_| server.client()).collect();
+    let mut admin = server.client();
+    wait_until("all are taken", || {
+        (admin.info("clients", "connected_clients") == "401").then_some(())
+    });
+    drop(clients);
+}
+
+/// Without free file descriptors, connections wait and are accepted later.
+#[test]
+fn running_out_of_files_is_survived() {
+    let server = Server::start_behind(
+        &["prlimit", "--nofile=64:64"],
+        &Program::Ochre,
+        &["--maxclients", "32"],
+    );
+    // Open more connections than the file limit allows.
+    let mut first = server.client();
+    first.cmd(&["PING"]);
+    let mut clients: Vec<Client> = (0..80).map(|_| server.client()).collect();
+    let refused = b"-ERR max number of clients reached\r\n";
+    assert_eq!(clients[70].until_closed(), refused);
+    clients.clear();
+    wait_until("new clients are served", || {
+        let reply = server.client().try_cmd(&["PING"]).ok()?;
+        (reply == Value::Status(b"PONG".to_vec())).then_some(())
+    });
+    assert_eq!(first.shown("PING"), "PONG");
+}

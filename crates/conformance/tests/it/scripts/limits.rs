@@ -1,0 +1,108 @@
+//! Limits of scripts: scripts that do not end, budgets, and eviction from the script cache.
+
+use std::time::Duration;
+
+use ochre_testkit::{Server, Value};
+
+/// During an endless script, clients of another event loop get BUSY and can kill it.
+#[test]
+fn a_script_that_does_not_end() {
+    let server = Server::ochre(&["--io-threads", "2", "--busy-reply-threshold", "100"]);
+    let mut busy = Vec::new();
+    // Connections are spread over the loops: one of the others is on the other loop.
+    let mut runner = server.client();
+    let mut others: Vec<_> = (0..3).map(|_| server.client()).collect();
+    runner.send(&["EVAL", "while true do pcall(function() while true do end end) end", "0"]);
+    std::thread::sleep(Duration::from_millis(600));
+    for other in &mut others {
+        other.send(&["GET", "x"]);
+        other.send(&["SCRIPT", "KILL"]);
+    }
+    for other in &mut others {
+        busy.push((other.reply(), other.reply()));
+    }
+    let Value::Error(ended) = runner.reply() else { panic!("the script was ended") };
+    let ended = String::from_utf8_lossy(&ended).into_owned();
+    assert!(ended.starts_with("ERR Script killed by user with SCRIPT KILL"), "{ended}");
+    let told = busy.iter().any(|(get, kill)| {
+        matches!(get, Value::Error(text) if text.starts_with(b"BUSY"))
+            && *kill == Value::Status(b"OK".to_vec())
+    });
+    assert!(told, "{busy:?}");
+    assert_eq!(others[0].cmd(&["GET", "x"]), Value::NullBulk);
+}
+
+/// Commands that arrive together with an endless script are served, although their sockets produce
+/// no new readiness event.
+#[test]
+fn who_came_with_a_script_that_does_not_end() {
+    let server = Server::ochre(&[
+        "--io-threads",
+        "1",
+        "--busy-reply-threshold",
+        "50",
+        "--enable-debug-command",
+        "yes",
+    ]);
+    let mut sleeper = server.client();
+    let mut runner = server.client();
+    let mut other = server.client();
+    for client in [&mut runner, &mut other] {
+        client.cmd(&["PING"]);
+    }
+    // All commands arrive while the event loop sleeps.
+    sleeper.send(&["DEBUG", "SLEEP", "0.3"]);
+    std::thread::sleep(Duration::from_millis(100));
+    runner.send(&["EVAL", "while true do end", "0"]);
+    std::thread::sleep(Duration::from_millis(20));
+    other.send(&["GET", "x"]);
+    // The other client is served, and gets BUSY once the script has run for 50 ms.
+    let mut reply = other.reply();
+    let until = std::time::Instant::now() + Duration::from_secs(30);
+    while !matches!(&reply, Value::Error(text) if text.starts_with(b"BUSY")) {
+        assert_eq!(reply, Value::NullBulk);
+        assert!(std::time::Instant::now() < until, "it is never busy");
+        reply = other.cmd(&["GET", "x"]);
+    }
+    // The script's client sends more while its script runs.
+    runner.send(&["PING"]);
+    std::thread::sleep(Duration::from_millis(200));
+    assert_eq!(other.cmd(&["SCRIPT", "KILL"]), Value::Status(b"OK".to_vec()));
+    assert!(matches!(runner.reply(), Value::Error(_)));
+    assert_eq!(runner.reply(), Value::Status(b"PONG".to_vec()));
+}
+
+/// Scripts cached by EVAL can be evicted; those from SCRIPT LOAD cannot.
+#[test]
+fn scripts_are_evicted() {
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    let Value::Bulk(kept) = client.cmd(&["SCRIPT", "LOAD", "return 'kept'"]) else {
+        panic!("a name")
+    };
+    let first = "return 'first'";
+    client.cmd(&["EVAL", first, "0"]);
+    for n in 0..500 {
+        client.cmd(&["EVAL", &format!("return {n}"), "0"]);
+    }
+    let kept = String::from_utf8(kept).unwrap();
+    assert_eq!(client.cmd(&["EVALSHA", &kept, "0"]), Value::Bulk(b"kept".to_vec()));
+    assert_eq!(client.cmd(&["SCRIPT", "SHOW", &kept]), Value::Bulk(b"return 'kept'".to_vec()));
+    let Value::Bulk(info) = client.cmd(&["INFO", "stats"]) else { panic!("text") };
+    assert!(String::from_utf8_lossy(&info).contains("evicted_scripts:1\r\n"));
+}
+
+/// Ochre's script memory and instruction limits are enforced.
+#[test]
+fn budgets() {
+    let server =
+        Server::ochre(&["--script-memory-limit", "16mb", "--script-instruction-limit", "3000000"]);
+    let mut client = server.client();
+    let mut fails = |script: &str, text: &[u8]| {
+        let Value::Error(error) = client.cmd(&["EVAL", script, "0"]) else { panic!("{script}") };
+        assert!(error.starts_with(text), "{}", String::from_utf8_lossy(&error));
+        assert_eq!(client.cmd(&["EVAL", "return 1", "0"]), Value::Integer(1));
+    };
+    fails("return string.rep('x', 100000000)", b"ERR not enough memory");
+    fails("while true do end", b"ERR Script used more than script-instruction-limit");
+}
