@@ -6,22 +6,20 @@
 //! - [`destination`]: a directory or a bucket: listing, sending in parts, reading back, removing;
 //! - [`mod@inspect`]: snapshot validation.
 //!
-//! **The runtime.** Clients of object stores are asynchronous; the server is not.
-//! [`destination::Async`] holds a runtime of one thread, which runs only while its owner waits for
-//! a request. All public functions block until they finish or shutdown is requested.
-//!
 //! Scheduling and retention take the time as an argument; this crate reads no clock.
 
 #![forbid(unsafe_code)]
 
+#[cfg(feature = "object-stores")]
 mod buckets;
 pub mod destination;
+mod directory;
 pub mod inspect;
 pub mod name;
 pub mod retention;
 pub mod schedule;
 
-pub use destination::{Async, Destination, Error, Found, Object, Sent};
+pub use destination::{Destination, Error, Found, Object, Sent};
 pub use inspect::{Inspected, Tee, inspect};
 pub use retention::{Keep, surplus};
 pub use schedule::{Schedule, retry_after_s};

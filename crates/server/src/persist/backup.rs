@@ -12,8 +12,8 @@
 //! backups are pruned only after a successful one. A pruning error does not fail the backup and is
 //! retried later.
 //!
-//! **Shutdown** cancels a running backup. The thread notices within 100 ms and cleans up for at
-//! most a few seconds.
+//! **Shutdown** cancels a running backup. The thread notices within 100 ms, or in a directory after
+//! the current part. It cleans up for at most a few seconds.
 
 use std::io;
 use std::path::Path;
@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use ochre_backup::{Async, Destination, Keep, Schedule, name, retry_after_s, surplus};
+use ochre_backup::{Destination, Keep, Schedule, name, retry_after_s, surplus};
 use ochre_config::snapshot::BackupSettings;
 use ochre_config::special;
 use ochre_engine::engine::Engine;
@@ -59,7 +59,6 @@ impl Backups {
             clock,
             run_id,
             saves: Arc::clone(&saves),
-            runtime: None,
             url: String::new(),
             newest_s: None,
             is_listed: false,
@@ -91,8 +90,6 @@ struct BackupTask {
     clock: &'static Clock,
     run_id: String,
     saves: Arc<AtomicBool>,
-    /// The async runtime, created for the first backup.
-    runtime: Option<Async>,
     /// The destination that the cached state refers to.
     url: String,
     newest_s: Option<i64>,
@@ -112,9 +109,6 @@ impl BackupTask {
             if !self.is_stopping() {
                 std::thread::park_timeout(wait);
             }
-        }
-        if let Some(runtime) = self.runtime.take() {
-            runtime.end();
         }
     }
 
@@ -170,23 +164,8 @@ impl BackupTask {
     fn attempt(&mut self, settings: &BackupSettings, schedule: Schedule) -> Result<(), String> {
         let engine = self.engine;
         let stop = move || engine.stopping.load(Ordering::Relaxed);
-        let runtime = match self.runtime.take() {
-            Some(runtime) => runtime,
-            None => Async::new().map_err(|error| reason(&error))?,
-        };
-        let result = Destination::open(&runtime, &settings.url, &stop)
-            .map_err(|error| error.to_string())
-            .and_then(|destination| self.attempt_at(&destination, settings, schedule));
-        self.runtime = Some(runtime);
-        result
-    }
-
-    fn attempt_at(
-        &mut self,
-        destination: &Destination<'_>,
-        settings: &BackupSettings,
-        schedule: Schedule,
-    ) -> Result<(), String> {
+        let destination =
+            Destination::open(&settings.url, &stop).map_err(|error| error.to_string())?;
         if !self.is_listed {
             let found = destination.list().map_err(|error| error.to_string())?;
             if let Some(newest) = found.first() {
@@ -200,7 +179,7 @@ impl BackupTask {
             return Ok(());
         }
         self.publish(|backup| backup.in_progress = true);
-        let result = self.back_up(destination, settings);
+        let result = self.back_up(&destination, settings);
         self.publish(|backup| backup.in_progress = false);
         result
     }
@@ -288,7 +267,7 @@ fn verify(
     name: &str,
     sent: ochre_backup::Sent,
 ) -> Result<(), String> {
-    let object = destination.read_name(name).map_err(|error| error.to_string())?;
+    let object = destination.read(name).map_err(|error| error.to_string())?;
     let bytes = object.size();
     let why = match ochre_backup::inspect(object, bytes) {
         Ok(good) if (good.bytes, good.sum) == (sent.bytes, sent.sum) => return Ok(()),
@@ -297,7 +276,7 @@ fn verify(
         Err(ochre_rdb::LoadError::Io(error)) => return Err(error.to_string()),
         Err(error) => error.to_string(),
     };
-    if let Err(error) = destination.remove_name(name) {
+    if let Err(error) = destination.remove(name) {
         log::warning(&format!("Failed to delete a corrupt backup: {error}"));
     }
     Err(format!("reading '{name}' back: {why}"))
@@ -307,7 +286,7 @@ fn remove_old(destination: &Destination<'_>, keep: Keep) -> Result<(), ochre_bac
     let found = destination.list()?;
     let times: Vec<i64> = found.iter().map(|found| found.at_s).collect();
     for at in surplus(&times, keep) {
-        destination.remove(&found[at])?;
+        destination.remove(&found[at].name)?;
         log::verbose(&format!("Deleted backup {} under the retention policy", found[at].name));
     }
     Ok(())

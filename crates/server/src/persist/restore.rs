@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 
 use ochre_aof::manifest::Manifest;
 use ochre_backup::destination::Object;
-use ochre_backup::{Async, Destination, Inspected, Tee, inspect};
+use ochre_backup::{Destination, Inspected, Tee, inspect};
 use ochre_config::Settings;
 use ochre_engine::engine::Engine;
 use ochre_rdb::LoadError;
@@ -63,13 +63,9 @@ fn data_file(settings: &Settings) -> Option<PathBuf> {
 
 fn restore(engine: &'static Engine, settings: &Settings, url: &str) -> Result<(), String> {
     let stop = || engine.stopping.load(Ordering::Relaxed);
-    let runtime = Async::new().map_err(|error| reason(&error))?;
-    let result = Destination::open(&runtime, url, &stop)
-        .map_err(|error| error.to_string())
-        .and_then(|destination| fetch(&destination, &settings.dir))
-        .and_then(|file| place(settings, file).map_err(|error| reason(&error)));
-    runtime.end();
-    result
+    let destination = Destination::open(url, &stop).map_err(|error| error.to_string())?;
+    let file = fetch(&destination, &settings.dir)?;
+    place(settings, file).map_err(|error| reason(&error))
 }
 
 /// Downloads the backup into a temporary file in `folder`.
@@ -81,7 +77,7 @@ fn fetch(destination: &Destination<'_>, folder: &Path) -> Result<Received, Strin
     }
     let found = destination.list().map_err(|error| error.to_string())?;
     for backup in &found {
-        let object = destination.read(backup).map_err(|error| error.to_string())?;
+        let object = destination.read(&backup.name).map_err(|error| error.to_string())?;
         match copy(object, folder) {
             Ok((file, good)) => {
                 say(&good, &backup.name);

@@ -1,0 +1,200 @@
+//! Backups in a local directory (`file:///dir`), which the first backup creates.
+//!
+//! A backup is written to `<name>.tmp`, fsynced and renamed; then the directory is fsynced. A failure
+//! removes the temporary file. One that a crash leaves is never listed, because of its suffix.
+//!
+//! **Stopping.** Shutdown is checked before each operation and each part. A system call that blocks
+//! is not interrupted.
+
+use std::ffi::OsString;
+use std::fs::{self, File, Metadata};
+use std::io::{self, BufReader, ErrorKind, Read, Write};
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+use ochre_rdb::checksum::Crc64;
+
+use crate::destination::{Error, Object, PART_BYTES, Sent, Stop, Store, next_part};
+
+/// Capacity of the read buffer.
+const BUFFER: usize = 256 << 10;
+
+/// Opens the directory at `location`, the part of a URL after `file:`. No file is touched yet.
+pub(crate) fn open<'a>(location: &str, stop: Stop<'a>) -> Result<Box<dyn Store + 'a>, String> {
+    let path = path_of(location).ok_or("a directory is written as file:///absolute/path")?;
+    Ok(Box::new(Directory { path, stop }))
+}
+
+/// Parses the part of a URL after `file:`; `None` for a relative path or another host.
+fn path_of(location: &str) -> Option<PathBuf> {
+    let path = match location.strip_prefix("//") {
+        Some(rest) => rest.strip_prefix("localhost").unwrap_or(rest),
+        None => location,
+    };
+    // A query or a fragment is no part of the path.
+    let path = path.split(['?', '#']).next().filter(|path| path.starts_with('/'))?;
+    // Collecting the components removes a trailing slash.
+    Some(Path::new(&OsString::from_vec(percent_decoded(path))).components().collect())
+}
+
+/// Replaces each `%XX` with its byte.
+fn percent_decoded(text: &str) -> Vec<u8> {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16);
+    let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
+    while let [first, tail @ ..] = rest {
+        if let [b'%', high, low, tail @ ..] = rest
+            && let (Some(high), Some(low)) = (digit(high), digit(low))
+        {
+            bytes.push((high * 16 + low) as u8);
+            rest = tail;
+        } else {
+            bytes.push(*first);
+            rest = tail;
+        }
+    }
+    bytes
+}
+
+/// A local directory of backups.
+struct Directory<'a> {
+    path: PathBuf,
+    stop: Stop<'a>,
+}
+
+impl Directory<'_> {
+    /// Runs one step of an operation on `path`, unless the server is shutting down.
+    fn step<T>(
+        &self,
+        doing: &str,
+        path: &Path,
+        step: impl FnOnce() -> io::Result<T>,
+    ) -> Result<T, Error> {
+        if (self.stop)() {
+            return Err(Error::Stopped);
+        }
+        step().map_err(|error| Error::Store {
+            doing: format!("{doing} '{}'", path.display()),
+            why: error.to_string(),
+            missing: error.kind() == ErrorKind::NotFound,
+        })
+    }
+
+    /// Copies `file` to `temporary`, and renames that to `path`.
+    fn write(&self, mut file: File, temporary: &Path, path: &Path) -> Result<Sent, Error> {
+        let mut copy = self.step("sending", path, || {
+            create_directory(&self.path)?;
+            File::create(temporary)
+        })?;
+        let (mut bytes, mut sum) = (0, Crc64::default());
+        loop {
+            let part = next_part(&mut file, PART_BYTES, &mut sum)?;
+            // Sync each part, so that shutdown never waits for the fsync of a whole backup.
+            self.step("sending", path, || copy.write_all(&part).and_then(|()| copy.sync_all()))?;
+            bytes += part.len() as u64;
+            if (part.len() as u64) < PART_BYTES {
+                break;
+            }
+        }
+        self.step("ending", path, || {
+            fs::rename(temporary, path)?;
+            File::open(&self.path)?.sync_all()
+        })?;
+        Ok(Sent { bytes, sum: sum.sum() })
+    }
+}
+
+/// Creates a directory and its missing parents, and makes their names durable.
+fn create_directory(path: &Path) -> io::Result<()> {
+    let missing = path.ancestors().take_while(|path| !path.exists()).count();
+    fs::create_dir_all(path)?;
+    path.ancestors().skip(1).take(missing).try_for_each(|parent| File::open(parent)?.sync_all())
+}
+
+impl Store for Directory<'_> {
+    fn names(&self) -> Result<Vec<String>, Error> {
+        self.step("listing", &self.path, || {
+            let mut names = Vec::new();
+            for entry in fs::read_dir(&self.path)? {
+                let entry = entry?;
+                if entry.path().is_file() {
+                    names.extend(entry.file_name().into_string());
+                }
+            }
+            Ok(names)
+        })
+    }
+
+    fn send(&self, file: File, name: &str) -> Result<Sent, Error> {
+        let temporary = self.path.join(format!("{name}.tmp"));
+        // Report the original error, not that of the cleanup.
+        self.write(file, &temporary, &self.path.join(name))
+            .inspect_err(|_| drop(fs::remove_file(&temporary)))
+    }
+
+    fn read(&self, name: Option<&str>) -> Result<Object<'_>, Error> {
+        let path = name.map_or_else(|| self.path.clone(), |name| self.path.join(name));
+        let (opened, file) = self.step("looking for", &path, || {
+            let file = File::open(&path)?;
+            match file.metadata()? {
+                opened if opened.is_dir() => {
+                    Err(io::Error::new(ErrorKind::NotFound, "it is a directory"))
+                }
+                opened => Ok((opened, file)),
+            }
+        })?;
+        let bytes = opened.len();
+        let reader = Reader { directory: self, path, file, opened };
+        Ok(Object::new(bytes, BufReader::with_capacity(BUFFER, reader)))
+    }
+
+    fn remove(&self, name: &str) -> Result<(), Error> {
+        let path = self.path.join(name);
+        self.step("removing", &path, || fs::remove_file(&path))
+    }
+}
+
+/// A reader that fails if its file changes.
+struct Reader<'a> {
+    directory: &'a Directory<'a>,
+    path: PathBuf,
+    file: File,
+    /// The file's metadata when it was opened.
+    opened: Metadata,
+}
+
+impl Read for Reader<'_> {
+    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+        let read = || {
+            let count = self.file.read(room)?;
+            let now = self.file.metadata()?;
+            if (now.len(), now.modified()?) != (self.opened.len(), self.opened.modified()?) {
+                return Err(io::Error::other("the file has changed"));
+            }
+            Ok(count)
+        };
+        self.directory.step("reading", &self.path, read).map_err(io::Error::other)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_urls_become_paths() {
+        for (location, path) in [
+            ("///", Some("/")),
+            ("///a/b/", Some("/a/b")),
+            ("/a", Some("/a")),
+            ("//localhost/a", Some("/a")),
+            ("///a%20b/%E4%B8%ad/5%/%+1", Some("/a b/中/5%/%+1")),
+            ("///a?b#c", Some("/a")),
+            ("//host/a", None),
+            ("//localhost.example/a", None),
+            ("a", None),
+        ] {
+            let parsed = path_of(location);
+            assert_eq!(parsed.as_deref().and_then(Path::to_str), path, "{location}");
+        }
+    }
+}
