@@ -99,7 +99,11 @@ fn two_apart(options: &Options, workload: &str) -> Result<f64> {
 pub(crate) fn in_process(options: &Options, words: &[&str]) -> Result<String> {
     let output = Command::new(&options.ochre_path).arg("--in-process").args(words).output()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    ensure!(
+        output.status.success(),
+        "--in-process failed; it needs a server built with `--features in-process`:\n{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     text.lines().last().map(str::to_owned).context("it printed nothing")
 }
 

@@ -20,6 +20,8 @@
 //! * `slow`: what other clients notice of a slow command ([`slow`]);
 //! * `cluster`: failover, slot migration, and the cost of cluster mode ([`cluster`]).
 //!
+//! `engine` and `growth` need a server with the feature `in-process`. Without `--ochre`, one is built.
+//!
 //! Without a name all of them run. Each writes a Markdown table and an SVG chart into
 //! `bench/results/`. Absolute numbers of a virtual machine mean little: runs are interleaved A B,
 //! B A, .. and judged by the ratio within each pair ([`stats`]).
@@ -34,6 +36,7 @@ mod engine;
 mod eviction;
 mod expiry;
 mod failover;
+mod floor;
 mod growth;
 mod listeners;
 mod load;
@@ -53,6 +56,13 @@ mod workload;
 use anyhow::Result;
 
 fn main() -> Result<()> {
+    // The benchmarks start this program again as their bare loop.
+    if let [_, mode, flag, port] = &std::env::args_os().collect::<Vec<_>>()[..]
+        && mode == "--ok"
+        && flag == "--port"
+    {
+        return Ok(floor::serve(port.to_string_lossy().parse()?)?);
+    }
     let options = options::Options::from_args()?;
     for part in &options.parts {
         match part {

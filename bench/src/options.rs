@@ -52,7 +52,7 @@ pub(crate) struct Options {
     pub(crate) ochre: Program,
     /// The path of Ochre's binary.
     pub(crate) ochre_path: PathBuf,
-    /// The bare loop of the same binary.
+    /// The bare loop, which is a mode of this program.
     pub(crate) floor: Program,
     pub(crate) peer: Program,
     /// valkey-benchmark or redis-benchmark.
@@ -76,7 +76,7 @@ impl Options {
             parts: Vec::new(),
             ochre: Program::Ochre,
             ochre_path: PathBuf::new(),
-            floor: Program::Ochre,
+            floor: Program::BareLoop(std::env::current_exe()?),
             peer: Program::Valkey9,
             client: PathBuf::new(),
             pairs: 10,
@@ -115,7 +115,6 @@ impl Options {
             None => built_ochre(root)?,
         };
         options.ochre_path.clone_from(&ochre);
-        options.floor = Program::BareLoop(ochre.clone());
         options.ochre = Program::At(ochre);
         options.peer = Program::At(match peer {
             Some(path) => path,
@@ -144,6 +143,7 @@ fn built_ochre(bench: &Path) -> Result<PathBuf> {
     println!("building ochre-server");
     let status = Command::new("cargo")
         .args(["build", "--quiet", "--release", "--package", "ochre-server"])
+        .args(["--features", "in-process"])
         .current_dir(root)
         .status()?;
     if !status.success() {

@@ -4,7 +4,7 @@
 //! 16 requests in flight, each has its own CPU and the server is the bottleneck. Separate CPUs
 //! without pipelining would measure only the client.
 //!
-//! The bare loop (`ochre-server --ok`) runs in each round too: it parses nothing and answers OK,
+//! The bare loop (`ochre-bench --ok`) runs in each round too: it parses nothing and answers OK,
 //! which is the floor that sockets set.
 
 use crate::chart::{self, Bar};

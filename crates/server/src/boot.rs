@@ -23,7 +23,6 @@ Usage: ochre-server [/path/to/redis.conf] [options] [-]
        ochre-server - (reads configuration from the standard input)
        ochre-server -v or --version
        ochre-server -h or --help
-       ochre-server --ok [--port N]
        ochre-server FILE --sentinel [options]
        ochre-server --check-rdb FILE
        ochre-server --check-aof [--fix | --truncate-to-timestamp SECONDS] FILE
@@ -39,8 +38,6 @@ Options are directives of the configuration file with two dashes, and come after
 and serves; name it for one start only. --recover-list shows what in the file removes much, and where, and
 with --recover-until what that would leave out; it changes nothing.
 --check-rdb and --check-aof are what the program does under the names ochre-check-rdb and ochre-check-aof.
---ok answers OK to every command and does nothing else: the floor under the benchmarks.
---in-process WORKLOAD THREADS SECONDS runs commands without sockets, and says how many, for the same.
 ";
 
 /// Runs `ochre-server` with the process arguments until shutdown. Takes over the process: changes
@@ -68,7 +65,7 @@ pub fn run() -> ExitCode {
             print!("{USAGE}");
             return ExitCode::SUCCESS;
         }
-        Some("--ok") => return floor(&args[1..]),
+        #[cfg(feature = "in-process")]
         Some("--in-process") => return crate::in_process::run(&args[1..]),
         _ => {}
     }
@@ -133,26 +130,6 @@ fn list(settings: &Settings, until: Option<Until>) -> ExitCode {
         }
         Err(why) => {
             eprintln!("{why}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-/// Runs the no-op server that benchmarks use as a baseline.
-fn floor(args: &[OsString]) -> ExitCode {
-    let port = match args {
-        [] => Some(6379),
-        [flag, port] if flag == "--port" => port.to_str().and_then(|port| port.parse().ok()),
-        _ => None,
-    };
-    let Some(port) = port else {
-        eprint!("{USAGE}");
-        return ExitCode::FAILURE;
-    };
-    match crate::floor::serve(port) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("{error}");
             ExitCode::FAILURE
         }
     }

@@ -1,4 +1,5 @@
 //! `ochre-server --in-process`: the engine without sockets, from one thread or several, for the benchmarks.
+//! Only a server built with the feature `in-process` has this mode.
 //!
 //! Each thread acts as both client and event loop. It copies pre-encoded requests into a read
 //! buffer and runs them through the same entry point as socket input. The benchmark therefore

@@ -13,9 +13,9 @@ mod defrag;
 mod embedded;
 mod event_loop;
 mod fault;
-mod floor;
 mod host;
 mod huge_pages;
+#[cfg(feature = "in-process")]
 mod in_process;
 mod instance;
 mod link;

@@ -48,7 +48,7 @@ pub enum Program {
     Redis8,
     /// Any other server binary, by path.
     At(PathBuf),
-    /// Ochre's bare loop (`--ok`), by the path of the server; it takes no other options.
+    /// The benchmarks' bare loop (`--ok`), by the path of `ochre-bench`; it takes no other options.
     BareLoop(PathBuf),
 }
 
@@ -243,7 +243,7 @@ impl Server {
     }
 
     /// Waits for any reply to PING, including an authentication error or the OK of
-    /// `ochre-server --ok`.
+    /// `ochre-bench --ok`.
     fn await_answer(&mut self) -> Result<(), String> {
         let deadline = Instant::now() + PATIENCE;
         loop {

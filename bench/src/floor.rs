@@ -1,5 +1,5 @@
-//! `ochre-server --ok`: one loop that answers OK to every command. It shows what the kernel and the
-//! protocol cost on a machine, as a baseline for benchmarks.
+//! `ochre-bench --ok --port N`: one loop that answers OK to every command. It shows what the kernel
+//! and the protocol cost on a machine, as a baseline for benchmarks.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
