@@ -1,6 +1,7 @@
 //! Deliberate bugs that the simulator must detect, to validate its checks.
 //!
-//! Only tests enable them; the server never does.
+//! They need the feature `planted-bugs`, which only the simulator switches on. Without it, no bug
+//! can be planted, and the compiler removes their code.
 
 /// A deliberate bug that tests can inject into the state machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

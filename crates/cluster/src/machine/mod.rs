@@ -211,6 +211,7 @@ impl Machine {
     }
 
     /// Injects a bug, to test the simulator.
+    #[cfg(feature = "planted-bugs")]
     pub fn plant(&mut self, mutation: Option<Mutation>) {
         self.mutation = mutation;
     }
@@ -269,7 +270,7 @@ impl Machine {
     }
 
     fn has(&self, mutation: Mutation) -> bool {
-        self.mutation == Some(mutation)
+        cfg!(feature = "planted-bugs") && self.mutation == Some(mutation)
     }
 
     fn my(&self) -> &Node {
