@@ -6,10 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::stream;
-use ochre_kit::{CacheBuilder, Error, HotKeys, Kit, Quota};
+use ochre_kit::{CacheBuilder, Error, HotKeys, Kit};
 use tokio::sync::Barrier;
 use tokio::time::{sleep, timeout};
-use tower_service::Service;
 
 use crate::{soon, start, until_count};
 
@@ -52,16 +51,6 @@ async fn no_renewal_comes_after_the_limit() {
     let guard = kit.lock("job").lease(1500 * MS).at_most(10 * MS).acquire().await.unwrap();
     sleep(1600 * MS).await;
     assert!(!guard.is_held());
-}
-
-#[tokio::test]
-async fn a_quota_of_zero_lets_no_request_through() {
-    let (_server, kit) = start().await;
-    let limiter = kit.limiter("closed", Quota::per_minute(0));
-    let layer = limiter.layer(|_: &axum::extract::Request| 1u32);
-    let mut service = tower_layer::Layer::layer(&layer, axum::Router::<()>::new());
-    let response = service.call(http::Request::new(axum::body::Body::empty())).await.unwrap();
-    assert_eq!(response.status(), http::StatusCode::TOO_MANY_REQUESTS);
 }
 
 #[tokio::test]

@@ -106,7 +106,7 @@ async fn everything_works_on_a_cluster() {
     soon(cache.get(&3)).await.unwrap();
     assert_eq!(loads.load(Ordering::SeqCst), 11);
     let other = soon(Kit::open(ClusterClientBuilder::new(urls))).await.unwrap();
-    database::check(Users::sqlite(), [kit, other]).await;
+    database::check(Users::new(), [kit, other]).await;
 }
 
 /// A sentinel process, ended when dropped.
@@ -167,7 +167,7 @@ async fn the_kit_follows_a_fail_over() {
     };
     let kit = soon(Kit::open(builder())).await.unwrap();
     let other = soon(Kit::open(builder())).await.unwrap();
-    database::check(Users::sqlite(), [kit.clone(), other]).await;
+    database::check(Users::new(), [kit.clone(), other]).await;
     kit.lock("before").acquire().await.unwrap().release().await.unwrap();
 
     soon(async {
