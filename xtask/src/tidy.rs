@@ -1,5 +1,7 @@
 //! `cargo xtask tidy`: checks the source tree against the layout rules.
 
+mod features;
+
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
@@ -58,7 +60,8 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     ("kit", &["server"]),
     ("testkit", &["base", "resp"]),
-    ("conformance", &["backup", "base", "resp", "testkit"]),
+    ("conformance", &["base", "resp", "testkit"]),
+    ("features", &[]),
 ];
 
 /// Files that may hold unsafe code.
@@ -84,6 +87,7 @@ const LINES_MAX: usize = 800;
 /// Runs all checks and reports every failure.
 pub(crate) fn run() -> Result<()> {
     let mut complaints = edges()?;
+    complaints.extend(features::complaints()?);
     for path in sources(&root())? {
         let text = std::fs::read_to_string(&path)?;
         let name = path.strip_prefix(root()).unwrap_or(&path).display().to_string();
