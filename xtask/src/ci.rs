@@ -1,165 +1,236 @@
-//! `cargo xtask ci`: every check in order, each with its time; stops at the first that fails.
+//! `cargo xtask ci`: the stages of the two tiers.
+//!
+//! The first tier needs only Debian's packages, and is what CI runs. The second tier installs what
+//! it needs, and a missing peer or tool fails it. No test gets a second try.
+//!
+//! Every test command selects the whole workspace, so all of them share one build.
 
-use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
-use std::time::Instant;
+use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
-use crate::{cargo_command, root, succeed, tidy, upstream};
+use crate::cargo::{self, count_tests};
+use crate::report::{Report, Tally};
+use crate::{install, root, succeed, tidy, upstream};
 
-/// The seed of property tests. It is fixed unless set, so that failures are due to the change under
-/// test. Use new seeds in manual runs.
-const PROPTEST_SEED: &str = "PROPTEST_RNG_SEED";
+/// One step of a tier.
+struct Stage {
+    name: &'static str,
+    summary: &'static str,
+    run: fn(&mut Tally) -> Result<()>,
+}
 
-/// The cargo arguments of every test stage. All select the whole workspace: another selection asks
-/// for other features of the dependencies, and builds them again.
-const TESTS: [&str; 2] = ["test", "--workspace"];
+const fn stage(
+    name: &'static str,
+    summary: &'static str,
+    run: fn(&mut Tally) -> Result<()>,
+) -> Stage {
+    Stage { name, summary, run }
+}
 
-/// Maximum failed integration tests that are retried. More indicate a real failure.
-const FAILED_MAX: usize = 5;
+const FIRST_TIER: &[Stage] = &[
+    stage("format", "rustfmt", |_| cargo::run("fmt --all --check")),
+    stage("tidy", "layers, features, file lengths, unsafe code", |_| tidy::run()),
+    stage("lints", "clippy", |_| lint("--workspace")),
+    stage("build", "the server and all test programs", build),
+    stage("unit", "unit and property tests", unit),
+    stage("server", "the whole server and the kit, beside Debian's Redis", server),
+];
 
-/// Runs all stages.
-pub(crate) fn run() -> Result<()> {
-    stage("format", || cargo(&["fmt", "--all", "--check"]))?;
-    stage("tidy", tidy::run)?;
-    stage("clippy", clippy)?;
-    stage("documentation", || {
-        let mut doc = cargo_command();
-        doc.args(["doc", "--workspace", "--no-deps", "--quiet"]).env("RUSTDOCFLAGS", "-D warnings");
-        succeed(doc.current_dir(root()))
-    })?;
-    // Build the server but not the examples, which are slow to link. Clippy has checked them.
-    stage("building the tests", || {
-        cargo(&[&TESTS[..], &["--tests", "--no-run", "--quiet"]].concat())
-    })?;
-    stage("unit and property tests", unit_tests)?;
-    stage("examples in the documentation", || {
-        cargo(&[&TESTS[..], &["--doc", "--quiet"]].concat())
-    })?;
-    stage("miri", || miri(UNSAFE_PARTS))?;
-    stage("dependencies", deny)?;
-    stage("tests of the whole server", whole_server)?;
-    stage("default user off", || without_default_user(INTERNAL_CLIENTS))?;
-    stage("upstream suite", || upstream::run(&[]))?;
-    // The feature replaces the synchronization primitives, so these crates are rebuilt.
-    stage("interleavings", || shuttle(&["base", "keyspace"]))?;
-    println!("all checks passed");
+const SECOND_TIER: &[Stage] = &[
+    stage("peers", "the stage `server`, with Valkey and Redis 8 as well", peers),
+    stage("docs", "rustdoc, and the examples in the documentation", docs),
+    stage("dependencies", "licences and sources, by cargo-deny", dependencies),
+    stage("no-default-user", "files and links with the default user off", no_default_user),
+    stage("buckets", "backups in S3, on a server with `object-stores`", buckets),
+    stage("databases", "the kit with SQLite, PostgreSQL and axum", databases),
+    stage("miri", "the unsafe code under Miri", |tally| miri(UNSAFE_PARTS, tally)),
+    stage("interleavings", "locks and queues under shuttle", interleavings),
+];
+
+/// Runs the first tier.
+pub(crate) fn first_tier() -> Result<()> {
+    run(&Vec::from_iter(FIRST_TIER.iter().map(|stage| stage.name)))
+}
+
+/// Runs both tiers. The stage `peers` runs all tests of `server`, and so replaces it.
+pub(crate) fn both_tiers() -> Result<()> {
+    named(&Vec::from_iter(all_names().filter(|name| *name != "server")))
+}
+
+/// Runs the named stages. Installs what they need if one belongs to the second tier.
+pub(crate) fn named(names: &[&str]) -> Result<()> {
+    for name in names {
+        let known = all_names().find(|known| known == name);
+        known.with_context(|| format!("no stage {name:?}: `cargo xtask ci --list` names them"))?;
+    }
+    if !names.iter().all(|name| FIRST_TIER.iter().any(|stage| stage.name == *name)) {
+        install::both_tiers()?;
+    }
+    run(names)
+}
+
+/// Prints the stages.
+pub(crate) fn list() -> Result<()> {
+    for (tier, stages) in [("first tier", FIRST_TIER), ("second tier", SECOND_TIER)] {
+        println!("{tier}");
+        stages.iter().for_each(|stage| println!("  {:<16} {}", stage.name, stage.summary));
+    }
+    upstream::PARTS.iter().for_each(|part| println!("  {:<16} {}", part.name, part.summary()));
     Ok(())
 }
 
-/// Runs the pre-commit checks: all that need no server.
-pub(crate) fn check() -> Result<()> {
-    stage("format", || cargo(&["fmt", "--all", "--check"]))?;
-    stage("tidy", tidy::run)?;
-    stage("clippy", clippy)?;
-    stage("unit and property tests", unit_tests)
+fn all_names() -> impl Iterator<Item = &'static str> {
+    let ours = FIRST_TIER.iter().chain(SECOND_TIER).map(|stage| stage.name);
+    ours.chain(upstream::PARTS.iter().map(|part| part.name))
 }
 
-/// Runs the tests whose names contain any of `names`, in all crates. The server is built first.
+/// Runs stages in order. A failure does not stop the later ones, unless nothing could be built.
+fn run(names: &[&str]) -> Result<()> {
+    let mut report = Report::default();
+    let mut not_run = Vec::from_iter(all_names());
+    for name in names {
+        let has_passed = report.stage(name, |tally| {
+            match FIRST_TIER.iter().chain(SECOND_TIER).find(|stage| stage.name == *name) {
+                Some(stage) => (stage.run)(tally),
+                None => upstream::Part::named(name)?.run(&[], tally),
+            }
+        });
+        not_run.retain(|other| other != name && (*name, *other) != ("peers", "server"));
+        if !has_passed && *name == "build" {
+            break;
+        }
+    }
+    report.finish(&not_run)
+}
+
+/// Builds the server, and runs the conformance tests whose names contain any of `names`.
 pub(crate) fn test(names: &[&str]) -> Result<()> {
-    cargo(&[&TESTS[..], &["--tests", "--quiet", "--"], names].concat())
-}
-
-/// Runs long randomized tests with fresh seeds, and checks that need a separate build. Intended for
-/// nightly runs and after related changes.
-pub(crate) fn soak() -> Result<()> {
-    stage("miri", || miri(SAFE_PARTS))?;
-    stage("interleavings", || shuttle(&["base", "keyspace", "engine"]))?;
-    stage("random tests", || {
-        let mut tests = cargo_command();
-        tests.args(TESTS).args(["--lib", "--test", "cluster", "--test", "corpus", "--quiet"]);
-        tests.args(["--test", "sentinel"]).env("OCHRE_KIT_SEEDS", "1000");
-        tests.env("PROPTEST_CASES", "20000").env("OCHRE_SIM_SEEDS", "10000");
-        tests.env("OCHRE_SIM_NODES", "1000");
-        succeed(tests.current_dir(root()))
-    })?;
-    stage("random comparison with the peers", || {
-        let mut tests = cargo_command();
-        tests.args(TESTS).args(["--test", "it", "--quiet", "--", "differential::"]);
-        tests.env("OCHRE_SEED", "random").env("OCHRE_COMMANDS", "100000");
-        succeed(tests.current_dir(root()))
-    })?;
-    stage("default user off", || without_default_user(&[]))?;
-    stage("fuzzing", || crate::fuzz::run(&[]))
-}
-
-/// Conformance modules in which the server runs commands without a client: from files and links.
-const INTERNAL_CLIENTS: &[&str] = &["function::", "persistence::", "recovery::", "replica_roles::"];
-
-/// Runs conformance tests again with the default user disabled. An empty `names` selects all tests.
-fn without_default_user(names: &[&str]) -> Result<()> {
-    let mut tests = cargo_command();
-    tests.args(TESTS).args(["--test", "it", "--quiet", "--"]).args(names);
-    succeed(tests.env("OCHRE_DEFAULT_USER", "off").current_dir(root()))
-}
-
-fn clippy() -> Result<()> {
-    cargo(&["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"])
-}
-
-fn unit_tests() -> Result<()> {
-    let mut tests = cargo_command();
-    if std::env::var_os(PROPTEST_SEED).is_none() {
-        tests.env(PROPTEST_SEED, "1");
-    }
-    succeed(tests.args(TESTS).args(["--lib", "--bins", "--quiet"]).current_dir(root()))
-}
-
-/// Runs the crates' tests under a scheduler that tries many interleavings of their threads.
-fn shuttle(crates: &[&str]) -> Result<()> {
-    let features: Vec<String> = crates.iter().map(|name| format!("ochre-{name}/shuttle")).collect();
-    let mut tests = cargo_command();
-    tests.arg("test");
-    for name in crates {
-        tests.arg("-p").arg(format!("ochre-{name}"));
-    }
-    tests.args(["--features", &features.join(","), "--test", "shuttle", "--quiet"]);
-    succeed(tests.current_dir(root()))
-}
-
-/// Runs the integration tests. A failed test is retried alone, since load can cause timeouts. Tests
-/// that pass on the retry are listed.
-fn whole_server() -> Result<()> {
-    let tests = [&TESTS[..], &["--no-fail-fast", "--test", "*", "--"]].concat();
-    let mut first = cargo_command();
-    first.args(&tests).args(["--test-threads", "3"]).current_dir(root()).stdout(Stdio::piped());
-    let mut first = first.spawn()?;
-    let mut failed = Vec::new();
-    for line in BufReader::new(first.stdout.take().context("no output")?).lines() {
-        let line = line?;
-        println!("{line}");
-        let name = line.strip_prefix("test ").and_then(|rest| rest.strip_suffix(" ... FAILED"));
-        failed.extend(name.map(str::to_owned));
-    }
-    if first.wait()?.success() {
-        return Ok(());
-    }
-    ensure!((1..=FAILED_MAX).contains(&failed.len()), "{} tests failed", failed.len());
-    println!("once more: {}", failed.join(", "));
-    let names: Vec<&str> = failed.iter().map(String::as_str).collect();
-    cargo(&[&tests[..], &["--test-threads", "1", "--exact"], &names].concat())?;
-    println!("passed the second time only: {}", failed.join(", "));
-    Ok(())
+    let mut report = Report::default();
+    report.stage("test", |tally| count_tests(&mut conformance(names)?, tally));
+    report.finish(&[])
 }
 
 /// Formats, and applies what clippy can fix.
 pub(crate) fn fix() -> Result<()> {
-    cargo(&["clippy", "--workspace", "--all-targets", "--fix", "--allow-dirty", "--quiet"])?;
-    cargo(&["fmt", "--all"])
+    cargo::run("clippy --workspace --all-targets --fix --allow-dirty --quiet")?;
+    cargo::run("fmt --all")
 }
 
-fn stage(name: &str, run: impl FnOnce() -> Result<()>) -> Result<()> {
-    println!("== {name}");
-    #[expect(clippy::disallowed_methods, reason = "a stage's time is printed, nothing hangs on it")]
-    let start = Instant::now();
-    let result = run();
-    println!("== {name}: {:.0} s", start.elapsed().as_secs_f64());
-    result
+/// Runs long randomized tests with fresh seeds. Intended for nightly runs and after related changes.
+pub(crate) fn soak() -> Result<()> {
+    install::both_tiers()?;
+    let mut report = Report::default();
+    report.stage("miri", |tally| miri(SAFE_PARTS, tally));
+    report.stage("random tests", |tally| {
+        let mut tests = cargo::command("test --workspace --lib --quiet");
+        tests.args(["--test", "cluster", "--test", "corpus", "--test", "sentinel"]);
+        let seed = std::time::UNIX_EPOCH.elapsed()?.as_secs().to_string();
+        println!("PROPTEST_RNG_SEED={seed}");
+        tests.env("PROPTEST_RNG_SEED", seed).env("PROPTEST_CASES", "20000");
+        tests.env("OCHRE_KIT_SEEDS", "1000").env("OCHRE_SIM_SEEDS", "10000");
+        count_tests(tests.env("OCHRE_SIM_NODES", "1000"), tally)
+    });
+    report.stage("random commands", |tally| {
+        let mut tests = conformance(&["differential::"])?;
+        tests.env("OCHRE_SEED", "random").env("OCHRE_COMMANDS", "100000");
+        count_tests(tests.env("OCHRE_TIER", "full"), tally)
+    });
+    report.stage("no-default-user", |tally| {
+        count_tests(conformance(&[])?.env("OCHRE_DEFAULT_USER", "off"), tally)
+    });
+    report.stage("fuzzing", |_| crate::fuzz::run(&[]));
+    report.finish(&[])
 }
 
-fn cargo(args: &[&str]) -> Result<()> {
-    succeed(cargo_command().args(args).current_dir(root()))
+/// Tests of the whole server that run at a time. Most of a test's time is waiting.
+const TEST_THREADS: &str = "--test-threads=4";
+
+/// Builds the server. Returns the command for the conformance tests that match `names`, or for all.
+fn conformance(names: &[&str]) -> Result<Command> {
+    cargo::build_server()?;
+    let mut tests = cargo::command("test --workspace --test conformance --");
+    tests.arg(TEST_THREADS).args(names);
+    Ok(tests)
+}
+
+fn lint(selection: &str) -> Result<()> {
+    cargo::run(&format!("clippy {selection} --all-targets --quiet -- -D warnings"))
+}
+
+/// Leaves out the examples, which are slow to link. Clippy has checked them.
+fn build(_: &mut Tally) -> Result<()> {
+    cargo::run("test --workspace --tests --no-run --quiet")
+}
+
+fn unit(tally: &mut Tally) -> Result<()> {
+    let mut tests = cargo::command("test --workspace --lib --bins --no-fail-fast --quiet");
+    count_tests(tests.env("OCHRE_TIER", "first"), tally)
+}
+
+fn server(tally: &mut Tally) -> Result<()> {
+    count_tests(integration_tests().env("OCHRE_TIER", "first"), tally)
+}
+
+/// The bucket tests need another server, and have a stage of their own.
+fn peers(tally: &mut Tally) -> Result<()> {
+    count_tests(integration_tests().args(["--skip", BUCKETS]).env("OCHRE_TIER", "full"), tally)
+}
+
+fn integration_tests() -> Command {
+    let mut tests = cargo::command("test --workspace --test * --no-fail-fast --");
+    tests.arg(TEST_THREADS);
+    tests
+}
+
+fn docs(tally: &mut Tally) -> Result<()> {
+    succeed(
+        cargo::command("doc --workspace --no-deps --quiet").env("RUSTDOCFLAGS", "-D warnings"),
+    )?;
+    count_tests(&mut cargo::command("test --workspace --doc --quiet"), tally)
+}
+
+fn dependencies(_: &mut Tally) -> Result<()> {
+    let mut deny = Command::new(install::peers_bin()?.join("cargo-deny"));
+    deny.args(["--all-features", "--log-level", "error", "check", "bans", "licenses", "sources"]);
+    succeed(deny.current_dir(root()))
+}
+
+/// Runs the tests in which the server runs commands without a client: from files and links.
+fn no_default_user(tally: &mut Tally) -> Result<()> {
+    let mut tests = conformance(&["scripts::function", "persistence::", "replication::roles"])?;
+    tests.args(["--skip", BUCKETS]).env("OCHRE_TIER", "full");
+    count_tests(tests.env("OCHRE_DEFAULT_USER", "off"), tally)
+}
+
+/// The conformance module that needs a server with the feature `object-stores`.
+const BUCKETS: &str = "persistence::buckets::";
+
+fn buckets(tally: &mut Tally) -> Result<()> {
+    lint("-p ochre-backup -p ochre-server --features object-stores,in-process")?;
+    // The next build of the usual server replaces this binary, so the tests get a copy.
+    cargo::run("build -p ochre-server --features object-stores --quiet")?;
+    let server = cargo::target_dir().join("debug/ochre-server-object-stores");
+    std::fs::copy(server.with_file_name("ochre-server"), &server)?;
+    let mut tests = conformance(&[BUCKETS])?;
+    tests.env("OCHRE_SERVER", server).env("OCHRE_TEST_BUCKETS", "1");
+    count_tests(tests.env("OCHRE_TIER", "full"), tally)
+}
+
+fn databases(tally: &mut Tally) -> Result<()> {
+    const SELECTION: &str = "-p ochre-kit-integrations --features databases";
+    lint(SELECTION)?;
+    let mut tests = cargo::command(&format!("test {SELECTION} --tests"));
+    count_tests(tests.env("OCHRE_TIER", "full"), tally)
+}
+
+/// The feature `shuttle` replaces the synchronization primitives, so these crates are built again.
+fn interleavings(tally: &mut Tally) -> Result<()> {
+    let mut tests = cargo::command("test --test shuttle --no-fail-fast");
+    for name in ["ochre-base", "ochre-keyspace", "ochre-engine"] {
+        tests.args(["-p", name, "--features", &format!("{name}/shuttle")]);
+    }
+    count_tests(&mut tests, tally)
 }
 
 /// Modules that hold unsafe code, by crate.
@@ -172,7 +243,7 @@ const UNSAFE_PARTS: &[(&str, &[&str])] = &[
 const SAFE_PARTS: &[(&str, &[&str])] = &[("ochre-types", &["arena::", "table::"])];
 
 /// Runs the tests of some modules under Miri.
-fn miri(parts: &[(&str, &[&str])]) -> Result<()> {
+fn miri(parts: &[(&str, &[&str])], tally: &mut Tally) -> Result<()> {
     parts.iter().try_for_each(|(package, modules)| {
         let mut command = Command::new("cargo");
         command
@@ -181,16 +252,6 @@ fn miri(parts: &[(&str, &[&str])]) -> Result<()> {
             .env_remove("CARGO")
             .env_remove("RUSTUP_TOOLCHAIN")
             .env("MIRIFLAGS", "-Zmiri-strict-provenance");
-        succeed(command.current_dir(root()))
+        count_tests(command.current_dir(root()), tally)
     })
-}
-
-/// Checks the dependencies' licences, advisories and sources, if cargo-deny is installed.
-fn deny() -> Result<()> {
-    let installed = Command::new("cargo-deny").arg("--version").output().is_ok();
-    if !installed {
-        println!("cargo-deny is not installed: dependencies were not checked");
-        return Ok(());
-    }
-    cargo(&["deny", "check", "bans", "licenses", "sources"])
 }

@@ -1,63 +1,162 @@
-//! Installs missing test dependencies by package name.
+//! Installs what the tests need, by package name. Prints nothing if everything is present.
+//!
+//! The first tier needs Debian's packages alone. The second tier's peers and tools go into
+//! `PEERS_DIR`, by default `~/.cache/peers`: each into a directory of its own, with a link in `bin`.
 
-use std::process::{Command, Stdio};
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
-/// Programs that the tests run, with the Debian packages that provide them.
-const PROGRAMS: &[(&str, &str)] = &[
+use crate::debian::Apt;
+use crate::output_of;
+
+/// Programs that the first tier runs, with the Debian packages that provide them.
+const FIRST_TIER: &[(&str, &str)] = &[
     ("redis-server", "redis-server"),
     ("redis-sentinel", "redis-sentinel"),
     ("redis-cli", "redis-tools"),
-    ("pg_lsclusters", "postgresql"),
     ("python3", "python3"),
     ("node", "nodejs"),
     ("npm", "npm"),
-    ("tclsh", "tcl"),
     ("cc", "gcc"),
     ("c++", "g++"),
     ("make", "make"),
 ];
 
-/// Installs missing packages. Prints nothing if all are present.
-pub(crate) fn run() -> Result<()> {
-    let mut missing: Vec<&str> = PROGRAMS
-        .iter()
-        .filter(|(program, _)| !is_there(program))
-        .map(|(_, package)| *package)
-        .collect();
-    if !has_venv() {
+/// Programs that only the second tier runs, with their Debian packages.
+const SECOND_TIER: &[(&str, &str)] = &[("pg_lsclusters", "postgresql"), ("tclsh", "tcl")];
+
+/// A peer's programs, without the `redis-` or `valkey-` prefix.
+pub(crate) const TOOLS: &[&str] =
+    &["server", "sentinel", "cli", "benchmark", "check-aof", "check-rdb"];
+
+/// Peers from conda-forge: the prefix of their links in `bin`, the family, and the version.
+const CONDA_PEERS: &[(&str, &str, &str)] = &[
+    ("valkey", "valkey", "9.1.0"),
+    ("redis62", "redis", "6.2.6"),
+    ("redis72", "redis", "7.2.11"),
+    ("redis88", "redis", "8.8.0"),
+];
+
+/// Installs what the first tier needs.
+pub(crate) fn first_tier() -> Result<()> {
+    let mut missing = missing_packages(FIRST_TIER);
+    if output_of(Command::new("python3").args(["-c", "import venv, ensurepip"])).is_err() {
         missing.push("python3-venv");
     }
-    if !missing.is_empty() {
-        println!("installing {}", missing.join(" "));
-        run_quietly(Command::new("apt-get").args(["update", "-qq"]))?;
-        let mut install = Command::new("apt-get");
-        install.args(["install", "-y", "-qq", "--no-install-recommends"]).args(&missing);
-        run_quietly(install.env("DEBIAN_FRONTEND", "noninteractive"))?;
+    debian_packages(&missing)
+}
+
+/// Installs what both tiers need.
+pub(crate) fn both_tiers() -> Result<()> {
+    first_tier()?;
+    debian_packages(&missing_packages(SECOND_TIER))?;
+    fs::create_dir_all(peers_bin()?)?;
+    for (prefix, family, version) in CONDA_PEERS {
+        let links =
+            TOOLS.iter().map(|tool| (format!("{prefix}-{tool}"), format!("{family}-{tool}")));
+        conda_package(&format!("{family}-server={version}"), links)?;
     }
-    // Miri checks the modules that may hold unsafe code; it comes with the nightly toolchain.
-    let mut miri = Command::new("rustup");
-    miri.args(["component", "add", "--toolchain", "nightly", "miri", "rust-src"]);
-    run_quietly(&mut miri)
-}
-
-fn is_there(program: &str) -> bool {
-    let paths = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&paths).any(|folder| folder.join(program).is_file())
-}
-
-fn has_venv() -> bool {
-    Command::new("python3")
-        .args(["-c", "import venv, ensurepip"])
-        .stderr(Stdio::null())
-        .status()
-        .is_ok_and(|status| status.success())
-}
-
-fn run_quietly(command: &mut Command) -> Result<()> {
-    let output = command.output()?;
-    let text = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{command:?} failed: {text}");
+    conda_package("cargo-deny", [("cargo-deny".to_owned(), "cargo-deny".to_owned())])?;
+    redis_8_0()?;
+    let miri = ["component", "add", "--toolchain", "nightly", "miri", "rust-src"];
+    output_of(Command::new("rustup").args(miri)).context("Miri needs a nightly toolchain")?;
     Ok(())
+}
+
+/// The directory with links to the programs of the second tier.
+pub(crate) fn peers_bin() -> Result<PathBuf> {
+    let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache/peers"));
+    let peers = std::env::var_os("PEERS_DIR").map(PathBuf::from).or_else(home);
+    Ok(peers.context("neither PEERS_DIR nor HOME is set")?.join("bin"))
+}
+
+/// Finds a program in PATH.
+pub(crate) fn in_path(program: &str) -> Option<PathBuf> {
+    let paths = std::env::var_os("PATH")?;
+    std::env::split_paths(&paths).map(|folder| folder.join(program)).find(|path| path.is_file())
+}
+
+fn missing_packages(programs: &[(&str, &'static str)]) -> Vec<&'static str> {
+    let missing = programs.iter().filter(|(program, _)| in_path(program).is_none());
+    missing.map(|(_, package)| *package).collect()
+}
+
+fn debian_packages(packages: &[&str]) -> Result<()> {
+    if !packages.is_empty() {
+        println!("installing {}", packages.join(" "));
+        output_of(Command::new("apt-get").args(["update", "-qq"]))?;
+        let mut install = Command::new("apt-get");
+        install.args(["install", "-y", "-qq", "--no-install-recommends"]).args(packages);
+        output_of(install.env("DEBIAN_FRONTEND", "noninteractive"))?;
+    }
+    Ok(())
+}
+
+/// Installs a package of conda-forge unless all `links` exist. A link is its name and its program.
+fn conda_package(package: &str, links: impl IntoIterator<Item = (String, String)>) -> Result<()> {
+    let bin = peers_bin()?;
+    let missing = Vec::from_iter(links.into_iter().filter(|(link, _)| !bin.join(link).exists()));
+    if missing.is_empty() {
+        return Ok(());
+    }
+    ensure!(
+        in_path("micromamba").is_some(),
+        "{package} comes from conda-forge: install micromamba"
+    );
+    println!("installing {package}");
+    let prefix = bin.with_file_name(package.replace('=', "-"));
+    let mut create = Command::new("micromamba");
+    output_of(
+        create.args(["create", "-y", "-q", "-c", "conda-forge", package, "-p"]).arg(&prefix),
+    )?;
+    for (link, program) in missing {
+        let link = bin.join(link);
+        if link.is_symlink() {
+            fs::remove_file(&link)?;
+        }
+        symlink(prefix.join("bin").join(program), link)?;
+    }
+    Ok(())
+}
+
+/// Installs Redis 8.0 as `redis8-*`. conda-forge lacks it, so it comes from Debian 13, and runs
+/// with the C library of that release.
+fn redis_8_0() -> Result<()> {
+    let bin = peers_bin()?;
+    if TOOLS.iter().all(|tool| bin.join(format!("redis8-{tool}")).exists()) {
+        return Ok(());
+    }
+    println!("installing Redis 8.0");
+    let tree = bin.with_file_name("redis-server-8.0");
+    let downloads = tree.join("apt");
+    let apt = Apt::new(&downloads, "deb", "trixie")?;
+    for file in apt.get(&["install", "-y", "--download-only", "redis-tools", "libc6"])? {
+        if file.extension().is_some_and(|extension| extension == "deb") {
+            output_of(Command::new("dpkg").arg("-x").arg(file).arg(&tree))?;
+        }
+    }
+    fs::remove_dir_all(downloads)?;
+    let libraries = tree.join(format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH));
+    let is_loader = |path: &PathBuf| path.to_string_lossy().contains("/ld-linux");
+    let loader = fs::read_dir(&libraries)?.flatten().map(|entry| entry.path()).find(is_loader);
+    let loader = loader.context("Debian's libc6 has no dynamic loader")?;
+    for tool in TOOLS {
+        // The server, the sentinel and the checking tools are one program with four names.
+        let program = if matches!(*tool, "cli" | "benchmark") { tool } else { "check-rdb" };
+        let program = tree.join(format!("usr/bin/redis-{program}"));
+        let line =
+            format!("{loader:?} --library-path {libraries:?} --argv0 redis-{tool} {program:?}");
+        write_wrapper(&bin.join(format!("redis8-{tool}")), &format!("{line} \"$@\""))?;
+    }
+    Ok(())
+}
+
+/// Writes a shell script that runs `line` in its own place.
+pub(crate) fn write_wrapper(path: &Path, line: &str) -> Result<()> {
+    fs::write(path, format!("#!/bin/sh\nexec {line}\n"))?;
+    Ok(fs::set_permissions(path, fs::Permissions::from_mode(0o755))?)
 }

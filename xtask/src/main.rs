@@ -1,28 +1,31 @@
 //! The project's own tasks. `cargo xtask ci` is the only gate and never writes; `cargo xtask fix` does.
 
+mod cargo;
 mod ci;
+mod debian;
 mod dist;
 mod fuzz;
 mod install;
+mod report;
 mod tidy;
 mod upstream;
 
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, ensure};
 
 const USAGE: &str = "\
-cargo xtask check             format, tidy, clippy and unit tests: before each commit
-cargo xtask test NAME..       tests whose names contain these words; builds the server that they need
-cargo xtask ci [--install]    check everything; --install first installs what the tests need
+cargo xtask check             format, tidy, lints and unit tests: before each commit
+cargo xtask test NAME..       tests of the whole server whose names contain these words; builds the server first
+cargo xtask ci [--install]    the first tier; --install first installs the Debian packages that it needs
+cargo xtask ci --full         both tiers; installs what they need, and skips nothing for lack of a peer or a tool
+cargo xtask ci STAGE..        the named stages alone; --list names them
+cargo xtask install           install the peers and the tools of both tiers
+cargo xtask upstream STAGE UNIT..  single units of a peer's own suite, such as: redis-drop-in unit/wait
 cargo xtask soak              long random runs, for a night
 cargo xtask fix               format, and apply what clippy can fix
-cargo xtask tidy              crate edges, file lengths, head comments, where unsafe may live
-cargo xtask upstream [--suite valkey-9.1] [--drop-in] [unit..]  Redis 7.0.15's own test suite, or Valkey 9.1's,
-                              obtained by apt, against target/debug/ochre-server; --drop-in: in place of its own
-                              servers; --sentinel, --cluster: its tests of these, with our servers
+cargo xtask tidy              layers, features, file lengths, head comments, where unsafe may live
 cargo xtask fuzz [SECONDS [TARGET..]]  libFuzzer on the targets of fuzz/, each for so long; needs a nightly compiler
 cargo xtask dist              the fastest server, in target/dist: built, taught by redis-benchmark, built again
 cargo xtask codegen           write the documents that come from tables; tests check that they are up to date
@@ -32,17 +35,21 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = args.iter().map(String::as_str).collect();
     let result = match words[..] {
-        ["ci"] => ci::run(),
-        ["check"] => ci::check(),
-        ["test", ref names @ ..] => ci::test(names),
-        ["soak"] => ci::soak(),
+        ["ci"] => ci::first_tier(),
         ["ci", "--install"] => {
-            IS_FRESH.store(true, Ordering::Relaxed);
-            install::run().and_then(|()| ci::run())
+            cargo::disable_incremental_builds();
+            install::first_tier().and_then(|()| ci::first_tier())
         }
+        ["ci", "--full"] => ci::both_tiers(),
+        ["ci", "--list"] => ci::list(),
+        ["ci", ref stages @ ..] => ci::named(stages),
+        ["check"] => ci::named(&["format", "tidy", "lints", "unit"]),
+        ["test", ref names @ ..] => ci::test(names),
+        ["install"] => install::both_tiers(),
+        ["upstream", stage, ref units @ ..] => upstream::run_named(stage, units),
+        ["soak"] => ci::soak(),
         ["fix"] => ci::fix(),
         ["tidy"] => tidy::run(),
-        ["upstream", ref units @ ..] => upstream::run(units),
         ["fuzz", ref words @ ..] => fuzz::run(words),
         ["dist"] => dist::run(),
         ["codegen"] => codegen(),
@@ -53,6 +60,7 @@ fn main() -> ExitCode {
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
+        Err(error) if error.is::<report::Failed>() => ExitCode::FAILURE,
         Err(error) => {
             eprintln!("xtask: {error:#}");
             ExitCode::FAILURE
@@ -62,22 +70,8 @@ fn main() -> ExitCode {
 
 /// Regenerates docs/configuration.md and COMPAT.md by running their tests in update mode.
 fn codegen() -> Result<()> {
-    let mut tests = cargo_command();
-    tests.args(["test", "-p", "ochre-config", "-p", "ochre-engine", "--quiet"]);
-    tests.args(["--test", "documentation"]);
-    succeed(tests.env("OCHRE_UPDATE_DOCS", "1").current_dir(root()))
-}
-
-/// Whether this is a fresh machine, on which incremental build data is not written.
-static IS_FRESH: AtomicBool = AtomicBool::new(false);
-
-/// Creates a command for the same cargo that runs this program.
-fn cargo_command() -> Command {
-    let mut cargo = Command::new(env!("CARGO"));
-    if IS_FRESH.load(Ordering::Relaxed) {
-        cargo.env("CARGO_INCREMENTAL", "0");
-    }
-    cargo
+    let mut tests = cargo::command("test --workspace --test documentation --quiet");
+    succeed(tests.env("OCHRE_UPDATE_DOCS", "1"))
 }
 
 /// Runs a command and fails unless it exits successfully.
@@ -85,6 +79,14 @@ fn succeed(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| format!("{command:?}"))?;
     ensure!(status.success(), "{command:?} failed");
     Ok(())
+}
+
+/// Runs a command and returns its standard output. Its standard error is shown only if it fails.
+fn output_of(command: &mut Command) -> Result<String> {
+    let output = command.output().with_context(|| format!("{command:?}"))?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{command:?} failed: {errors}");
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// The checkout's directory.

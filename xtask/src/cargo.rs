@@ -1,0 +1,81 @@
+//! Runs cargo, and counts the results of the tests that it runs.
+
+use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::{Context, Result, ensure};
+
+use crate::report::Tally;
+use crate::{root, succeed};
+
+static IS_INCREMENTAL: AtomicBool = AtomicBool::new(true);
+
+/// Stops cargo from writing incremental build data, which a machine that builds once never reads.
+pub(crate) fn disable_incremental_builds() {
+    IS_INCREMENTAL.store(false, Ordering::Relaxed);
+}
+
+/// A command for the cargo that runs this program, in the checkout. `words` are split at blanks.
+pub(crate) fn command(words: &str) -> Command {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(words.split_whitespace()).current_dir(root());
+    if !IS_INCREMENTAL.load(Ordering::Relaxed) {
+        cargo.env("CARGO_INCREMENTAL", "0");
+    }
+    // `cargo run` gave these to xtask. Build scripts that watch them would run again.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            cargo.env_remove(name);
+        }
+    }
+    cargo
+}
+
+/// Runs cargo and fails unless it succeeds.
+pub(crate) fn run(words: &str) -> Result<()> {
+    succeed(&mut command(words))
+}
+
+/// The directory that cargo builds in.
+pub(crate) fn target_dir() -> PathBuf {
+    root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
+}
+
+/// Builds `ochre-server` and the conformance tests. Selecting the test gives the dependencies the
+/// features that they have in all other tests, so nothing is compiled twice.
+pub(crate) fn build_server() -> Result<()> {
+    run("build --workspace --bin ochre-server --test conformance --quiet")
+}
+
+/// Runs a `cargo test` command, shows its output, and adds its results to `tally`.
+///
+/// A test that recorded a skip (see `ochre_testkit::skip`) counts as skipped, not as passed.
+/// Fails if a test fails, or if none ran.
+pub(crate) fn count_tests(tests: &mut Command, tally: &mut Tally) -> Result<()> {
+    let skip_log = std::env::temp_dir().join(format!("ochre-skips-{}", std::process::id()));
+    std::fs::write(&skip_log, "")?;
+    // Property tests get a fixed seed, so that a failure is due to the change under test.
+    if std::env::var_os("PROPTEST_RNG_SEED").is_none()
+        && !tests.get_envs().any(|(name, _)| name == "PROPTEST_RNG_SEED")
+    {
+        tests.env("PROPTEST_RNG_SEED", "1");
+    }
+    let mut child = tests.env("OCHRE_SKIP_LOG", &skip_log).stdout(Stdio::piped()).spawn()?;
+    let mut counted = Tally::default();
+    for line in BufReader::new(child.stdout.take().context("no output")?).split(b'\n') {
+        let line = String::from_utf8_lossy(&line?).into_owned();
+        println!("{line}");
+        counted.read_test_output(&line);
+    }
+    let status = child.wait()?;
+    let ran = counted.passed + counted.failed.len();
+    counted.read_skip_log(&std::fs::read_to_string(&skip_log)?);
+    std::fs::remove_file(&skip_log)?;
+    tally.add(counted);
+    ensure!(status.success(), "{tests:?} failed");
+    ensure!(ran > 0, "{tests:?} ran no test");
+    Ok(())
+}

@@ -1,0 +1,166 @@
+//! The last lines of a run: each stage's time, and the tests that passed, failed and were skipped.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Instant;
+
+use anyhow::Result;
+
+/// The results of some tests. Each test is counted once: as passed, failed or skipped.
+#[derive(Debug, Default)]
+pub(crate) struct Tally {
+    pub(crate) passed: usize,
+    /// Names of the failed tests.
+    pub(crate) failed: Vec<String>,
+    /// Numbers of tests that were left out in whole or in part, by reason.
+    pub(crate) skipped: BTreeMap<String, usize>,
+}
+
+impl Tally {
+    /// Counts `tests` as skipped for `reason`.
+    pub(crate) fn skip(&mut self, reason: &str, tests: usize) {
+        if tests > 0 {
+            *self.skipped.entry(reason.to_owned()).or_default() += tests;
+        }
+    }
+
+    /// Adds the results of other tests.
+    pub(crate) fn add(&mut self, other: Self) {
+        self.passed += other.passed;
+        self.failed.extend(other.failed);
+        other.skipped.iter().for_each(|(reason, tests)| self.skip(reason, *tests));
+    }
+
+    /// Counts one line of the output of `cargo test`.
+    pub(crate) fn read_test_output(&mut self, line: &str) {
+        if let Some(counts) = line.strip_prefix("test result: ") {
+            let count = |kind| {
+                let number = counts.split(';').find_map(|part| part.strip_suffix(kind));
+                number.and_then(|text| text.split_whitespace().last()?.parse().ok()).unwrap_or(0)
+            };
+            self.passed += count(" passed");
+            self.skip("marked as ignored", count(" ignored"));
+        } else if let Some(name) = line.strip_suffix(" --- FAILED") {
+            self.failed.push(name.to_owned());
+        } else if let Some(name) = line.strip_suffix(" ... FAILED") {
+            self.failed.push(name.trim_start_matches("test ").to_owned());
+        }
+    }
+
+    /// Moves the tests of a skip log from the passed to the skipped ones. A test with several
+    /// reasons is counted once, under all of them together.
+    pub(crate) fn read_skip_log(&mut self, log: &str) {
+        let mut reasons = BTreeMap::<&str, BTreeSet<&str>>::new();
+        for (test, reason) in log.lines().filter_map(|line| line.split_once('\t')) {
+            reasons.entry(test).or_default().insert(reason);
+        }
+        reasons.retain(|test, _| !self.failed.iter().any(|failed| failed == test));
+        for reasons in reasons.into_values() {
+            self.passed = self.passed.saturating_sub(1);
+            self.skip(&Vec::from_iter(reasons).join("; "), 1);
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.passed == 0 && self.failed.is_empty() && self.skipped.is_empty()
+    }
+}
+
+impl fmt::Display for Tally {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let skipped: usize = self.skipped.values().sum();
+        write!(f, "{} passed, {} failed, {skipped} skipped", self.passed, self.failed.len())
+    }
+}
+
+/// The error of a run whose report has already said what failed.
+#[derive(Debug)]
+pub(crate) struct Failed;
+
+impl fmt::Display for Failed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a stage failed")
+    }
+}
+
+/// The stages that have run.
+#[derive(Debug, Default)]
+pub(crate) struct Report {
+    /// One line per stage.
+    lines: Vec<String>,
+    total: Tally,
+    seconds: f64,
+}
+
+impl Report {
+    /// Runs a stage, and records its time and results. Returns whether it passed.
+    pub(crate) fn stage(&mut self, name: &str, run: impl FnOnce(&mut Tally) -> Result<()>) -> bool {
+        println!("== {name}");
+        #[expect(clippy::disallowed_methods, reason = "a stage's time is only printed")]
+        let start = Instant::now();
+        let mut tally = Tally::default();
+        let result = run(&mut tally);
+        let seconds = start.elapsed().as_secs_f64();
+        let counts = if tally.is_empty() { String::new() } else { tally.to_string() };
+        if let Err(error) = &result {
+            println!("{name}: {error:#}");
+            // A stage that fails without a failed test must still show in the total.
+            if tally.failed.is_empty() {
+                tally.failed.push(format!("{error:#}"));
+            }
+        }
+        let has_passed = tally.failed.is_empty();
+        let verdict = if has_passed { "ok" } else { "FAILED" };
+        self.lines.push(format!("{name:<16} {seconds:>5.0} s  {verdict:<6} {counts}"));
+        tally.failed.iter_mut().for_each(|test| *test = format!("{name}: {test}"));
+        self.total.add(tally);
+        self.seconds += seconds;
+        has_passed
+    }
+
+    /// Prints the report. `not_run` names the stages that were left out.
+    pub(crate) fn finish(self, not_run: &[&str]) -> Result<()> {
+        println!("\n== summary");
+        self.lines.iter().for_each(|line| println!("{}", line.trim_end()));
+        println!("{:<16} {:>5.0} s", "total", self.seconds);
+        if !not_run.is_empty() {
+            println!("stages that did not run: {}", not_run.join(", "));
+        }
+        for (reason, tests) in &self.total.skipped {
+            println!("skipped {tests:>4}: {reason}");
+        }
+        self.total.failed.iter().for_each(|test| println!("failed: {test}"));
+        println!("{}", self.total);
+        if self.total.failed.is_empty() { Ok(()) } else { Err(anyhow::Error::msg(Failed)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counts_each_test_once() {
+        let mut tally = Tally::default();
+        for line in [
+            "test a::b ... FAILED",
+            "c::d --- FAILED",
+            "test result: FAILED. 10 passed; 2 failed; 1 ignored; 0 measured; 3 filtered out",
+            "test result: ok. 5 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out",
+        ] {
+            tally.read_test_output(line);
+        }
+        tally.read_skip_log("x\tno peer\nx\tno peer\ny\tno tool\ny\tno peer\na::b\tno peer\n");
+        assert_eq!(tally.to_string(), "13 passed, 2 failed, 3 skipped");
+        assert_eq!(tally.failed, ["a::b", "c::d"]);
+        assert_eq!(tally.skipped["no peer; no tool"], 1);
+    }
+
+    #[test]
+    fn a_stage_that_fails_without_a_test_fails_the_run() {
+        let mut report = Report::default();
+        assert!(report.stage("good", |_| Ok(())));
+        assert!(!report.stage("bad", |_| anyhow::bail!("no compiler")));
+        assert!(report.finish(&[]).is_err_and(|error| error.is::<Failed>()));
+    }
+}

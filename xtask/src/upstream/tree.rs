@@ -1,0 +1,210 @@
+//! A private copy of a peer's suite, with Ochre in the place of its programs, that runs one unit at
+//! a time. Several trees can run at once, also in different processes: each has its own ports.
+
+use std::fs::{self, File};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::symlink;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+
+use super::outcome::Outcome;
+use super::{Mode, Part};
+use crate::install::{TOOLS, write_wrapper};
+use crate::{cargo, succeed};
+
+/// Time limit of a unit.
+const UNIT_TIME_MAX: Duration = Duration::from_secs(900);
+/// Seconds after which `test_helper.tcl` gives up on one test.
+const TEST_SECONDS_MAX: &str = "120";
+/// Ports that trees use. A cluster bus is 10,000 higher, and still below the ephemeral ports.
+const PORTS: std::ops::Range<u16> = 11_000..20_800;
+const PORTS_PER_TREE: u16 = 700;
+
+/// The copy, which is removed on drop.
+pub(super) struct Tree<'p> {
+    part: &'p Part,
+    folder: PathBuf,
+    /// The first of the tree's ports.
+    port: u16,
+    /// Listens on `port`, which keeps other trees out of the range.
+    _reservation: TcpListener,
+    /// Tests that were disabled in the copy.
+    pub(super) disabled: usize,
+}
+
+impl<'p> Tree<'p> {
+    /// Copies the suite's `tests`, and links the programs. `server` is Ochre's binary.
+    pub(super) fn new(part: &'p Part, tests: &Path, server: &Path) -> Result<Self> {
+        let reserve = |port| Some((port, TcpListener::bind(("127.0.0.1", port)).ok()?));
+        let free = PORTS.step_by(PORTS_PER_TREE.into()).find_map(reserve);
+        let (port, _reservation) =
+            free.context("too many suites are running: no ports are free")?;
+        let folder = cargo::target_dir().join(format!("upstream/tree-{port}"));
+        if folder.exists() {
+            fs::remove_dir_all(&folder)?;
+        }
+        fs::create_dir_all(folder.join("src"))?;
+        let mut tree = Self { part, folder, port, _reservation, disabled: 0 };
+        succeed(Command::new("cp").arg("-r").arg(tests).arg(&tree.folder))?;
+        // A build may replace the binary while the suite runs.
+        let ochre = tree.folder.join("ochre-server");
+        fs::copy(server, &ochre).with_context(|| server.display().to_string())?;
+        for tool in TOOLS {
+            // Ochre selects its mode by the program's name. The clients are the peer's.
+            let is_client = matches!(*tool, "cli" | "benchmark");
+            let program = if is_client { part.suite.peers_program(tool)? } else { ochre.clone() };
+            symlink(program, tree.program(tool))?;
+        }
+        let skipped = part.skipped()?;
+        match part.mode {
+            Mode::External | Mode::DropIn => {
+                fs::write(tree.folder.join("skip.txt"), skipped.join("\n") + "\n")?;
+            }
+            Mode::Instances(directory) => tree.adapt_instances(directory, &ochre, &skipped)?,
+        }
+        Ok(tree)
+    }
+
+    fn program(&self, tool: &str) -> PathBuf {
+        self.folder.join(format!("src/{}-{tool}", self.part.suite.peer))
+    }
+
+    /// Edits the copy, because `run.tcl` has no options for ports, directives or skipped tests.
+    fn adapt_instances(&mut self, directory: &str, ochre: &Path, skipped: &[String]) -> Result<()> {
+        let instances = self.folder.join("tests/instances.tcl");
+        let text = fs::read_to_string(&instances)?
+            .replace("_base_port 20000", &format!("_base_port {}", self.port + 1))
+            .replace("_base_port 30000", &format!("_base_port {}", self.port + 300))
+            .replace("_port_count 1024", "_port_count 250");
+        fs::write(instances, text)?;
+        let folder = self.folder.join("tests").join(directory);
+        fs::create_dir_all(folder.join("tmp"))?;
+        if directory == "cluster" {
+            let compat = self.part.suite.compat;
+            let options = format!("--compat {compat} --io-threads 1 --enable-debug-command yes");
+            fs::remove_file(self.program("server"))?;
+            write_wrapper(&self.program("server"), &format!("{ochre:?} \"$@\" {options}"))?;
+        }
+        self.disabled = skipped.len();
+        skipped.iter().try_for_each(|name| disable_test(&folder.join("tests"), name))
+    }
+
+    /// Runs a unit, and leaves its output in the file `log`.
+    pub(super) fn run(&self, unit: &str, log: &Path) -> Result<Outcome> {
+        let compat = self.part.suite.compat;
+        let output = File::create(log)?;
+        let mut tcl = Command::new("tclsh");
+        tcl.current_dir(&self.folder)
+            .stdin(Stdio::null())
+            .stderr(output.try_clone()?)
+            .stdout(output);
+        if let Mode::Instances(directory) = self.part.mode {
+            tcl.arg(format!("tests/{directory}/run.tcl")).args(["--single", &format!("*{unit}*")]);
+        } else {
+            tcl.args(["tests/test_helper.tcl", "--single", unit, "--durable", "--tags", "-slow"]);
+            tcl.args(["--skipfile", "skip.txt", "--clients", "1", "--timeout", TEST_SECONDS_MAX]);
+            // The suite itself listens on one of the 32 ports below its base port.
+            tcl.args(["--baseport", &(self.port + 40).to_string(), "--portcount", "640"]);
+        }
+        let mut server = None;
+        match self.part.mode {
+            Mode::External => {
+                let port = self.port + 1;
+                server = Some(self.start_server(port)?);
+                tcl.args(["--host", "127.0.0.1", "--port", &port.to_string()]);
+            }
+            Mode::DropIn => {
+                tcl.args(["--config", "compat", compat, "--config", "io-threads", "1"]);
+            }
+            Mode::Instances(_) => {}
+        }
+        let mut suite = Group::spawn(&mut tcl)?;
+        // A unit that runs out of time shows as unfinished in its output.
+        wait_until(|| Ok(suite.0.try_wait()?.is_some()), UNIT_TIME_MAX)?;
+        drop((suite, server));
+        // Printed payloads may not be UTF-8.
+        let text = String::from_utf8_lossy(&fs::read(log)?).into_owned();
+        Ok(match self.part.mode {
+            Mode::Instances(_) => Outcome::of_instances(&text),
+            _ => Outcome::of_test_helper(&text, &self.part.suite.list("refused.txt")?),
+        })
+    }
+
+    fn start_server(&self, port: u16) -> Result<Group> {
+        let data = self.folder.join("data");
+        if data.exists() {
+            fs::remove_dir_all(&data)?;
+        }
+        fs::create_dir(&data)?;
+        let mut server = Command::new(self.program("server"));
+        server.args(["--port", &port.to_string(), "--compat", self.part.suite.compat]);
+        server.args(["--io-threads", "1", "--save", "", "--enable-debug-command", "yes"]);
+        server.args(["--enable-protected-configs", "yes", "--dir"]).arg(&data);
+        let server = Group::spawn(server.stdout(File::create(data.join("log"))?))?;
+        let listens = || Ok(TcpStream::connect(("127.0.0.1", port)).is_ok());
+        if !wait_until(listens, Duration::from_secs(30))? {
+            bail!("the server did not come up on port {port}");
+        }
+        Ok(server)
+    }
+}
+
+impl Drop for Tree<'_> {
+    fn drop(&mut self) {
+        if let Err(error) = fs::remove_dir_all(&self.folder) {
+            eprintln!("cannot remove {}: {error}", self.folder.display());
+        }
+    }
+}
+
+/// Disables the named test in the copied suite.
+fn disable_test(folder: &Path, name: &str) -> Result<()> {
+    let head = format!("test \"{name}\" {{");
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.is_file() {
+            let text = fs::read_to_string(&path)?;
+            if text.contains(&head) {
+                return Ok(fs::write(&path, text.replace(&head, "if 0 {"))?);
+            }
+        }
+    }
+    bail!("the suite has no test of the name {name:?}")
+}
+
+/// A process group of our own. Dropping it kills the process and the servers that it started.
+struct Group(Child);
+
+impl Group {
+    fn spawn(command: &mut Command) -> Result<Self> {
+        Ok(Self(command.process_group(0).spawn().with_context(|| format!("{command:?}"))?))
+    }
+}
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        let mut kill = Command::new("kill");
+        kill.args(["-KILL", "--", &format!("-{}", self.0.id())]).stderr(Stdio::null());
+        // An error means that the processes have exited already.
+        drop(kill.status());
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+/// Polls `is_done` until it holds. Returns false if it does not within `limit`.
+#[expect(clippy::disallowed_methods, reason = "a time limit of a test run is wall-clock time")]
+fn wait_until(mut is_done: impl FnMut() -> Result<bool>, limit: Duration) -> Result<bool> {
+    let start = Instant::now();
+    while !is_done()? {
+        if start.elapsed() > limit {
+            return Ok(false);
+        }
+        std::thread::sleep(Duration::from_millis(25));
+    }
+    Ok(true)
+}
