@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, Result, ensure};
 
 use crate::report::Tally;
-use crate::{root, succeed};
+use crate::{root, shown, succeed};
 
 static IS_INCREMENTAL: AtomicBool = AtomicBool::new(true);
 
@@ -75,7 +75,7 @@ pub(crate) fn count_tests(tests: &mut Command, tally: &mut Tally) -> Result<()> 
     counted.read_skip_log(&std::fs::read_to_string(&skip_log)?);
     std::fs::remove_file(&skip_log)?;
     tally.add(counted);
-    ensure!(status.success(), "{tests:?} failed");
-    ensure!(ran > 0, "{tests:?} ran no test");
+    ensure!(status.success(), "`{}` failed", shown(tests));
+    ensure!(ran > 0, "`{}` ran no test", shown(tests));
     Ok(())
 }

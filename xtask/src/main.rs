@@ -10,7 +10,7 @@ mod report;
 mod tidy;
 mod upstream;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result, ensure};
@@ -76,17 +76,24 @@ fn codegen() -> Result<()> {
 
 /// Runs a command and fails unless it exits successfully.
 fn succeed(command: &mut Command) -> Result<()> {
-    let status = command.status().with_context(|| format!("{command:?}"))?;
-    ensure!(status.success(), "{command:?} failed");
+    let status = command.status().with_context(|| shown(command))?;
+    ensure!(status.success(), "`{}` failed", shown(command));
     Ok(())
 }
 
 /// Runs a command and returns its standard output. Its standard error is shown only if it fails.
 fn output_of(command: &mut Command) -> Result<String> {
-    let output = command.output().with_context(|| format!("{command:?}"))?;
+    let output = command.output().with_context(|| shown(command))?;
     let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{command:?} failed: {errors}");
+    ensure!(output.status.success(), "`{}` failed: {errors}", shown(command));
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// A command's program and arguments, for messages.
+fn shown(command: &Command) -> String {
+    let program = Path::new(command.get_program()).file_name().unwrap_or_default();
+    let words = std::iter::once(program).chain(command.get_args());
+    Vec::from_iter(words.map(|word| word.to_string_lossy())).join(" ")
 }
 
 /// The checkout's directory.

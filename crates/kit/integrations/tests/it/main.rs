@@ -1,6 +1,7 @@
 //! Tests of the kit with SQLite, PostgreSQL and axum, each against an embedded server of its own.
 //!
 //! Run them with `cargo test -p ochre-kit-integrations --features databases`. PostgreSQL must be installed.
+#![cfg(feature = "databases")]
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
 mod database;
