@@ -108,9 +108,11 @@ fn a_folder_end_to_end() {
     assert_eq!(backup_field(&mut client, "last_url"), format!("{url}/{newest}"));
     let size = fs::metadata(folder.join(newest)).unwrap().len().to_string();
     assert_eq!(backup_field(&mut client, "last_size"), size);
-    let next: i64 = backup_field(&mut client, "next_time").parse().unwrap();
     let last: i64 = backup_field(&mut client, "last_time").parse().unwrap();
-    assert!(next > last && next - last <= 7 * 24 * 3600 && (next + 3 * 86_400) % 604_800 == 0);
+    let next = wait_until("the time of the next backup", || {
+        backup_field(&mut client, "next_time").parse::<i64>().ok().filter(|next| *next > last)
+    });
+    assert!(next - last <= 7 * 24 * 3600 && (next + 3 * 86_400) % 604_800 == 0);
     // Backups do not count as RDB saves.
     assert_eq!(client.info("persistence", "rdb_saves"), "0");
     assert_eq!(client.shown("SAVE"), "OK");
