@@ -65,7 +65,10 @@ impl Outcome {
         let mut has_finished = false;
         for line in text.lines().map(plain) {
             match line.split_once("> ").filter(|(time, _)| time.len() == 8) {
-                Some((_, test)) if test.ends_with(": OK") => outcome.passed += 1,
+                // A test may print its progress between its name and the verdict.
+                Some((_, test)) if test.ends_with("OK") && !test.contains("FAILED") => {
+                    outcome.passed += 1;
+                }
                 Some((_, test)) => {
                     let (name, error) = test.split_once(": FAILED").unwrap_or((test, ""));
                     outcome.fail(name, error);
@@ -115,5 +118,6 @@ mod tests {
         assert_eq!(names(&hung), ["c", UNFINISHED]);
         assert_eq!(names(&Outcome::of_instances("10:00:00> a: OK\n")), [UNFINISHED]);
         assert_eq!(names(&Outcome::of_instances("10:00:00> a: FAILED: no\n")), ["a"]);
+        assert_eq!(Outcome::of_instances("10:00:00> a: WWWOK\n").passed, 1);
     }
 }
