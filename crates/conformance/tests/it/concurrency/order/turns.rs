@@ -1,0 +1,180 @@
+//! A waiting command gets its turn, and its wait stops no other client: R2.4, G3.
+
+use std::time::Duration;
+
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Server};
+
+use super::{Pause, clients, element, fill, load, pipeline, send_lines, server};
+use crate::support::{await_blocked, reply_text, text_of};
+
+/// Lua code that reads the three large lists without declaring them.
+const READ_LISTS: &str =
+    "return redis.call('llen', 'l0') + redis.call('llen', 'l1') + redis.call('llen', 'l2')";
+/// Slow reads in the pipeline of each reader.
+const READS: usize = 40;
+/// Maximum slow reads that may end while one command waits. A fair server needs about three.
+const OVERTAKES_MAX: i64 = 60;
+
+/// Checks that a command gets its turn while three clients read large lists without pause.
+///
+/// The readers count their reads in a key. The command's pipeline reads that key before and after
+/// it, so a stall of the test does not change the result.
+fn gets_its_turn(command: &str) {
+    let server = server("1", &[]);
+    let [mut client] = clients(&server);
+    let mut readers: [Client; 3] = clients(&server);
+    fill(&mut client, "RPUSH l0", 0..15_000, element);
+    pipeline(&mut client, &["COPY l0 l1", "COPY l0 l2"]);
+    let library =
+        format!("#!lua name=lists\nredis.register_function('read', function() {READ_LISTS} end)");
+    assert_eq!(reply_text(&mut client, &["FUNCTION", "LOAD", &library]), "lists");
+    let command = command.replace("{sha}", &load(&mut client, READ_LISTS));
+    // A server may lock differently once it has seen which keys a script uses.
+    assert_eq!(client.line(&command).error(), None);
+
+    for (list, reader) in readers.iter_mut().enumerate() {
+        let read = format!("SORT_RO l{list} ALPHA LIMIT 0 1");
+        let mark = format!("SADD readers {list}");
+        send_lines(reader, &[&[mark.as_str()][..], &[&read, "INCR reads"].repeat(READS)].concat());
+    }
+    wait_until("all clients read", || (client.integer("SCARD readers") == 3).then_some(()));
+    for _ in 0..2 {
+        let replies = pipeline(&mut client, &["INCRBY reads 0", &command, "INCRBY reads 0"]);
+        assert_eq!(replies[1].error(), None);
+        let overtakes = replies[2].integer().unwrap() - replies[0].integer().unwrap();
+        assert!(overtakes <= OVERTAKES_MAX, "{overtakes} reads overtook {command}");
+    }
+}
+
+/// R2.4, G3: slow reads do not starve a script with undeclared keys.
+#[test]
+fn a_script_with_undeclared_keys_gets_its_turn() {
+    gets_its_turn("EVALSHA {sha} 0");
+}
+
+/// R2.4, G3: slow reads do not starve a function.
+#[test]
+fn a_function_gets_its_turn() {
+    gets_its_turn("FCALL read 0");
+}
+
+/// R2.4, G3: slow reads do not starve a command on all shards.
+#[test]
+fn swapdb_gets_its_turn() {
+    gets_its_turn("SWAPDB 1 2");
+}
+
+/// R2.4, G3: slow reads do not starve a command that needs all of their keys at once.
+#[test]
+fn a_command_on_three_busy_keys_gets_its_turn() {
+    gets_its_turn("EXISTS l0 l1 l2");
+}
+
+/// Starts a script that reads `key` (a Lua expression) and never ends. It declares the key `busy`.
+fn begin_endless_script(server: &Server, client: &mut Client, key: &str) {
+    let pause = Pause::endless();
+    client.send(&["EVAL", &pause.between(&format!("redis.call('get', {key})"), ""), "1", "busy"]);
+    pause.await_start(server);
+}
+
+/// R2.4, G3: pushes to the source of a blocked BLMOVE do not stop the event loop while a script
+/// runs on another key.
+#[test]
+fn ping_is_answered_beside_a_blocked_move_and_a_long_script() {
+    let server = server("1", &[]);
+    let [mut script, mut mover, mut other] = clients(&server);
+    let mut pushers: [Client; 40] = clients(&server);
+    send_lines(&mut mover, &["BLMOVE source destination LEFT RIGHT 0"]);
+    await_blocked(&mut other, 1);
+    begin_endless_script(&server, &mut script, "KEYS[1]");
+    for pusher in &mut pushers {
+        pusher.send(&["RPUSH", "source", "job"]);
+        // The pushes are spread out, so that each one finds the source's shard free.
+        std::thread::sleep(Duration::from_millis(5));
+        assert_eq!(other.shown("PING"), "PONG");
+    }
+}
+
+/// R2.4, G3: INFO commands that wait for a script do not keep SCRIPT KILL from running.
+#[test]
+fn script_kill_is_answered_behind_many_infos() {
+    let server = server("1", &["--busy-reply-threshold", "500"]);
+    let [mut script, mut admin] = clients(&server);
+    let mut askers: [Client; 20] = clients(&server);
+    begin_endless_script(&server, &mut script, "'undeclared'");
+    for asker in &mut askers {
+        asker.send(&["INFO"]);
+    }
+    wait_until("the script is killed", || (admin.shown("SCRIPT KILL") == "OK").then_some(()));
+    assert!(text_of(&script.reply()).contains("killed"));
+    for asker in &mut askers {
+        asker.reply();
+    }
+}
+
+/// R2.4, G3: a command that already waits for a script gets BUSY when the threshold passes.
+#[test]
+fn a_command_behind_an_endless_script_gets_busy() {
+    for (in_script, key) in [("KEYS[1]", "busy"), ("'undeclared'", "undeclared")] {
+        let server = server("2", &["--busy-reply-threshold", "300"]);
+        let [mut script, mut reader] = clients(&server);
+        begin_endless_script(&server, &mut script, in_script);
+        let reply = reply_text(&mut reader, &["GET", key]);
+        assert!(reply.starts_with("BUSY"), "GET {key}: {reply}");
+    }
+}
+
+fn held_up_commands(client: &mut Client) -> u64 {
+    client.info("stats", "held_up_commands").parse().unwrap()
+}
+
+/// R2.4, G3: a slow read of a large value does not stop a command on other keys of its shard.
+///
+/// Two writes to the large value follow the reply to MGET. If both have to wait, the slow read was
+/// still running when MGET ended. An attempt can come too late, so the test repeats it on growing
+/// values.
+#[test]
+fn slow_reads_do_not_stop_clients_of_other_keys() {
+    /// Elements that each value gains in one step.
+    const STEP: usize = 40_000;
+    let server = server("1", &[]);
+    let [mut slow, mut other] = clients(&server);
+    let mut writers: [Client; 2] = clients(&server);
+    let keys: Vec<String> = (0..1500).map(|number| format!("k{number}")).collect();
+    let mget: Vec<&str> = ["MGET"].into_iter().chain(keys.iter().map(String::as_str)).collect();
+    let mut unproven = vec![
+        ("set", "SUNIONCARD 4 set copy set copy"),
+        ("set", "SDIFFCARD 2 set copy"),
+        ("places", "GEORADIUS_RO places 0 0 5000 km COUNT 1 ASC"),
+        ("set", "SRANDMEMBER set -100000"),
+    ];
+    for attempt in 0..30 {
+        if attempt % 5 == 0 {
+            let numbers = attempt / 5 * STEP..(attempt / 5 + 1) * STEP;
+            fill(&mut other, "SADD set", numbers.clone(), element);
+            other.line("COPY set copy REPLACE");
+            fill(&mut other, "GEOADD places", numbers, |number| {
+                format!("0.{:03} 0.{:03} {}", number % 1000, number / 1000, element(number))
+            });
+        }
+        unproven.retain(|(key, read)| {
+            let before = held_up_commands(&mut other);
+            send_lines(&mut slow, &[read]);
+            // The event loop reads this PING after it has begun the slow read.
+            other.line("PING");
+            assert_eq!(other.cmd(&mget).error(), None);
+            for writer in &mut writers {
+                writer.send(&["PERSIST", key]);
+            }
+            for client in writers.iter_mut().chain([&mut slow]) {
+                assert_eq!(client.reply().error(), None, "{read}");
+            }
+            held_up_commands(&mut other) - before < 2
+        });
+        if unproven.is_empty() {
+            return;
+        }
+    }
+    panic!("MGET never ended while one of these commands ran: {unproven:?}");
+}
