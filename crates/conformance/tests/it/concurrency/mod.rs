@@ -3,7 +3,9 @@
 
 mod administration;
 mod linearisable;
+mod order;
 mod scenarios;
 mod script_locks;
 mod slow;
+mod stress;
 mod torture;
