@@ -1,144 +1,140 @@
-//! Static analysis that proves a script touches only KEYS. Such scripts lock only their declared
-//! keys and run concurrently.
+//! Static analysis that proves a script or function touches only its declared keys. Such code locks
+//! only these keys and runs concurrently.
 //!
-//! The analysis is lexical and conservative: any unrecognized construct fails the proof. Every use
-//! of `redis` (or `server`) has to be a harmless member, or `redis.call(` and `redis.pcall(` with a
-//! literal command; where the command's spec has a key, the argument has to be `KEYS[...]`; and
-//! nothing may rebind or alias `redis`, `server`, `KEYS` or `unpack`, write to an element of KEYS,
-//! or name a function that reaches globals or compiles text.
+//! The analysis is conservative: any unrecognized construct fails the proof. `parser` collects the
+//! commands in the text and the uses of each variable. This module then checks that every argument
+//! in a key position is an element of the key list, or a local that is bound to one and never
+//! assigned. The key list is KEYS in a script and the callback's first parameter in a library. It
+//! must not be written to or passed on.
 //!
-//! Argument positions are exact. Every expression except the last yields one value. The last (a
-//! call or `...`) may yield several, which follow all counted arguments.
+//! A script keeps nothing between runs, so its closures may use its keys. A library keeps its
+//! locals, so a closure or coroutine may outlive the call whose keys it captured. In a library, a
+//! command with keys must therefore stand directly in a callback that only FCALL can call.
 //!
-//! Costs: O(text), once for each script.
+//! The proof relies on the sandbox: globals and built-in libraries are read-only, and each run gets
+//! a new key list without a metatable. A missing element is nil, which `redis.call` refuses.
+//!
+//! Costs: O(text), once for each script or library.
+
+mod expression;
+mod parser;
+
+use std::collections::BTreeSet;
 
 use ochre_command::spec::{Begin, CommandSpec, Find, Flags, KeyFlags, KeySpec};
 
-use crate::tokens::{Code, Token};
+use self::parser::{Command, Facts, FunctionId, Value, VariableId};
+use crate::vm::Entry;
 
 /// Finds the spec of a command by its name and its first argument.
 pub type Lookup<'l, 's> = &'l dyn Fn(&[u8], Option<&[u8]>) -> Option<&'s CommandSpec>;
 
 /// Whether a script's code stays within KEYS. `lookup` finds the spec of a command, given its name
 /// and first argument when that is a literal.
-pub fn is_confined<'s>(code: &[u8], lookup: Lookup<'_, 's>) -> bool {
-    Code::new(code).is_some_and(|code| Checker { code: &code, lookup }.check())
+pub fn is_confined(code: &[u8], lookup: Lookup<'_, '_>) -> bool {
+    let Some(facts) = parser::parse(code, Entry::Script) else { return false };
+    let is_list = |list| facts.unshared(list) == Some(Value::Keys);
+    facts.commands.iter().all(|command| stays_within(&facts, command, lookup, &is_list))
 }
 
-/// Members of `redis` that run no command.
-const HARMLESS: &[&[u8]] = &[
-    b"log",
-    b"sha1hex",
-    b"error_reply",
-    b"status_reply",
-    b"setresp",
-    b"set_repl",
-    b"replicate_commands",
-    b"breakpoint",
-    b"debug",
-];
+/// The names of a library's functions that stay within the keys declared by FCALL. `code` is the
+/// text after the shebang. Names are spelled as registered.
+pub fn confined_functions(code: &[u8], lookup: Lookup<'_, '_>) -> BTreeSet<String> {
+    let Some(facts) = parser::parse(code, Entry::Function) else { return BTreeSet::new() };
+    let callbacks: BTreeSet<_> =
+        facts.registered.iter().filter_map(|&(_, callback)| private(&facts, callback)).collect();
 
-struct Checker<'t, 'l, 's> {
-    code: &'t Code<'t>,
-    lookup: Lookup<'l, 's>,
-}
-
-impl Checker<'_, '_, '_> {
-    fn check(&self) -> bool {
-        let code = self.code;
-        code.names().all(|(at, name)| match name {
-            b"redis" | b"server" => self.api(at),
-            b"KEYS" => code.reads_list(at),
-            _ => code.is_tame(at),
-        })
-    }
-
-    fn api(&self, at: usize) -> bool {
-        let code = self.code;
-        if code.is_bound(at) || !code.sign(at + 1, b".") {
-            return false;
-        }
-        match code.name(at + 2) {
-            Some(b"call" | b"pcall") => code.sign(at + 3, b"(") && self.command(at + 4),
-            Some(name) => {
-                HARMLESS.contains(&name)
-                    || name.iter().all(|b| b.is_ascii_uppercase() || *b == b'_')
+    let mut unconfined = BTreeSet::new();
+    for command in &facts.commands {
+        let is_private = callbacks.contains(&command.function);
+        let own_list = Some(Value::FirstParameter(command.function));
+        let is_list = |list| is_private && facts.unshared(list) == own_list;
+        if !stays_within(&facts, command, lookup, &is_list) {
+            if !is_private {
+                // Any function of the library may reach this command.
+                return BTreeSet::new();
             }
-            None => false,
+            unconfined.insert(command.function);
         }
     }
 
-    /// Whether every key argument of the call starting at token `at` comes from KEYS.
-    fn command(&self, at: usize) -> bool {
-        let Some(arguments) = self.code.arguments(at) else { return false };
-        let literal = |index: usize| match arguments
-            .get(index)
-            .map(|&(from, to)| &self.code.tokens()[from..to])
-        {
-            Some([Token::Text(text)]) => *text,
-            _ => None,
-        };
-        let Some(name) = literal(0) else { return false };
-        let Some(spec) = (self.lookup)(name, literal(1)) else { return false };
-        let loose = Flags::ALL_KEYS.union(Flags::WALKS_SHARDS).union(Flags::MOVABLEKEYS);
-        if spec.flags.intersects(loose) || !spec.subcommands.is_empty() {
-            return false;
-        }
-        spec.keys.iter().all(|keys| self.keys_are_declared(keys, &arguments))
-    }
+    // Conditional code may register one name in several places, and FCALL ignores case.
+    let refused: BTreeSet<_> = facts
+        .registered
+        .iter()
+        .filter(|(_, callback)| {
+            private(&facts, *callback).is_some_and(|function| unconfined.contains(&function))
+        })
+        .map(|(name, _)| name.to_ascii_lowercase())
+        .collect();
+    let names = facts.registered.iter().map(|(name, _)| name);
+    names
+        .filter(|name| !refused.contains(&name.to_ascii_lowercase()))
+        .map(|name| String::from_utf8_lossy(name).into_owned())
+        .collect()
+}
 
-    fn keys_are_declared(&self, keys: &KeySpec, arguments: &[(usize, usize)]) -> bool {
-        if keys.flags.intersects(KeyFlags::INCOMPLETE) {
-            return false;
-        }
-        let (Begin::Index(first), Find::Range { last, step, limit }) = (keys.begin, keys.find)
-        else {
-            return false;
-        };
-        let (Ok(first), Ok(step)) = (usize::try_from(first), usize::try_from(step)) else {
-            return false;
-        };
-        if limit > 1 || step == 0 {
-            return false;
-        }
-        let count = arguments.len();
-        let open = last < 0;
-        // If keys extend to the last argument, its expanded values are keys too.
-        let end = if open { count } else { first + last as usize + 1 };
-        if open && last != -1 {
-            return false;
-        }
-        if open && self.may_expand(arguments[count - 1]) {
-            return step == 1
-                && self.is_all_keys(arguments[count - 1])
-                && (first..count - 1).all(|at| self.is_key(arguments[at]));
-        }
-        if !open && end > count && self.may_expand(arguments[count - 1]) {
-            return false;
-        }
-        (first..end.min(count)).step_by(step).all(|at| self.is_key(arguments[at]))
+/// The function behind a registered callback, if the library has no other way to call it.
+fn private(facts: &Facts<'_>, callback: Value<'_>) -> Option<FunctionId> {
+    let value = match callback {
+        Value::Variable(variable) => facts.unshared(variable)?,
+        other => other,
+    };
+    match value {
+        Value::Function(function) => Some(function),
+        _ => None,
     }
+}
 
-    fn is_key(&self, (from, to): (usize, usize)) -> bool {
-        self.code.name(from) == Some(b"KEYS") && self.code.element(from) == Some(to)
+/// Whether all keys of a command come from a variable that `is_list` accepts.
+fn stays_within(
+    facts: &Facts<'_>,
+    command: &Command<'_>,
+    lookup: Lookup<'_, '_>,
+    is_list: &dyn Fn(VariableId) -> bool,
+) -> bool {
+    let literal = |index: usize| match command.arguments.get(index) {
+        Some(&Value::Text(text)) => Some(text),
+        _ => None,
+    };
+    let Some(spec) = literal(0).and_then(|name| lookup(name, literal(1))) else { return false };
+    let loose = Flags::ALL_KEYS.union(Flags::WALKS_SHARDS).union(Flags::MOVABLEKEYS);
+    if spec.flags.intersects(loose) || !spec.subcommands.is_empty() {
+        return false;
     }
+    let is_key = |argument: &Value<'_>| match *argument {
+        Value::Element(list) | Value::Elements(list) => is_list(list),
+        Value::Variable(alias) => {
+            matches!(facts.variables[alias].value, Value::Element(list) if is_list(list))
+        }
+        _ => false,
+    };
+    spec.keys.iter().all(|keys| keys_are_declared(keys, &command.arguments, &is_key))
+}
 
-    /// Whether an argument is exactly `unpack(KEYS)`.
-    fn is_all_keys(&self, (from, to): (usize, usize)) -> bool {
-        let name = |at| self.code.name(at);
-        to == from + 4 && name(from) == Some(b"unpack") && name(from + 2) == Some(b"KEYS")
+/// Whether `is_key` accepts every argument that a key spec may select. Positions are exact, because
+/// only the last argument can expand to several values.
+fn keys_are_declared(
+    keys: &KeySpec,
+    arguments: &[Value<'_>],
+    is_key: &dyn Fn(&Value<'_>) -> bool,
+) -> bool {
+    let (Begin::Index(first), Find::Range { last, step, limit }) = (keys.begin, keys.find) else {
+        return false;
+    };
+    let (Ok(first), Ok(step)) = (usize::try_from(first), usize::try_from(step)) else {
+        return false;
+    };
+    if keys.flags.intersects(KeyFlags::INCOMPLETE) || limit > 1 || step == 0 || last < -1 {
+        return false;
     }
-
-    /// Whether an argument may expand to several values.
-    fn may_expand(&self, (from, to): (usize, usize)) -> bool {
-        let one_name = to == from + 1 && self.code.name(from).is_some();
-        let one_value = from < to
-            && matches!(
-                &self.code.tokens()[to - 1],
-                Token::Number | Token::Text(_) | Token::Sign(b"]")
-            );
-        !(one_name || one_value)
+    // A `last` of -1 means that keys extend to the end.
+    let end = usize::try_from(last).map_or(usize::MAX, |last| first + last + 1);
+    let expanding = arguments.last().filter(|argument| argument.may_expand());
+    if end > arguments.len() && expanding.is_some_and(|argument| !is_key(argument)) {
+        return false;
     }
+    arguments.iter().take(end).skip(first).step_by(step).all(is_key)
 }
 
 #[cfg(test)]

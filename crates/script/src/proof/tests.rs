@@ -1,5 +1,7 @@
 //! Tests of scripts that stay within KEYS, and of escapes that the analysis must detect.
 
+mod libraries;
+
 use super::*;
 use ochre_command::spec::Group;
 
@@ -14,6 +16,13 @@ const fn row(name: &'static str, keys: &'static [KeySpec], flags: Flags) -> Comm
 const ONE: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RW)];
 const ROWS: &[CommandSpec] = &[
     row("get", ONE, Flags::READONLY),
+    row("set", ONE, Flags::WRITE),
+    row("incr", ONE, Flags::WRITE),
+    row("pexpire", ONE, Flags::WRITE),
+    row("hmget", ONE, Flags::WRITE),
+    row("zadd", ONE, Flags::WRITE),
+    row("zcard", ONE, Flags::WRITE),
+    row("zremrangebyscore", ONE, Flags::WRITE),
     row("hset", ONE, Flags::WRITE),
     row("del", &[KeySpec::range(1, -1, 1, KeyFlags::RM)], Flags::WRITE),
     row("mset", &[KeySpec::range(1, -1, 2, KeyFlags::OW)], Flags::WRITE),
@@ -25,11 +34,26 @@ const ROWS: &[CommandSpec] = &[
     row("object", &[], Flags::empty()).subcommands(&[]),
 ];
 
+fn lookup(name: &[u8], first: Option<&[u8]>) -> Option<&'static CommandSpec> {
+    let name = if name.eq_ignore_ascii_case(b"object") { first? } else { name };
+    ROWS.iter().find(|row| name.eq_ignore_ascii_case(row.name.as_bytes()))
+}
+
 fn proven(code: &str) -> bool {
-    is_confined(code.as_bytes(), &|name, first| {
-        let name = if name.eq_ignore_ascii_case(b"object") { first? } else { name };
-        ROWS.iter().find(|row| name.eq_ignore_ascii_case(row.name.as_bytes()))
-    })
+    is_confined(code.as_bytes(), &lookup)
+}
+
+/// Asserts that a text compiles, so that a typing error cannot be the reason for a refusal.
+fn assert_compiles(code: &str) {
+    let compiled = crate::source::compile(&mlua::Lua::new(), code.as_bytes(), "test");
+    assert!(compiled.is_ok(), "{code}");
+}
+
+/// Replaces `GET(x)` with a command whose key is `x`.
+fn expanded(code: &str) -> String {
+    let code = code.replace("GET(", "redis.call('get', ");
+    assert_compiles(&code);
+    code
 }
 
 #[test]
@@ -67,27 +91,20 @@ fn what_could_leave_is_not_proven() {
         "local r = redis return r.call('get', 'x')",
         "return redis['call']('get', KEYS[1])",
         "return redis.call{'get', 'x'}",
-        "local redis = {call = f}",
         "local k = KEYS k[1] = 'x' return redis.call('get', KEYS[1])",
         "KEYS[1] = 'x' return redis.call('get', KEYS[1])",
         "local x = 1 KEYS[1], x = 'x', 2 return redis.call('get', KEYS[1])",
         "local x x, KEYS[1] = 'x', 2 return redis.call('get', KEYS[1])",
         "local x, y = 1 y, KEYS[1] = 'x', 2 return redis.call('get', KEYS[1])",
-        "local y = f() y, KEYS[1] = 'x', 2",
-        "for KEYS in pairs({}) do end",
         "local function f(KEYS) return redis.call('get', KEYS[1]) end return f({'x'})",
-        "local function f(redis) end",
-        "f(KEYS)",
         "return _G.redis.call('get', 'x')",
         "return getfenv().redis",
         "return loadstring('x')",
         "setmetatable(KEYS, {})",
         "local unpack = f return redis.call('del', unpack(KEYS))",
         "return redis.call('mset', KEYS[1], 1, unpack(ARGV))",
-        "return redis.call('mset', unpack(KEYS))",
         "return redis.call('del', KEYS[1], unpack(ARGV))",
         "return redis.call('rename', KEYS[1], f())",
-        "return redis.call('rename', unpack(KEYS))",
         "return redis.call('rename', KEYS[1], ...)",
         "return redis.call('zunion', 1, KEYS[1])",
         "return redis.call('keys', '*')",
@@ -95,10 +112,7 @@ fn what_could_leave_is_not_proven() {
         "return redis.call('get', function() return 1, 2 end)",
         "return redis.call('get', KEYS[1]",
         "return 'unfinished",
-        "KEYS[1].x = 1",
-        "for k, v in next, KEYS do end",
         "function unpack() return 'x' end",
-        "redis.register_function('x', f)",
         "-- \r return redis.call('get', 'x')",
         "return 0xe+redis.call('get', 'x')",
         "return `{redis.call('get', 'x')}`",
@@ -111,10 +125,162 @@ fn what_could_leave_is_not_proven() {
     }
 }
 
+#[test]
+fn aliases_are_proven() {
+    for code in [
+        "local key = KEYS[1] return GET(key)",
+        "local a, n, b = KEYS[1], tonumber(ARGV[1]), KEYS[2]; redis.call('rename', a, b)",
+        "local a, b = unpack(KEYS) redis.call('rename', a, b)",
+        "for i, key in ipairs(KEYS) do GET(key) end",
+        "for _, key in pairs(KEYS) do GET(key) end",
+        "for i = 1, #KEYS - 1 do local key = KEYS[i + 1] GET(key) end",
+        "local key = KEYS[#KEYS] local function f() return GET(key) end return f()",
+        "local key = KEYS[1] local t = {key = 1, [key] = key} t.key = key:upper() GET(key)",
+        "local key = KEYS[1] do local key = 'x' key = 'y' end GET(key)",
+        "local key = KEYS[1] for key in pairs({}) do end GET(key)",
+        "local key = KEYS[1] local key = GET(key)",
+        "repeat local key = KEYS[1] until GET(key)",
+        "local server, next = ARGV[1], 1 return GET(KEYS[next])",
+        "redis.call('rename', unpack(KEYS)) redis.call('mset', unpack(KEYS))",
+        "return {KEYS, ARGV}",
+    ] {
+        assert!(proven(&expanded(code)), "{code}");
+    }
+}
+
+#[test]
+fn locks_and_limiters_are_proven() {
+    for code in [
+        "local lock, fence = KEYS[1], KEYS[2]
+         if redis.call('set', lock, ARGV[1], 'NX', 'PX', ARGV[2]) then
+           return redis.call('incr', fence)
+         elseif redis.call('get', lock) == ARGV[1] then
+           redis.call('pexpire', lock, ARGV[2]); return 0;
+         else return nil end",
+        "local key = KEYS[1] -- fixed window
+         local count = redis.call('INCR', key)
+         if count == 1 then redis.call('PEXPIRE', key, tonumber(ARGV[1])) end
+         return count <= tonumber(ARGV[2]) and 1 or 0",
+        "local key, now, window = KEYS[1], tonumber(ARGV[1]), tonumber(ARGV[2])
+         redis.call('zremrangebyscore', key, '-inf', now - window)
+         if redis.call('zcard', key) >= tonumber(ARGV[3]) then return {0} end
+         redis.call('zadd', key, now, now .. ':' .. math.random()) return {1}",
+        "redis.replicate_commands()
+         local bucket = KEYS[1]
+         local function clamp(n, max) return math.max(0, math.min(n, max)) end
+         local now = redis.call('time')[1] * 1e3
+         local tokens, at = unpack(redis.call('hmget', bucket, 'tokens', 'at'))
+         tokens = clamp((tokens or 10) + (now - (at or now)) * .5, 10)
+         while not (tokens < 1) do tokens = tokens - 1 break end
+         redis.call('hset', bucket, 'tokens', tokens, 'at', string.format('%d', now))",
+    ] {
+        assert!(proven(&expanded(code)), "{code}");
+    }
+}
+
+#[test]
+fn false_aliases_are_not_proven() {
+    for code in [
+        "GET(key)",
+        "GET(_VERSION) local _VERSION = KEYS[1]",
+        "do local _VERSION = KEYS[1] end GET(_VERSION)",
+        "local key = KEYS[1] .. 'x' GET(key)",
+        "local key = KEYS[1] or 'x' GET(key)",
+        "local key = KEYS[1]\n:upper() GET(key)",
+        "local key = KEYS[1]['len'] GET(key)",
+        "local key = -KEYS[1] GET(key)",
+        "local key = #KEYS[1] GET(key)",
+        "local key = ARGV[1] GET(key)",
+        "local key = KEYS[1] GET(key .. 'x')",
+        "local key = KEYS[1] GET(key:upper())",
+        "local key = KEYS[1] key = 'x' GET(key)",
+        "local key = KEYS[1] for i = 1, 2 do GET(key) key = 'x' end",
+        "local key, n = KEYS[1] n, key = 1, 'x' GET(key)",
+        "local key = KEYS[1] local function f() key = 'x' end f() GET(key)",
+        "local key = KEYS[1] function key() end GET(key)",
+        "local key = KEYS[1] local key = 'x' GET(key)",
+        "local key = KEYS[1] local function f(key) GET(key) end f('x')",
+        "local key = KEYS[1] for key = 1, 2 do GET(key) end",
+        "local key = KEYS[1] for _, key in ipairs(ARGV) do GET(key) end",
+        "local key = KEYS[1] repeat local key = 'x' until GET(key)",
+        "local key = 'x' repeat local key = KEYS[1] until true GET(key)",
+        "local key = 'x' if a then local key = KEYS[1] else GET(key) end",
+        "local key = 'x' if a then local key = KEYS[1] elseif GET(key) then end",
+        "local key = 'x' local key, y = KEYS[1], GET(key)",
+        "local key = 'x' for _, key in ipairs(KEYS) do end GET(key)",
+        "local self = KEYS[1] local t = {} function t:f() GET(self) end t.f('x')",
+        "local a, key = KEYS[1], 'x' GET(key)",
+        "local key, a = 'x', KEYS[1] GET(key)",
+        "local a, key = unpack(KEYS), 'x' GET(key)",
+        "local a, b, key = unpack(KEYS), f() GET(key)",
+        "for key in ipairs(KEYS) do GET(key) end",
+        "for i, key in ipairs(KEYS) do GET(i) end",
+        "for i, key in ipairs(KEYS) do key = 'x' GET(key) end",
+        "for i, key in ipairs(KEYS), ARGV, 0 do GET(key) end",
+        "for i, key in ipairs(KEYS and ARGV) do GET(key) end",
+        "local ipairs = f for i, key in ipairs(KEYS) do GET(key) end",
+        "local function f(pairs) for i, key in pairs(KEYS) do GET(key) end end",
+        "ipairs = f for i, key in ipairs(KEYS) do GET(key) end",
+        "redis.call('mset', KEYS[1], f'x')",
+        "redis.call('mset', KEYS[1], f[[x]])",
+        "redis.call('mset', KEYS[1], f{})",
+        "redis.call('mset', ARGV[1], unpack(KEYS))",
+        "redis.call('del', unpack(KEYS)())",
+        "local key = KEYS[1] key ..= 'x' GET(key)",
+        "local key = KEYS[1] local key: string = 'x' GET(key)",
+        "local key = KEYS[1] local function f<T>(key: T) GET(key) end",
+        "local key = if a then KEYS[1] else 'x' GET(key)",
+        "local key = KEYS[1] :: any .. 'x' GET(key)",
+        "local key = KEYS[1] type T = string GET(key)",
+        "for _, key in ipairs(KEYS) do GET(key) continue end",
+    ] {
+        assert!(!proven(&expanded(code)), "{code}");
+    }
+}
+
+#[test]
+fn a_changed_or_shared_list_proves_nothing() {
+    for code in [
+        "f(KEYS)",
+        "f{KEYS}",
+        "local t = KEYS",
+        "local t = {} t[KEYS] = 1",
+        "local _, t = ipairs(KEYS)",
+        "local y = f() y, KEYS[1] = 'x', 2",
+        "(KEYS)[1] = 'x'",
+        "KEYS.x = 'x'",
+        "KEYS = ARGV",
+        "KEYS:f()",
+        "function KEYS.f() end",
+        "table.insert(KEYS, 'x')",
+        "local KEYS = ARGV",
+        "local n = #KEYS ^ x",
+        "local n = #KEYS:f()",
+        "for k, v in f, KEYS do end",
+        "local function unpack(t) t[1] = 'x' end unpack(KEYS)",
+    ] {
+        for rest in ["GET(KEYS[1])", "local key = KEYS[1] GET(key)"] {
+            assert!(!proven(&expanded(&format!("{code} {rest}"))), "{code}");
+        }
+    }
+}
+
+#[test]
+fn deep_nesting_is_refused_without_overflowing_the_stack() {
+    for open in ["(", "{", "f{", "f(", "KEYS[", "function() return ", "redis.register_function{a="]
+    {
+        assert!(!proven(&format!("return {}", open.repeat(20_000))), "{open}");
+    }
+    for open in ["do ", "repeat ", "local function f() ", "if a then ", "for a in b do "] {
+        assert!(!proven(&open.repeat(20_000)), "{open}");
+    }
+}
+
 proptest::proptest! {
     #[test]
     fn noise_never_panics(code in "[a-zKEYS\\[\\]()=,.'\"{} \\n-]{0,80}") {
         let _ = proven(&code);
+        let _ = confined_functions(format!("redis.register_function{code}").as_bytes(), &lookup);
         let _ = proven(&format!("redis.call('get', {code}"));
         let _ = proven(&format!("redis.call({code}) KEYS[{code}]"));
     }

@@ -1,0 +1,344 @@
+//! A one-pass parser of Lua 5.1 that resolves names and collects the facts for the proof. This file
+//! has the statements; `expression` has the rest.
+//!
+//! Every method returns `None` to refuse the text. Syntax that only Luau has (types, `continue`,
+//! `if` expressions, compound assignment) does not fit the grammar, so it is refused.
+
+use crate::tokens::{Token, tokens};
+use crate::vm::Entry;
+
+/// Maximum nesting of blocks and expressions. Bounds the parser's stack.
+const DEPTH_MAX: usize = 64;
+
+/// Maximum number of variables in scope. Bounds the cost of resolving a name.
+const SCOPE_MAX: usize = 1024;
+
+const KEYWORDS: &[&str] = &[
+    "and", "break", "do", "else", "elseif", "end", "false", "for", "function", "if", "in", "local",
+    "nil", "not", "or", "repeat", "return", "then", "true", "until", "while",
+];
+
+/// An index into [`Facts::variables`].
+pub(super) type VariableId = usize;
+
+/// The index of the token that opens a function's parameters. The top level is 0.
+pub(super) type FunctionId = usize;
+
+/// The known origin of an expression's value.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Value<'t> {
+    /// The table KEYS of a script.
+    Keys,
+    /// The first argument passed to a function.
+    FirstParameter(FunctionId),
+    /// A function literal.
+    Function(FunctionId),
+    /// A string literal without escapes.
+    Text(&'t [u8]),
+    /// A local variable, or KEYS.
+    Variable(VariableId),
+    /// Any other global variable.
+    Global,
+    /// `list[index]`.
+    Element(VariableId),
+    /// `unpack(list)`.
+    Elements(VariableId),
+    /// Any number of unknown values: a call or `...`.
+    Many,
+    /// One unknown value.
+    Unknown,
+}
+
+impl Value<'_> {
+    /// Whether the expression may yield several values at the end of a list.
+    pub(super) fn may_expand(self) -> bool {
+        matches!(self, Self::Many | Self::Elements(_))
+    }
+}
+
+/// One declaration of a variable.
+#[derive(Debug)]
+pub(super) struct Variable<'t> {
+    /// The initial value; `Unknown` if the text assigns to the variable anywhere.
+    pub(super) value: Value<'t>,
+    /// Other code may obtain the value, or the text writes to one of its elements.
+    pub(super) shared: bool,
+}
+
+/// One `redis.call` or `redis.pcall` in the text.
+#[derive(Debug)]
+pub(super) struct Command<'t> {
+    /// The innermost function around the call.
+    pub(super) function: FunctionId,
+    pub(super) arguments: Vec<Value<'t>>,
+}
+
+/// The variables, commands and registrations of a whole text.
+#[derive(Debug, Default)]
+pub(super) struct Facts<'t> {
+    pub(super) variables: Vec<Variable<'t>>,
+    pub(super) commands: Vec<Command<'t>>,
+    /// The name and callback of each `redis.register_function`.
+    pub(super) registered: Vec<(&'t [u8], Value<'t>)>,
+}
+
+impl<'t> Facts<'t> {
+    /// The value of a variable; `None` if it is shared.
+    pub(super) fn unshared(&self, variable: VariableId) -> Option<Value<'t>> {
+        let variable = &self.variables[variable];
+        (!variable.shared).then_some(variable.value)
+    }
+}
+
+/// Collects the facts of a script or library; `None` if they may miss a command.
+pub(super) fn parse(code: &[u8], entry: Entry) -> Option<Facts<'_>> {
+    let mut parser = Parser { tokens: tokens(code)?, ..Parser::default() };
+    if entry == Entry::Script {
+        parser.declare(b"KEYS", Value::Keys)?;
+    }
+    parser.statements()?;
+    parser.peek(0).is_none().then_some(parser.facts)
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Parser<'t> {
+    tokens: Vec<Token<'t>>,
+    /// The index of the next token.
+    pub(super) at: usize,
+    /// The visible variables, innermost last.
+    scope: Vec<(&'t [u8], VariableId)>,
+    depth: usize,
+    /// The function being parsed.
+    pub(super) function: FunctionId,
+    pub(super) facts: Facts<'t>,
+}
+
+impl<'t> Parser<'t> {
+    /// The token `ahead` places after the next one.
+    pub(super) fn peek(&self, ahead: usize) -> Option<Token<'t>> {
+        self.tokens.get(self.at + ahead).copied()
+    }
+
+    /// Whether the token `ahead` places after the next one is one of these words or signs.
+    pub(super) fn sees(&self, ahead: usize, any: &[&str]) -> bool {
+        let Some(Token::Name(text) | Token::Sign(text)) = self.peek(ahead) else { return false };
+        any.iter().any(|one| one.as_bytes() == text)
+    }
+
+    /// Consumes the next token if it is this word or sign.
+    pub(super) fn eat(&mut self, text: &str) -> bool {
+        let found = self.sees(0, &[text]);
+        self.at += usize::from(found);
+        found
+    }
+
+    pub(super) fn expect(&mut self, text: &str) -> Option<()> {
+        self.eat(text).then_some(())
+    }
+
+    /// Consumes an identifier.
+    pub(super) fn name(&mut self) -> Option<&'t [u8]> {
+        let Token::Name(name) = self.peek(0).filter(|_| !self.sees(0, KEYWORDS))? else {
+            return None;
+        };
+        self.at += 1;
+        Some(name)
+    }
+
+    /// The variable named by the token `ahead` places after the next one; `None` for a global.
+    pub(super) fn variable(&self, ahead: usize) -> Option<VariableId> {
+        let Token::Name(name) = self.peek(ahead)? else { return None };
+        self.scope.iter().rev().find(|(known, _)| *known == name).map(|&(_, variable)| variable)
+    }
+
+    fn declare(&mut self, name: &'t [u8], value: Value<'t>) -> Option<()> {
+        self.scope.push((name, self.facts.variables.len()));
+        self.facts.variables.push(Variable { value, shared: false });
+        (self.scope.len() <= SCOPE_MAX).then_some(())
+    }
+
+    /// Runs `parse` one level deeper, in a scope of its own.
+    pub(super) fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Option<T>) -> Option<T> {
+        if self.depth == DEPTH_MAX {
+            return None;
+        }
+        let visible = self.scope.len();
+        self.depth += 1;
+        let parsed = parse(self);
+        self.depth -= 1;
+        self.scope.truncate(visible);
+        parsed
+    }
+
+    /// Parses one or more items separated by commas.
+    pub(super) fn list<T>(&mut self, item: fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+        let mut items = vec![item(self)?];
+        while self.eat(",") {
+            items.push(item(self)?);
+        }
+        Some(items)
+    }
+
+    fn ends_block(&self) -> bool {
+        self.peek(0).is_none() || self.sees(0, &["end", "else", "elseif", "until"])
+    }
+
+    fn statements(&mut self) -> Option<()> {
+        while !self.ends_block() {
+            self.statement()?;
+            self.eat(";");
+        }
+        Some(())
+    }
+
+    /// Parses a block and its `end`.
+    fn block(&mut self) -> Option<()> {
+        self.nested(Self::statements)?;
+        self.expect("end")
+    }
+
+    fn statement(&mut self) -> Option<()> {
+        if self.eat("local") {
+            self.local()
+        } else if self.eat("if") {
+            self.branches()
+        } else if self.eat("for") {
+            self.nested(Self::for_loop)
+        } else if self.eat("while") {
+            self.expression()?;
+            self.expect("do")?;
+            self.block()
+        } else if self.eat("do") {
+            self.block()
+        } else if self.eat("repeat") {
+            // The condition sees the locals of the body.
+            self.nested(|parser| {
+                parser.statements()?;
+                parser.expect("until")?;
+                parser.expression().map(drop)
+            })
+        } else if self.eat("function") {
+            self.function_statement()
+        } else if self.eat("return") {
+            if !self.ends_block() && !self.sees(0, &[";"]) {
+                self.list(Self::expression)?;
+            }
+            Some(())
+        } else if self.eat("break") {
+            Some(())
+        } else {
+            self.call_or_assignment()
+        }
+    }
+
+    fn local(&mut self) -> Option<()> {
+        if self.eat("function") {
+            // The body sees the function's name.
+            let name = self.name()?;
+            self.declare(name, Value::Function(self.at))?;
+            return self.body(false).map(drop);
+        }
+        let names = self.list(Self::name)?;
+        let values = if self.eat("=") { self.list(Self::expression)? } else { Vec::new() };
+        for (index, name) in names.into_iter().enumerate() {
+            let value = match (values.get(index), values.last()) {
+                (Some(&Value::Elements(list)), _) | (None, Some(&Value::Elements(list))) => {
+                    Value::Element(list)
+                }
+                (Some(&value), _) => value,
+                (None, _) => Value::Unknown,
+            };
+            self.declare(name, value)?;
+        }
+        Some(())
+    }
+
+    fn branches(&mut self) -> Option<()> {
+        loop {
+            self.expression()?;
+            self.expect("then")?;
+            self.nested(Self::statements)?;
+            if !self.eat("elseif") {
+                return if self.eat("else") { self.block() } else { self.expect("end") };
+            }
+        }
+    }
+
+    fn for_loop(&mut self) -> Option<()> {
+        let names = self.list(Self::name)?;
+        let mut element = Value::Unknown;
+        // `ipairs(list)` returns the list, so it is safe only as the whole header of a loop.
+        if self.eat("in")
+            && self.sees(4, &["do"])
+            && let Some(list) = self.builtin_on_list(&["ipairs", "pairs"])
+        {
+            element = Value::Element(list);
+        } else {
+            self.eat("=");
+            self.list(Self::expression)?;
+        }
+        for (index, name) in names.into_iter().enumerate() {
+            self.declare(name, if index == 1 { element } else { Value::Unknown })?;
+        }
+        self.expect("do")?;
+        self.block()
+    }
+
+    /// Parses `function a.b:c() ... end` after its first word. Its name must begin with a local.
+    fn function_statement(&mut self) -> Option<()> {
+        self.assign(Value::Variable(self.variable(0)?))?;
+        self.name()?;
+        while self.eat(".") {
+            self.name()?;
+        }
+        let is_method = self.eat(":");
+        if is_method {
+            self.name()?;
+        }
+        self.body(is_method).map(drop)
+    }
+
+    /// Parses the parameters and block of a function.
+    pub(super) fn body(&mut self, is_method: bool) -> Option<Value<'t>> {
+        let function = self.at;
+        let outer = std::mem::replace(&mut self.function, function);
+        self.nested(|parser| {
+            let mut value = Value::FirstParameter(function);
+            if is_method {
+                parser.declare(b"self", std::mem::replace(&mut value, Value::Unknown))?;
+            }
+            parser.expect("(")?;
+            while !parser.sees(0, &[")"]) && !parser.eat("...") {
+                let name = parser.name()?;
+                parser.declare(name, std::mem::replace(&mut value, Value::Unknown))?;
+                if !parser.eat(",") {
+                    break;
+                }
+            }
+            parser.expect(")")?;
+            parser.block()
+        })?;
+        self.function = outer;
+        Some(Value::Function(function))
+    }
+
+    fn call_or_assignment(&mut self) -> Option<()> {
+        let targets = self.list(Self::suffixed)?;
+        if !self.eat("=") {
+            // A bare name would be a Luau keyword such as `continue` or `type`.
+            return matches!(targets[..], [call] if call.may_expand()).then_some(());
+        }
+        targets.into_iter().try_for_each(|target| self.assign(target))?;
+        self.list(Self::expression).map(drop)
+    }
+
+    fn assign(&mut self, target: Value<'t>) -> Option<()> {
+        match target {
+            Value::Variable(variable) => self.facts.variables[variable].value = Value::Unknown,
+            Value::Element(list) => self.facts.variables[list].shared = true,
+            Value::Unknown => {}
+            _ => return None,
+        }
+        Some(())
+    }
+}
