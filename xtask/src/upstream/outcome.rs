@@ -60,23 +60,25 @@ impl Outcome {
     }
 
     /// Reads the output of `run.tcl`: lines such as `22:38:53> NAME: OK` and `NAME: FAILED: reason`.
+    ///
+    /// A test may print whole lines between its name and its verdict.
     pub(super) fn of_instances(text: &str) -> Self {
         let mut outcome = Self::default();
-        let mut has_finished = false;
+        let mut running = None;
         for line in text.lines().map(plain) {
-            match line.split_once("> ").filter(|(time, _)| time.len() == 8) {
-                // A test may print its progress between its name and the verdict.
-                Some((_, test)) if test.ends_with("OK") && !test.contains("FAILED") => {
-                    outcome.passed += 1;
-                }
-                Some((_, test)) => {
-                    let (name, error) = test.split_once(": FAILED").unwrap_or((test, ""));
-                    outcome.fail(name, error);
-                }
-                None => has_finished |= line.contains("GOOD! No errors."),
+            if let Some((_, test)) = line.split_once("> ").filter(|(time, _)| is_time(time)) {
+                running = Some(test.to_owned());
+            }
+            let Some(test) = &running else { continue };
+            if let Some((_, error)) = line.split_once("FAILED") {
+                outcome.fail(test.split_once(": FAILED").map_or(test, |(name, _)| name), error);
+                running = None;
+            } else if line.ends_with("OK") {
+                outcome.passed += 1;
+                running = None;
             }
         }
-        if !has_finished && outcome.failures.is_empty() {
+        if !text.contains("GOOD! No errors.") && outcome.failures.is_empty() {
             outcome.fail(UNFINISHED, "its output ends early");
         }
         outcome
@@ -88,6 +90,11 @@ impl Outcome {
             self.failures.push((name.to_owned(), error.chars().take(200).collect()));
         }
     }
+}
+
+/// Whether `text` has the form `22:38:53`.
+fn is_time(text: &str) -> bool {
+    text.len() == 8 && text.bytes().all(|byte| byte == b':' || byte.is_ascii_digit())
 }
 
 /// Strips terminal escape sequences from a line.
@@ -118,6 +125,6 @@ mod tests {
         assert_eq!(names(&hung), ["c", UNFINISHED]);
         assert_eq!(names(&Outcome::of_instances("10:00:00> a: OK\n")), [UNFINISHED]);
         assert_eq!(names(&Outcome::of_instances("10:00:00> a: FAILED: no\n")), ["a"]);
-        assert_eq!(Outcome::of_instances("10:00:00> a: WWWOK\n").passed, 1);
+        assert_eq!(Outcome::of_instances("10:00:00> a: WW\n>>> b\nWOK\n").passed, 1);
     }
 }
