@@ -19,16 +19,9 @@ pub struct Now {
 }
 
 impl Now {
-    /// Advances all clocks to a later reading of the monotonic one, in nanoseconds. Less than a
-    /// millisecond is ignored.
-    #[inline]
-    pub fn catch_up(&mut self, mono_ns: u64) {
-        let passed_us = (mono_ns / 1000).saturating_sub(self.mono_us);
-        if passed_us >= 1000 {
-            self.mono_us += passed_us;
-            self.unix_us += passed_us;
-            self.unix_ms = self.unix_ms.max((self.unix_us / 1000) as Millis);
-        }
+    /// The reading of the monotonic clock, in nanoseconds, at which `unix_ms` stops being right.
+    pub fn stale_at_ns(&self) -> u64 {
+        (self.mono_us + 1000 - self.unix_us % 1000) * 1000
     }
 }
 

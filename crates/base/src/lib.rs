@@ -2,8 +2,8 @@
 
 pub mod clock;
 pub mod compat;
-pub mod desk;
 pub mod glob;
+pub mod hand_off;
 pub mod hash;
 pub mod lock_waits;
 pub mod long_double;

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use ochre_base::desk::Desk;
+use ochre_base::hand_off::HandOffSlot;
 use ochre_base::word_lock::Mutex;
 use shuttle::sync::atomic::{AtomicBool, Ordering};
 
@@ -47,33 +47,35 @@ fn one_owner_at_a_time() {
     const STEPS: u32 = 4;
     shuttle::check_random(
         || {
-            let desk = Arc::new(Desk::<Vec<u32>>::default());
-            let work =
-                |desk: &Desk<Vec<u32>>, mut steps: Vec<u32>, owner: u64| -> Option<Vec<u32>> {
-                    while (steps.len() as u32) <= STEPS {
-                        let next = steps.len() as u32;
-                        steps.push(next);
-                        desk.lay_down(&mut steps);
-                        // A command runs here.
-                        shuttle::thread::yield_now();
-                        if !desk.take_back(&mut steps, owner) {
-                            assert!(steps.is_empty());
-                            return None;
-                        }
+            let slot = Arc::new(HandOffSlot::<Vec<u32>>::default());
+            let work = |slot: &HandOffSlot<Vec<u32>>,
+                        mut steps: Vec<u32>,
+                        owner: u64|
+             -> Option<Vec<u32>> {
+                while (steps.len() as u32) <= STEPS {
+                    let next = steps.len() as u32;
+                    steps.push(next);
+                    slot.park(&mut steps);
+                    // A command runs here.
+                    shuttle::thread::yield_now();
+                    if !slot.take_back(&mut steps, owner) {
+                        assert!(steps.is_empty());
+                        return None;
                     }
-                    Some(steps)
-                };
+                }
+                Some(steps)
+            };
             let first = {
-                let desk = Arc::clone(&desk);
+                let slot = Arc::clone(&desk);
                 shuttle::thread::spawn(move || work(&desk, vec![0], 0))
             };
             let second = {
-                let desk = Arc::clone(&desk);
+                let slot = Arc::clone(&desk);
                 shuttle::thread::spawn(move || {
                     let mut steps = Vec::new();
                     for _ in 0..5 {
-                        let (run, is_laid) = desk.look();
-                        if is_laid && let Some(owner) = desk.take_over(&mut steps, run) {
+                        let (run, is_parked) = slot.look();
+                        if is_parked && let Some(owner) = slot.take_over(&mut steps, run) {
                             return work(&desk, steps, owner);
                         }
                         shuttle::thread::yield_now();

@@ -179,6 +179,9 @@ pub trait Server: Send {
     /// [`Server::facts`].
     fn follow(&mut self, ip: &str, port: u16, is_same_shard: bool);
 
+    /// Blocks until the writes that a published message may tell of are as safe as a reply needs.
+    fn secure_writes(&mut self) {}
+
     /// Stops replicating and accepts writes, keeping the data.
     fn lead(&mut self);
 

@@ -6,27 +6,26 @@
 //! once for each key it changed; its arguments are logged verbatim unless it supplies other effects
 //! ([`Data::effect`]).
 
-use std::sync::Arc;
-
 use ochre_base::clock::{Millis, Now};
 use ochre_base::compat::Compat;
-use ochre_base::rng::Rng;
 use ochre_base::slot_set::SlotSet;
 use ochre_keyspace::db::{Db, Edited, Key, NewValue, Stored, Text};
+pub use ochre_keyspace::detach::type_of;
 use ochre_keyspace::entry::Kind;
 use ochre_keyspace::evict::AccessClock;
-use ochre_keyspace::expire::expire;
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::lock::{Locked, ShardId, Shards};
-use ochre_keyspace::log::{Effects, ReplicationLog};
+use ochre_keyspace::log::ReplicationLog;
 pub use ochre_keyspace::notify::Class;
-use ochre_keyspace::notify::{Interest, Listener, Reader};
+use ochre_keyspace::notify::Interest;
 use ochre_keyspace::shard::{DbIndex, Shard};
 use ochre_types::limits::Limits;
 use ochre_types::table::EntryRef;
 use ochre_types::value::{Type, Value};
 
 use crate::outcome::{Result, WRONG_TYPE};
+use crate::pending::{Notice, PendingEffects};
+use crate::server::Server;
 
 /// Context that is constant during one batch of commands.
 pub struct Env<'a> {
@@ -73,87 +72,8 @@ pub struct Env<'a> {
     pub hidden: Option<&'a SlotSet>,
     /// The enabled change notifications.
     pub interest: Interest,
-    /// The receiver of change notifications.
-    pub listener: &'a dyn Listener,
-}
-
-/// Counters that commands update and the event loop collects.
-#[derive(Debug, Default, Clone, Copy)]
-pub struct Counts {
-    /// Number of lookups that found their key.
-    pub hits: u64,
-    /// Number of lookups that did not find their key.
-    pub misses: u64,
-    /// Number of keys that lookups found expired.
-    pub expired: u64,
-    /// Number of hash fields found expired.
-    pub expired_fields: u64,
-    /// Number of changes made to the dataset.
-    pub dirty: u64,
-}
-
-/// Effects, notifications and counters that one event loop's commands accumulate.
-#[derive(Debug)]
-pub struct PendingEffects {
-    /// Effects of the running command or transaction.
-    pub effects: Effects,
-    /// Changed keys that have blocked clients.
-    pub ready: Vec<(DbIndex, Vec<u8>)>,
-    /// Statistics for the event loop to collect.
-    pub counts: Counts,
-    /// Random number generator for sampling.
-    pub rng: Rng,
-    /// Changed keys to invalidate, each with its tracking clients.
-    pub stale: Vec<(Vec<u8>, Vec<Reader>)>,
-    /// Changed keys, collected only while broadcast tracking is active.
-    pub changed_keys: Vec<Vec<u8>>,
-    /// Whether at least one database was flushed.
-    pub flushed: bool,
-    /// All databases were flushed; the RDB file must be updated before the reply.
-    pub flushed_all: bool,
-    /// ID of the client that runs the commands; 0 for the server.
-    pub writer: u64,
-    /// The running command may write.
-    pub writes: bool,
-    /// On a replica, the running command or transaction as received from the primary. Logged
-    /// instead of its effects.
-    pub raw: Vec<u8>,
-    /// The log offset after the last record; 0 if not yet recorded.
-    pub logged_to: u64,
-    /// Large strings to be written at a position of the reply without a copy.
-    pub blobs: Vec<(usize, Arc<Vec<u8>>)>,
-    /// The running command supplied or suppressed its own effects, so it is not logged verbatim.
-    own_effects: bool,
-}
-
-impl PendingEffects {
-    /// Marks a key as ready for blocked clients. Deduplicates, because a script may change it
-    /// millions of times.
-    fn note_ready(&mut self, db: DbIndex, name: &[u8]) {
-        if !self.ready.iter().rev().any(|(at, other)| *at == db && *other == name) {
-            self.ready.push((db, name.to_vec()));
-        }
-    }
-
-    /// Creates empty state and seeds its random number generator.
-    pub fn new(seed: u64) -> Self {
-        Self {
-            effects: Effects::default(),
-            ready: Vec::new(),
-            stale: Vec::new(),
-            changed_keys: Vec::new(),
-            flushed: false,
-            flushed_all: false,
-            writer: 0,
-            writes: false,
-            raw: Vec::new(),
-            logged_to: 0,
-            counts: Counts::default(),
-            rng: Rng::new(seed),
-            blobs: Vec::new(),
-            own_effects: false,
-        }
-    }
+    /// The server around the keyspace.
+    pub server: &'a dyn Server,
 }
 
 /// A handler's access to its locked keys. Applies lazy expiry and records changes.
@@ -193,52 +113,17 @@ impl<'a> Data<'a> {
         self.env.shards.visit(id, visit)
     }
 
-    /// Deletes the expired keys among `names`, for commands that scan shards. Keys with blocked
-    /// clients are left to active expiry, which can notify them.
-    pub fn drop_expired(&mut self, id: ShardId, names: &[Vec<u8>]) {
-        if self.env.keeps_expired {
+    /// Deletes an expired key that a walk over the shards has met: now if its lock is held, or else
+    /// after the command.
+    pub fn drop_expired(&mut self, name: Vec<u8>) {
+        if self.env.keeps_expired || self.env.server.is_importing(&name) {
             return;
         }
-        let listener = self.env.listener;
-        let names = names.iter().filter(|name| !listener.is_importing(name));
-        if self.locked.holds_all() {
-            for name in names {
-                // The lookup deletes the expired key.
-                let _ = self.find(Key::new(name));
-            }
-            return;
+        match self.locked.holds_all() {
+            // The lookup deletes the key.
+            true => drop(self.find(Key::new(&name))),
+            false => self.work.seen_expired.push(name),
         }
-        let (env, db) = (self.env, self.db);
-        let mut effects = Effects::default();
-        let dropped = env.shards.visit(id, |shard| {
-            let mut dropped = 0;
-            for name in names {
-                if shard.is_awaited(db, name) {
-                    continue;
-                }
-                let data = shard.db(db);
-                if data
-                    .find(Key::new(name))
-                    .is_some_and(|at| !data.entry(at).is_live(env.expiry_now))
-                {
-                    expire(
-                        shard,
-                        db,
-                        name,
-                        (env.log, env.bin, env.listener),
-                        &mut effects,
-                        &mut self.work.ready,
-                    );
-                    dropped += 1;
-                }
-            }
-            // Log under the lock, so that a later write to the key cannot precede its deletion.
-            if !effects.is_empty() {
-                env.log.append(&effects);
-            }
-            dropped
-        });
-        self.work.counts.expired += dropped;
     }
 
     /// Returns `name` with its hash. The command's first key was hashed for its lock already.
@@ -274,17 +159,42 @@ impl<'a> Data<'a> {
     }
 
     fn expire_if_needed(&mut self, key: Key<'_>, entry_ref: EntryRef) -> Option<EntryRef> {
-        let (env, work) = (self.env, &mut *self.work);
-        if self.locked.db(self.db, key).entry(entry_ref).is_live(env.expiry_now) {
+        if self.locked.db(self.db, key).entry(entry_ref).is_live(self.env.expiry_now) {
             return Some(entry_ref);
         }
-        if !env.keeps_expired || work.writes {
-            let (shard, sinks) =
-                (self.locked.shard_mut(key.hash), (env.log, env.bin, env.listener));
-            expire(shard, self.db, key.name, sinks, &mut work.effects, &mut work.ready);
-            work.counts.expired += 1;
+        if !self.env.keeps_expired || self.work.writes {
+            self.expire(key);
         }
         None
+    }
+
+    /// Deletes an expired key. Every expiration, lazy or active, goes through this function.
+    #[cold]
+    pub fn expire(&mut self, key: Key<'_>) {
+        self.work.counts.expired += u64::from(self.remove(key, Class::Expired, "expired"));
+    }
+
+    /// Deletes a key for a reason of the server's own, such as eviction, and logs the deletion.
+    /// Returns false if the key does not exist.
+    pub fn remove(&mut self, key: Key<'_>, class: Class, event: &'static str) -> bool {
+        let (env, db) = (self.env, self.locked.db_mut(self.db, key));
+        let Some(entry_ref) = db.find(key) else { return false };
+        env.bin.free(db.remove(entry_ref));
+        if env.log.is_on() {
+            self.work.effects.push_expired(env.log, self.db, key.name);
+        }
+        self.announce(key, class, event);
+        if env.interest.has_prefixes() {
+            self.work.pushes().removed_keys.push(key.name.to_vec());
+        }
+        let mut readers = self.locked.shard_mut(key.hash).take_readers(key.name);
+        if !readers.is_empty() {
+            // NOLOOP hides a client's own writes only.
+            readers.iter_mut().for_each(|reader| reader.noloop = false);
+            self.work.pushes().stale.push((key.name.to_vec(), readers));
+        }
+        self.tell_blocked_and_watching(key);
+        true
     }
 
     /// Finds a live key for reading. Counts a hit or miss and updates the access clock.
@@ -504,46 +414,61 @@ impl<'a> Data<'a> {
     fn publish(&mut self, key: Key<'_>, class: Class, event: &'static str) {
         self.announce(key, class, event);
         if self.env.interest.has_prefixes() {
-            self.work.changed_keys.push(key.name.to_vec());
+            self.work.pushes().changed_keys.push(key.name.to_vec());
         }
     }
 
     /// Emits a keyspace event without recording a change.
     #[inline]
-    pub fn announce(&self, key: Key<'_>, class: Class, event: &'static str) {
+    pub fn announce(&mut self, key: Key<'_>, class: Class, event: &'static str) {
         if self.env.interest.has(class) {
-            self.env.listener.event(class, event, self.db, key.name);
+            self.note_event(key, event, Box::default());
         }
     }
 
     /// Emits an event with its affected subkeys, such as hash fields.
     #[inline]
     pub fn tell_parts<'p>(
-        &self,
+        &mut self,
         key: Key<'_>,
         class: Class,
         event: &'static str,
         parts: impl IntoIterator<Item = &'p [u8]>,
     ) {
         if self.env.interest.has_parts(class) {
-            let parts: Vec<&[u8]> = parts.into_iter().collect();
-            if !parts.is_empty() {
-                self.env.listener.parts(event, self.db, key.name, &parts);
+            let subkeys: Box<[_]> = parts.into_iter().map(Box::from).collect();
+            if !subkeys.is_empty() {
+                self.note_event(key, event, subkeys);
             }
+        }
+    }
+
+    #[cold]
+    fn note_event(&mut self, key: Key<'_>, event: &'static str, subkeys: Box<[Box<[u8]>]>) {
+        let pushes = self.work.pushes();
+        let horizon = *pushes.horizon.get_or_insert_with(|| self.env.server.newest_subscription());
+        if horizon > 0 {
+            let notice = Notice::Event { event, db: self.db, key: key.name.into(), subkeys };
+            pushes.notices.push((horizon, notice));
         }
     }
 
     /// Notifies the clients that watch, track or are blocked on a changed key.
     #[cold]
-    pub fn tell_observers(&mut self, key: Key<'_>) {
-        let shard = self.locked.shard_mut(key.hash);
+    fn tell_observers(&mut self, key: Key<'_>) {
+        let readers = self.locked.shard_mut(key.hash).take_readers(key.name);
+        if !readers.is_empty() {
+            self.work.pushes().stale.push((key.name.to_vec(), readers));
+        }
+        self.tell_blocked_and_watching(key);
+    }
+
+    /// Notifies the clients that watch or are blocked on a changed key.
+    pub fn tell_blocked_and_watching(&mut self, key: Key<'_>) {
+        let shard = self.locked.shard(key.hash);
         shard.mark_changed(self.db, key.name);
-        let readers = shard.take_readers(key.name);
         if shard.is_awaited(self.db, key.name) {
             self.work.note_ready(self.db, key.name);
-        }
-        if !readers.is_empty() {
-            self.work.stale.push((key.name.to_vec(), readers));
         }
     }
 
@@ -587,18 +512,4 @@ pub enum Left {
     Created,
     /// The key does not exist: its collection was emptied or never created.
     Nothing,
-}
-
-/// The type of a stored value.
-pub fn type_of(stored: &Stored<'_>) -> Type {
-    match stored {
-        Stored::Object(value) => value.type_of(),
-        Stored::Inline(kind, _) => match kind {
-            Kind::Bytes | Kind::RawBytes | Kind::Int | Kind::Object => Type::String,
-            Kind::List => Type::List,
-            Kind::Hash | Kind::HashEx | Kind::HashNamedLarge | Kind::HashExNamedLarge => Type::Hash,
-            Kind::Ints | Kind::Set | Kind::SetNamedLarge => Type::Set,
-            Kind::Zset | Kind::ZsetNamedLarge => Type::Zset,
-        },
-    }
 }

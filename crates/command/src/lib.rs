@@ -9,8 +9,11 @@
 pub mod args;
 pub mod ctx;
 pub mod data;
+mod extent;
 pub mod keys;
 pub mod outcome;
+pub mod pending;
+pub mod server;
 pub mod spec;
 
 pub use args::Cursor;

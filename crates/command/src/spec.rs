@@ -14,12 +14,13 @@
 use bitflags::bitflags;
 
 use crate::ctx::Ctx;
+pub use crate::extent::Extent;
 use crate::outcome::Result;
 
 bitflags! {
     /// A command's properties and the contexts in which it may run.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub struct Flags: u32 {
+    pub struct Flags: u64 {
         /// The command may modify data.
         const WRITE = 1 << 0;
         /// The command reads data without modifying it.
@@ -62,13 +63,24 @@ bitflags! {
         const NO_MANDATORY_KEYS = 1 << 19;
         /// The command must be enabled by a directive such as `enable-debug-command`.
         const PROTECTED = 1 << 20;
-        /// Touches keys that it does not declare: takes all locks.
+        /// The command may use keys that it does not name, so it runs in exclusive mode.
         const ALL_KEYS = 1 << 21;
-        /// The command locks shards one at a time as it visits them. In a transaction, it takes all
-        /// locks.
-        const WALKS_SHARDS = 1 << 23;
         /// Runs in the engine before any lock is taken: session and server commands.
         const SESSION = 1 << 22;
+        /// The command locks shards one at a time as it visits them. In a transaction or script, it
+        /// takes all locks.
+        const WALKS_SHARDS = 1 << 23;
+        /// The command locks all shards at once, but does not wait for detached keys.
+        const ALL_SHARDS = 1 << 24;
+        /// The command runs a script, which decides about its locks.
+        const RUNS_SCRIPT = 1 << 25;
+        /// The command changes what others may do. It replies once all older commands have ended.
+        const BARRIER = 1 << 26;
+        /// The command's effects are not confined to the keys that it names.
+        const BEYOND_KEYS = Self::ALL_KEYS.bits()
+            | Self::WALKS_SHARDS.bits()
+            | Self::ALL_SHARDS.bits()
+            | Self::RUNS_SCRIPT.bits();
     }
 }
 
@@ -307,6 +319,8 @@ pub struct CommandSpec {
     pub keys: &'static [KeySpec],
     /// Index of the argument that names the field or member to prefetch; 0 for none.
     pub element: u8,
+    /// The number of elements that the command visits.
+    pub extent: Extent,
     /// The handler. Session commands run in the engine instead.
     pub handler: Handler,
     /// The Redis or Valkey version that introduced the command.
@@ -348,6 +362,7 @@ impl CommandSpec {
             extra: Categories::empty(),
             keys: &[],
             element: 0,
+            extent: Extent::Few,
             handler,
             since: "1.0.0",
             summary: "",
@@ -368,6 +383,12 @@ impl CommandSpec {
     /// Sets the argument whose element is prefetched.
     pub const fn element(mut self, at: u8) -> Self {
         self.element = at;
+        self
+    }
+
+    /// Sets the number of elements that the command visits.
+    pub const fn extent(mut self, extent: Extent) -> Self {
+        self.extent = extent;
         self
     }
 

@@ -47,6 +47,13 @@ impl Context<'_> {
         }
     }
 
+    /// Adds a session command to the effects that are logged at the commit.
+    pub(crate) fn log_command(&mut self, args: &[&[u8]]) {
+        if self.engine.log.is_on() {
+            self.worker.work.effects.push(self.session.db, args.iter());
+        }
+    }
+
     /// Returns the reply writer for the running command.
     #[inline]
     pub fn reply(&mut self) -> Reply<'_> {
@@ -140,33 +147,3 @@ impl Context<'_> {
         worker.calls_attributed = worker.calls.len();
     }
 }
-
-/// Builds the environment shared by a batch's commands. A macro can borrow single fields of the
-/// worker while others are mutably borrowed.
-macro_rules! env {
-    ($engine:expr, $worker:expr, $session_no_touch:expr) => {
-        ochre_command::data::Env {
-            shards: &$engine.shards,
-            log: &$engine.log,
-            bin: &$worker.bin,
-            limits: &$worker.runtime.limits,
-            clock: $worker.access_clock(),
-            now: $worker.now,
-            expiry_now: $worker.expiry_now(),
-            keeps_expired: $worker.keeps_expired($engine),
-            databases: $worker.runtime.databases,
-            string_max: $worker.string_max(),
-            no_touch: $session_no_touch,
-            lazy_user_del: $worker.runtime.settings.lazyfree.user_del,
-            lazy_user_flush: $worker.runtime.settings.lazyfree.user_flush,
-            compat: $worker.runtime.settings.compat,
-            reply_max: usize::MAX,
-            compress: $worker.runtime.settings.rdb_compression,
-            save_format: $worker.runtime.settings.save_format,
-            hidden: $worker.cluster_view.as_ref().map(|view| &view.elsewhere),
-            interest: ochre_keyspace::notify::Listener::interest($engine),
-            listener: $engine,
-        }
-    };
-}
-pub(crate) use env;

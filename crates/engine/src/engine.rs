@@ -31,6 +31,9 @@ use crate::state::shutdown::Shutdown;
 use crate::state::snapshots::SnapshotStatus;
 use crate::state::tracking::TrackingTables;
 
+/// The removal of a spent waiter or watch from its shard.
+type Tidy = Box<dyn Fn(&mut Shard) + Send>;
+
 /// The three command logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogKind {
@@ -92,8 +95,8 @@ pub struct Engine {
     pub acl: crate::state::acl::Acl,
     /// The cached scripts and function libraries.
     pub scripts: crate::state::scripts::ScriptEngine,
-    /// Number of clients in MONITOR mode.
-    pub monitors: AtomicU32,
+    /// Removals of spent waiters and watches whose shards were busy, by key hash.
+    leftovers: Mutex<Vec<(u64, Tidy)>>,
     /// Number of blocked clients.
     pub blocked: AtomicU32,
     /// Whether DEBUG SLOW-COMMANDS makes all commands count as slow.
@@ -179,7 +182,7 @@ impl Engine {
             runtime: Mutex::new(Arc::new(runtime)),
             runtime_version: AtomicU64::new(1),
             pauses: Pauses::default(),
-            monitors: AtomicU32::new(0),
+            leftovers: Mutex::default(),
             blocked: AtomicU32::new(0),
             handovers: AtomicU64::new(0),
             all_are_slow: AtomicBool::new(false),
@@ -194,7 +197,7 @@ impl Engine {
             saves: SnapshotStatus::default(),
             loading: Loading::default(),
             replicas: Replicas::new(host.facts().run_id),
-            primary_link: PrimaryLink::new(loops),
+            primary_link: PrimaryLink::default(),
             failover: Failover::default(),
             shutdown: Shutdown::default(),
             hotkeys: HotKeys::new(loops),
@@ -238,10 +241,35 @@ impl Engine {
         }
     }
 
-    /// Removes a spent waiter or watch from a shard. It is left behind if a busy script holds the
-    /// lock: waiting for that script would take the threads that SCRIPT KILL needs.
-    pub(crate) fn tidy_shard(&self, id: ShardId, remove: impl FnMut(&mut Shard)) {
-        self.shards.visit_unless(id, || self.scripts.busy().is_some(), remove);
+    /// Removes a spent waiter or watch from the shard of `hash`: now, or later if the shard is busy.
+    pub(crate) fn tidy_shard(&self, hash: u64, remove: impl Fn(&mut Shard) + Send + 'static) {
+        if self.shards.visit_soon(self.shards.of(hash), &remove).is_err() {
+            self.leftovers
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .push((hash, Box::new(remove)));
+        }
+    }
+
+    /// Catches up on work that had to skip busy shards. One event loop calls it a few times a second.
+    pub fn revisit_shards(&self) {
+        self.shards.wake_free_shards();
+        let mut leftovers = self.leftovers.lock().unwrap_or_else(PoisonError::into_inner);
+        leftovers.retain(|(hash, remove)| {
+            self.shards.try_lock_one(self.shards.of(*hash), remove).is_none()
+        });
+    }
+
+    /// Whether the server is shutting down.
+    #[inline]
+    pub fn is_stopping(&self) -> bool {
+        self.stopping.load(Ordering::Relaxed)
+    }
+
+    /// The notifications that writers collect.
+    #[inline]
+    pub(crate) fn interest(&self) -> Interest {
+        Interest(self.interest.load(Ordering::Relaxed))
     }
 
     /// Disables the replication log. Later writes are not logged, so earlier offsets become
@@ -268,7 +296,7 @@ impl Engine {
         }
         *self.latency.lock().unwrap_or_else(PoisonError::into_inner) = LatencyMonitor::default();
         for mailbox in &self.mailboxes {
-            mailbox.take(&mut Vec::new());
+            mailbox.clear();
         }
     }
 
@@ -277,9 +305,18 @@ impl Engine {
         self.stats[usize::from(event_loop)].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The sum of all loops' statistics.
+    /// The sum of all loops' statistics. Merging the histograms of the commands takes milliseconds.
     pub fn all_stats(&self) -> LoopStats {
-        let mut sum = LoopStats::new(self.registry.rows().len());
+        self.sum_stats(self.registry.rows().len())
+    }
+
+    /// The sum of all loops' counters, without the statistics of single commands.
+    pub fn counters(&self) -> LoopStats {
+        self.sum_stats(0)
+    }
+
+    fn sum_stats(&self, commands: usize) -> LoopStats {
+        let mut sum = LoopStats::new(commands);
         for stats in &self.stats {
             sum.merge(&stats.lock().unwrap_or_else(PoisonError::into_inner));
         }
@@ -288,7 +325,7 @@ impl Engine {
 
     /// Changes since the last successful save.
     pub fn unsaved_changes(&self) -> u64 {
-        self.all_stats().dirty.saturating_sub(self.saves.state().dirty)
+        self.counters().dirty.saturating_sub(self.saves.state().dirty)
     }
 
     /// The rates as of the last [`Engine::measure`].
@@ -331,13 +368,6 @@ impl Engine {
         }
     }
 
-    /// Returns the log's end offset once no command is running. The offset is final while writes
-    /// are paused. The caller holds no lock.
-    pub(crate) fn settled_end(&self) -> u64 {
-        let _all = self.shards.lock_all();
-        self.log.end()
-    }
-
     /// Maximum sleep of an event loop with paused clients, in milliseconds.
     pub fn pause_look_ms(&self, now_ms: i64) -> u64 {
         const MOST: i64 = 100;
@@ -353,16 +383,10 @@ impl Engine {
         self.pauses.at(now_ms)
     }
 
-    /// Starts, changes or ends CLIENT PAUSE, also for commands that have passed the gate.
-    pub fn set_pause(&self, pause: Pause, until_ms: i64) {
-        self.pauses.set(pause, until_ms);
-        self.acl.recheck();
-    }
-
-    /// Starts or ends a hold on writes, also for commands that have passed the gate.
-    pub(crate) fn hold_writes(&self, holder: Holder, on: bool) {
+    /// Starts or ends a hold on writes. Returns the version of the barrier after which no write runs.
+    pub(crate) fn hold_writes(&self, holder: Holder, on: bool) -> u64 {
         self.pauses.hold_writes(holder, on);
-        self.acl.recheck();
+        self.shards.raise_version()
     }
 
     /// Sends a message to every loop.
@@ -377,5 +401,31 @@ impl Engine {
         if let Some(mailbox) = self.mailboxes.get(usize::from(event_loop)) {
             mailbox.send(message);
         }
+    }
+}
+
+impl ochre_command::server::Server for Engine {
+    fn newest_subscription(&self) -> u64 {
+        self.channels.newest()
+    }
+
+    fn flushed_all(&self) {
+        // A running snapshot would save obsolete data.
+        self.saves.cancel_background();
+        if !self.loading.is_on() && !self.runtime().0.settings.save_points.is_empty() {
+            self.saves.change(|state| state.scheduled = true);
+        }
+    }
+
+    fn report(&self, text: &str) {
+        self.host.log(text);
+    }
+
+    fn is_importing(&self, name: &[u8]) -> bool {
+        self.cluster.imports_key(name)
+    }
+
+    fn skips_checksums(&self) -> bool {
+        self.skips_checksums.load(Ordering::Relaxed)
     }
 }

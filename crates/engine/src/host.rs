@@ -77,8 +77,8 @@ pub trait Host: Send + Sync {
     /// The replication offset up to which the append-only file is on disk; `None` when it is off.
     fn aof_synced(&self) -> Option<u64>;
 
-    /// Sends the keys of a MIGRATE round to its target, on a background thread, and posts the
-    /// result to the round's loop (`Message::Migrated`).
+    /// Sends the keys of a MIGRATE round to its target, on a background thread, which then calls
+    /// [`crate::commands::migrate::finish`].
     fn migrate(&self, engine: &'static Engine, round: Box<Round>);
 
     /// Exports slots to another node on a background thread.

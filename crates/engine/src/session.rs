@@ -10,12 +10,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ochre_acl::User;
 use ochre_base::clock::Millis;
 use ochre_cluster::setslot::SetSlot;
-use ochre_keyspace::detach::Obstacle;
-use ochre_keyspace::shard::{DbIndex, Waiter, WatchFlag};
+use ochre_keyspace::admission::queue::Ticket;
+use ochre_keyspace::shard::{DbIndex, Peer, Waiter, WatchFlag};
 use ochre_pubsub::Kind;
 use ochre_resp::Protocol;
 
 use crate::state::clients::ClientInfo;
+use crate::state::mailbox::Push;
 use crate::state::registry::RowId;
 use crate::state::replicas::{AckWait, Replica};
 use crate::state::slot_migration::Move;
@@ -41,6 +42,19 @@ pub struct Queued {
     pub args: Vec<Vec<u8>>,
 }
 
+/// The reason why a client's next command cannot run yet.
+#[derive(Debug)]
+pub enum Wait {
+    /// The client is in a blocking command. Only this wait ends when the client hangs up.
+    Blocked(Blocked),
+    /// A pause holds the command back.
+    Paused,
+    /// The command holds a ticket.
+    Turn,
+    /// The client's output is held back until all commands older than this version have ended.
+    Barrier(u64),
+}
+
 /// A client that waits in a blocking command.
 #[derive(Debug)]
 pub struct Blocked {
@@ -56,6 +70,10 @@ pub struct Blocked {
     pub next_step: Option<MigrationStep>,
     /// Start of the wait, in monotonic nanoseconds.
     pub since_ns: u64,
+    /// Pushes that arrived after the wait was claimed. They follow the reply.
+    pub later_pushes: Vec<Push>,
+    /// The role version under which the client blocked. A demotion ends the wait.
+    pub role_version: u64,
     /// The row of the blocking command.
     pub row: RowId,
 }
@@ -186,18 +204,20 @@ pub struct Session {
     pub watches: Vec<Watch>,
     /// Set when a watched key changes.
     pub watch_flag: WatchFlag,
-    /// Set while the client is blocked.
-    pub blocked: Option<Blocked>,
+    /// Set while the client waits.
+    pub wait: Option<Wait>,
     /// In an import: the offset that the replicas must reach before REQUEST-PAUSE is sent.
     pub pause_awaits: Option<u64>,
     /// The blocked command, kept for the command logs; `None` if no log needs it.
     pub waiting_call: Option<WaitingCall>,
-    /// The client's commands wait for the end of CLIENT PAUSE.
-    pub paused: bool,
-    /// The lock or key, held by a slow command, that the next command waits for.
-    pub held_up: Option<Obstacle>,
-    /// Time at which the waiting command was first put back, in ticks.
-    pub held_up_since_ns: Option<u64>,
+    /// The place of the client's next command in the queue. It is kept between attempts.
+    pub(crate) ticket: Option<Ticket>,
+    /// The last command was slow, so the next one may be, too.
+    pub(crate) was_slow: bool,
+    /// Time at which the ticket was taken, in ticks.
+    pub(crate) waiting_since_ns: u64,
+    /// The client's connection, for a writer that is about to serve it.
+    pub peer: Option<Arc<dyn Peer>>,
     /// The atomic slot migration of which this client is the source. Its commands get no replies.
     pub import: Option<Arc<Move>>,
     /// The reply mode set by CLIENT REPLY.
@@ -239,13 +259,14 @@ impl Session {
             multi: None,
             watches: Vec::new(),
             watch_flag: Arc::new(AtomicBool::new(false)),
-            blocked: None,
+            wait: None,
             pause_awaits: None,
             waiting_call: None,
-            paused: false,
-            held_up: None,
+            ticket: None,
+            was_slow: false,
+            peer: None,
             import: None,
-            held_up_since_ns: None,
+            waiting_since_ns: 0,
             reply_mode: ReplyMode::On,
             close_after_reply: false,
             monitor: false,
@@ -270,7 +291,17 @@ impl Session {
     /// Whether the client's next command must wait.
     #[inline]
     pub fn is_waiting(&self) -> bool {
-        self.blocked.is_some() || self.paused || self.held_up.is_some()
+        self.wait.is_some()
+    }
+
+    /// The blocking command that the client is in, if any.
+    #[inline]
+    pub fn blocked(&self) -> Option<&Blocked> {
+        if let Some(Wait::Blocked(blocked)) = &self.wait { Some(blocked) } else { None }
+    }
+
+    pub(crate) fn blocked_mut(&mut self) -> Option<&mut Blocked> {
+        if let Some(Wait::Blocked(blocked)) = &mut self.wait { Some(blocked) } else { None }
     }
 
     /// Whether the client is a RESP2 subscriber, which may send only Pub/Sub commands.

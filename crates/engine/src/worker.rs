@@ -6,11 +6,15 @@ use std::sync::atomic::Ordering;
 
 use ochre_base::clock::Now;
 use ochre_cluster::View;
-use ochre_command::data::PendingEffects;
-use ochre_keyspace::detach::Obstacle;
+use ochre_command::data::{Data, Env};
+use ochre_command::pending::PendingEffects;
+use ochre_keyspace::admission::queue::Need;
+use ochre_keyspace::admission::{Refusal, Runner};
 use ochre_keyspace::evict::{AccessClock, Evictor};
 use ochre_keyspace::expire::ExpireCycle;
 use ochre_keyspace::lazyfree::LazyFree;
+use ochre_keyspace::lock::Locked;
+use ochre_keyspace::shard::DbIndex;
 use ochre_resp::request::ArgRange;
 
 use crate::engine::Engine;
@@ -30,6 +34,17 @@ pub struct Worker {
     pub runtime_version: u64,
     /// The time at the last clock reading.
     pub now: Now,
+    /// The reading of the monotonic clock, in nanoseconds, at which `now` must be read again.
+    stale_at_ns: u64,
+    /// The handle with which this thread's commands are admitted.
+    pub runner: Runner<'static>,
+    /// The gate's verdict on memory for the current command, script or transaction: memory is above
+    /// `maxmemory`, and eviction has not helped.
+    pub(crate) is_out_of_memory: bool,
+    /// The current command has changed what others may do.
+    pub(crate) needs_barrier: bool,
+    /// A script was ended half done because the server stops. Nothing more is committed.
+    pub(crate) is_abandoned: bool,
     /// State shared by commands: effects, random numbers, counters.
     pub work: PendingEffects,
     /// The sampler for eviction.
@@ -44,16 +59,10 @@ pub struct Worker {
     pub calls_attributed: usize,
     /// Error replies of the batch in progress: the row, and whether it was refused before it ran.
     pub errors: Vec<(Option<RowId>, bool, String)>,
-    /// Clients that this iteration blocked, unblocked or paused, for the event loop to handle.
-    pub attention: Vec<u64>,
-    /// Clients of this loop that have become replicas in this iteration.
-    pub new_replicas: Vec<u64>,
     /// Whether this server is a replica, as last seen by this worker.
     pub follows: bool,
     /// The role version at which `follows` was read.
     pub role_version: u64,
-    /// The role version that this event loop last acknowledged.
-    pub(crate) confirmed_role: Option<u64>,
     /// Keys with an expiry that clients wrote to this replica.
     pub own_keys: OwnKeys,
     /// The source of the commands that run here.
@@ -62,16 +71,14 @@ pub struct Worker {
     pub(crate) put_back: Option<PutBack>,
     /// Whether DEBUG SLOW-COMMANDS makes every data command count as slow.
     pub(crate) all_are_slow: bool,
-    /// Whether a command is put back when its locks or keys are busy. If false, the thread blocks.
-    pub backs_off: bool,
     /// This worker's cached view of the cluster.
     pub(crate) cluster_view: Option<Arc<View>>,
     /// Outcome of commands that must be obeyed.
     pub(crate) obeyed: Obeyed,
     /// Whether the current commands come from an import source (CLIENT IMPORT-SOURCE).
     pub imports: bool,
-    /// The event loop flushes the counts itself, once per iteration, before it sends replies.
-    pub defers_counts: bool,
+    /// The worker serves an event loop. That flushes the counts itself, before it sends replies.
+    pub has_event_loop: bool,
     /// Positions of the current batch's arguments in the input. Kept to reuse the allocation.
     pub(crate) arg_ranges: Vec<ArgRange>,
 }
@@ -103,25 +110,45 @@ pub(crate) struct Obeyed {
     pub(crate) error: Option<String>,
 }
 
-/// The reason a command that has passed the gate was put back. It has had no effect.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PutBack {
-    /// The command must pass the gate again ([`crate::request::gate::is_outdated`]).
-    Outdated,
-    /// A slow command holds a needed lock or key.
-    InUse(Obstacle),
+/// A command that was not admitted. It has had no effect.
+#[derive(Debug)]
+pub(crate) struct PutBack {
+    pub(crate) refusal: Refusal,
+    pub(crate) need: Need,
+}
+
+/// The facts about a command's caller that its handler sees.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Caller {
+    pub(crate) db: DbIndex,
+    /// Reads do not update access clocks.
+    pub(crate) no_touch: bool,
+    /// Reply size at which the handler may stop writing.
+    pub(crate) reply_max: usize,
+}
+
+impl Caller {
+    /// The server itself, working in database `db`.
+    pub(crate) fn server(db: DbIndex) -> Self {
+        Self { db, no_touch: true, reply_max: usize::MAX }
+    }
 }
 
 impl Worker {
     /// Creates the worker of event loop `index`. It is boxed because a running script takes
     /// ownership of it.
-    pub fn new(engine: &Engine, index: u16, bin: LazyFree, seed: u64) -> Box<Self> {
+    pub fn new(engine: &'static Engine, index: u16, bin: LazyFree, seed: u64) -> Box<Self> {
         let (runtime, runtime_version) = engine.runtime();
         Box::new(Self {
             index,
             runtime,
             runtime_version,
             now: Now::default(),
+            stale_at_ns: 0,
+            runner: engine.shards.runner(),
+            is_out_of_memory: false,
+            needs_barrier: false,
+            is_abandoned: false,
             work: PendingEffects::new(seed),
             evictor: Evictor::new(seed ^ 0x5DEE_CE66),
             expire: ExpireCycle::default(),
@@ -129,38 +156,90 @@ impl Worker {
             calls: Vec::new(),
             calls_attributed: 0,
             errors: Vec::new(),
-            attention: Vec::new(),
-            new_replicas: Vec::new(),
             follows: false,
             role_version: 0,
-            confirmed_role: None,
             own_keys: OwnKeys::default(),
             source: Source::Clients,
             put_back: None,
-            backs_off: false,
             all_are_slow: false,
             cluster_view: None,
             obeyed: Obeyed::default(),
             imports: false,
-            defers_counts: false,
+            has_event_loop: false,
             arg_ranges: Vec::new(),
         })
     }
 
-    /// Reassigns this worker to another event loop.
-    pub fn serve(&mut self, index: u16) {
-        self.index = index;
-        self.confirmed_role = None;
-    }
-
     /// Updates the cached time and configuration at the start of an iteration.
     pub fn begin_iteration(&mut self, engine: &Engine, now: Now) {
-        self.now = now;
+        (self.now, self.stale_at_ns) = (now, now.stale_at_ns());
+        self.refresh(engine);
+    }
+
+    /// Enters under the gate's current version, and picks up all changes that it stands for.
+    #[inline]
+    pub fn enter(&mut self, engine: &Engine) {
+        if !self.runner.is_current() {
+            self.runner.enter();
+            self.refresh(engine);
+        }
+    }
+
+    fn refresh(&mut self, engine: &Engine) {
         if engine.runtime_version() != self.runtime_version {
             (self.runtime, self.runtime_version) = engine.runtime();
         }
         self.all_are_slow = engine.all_are_slow.load(Ordering::Relaxed);
         self.take_role(engine);
+    }
+
+    /// Reads the clock if a new millisecond has begun by `ticks_ns`.
+    #[inline]
+    pub(crate) fn catch_up(&mut self, engine: &Engine, ticks_ns: u64) {
+        if ticks_ns >= self.stale_at_ns {
+            self.read_clock(engine);
+        }
+    }
+
+    /// Reads the precise time.
+    pub fn read_clock(&mut self, engine: &Engine) {
+        self.now = engine.host.now();
+        self.stale_at_ns = self.now.stale_at_ns();
+    }
+
+    /// Calls `with` on a handler's view of the locked data.
+    #[inline(always)]
+    pub(crate) fn with_data<R>(
+        &mut self,
+        engine: &'static Engine,
+        locked: &mut Locked<'static>,
+        caller: Caller,
+        with: impl FnOnce(&mut Data<'_>) -> R,
+    ) -> R {
+        let settings = &self.runtime.settings;
+        let env = Env {
+            shards: &engine.shards,
+            log: &engine.log,
+            bin: &self.bin,
+            limits: &self.runtime.limits,
+            clock: self.access_clock(),
+            now: self.now,
+            expiry_now: self.expiry_now(),
+            keeps_expired: self.keeps_expired(engine),
+            databases: self.runtime.databases,
+            string_max: self.string_max(),
+            no_touch: caller.no_touch,
+            lazy_user_del: settings.lazyfree.user_del,
+            lazy_user_flush: settings.lazyfree.user_flush,
+            compat: settings.compat,
+            reply_max: caller.reply_max,
+            compress: settings.rdb_compression,
+            save_format: settings.save_format,
+            hidden: self.cluster_view.as_ref().map(|view| &view.elsewhere),
+            interest: engine.interest(),
+            server: engine,
+        };
+        with(&mut Data { locked, db: caller.db, env: &env, work: &mut self.work, keys: &[] })
     }
 
     /// The time against which this worker's commands test TTLs.
@@ -183,7 +262,8 @@ impl Worker {
 
     /// Flushes buffered counts to the event loop's shared statistics.
     pub fn flush_counts(&mut self, engine: &Engine) {
-        if self.calls.is_empty() && self.errors.is_empty() && self.work.counts.expired_fields == 0 {
+        let expired = self.work.counts.expired + self.work.counts.expired_fields;
+        if self.calls.is_empty() && self.errors.is_empty() && expired == 0 {
             return;
         }
         self.calls_attributed = 0;
@@ -232,23 +312,13 @@ impl Worker {
         }
     }
 
-    /// Picks up a role change at the start of an iteration.
+    /// Picks up a role change.
     #[inline]
     pub(crate) fn take_role(&mut self, engine: &Engine) {
         let version = engine.primary_link.version();
         if version != self.role_version && !self.must_obey() {
             self.role_version = version;
             self.follows = engine.primary_link.is_on();
-        }
-    }
-
-    /// Acknowledges that the event loop's gate applies the new role. No command that began under an
-    /// older role may be in progress, because it may still write.
-    #[inline]
-    pub fn confirm_role(&mut self, engine: &Engine) {
-        if self.confirmed_role != Some(self.role_version) {
-            self.confirmed_role = Some(self.role_version);
-            engine.primary_link.loop_knows(self.index, self.role_version);
         }
     }
 

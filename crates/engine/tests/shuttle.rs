@@ -58,7 +58,7 @@ fn every_message_arrives() {
                 if mailbox.may_sleep() {
                     bell.wait();
                 }
-                mailbox.take(&mut taken);
+                mailbox.take(&mut taken, &mut Vec::new(), &[]);
                 for message in taken.drain(..) {
                     if let Message::Kill { client } = message {
                         seen.push(client);

@@ -12,7 +12,7 @@ use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int};
 use ochre_command::data::{Class, Env};
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{Categories, CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{Categories, CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_keyspace::db::{INLINE_STRING_MAX, NewValue, Stored};
 use ochre_keyspace::entry::Kind;
 use ochre_rdb::dump::RestoreError;
@@ -40,7 +40,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("dump", 2, Flags::READONLY, Group::Generic, dump)
         .keys(&[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))])
         .tips(&["nondeterministic_output"])
-        .docs(
+        .extent(Extent::Whole).docs(
             "2.6.0",
             "Gives the value under a key as bytes for RESTORE.",
             "O(1) to access the key and additional O(N*M) to serialize it, where N is the number of \
@@ -50,7 +50,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("restore", -4, RESTORES, Group::Generic, restore)
         .keys(&[TARGET])
         .also(Categories::DANGEROUS)
-        .docs("2.6.0", "Makes a key from bytes of DUMP.", RESTORE_COMPLEXITY, RESTORE_SYNTAX),
+        .extent(Extent::Whole).docs("2.6.0", "Makes a key from bytes of DUMP.", RESTORE_COMPLEXITY, RESTORE_SYNTAX),
     CommandSpec::new(
         "restore-asking",
         -4,
@@ -60,7 +60,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     )
     .keys(&[TARGET])
     .also(Categories::KEYSPACE.union(Categories::DANGEROUS))
-    .docs(
+    .extent(Extent::Whole).docs(
         "3.0.0",
         "Makes a key of a slot that is coming in, for servers that move one.",
         RESTORE_COMPLEXITY,
@@ -196,8 +196,8 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
     if ttl < 0 {
         return Err(BAD_TTL);
     }
-    let listener = ctx.data.env.listener;
-    let restore = match listener.skips_checksums() {
+    let server = ctx.data.env.server;
+    let restore = match server.skips_checksums() {
         true => ochre_rdb::dump::restore_unchecked,
         false => ochre_rdb::restore,
     };
@@ -205,7 +205,7 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
     let value = restore(payload, ctx.data.env.limits).map_err(|error| {
         let RestoreError::Value(why) = error else { return BAD_FOOTER };
         let name = ochre_rdb::dump::kind_name(payload);
-        listener.report(&format!("{name} integrity check failed in RESTORE: {why}"));
+        server.report(&format!("{name} integrity check failed in RESTORE: {why}"));
         BAD_VALUE
     })?;
     let expiry = match (ttl, given.absolute) {

@@ -7,7 +7,7 @@ use ochre_base::clock::Millis;
 use ochre_command::args::{Cursor, int_within};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Data, Key};
 use ochre_keyspace::db::{Detached, NewValue};
 use ochre_keyspace::shard::DbIndex;
@@ -29,6 +29,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("del", -2, Flags::WRITE, Group::Generic, del)
         .keys(&[REMOVES])
         .tips(SUM_OF_SHARDS)
+        .extent(Extent::Arguments)
         .docs(
             "1.0.0",
             "Deletes keys.",
@@ -38,6 +39,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("unlink", -2, WRITE_FAST, Group::Generic, del)
         .keys(&[REMOVES])
         .tips(SUM_OF_SHARDS)
+        .extent(Extent::Arguments)
         .docs(
             "4.0.0",
             "Deletes keys and frees their values in the background.",
@@ -47,6 +49,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("exists", -2, READ_FAST, Group::Generic, exists)
         .keys(&[LOOKS_AT_ALL])
         .tips(SUM_OF_SHARDS)
+        .extent(Extent::Arguments)
         .docs(
             "1.0.0",
             "Counts the keys that exist.",
@@ -56,6 +59,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("touch", -2, READ_FAST, Group::Generic, touch)
         .keys(&[LOOKS_AT_ALL])
         .tips(SUM_OF_SHARDS)
+        .extent(Extent::Arguments)
         .docs(
             "3.2.1",
             "Counts the keys that exist and notes them as accessed.",
@@ -78,6 +82,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .docs("1.0.0", "Gives a key another name if no key has it.", "O(1)", "key newkey"),
     CommandSpec::new("copy", -3, Flags::WRITE.union(Flags::DENYOOM), Group::Generic, copy)
         .keys(&[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS)), TARGET])
+        .extent(Extent::Whole)
         .docs(
             "6.2.0",
             "Copies a value to another key.",

@@ -12,7 +12,7 @@ use ochre_base::num::I64_TEXT_MAX;
 use ochre_command::args::is;
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Data, Key};
 use ochre_keyspace::db::Text;
 use ochre_types::hyperloglog::{self as sketch, Corrupt, Form, Registers};
@@ -33,6 +33,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         pfadd,
     )
     .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::INSERT))])
+    .extent(Extent::Arguments)
     .docs(
         "2.8.9",
         "Adds elements to a HyperLogLog; an absent key becomes an empty one.",
@@ -41,6 +42,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
     CommandSpec::new("pfcount", -2, COUNTS, Group::Hyperloglog, pfcount)
         .keys(&[KeySpec::range(1, -1, 1, KeyFlags::RW.union(KeyFlags::ACCESS))])
+        .extent(Extent::Arguments)
         .docs(
             "2.8.9",
             "Estimates how many different elements one or several HyperLogLogs have seen.",
@@ -58,6 +60,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         KeySpec::one(1, KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::INSERT)),
         KeySpec::range(2, -1, 1, KeyFlags::RO.union(KeyFlags::ACCESS)),
     ])
+    .extent(Extent::Arguments)
     .docs(
         "2.8.9",
         "Merges HyperLogLogs into one.",
@@ -72,13 +75,11 @@ pub const COMMANDS: &[CommandSpec] = &[
         pfdebug,
     )
     .keys(&[KeySpec::one(2, KeyFlags::RW.union(KeyFlags::ACCESS))])
+    .extent(Extent::Whole)
     .docs("2.8.9", "Shows the inside of a HyperLogLog.", "N/A", "subcommand key"),
-    CommandSpec::new("pfselftest", 1, Flags::ADMIN, Group::Hyperloglog, pfselftest).docs(
-        "2.8.9",
-        "Checks the estimates of HyperLogLogs.",
-        "N/A",
-        "",
-    ),
+    CommandSpec::new("pfselftest", 1, Flags::ADMIN, Group::Hyperloglog, pfselftest)
+        .extent(Extent::Whole)
+        .docs("2.8.9", "Checks the estimates of HyperLogLogs.", "N/A", ""),
 ];
 
 /// The error for a string that is not a HyperLogLog.

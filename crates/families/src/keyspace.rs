@@ -11,23 +11,25 @@ use ochre_base::slot_set::SlotSet;
 use ochre_command::args::{Cursor, int, is};
 use ochre_command::data::type_of;
 use ochre_command::outcome::{BAD_CURSOR, DB_OUT_OF_RANGE, NOT_INTEGER, SYNTAX};
-use ochre_command::spec::{Categories, CommandSpec, Flags, Group};
+use ochre_command::spec::{Categories, CommandSpec, Extent, Flags, Group};
 use ochre_command::{Ctx, ReplyError, Result};
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
 use ochre_types::value::Type;
 
 const WALK: Flags = Flags::READONLY.union(Flags::WALKS_SHARDS);
+const EXACT: Flags = Flags::READONLY.union(Flags::ALL_SHARDS);
 const FLUSH: Flags = Flags::WRITE.union(Flags::ALL_KEYS);
 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec::new("dbsize", 1, WALK.union(Flags::FAST), Group::Server, dbsize)
+    CommandSpec::new("dbsize", 1, EXACT.union(Flags::FAST), Group::Server, dbsize)
         .also(Categories::KEYSPACE)
         .docs("1.0.0", "Counts the keys of the database.", "O(1)", "")
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"]),
     CommandSpec::new("keys", 2, WALK, Group::Generic, keys)
         .also(Categories::DANGEROUS)
+        .extent(Extent::Whole)
         .docs(
             "1.0.0",
             "Lists all keys that match a pattern.",
@@ -36,6 +38,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         )
         .tips(&["request_policy:all_shards", "nondeterministic_output_order"]),
     CommandSpec::new("scan", -2, WALK, Group::Generic, scan)
+        .extent(Extent::CountOption)
         .docs(
             "2.8.0",
             "Walks over the keys of the database in steps.",
@@ -43,7 +46,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             "cursor [MATCH pattern] [COUNT count] [TYPE type]",
         )
         .tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"]),
-    CommandSpec::new("randomkey", 1, WALK, Group::Generic, randomkey)
+    CommandSpec::new("randomkey", 1, EXACT, Group::Generic, randomkey)
         .docs("1.0.0", "Gives a random key.", "O(1)", "")
         .tips(&["request_policy:all_shards", "response_policy:special", "nondeterministic_output"]),
     CommandSpec::new("flushdb", -1, FLUSH, Group::Server, flushdb)
@@ -74,10 +77,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
 ];
 
-fn shard_ids(ctx: &Ctx<'_>) -> impl Iterator<Item = ShardId> + use<> {
-    (0..ctx.data.env.shards.count()).map(|id| id as ShardId)
-}
-
 /// A filter that hides expired keys, and keys of cluster slots that are moving between nodes.
 #[derive(Clone, Copy)]
 struct Shown<'a> {
@@ -101,8 +100,8 @@ impl<'a> Shown<'a> {
 
 fn dbsize(ctx: &mut Ctx<'_>) -> Result {
     let (db, hidden) = (ctx.db(), ctx.data.env.hidden);
-    let len = |shard: &mut Shard| shard.db(db).len_without(hidden) + shard.detached(db).count();
-    let sum: usize = shard_ids(ctx).map(|id| ctx.data.with_shard(id, len)).sum();
+    let len = |shard: &Shard| shard.db(db).len_without(hidden) + shard.detached(db).count();
+    let sum: usize = ctx.data.locked.each().map(len).sum();
     ctx.reply.integer(sum as i64);
     Ok(())
 }
@@ -113,7 +112,7 @@ fn keys(ctx: &mut Ctx<'_>) -> Result {
     let start = ctx.reply.len();
     let mark = ctx.reply.deferred();
     let mut count = 0;
-    for id in shard_ids(ctx) {
+    for id in ctx.data.env.shards.ids() {
         if ctx.reply.len() - start >= ctx.data.env.reply_max {
             // The reply already exceeds the limit, so the client will be disconnected.
             break;
@@ -201,8 +200,7 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
         // Defer deletions until the scan leaves the shard; a shrinking table would return keys
         // twice.
         if (inner == 0 || is_enough(seen, steps)) && !expired.is_empty() {
-            ctx.data.drop_expired(shard as ShardId, &expired);
-            expired.clear();
+            expired.drain(..).for_each(|name| ctx.data.drop_expired(name));
         }
         if inner == 0 {
             shard += 1;
@@ -237,7 +235,8 @@ const RANDOM_TRIES: usize = 100;
 fn randomkey(ctx: &mut Ctx<'_>) -> Result {
     let (db, shown) = (ctx.db(), Shown::new(ctx));
     let len = |shard: &mut Shard| shard.db(db).len_without(shown.hidden);
-    let sizes: Vec<usize> = shard_ids(ctx).map(|id| ctx.data.with_shard(id, len)).collect();
+    let sizes: Vec<usize> =
+        ctx.data.env.shards.ids().map(|id| ctx.data.with_shard(id, len)).collect();
     let total: usize = sizes.iter().sum();
     let mut last = None;
     for _ in 0..RANDOM_TRIES {
@@ -263,13 +262,13 @@ fn randomkey(ctx: &mut Ctx<'_>) -> Result {
                 return Ok(());
             }
             Some((name, false)) => {
-                ctx.data.drop_expired(id, std::slice::from_ref(&name));
+                ctx.data.drop_expired(name.clone());
                 last = Some(name);
             }
             None => {}
         }
     }
-    let found = shard_ids(ctx).find_map(|id| {
+    let found = ctx.data.env.shards.ids().find_map(|id| {
         ctx.data.with_shard(id, |shard| {
             let data = shard.db(db);
             let entries = data.table().iter().map(|value| data.entry_of(value));
@@ -308,7 +307,7 @@ fn flushall(ctx: &mut Ctx<'_>) -> Result {
     let lazy = is_async(ctx)?;
     flush(ctx, |_| true, lazy)?;
     ctx.data.work.flushed_all = true;
-    ctx.data.env.listener.flushed_all();
+    ctx.data.env.server.flushed_all();
     Ok(())
 }
 
@@ -334,7 +333,7 @@ fn flush(ctx: &mut Ctx<'_>, chosen: impl Fn(DbIndex) -> bool, lazy: bool) -> Res
         }
     }
     ctx.data.work.ready.append(&mut awaited);
-    ctx.data.work.flushed = true;
+    ctx.data.work.pushes().flushed = true;
     for table in tables {
         if lazy {
             ctx.data.env.bin.free_db(table);

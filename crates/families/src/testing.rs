@@ -2,7 +2,8 @@
 
 use ochre_base::clock::Now;
 use ochre_command::ctx::Block;
-use ochre_command::data::{Data, Env, PendingEffects};
+use ochre_command::data::{Data, Env};
+use ochre_command::pending::PendingEffects;
 use ochre_command::spec::CommandSpec;
 use ochre_command::{Ctx, Reply};
 use ochre_keyspace::evict::AccessClock;
@@ -105,7 +106,7 @@ impl Bench {
             save_format: None,
             hidden: None,
             interest: ochre_keyspace::notify::Interest::default(),
-            listener: &ochre_keyspace::notify::Silent,
+            server: &(),
         };
         let mut out = Vec::new();
         {

@@ -10,13 +10,10 @@
 use ochre_base::clock::Millis;
 use ochre_base::rng::Rng;
 
+use crate::admission::{Obstacle, Refusal, Runner};
 use crate::db::{Db, Key};
 use crate::entry::Entry;
-use crate::expire::{Gone, delete};
-use crate::lazyfree::LazyFree;
-use crate::lock::{ShardId, Shards};
-use crate::log::{Effects, ReplicationLog};
-use crate::notify::{Class, Listener};
+use crate::lock::{Locked, ShardId, Shards};
 use crate::shard::DbIndex;
 
 /// Number of eviction candidates kept between rounds.
@@ -158,10 +155,21 @@ struct Candidate {
 pub struct Evictor {
     pool: Vec<Candidate>,
     rng: Rng,
-    effects: Effects,
-    /// Evicted keys that have blocked clients: see [`crate::expire::ExpireCycle::gone`].
-    pub gone: Gone,
 }
+
+/// A key to evict, with the lock of its shard.
+#[derive(Debug)]
+pub struct Victim<'k> {
+    /// The lock under which the key was chosen.
+    pub locked: Locked<'k>,
+    /// The key's database.
+    pub db: DbIndex,
+    /// The key's name.
+    pub name: Box<[u8]>,
+}
+
+/// A test for keys that must not be evicted.
+pub type Keeps<'a> = &'a dyn Fn(&[u8]) -> bool;
 
 /// Parameters of an eviction round.
 #[derive(Clone, Copy, Debug)]
@@ -177,77 +185,76 @@ pub struct Order {
 impl Evictor {
     /// Creates an evictor whose random number generator starts from `seed`.
     pub fn new(seed: u64) -> Self {
-        let (effects, gone) = Default::default();
-        Self { pool: Vec::with_capacity(POOL), rng: Rng::new(seed), effects, gone }
+        Self { pool: Vec::with_capacity(POOL), rng: Rng::new(seed) }
     }
 
-    /// Evicts one key and notifies `listener`. Returns false if no key qualifies. No lock is held
-    /// before or after.
-    pub fn evict_one(
+    /// Chooses the next key to evict; `None` if no key qualifies. Fails if only a busy shard or an
+    /// exclusive command stands in the way.
+    pub fn choose<'k>(
         &mut self,
-        shards: &Shards,
+        runner: &Runner<'k>,
         order: &Order,
-        log: &ReplicationLog,
-        bin: &LazyFree,
-        listener: &dyn Listener,
-    ) -> bool {
+        keeps: Keeps<'_>,
+    ) -> Result<Option<Victim<'k>>, Refusal> {
+        let mut refusal = None;
         // Usually one attempt suffices. Retries cover a pool of already deleted keys and sampling
         // misses in sparse shards.
         for attempt in 0..3 {
-            self.fill(shards, order, attempt, listener);
-            while let Some(candidate) = self.pool.pop() {
-                let name = &candidate.name;
-                let key = Key::new(name);
-                let mut locked = shards.lock_one(shards.of(key.hash));
-                let data = locked.db(candidate.db, key);
-                let Some(slot) = data.find(key) else { continue };
-                let entry = data.entry(slot);
-                if order.policy.is_volatile() && entry.expiry.is_none()
-                    || listener.is_importing(name)
-                {
-                    continue;
+            refusal =
+                self.fill(runner.shards(), order, attempt, keeps).map(Refusal::Wait).or(refusal);
+            while let Some(Candidate { score: sampled, db, name }) = self.pool.pop() {
+                let key = Key::new(&name);
+                let locked = match runner.lock_keys(&[key]) {
+                    Ok(locked) => locked,
+                    Err(all @ (Refusal::Outdated | Refusal::Wait(Obstacle::Exclusive))) => {
+                        return Err(all);
+                    }
+                    Err(one) => {
+                        refusal = Some(one);
+                        continue;
+                    }
+                };
+                let data = locked.db(db, key);
+                let Some(entry) = data.find(key).map(|at| data.entry(at)) else { continue };
+                let qualifies =
+                    (!order.policy.is_volatile() || entry.expiry.is_some()) && !keeps(&name);
+                // A candidate that was accessed after it was sampled is skipped.
+                if qualifies && score(order, &entry).saturating_add(1) >= sampled {
+                    return Ok(Some(Victim { locked, db, name }));
                 }
-                // Skip a candidate that was accessed after it was sampled.
-                if score(order, &entry).saturating_add(1) < candidate.score {
-                    continue;
-                }
-                self.effects.clear();
-                let shard = locked.shard_mut(key.hash);
-                let why = (Class::Evicted, "evicted");
-                if shard.is_awaited(candidate.db, name) {
-                    self.gone.push((candidate.db, name.to_vec()));
-                }
-                delete(shard, candidate.db, name, why, log, &mut self.effects, bin, listener);
-                if !self.effects.is_empty() {
-                    log.append(&self.effects);
-                }
-                return true;
             }
         }
-        false
+        refusal.map_or(Ok(None), Err)
     }
 
     /// Samples keys into the pool. A first attempt looks at one shard, later ones at all, so that a
-    /// single key left anywhere is found.
-    fn fill(&mut self, shards: &Shards, order: &Order, attempt: u32, listener: &dyn Listener) {
-        let start = self.rng.below(shards.count() as u64) as usize;
-        let mut seen = 0;
+    /// single key left anywhere is found. Returns a shard that was skipped as busy.
+    fn fill(
+        &mut self,
+        shards: &Shards,
+        order: &Order,
+        attempt: u32,
+        keeps: Keeps<'_>,
+    ) -> Option<Obstacle> {
+        let Self { pool, rng } = self;
+        let start = rng.below(shards.count() as u64) as usize;
+        let (mut seen, mut busy) = (0, None);
         for step in 0..shards.count() {
-            let id = ((start + step) % shards.count()) as ShardId;
-            let Self { pool, rng, .. } = self;
-            let locked = shards.lock_one(id);
-            for shard in locked.each() {
-                let count = shard.numbers().end;
-                let first = rng.below(u64::from(count)) as DbIndex;
-                for turn in 0..count {
-                    let db = (first + turn) % count;
-                    seen += sample(shard.db(db), db, order, pool, rng, listener);
-                }
-            }
+            let visited =
+                shards.visit_soon(((start + step) % shards.count()) as ShardId, |shard| {
+                    let count = shard.numbers().end;
+                    let first = rng.below(u64::from(count)) as DbIndex;
+                    for turn in 0..count {
+                        let db = (first + turn) % count;
+                        seen += sample(shard.db(db), db, order, pool, rng, keeps);
+                    }
+                });
+            busy = busy.or(visited.err());
             if seen >= order.samples && attempt < 2 {
                 break;
             }
         }
+        busy
     }
 }
 
@@ -258,14 +265,14 @@ fn sample(
     order: &Order,
     pool: &mut Vec<Candidate>,
     rng: &mut Rng,
-    listener: &dyn Listener,
+    keeps: Keeps<'_>,
 ) -> usize {
     let wanted = if order.policy.is_random() { 1 } else { order.samples };
     if !order.policy.is_volatile() {
         let mut seen = 0;
         for _ in 0..wanted.min(data.len()) {
             if let Some(value) = data.table().sample(|| rng.next_u64()) {
-                consider(pool, order, db, &data.entry_of(value), listener);
+                consider(pool, order, db, &data.entry_of(value), keeps);
                 seen += 1;
             }
         }
@@ -288,7 +295,7 @@ fn sample(
         .collect();
     for _ in 0..wanted.min(expiring.len()) {
         let value = expiring[rng.below(expiring.len() as u64) as usize];
-        consider(pool, order, db, &data.entry_of(value), listener);
+        consider(pool, order, db, &data.entry_of(value), keeps);
     }
     expiring.len()
 }
@@ -316,15 +323,13 @@ fn consider(
     order: &Order,
     db: DbIndex,
     entry: &Entry<'_>,
-    listener: &dyn Listener,
+    keeps: Keeps<'_>,
 ) {
     let score = score(order, entry);
     if pool.len() == POOL && score <= pool[0].score {
         return;
     }
-    if pool.iter().any(|held| held.db == db && *held.name == *entry.key)
-        || listener.is_importing(entry.key)
-    {
+    if pool.iter().any(|held| held.db == db && *held.name == *entry.key) || keeps(entry.key) {
         return;
     }
     if pool.len() == POOL {
@@ -335,39 +340,18 @@ fn consider(
 }
 
 #[cfg(test)]
+#[cfg(not(feature = "shuttle"))]
 mod tests {
     use super::*;
     use crate::db::NewValue;
-    use crate::notify::{Interest, Reader};
 
     fn fill(shards: &Shards, count: u32, expiry: impl Fn(u32) -> Option<Millis>) {
         for n in 0..count {
             let name = n.to_string().into_bytes();
             let key = Key::new(&name);
-            let mut locked = shards.lock_one(shards.of(key.hash));
+            let mut locked = shards.lock_set(&[shards.of(key.hash)]);
             locked.db_mut(0, key).put(key, None, NewValue::Text(b"v"), expiry(n), n);
         }
-    }
-
-    /// A listener that records evicted keys.
-    #[derive(Default)]
-    struct Gone(std::sync::Mutex<Vec<u32>>);
-
-    impl Listener for Gone {
-        fn interest(&self) -> Interest {
-            Interest(Class::Evicted as u32)
-        }
-
-        fn event(&self, _: Class, event: &'static str, _: DbIndex, name: &[u8]) {
-            assert_eq!(event, "evicted");
-            self.0.lock().unwrap().push(String::from_utf8_lossy(name).parse().unwrap());
-        }
-
-        fn parts(&self, _: &'static str, _: DbIndex, _: &[u8], _: &[&[u8]]) {}
-
-        fn stale(&self, _: &[u8], _: &[Reader], _: u64) {}
-
-        fn changed_keys(&self, _: &[Vec<u8>], _: u64) {}
     }
 
     fn evict_all(policy: Policy, seconds: u32, count: u32) -> Vec<u32> {
@@ -376,15 +360,15 @@ mod tests {
         let clock = AccessClock { lfu: policy.is_lfu(), seconds, log_factor: 10, decay_minutes: 1 };
         let order = Order { policy, samples: 5, clock };
         let mut evictor = Evictor::new(1);
-        let gone = Gone::default();
-        while evictor.evict_one(
-            &shards,
-            &order,
-            &ReplicationLog::new(0),
-            &LazyFree::inline(),
-            &gone,
-        ) {}
-        gone.0.into_inner().unwrap()
+        let (runner, mut gone) = (shards.runner(), Vec::new());
+        runner.enter();
+        while let Some(mut victim) = evictor.choose(&runner, &order, &|_| false).unwrap() {
+            let key = Key::new(&victim.name);
+            let db = victim.locked.db_mut(victim.db, key);
+            db.remove(db.find(key).unwrap());
+            gone.push(String::from_utf8_lossy(&victim.name).parse().unwrap());
+        }
+        gone
     }
 
     #[test]

@@ -7,11 +7,8 @@
 
 use ochre_base::clock::Millis;
 
-use crate::db::Key;
-use crate::lazyfree::LazyFree;
-use crate::lock::{ShardId, Shards};
-use crate::log::{Effects, ReplicationLog};
-use crate::notify::{Class, Listener};
+use crate::admission::Runner;
+use crate::lock::{Locked, ShardId};
 use crate::shard::{DbIndex, Shard};
 
 /// Keys deleted per lock acquisition.
@@ -26,14 +23,22 @@ pub struct ExpireCycle {
     /// Shards completed in the current round, which may span several runs.
     visited: usize,
     due: Vec<Vec<u8>>,
-    effects: Effects,
-    /// Deleted keys that have blocked clients, such as consumer group readers. The caller drains
-    /// this list and notifies them.
-    pub gone: Gone,
 }
 
-/// Names of deleted keys, with their databases.
-pub type Gone = Vec<(DbIndex, Vec<u8>)>;
+/// The engine's part in a cycle.
+pub trait Expirer {
+    /// The runner that locks the shards. It has entered.
+    fn runner(&self) -> &Runner<'static>;
+
+    /// Whether a key must stay although it is due.
+    fn keeps(&self, name: &[u8]) -> bool;
+
+    /// Deletes keys that are due, and commits that. Their shard is locked.
+    fn delete(&mut self, locked: &mut Locked<'static>, db: DbIndex, names: &[Vec<u8>]);
+
+    /// Whether the run must end.
+    fn is_out_of_time(&mut self) -> bool;
+}
 
 /// The result of one run of the expiry cycle.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -46,34 +51,28 @@ pub struct Expired {
 
 impl ExpireCycle {
     /// Deletes expired keys in shards `owner`, `owner + loops` and so on, resuming where the last
-    /// run stopped. Ends after a full round, or when `out_of_time` returns true.
-    #[expect(clippy::too_many_arguments, reason = "everything a cycle touches, once")]
+    /// run stopped. Ends after a full round, or when time is out.
     pub fn run(
         &mut self,
-        shards: &Shards,
         (owner, loops): (usize, usize),
-        log: &ReplicationLog,
-        bin: &LazyFree,
         now: Millis,
-        mut out_of_time: impl FnMut() -> bool,
-        listener: &dyn Listener,
+        expirer: &mut dyn Expirer,
     ) -> Expired {
-        let mut done = Expired::default();
+        let (mut done, shards) = (Expired::default(), expirer.runner().shards());
         let own = (shards.count() + loops - 1 - owner) / loops;
         while self.visited < own {
             if usize::from(self.shard) % loops != owner || usize::from(self.shard) >= shards.count()
             {
                 self.shard = owner as ShardId;
             }
-            loop {
-                // Skip a busy shard; the next cycle visits it again.
-                let more = shards.try_lock_one(self.shard, |shard| {
-                    self.step(shard, log, bin, now, &mut done.keys, listener)
-                });
-                if !more.unwrap_or(false) {
-                    break;
-                }
-                if out_of_time() {
+            // A busy shard is skipped; the next round visits it again.
+            while let Ok(mut locked) = expirer.runner().lock_shards(self.shard..self.shard + 1)
+                && self.find_due(locked.shard_mut(self.shard.into()), now, expirer)
+            {
+                expirer.delete(&mut locked, self.db, &self.due);
+                done.keys += self.due.len() as u64;
+                drop(locked);
+                if expirer.is_out_of_time() {
                     done.out_of_time = true;
                     return done;
                 }
@@ -81,7 +80,7 @@ impl ExpireCycle {
             self.shard += loops as ShardId;
             self.visited += 1;
             (self.db, self.segment) = (0, 0);
-            if out_of_time() {
+            if expirer.is_out_of_time() {
                 done.out_of_time = true;
                 return done;
             }
@@ -90,16 +89,8 @@ impl ExpireCycle {
         done
     }
 
-    /// Deletes one batch of expired keys. Returns false when the shard has no more.
-    fn step(
-        &mut self,
-        shard: &mut Shard,
-        log: &ReplicationLog,
-        bin: &LazyFree,
-        now: Millis,
-        keys: &mut u64,
-        listener: &dyn Listener,
-    ) -> bool {
+    /// Puts the next batch of expired keys into `due`. Returns false when the shard has no more.
+    fn find_due(&mut self, shard: &mut Shard, now: Millis, expirer: &dyn Expirer) -> bool {
         while shard.numbers().contains(&self.db) {
             let found = shard.db(self.db).table().due_segment(self.segment, now.max(0) as u64);
             let Some(segment) = found else {
@@ -109,117 +100,81 @@ impl ExpireCycle {
             self.due.clear();
             let all = shard.db_mut(self.db).due_in_segment(segment, now, BATCH, &mut self.due);
             let found = self.due.len();
-            self.due.retain(|name| !listener.is_importing(name));
+            self.due.retain(|name| !expirer.keeps(name));
             let has_kept = self.due.len() < found;
             if has_kept {
                 shard.db_mut(self.db).keep_segment_due(segment, now);
             }
             self.segment = if all || has_kept { segment + 1 } else { segment };
-            if found == 0 {
-                continue;
+            if found > 0 {
+                return true;
             }
-            self.effects.clear();
-            for name in std::mem::take(&mut self.due) {
-                expire(
-                    shard,
-                    self.db,
-                    &name,
-                    (log, bin, listener),
-                    &mut self.effects,
-                    &mut self.gone,
-                );
-                *keys += 1;
-            }
-            if !self.effects.is_empty() {
-                log.append(&self.effects);
-            }
-            return true;
         }
         false
     }
 }
 
-/// Deletes an expired key. Every expiration, lazy or active, goes through this function.
-///
-/// The deletion is added to `effects`, which the caller logs under the shard's lock. If clients are
-/// blocked on the key, it is added to `gone`, and the caller serves them.
-#[cold]
-pub fn expire(
-    shard: &mut Shard,
-    db: DbIndex,
-    name: &[u8],
-    (log, bin, listener): (&ReplicationLog, &LazyFree, &dyn Listener),
-    effects: &mut Effects,
-    gone: &mut Gone,
-) {
-    if shard.is_awaited(db, name) {
-        gone.push((db, name.to_vec()));
-    }
-    delete(shard, db, name, (Class::Expired, "expired"), log, effects, bin, listener);
-}
-
-/// Deletes an expired or evicted key, notifies watchers, trackers and subscribers, and records the
-/// effect.
-#[expect(clippy::too_many_arguments, reason = "everything a deletion touches, once")]
-pub fn delete(
-    shard: &mut Shard,
-    db: DbIndex,
-    name: &[u8],
-    (class, event): (Class, &'static str),
-    log: &ReplicationLog,
-    effects: &mut Effects,
-    bin: &LazyFree,
-    listener: &dyn Listener,
-) {
-    let data = shard.db_mut(db);
-    if let Some(slot) = data.find(Key::new(name)) {
-        bin.free(data.remove(slot));
-        shard.mark_changed(db, name);
-        if log.is_on() {
-            effects.push_expired(log, db, name);
-        }
-        let readers = shard.take_readers(name);
-        if !readers.is_empty() {
-            listener.stale(name, &readers, 0);
-        }
-        let interest = listener.interest();
-        if interest.has(class) {
-            listener.event(class, event, db, name);
-        }
-        if interest.has_prefixes() {
-            listener.changed_keys(&[name.to_vec()], 0);
-        }
-    }
-}
-
 #[cfg(test)]
+#[cfg(not(feature = "shuttle"))]
 mod tests {
     use super::*;
-    use crate::db::NewValue;
-    use crate::notify::Silent;
+    use crate::db::{Key, NewValue};
+    use crate::lock::Shards;
+
+    /// Deletes keys, and is out of time at every `period`th question.
+    struct Plain {
+        runner: Runner<'static>,
+        period: u64,
+        asked: u64,
+    }
+
+    impl Expirer for Plain {
+        fn runner(&self) -> &Runner<'static> {
+            &self.runner
+        }
+
+        fn keeps(&self, _: &[u8]) -> bool {
+            false
+        }
+
+        fn delete(&mut self, locked: &mut Locked<'static>, db: DbIndex, names: &[Vec<u8>]) {
+            for key in names.iter().map(|name| Key::new(name)) {
+                let data = locked.db_mut(db, key);
+                data.remove(data.find(key).unwrap());
+            }
+        }
+
+        fn is_out_of_time(&mut self) -> bool {
+            self.asked += 1;
+            self.asked.is_multiple_of(self.period)
+        }
+    }
+
+    fn start(count: usize, period: u64) -> (&'static Shards, Plain) {
+        let shards: &Shards = Box::leak(Box::new(Shards::new(count)));
+        let runner = shards.runner();
+        runner.enter();
+        (shards, Plain { runner, period, asked: 0 })
+    }
 
     /// A round must end even if it spans several runs. Otherwise, an idle server with many keys
     /// would run the cycle continuously.
     #[test]
     fn a_round_ends_although_no_run_has_time_for_all_of_it() {
-        let (shards, log, bin) = (Shards::new(4), ReplicationLog::new(0), LazyFree::inline());
+        let (_, mut plain) = start(4, 1);
         let mut cycle = ExpireCycle::default();
-        assert!(
-            (0..5)
-                .any(|_| !cycle.run(&shards, (0, 1), &log, &bin, 0, || true, &Silent).out_of_time)
-        );
+        assert!((0..5).any(|_| !cycle.run((0, 1), 0, &mut plain).out_of_time));
     }
 
     #[test]
     fn deletes_exactly_what_is_due() {
-        let shards = Shards::new(64);
-        let log = ReplicationLog::new(0);
-        log.turn_on();
+        // Out of time every few steps: the cycle continues where it stopped.
+        let (shards, mut plain) = start(64, 5);
         let count = 5000i64;
         for n in 0..count {
             let name = n.to_string().into_bytes();
             let key = Key::new(&name);
-            let mut locked = shards.lock_one(shards.of(key.hash));
+            let mut locked = shards.lock_set(&[shards.of(key.hash)]);
             let expiry = (n % 3 != 0).then_some(1_600_000_000_000 + n);
             let data = locked.db_mut((n % 2) as DbIndex, key);
             data.put(key, None, NewValue::Text(b"v"), expiry, 0);
@@ -227,22 +182,8 @@ mod tests {
         let now = 1_600_000_000_000 + count / 2;
         let mut cycles = [ExpireCycle::default(), ExpireCycle::default()];
         for (owner, cycle) in cycles.iter_mut().enumerate() {
-            let bin = LazyFree::inline();
-            let mut turns = 0;
-            // Out of time every few steps: the cycle continues where it stopped.
             for _ in 0..2000 {
-                cycle.run(
-                    &shards,
-                    (owner, 2),
-                    &log,
-                    &bin,
-                    now,
-                    || {
-                        turns += 1;
-                        turns % 5 == 0
-                    },
-                    &Silent,
-                );
+                cycle.run((owner, 2), now, &mut plain);
             }
         }
         let expected: Vec<i64> = (0..count).filter(|n| n % 3 == 0 || *n >= count / 2).collect();
@@ -254,31 +195,27 @@ mod tests {
             let key = Key::new(&name);
             assert!(locked.db((n % 2) as DbIndex, key).find(key).is_some(), "{n}");
         }
-        assert!(log.end() > 0);
     }
 
     /// Segments may merge while a batch is deleted, after their deadline bound was already updated.
     #[test]
     fn no_key_is_forgotten_while_its_table_shrinks() {
         for stay in (500..8_000).step_by(500) {
-            let shards = Shards::new(1);
-            let log = ReplicationLog::new(0);
+            let (shards, mut plain) = start(1, u64::MAX);
             let count = 20_000i64;
             for n in 0..stay + count {
                 let name = n.to_string().into_bytes();
                 let key = Key::new(&name);
                 let expiry = (n >= stay).then_some(1_600_000_000_000 + n % 1000);
-                let mut locked = shards.lock_one(0);
+                let mut locked = shards.lock_set(&[0]);
                 locked.db_mut(0, key).put(key, None, NewValue::Text(b"v"), expiry, 0);
             }
             let (mut cycle, mut gone) = (ExpireCycle::default(), 0);
             for tick in 1..=20 {
                 let now = 1_600_000_000_000 + 200 * tick;
-                let run =
-                    cycle.run(&shards, (0, 1), &log, &LazyFree::inline(), now, || false, &Silent);
-                gone += run.keys;
+                gone += cycle.run((0, 1), now, &mut plain).keys;
             }
-            let locked = shards.lock_one(0);
+            let locked = shards.lock_set(&[0]);
             let left = locked.each().map(|shard| (shard.db(0).len(), shard.db(0).expires()));
             assert_eq!(left.collect::<Vec<_>>(), [(stay as usize, 0)]);
             assert_eq!(gone, count as u64);

@@ -1,68 +1,125 @@
-//! Shards and their locking protocol.
+//! Shards and their locks (G1).
 //!
-//! A key belongs to a shard by its hash. A command takes the locks of all its keys' shards at once,
-//! in ascending order, runs to completion, and releases them. A [`Shard`] is reachable only through
-//! [`Locked`]. No effect happens before all locks are held and none is released before the last
-//! effect and the log's append, which makes every command, and every transaction, strictly
-//! serialisable.
+//! A key belongs to a shard by its hash. A command takes the locks of all its keys' shards, runs to
+//! completion, and releases them. A [`Shard`] is reachable only through its lock. No effect happens
+//! before all locks are held, and none is released before the commit. So every command and every
+//! transaction is strictly serializable. Commands get their locks from [`crate::admission`].
 //!
-//! Each lock is one word ([`ochre_base::word_lock`]): a waiter spins briefly, then parks.
+//! Each lock is one word ([`ochre_base::word_lock`]). Locks are taken in ascending order, so there is
+//! no cycle. Only an exclusive command takes them in any order ([`Locked::widen`]). Then no other
+//! command runs, and background threads hold one shard at a time.
 //!
-//! **A thread blocks on a shard lock only while it holds none.** A set is locked in ascending
-//! order: the thread blocks on the first lock and only spins briefly on the others. If one stays
-//! busy, it releases everything, waits for that lock and restarts. This permits one exception. A
-//! script that touches an undeclared key can neither roll back nor release its locks, so it blocks
-//! while holding them ([`Locked::widen`]). Only the holder of the [`ScriptLock`] may do so, and the
-//! threads it waits for never block. A set that has restarted too often borrows that right, because
-//! overlapping slow commands could delay it for ever.
-//!
-//! Global order: the script lock, shards, the log, the channels' registry, a mailbox. Taking a second
-//! set while one is held is a debug panic.
+//! A command spins briefly for a lock, and then takes a ticket and marks the shard. Each release
+//! tests the mark after its store. The waiter tests the lock again after it has set the mark, for
+//! longer than a processor delays a store. [`Shards::wake_free_shards`] covers what the memory model
+//! leaves open.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+
+use ochre_base::clock::Millis;
 use ochre_types::table::prefetch_for_write;
+use smallvec::SmallVec;
 
+use crate::admission::queue::Queue;
+use crate::admission::{Admission, Obstacle, Runner};
 use crate::db::{Db, Key};
-use crate::detach::{Desk, Obstacle, Whole};
 use crate::shard::{DbIndex, Shard};
-use crate::sync::{Mutex, MutexGuard, is_taken, lock, lock_walking, try_lock};
+use crate::sync::Ordering::{Relaxed, SeqCst};
+use crate::sync::{self, AtomicBool, Mutex, MutexGuard, is_taken, lock, lock_walking, try_lock};
 
 /// The index of a shard.
 pub type ShardId = u16;
 
-/// Restarts after which a lock set tries to take the script lock. The interleaving tests are short.
-const RESTARTS: u64 = if cfg!(feature = "shuttle") { 1 } else { 4 };
+/// Spins on a lock before a command takes a ticket. Far longer than a small command holds a lock.
+const SPINS: usize = if cfg!(feature = "shuttle") { 1 } else { 2000 };
 
-/// A shard with its lock, on cache lines of its own.
-#[repr(align(128))]
-#[derive(Debug, Default)]
+/// A shard with its lock. The fields before the shard share the cache line of the lock's word.
+#[repr(C, align(128))]
+#[derive(Debug)]
 struct Cell {
+    queue: Arc<Queue>,
+    /// The time of the last command on the shard, in Unix milliseconds. The lock protects it.
+    time_ms: AtomicI64,
+    id: ShardId,
+    /// A ticket waits for the lock.
+    is_awaited: AtomicBool,
     shard: Mutex<Shard>,
+}
+
+impl Cell {
+    #[inline]
+    fn guard<'k>(&'k self, shard: MutexGuard<'k, Shard>) -> Guard<'k> {
+        Guard { shard, cell: Released(self) }
+    }
+
+    fn lock(&self) -> Guard<'_> {
+        self.guard(lock(&self.shard))
+    }
+
+    #[inline]
+    fn try_lock(&self) -> Option<Guard<'_>> {
+        try_lock(&self.shard).map(|shard| self.guard(shard))
+    }
+
+    #[inline]
+    fn lock_soon(&self) -> Result<Guard<'_>, Obstacle> {
+        self.try_lock().or_else(|| self.spin_for_lock()).ok_or(Obstacle::Shard(self.id))
+    }
+
+    #[cold]
+    fn spin_for_lock(&self) -> Option<Guard<'_>> {
+        // If a ticket waits, another thread has spun in vain already.
+        (0..SPINS).take_while(|_| !self.is_awaited.load(Relaxed)).find_map(|_| {
+            sync::spin();
+            // Unlike a try-lock, a load does not steal the cache line from the holder.
+            if is_taken(&self.shard) { None } else { self.try_lock() }
+        })
+    }
+
+    #[cold]
+    fn wake(&self) {
+        self.is_awaited.store(false, SeqCst);
+        self.queue.wake(Obstacle::Shard(self.id));
+    }
+}
+
+/// A held lock. Its fields are dropped in order: first the lock is released, then tickets are woken.
+struct Guard<'k> {
+    shard: MutexGuard<'k, Shard>,
+    cell: Released<'k>,
+}
+
+struct Released<'k>(&'k Cell);
+
+impl Drop for Released<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        // The compiler must not move the load before the store that released the lock.
+        std::sync::atomic::compiler_fence(SeqCst);
+        if self.0.is_awaited.load(Relaxed) {
+            self.0.wake();
+        }
+    }
+}
+
+impl Guard<'_> {
+    #[inline]
+    fn id(&self) -> ShardId {
+        self.cell.0.id
+    }
 }
 
 /// All shards of the keyspace, each with its own lock.
 #[derive(Debug)]
 pub struct Shards {
     cells: Box<[Cell]>,
-    script: Mutex<()>,
-    pub(crate) desk: Desk,
+    pub(crate) admission: Admission,
+    /// Private shards that no slow command uses: see [`crate::detach`]. The lock is a leaf.
+    pub(crate) private: Mutex<Vec<&'static Shards>>,
 }
 
-/// Permission to block on a shard lock while holding others. Acquired before any shard. No other
-/// thread may detach keys meanwhile, because reattaching would wait for locks held here.
-pub struct ScriptLock<'k>(
-    #[expect(dead_code, reason = "held for its drop")] (Whole<'k>, MutexGuard<'k, ()>),
-);
-
-impl std::fmt::Debug for ScriptLock<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("ScriptLock")
-    }
-}
-
-/// A shard's ID and its lock guard.
-type Guard<'k> = (ShardId, MutexGuard<'k, Shard>);
-
-/// The held lock guards, in ascending shard order.
+/// The held locks, in ascending order.
 enum Held<'k> {
     /// A single lock: the common case.
     One([Guard<'k>; 1]),
@@ -70,6 +127,7 @@ enum Held<'k> {
 }
 
 impl<'k> Held<'k> {
+    #[inline]
     fn guards(&self) -> &[Guard<'k>] {
         match self {
             Self::One(guard) => guard,
@@ -77,26 +135,14 @@ impl<'k> Held<'k> {
         }
     }
 
+    #[inline]
     fn guards_mut(&mut self) -> &mut [Guard<'k>] {
         match self {
             Self::One(guard) => guard,
             Self::Set(guards) => guards,
         }
     }
-
-    fn into_set(self) -> Vec<Guard<'k>> {
-        match self {
-            Self::One([guard]) => vec![guard],
-            Self::Set(guards) => guards,
-        }
-    }
 }
-
-/// Spin attempts on each lock after a set's first, before the set is released. Far longer than a
-/// typical command holds a lock.
-const TRIES: usize = if cfg!(feature = "shuttle") { 1 } else { 1000 };
-/// Spin attempts on a lock before a command is deferred.
-const LOOKS: usize = if cfg!(feature = "shuttle") { 1 } else { 4000 };
 
 impl Shards {
     /// Minimum and maximum number of shards.
@@ -114,10 +160,18 @@ impl Shards {
     /// Creates `count` shards; `count` must be a power of two.
     pub fn new(count: usize) -> Self {
         assert!(count.is_power_of_two(), "the shard of a key is a mask of its hash");
+        let admission = Admission::default();
+        let cell = |id| Cell {
+            queue: Arc::clone(&admission.queue),
+            time_ms: AtomicI64::new(0),
+            id,
+            is_awaited: AtomicBool::new(false),
+            shard: Mutex::default(),
+        };
         Self {
-            cells: (0..count).map(|_| Cell::default()).collect(),
-            script: Mutex::new(()),
-            desk: Desk::default(),
+            cells: (0..count as ShardId).map(cell).collect(),
+            admission,
+            private: Mutex::default(),
         }
     }
 
@@ -127,170 +181,111 @@ impl Shards {
         self.cells.len()
     }
 
+    /// The IDs of all shards.
+    pub fn ids(&self) -> std::ops::Range<ShardId> {
+        0..self.cells.len() as ShardId
+    }
+
     /// The ID of the shard that owns a key hash.
     #[inline]
     pub fn of(&self, hash: u64) -> ShardId {
         (hash as usize & (self.cells.len() - 1)) as ShardId
     }
 
+    /// The distinct shards of these keys, in ascending order.
+    pub(crate) fn ids_of(
+        &self,
+        keys: &[Key<'_>],
+    ) -> impl ExactSizeIterator<Item = ShardId> + Clone + use<> {
+        let mut ids: SmallVec<[ShardId; 16]> = keys.iter().map(|key| self.of(key.hash)).collect();
+        ids.sort_unstable();
+        ids.dedup();
+        ids.into_iter()
+    }
+
+    #[inline]
+    fn cell(&self, id: ShardId) -> &Cell {
+        &self.cells[usize::from(id)]
+    }
+
     /// Prefetches the locks of these shards together, so that their cache misses overlap.
     #[inline]
     pub fn fetch_locks(&self, ids: impl Iterator<Item = ShardId>) {
-        ids.for_each(|id| prefetch_for_write(&self.cells[usize::from(id)]));
-    }
-
-    /// Takes the lock of one shard.
-    #[inline]
-    pub fn lock_one(&self, id: ShardId) -> Locked<'_> {
-        nesting::enter();
-        let held = Held::One([(id, lock(&self.cells[usize::from(id)].shard))]);
-        Locked { shards: self, held, all: false, counted: true }
+        ids.for_each(|id| prefetch_for_write(self.cell(id)));
     }
 
     /// Locks one shard, or fails if it stays busy after a short spin.
     #[inline]
-    pub fn lock_one_soon(&self, id: ShardId) -> Result<Locked<'_>, Obstacle> {
-        let guard = match try_lock(&self.cells[usize::from(id)].shard) {
-            Some(guard) => guard,
-            None => self.look_for(id).ok_or(Obstacle::Lock(id))?,
-        };
-        nesting::enter();
-        Ok(Locked { shards: self, held: Held::One([(id, guard)]), all: false, counted: true })
+    pub(crate) fn lock_one_soon(&self, id: ShardId) -> Result<Locked<'_>, Obstacle> {
+        Ok(Locked::new(self, Held::One([self.cell(id).lock_soon()?])))
     }
 
-    /// Spins for a while to acquire a lock.
-    #[cold]
-    fn look_for(&self, id: ShardId) -> Option<MutexGuard<'_, Shard>> {
-        (0..LOOKS).find_map(|_| {
-            std::hint::spin_loop();
-            // Unlike a try-lock, a load does not steal the cache line from the holder.
-            let mutex = &self.cells[usize::from(id)].shard;
-            if is_taken(mutex) { None } else { try_lock(mutex) }
-        })
-    }
-
-    /// Returns an obstacle for the first of these shards whose lock stays busy, if any.
-    pub fn find_taken(&self, mut ids: impl Iterator<Item = ShardId>) -> Option<Obstacle> {
-        let is_held = |id: &ShardId| is_taken(&self.cells[usize::from(*id)].shard);
-        let stays = |id: &ShardId| is_held(id) && self.look_for(*id).is_none();
-        ids.find(stays).map(Obstacle::Lock)
-    }
-
-    /// Locks a private shard of detached keys, which no other thread can reach.
-    pub(crate) fn lock_private(&self) -> Locked<'_> {
-        let held = Held::One([(0, lock(&self.cells[0].shard))]);
-        Locked { shards: self, held, all: false, counted: false }
-    }
-
-    /// Locks several shards. `ids` must be sorted and free of duplicates.
-    pub fn lock_set(&self, ids: &[ShardId]) -> Locked<'_> {
-        nesting::enter();
-        debug_assert!(ids.is_sorted_by(|a, b| a < b), "a lock set is sorted: {ids:?}");
-        Locked { shards: self, held: self.take(ids.iter().copied()), all: false, counted: true }
-    }
-
-    /// Locks all shards, waiting until no key is detached.
-    pub fn lock_all(&self) -> Locked<'_> {
-        nesting::enter();
-        let ids = 0..self.count() as ShardId;
-        let mut held = self.take(ids.clone());
-        if self.has_detached() {
-            drop(held);
-            let _whole = self.whole();
-            held = self.take(ids);
-        }
-        Locked { shards: self, held, all: true, counted: true }
-    }
-
-    /// Locks the shards in `ids`, which must ascend. Blocks only while it holds no shard, or has the
-    /// script lock.
-    fn take(&self, ids: impl ExactSizeIterator<Item = ShardId> + Clone) -> Held<'_> {
-        let mut held = Vec::with_capacity(ids.len());
-        let Some(mut busy) = ids.clone().next() else { return Held::Set(held) };
+    /// Locks shards whose IDs ascend, or fails if one stays busy after a short spin.
+    pub(crate) fn lock_set_soon(
+        &self,
+        ids: impl ExactSizeIterator<Item = ShardId> + Clone,
+    ) -> Result<Locked<'_>, Obstacle> {
         self.fetch_locks(ids.clone());
-        let mut restarts = 0;
-        loop {
-            if restarts >= RESTARTS
-                && let Some(_right) = try_lock(&self.script)
-            {
-                held.extend(ids.map(|id| (id, lock(&self.cells[usize::from(id)].shard))));
-                return Held::Set(held);
-            }
-            restarts += 1;
-            let mut waited_for = Some(lock(&self.cells[usize::from(busy)].shard));
-            let first = busy;
-            let taken = ids.clone().all(|id| {
-                let guard = match id == first {
-                    true => waited_for.take(),
-                    false => self.insist(id),
-                };
-                busy = id;
-                guard.is_some_and(|guard| {
-                    held.push((id, guard));
-                    true
-                })
-            });
-            if taken {
-                return Held::Set(held);
-            }
-            held.clear();
+        let mut held = Vec::with_capacity(ids.len());
+        for id in ids {
+            held.push(self.cell(id).lock_soon()?);
         }
+        Ok(Locked::new(self, Held::Set(held)))
     }
 
-    /// Spins on a shard's lock for a bounded number of attempts.
-    #[inline]
-    fn insist(&self, id: ShardId) -> Option<MutexGuard<'_, Shard>> {
-        let mutex = &self.cells[usize::from(id)].shard;
-        (0..TRIES).find_map(|_| {
-            let guard = try_lock(mutex);
-            if guard.is_none() {
-                std::hint::spin_loop();
-            }
-            guard
-        })
+    /// Locks shards whose IDs ascend, and blocks if necessary. For a command that has begun.
+    pub(crate) fn lock_set(&self, ids: &[ShardId]) -> Locked<'_> {
+        Locked::new(self, Held::Set(ids.iter().map(|id| self.cell(*id).lock()).collect()))
     }
 
-    /// Acquires the script lock, which permits widening a lock set. The caller holds no shard.
-    pub fn script_lock(&self) -> ScriptLock<'_> {
-        let right = lock(&self.script);
-        ScriptLock((self.whole(), right))
-    }
-
-    /// Acquires the script lock, or fails if it stays busy.
-    pub fn script_lock_soon(&self) -> Result<ScriptLock<'_>, Obstacle> {
-        let right = (0..TRIES).find_map(|_| {
-            std::hint::spin_loop();
-            try_lock(&self.script)
-        });
-        let right = right.ok_or(Obstacle::Script)?;
-        Ok(ScriptLock((self.try_whole()?, right)))
-    }
-
-    pub(crate) fn is_script_lock_free(&self) -> bool {
-        !is_taken(&self.script)
-    }
-
-    /// Returns an empty lock set, for a command that visits shards one at a time.
+    /// Returns an empty lock set.
     pub fn lock_none(&self) -> Locked<'_> {
-        Locked { shards: self, held: Held::Set(Vec::new()), all: false, counted: false }
+        Locked::new(self, Held::Set(Vec::new()))
     }
 
-    /// Runs `visit` under one shard's lock. The caller must hold no shard lock.
+    /// Runs `visit` under one shard's lock, without admission. Keys may be detached, and an exclusive
+    /// command may be running. The caller must hold no shard.
     pub fn visit<R>(&self, id: ShardId, visit: impl FnOnce(&mut Shard) -> R) -> R {
-        visit(&mut lock(&self.cells[usize::from(id)].shard))
+        visit(&mut self.cell(id).lock().shard)
     }
 
-    /// Runs `visit` under one shard's lock for the snapshot thread. Waits that it causes are
-    /// counted separately.
+    /// Like [`Shards::visit`], for the snapshot thread. Waits that it causes are counted separately.
     pub fn visit_walking<R>(&self, id: ShardId, visit: impl FnOnce(&mut Shard) -> R) -> R {
-        visit(&mut lock_walking(&self.cells[usize::from(id)].shard))
+        let cell = self.cell(id);
+        visit(&mut cell.guard(lock_walking(&cell.shard)).shard)
     }
 
-    /// Runs `run` only if the shard's lock is free. For optional work such as prefetching and
-    /// maintenance.
+    /// Like [`Shards::visit`], but fails if the shard stays busy after a short spin.
+    pub fn visit_soon<R>(
+        &self,
+        id: ShardId,
+        visit: impl FnOnce(&mut Shard) -> R,
+    ) -> Result<R, Obstacle> {
+        Ok(visit(&mut self.cell(id).lock_soon()?.shard))
+    }
+
+    /// Like [`Shards::visit`], but only if the lock is free. For optional work such as prefetching.
     #[inline]
     pub fn try_lock_one<R>(&self, id: ShardId, run: impl FnOnce(&mut Shard) -> R) -> Option<R> {
-        try_lock(&self.cells[usize::from(id)].shard).map(|mut shard| run(&mut shard))
+        self.cell(id).try_lock().map(|mut guard| run(&mut guard.shard))
+    }
+
+    /// Tells the holder of a shard to wake its queue. Returns false if the lock is free.
+    pub(crate) fn mark_shard_awaited(&self, id: ShardId) -> bool {
+        let cell = self.cell(id);
+        let spins = if cell.is_awaited.swap(true, SeqCst) { 1 } else { SPINS };
+        (0..spins).all(|_| {
+            sync::spin();
+            is_taken(&cell.shard)
+        })
+    }
+
+    /// Wakes the tickets of shards that are free. Call it a few times a second.
+    pub fn wake_free_shards(&self) {
+        if self.admission.queue.len() > 0 {
+            let is_missed = |cell: &&Cell| cell.is_awaited.load(SeqCst) && !is_taken(&cell.shard);
+            self.cells.iter().filter(is_missed).for_each(Cell::wake);
+        }
     }
 }
 
@@ -298,45 +293,62 @@ impl Shards {
 pub struct Locked<'k> {
     shards: &'k Shards,
     held: Held<'k>,
-    all: bool,
-    /// This set is registered as the thread's only lock set.
-    counted: bool,
+    /// The command is exclusive, so it may lock further shards.
+    is_exclusive: bool,
+    /// The runner of [`Shards::lock_all`], which leaves after the locks are released.
+    _runner: Option<Box<Runner<'k>>>,
 }
 
 impl std::fmt::Debug for Locked<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Locked")
-            .field("held", &self.held.guards().len())
-            .field("all", &self.all)
-            .finish()
+        f.debug_struct("Locked").field("held", &self.held.guards().len()).finish_non_exhaustive()
     }
 }
 
 impl<'k> Locked<'k> {
+    #[inline]
+    fn new(shards: &'k Shards, held: Held<'k>) -> Self {
+        Self { shards, held, is_exclusive: false, _runner: None }
+    }
+
+    /// The empty lock set of an exclusive command.
+    pub(crate) fn widening(shards: &'k Shards) -> Self {
+        Self { is_exclusive: true, ..shards.lock_none() }
+    }
+
+    /// Locks all shards for an exclusive runner, which leaves when they are released.
+    pub(crate) fn of_all(shards: &'k Shards, runner: Runner<'k>) -> Self {
+        let mut locked = Self { _runner: Some(Box::new(runner)), ..Self::widening(shards) };
+        locked.widen_all();
+        locked
+    }
+
     pub(crate) fn shards(&self) -> &'k Shards {
         self.shards
     }
 
-    /// The index of a shard's lock in the set.
-    fn at(&self, id: ShardId) -> usize {
-        if self.all {
-            return usize::from(id);
+    /// The position of a shard's lock in the set, or the position at which it belongs.
+    fn position(&self, id: ShardId) -> Result<usize, usize> {
+        if self.holds_all() {
+            return Ok(usize::from(id));
         }
-        match self.held.guards().binary_search_by_key(&id, |(id, _)| *id) {
-            Ok(at) => at,
-            Err(_) => undeclared(id),
-        }
+        self.held.guards().binary_search_by_key(&id, Guard::id)
     }
 
     /// Whether the lock of the shard of `hash` is held.
     pub fn holds(&self, hash: u64) -> bool {
-        let id = self.shards.of(hash);
-        self.all || self.held.guards().iter().any(|(held, _)| *held == id)
+        self.position(self.shards.of(hash)).is_ok()
     }
 
     /// Whether all locks are held.
     pub fn holds_all(&self) -> bool {
-        self.all
+        self.held.guards().len() == self.shards.count()
+    }
+
+    /// Whether no other command runs, so that the set can be widened.
+    #[inline]
+    pub fn is_exclusive(&self) -> bool {
+        self.is_exclusive
     }
 
     /// Borrows the shard that owns `hash`. Its lock must be in this set.
@@ -344,8 +356,8 @@ impl<'k> Locked<'k> {
     pub fn shard(&self, hash: u64) -> &Shard {
         let id = self.shards.of(hash);
         match &self.held {
-            Held::One([(held, shard)]) if *held == id => shard,
-            held => &held.guards()[self.at(id)].1,
+            Held::One([guard]) if guard.id() == id => &guard.shard,
+            held => &held.guards()[self.position(id).unwrap_or_else(|_| undeclared(id))].shard,
         }
     }
 
@@ -354,10 +366,10 @@ impl<'k> Locked<'k> {
     pub fn shard_mut(&mut self, hash: u64) -> &mut Shard {
         let id = self.shards.of(hash);
         let at = match &self.held {
-            Held::One([(held, _)]) if *held == id => 0,
-            _ => self.at(id),
+            Held::One([guard]) if guard.id() == id => 0,
+            _ => self.position(id).unwrap_or_else(|_| undeclared(id)),
         };
-        &mut self.held.guards_mut()[at].1
+        &mut self.held.guards_mut()[at].shard
     }
 
     /// Borrows database `db` in the key's shard.
@@ -373,72 +385,68 @@ impl<'k> Locked<'k> {
     }
 
     /// Iterates over the locked shards in ascending order.
+    #[inline]
     pub fn each(&self) -> impl Iterator<Item = &Shard> {
-        self.held.guards().iter().map(|(_, shard)| &**shard)
+        self.held.guards().iter().map(|guard| &*guard.shard)
     }
 
     /// Iterates mutably over the locked shards in ascending order.
     pub fn each_mut(&mut self) -> impl Iterator<Item = &mut Shard> {
-        self.held.guards_mut().iter_mut().map(|(_, shard)| &mut **shard)
+        self.held.guards_mut().iter_mut().map(|guard| &mut *guard.shard)
     }
 
-    /// Adds the shard of `hash` to the set, blocking while the other locks are held. The script
-    /// lock makes this deadlock-free.
-    pub fn widen(&mut self, hash: u64, _right: &ScriptLock<'_>) {
-        let id = self.shards.of(hash);
-        if self.all {
-            return;
-        }
-        if let Err(at) = self.held.guards().binary_search_by_key(&id, |(id, _)| *id) {
-            self.count();
-            let mut held = self.take_held();
-            held.insert(at, (id, lock(&self.shards.cells[usize::from(id)].shard)));
-            self.held = Held::Set(held);
-        }
-    }
-
-    /// Extends the lock set to all shards.
-    pub fn widen_all(&mut self, _right: &ScriptLock<'_>) {
-        if self.all {
-            return;
-        }
-        self.count();
-        let mut had = self.take_held().into_iter().peekable();
-        let held = (0..)
-            .zip(&self.shards.cells)
-            .map(|(id, cell)| match had.next_if(|(held, _)| *held == id) {
-                Some(held) => held,
-                None => (id, lock(&cell.shard)),
-            })
-            .collect();
-        self.held = Held::Set(held);
-        self.all = true;
-    }
-
-    /// Takes the guards out, so that the set can be extended.
-    fn take_held(&mut self) -> Vec<Guard<'k>> {
-        std::mem::replace(&mut self.held, Held::Set(Vec::new())).into_set()
-    }
-
-    /// Registers an initially empty set as this thread's lock set.
-    fn count(&mut self) {
-        if !self.counted {
-            nesting::enter();
-            self.counted = true;
-        }
-    }
-
-    /// Ids of the shards held, in order.
+    /// IDs of the locked shards, in ascending order.
     pub fn ids(&self) -> impl Iterator<Item = ShardId> + '_ {
-        self.held.guards().iter().map(|(id, _)| *id)
+        self.held.guards().iter().map(Guard::id)
     }
-}
 
-impl Drop for Locked<'_> {
-    fn drop(&mut self) {
-        if self.counted {
-            nesting::leave();
+    /// Records `now_ms` as the time of the last command on these shards. Returns false if one of them
+    /// had a later time: then the caller's clock reading is older than the command before it (G2).
+    #[inline]
+    pub fn stamp(&self, now_ms: Millis) -> bool {
+        self.held.guards().iter().fold(true, |is_fresh, guard| {
+            let time_ms = &guard.cell.0.time_ms;
+            let before_ms = time_ms.load(Relaxed);
+            time_ms.store(now_ms, Relaxed);
+            is_fresh & (before_ms <= now_ms)
+        })
+    }
+
+    /// Like [`Locked::stamp`], but keeps a later time.
+    pub fn stamp_at_least(&self, now_ms: Millis) {
+        for time_ms in self.held.guards().iter().map(|guard| &guard.cell.0.time_ms) {
+            time_ms.store(time_ms.load(Relaxed).max(now_ms), Relaxed);
         }
+    }
+
+    /// Adds the shard of `hash` to the set. Returns false if it is missing and the command is not
+    /// exclusive.
+    pub fn widen(&mut self, hash: u64) -> bool {
+        let id = self.shards.of(hash);
+        match (self.position(id), &mut self.held) {
+            (Ok(_), _) => true,
+            (Err(at), Held::Set(guards)) if self.is_exclusive => {
+                guards.insert(at, self.shards.cell(id).lock());
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Adds all shards to the set. Returns false if the command is not exclusive.
+    pub fn widen_all(&mut self) -> bool {
+        if self.is_exclusive
+            && !self.holds_all()
+            && let Held::Set(guards) = &mut self.held
+        {
+            self.shards.fetch_locks(self.shards.ids());
+            let mut had = std::mem::take(guards).into_iter().peekable();
+            let keep_or_lock = |cell: &'k Cell| {
+                had.next_if(|guard| guard.id() == cell.id).unwrap_or_else(|| cell.lock())
+            };
+            *guards = self.shards.cells.iter().map(keep_or_lock).collect();
+        }
+        self.is_exclusive
     }
 }
 
@@ -449,30 +457,7 @@ fn undeclared(id: ShardId) -> ! {
     panic!("a command touched shard {id}, whose lock it did not take");
 }
 
-/// Checks in debug builds that a thread holds at most one lock set.
-mod nesting {
-    #[cfg(all(debug_assertions, not(feature = "shuttle")))]
-    thread_local! {
-        static DEPTH: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
-    }
-
-    #[inline]
-    pub(super) fn enter() {
-        #[cfg(all(debug_assertions, not(feature = "shuttle")))]
-        DEPTH.with(|depth| {
-            assert_eq!(depth.get(), 0, "shard locks are taken all at once, never nested");
-            depth.set(1);
-        });
-    }
-
-    #[inline]
-    pub(super) fn leave() {
-        #[cfg(all(debug_assertions, not(feature = "shuttle")))]
-        DEPTH.with(|depth| depth.set(0));
-    }
-}
-
-#[cfg(test)]
+#[cfg(all(test, not(feature = "shuttle")))]
 mod tests {
     use super::*;
 
@@ -482,6 +467,7 @@ mod tests {
         {
             let mut locked = shards.lock_set(&[3, 9, 63]);
             assert!(locked.holds(9) && !locked.holds(10));
+            assert!(!locked.widen(10) && !locked.widen_all());
             locked.shard_mut(63).db_mut(2);
             assert_eq!(locked.shard(63).numbers(), 0..3);
             assert_eq!(locked.ids().collect::<Vec<_>>(), [3, 9, 63]);
@@ -495,57 +481,26 @@ mod tests {
     #[test]
     #[should_panic(expected = "whose lock it did not take")]
     fn an_undeclared_shard_is_a_crash() {
-        let shards = Shards::new(64);
-        let locked = shards.lock_one(5);
-        locked.shard(6);
-    }
-
-    #[cfg(debug_assertions)]
-    #[test]
-    #[should_panic(expected = "never nested")]
-    fn nesting_is_a_crash_in_debug_builds() {
-        let shards = Shards::new(64);
-        let _first = shards.lock_one(1);
-        let _second = shards.lock_one(2);
-    }
-
-    /// One of two shards is always busy, until the set keeps the other one.
-    #[test]
-    fn overlapping_holders_do_not_starve_a_set() {
-        let shards = Shards::new(64);
-        let take = |at: usize| {
-            (0..200).find_map(|_| {
-                std::thread::sleep(std::time::Duration::from_millis(1));
-                try_lock(&shards.cells[at].shard)
-            })
-        };
-        std::thread::scope(|scope| {
-            let mut busy = take(1);
-            scope.spawn(|| drop(shards.lock_all()));
-            let is_kept = (0..5000).any(|round| {
-                busy = take(2 - round % 2);
-                busy.is_none()
-            });
-            assert!(is_kept);
-        });
+        Shards::new(64).lock_set(&[5]).shard(6);
     }
 
     #[test]
-    fn a_set_widens() {
+    fn an_exclusive_set_widens() {
         let shards = Shards::new(64);
-        let right = shards.script_lock();
-        let mut locked = shards.lock_set(&[3, 9]);
-        locked.widen(5, &right);
-        locked.widen(9, &right);
+        let mut locked = Locked::widening(&shards);
+        assert!([9, 3, 5, 9].into_iter().all(|hash| locked.widen(hash)));
         assert_eq!(locked.ids().collect::<Vec<_>>(), [3, 5, 9]);
         locked.shard_mut(5).db_mut(1);
-        locked.widen_all(&right);
-        assert!(locked.holds_all() && locked.ids().eq(0..64));
+        assert!(locked.widen_all() && locked.holds_all() && locked.ids().eq(0..64));
         assert_eq!(locked.shard(5).numbers(), 0..2);
-        drop(locked);
-        let mut none = shards.lock_none();
-        none.widen(7, &right);
-        assert!(none.holds(7) && shards.try_lock_one(7, |_| ()).is_none());
+    }
+
+    #[test]
+    fn a_stamp_finds_a_reading_that_is_older_than_the_last_command() {
+        let shards = Shards::new(64);
+        assert!(shards.lock_set(&[1]).stamp(10));
+        assert!(!shards.lock_set(&[0, 1]).stamp(9));
+        assert!(shards.lock_set(&[0, 1]).stamp(9), "the clock may have been set back");
     }
 
     #[test]

@@ -1,14 +1,12 @@
 //! Change notification: keyspace events and client-side caching.
 //!
-//! A writer reports each change under the key's shard lock, through a [`Listener`] that the engine
-//! implements. Without subscribers this costs one load and one test ([`Interest`]), and without
-//! tracking clients one empty-map check.
+//! A writer collects its notifications while it runs, and the engine sends them when it commits.
+//! Without subscribers this costs one load and one test ([`Interest`]), and without tracking clients
+//! one empty-map check.
 //!
 //! A reader's registration and a writer's invalidation of one key take place under the same lock, so
 //! that no reader keeps a stale value: either the read came after the write, or the write finds the
 //! registration.
-
-use crate::shard::DbIndex;
 
 /// The classes of keyspace events, by their letters in notify-keyspace-events. The value is the
 /// class's bit there.
@@ -89,58 +87,4 @@ pub struct Reader {
     pub client: u64,
     /// NOLOOP: skip invalidations caused by the client's own writes.
     pub noloop: bool,
-}
-
-/// Receives keyspace changes. Called under a shard's lock: an implementation may take the registry
-/// of channels and mailboxes, which come after shards in the order of locks, and nothing else.
-pub trait Listener: Sync {
-    /// The currently enabled notifications.
-    fn interest(&self) -> Interest;
-
-    /// Reports an event of an enabled class.
-    fn event(&self, class: Class, event: &'static str, db: DbIndex, key: &[u8]);
-
-    /// Reports an event with its affected subkeys, such as hash fields. `parts` is not empty.
-    fn parts(&self, event: &'static str, db: DbIndex, key: &[u8], parts: &[&[u8]]);
-
-    /// Invalidates a key for these clients, which are already unregistered. `writer` is the client
-    /// that changed it, 0 for the server.
-    fn stale(&self, key: &[u8], readers: &[Reader], writer: u64);
-
-    /// Reports changed keys to clients that use broadcast (prefix) tracking.
-    fn changed_keys(&self, keys: &[Vec<u8>], writer: u64);
-
-    /// Reports that all databases were flushed.
-    fn flushed_all(&self) {}
-
-    /// Logs a message for the operator about a client's input.
-    fn report(&self, _text: &str) {}
-
-    /// Whether payload checksums are ignored (DEBUG SET-SKIP-CHECKSUM-VALIDATION).
-    fn skips_checksums(&self) -> bool {
-        false
-    }
-
-    /// Whether a key belongs to a running slot import. Expiry and eviction skip such a key.
-    fn is_importing(&self, _name: &[u8]) -> bool {
-        false
-    }
-}
-
-/// A listener that ignores everything, for tests.
-#[derive(Debug)]
-pub struct Silent;
-
-impl Listener for Silent {
-    fn interest(&self) -> Interest {
-        Interest::default()
-    }
-
-    fn event(&self, _: Class, _: &'static str, _: DbIndex, _: &[u8]) {}
-
-    fn parts(&self, _: &'static str, _: DbIndex, _: &[u8], _: &[&[u8]]) {}
-
-    fn stale(&self, _: &[u8], _: &[Reader], _: u64) {}
-
-    fn changed_keys(&self, _: &[Vec<u8>], _: u64) {}
 }

@@ -25,6 +25,12 @@ pub type DbIndex = u16;
 /// A client's WATCH flag, set when a watched key changes.
 pub type WatchFlag = Arc<AtomicBool>;
 
+/// A client's connection, as any thread can examine it.
+pub trait Peer: std::fmt::Debug + Send + Sync {
+    /// Whether the client has closed the connection. Its event loop may not have noticed yet.
+    fn has_hung_up(&self) -> bool;
+}
+
 /// A client that waits in one or more keys' queues.
 #[derive(Debug)]
 pub struct Waiter {
@@ -54,10 +60,12 @@ pub struct BlockedCommand {
     pub db: DbIndex,
     /// Protocol version of the reply: 2 or 3.
     pub protocol: u8,
-    /// Hashes of additional keys to lock when serving the client, such as a destination key.
-    pub also: Vec<u64>,
+    /// Other keys that the command writes when it is served, such as a destination.
+    pub also: Vec<Vec<u8>>,
     /// The ACL version under which the command was permitted.
     pub allowed_by: u64,
+    /// The client's connection, if it has one.
+    pub peer: Option<Arc<dyn Peer>>,
 }
 
 impl Waiter {
@@ -272,6 +280,13 @@ impl Shard {
         }
     }
 
+    /// Registers the tracking clients of a key that has moved here, and has none yet.
+    pub(crate) fn put_readers(&mut self, key: &[u8], readers: Vec<Reader>) {
+        if !readers.is_empty() {
+            self.readers.insert(key.into(), readers);
+        }
+    }
+
     /// The name of an arbitrary tracked key, if any.
     pub fn any_tracked(&self) -> Option<Box<[u8]>> {
         self.readers.keys().next().cloned()
@@ -336,12 +351,17 @@ impl Shard {
         }
     }
 
-    /// All awaited keys with their waiters. A writer that serves a waiter may need to lock the
-    /// waiter's other keys too.
+    /// All awaited keys with their waiters.
     pub fn waiters(&self) -> impl Iterator<Item = (DbIndex, &[u8], &Arc<Waiter>)> {
         self.waiters
             .iter()
             .flat_map(|((db, key), queue)| queue.iter().map(move |w| (*db, &key[..], w)))
+    }
+
+    /// The unclaimed waiters of a key, in all databases.
+    pub fn waiters_of<'s>(&'s self, name: &'s [u8]) -> impl Iterator<Item = &'s Arc<Waiter>> {
+        let queues = self.waiters.iter().filter(move |((_, key), _)| **key == *name);
+        queues.flat_map(|(_, queue)| queue).filter(|waiter| !waiter.is_claimed())
     }
 
     /// Number of keys with blocked clients.

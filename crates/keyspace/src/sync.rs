@@ -1,10 +1,18 @@
 //! The synchronisation primitives of this crate, behind one facade, so that the `shuttle` feature
 //! can replace them by ones whose interleavings a test controls.
 
-#[cfg(feature = "shuttle")]
-pub(crate) use shuttle::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
+use std::sync::Arc;
+use std::task::{Wake, Waker};
 #[cfg(not(feature = "shuttle"))]
-pub(crate) use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
+use std::{thread, thread_local};
+
+#[cfg(feature = "shuttle")]
+use shuttle::{thread, thread_local};
+
+#[cfg(feature = "shuttle")]
+pub(crate) use shuttle::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+#[cfg(not(feature = "shuttle"))]
+pub(crate) use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 #[cfg(not(feature = "shuttle"))]
 pub(crate) use ochre_base::word_lock::{Mutex, MutexGuard};
@@ -60,4 +68,39 @@ pub(crate) fn is_taken<T>(mutex: &Mutex<T>) -> bool {
 #[cfg(feature = "shuttle")]
 pub(crate) fn is_taken<T>(mutex: &Mutex<T>) -> bool {
     try_lock(mutex).is_none()
+}
+
+/// One turn of a spin loop.
+#[inline]
+pub(crate) fn spin() {
+    if cfg!(feature = "shuttle") { thread::yield_now() } else { std::hint::spin_loop() }
+}
+
+/// Sleeps very briefly, so that a preempted thread can have this processor.
+pub(crate) fn nap() {
+    thread::sleep(std::time::Duration::from_micros(50));
+}
+
+/// A number that identifies the calling thread among the living ones.
+#[inline]
+pub(crate) fn thread_token() -> usize {
+    thread_local!(static PLACE: u8 = const { 0 });
+    PLACE.with(|place| std::ptr::from_ref(place).addr())
+}
+
+/// A waker that ends [`park`] on the calling thread.
+pub(crate) fn thread_waker() -> Waker {
+    struct Unpark(thread::Thread);
+    impl Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+    Arc::new(Unpark(thread::current())).into()
+}
+
+/// Blocks until the thread's waker is called. It also returns ten times a second, so that the caller
+/// can notice a shutdown. Under shuttle it does not, so a lost wake-up shows as a deadlock.
+pub(crate) fn park() {
+    thread::park_timeout(std::time::Duration::from_millis(100));
 }

@@ -1,15 +1,20 @@
-//! Interleavings of the lock sets and of waiters, explored by shuttle (I1, I2, I3).
+//! Interleavings of admission, the queue, the barrier and waiters, explored by shuttle (G1, G3, G5).
+//!
+//! A lost wake-up leaves a thread parked for good, which shuttle reports as a deadlock.
 //!
 //! Run with `cargo test -p ochre-keyspace --features shuttle --test shuttle`.
 #![cfg(feature = "shuttle")]
 
 use std::sync::Arc;
 
+use ochre_keyspace::admission::queue::Need;
+use ochre_keyspace::admission::{Refusal, Runner};
 use ochre_keyspace::db::{Key, NewValue, Text};
 use ochre_keyspace::lock::{Locked, Shards};
 use ochre_keyspace::shard::{BlockedCommand, Waiter};
 use ochre_types::value::Type;
 use shuttle::rand::Rng as _;
+use shuttle::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 
 fn read(locked: &Locked<'_>, name: &[u8]) -> i64 {
     let key = Key::new(name);
@@ -32,90 +37,123 @@ fn add(locked: &mut Locked<'_>, name: &[u8], n: i64) {
     write(locked, name, sum);
 }
 
-fn ids(shards: &Shards, names: &[&[u8]]) -> Vec<u16> {
-    let mut ids: Vec<u16> = names.iter().map(|name| shards.of(Key::new(name).hash)).collect();
-    ids.sort_unstable();
-    ids.dedup();
-    ids
+/// Admits a command as the engine does: with a ticket, and by yielding to older ones. `keys` is
+/// `None` for an exclusive command. Returns `None` if `gate` refuses the command.
+fn admit<'k>(
+    runner: &Runner<'k>,
+    keys: Option<&[Key<'_>]>,
+    gate: impl Fn() -> bool,
+) -> Option<Locked<'k>> {
+    let mut ticket = None;
+    loop {
+        runner.enter();
+        if !gate() {
+            runner.leave();
+            return None;
+        }
+        let turn = runner.yield_to(ticket.as_ref(), keys, true).map_err(Refusal::Wait);
+        match turn.and_then(|()| {
+            keys.map_or_else(|| runner.lock_exclusive(), |keys| runner.lock_keys(keys))
+        }) {
+            Ok(locked) => return Some(locked),
+            Err(Refusal::Outdated) => {}
+            Err(Refusal::Wait(obstacle)) => {
+                runner.leave();
+                runner.shards().block(
+                    &mut ticket,
+                    keys.map_or(Need::Everything, Need::of),
+                    obstacle,
+                );
+            }
+        }
+    }
 }
 
-/// Transfers between accounts under lock sets: every reader that locks all sees the same sum, and no
-/// interleaving deadlocks.
-#[test]
-fn transfers_keep_the_sum() {
-    shuttle::check_random(
-        || {
-            const NAMES: [&[u8]; 4] = [b"a", b"b", b"c", b"d"];
-            let shards = Arc::new(Shards::new(64));
-            let threads: Vec<_> = (0..3)
-                .map(|turn| {
-                    let shards = Arc::clone(&shards);
-                    shuttle::thread::spawn(move || {
-                        for _ in 0..3 {
-                            if turn == 2 {
-                                let locked = shards.lock_all();
-                                let sum: i64 = NAMES.iter().map(|name| read(&locked, name)).sum();
-                                assert_eq!(sum, 0);
-                                continue;
-                            }
-                            let mut rng = shuttle::rand::thread_rng();
-                            let from = NAMES[rng.gen_range(0..4)];
-                            let to = NAMES[rng.gen_range(0..4)];
-                            let mut locked = shards.lock_set(&ids(&shards, &[from, to]));
-                            add(&mut locked, from, -1);
-                            add(&mut locked, to, 1);
-                        }
-                    })
-                })
-                .collect();
-            for thread in threads {
-                thread.join().unwrap();
-            }
-        },
-        2_000,
-    );
+/// Runs `body` on `count` threads that share the shards, and waits for them.
+fn on_threads(
+    shards: &Arc<Shards>,
+    count: usize,
+    body: impl Fn(usize, &Shards) + Send + Sync + 'static,
+) {
+    let body = Arc::new(body);
+    let start = |turn| {
+        let (shards, body) = (Arc::clone(shards), Arc::clone(&body));
+        shuttle::thread::spawn(move || body(turn, &shards))
+    };
+    Vec::from_iter((0..count).map(start)).into_iter().for_each(|thread| thread.join().unwrap());
 }
 
-/// A script widens its lock set in any order while other threads lock sets or all shards. No
-/// interleaving deadlocks or changes the sum.
+/// Short, slow and exclusive commands move money between accounts. Each gets its turn, none sees half
+/// of another, and no ticket stays behind.
 #[test]
-fn widening_scripts_wait_for_nobody_who_waits() {
-    shuttle::check_random(
-        || {
-            const NAMES: [&[u8]; 4] = [b"a", b"b", b"c", b"d"];
-            let shards = Arc::new(Shards::new(64));
-            let threads: Vec<_> = (0..4)
-                .map(|turn| {
-                    let shards = Arc::clone(&shards);
-                    shuttle::thread::spawn(move || {
-                        let mut rng = shuttle::rand::thread_rng();
-                        for _ in 0..2 {
-                            let (from, to) =
-                                (NAMES[rng.gen_range(0..4)], NAMES[rng.gen_range(0..4)]);
-                            if turn < 2 {
-                                let right = shards.script_lock();
-                                let mut locked = shards.lock_set(&ids(&shards, &[from]));
-                                add(&mut locked, from, -1);
-                                locked.widen(Key::new(to).hash, &right);
-                                add(&mut locked, to, 1);
-                                locked.widen_all(&right);
-                                let sum: i64 = NAMES.iter().map(|name| read(&locked, name)).sum();
-                                assert_eq!(sum, 0);
-                            } else {
-                                let mut locked = shards.lock_set(&ids(&shards, &[from, to]));
-                                add(&mut locked, from, -1);
-                                add(&mut locked, to, 1);
-                            }
-                        }
-                    })
-                })
-                .collect();
-            for thread in threads {
-                thread.join().unwrap();
+fn transfers_of_all_kinds_keep_the_sum() {
+    const NAMES: [&[u8]; 3] = [b"a", b"b", b"c"];
+    let sum = |locked: &Locked<'_>| NAMES.iter().map(|name| read(locked, name)).sum::<i64>();
+    let transfer = move |_, shards: &Shards| {
+        let (runner, mut rng) = (shards.runner(), shuttle::rand::thread_rng());
+        for _ in 0..2 {
+            let (from, to) = (NAMES[rng.gen_range(0..3)], NAMES[rng.gen_range(0..3)]);
+            let keys = [Key::new(from), Key::new(to)];
+            match rng.gen_range(0..4) {
+                0 => assert_eq!(sum(&shards.lock_all()), 0),
+                1 => {
+                    let mut locked = admit(&runner, None, || true).unwrap();
+                    for (key, amount) in keys.iter().zip([-1, 1]) {
+                        assert!(locked.widen(key.hash));
+                        add(&mut locked, key.name, amount);
+                    }
+                    assert!(locked.widen_all() && sum(&locked) == 0);
+                }
+                2 => {
+                    let mut locked = admit(&runner, Some(&keys), || true).unwrap();
+                    add(&mut locked, from, -1);
+                    add(&mut locked, to, 1);
+                }
+                _ => {
+                    let locked = admit(&runner, Some(&keys), || true).unwrap();
+                    let detached = locked.detach(&keys, &runner, None).unwrap();
+                    let mut private = detached.lock();
+                    add(&mut private, from, -1);
+                    shuttle::thread::yield_now();
+                    add(&mut private, to, 1);
+                    drop(detached.attach(private));
+                }
             }
-        },
-        2_000,
-    );
+            runner.leave();
+        }
+    };
+    let test = move || {
+        let shards = Arc::new(Shards::new(2));
+        on_threads(&shards, 3, transfer);
+        assert_eq!((sum(&shards.lock_all()), shards.tickets()), (0, 0));
+    };
+    shuttle::check_random(test, 10_000);
+}
+
+/// No write that has passed the gate takes effect after the barrier of a pause.
+#[test]
+fn nothing_is_written_after_the_barrier() {
+    let test = || {
+        let (is_paused, writes) = (AtomicBool::new(false), Arc::new(AtomicU32::new(0)));
+        let (at_barrier, shards) = (Arc::new(AtomicU32::new(0)), Arc::new(Shards::new(2)));
+        let (written, seen) = (Arc::clone(&writes), Arc::clone(&at_barrier));
+        on_threads(&shards, 3, move |turn, shards| {
+            if turn == 0 {
+                is_paused.store(true, SeqCst);
+                shards.barrier();
+                return seen.store(written.load(SeqCst), SeqCst);
+            }
+            let (runner, keys) = (shards.runner(), [Key::new(b"a")]);
+            for _ in 0..2 {
+                let keys = (turn == 1).then_some(&keys[..]);
+                if let Some(_locked) = admit(&runner, keys, || !is_paused.load(SeqCst)) {
+                    written.fetch_add(1, SeqCst);
+                }
+            }
+        });
+        assert_eq!(writes.load(SeqCst), at_barrier.load(SeqCst));
+    };
+    shuttle::check_random(test, 10_000);
 }
 
 /// A writer that serves and a timeout race for a waiter: exactly one ends the wait.
@@ -133,6 +171,7 @@ fn a_waiter_has_one_winner() {
                 protocol: 2,
                 also: Vec::new(),
                 allowed_by: 0,
+                peer: None,
             };
             let waiter = Arc::new(Waiter::new(0, 1, command));
             let id = shards.of(Key::new(b"k").hash);

@@ -113,8 +113,10 @@ impl Listener {
     /// Accepts one connection; `None` if none is pending.
     pub fn accept(&self) -> io::Result<Option<Socket>> {
         let result = match self {
-            Self::Tcp(listener) => listener.accept().map(|(stream, _)| Socket::Tcp(stream)),
-            Self::Unix(listener) => listener.accept().map(|(stream, _)| Socket::Unix(stream)),
+            Self::Tcp(listener) => listener.accept().map(|(stream, _)| Socket::Tcp(stream.into())),
+            Self::Unix(listener) => {
+                listener.accept().map(|(stream, _)| Socket::Unix(stream.into()))
+            }
         };
         match result {
             Ok(socket) => Ok(Some(socket)),

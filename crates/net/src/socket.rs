@@ -9,12 +9,14 @@
 //! atomic instructions each in a multi-threaded process.
 
 use std::io::{self, IoSlice};
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, RawFd};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use mio::event::Source;
 use mio::net::{TcpStream, UnixStream};
+use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{Errno, writev};
 use rustix::net::{RecvFlags, SendFlags, recv, send};
 use socket2::{SockRef, TcpKeepalive};
@@ -25,11 +27,24 @@ use crate::tls::TlsStream;
 #[derive(Debug)]
 pub enum Socket {
     /// A TCP connection.
-    Tcp(TcpStream),
+    Tcp(Arc<TcpStream>),
     /// A Unix socket connection.
-    Unix(UnixStream),
+    Unix(Arc<UnixStream>),
     /// A TCP connection with TLS.
     Tls(Box<TlsStream>),
+}
+
+/// See [`Socket::hang_up_probe`]. It does not keep the socket open.
+#[derive(Debug)]
+pub struct HangUpProbe(Weak<dyn AsFd + Send + Sync>);
+
+impl HangUpProbe {
+    /// Whether either side has closed the connection. Costs one system call.
+    pub fn has_hung_up(&self) -> bool {
+        let Some(stream) = self.0.upgrade() else { return true };
+        let mut fds = [PollFd::from_borrowed_fd(stream.as_fd(), PollFlags::RDHUP)];
+        poll(&mut fds, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
+    }
 }
 
 impl Socket {
@@ -94,11 +109,13 @@ impl Socket {
         }
     }
 
-    fn source(&mut self) -> &mut dyn Source {
+    /// A handle through which any thread can see that the peer has closed the connection.
+    pub fn hang_up_probe(&self) -> HangUpProbe {
+        let weak = |stream: Arc<dyn AsFd + Send + Sync>| HangUpProbe(Arc::downgrade(&stream));
         match self {
-            Self::Tcp(stream) => stream,
-            Self::Unix(stream) => stream,
-            Self::Tls(stream) => stream.tcp_mut(),
+            Self::Tcp(stream) => weak(stream.clone()),
+            Self::Unix(stream) => weak(stream.clone()),
+            Self::Tls(stream) => weak(stream.tcp().clone()),
         }
     }
 
@@ -106,7 +123,7 @@ impl Socket {
     /// only a short write.
     pub fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
         let interest = Interest::READABLE | Interest::WRITABLE;
-        self.source().register(registry, token, interest)
+        registry.register(&mut SourceFd(&self.fd()), token, interest)
     }
 
     /// Advances the TLS handshake, if any. Returns true when it is complete.

@@ -213,9 +213,10 @@ impl LoopStats {
         self.held_up_us_max = self.held_up_us_max.max(other.held_up_us_max);
     }
 
-    /// Resets the statistics for CONFIG RESETSTAT, keeping one entry per command.
+    /// Resets the statistics for CONFIG RESETSTAT, keeping one entry per command. Save points still
+    /// need the count of changes.
     pub fn reset(&mut self) {
-        *self = Self::new(self.commands.len());
+        *self = Self { dirty: self.dirty, ..Self::new(self.commands.len()) };
     }
 }
 

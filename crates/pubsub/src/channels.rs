@@ -1,16 +1,19 @@
 //! The registry of channels, patterns and shard channels.
 //!
-//! Three maps from a name to its subscribers, behind one lock. Publishing delivers *under* the
-//! lock, so that all subscribers of a channel see its messages in one order. Delivery only puts a
-//! message into a mailbox, which comes last in the order of locks. A channel without subscribers
-//! costs two loads.
+//! Three maps from a name to its subscribers, behind one lock. A command delivers all its messages
+//! *under* that lock ([`Publisher`]), so that all subscribers see one order, and the messages of two
+//! commands never interleave. Delivery only puts a message into a mailbox, which comes last in the
+//! order of locks.
+//!
+//! Subscriptions are numbered. A message goes only to those up to its horizon: the newest
+//! subscription when its command began to publish.
 //!
 //! Subscribers are sorted by their loop, so that one message goes to each loop, however many of its
 //! clients listen. Costs: subscribe and unsubscribe O(log N) with N subscribers of the name; publish
 //! O(N + P) with P patterns.
 
-use std::collections::{BTreeSet, HashMap};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ochre_base::glob::{self, Case};
@@ -24,6 +27,8 @@ pub enum Kind {
     Pattern = 1,
     /// A subscription to a shard channel, which belongs to a cluster slot (SSUBSCRIBE).
     Shard = 2,
+    /// MONITOR, as a subscription to the empty name.
+    Monitor = 3,
 }
 
 /// A subscribed client and its event loop.
@@ -35,8 +40,9 @@ pub struct Subscriber {
     pub client: u64,
 }
 
-/// The subscribers of one channel or pattern, ordered by event loop.
-pub type Subscribers = BTreeSet<Subscriber>;
+/// The subscribers of one channel or pattern, ordered by event loop, with the numbers of their
+/// subscriptions.
+pub type Subscribers = BTreeMap<Subscriber, u64>;
 
 type Table = HashMap<Box<[u8]>, Subscribers>;
 
@@ -44,24 +50,62 @@ type Table = HashMap<Box<[u8]>, Subscribers>;
 #[derive(Debug, Default)]
 pub struct Channels {
     /// Name counts per kind, readable without the lock.
-    counts: [AtomicUsize; 3],
-    tables: Mutex<[Table; 3]>,
+    counts: [AtomicUsize; 4],
+    /// The number of the last subscription that was made.
+    last_number: AtomicU64,
+    tables: Mutex<[Table; 4]>,
+}
+
+/// The registry's lock, held while one command delivers its messages.
+#[derive(Debug)]
+pub struct Publisher<'c>(MutexGuard<'c, [Table; 4]>);
+
+impl Publisher<'_> {
+    /// Calls `deliver` for a channel of this kind, and for each pattern that matches a plain
+    /// channel. It gets the pattern, and the subscribers up to `horizon`.
+    pub fn each_match(
+        &self,
+        (kind, channel): (Kind, &[u8]),
+        horizon: u64,
+        mut deliver: impl FnMut(Option<&[u8]>, &mut dyn Iterator<Item = Subscriber>),
+    ) {
+        let mut visit = |pattern, subscribers: &Subscribers| {
+            let known = subscribers.iter().filter(|(_, number)| **number <= horizon);
+            deliver(pattern, &mut known.map(|(subscriber, _)| *subscriber));
+        };
+        if let Some(subscribers) = self.0[kind as usize].get(channel) {
+            visit(None, subscribers);
+        }
+        for (pattern, subscribers) in &self.0[Kind::Pattern as usize] {
+            if kind == Kind::Channel && glob::matches(pattern, channel, Case::Sensitive) {
+                visit(Some(pattern), subscribers);
+            }
+        }
+    }
+
+    /// The number of subscriptions up to `horizon` that a message would reach.
+    pub fn receivers(&self, channel: (Kind, &[u8]), horizon: u64) -> usize {
+        let mut receivers = 0;
+        self.each_match(channel, horizon, |_, subscribers| receivers += subscribers.count());
+        receivers
+    }
 }
 
 impl Channels {
-    fn tables(&self) -> MutexGuard<'_, [Table; 3]> {
+    fn tables(&self) -> MutexGuard<'_, [Table; 4]> {
         self.tables.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Subscribes a client to a channel or pattern.
     pub fn subscribe(&self, kind: Kind, name: &[u8], subscriber: Subscriber) {
         let table = &mut self.tables()[kind as usize];
+        let number = self.last_number.fetch_add(1, Ordering::AcqRel) + 1;
         match table.get_mut(name) {
             Some(subscribers) => {
-                subscribers.insert(subscriber);
+                subscribers.entry(subscriber).or_insert(number);
             }
             None => {
-                table.insert(name.into(), Subscribers::from([subscriber]));
+                table.insert(name.into(), Subscribers::from([(subscriber, number)]));
                 self.counts[kind as usize].store(table.len(), Ordering::Release);
             }
         }
@@ -79,41 +123,15 @@ impl Channels {
         }
     }
 
-    /// Calls `deliver` for the channel's subscribers, and for each matching pattern and its
-    /// subscribers. Returns the number of matching subscriptions.
-    pub fn publish(
-        &self,
-        channel: &[u8],
-        mut deliver: impl FnMut(Option<&[u8]>, &Subscribers),
-    ) -> usize {
-        let has = |kind: Kind| self.counts[kind as usize].load(Ordering::Acquire) > 0;
-        if !has(Kind::Channel) && !has(Kind::Pattern) {
-            return 0;
-        }
-        let tables = self.tables();
-        let mut receivers = 0;
-        if let Some(subscribers) = tables[Kind::Channel as usize].get(channel) {
-            deliver(None, subscribers);
-            receivers += subscribers.len();
-        }
-        for (pattern, subscribers) in &tables[Kind::Pattern as usize] {
-            if glob::matches(pattern, channel, Case::Sensitive) {
-                deliver(Some(pattern), subscribers);
-                receivers += subscribers.len();
-            }
-        }
-        receivers
+    /// The number of the newest subscription, without the lock; 0 if there is no subscriber.
+    pub fn newest(&self) -> u64 {
+        let is_empty = self.counts.iter().all(|count| count.load(Ordering::Acquire) == 0);
+        if is_empty { 0 } else { self.last_number.load(Ordering::Acquire) }
     }
 
-    /// Calls `deliver` with a shard channel's subscribers and returns their number.
-    pub fn publish_shard(&self, channel: &[u8], deliver: impl FnOnce(&Subscribers)) -> usize {
-        if self.counts[Kind::Shard as usize].load(Ordering::Acquire) == 0 {
-            return 0;
-        }
-        let tables = self.tables();
-        let Some(subscribers) = tables[Kind::Shard as usize].get(channel) else { return 0 };
-        deliver(subscribers);
-        subscribers.len()
+    /// Takes the registry's lock, to deliver messages.
+    pub fn publisher(&self) -> Publisher<'_> {
+        Publisher(self.tables())
     }
 
     /// Number of channels or patterns of this kind that have subscribers.
@@ -154,10 +172,12 @@ mod tests {
 
     fn heard(channels: &Channels, channel: &[u8]) -> (usize, Vec<Heard>) {
         let mut heard = Vec::new();
-        let receivers = channels.publish(channel, |pattern, subscribers| {
-            let clients = subscribers.iter().map(|subscriber| subscriber.client).collect();
+        let (publisher, horizon) = (channels.publisher(), channels.newest());
+        publisher.each_match((Kind::Channel, channel), horizon, |pattern, subscribers| {
+            let clients = subscribers.map(|subscriber| subscriber.client).collect();
             heard.push((pattern.map(<[u8]>::to_vec), clients));
         });
+        let receivers = publisher.receivers((Kind::Channel, channel), horizon);
         (receivers, heard)
     }
 
@@ -173,8 +193,13 @@ mod tests {
         let (receivers, all) = heard(&channels, b"news");
         assert_eq!(receivers, 3);
         assert_eq!(all, [(None, vec![7, 5]), (Some(b"n*".to_vec()), vec![5])]);
-        assert_eq!(channels.publish_shard(b"news", |to| assert_eq!(to.len(), 1)), 1);
-        assert_eq!(channels.publish_shard(b"other", |_| panic!("nobody listens")), 0);
+        assert_eq!(channels.publisher().receivers((Kind::Shard, b"news"), u64::MAX), 1);
+        assert_eq!(channels.publisher().receivers((Kind::Shard, b"nothing"), u64::MAX), 0);
+        assert_eq!(
+            channels.publisher().receivers((Kind::Channel, b"news"), 2),
+            2,
+            "the first two only"
+        );
         channels.unsubscribe(Kind::Channel, b"news", client(1, 5));
         channels.unsubscribe(Kind::Channel, b"news", client(3, 3));
         assert_eq!(channels.subscribers(Kind::Channel, b"news"), 1);

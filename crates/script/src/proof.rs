@@ -98,7 +98,7 @@ fn stays_within(
         _ => None,
     };
     let Some(spec) = literal(0).and_then(|name| lookup(name, literal(1))) else { return false };
-    let loose = Flags::ALL_KEYS.union(Flags::WALKS_SHARDS).union(Flags::MOVABLEKEYS);
+    let loose = Flags::BEYOND_KEYS.union(Flags::MOVABLEKEYS);
     if spec.flags.intersects(loose) || !spec.subcommands.is_empty() {
         return false;
     }

@@ -30,8 +30,6 @@ pub struct Script {
     pub flags: Option<Flags>,
     /// The script is proven to touch only its declared keys.
     pub proven: bool,
-    /// The script has touched an undeclared key.
-    pub widened: AtomicBool,
     /// Added by SCRIPT LOAD, and so never evicted.
     pub loaded: AtomicBool,
     /// The script was removed from the store.
@@ -119,8 +117,8 @@ pub struct FunctionFacts {
     pub description: Option<String>,
     /// The function's flags.
     pub flags: Flags,
-    /// The function has touched an undeclared key.
-    pub widened: AtomicBool,
+    /// The function is proven to touch only its declared keys.
+    pub proven: bool,
 }
 
 /// A function library's source and metadata.
@@ -218,7 +216,6 @@ mod tests {
             source,
             flags: None,
             proven: false,
-            widened: AtomicBool::new(false),
             loaded: AtomicBool::new(loaded),
             dropped: AtomicBool::new(false),
             used: AtomicU64::new(n as u64),
@@ -246,7 +243,7 @@ mod tests {
                 name: (*name).to_owned(),
                 description: None,
                 flags: Flags::default(),
-                widened: AtomicBool::new(false),
+                proven: false,
             })
         };
         Library {

@@ -42,13 +42,11 @@ impl Clock {
 
     /// Samples both clocks for one event loop iteration.
     pub(crate) fn now(&self) -> Now {
+        // If the thread is preempted between the two readings, the date counts as older than it is.
+        let mono_us = self.ticks_ns() / 1000;
         #[expect(clippy::disallowed_methods, reason = "the data plane's only look at the date")]
         let date = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let date = date + Duration::from_micros(self.ahead_us.load(Ordering::Acquire));
-        Now {
-            unix_ms: date.as_millis() as i64,
-            unix_us: date.as_micros() as u64,
-            mono_us: self.ticks_ns() / 1000,
-        }
+        Now { unix_ms: date.as_millis() as i64, unix_us: date.as_micros() as u64, mono_us }
     }
 }

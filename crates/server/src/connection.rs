@@ -5,18 +5,21 @@
 //! commands with large replies cannot accumulate unbounded output.
 
 use std::io::{self, IoSlice};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ochre_engine::engine::Engine;
 use ochre_engine::request::batch::{Processed, process};
-use ochre_engine::session::{Queued, Session, Watch};
+use ochre_engine::session::{Queued, Session, Wait, Watch};
 use ochre_engine::state::clients::ClientInfo;
 use ochre_engine::worker::Worker;
+use ochre_keyspace::shard::Peer;
 use ochre_net::input::{Got, Input};
-use ochre_net::socket::Socket;
+use ochre_net::socket::{HangUpProbe, Socket};
 use ochre_resp::{Output, Parser};
 
-use crate::event_loop::Hands;
+use crate::event_loop::ThreadResources;
+use crate::persist::aof::Durable;
 
 /// Slices per vectored write.
 const PARTS: usize = 16;
@@ -53,8 +56,8 @@ pub(crate) struct Connection {
     sends_small: bool,
     /// The socket was not drained, so it may hold bytes that trigger no further event.
     pub(crate) unread: bool,
-    /// Close once the client is unregistered from its shards. No further commands run.
-    pub(crate) is_leaving: bool,
+    /// The connection is in the event loop's list of paused clients.
+    pub(crate) is_listed_as_paused: bool,
     /// The peer has closed its side; read the socket to EOF.
     pub(crate) hung_up: bool,
     /// TLS handshake deadline in Unix milliseconds; `None` once the handshake is done.
@@ -65,6 +68,15 @@ pub(crate) struct Connection {
     pub(crate) counted: usize,
     /// Number of watched keys already accounted for, and their size in bytes.
     watched: (usize, usize),
+}
+
+#[derive(Debug)]
+struct Probe(HangUpProbe);
+
+impl Peer for Probe {
+    fn has_hung_up(&self) -> bool {
+        self.0.has_hung_up()
+    }
 }
 
 /// The next action for a connection.
@@ -86,7 +98,8 @@ pub(crate) struct Traffic {
 }
 
 impl Connection {
-    pub(crate) fn new(socket: Socket, session: Box<Session>) -> Self {
+    pub(crate) fn new(socket: Socket, mut session: Box<Session>) -> Self {
+        session.peer = Some(Arc::new(Probe(socket.hang_up_probe())));
         Self {
             socket,
             session,
@@ -98,7 +111,7 @@ impl Connection {
             dirty: false,
             stuck: false,
             unread: false,
-            is_leaving: false,
+            is_listed_as_paused: false,
             hung_up: false,
             handshake_until: None,
             over_soft_since: None,
@@ -132,15 +145,21 @@ impl Connection {
     }
 
     /// Reads available input and runs its commands. The output is written later.
-    pub(crate) fn on_readable(&mut self, hands: &mut Hands<'_>) -> io::Result<Next> {
-        let Hands { engine, worker, scratch, traffic, .. } = hands;
+    pub(crate) fn on_readable(&mut self, resources: &mut ThreadResources<'_>) -> io::Result<Next> {
+        let scratch = std::mem::take(&mut resources.scratch);
+        let next = self.read_and_run(resources, scratch);
+        resources.scratch = scratch;
+        next
+    }
+
+    fn read_and_run(
+        &mut self,
+        resources: &mut ThreadResources<'_>,
+        scratch: &mut [u8],
+    ) -> io::Result<Next> {
         self.unread = false;
         let mut ahead = self.ahead.take();
         for _ in 0..READS_MAX {
-            if self.session.is_waiting() && self.hung_up {
-                // The client has disconnected, so stop waiting.
-                return Ok(Next::Close);
-            }
             if self.session.is_waiting() || self.session.close_after_reply {
                 // Leave the bytes in the socket, so that a blocked client's query buffer does not
                 // grow.
@@ -160,6 +179,7 @@ impl Connection {
                 Got::Closed => return Ok(Next::Close),
                 Got::Bytes(bytes) => bytes,
             };
+            let ThreadResources { engine, worker, traffic, .. } = resources;
             self.sends_small = bytes <= SMALL;
             traffic.reads += 1;
             traffic.net_in += bytes as u64;
@@ -175,10 +195,11 @@ impl Connection {
                 return Ok(Next::Close);
             }
             if was_empty {
-                self.run_slice(engine, worker, &mut scratch[..bytes], traffic)?;
+                self.run_slice(resources, &mut scratch[..bytes]);
             } else {
-                self.run_pending(engine, worker, traffic)?;
+                self.run_pending(resources);
             }
+            let ThreadResources { engine, worker, .. } = resources;
             if self.over_query_limit(engine, worker) {
                 return Ok(Next::Close);
             }
@@ -193,49 +214,35 @@ impl Connection {
         Ok(Next::Stay)
     }
 
-    fn run_slice(
-        &mut self,
-        engine: &'static Engine,
-        worker: &mut Box<Worker>,
-        bytes: &mut [u8],
-        traffic: &mut Traffic,
-    ) -> io::Result<()> {
-        let (consumed, wanted) = self.run_windows(engine, worker, bytes, traffic)?;
+    fn run_slice(&mut self, resources: &mut ThreadResources<'_>, bytes: &mut [u8]) {
+        let (consumed, wanted) = self.run_windows(resources, bytes);
         if consumed < bytes.len() {
             self.input.keep_slice(&bytes[consumed..], wanted);
         }
         self.show_sizes();
-        Ok(())
     }
 
     /// Runs buffered commands after more input arrives or the client is unblocked.
-    pub(crate) fn run_pending(
-        &mut self,
-        engine: &'static Engine,
-        worker: &mut Box<Worker>,
-        traffic: &mut Traffic,
-    ) -> io::Result<()> {
+    pub(crate) fn run_pending(&mut self, resources: &mut ThreadResources<'_>) {
         let mut bytes = self.input.take();
         // Update the count first, so that a command is never counted twice in the client's memory.
         let memory = &self.session.info.memory;
         let counted = memory.load(Ordering::Relaxed);
         memory.store(counted.saturating_sub(bytes.len() as u64), Ordering::Release);
-        let (consumed, wanted) = self.run_windows(engine, worker, &mut bytes, traffic)?;
+        let (consumed, wanted) = self.run_windows(resources, &mut bytes);
         self.input.keep(bytes, consumed, wanted);
         self.show_sizes();
-        Ok(())
     }
 
     /// Runs the complete commands in `bytes`. Returns the bytes consumed and the bytes that the
     /// incomplete command needs.
     fn run_windows(
         &mut self,
-        engine: &'static Engine,
-        worker: &mut Box<Worker>,
+        resources: &mut ThreadResources<'_>,
         bytes: &mut [u8],
-        traffic: &mut Traffic,
-    ) -> io::Result<(usize, usize)> {
+    ) -> (usize, usize) {
         self.session.info.query_bytes.store(bytes.len() as u64, Ordering::Relaxed);
+        let ThreadResources { engine, shared, worker, traffic, .. } = resources;
         let (mut at, mut window) = (0, WINDOW);
         loop {
             let end = bytes.len().min(at + window);
@@ -253,16 +260,15 @@ impl Connection {
                 self.session.close_after_reply = true;
             }
             if end == bytes.len() || self.session.is_waiting() || self.session.close_after_reply {
-                return Ok((at, done.wanted));
+                return (at, done.wanted);
             }
             if self.output.pending() > WRITE_AT {
                 if !self.stuck {
-                    // Write the AOF before sending any reply.
-                    engine.host.write_log(engine, &worker.runtime.settings);
-                    self.flush(traffic)?;
+                    // If the client has gone, the commands that it has sent still run.
+                    self.flush(&shared.aof.secure(engine, &worker.runtime.settings), traffic);
                 }
                 if self.over_hard_limit(worker) {
-                    return Ok((at, done.wanted));
+                    return (at, done.wanted);
                 }
             }
             // A command longer than the window needs a larger one.
@@ -301,8 +307,22 @@ impl Connection {
         self.stuck && limit > 0 && self.output.pending() as u64 >= limit
     }
 
-    /// Writes pending output until it is gone or the socket is full.
-    pub(crate) fn flush(&mut self, traffic: &mut Traffic) -> io::Result<Next> {
+    /// Writes pending output until it is gone or the socket is full. This is the one place where
+    /// output leaves the process, and where it is held back.
+    pub(crate) fn flush(&mut self, _: &Durable, traffic: &mut Traffic) -> Next {
+        if matches!(self.session.wait, Some(Wait::Barrier(_))) {
+            return Next::Stay;
+        }
+        self.write_output(traffic).unwrap_or_else(|_| {
+            (self.output, self.stuck) = (Output::default(), false);
+            // A command that waits for its turn still runs. The next read finds the error again.
+            self.unread = true;
+            let has_commands = matches!(self.session.wait, Some(Wait::Turn | Wait::Paused));
+            if has_commands { Next::Stay } else { Next::Close }
+        })
+    }
+
+    fn write_output(&mut self, traffic: &mut Traffic) -> io::Result<Next> {
         while !self.output.is_empty() {
             let wrote = match self.output.plain() {
                 Some(bytes) => self.socket.write(bytes)?,
@@ -363,7 +383,7 @@ impl Connection {
             .multi
             .as_ref()
             .map_or(0, |multi| multi.bytes + multi.queue.capacity() * size_of::<Queued>());
-        let waiter = session.blocked.as_ref().and_then(|blocked| blocked.waiter.as_ref());
+        let waiter = session.blocked().and_then(|blocked| blocked.waiter.as_ref());
         let waits = waiter.map_or(0, |waiter| {
             waiter.command.keys.iter().map(|key| key.capacity() + size_of::<Vec<u8>>()).sum()
         });

@@ -7,51 +7,53 @@
 //! ([`hand_off`]).
 //!
 //! - [`accept`]: new connections, from the listening sockets to the loop that owns them;
+//! - [`connections`]: where each connection is;
 //! - [`replicas`]: the stream to replicas;
 //! - [`read_ahead`]: batched key prefetch across ready clients;
-//! - [`waiting`]: blocked and paused clients;
+//! - [`waiting`]: clients that wait;
 //! - [`hand_off`]: takeover by another thread during a slow command;
 //! - [`periodic`]: statistics, maintenance and saves;
-//! - [`push`]: push messages;
 //! - [`limits`]: client memory limits and timeouts.
 
 mod accept;
+mod connections;
 mod hand_off;
 mod limits;
 mod periodic;
-mod push;
 mod read_ahead;
 mod replicas;
 mod waiting;
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use mio::{Events, Poll, Registry, Token, Waker};
-use ochre_base::desk::Owner;
+use ochre_base::hand_off::Owner;
+use ochre_engine::actions::inbox;
 use ochre_engine::engine::Engine;
 use ochre_engine::request::delivery::{self, Unblocked};
+use ochre_engine::session::Wait;
 use ochre_engine::state::clients::ClientInfo;
-use ochre_engine::state::mailbox::{Mailbox, Message, Wake};
+use ochre_engine::state::mailbox::{Mailbox, Message, Pushes, Wake};
 use ochre_engine::worker::Worker;
 use ochre_net::input::SCRATCH;
 use ochre_resp::request::ArgRange;
 
-use self::hand_off::{Away, Laid};
+use self::connections::{Connections, Place};
 use crate::clock::Clock;
 use crate::connection::{Connection, Next, Traffic};
 use crate::instance;
 use crate::listening::{FIRST_TOKEN, Listening};
 use crate::maintenance::Maintenance;
 use crate::oom_score::OomScore;
-use crate::persist::aof::Aof;
+use crate::persist::aof::{Aof, Durable};
 
 pub(crate) use self::accept::Intake;
-pub(crate) use self::hand_off::Crew;
-pub(crate) use self::hand_off::Hands;
+pub(crate) use self::hand_off::ThreadPool;
+pub(crate) use self::hand_off::ThreadResources;
 
 const WAKER: Token = Token(usize::MAX);
 /// Maximum events per iteration. Bounds how long the first client waits for the last.
@@ -81,7 +83,7 @@ pub(crate) struct Shared {
     /// Path of the Unix socket, reported as the address of its clients.
     pub(crate) unix_path: String,
     /// The thread pool of the event loops.
-    pub(crate) crew: Crew,
+    pub(crate) pool: ThreadPool,
 }
 
 /// Interrupts an event loop's poll. Does nothing after the loop has ended.
@@ -144,14 +146,14 @@ pub(crate) struct EventLoop {
     /// The event loop's state. Empty while another thread has the loop.
     io: Box<Io>,
     /// Buffer swapped with the event loop's hand-off slot.
-    laid: Laid,
+    parked: Box<Io>,
     /// This thread's owner ID for the hand-off slot.
     owner: Owner,
     scratch: Box<[u8]>,
     /// Reusable buffer for the arguments of a read-ahead command.
     args: Vec<ArgRange>,
-    /// Reusable buffer for mailbox messages.
-    mail: Vec<Message>,
+    /// Reusable buffers for the mailbox's content.
+    mail: (Vec<Message>, Pushes),
     traffic: Traffic,
 }
 
@@ -160,9 +162,7 @@ pub(crate) struct EventLoop {
 struct Io {
     /// The poller; `None` while another thread owns the event loop.
     poll: Option<LoopPoll>,
-    connections: Vec<Option<Box<Connection>>>,
-    free: Vec<usize>,
-    by_id: HashMap<u64, usize>,
+    connections: Connections,
     /// Connections with output to write.
     dirty: Vec<usize>,
     /// Connections whose sockets were not drained.
@@ -171,17 +171,8 @@ struct Io {
     ready: VecDeque<Ready>,
     /// Messages not yet handled.
     messages: VecDeque<Message>,
-    /// Messages deferred to the next iteration.
-    put_off: Vec<Message>,
-    /// Closing connections that must first unregister their watched or awaited keys from the
-    /// shards.
-    unclosed: Vec<usize>,
-    /// Connections currently held by other threads.
-    away: HashMap<usize, Away>,
-    /// Clients that commands have blocked, unblocked or paused.
-    attention: Vec<u64>,
-    /// Clients that may need unblocking because the server became a replica.
-    demoted: Vec<u64>,
+    /// Clients whose waits and subscriptions a change of the role or the slot map may have ended.
+    outdated: Vec<u64>,
     /// Keyspace maintenance state; `None` while another thread holds it.
     maintenance: Option<Box<Maintenance>>,
     /// Time of the last client inspection, in Unix milliseconds.
@@ -192,8 +183,6 @@ struct Io {
     timers: BTreeSet<(i64, u64)>,
     /// Clients held back by a pause.
     paused: VecDeque<u64>,
-    /// Clients whose next command waits for a busy lock or key, in arrival order.
-    held_up: VecDeque<u64>,
     memory: limits::MemoryWatch,
     /// Clients that are replicas.
     replicas: Vec<u64>,
@@ -220,7 +209,7 @@ struct Ready {
 
 impl Io {
     fn registry(&self) -> io::Result<&Registry> {
-        let hollow = || io::Error::other("another thread has the loop");
+        let hollow = || io::Error::other("this thread no longer owns the event loop");
         self.poll.as_ref().map(LoopPoll::registry).ok_or_else(hollow)
     }
 
@@ -253,18 +242,17 @@ impl EventLoop {
         shared: &'static Shared,
         mut worker: Box<Worker>,
     ) -> Self {
-        worker.defers_counts = true;
-        worker.backs_off = true;
+        worker.has_event_loop = true;
         Self {
             engine,
             shared,
             worker,
             io: Box::default(),
-            laid: Laid::default(),
+            parked: Box::default(),
             owner: 0,
             scratch: vec![0; SCRATCH].into_boxed_slice(),
             args: Vec::new(),
-            mail: Vec::new(),
+            mail: Default::default(),
             traffic: Traffic::default(),
         }
     }
@@ -273,9 +261,7 @@ impl EventLoop {
     fn run(&mut self) -> io::Result<()> {
         /// The phases of an iteration. Another thread may take over during any of them and resumes
         /// from the state in `io`.
-        const PHASES: [fn(&mut EventLoop); 9] = [
-            EventLoop::catch_up,
-            EventLoop::resume_held_up,
+        const PHASES: [fn(&mut EventLoop); 7] = [
             // Messages sent before a client's next command must arrive before that command's reply.
             EventLoop::take_messages,
             EventLoop::handle,
@@ -305,7 +291,6 @@ impl EventLoop {
                     return Ok(());
                 }
             }
-            self.write_log();
             self.pass_on(events.is_empty(), began);
             self.worker.flush_counts(self.engine);
             let primary_link = &self.engine.primary_link;
@@ -320,7 +305,7 @@ impl EventLoop {
         self.drain_replies();
         if !instance::owns_process() {
             // Otherwise the clients would stay registered in shared state.
-            for index in 0..self.io.connections.len() {
+            for index in self.io.connections.indices() {
                 self.close(index);
             }
         }
@@ -355,11 +340,16 @@ impl EventLoop {
                 self.accept(index);
                 continue;
             }
-            if !self.io.away.is_empty() && self.note_away(ready) {
-                continue;
-            }
-            if ready.closed {
-                self.hung_up(index);
+            match self.io.connections.place(index) {
+                // No further event follows a hang-up, so the socket is read to its end.
+                Place::Here(connection) => connection.hung_up |= ready.closed,
+                Place::Away(away) => {
+                    away.read |= ready.read;
+                    away.write |= ready.write;
+                    away.closed |= ready.closed;
+                    continue;
+                }
+                Place::Gone => continue,
             }
             if ready.write {
                 self.writable(index);
@@ -371,10 +361,22 @@ impl EventLoop {
     }
 
     fn take_messages(&mut self) {
-        let mut mail = std::mem::take(&mut self.mail);
-        self.mailbox().take(&mut mail);
-        self.io.messages.extend(mail.drain(..));
-        self.mail = mail;
+        let (mut messages, mut pushes) = std::mem::take(&mut self.mail);
+        self.mailbox().take(&mut messages, &mut pushes, self.io.connections.away());
+        // No command runs before all pushes are written.
+        for (clients, push) in pushes.drain(..) {
+            for client in clients {
+                let Some(index) = self.io.connections.index_of(client) else { continue };
+                let Some(Connection { session, output, .. }) = self.io.connections.here(index)
+                else {
+                    continue;
+                };
+                inbox::write(self.engine, session, &push, output.buffer());
+                self.note_output(index);
+            }
+        }
+        self.io.messages.extend(messages.drain(..));
+        self.mail = (messages, pushes);
         while let Some(message) = self.io.messages.pop_front() {
             self.receive(message);
         }
@@ -384,16 +386,12 @@ impl EventLoop {
         &self.engine.mailboxes[usize::from(self.worker.index)]
     }
 
-    /// Writes this iteration's changes to the AOF, before replies are sent.
-    fn write_log(&self) {
-        self.shared.aof.end_iteration(self.engine, &self.worker.runtime.settings);
+    fn secure_log(&self) -> Durable {
+        self.shared.aof.secure(self.engine, &self.worker.runtime.settings)
     }
 
     fn begin_iteration(&mut self) {
         self.worker.begin_iteration(self.engine, self.shared.clock.now());
-        if self.io.away.values().all(|away| away.role_version == self.worker.role_version) {
-            self.worker.confirm_role(self.engine);
-        }
     }
 
     /// Flushes pending replies at shutdown, waiting briefly for slow clients.
@@ -405,10 +403,11 @@ impl EventLoop {
         // Best effort: send replicas as much of the log as their sockets accept. The rest is lost.
         self.feed_replicas();
         loop {
-            for index in 0..self.io.connections.len() {
+            let mut pending = false;
+            for index in self.io.connections.indices() {
                 self.flush(index);
+                pending |= self.io.connections.here(index).is_some_and(|left| left.has_output());
             }
-            let pending = self.io.connections.iter().flatten().any(|c| c.has_output());
             let waited = Duration::from_nanos(self.shared.clock.ticks_ns() - began);
             if !pending || waited > FAREWELL {
                 return;
@@ -418,19 +417,16 @@ impl EventLoop {
     }
 
     fn timeout(&self) -> Duration {
-        let Io { unread, ready, messages, dirty, unclosed, .. } = &*self.io;
+        let Io { unread, ready, messages, dirty, outdated, .. } = &*self.io;
         // Work may remain if the event loop changed threads mid-iteration.
         let is_left = !(ready.is_empty() && messages.is_empty() && dirty.is_empty());
-        let has_more = is_left || !unread.is_empty() || !unclosed.is_empty();
+        let has_more = is_left || !unread.is_empty() || !outdated.is_empty();
         if has_more || self.io.feeding || self.io.gathering {
             return Duration::ZERO;
         }
         let maintenance = self.io.maintenance.as_ref();
         let mut ms =
             maintenance.map_or(AWAY_MS, |work| work.wait_ms(&self.worker, &self.shared.clock));
-        if !self.io.held_up.is_empty() {
-            ms = ms.min(1);
-        }
         let now = self.worker.now.unix_ms;
         if let Some((at, _)) = self.io.timers.first() {
             ms = ms.min((at - now).max(0) as u64);
@@ -445,22 +441,32 @@ impl EventLoop {
     }
 
     fn readable(&mut self, index: usize) {
-        let connection = self.io.connections.get(index).and_then(Option::as_deref);
-        if connection.is_none_or(|connection| connection.is_leaving) || !self.shake_hands(index) {
-            return;
-        }
-        if let Some(result) = self.with_connection(index, Connection::on_readable) {
-            self.after_run(index, !matches!(result, Ok(Next::Stay)));
+        if self.shake_hands(index) {
+            self.with_connection(index, Connection::on_readable);
         }
     }
 
-    /// Post-processes a connection after its commands ran.
-    fn after_run(&mut self, index: usize, close: bool) {
-        let Some(Some(connection)) = self.io.connections.get(index) else { return };
-        if connection.unread && !connection.session.is_waiting() {
-            self.io.unread.push(index);
+    /// Brings the loop's lists up to date with a connection whose commands have run.
+    fn review(&mut self, index: usize, close: bool) {
+        let Some(connection) = self.io.connections.here(index) else { return };
+        let (client, mut close) = (connection.session.id(), close);
+        match &connection.session.wait {
+            None if connection.unread => self.io.unread.push(index),
+            Some(Wait::Blocked(_)) if connection.hung_up => close = true,
+            Some(Wait::Blocked(blocked)) => {
+                self.io.timers.extend(blocked.deadline.map(|at| (at, client)));
+            }
+            Some(Wait::Paused) if !connection.is_listed_as_paused => {
+                connection.is_listed_as_paused = true;
+                self.io.paused.push_back(client);
+            }
+            // A ticket's waker sends a message.
+            None | Some(Wait::Paused | Wait::Turn | Wait::Barrier(_)) => {}
         }
-        self.after_commands(index);
+        if connection.session.replica.is_some() && !self.io.replicas.contains(&client) {
+            self.io.replicas.push(client);
+        }
+        self.note_output(index);
         if close {
             // A client that has closed only its sending side still reads its replies.
             self.flush(index);
@@ -468,19 +474,9 @@ impl EventLoop {
         }
     }
 
-    /// Handles a hang-up. No further event will arrive, so the socket is read to EOF. A waiting
-    /// client is closed immediately instead.
-    fn hung_up(&mut self, index: usize) {
-        let Some(Some(connection)) = self.io.connections.get_mut(index) else { return };
-        connection.hung_up = true;
-        if connection.session.is_waiting() {
-            self.close(index);
-        }
-    }
-
     /// Records that a connection may have output, and checks its limits.
-    fn after_commands(&mut self, index: usize) {
-        let Some(Some(connection)) = self.io.connections.get_mut(index) else { return };
+    fn note_output(&mut self, index: usize) {
+        let Some(connection) = self.io.connections.here(index) else { return };
         if !connection.dirty && !connection.output.is_empty() && !connection.stuck {
             connection.dirty = true;
             self.io.dirty.push(index);
@@ -498,7 +494,7 @@ impl EventLoop {
     }
 
     fn writable(&mut self, index: usize) {
-        let Some(Some(connection)) = self.io.connections.get_mut(index) else { return };
+        let Some(connection) = self.io.connections.here(index) else { return };
         if connection.handshake_until.is_some() {
             self.readable(index);
         } else if connection.stuck || connection.socket.has_unsent() {
@@ -509,18 +505,17 @@ impl EventLoop {
         }
     }
 
-    /// Flushes a connection mid-iteration, after writing its changes to the AOF.
+    /// Flushes a connection mid-iteration.
     fn flush(&mut self, index: usize) {
-        self.write_log();
-        self.flush_written(index);
+        self.flush_secured(index, &self.secure_log());
     }
 
-    fn flush_written(&mut self, index: usize) {
-        let Some(Some(connection)) = self.io.connections.get_mut(index) else { return };
+    fn flush_secured(&mut self, index: usize, durable: &Durable) {
+        let Some(connection) = self.io.connections.here(index) else { return };
         connection.dirty = false;
-        let result = connection.flush(&mut self.traffic);
+        let next = connection.flush(durable, &mut self.traffic);
         let stuck = connection.stuck;
-        if !matches!(result, Ok(Next::Stay)) || (stuck && self.is_over_output_limit(index)) {
+        if next == Next::Close || (stuck && self.is_over_output_limit(index)) {
             self.close(index);
             return;
         }
@@ -528,66 +523,45 @@ impl EventLoop {
     }
 
     fn flush_all(&mut self) {
-        let mut dirty = std::mem::take(&mut self.io.dirty);
+        let (mut dirty, durable) = (std::mem::take(&mut self.io.dirty), self.secure_log());
         for index in dirty.drain(..) {
-            self.flush_written(index);
+            self.flush_secured(index, &durable);
         }
         self.io.dirty = dirty;
     }
 
     fn close(&mut self, index: usize) {
-        if self.doom_away(index) {
-            return;
-        }
-        let Some(slot) = self.io.connections.get_mut(index) else { return };
-        let Some(connection) = slot else { return };
-        if connection.session.blocked.is_some() || !connection.session.watches.is_empty() {
-            if !std::mem::replace(&mut connection.is_leaving, true) {
-                self.io.unclosed.push(index);
-            }
-            return;
-        }
-        let Some(mut connection) = slot.take() else { return };
+        let Some(mut connection) = self.io.connections.remove(index) else { return };
         connection.socket.close_notify();
-        self.io.free.push(index);
         self.io.memory.forget(connection.counted);
-        if let Some(at) = connection.handshake_until {
-            self.io.timers.remove(&(at, connection.session.id()));
-        }
         let session = &mut connection.session;
+        if let Some(at) = connection.handshake_until.or_else(|| session.blocked()?.deadline) {
+            self.io.timers.remove(&(at, session.id()));
+        }
         delivery::disconnect(self.engine, session, self.worker.now.unix_ms / 1000);
-        self.io.by_id.remove(&session.id());
         self.own_intake().left();
     }
 
     fn receive(&mut self, message: Message) {
-        let kept = match self.io.away.is_empty() {
-            true => Some(message),
-            false => self.keep_for_away(message),
-        };
-        let Some(message) = kept else { return };
-        match message {
-            Message::Served { client, reply, time_ns } => {
-                self.finish_wait(client, Unblocked::Served { reply: &reply, time_ns });
+        let index = message.client().and_then(|client| self.io.connections.index_of(client));
+        if let Some(Place::Away(away)) = index.map(|index| self.io.connections.place(index)) {
+            return away.messages.push_back(message);
+        }
+        match (message, index) {
+            (Message::Served { reply, time_ns, written_to, .. }, Some(index)) => {
+                self.end_block(index, Unblocked::Served { reply: &reply, time_ns, written_to });
             }
-            Message::Unblock { client, error } => {
-                self.finish_wait(client, Unblocked::by_command(error));
+            (Message::Unblock { error, .. }, Some(index)) => {
+                self.end_block(index, Unblocked::by_command(error));
             }
-            Message::Kill { client } => {
-                if let Some(&index) = self.io.by_id.get(&client) {
-                    self.close(index);
-                }
-            }
-            Message::Push { clients, bytes } => self.deliver(&clients, &bytes),
-            Message::Invalidate { clients, names, cause } => {
-                self.invalidate(&clients, &names, cause);
-            }
-            Message::Snapshot { client, snapshot } => self.start_stream(client, snapshot),
-            Message::Migrated(round) => self.migrated(round),
-            Message::Monitor(line) => self.show_monitors(&line),
-            Message::ClusterChanged => self.follow_cluster(),
-            Message::DateChanged(_told) => self.worker.now = self.shared.clock.now(),
-            Message::Wake => self.resume_paused(),
+            (Message::Resume { .. }, Some(index)) => self.resume(index),
+            (Message::Kill { .. }, Some(index)) => self.close(index),
+            (Message::Snapshot { client, snapshot }, _) => self.start_stream(client, snapshot),
+            (Message::ClusterChanged, _) => self.follow_change(),
+            (Message::DateChanged(_told), _) => self.worker.read_clock(self.engine),
+            (Message::Wake, _) => self.resume_paused(),
+            // The client has gone.
+            (_, None) => {}
         }
     }
 }

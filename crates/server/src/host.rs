@@ -22,7 +22,7 @@ use ochre_engine::state::transfer::SyncRequest;
 use ochre_resp::parse::Value;
 
 use crate::clock::Clock;
-use crate::event_loop::{Crew, Shared};
+use crate::event_loop::{Shared, ThreadPool};
 use crate::link::migrate::Movers;
 use crate::listening::Listening;
 use crate::oom_score::OomScore;
@@ -41,7 +41,7 @@ pub(crate) struct Process {
     listening: &'static Listening,
     aof: &'static Aof,
     /// The thread pool of the event loops.
-    crew: &'static Crew,
+    pool: &'static ThreadPool,
     /// The threads and cached connections of MIGRATE.
     movers: Arc<Movers>,
     /// Replicas that wait for a snapshot.
@@ -100,7 +100,7 @@ impl Process {
             ..Facts::default()
         };
         Self {
-            crew: &shared.crew,
+            pool: &shared.pool,
             clock: &shared.clock,
             listening: &shared.listening,
             aof: &shared.aof,
@@ -438,7 +438,7 @@ impl Host for Process {
     }
 
     fn write_log(&self, engine: &Engine, settings: &Settings) {
-        self.aof.end_iteration(engine, settings);
+        self.aof.secure(engine, settings);
     }
 
     fn rewrite_aof(&self, engine: &'static Engine) -> io::Result<()> {
@@ -499,7 +499,7 @@ impl Host for Process {
     }
 
     fn takes_long(&self, event_loop: u16) {
-        self.crew.hurry(event_loop);
+        self.pool.hurry(event_loop);
     }
 
     fn sleep(&self, seconds: f64) {

@@ -127,7 +127,6 @@ impl Driver {
         self.input.extend_from_slice(requests);
         let (worker, session) = (&mut self.worker, &mut self.session);
         process(self.engine, worker, session, &mut self.parser, &mut self.input, &mut self.out);
-        self.worker.attention.clear();
         let replies = self.out.plain().unwrap_or_default();
         assert!(!replies.starts_with(b"-"), "{}", String::from_utf8_lossy(replies));
         let pending = self.out.pending();

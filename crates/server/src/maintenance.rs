@@ -7,7 +7,6 @@
 use std::sync::atomic::Ordering;
 
 use ochre_engine::engine::Engine;
-use ochre_engine::request::blocking;
 use ochre_engine::state::pause::Pause;
 use ochre_engine::worker::Worker;
 
@@ -129,6 +128,7 @@ impl Maintenance {
     /// Runs one step of each maintenance task.
     fn look(&mut self, engine: &'static Engine, worker: &mut Worker, clock: &Clock, now_ns: u64) {
         ochre_base::memory::note_peak();
+        self.more = false;
         // Steps run back to back; query the kernel only once per tick.
         let is_time = now_ns - self.asked_ns >= Self::look_ms(worker) * 1_000_000;
         if self.owner == 0 && is_time {
@@ -149,12 +149,11 @@ impl Maintenance {
             self.more |= ochre_engine::cluster::data::drop_some(engine, worker);
         }
         if worker.follows && engine.active_expire.load(Ordering::Relaxed) && !paused {
-            let keys = ochre_engine::maintenance::own_keys::expire(engine, worker);
-            engine.stats(worker.index).expired_keys += keys;
+            ochre_engine::maintenance::own_keys::expire(engine, worker);
         }
         self.more |= !paused
             && over_maxmemory(worker)
-            && ochre_engine::maintenance::eviction::make_room(engine, worker)
+            && ochre_engine::maintenance::eviction::make_room(engine, worker) == Ok(true)
             && over_maxmemory(worker);
     }
 
@@ -166,18 +165,12 @@ impl Maintenance {
         began_ns: u64,
         step_ns: u64,
     ) {
-        let done = worker.expire.run(
-            &engine.shards,
-            (self.owner, self.loops),
-            &engine.log,
-            &worker.bin,
-            worker.now.unix_ms,
-            || clock.ticks_ns() - began_ns >= step_ns,
+        let done = ochre_engine::maintenance::expiry::run(
             engine,
+            worker,
+            (self.owner, self.loops),
+            || clock.ticks_ns() - began_ns >= step_ns,
         );
-        let mut gone = std::mem::take(&mut worker.expire.gone);
-        blocking::serve_deleted_keys(engine, worker, &mut gone);
-        worker.expire.gone = gone;
         let fields_left = ochre_engine::maintenance::field_expiry::run(
             engine,
             worker,
@@ -192,7 +185,6 @@ impl Maintenance {
         }
         self.more = done.out_of_time || fields_left;
         let mut stats = engine.stats(worker.index);
-        stats.expired_keys += done.keys;
         stats.expire_cycle_us += (clock.ticks_ns() - began_ns) / 1000;
         if done.out_of_time {
             stats.expire_time_cap_reached += 1;

@@ -20,7 +20,7 @@ use ochre_keyspace::lazyfree::{self, LazyFree};
 
 use crate::clock::Clock;
 use crate::cluster::driver::Driver;
-use crate::event_loop::{Crew, EventLoop, Intake, LoopPoll, Shared};
+use crate::event_loop::{EventLoop, Intake, LoopPoll, Shared, ThreadPool};
 use crate::host::{Process, reason};
 use crate::listening::{Early, Listening};
 use crate::oom_score::OomScore;
@@ -69,7 +69,7 @@ pub(crate) fn assemble(
         clock: Clock::new(),
         // Loop 0 accepts.
         listening: Listening::new(polls[0].registry().try_clone()?),
-        crew: Crew::new(intakes.len()),
+        pool: ThreadPool::new(intakes.len()),
         client_memory: (0..intakes.len()).map(|_| AtomicI64::new(0)).collect(),
         intakes,
         aof: Aof::default(),
@@ -166,7 +166,7 @@ impl Running {
     /// Waits for shutdown and finalizes the files.
     pub(crate) fn wait(self) -> anyhow::Result<()> {
         let (engine, shared) = (self.engine, self.shared);
-        shared.crew.join();
+        shared.pool.join();
         self.backups.into_iter().for_each(Backups::finish);
         shared.aof.finish(engine);
         self.manager.stopping();
@@ -175,7 +175,7 @@ impl Running {
             // Ignore errors: another process may have taken over the path.
             drop(std::fs::remove_file(path));
         }
-        match shared.crew.take_failure() {
+        match shared.pool.take_failure() {
             Some(error) => anyhow::bail!("An event loop failed: {error}"),
             None => Ok(()),
         }
@@ -184,7 +184,7 @@ impl Running {
     fn stop_loops(&self) {
         self.engine.stopping.store(true, Ordering::Relaxed);
         self.engine.send_to_all(|| Message::Wake);
-        self.shared.crew.join();
+        self.shared.pool.join();
     }
 
     fn listen(&self, settings: &Settings, early: Early, loops: usize) -> anyhow::Result<()> {

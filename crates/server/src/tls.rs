@@ -9,7 +9,7 @@
 //! files.
 
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mio::net::TcpStream;
 use ochre_config::snapshot::{TlsClients, TlsSettings, TlsUser};
@@ -182,7 +182,7 @@ impl Tls {
     }
 
     /// Wraps an accepted connection in TLS. Its event loop performs the handshake.
-    pub(crate) fn accept(&self, stream: TcpStream) -> io::Result<Socket> {
+    pub(crate) fn accept(&self, stream: Arc<TcpStream>) -> io::Result<Socket> {
         let acceptor = self.state().made.acceptor.clone();
         let acceptor = acceptor.ok_or_else(|| io::Error::other("TLS is not configured"))?;
         Ok(Socket::Tls(Box::new(TlsStream::accept(stream, &acceptor)?)))

@@ -387,7 +387,7 @@ fn check_sort(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> Result {
     Ok(())
 }
 
-/// Kills clients, the calling one after its reply. When this returns, none of the others runs
+/// Kills clients, the calling one after its reply. After the barrier, none of the others runs
 /// another command or takes an element that it waited for. Their loops close the connections soon
 /// afterwards.
 pub(crate) fn kill(cx: &mut Context<'_>, victims: impl IntoIterator<Item = Arc<ClientInfo>>) {
@@ -403,7 +403,6 @@ pub(crate) fn kill(cx: &mut Context<'_>, victims: impl IntoIterator<Item = Arc<C
             cx.engine.send_to(victim.event_loop, Message::Kill { client: victim.id });
         }
     }
-    cx.engine.acl.recheck();
 }
 
 /// Disconnects the clients whose user name satisfies `chosen`.
@@ -418,7 +417,7 @@ pub(crate) fn close_listeners_of(cx: &mut Context<'_>, user: &User) {
     for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
         cx.engine.channels.each(kind, |name, subscribers| {
             if !user.may_listen(name, kind == Kind::Pattern) {
-                suspects.extend(subscribers.iter().map(|subscriber| subscriber.client));
+                suspects.extend(subscribers.keys().map(|subscriber| subscriber.client));
             }
         });
     }

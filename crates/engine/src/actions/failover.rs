@@ -52,8 +52,7 @@ pub(crate) fn begin(engine: &Engine, _: &RoleChange<'_>, wish: FailoverRequest) 
     }
     *stage = Some(Stage::Waiting(wish));
     engine.failover.on.store(true, Ordering::Release);
-    engine.hold_writes(Holder::Failover, true);
-    engine.failover.begun.fetch_add(1, Ordering::AcqRel);
+    engine.failover.barrier.store(engine.hold_writes(Holder::Failover, true), Ordering::Release);
     // Ask the replicas for their offsets.
     engine.log.append_control(&[b"REPLCONF", b"GETACK", b"*"]);
     true
@@ -110,20 +109,18 @@ fn lead_again(engine: &'static Engine) {
 /// Advances the failover if a replica has caught up or the timeout has passed.
 #[cold]
 pub fn tick(engine: &'static Engine, now_ms: i64) {
-    let begun = engine.failover.begun.load(Ordering::Acquire);
     if engine.failover.is_in_progress() {
         return;
     }
-    // This may wait for a slow script, so it precedes the lock that FAILOVER ABORT needs.
-    let log_end = engine.settled_end();
     let role = engine.failover.change_role();
     let Some(Stage::Waiting(wish)) = engine.failover.lock().clone() else { return };
-    if engine.failover.begun.load(Ordering::Acquire) != begun {
-        // Writes may have run between two failovers, so the offset is stale.
-        return;
-    }
+    // The log's end is final once the commands that began before the hold have committed.
+    let is_settled =
+        engine.shards.behind_barrier(engine.failover.barrier.load(Ordering::Acquire)).is_none();
+    let log_end = engine.log.end();
     let fits = |replica: &Replica| {
-        replica.online.load(Ordering::Relaxed)
+        is_settled
+            && replica.online.load(Ordering::Relaxed)
             && replica.acknowledged.load(Ordering::Relaxed) >= log_end
             && wish.target.as_ref().is_none_or(|target| *target == server_of(replica))
     };
@@ -132,6 +129,7 @@ pub fn tick(engine: &'static Engine, now_ms: i64) {
     let late = wish.deadline_ms.is_some_and(|deadline| now_ms >= deadline);
     let target = match (level, wish.target) {
         (Some(target), _) => target,
+        (None, Some(_)) if wish.force && !is_settled => return,
         (None, Some(target)) if late && wish.force => {
             let (host, port) = (&target.host, target.port);
             engine.host.log(&format!("Replica {host}:{port}: time out exceeded, failing over."));

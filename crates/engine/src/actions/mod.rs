@@ -6,6 +6,7 @@ pub mod acl;
 pub(crate) mod client_filter;
 pub(crate) mod digest;
 pub mod failover;
+pub mod inbox;
 pub mod monitor;
 pub(crate) mod output_limit;
 pub mod pubsub;

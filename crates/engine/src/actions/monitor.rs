@@ -1,21 +1,37 @@
-//! MONITOR: formats each command and sends it to the event loops that have monitors.
+//! MONITOR: formats each command. The lines go to the monitors when the command commits.
 
 use std::fmt::Write;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
+use ochre_command::pending::Notice;
 use ochre_command::spec::{Flags, Group};
+use ochre_pubsub::Kind;
 
-use crate::actions::slowlog;
+use crate::actions::{pubsub, slowlog};
 use crate::context::Context;
 use crate::engine::Engine;
-use crate::state::mailbox::Message;
+use crate::session::Session;
+use crate::state::clients::FLAG_MONITOR;
 use crate::state::registry::{Row, Run};
 
 /// Whether any client is in MONITOR mode.
 #[inline]
 pub(crate) fn is_on(engine: &Engine) -> bool {
-    engine.monitors.load(Ordering::Relaxed) > 0
+    engine.channels.count(Kind::Monitor) > 0
+}
+
+/// Puts a client into MONITOR mode.
+pub(crate) fn start(engine: &Engine, session: &mut Session) {
+    session.monitor = true;
+    session.info.set_flag(FLAG_MONITOR, true);
+    engine.channels.subscribe(Kind::Monitor, b"", pubsub::subscriber(session));
+}
+
+/// Ends a client's MONITOR mode, if it is on.
+pub(crate) fn stop(engine: &Engine, session: &mut Session) {
+    if std::mem::take(&mut session.monitor) {
+        session.info.set_flag(FLAG_MONITOR, false);
+        engine.channels.unsubscribe(Kind::Monitor, b"", pubsub::subscriber(session));
+    }
 }
 
 /// Whether MONITOR shows a command after it has run: a transaction after its commands, SELECT with the new database.
@@ -25,7 +41,7 @@ pub(crate) fn is_shown_late(row: &Row) -> bool {
 
 /// Sends a client's command to all monitors.
 #[cold]
-pub(crate) fn feed(cx: &Context<'_>, row: &Row, args: &[&[u8]]) {
+pub(crate) fn feed(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) {
     if is_hidden(row) {
         return;
     }
@@ -42,7 +58,7 @@ pub(crate) fn feed(cx: &Context<'_>, row: &Row, args: &[&[u8]]) {
 
 /// Sends a command called by a script to all monitors.
 #[cold]
-pub(crate) fn feed_script(cx: &Context<'_>, row: &Row, args: &[&[u8]]) {
+pub(crate) fn feed_script(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) {
     if !is_hidden(row) {
         send(cx, args, "lua");
     }
@@ -56,7 +72,7 @@ fn is_hidden(row: &Row) -> bool {
     skipped || flags.contains(Flags::ADMIN)
 }
 
-fn send(cx: &Context<'_>, args: &[&[u8]], source: &str) {
+fn send(cx: &mut Context<'_>, args: &[&[u8]], source: &str) {
     let us = cx.worker.now.unix_us;
     let mut line = String::new();
     // Writing to a string cannot fail.
@@ -68,8 +84,9 @@ fn send(cx: &Context<'_>, args: &[&[u8]], source: &str) {
         quote(arg, &mut line);
     }
     line.extend_from_slice(b"\r\n");
-    let line: Arc<[u8]> = line.into();
-    cx.engine.send_to_all(|| Message::Monitor(Arc::clone(&line)));
+    let pushes = cx.worker.work.pushes();
+    pushes.bytes += size_of::<Notice>() + line.len();
+    pushes.notices.push((u64::MAX, Notice::Monitor(line.into())));
 }
 
 /// Appends `bytes` in double quotes, escaping unprintable bytes.

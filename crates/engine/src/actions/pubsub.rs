@@ -1,23 +1,25 @@
 //! Delivery of published messages and keyspace notifications.
 //!
-//! A message is encoded once, as RESP2; delivery changes the type byte for RESP3 clients. Each
-//! event loop gets one mailbox message with its recipients. Sending holds the registry's lock, so
-//! all subscribers of a channel see the same order. Mailboxes are read between commands, so a
-//! client that publishes to itself gets its reply first.
+//! A command collects its messages, and [`send`] delivers them when it commits. A message is encoded
+//! once, as RESP2; delivery changes the type byte for RESP3 clients.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ochre_cluster::output::PubSub;
+use ochre_command::pending::Notice;
 use ochre_config::special::EventClasses;
-use ochre_keyspace::notify::{Class, Interest, Listener, Reader};
+use ochre_keyspace::notify::Interest;
 use ochre_keyspace::shard::DbIndex;
-use ochre_pubsub::{Kind, Subscriber, Subscribers};
+use ochre_pubsub::{Kind, Publisher, Subscriber};
 use ochre_resp::{Protocol, Reply};
 
+use crate::actions::inbox;
+use crate::context::Context;
 use crate::engine::Engine;
 use crate::session::Session;
 use crate::state::clients::FLAG_PUBSUB;
-use crate::state::mailbox::Message;
+use crate::state::mailbox::Push;
 
 /// Bit of notify-keyspace-events: publish on `__keyspace@<db>__:<key>`.
 const KEYSPACE: u32 = 1;
@@ -61,7 +63,7 @@ pub fn unsubscribe_all(engine: &Engine, session: &mut Session) {
     }
 }
 
-fn subscriber(session: &Session) -> Subscriber {
+pub(crate) fn subscriber(session: &Session) -> Subscriber {
     Subscriber { event_loop: session.info.event_loop, client: session.id() }
 }
 
@@ -70,7 +72,7 @@ pub(crate) fn count(session: &Session, kind: Kind) -> usize {
     let Some(held) = &session.subscriptions else { return 0 };
     match kind {
         Kind::Shard => held.count(kind),
-        Kind::Channel | Kind::Pattern => held.count(Kind::Channel) + held.count(Kind::Pattern),
+        _ => held.count(Kind::Channel) + held.count(Kind::Pattern),
     }
 }
 
@@ -95,22 +97,66 @@ fn show(engine: &Engine, session: &mut Session) {
     }
 }
 
-/// Publishes on a channel. Returns the number of receivers.
-pub fn publish(engine: &Engine, channel: &[u8], payload: &[u8]) -> usize {
-    engine.channels.publish(channel, |pattern, subscribers| {
-        let bytes = match pattern {
-            None => encode(&[b"message", channel, payload]),
-            Some(pattern) => encode(&[b"pmessage", pattern, channel, payload]),
-        };
-        post(engine, subscribers, &bytes);
-    })
+/// Stops new messages on these subscriptions, and writes those that wait. The caller ends the
+/// subscriptions afterwards.
+pub(crate) fn drain(cx: &mut Context<'_>, kind: Kind, names: &[impl AsRef<[u8]>]) {
+    for name in names {
+        cx.engine.channels.unsubscribe(kind, name.as_ref(), subscriber(cx.session));
+    }
+    inbox::deliver(cx);
 }
 
-/// Publishes on a shard channel. Returns the number of receivers.
-pub fn publish_shard(engine: &Engine, channel: &[u8], payload: &[u8]) -> usize {
-    engine.channels.publish_shard(channel, |subscribers| {
-        post(engine, subscribers, &encode(&[b"smessage", channel, payload]));
-    })
+/// Adds a message to the command's pending pushes. Returns the number of its receivers.
+pub(crate) fn publish(cx: &mut Context<'_>, kind: Kind, channel: &[u8], payload: &[u8]) -> usize {
+    let (engine, pushes) = (cx.engine, cx.worker.work.pushes());
+    let horizon = *pushes.horizon.get_or_insert_with(|| engine.channels.newest());
+    let receivers = match horizon {
+        0 => 0,
+        _ => engine.channels.publisher().receivers((kind, channel), horizon),
+    };
+    if receivers > 0 || engine.cluster.is_on() {
+        pushes.bytes += size_of::<Notice>() + channel.len() + payload.len();
+        let (is_sharded, channel, payload) = (kind == Kind::Shard, channel.into(), payload.into());
+        pushes.notices.push((horizon, Notice::Published { is_sharded, channel, payload }));
+    }
+    receivers
+}
+
+/// Delivers a message that has come over the cluster bus.
+pub fn relay(engine: &Engine, kind: Kind, channel: &[u8], payload: &[u8]) {
+    post(engine, (&engine.channels.publisher(), u64::MAX), kind, channel, payload);
+}
+
+/// Delivers a command's notices.
+pub(crate) fn send(engine: &Engine, publisher: &Publisher<'_>, notices: &[(u64, Notice)]) {
+    for (horizon, notice) in notices {
+        let to = (publisher, *horizon);
+        let publish =
+            |channel: &[u8], payload: &[u8]| post(engine, to, Kind::Channel, channel, payload);
+        match notice {
+            Notice::Event { event, db, key, subkeys } => match subkeys.is_empty() {
+                true => key_event(engine.interest(), (event, *db, key), publish),
+                false => subkey_event(engine.interest(), (event, *db, key), subkeys, publish),
+            },
+            Notice::Published { is_sharded, channel, payload } => {
+                let (kind, reach) = match is_sharded {
+                    true => (Kind::Shard, PubSub::Shard),
+                    false => (Kind::Channel, PubSub::Everywhere),
+                };
+                post(engine, to, kind, channel, payload);
+                if let Some(handle) = engine.cluster.handle() {
+                    // If the queue is full the message is dropped, as on a broken link.
+                    handle.publish(reach, channel, payload);
+                }
+            }
+            Notice::Monitor(line) => {
+                publisher.each_match((Kind::Monitor, b""), *horizon, |_, monitors| {
+                    let monitors = monitors.map(|monitor| (monitor.event_loop, monitor.client));
+                    inbox::post(engine, monitors, &Push::Monitor(Arc::clone(line)));
+                });
+            }
+        }
+    }
 }
 
 fn encode(parts: &[&[u8]]) -> Arc<[u8]> {
@@ -123,16 +169,22 @@ fn encode(parts: &[&[u8]]) -> Arc<[u8]> {
     bytes.into()
 }
 
-fn post(engine: &Engine, subscribers: &Subscribers, bytes: &Arc<[u8]>) {
-    let mut rest = subscribers.iter().peekable();
-    while let Some(first) = rest.next() {
-        let mut clients = vec![first.client];
-        while let Some(next) = rest.next_if(|next| next.event_loop == first.event_loop) {
-            clients.push(next.client);
-        }
-        let bytes = Arc::clone(bytes);
-        engine.send_to(first.event_loop, Message::Push { clients, bytes });
-    }
+fn post(
+    engine: &Engine,
+    (publisher, horizon): (&Publisher<'_>, u64),
+    kind: Kind,
+    channel: &[u8],
+    payload: &[u8],
+) {
+    publisher.each_match((kind, channel), horizon, |pattern, subscribers| {
+        let message = match (kind, pattern) {
+            (Kind::Shard, _) => encode(&[b"smessage", channel, payload]),
+            (_, Some(pattern)) => encode(&[b"pmessage", pattern, channel, payload]),
+            (_, None) => encode(&[b"message", channel, payload]),
+        };
+        let clients = subscribers.map(|subscriber| (subscriber.event_loop, subscriber.client));
+        inbox::post(engine, clients, &Push::Message(message));
+    });
 }
 
 /// A length-prefixed name, which may contain any byte.
@@ -140,76 +192,51 @@ fn sized(name: &[u8]) -> Vec<u8> {
     [format!("{}:", name.len()).as_bytes(), name].concat()
 }
 
-impl Listener for Engine {
-    fn interest(&self) -> Interest {
-        Interest(self.interest.load(Ordering::Relaxed))
+/// Calls `publish` with the channel and the message of each enabled notification of an event.
+fn key_event(
+    Interest(interest): Interest,
+    (event, db, key): (&str, DbIndex, &[u8]),
+    publish: impl Fn(&[u8], &[u8]),
+) {
+    if interest & KEYSPACE != 0 {
+        let mut channel = format!("__keyspace@{db}__:").into_bytes();
+        channel.extend_from_slice(key);
+        publish(&channel, event.as_bytes());
     }
+    if interest & KEYEVENT != 0 {
+        publish(format!("__keyevent@{db}__:{event}").as_bytes(), key);
+    }
+}
 
-    fn flushed_all(&self) {
-        // A running snapshot would save obsolete data.
-        self.saves.cancel_background();
-        if !self.loading.is_on() && !self.runtime().0.settings.save_points.is_empty() {
-            self.saves.change(|state| state.scheduled = true);
+/// Like [`key_event`], for an event that lists subkeys.
+fn subkey_event(
+    Interest(interest): Interest,
+    (event, db, key): (&str, DbIndex, &[u8]),
+    parts: &[Box<[u8]>],
+    publish: impl Fn(&[u8], &[u8]),
+) {
+    let has = |class: EventClasses| interest & class.0 != 0;
+    let list = parts.iter().map(|part| sized(part)).collect::<Vec<_>>().join(&b',');
+    // A `|` in the event name would be confused with the separator.
+    let is_plain = !event.contains('|');
+    if has(EventClasses::SUBKEYSPACE) && is_plain {
+        let channel = [format!("__subkeyspace@{db}__:").as_bytes(), key].concat();
+        publish(&channel, &[event.as_bytes(), b"|", &list].concat());
+    }
+    if has(EventClasses::SUBKEYEVENT) {
+        let channel = format!("__subkeyevent@{db}__:{event}");
+        publish(channel.as_bytes(), &[&sized(key)[..], b"|", &list].concat());
+    }
+    // A newline separates the key from the subkey.
+    if has(EventClasses::SUBKEYSPACEITEM) && !key.contains(&b'\n') {
+        for part in parts {
+            let prefix = format!("__subkeyspaceitem@{db}__:");
+            let channel = [prefix.as_bytes(), key, b"\n", &part[..]].concat();
+            publish(&channel, event.as_bytes());
         }
     }
-
-    fn report(&self, text: &str) {
-        self.host.log(text);
-    }
-
-    fn is_importing(&self, name: &[u8]) -> bool {
-        self.cluster.imports_key(name)
-    }
-
-    fn skips_checksums(&self) -> bool {
-        self.skips_checksums.load(Ordering::Relaxed)
-    }
-
-    fn event(&self, _class: Class, event: &'static str, db: DbIndex, key: &[u8]) {
-        let interest = self.interest().0;
-        if interest & KEYSPACE != 0 {
-            let mut channel = format!("__keyspace@{db}__:").into_bytes();
-            channel.extend_from_slice(key);
-            publish(self, &channel, event.as_bytes());
-        }
-        if interest & KEYEVENT != 0 {
-            publish(self, format!("__keyevent@{db}__:{event}").as_bytes(), key);
-        }
-    }
-
-    fn parts(&self, event: &'static str, db: DbIndex, key: &[u8], parts: &[&[u8]]) {
-        let interest = self.interest().0;
-        let has = |class: EventClasses| interest & class.0 != 0;
-        let list = parts.iter().map(|part| sized(part)).collect::<Vec<_>>().join(&b',');
-        // A `|` in the event name would be confused with the separator.
-        let is_plain = !event.contains('|');
-        if has(EventClasses::SUBKEYSPACE) && is_plain {
-            let channel = [format!("__subkeyspace@{db}__:").as_bytes(), key].concat();
-            publish(self, &channel, &[event.as_bytes(), b"|", &list].concat());
-        }
-        if has(EventClasses::SUBKEYEVENT) {
-            let channel = format!("__subkeyevent@{db}__:{event}");
-            publish(self, channel.as_bytes(), &[&sized(key)[..], b"|", &list].concat());
-        }
-        // A newline separates the key from the subkey.
-        if has(EventClasses::SUBKEYSPACEITEM) && !key.contains(&b'\n') {
-            for part in parts {
-                let prefix = format!("__subkeyspaceitem@{db}__:");
-                let channel = [prefix.as_bytes(), key, b"\n", part].concat();
-                publish(self, &channel, event.as_bytes());
-            }
-        }
-        if has(EventClasses::SUBKEYSPACEEVENT) && is_plain {
-            let prefix = format!("__subkeyspaceevent@{db}__:{event}|");
-            publish(self, &[prefix.as_bytes(), key].concat(), &list);
-        }
-    }
-
-    fn stale(&self, key: &[u8], readers: &[Reader], writer: u64) {
-        crate::actions::tracking::invalidate(self, key, readers, writer);
-    }
-
-    fn changed_keys(&self, keys: &[Vec<u8>], writer: u64) {
-        crate::actions::tracking::broadcast(self, keys, writer);
+    if has(EventClasses::SUBKEYSPACEEVENT) && is_plain {
+        let prefix = format!("__subkeyspaceevent@{db}__:{event}|");
+        publish(&[prefix.as_bytes(), key].concat(), &list);
     }
 }

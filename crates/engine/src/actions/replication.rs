@@ -81,10 +81,7 @@ pub fn serve_waiting(engine: &Engine) {
             };
             let mut reply = Vec::new();
             wait.write(engine, &mut Reply::new(&mut reply, protocol));
-            engine.send_to(
-                waiter.event_loop,
-                Message::Served { client: waiter.client, reply, time_ns: 0 },
-            );
+            engine.send_to(waiter.event_loop, Message::reply(waiter.client, reply));
         }
         false
     });

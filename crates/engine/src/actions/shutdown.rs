@@ -1,9 +1,12 @@
 //! Shutdown by SHUTDOWN, SIGTERM or SIGINT, including the wait for replicas.
 //!
-//! If replicas lag, writes are held (`Engine::hold_writes`) for up to `shutdown-timeout`, so that
-//! acknowledged writes reach them. An event loop calls [`tick`] at least every 100 ms. SHUTDOWN
-//! ABORT cancels the wait. The calling client blocks, and gets a reply only if the server keeps
-//! running.
+//! Writes are held (`Engine::hold_writes`), and the commands that run now may end. If replicas lag,
+//! the server then waits for up to `shutdown-timeout`, so that acknowledged writes reach them. An
+//! event loop calls [`tick`] at least every 100 ms. SHUTDOWN ABORT cancels the wait. The calling
+//! client blocks, and gets a reply only if the server keeps running.
+//!
+//! A busy script may never end, so only a snapshot waits for it. It is ended when the server stops,
+//! and commits nothing.
 //!
 //! Writes stay held during the final save: a write after its cut would be acknowledged and lost. The
 //! hold lasts exactly as long as the stage exists, and both change only under the stage's lock.
@@ -60,6 +63,8 @@ fn finish(engine: &'static Engine, order: Order) -> bool {
         let of = all.len();
         engine.host.log(&format!("{level} of {of} replicas are in sync when shutting down."));
     }
+    // The final save must not wait for a script that has nothing to lose.
+    engine.scripts.kill_harmless();
     if !engine.host.save_before_end(engine, order.save) && !order.force {
         engine.host.log("Error trying to save the DB, can't exit.");
         engine.host.log("Errors trying to shut down the server. It keeps running.");
@@ -85,40 +90,54 @@ pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> Begun {
         return if ends { Begun::Ends } else { Begun::Waits };
     }
     let timeout_s = engine.runtime().0.settings.shutdown_timeout_s;
-    let end = engine.log.end();
-    // Before a failover, writes must stop first: a replica could fall behind again.
-    let is_ready =
-        engine.replicas.all().iter().all(|replica| !order.failover && is_level(replica, end));
-    let is_final = order.now || timeout_s == 0 || is_ready;
     let timeout_ms = i64::try_from(timeout_s).unwrap_or(i64::MAX).saturating_mul(1000);
-    let deadline_ms = now_ms.saturating_add(timeout_ms);
-    *stage = Some(Stage { order, deadline_ms, is_final, waiting: Vec::new() });
-    engine.hold_writes(Holder::Shutdown, true);
+    let deadline_ms = if order.now { now_ms } else { now_ms.saturating_add(timeout_ms) };
+    let barrier = engine.hold_writes(Holder::Shutdown, true);
+    let new =
+        stage.insert(Stage { order, deadline_ms, barrier, is_final: false, waiting: Vec::new() });
+    let is_final = may_finish(engine, new, now_ms);
+    new.is_final = is_final;
     if is_final {
         drop(stage);
         return finish_or_go_on(engine, order);
     }
     engine.shutdown.on.store(true, Ordering::Release);
-    engine.host.log("Waiting for replicas before shutting down.");
-    // Ask the replicas for their offsets.
-    engine.log.append_control(&[b"REPLCONF", b"GETACK", b"*"]);
+    if now_ms < deadline_ms && engine.replicas.count() > 0 {
+        engine.host.log("Waiting for replicas before shutting down.");
+        // Ask the replicas for their offsets.
+        engine.log.append_control(&[b"REPLCONF", b"GETACK", b"*"]);
+    }
     drop(stage);
     engine.send_to_all(|| Message::Wake);
     Begun::Waits
 }
 
+/// Whether the wait is over: the running commands have ended, and the replicas have their effects.
+fn may_finish(engine: &Engine, stage: &Stage, now_ms: i64) -> bool {
+    if engine.scripts.is_busy() {
+        return true;
+    }
+    let is_late = now_ms >= stage.deadline_ms;
+    if engine.shards.behind_barrier(stage.barrier).is_some() {
+        // A final save waits for those commands by itself.
+        return is_late;
+    }
+    let end = engine.log.end();
+    is_late || engine.replicas.all().iter().all(|replica| is_level(replica, end))
+}
+
 /// Completes the shutdown if all replicas have caught up or the timeout has passed.
 #[cold]
 pub fn tick(engine: &'static Engine, now_ms: i64) {
-    let end = engine.settled_end();
     let order = {
         let mut stage = engine.shutdown.lock();
         let Some(stage) = stage.as_mut().filter(|stage| !stage.is_final) else { return };
-        stage.is_final = now_ms >= stage.deadline_ms
-            || engine.replicas.all().iter().all(|replica| is_level(replica, end));
+        stage.is_final = may_finish(engine, stage, now_ms);
         stage.is_final.then_some(stage.order)
     };
     if let Some(order) = order {
+        // The final save may wait for a script, and SHUTDOWN NOSAVE must get through meanwhile.
+        engine.host.takes_long(0);
         finish_or_go_on(engine, order);
     }
 }
@@ -167,7 +186,7 @@ fn go_on(engine: &Engine, stage: &mut Option<Stage>) {
     for waiter in stage.waiting.iter().filter(|waiter| waiter.claim()) {
         let (event_loop, client) = (waiter.event_loop, waiter.client);
         let reply = format!("-{FAILED_TEXT}\r\n").into_bytes();
-        engine.send_to(event_loop, Message::Served { client, reply, time_ns: 0 });
+        engine.send_to(event_loop, Message::reply(client, reply));
     }
     engine.send_to_all(|| Message::Wake);
 }

@@ -2,8 +2,8 @@
 //!
 //! **By key.** A client's reads register it in the table of the key's shard, under the shard's lock
 //! (`remember`). A writer takes the registration out under the same lock and posts an invalidation
-//! before it unlocks. The read's reply is already in the client's output, and the mailbox is
-//! examined between commands, so that no invalidation overtakes the value it invalidates. The
+//! when it commits. The read's reply is already in the client's output, and pushes are
+//! written between commands, so that no invalidation overtakes the value it invalidates. The
 //! tables together hold at most tracking-table-max-keys keys: beyond that, an arbitrary key is
 //! invalidated, as if it had changed.
 //!
@@ -18,20 +18,19 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ochre_command::data::PendingEffects;
-use ochre_command::keys::each_key;
-use ochre_command::spec::{Flags, KeyFlags};
+use ochre_command::pending::Pushes;
 use ochre_keyspace::db::Key;
 use ochre_keyspace::lock::{Locked, ShardId};
 use ochre_keyspace::notify::{Interest, Reader};
 use ochre_pubsub::Target;
 use ochre_resp::{Protocol, Reply};
 
+use crate::actions::inbox;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::session::{Session, Tracking};
 use crate::state::clients::{FLAG_TRACKING, FLAG_TRACKING_BCAST, FLAG_TRACKING_BROKEN};
-use crate::state::mailbox::Message;
+use crate::state::mailbox::Push;
 use crate::state::registry::Row;
 use crate::state::tracking::{Cause, Names};
 
@@ -49,6 +48,7 @@ pub fn start(engine: &Engine, session: &mut Session, mut tracking: Tracking) {
     if session.tracking.is_none() {
         engine.tracking.clients.fetch_add(1, Ordering::Relaxed);
     }
+    engine.tracking.has_redirects.fetch_or(tracking.redirect != 0, Ordering::AcqRel);
     let target = Target { event_loop: session.info.event_loop, noloop: tracking.noloop };
     for prefix in &tracking.prefixes {
         engine.tracking.prefixes.add(prefix, session.id(), target);
@@ -85,35 +85,13 @@ fn show_interest(engine: &Engine) {
     }
 }
 
-/// Registers a tracking session with the keys that its command read. The command's locks are still
-/// held.
+/// Registers a tracking session with keys that it has read. Their locks are still held.
 #[cold]
 pub(crate) fn remember(
     engine: &Engine,
     session: &Session,
     locked: &mut Locked<'_>,
-    row: &Row,
-    args: &[&[u8]],
-) {
-    if row.spec.flags.contains(Flags::READONLY) {
-        let mut keys = Vec::new();
-        each_key(&row.spec, args, |at, flags| {
-            if !flags.contains(KeyFlags::NOT_KEY) {
-                keys.push(args[at]);
-            }
-        });
-        remember_keys(engine, session, locked, &keys);
-    }
-}
-
-/// Registers the session with keys that count as read. In Redis 7.0 these are all declared keys of
-/// a script that read anything. The keys that it actually read are registered too.
-#[cold]
-pub(crate) fn remember_keys(
-    engine: &Engine,
-    session: &Session,
-    locked: &mut Locked<'_>,
-    keys: &[&[u8]],
+    keys: &[Key<'_>],
 ) {
     let Some(tracking) = session.tracking.as_ref().filter(|tracking| tracking.registers()) else {
         return;
@@ -124,7 +102,7 @@ pub(crate) fn remember_keys(
         noloop: tracking.noloop,
     };
     for key in keys {
-        let (new, _) = locked.shard_mut(Key::new(key).hash).track(key, reader);
+        let (new, _) = locked.shard_mut(key.hash).track(key.name, reader);
         engine.tracking.keys.fetch_add(i64::from(new), Ordering::Relaxed);
     }
 }
@@ -141,8 +119,8 @@ pub(crate) fn after_command(cx: &mut Context<'_>, row: &Row) {
     }
 }
 
-/// Evicts up to `left` keys from the tracking tables, until they hold at most `max`. The caller
-/// holds no lock.
+/// Evicts up to `left` keys from the tracking tables, until they hold at most `max`. Busy shards
+/// are skipped.
 pub fn trim(engine: &Engine, max: u64, mut left: usize) {
     let max = i64::try_from(max).unwrap_or(i64::MAX);
     let mut empty = 0;
@@ -151,40 +129,63 @@ pub fn trim(engine: &Engine, max: u64, mut left: usize) {
         && engine.tracking.keys.load(Ordering::Relaxed) > max
     {
         let at = engine.tracking.cursor.fetch_add(1, Ordering::Relaxed) % engine.shards.count();
-        let found = engine.shards.visit(at as ShardId, |shard| {
+        let found = engine.shards.try_lock_one(at as ShardId, |shard| {
             let name = shard.any_tracked()?;
             let readers = shard.take_readers(&name);
             invalidate(engine, &name, &readers, 0);
             Some(())
         });
-        match found {
+        match found.flatten() {
             Some(()) => (left, empty) = (left - 1, 0),
             None => empty += 1,
         }
     }
 }
 
-/// Trims full tables before a tracking session's command. The invalidations precede the reply, as
-/// in Redis and Valkey.
+/// Trims full tables before a tracking session's command, as Redis and Valkey do.
 #[cold]
-pub(crate) fn deliver_own(cx: &mut Context<'_>) {
+pub(crate) fn trim_for_command(cx: &Context<'_>) {
     let max = cx.worker.runtime.settings.tracking_table_max_keys;
-    if max > 0 {
+    if max > 0 && cx.session.tracking.is_some() {
         trim(cx.engine, max, TRIM);
     }
-    let Some(tracking) = &cx.session.tracking else { return };
-    if tracking.redirect != 0 {
+}
+
+/// Writes an invalidation that has arrived for a client, if the client still wants it.
+pub(crate) fn receive(
+    engine: &Engine,
+    session: &mut Session,
+    names: &Names,
+    cause: Cause,
+    out: &mut Vec<u8>,
+) {
+    if cause == Cause::Redirect {
+        return write_invalidation(session, names, true, out);
+    }
+    let Some(tracking) = &mut session.tracking else { return };
+    if !cause.concerns(tracking.bcast) {
         return;
     }
-    let own = cx.engine.mailboxes[usize::from(cx.worker.index)].take_invalidations(cx.session.id());
-    for (names, _) in own {
-        write_invalidation(cx.session, &names, false, cx.out.buffer());
+    if tracking.redirect == 0 {
+        return write_invalidation(session, names, false, out);
+    }
+    if engine.clients.by_id(tracking.redirect).is_some() {
+        // The redirection began after the invalidation was posted.
+        return post(engine, vec![(session.info.event_loop, session.id())], names, cause);
+    }
+    tracking.broken = true;
+    session.info.set_flag(FLAG_TRACKING_BROKEN, true);
+    if session.protocol == Protocol::Resp3 {
+        let mut reply = Reply::new(out, session.protocol);
+        reply.push(2);
+        reply.bulk("tracking-redir-broken");
+        reply.integer(tracking.redirect as i64);
     }
 }
 
 /// Writes an invalidation if the client can receive it. `redirected` means that it is on behalf of
 /// another client.
-pub fn write_invalidation(session: &Session, names: &Names, redirected: bool, out: &mut Vec<u8>) {
+fn write_invalidation(session: &Session, names: &Names, redirected: bool, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, session.protocol);
     if session.protocol == Protocol::Resp3 {
         reply.push(2);
@@ -205,20 +206,23 @@ pub fn write_invalidation(session: &Session, names: &Names, redirected: bool, ou
     }
 }
 
-/// Sends the invalidations for a command's changes, before its locks are released.
-#[cold]
-pub(crate) fn send(engine: &Engine, work: &mut PendingEffects) {
-    for (name, readers) in work.stale.drain(..) {
-        invalidate(engine, &name, &readers, work.writer);
+/// Sends the invalidations of a command that commits. `writer` is its client.
+pub(crate) fn send(engine: &Engine, locked: &mut Locked<'_>, pushes: &Pushes, writer: u64) {
+    if pushes.flushed {
+        invalidate_all(engine, locked);
     }
-    if !work.changed_keys.is_empty() {
-        broadcast(engine, &work.changed_keys, work.writer);
-        work.changed_keys.clear();
+    for (name, readers) in &pushes.stale {
+        invalidate(engine, name, readers, writer);
+    }
+    for (keys, writer) in [(&pushes.removed_keys, 0), (&pushes.changed_keys, writer)] {
+        if !keys.is_empty() {
+            broadcast(engine, keys, writer);
+        }
     }
 }
 
 /// Sends an invalidation to the readers just removed from a key's tracking entry.
-pub(crate) fn invalidate(engine: &Engine, name: &[u8], readers: &[Reader], writer: u64) {
+fn invalidate(engine: &Engine, name: &[u8], readers: &[Reader], writer: u64) {
     engine.tracking.keys.fetch_sub(1, Ordering::Relaxed);
     let targets: Vec<(u16, u64)> = readers
         .iter()
@@ -229,7 +233,7 @@ pub(crate) fn invalidate(engine: &Engine, name: &[u8], readers: &[Reader], write
 }
 
 /// Sends invalidations to the BCAST clients whose prefixes match.
-pub(crate) fn broadcast(engine: &Engine, keys: &[Vec<u8>], writer: u64) {
+fn broadcast(engine: &Engine, keys: &[Vec<u8>], writer: u64) {
     engine.tracking.prefixes.each_match(keys, writer, |names, targets| {
         let names: Arc<[Box<[u8]>]> = names.iter().map(|name| Box::from(*name)).collect();
         post(engine, targets.to_vec(), &Some(names), Cause::Prefix);
@@ -251,11 +255,22 @@ pub(crate) fn invalidate_all(engine: &Engine, locked: &mut Locked<'_>) {
     post(engine, targets, &None, Cause::Flush);
 }
 
+/// Posts an invalidation to tracking clients, or to the clients that they redirect to.
 fn post(engine: &Engine, mut targets: Vec<(u16, u64)>, names: &Names, cause: Cause) {
     targets.sort_unstable();
-    for part in targets.chunk_by(|a, b| a.0 == b.0) {
-        let clients = part.iter().map(|(_, client)| *client).collect();
-        let names = names.clone();
-        engine.send_to(part[0].0, Message::Invalidate { clients, names, cause });
+    if engine.tracking.has_redirects.load(Ordering::Acquire) {
+        targets.retain(|(_, client)| {
+            let Some(info) = engine.clients.by_id(*client) else { return false };
+            let redirect = u64::try_from(info.redirect.load(Ordering::Relaxed)).ok();
+            let Some(target) = redirect.and_then(|id| engine.clients.by_id(id)) else {
+                return true;
+            };
+            if cause.concerns(info.has_flag(FLAG_TRACKING_BCAST)) {
+                let push = Push::Invalidate(names.clone(), Cause::Redirect);
+                inbox::post(engine, [(target.event_loop, target.id)].into_iter(), &push);
+            }
+            false
+        });
     }
+    inbox::post(engine, targets.into_iter(), &Push::Invalidate(names.clone(), cause));
 }

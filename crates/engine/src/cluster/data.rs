@@ -13,20 +13,22 @@ use ochre_base::clock::{Millis, Now};
 use ochre_base::slot::stretch;
 use ochre_cluster::output::PubSub;
 use ochre_cluster::{Facts, Handle, Server, View};
-use ochre_keyspace::expire::delete;
+use ochre_command::Key;
 use ochre_keyspace::lazyfree::LazyFree;
-use ochre_keyspace::log::Effects;
+use ochre_keyspace::lock::Locked;
 use ochre_keyspace::notify::Class;
 use ochre_keyspace::shard::Shard;
+use ochre_pubsub::Kind;
 
 use crate::actions::{pubsub, replication};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::apply;
+use crate::request::commit::commit;
 use crate::state::mailbox::Message;
 use crate::state::pause::Holder;
 use crate::state::primary_link::{Freshness, LinkState, Primary};
-use crate::worker::Worker;
+use crate::worker::{Caller, Worker};
 
 /// Maximum keys deleted per acquisition of a shard lock.
 const STEP: usize = 64;
@@ -101,7 +103,7 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
             Job::DropAll(now) => apply::empty(engine, &LazyFree::inline(), now, false),
             Job::Pause(limit) => {
                 engine.hold_writes(Holder::ClusterFailover, true);
-                engine.settled_end();
+                engine.shards.barrier();
                 handle.writes_paused();
                 patience = limit;
             }
@@ -144,6 +146,14 @@ impl Server for NodeData {
         self.ask(Job::Follow { primary, is_same_shard });
     }
 
+    fn secure_writes(&mut self) {
+        // Under the other policies, a stalled disk must not stop the heartbeats.
+        let settings = &self.engine.runtime().0.settings;
+        if settings.append_sync == ochre_config::snapshot::AppendSync::Always {
+            self.engine.host.write_log(self.engine, settings);
+        }
+    }
+
     fn lead(&mut self) {
         self.wanted = None;
         self.ask(Job::Lead);
@@ -167,16 +177,14 @@ impl Server for NodeData {
     }
 
     fn deliver(&mut self, kind: PubSub, channel: &[u8], message: &[u8]) {
-        match kind {
-            PubSub::Everywhere => pubsub::publish(self.engine, channel, message),
-            PubSub::Shard => pubsub::publish_shard(self.engine, channel, message),
-        };
+        let kind = if kind == PubSub::Shard { Kind::Shard } else { Kind::Channel };
+        pubsub::relay(self.engine, kind, channel, message);
     }
 
     fn view_changed(&mut self, view: &Arc<View>) {
         self.engine.cluster.leaving().extend(self.lost.drain(..));
         self.engine.cluster.usage.forget(&view.elsewhere);
-        self.engine.acl.recheck();
+        self.engine.shards.raise_version();
         self.engine.send_to_all(|| Message::ClusterChanged);
     }
 }
@@ -215,26 +223,30 @@ fn foreign_slots(engine: &Engine) -> Vec<u16> {
     let view = engine.cluster.handle().map(|handle| handle.view());
     let Some(view) = view.filter(|view| !view.me().is_replica) else { return Vec::new() };
     let has_keys = |&slot: &u16| {
-        !visit_slot(engine, slot, |shard| shard.dbs().all(|(_, db)| db.slot_len(slot) == 0))
+        let is_used = |shard: &mut Shard| shard.dbs().any(|(_, db)| db.slot_len(slot) > 0);
+        stretch(slot).is_some_and(|at| engine.shards.visit(engine.shards.of(at.hash), is_used))
     };
     view.elsewhere.iter().filter(has_keys).collect()
 }
 
 /// Deletes some keys of slots that other nodes own now; true if more are left. Called by event loop 0.
-pub fn drop_some(engine: &'static Engine, worker: &Worker) -> bool {
+pub fn drop_some(engine: &'static Engine, worker: &mut Worker) -> bool {
     let Some(handle) = engine.cluster.handle() else { return false };
     let Some(slot) = engine.cluster.leaving().front().copied() else { return false };
-    let Ok(_whole) = engine.shards.try_whole() else { return true };
-    // This node may own the slot again, and a replica receives deletions from its primary.
+    let id = stretch(slot).map_or(0, |at| engine.shards.of(at.hash));
+    let Ok(mut locked) = worker.runner.lock_shards(id..id + 1) else { return true };
+    // This node may own the slot again, and a replica receives deletions from its primary. An import
+    // ends after its view is published, so the view is read second.
     let is_over = worker.follows
-        || visit_slot(engine, slot, |shard| {
-            // An import ends after its view is published, so the view is read second.
-            let is_back = engine.cluster.imports_slot(slot) || {
-                let view = handle.view();
-                view.is_mine(slot) || view.importing.contains_key(&slot)
-            };
-            is_back || drop_keys(engine, worker, shard, slot)
-        });
+        || engine.cluster.imports_slot(slot)
+        || {
+            let view = handle.view();
+            view.is_mine(slot) || view.importing.contains_key(&slot)
+        }
+        || delete_some(engine, worker, &mut locked, slot)
+            && !locked.each().any(Shard::has_detached);
+    commit(engine, worker, &mut locked, 0);
+    drop(locked);
     let mut leaving = engine.cluster.leaving();
     if is_over && leaving.front() == Some(&slot) {
         leaving.pop_front();
@@ -242,53 +254,38 @@ pub fn drop_some(engine: &'static Engine, worker: &Worker) -> bool {
     !leaving.is_empty()
 }
 
-/// Runs `step` under the lock of a slot's shard.
-fn visit_slot(engine: &Engine, slot: u16, step: impl FnOnce(&mut Shard) -> bool) -> bool {
-    stretch(slot).is_none_or(|at| engine.shards.visit(engine.shards.of(at.hash), step))
-}
-
-/// Deletes all keys of a slot now. A transaction or script that calls this holds all shard locks.
+/// Deletes all keys of a slot now. The command is exclusive.
 pub(crate) fn purge(cx: &mut Context<'_>, slot: u16) {
-    let (engine, worker) = (cx.engine, &mut **cx.worker);
-    match cx.held.as_mut().zip(stretch(slot)) {
-        Some((held, at)) => {
-            let shard = held.shard_mut(at.hash);
-            while !delete_some(engine, &worker.bin, shard, slot, &mut worker.work.effects) {}
-        }
-        None => {
-            while !visit_slot(engine, slot, |shard| drop_keys(engine, worker, shard, slot)) {}
-            worker.work.logged_to = engine.log.end();
-        }
+    let (engine, worker, db) = (cx.engine, &mut **cx.worker, cx.session.db);
+    if let Some(held) = &mut cx.held {
+        while !delete_some(engine, worker, held, slot) {}
+        return;
     }
+    let mut locked = engine.shards.lock_all();
+    while !delete_some(engine, worker, &mut locked, slot) {
+        commit(engine, worker, &mut locked, db);
+    }
+    commit(engine, worker, &mut locked, db);
+    worker.work.logged_to = engine.log.end();
 }
 
-/// Deletes some keys of a slot and logs that; true if none is left.
-fn drop_keys(engine: &'static Engine, worker: &Worker, shard: &mut Shard, slot: u16) -> bool {
-    let mut effects = Effects::default();
-    let is_empty = delete_some(engine, &worker.bin, shard, slot, &mut effects);
-    if !effects.is_empty() {
-        engine.log.append(&effects);
-    }
-    is_empty
-}
-
-/// Deletes up to [`STEP`] keys of a slot, in all databases; true if none is left.
+/// Deletes up to [`STEP`] keys of a slot, in all databases; true if none is left. The slot's shard is
+/// locked.
 fn delete_some(
     engine: &'static Engine,
-    bin: &LazyFree,
-    shard: &mut Shard,
+    worker: &mut Worker,
+    locked: &mut Locked<'static>,
     slot: u16,
-    effects: &mut Effects,
 ) -> bool {
+    let Some(at) = stretch(slot) else { return true };
     let mut left = STEP;
-    for index in shard.numbers() {
-        let entries = shard.db(index).slot_entries(slot);
+    for index in locked.shard(at.hash).numbers() {
+        let entries = locked.shard(at.hash).db(index).slot_entries(slot);
         let names: Vec<Vec<u8>> = entries.take(left).map(|e| e.key.to_vec()).collect();
         left -= names.len();
-        for name in names {
-            let why = (Class::Generic, "del");
-            delete(shard, index, &name, why, &engine.log, effects, bin, engine);
-        }
+        worker.with_data(engine, locked, Caller::server(index), |data| {
+            names.iter().for_each(|name| _ = data.remove(Key::new(name), Class::Generic, "del"));
+        });
     }
     left > 0
 }

@@ -19,27 +19,25 @@ use std::sync::Arc;
 
 use ochre_base::clock::Now;
 use ochre_base::num::parse_i64;
-use ochre_base::slot::stretch;
+use ochre_base::slot::{slot_of, stretch};
 use ochre_command::Key;
-use ochre_command::data::{Data, Env};
+use ochre_command::data::Env;
 use ochre_command::keys::each_key;
 use ochre_command::spec::KeyFlags;
 use ochre_families::dump::{Form, payload};
 use ochre_keyspace::db::{Db, Stored};
 use ochre_keyspace::lazyfree::LazyFree;
-use ochre_keyspace::lock::Locked;
 use ochre_keyspace::shard::DbIndex;
 use ochre_resp::parse::{ReplyLimits, ReplyParser, Value};
 use ochre_resp::push_command;
 
 use crate::cluster::moves::FLUSHED;
-use crate::context::env;
 use crate::engine::Engine;
-use crate::request::detach::lock_patiently;
-use crate::request::lockplan::Plan;
-use crate::request::run::conclude;
+use crate::request::admit::{self, Scope};
+use crate::request::commit::commit;
+use crate::request::detach;
 use crate::state::slot_migration::Move;
-use crate::worker::Worker;
+use crate::worker::{Caller, Worker};
 
 /// Maximum keys serialized per lock acquisition.
 const BATCH_KEYS: usize = 64;
@@ -165,28 +163,31 @@ impl Exporter {
         Self { engine, worker, job, slots, names, followed, stale, reader, out }
     }
 
-    /// Returns the commands for the next batch of queued keys; `None` if the queue is empty.
+    /// Returns the commands for the next batch of queued keys; `None` if the queue is empty, or if
+    /// the server stops.
     pub fn next(&mut self, now: Now) -> Option<Vec<u8>> {
         while self.names.is_empty() {
             let slot = self.slots.pop_front()?;
             self.queue_slot(slot);
         }
         self.worker.begin_iteration(self.engine, now);
-        if let Some(large) = self.push_small_keys() {
-            self.push_large_key(large);
+        if let Some(large) = self.push_small_keys()? {
+            self.push_large_key(large)?;
         }
+        self.worker.runner.leave();
         Some(std::mem::take(&mut self.out.bytes))
     }
 
     fn queue_slot(&mut self, slot: u16) {
         let Some(stretch) = stretch(slot) else { return };
         let shards = &self.engine.shards;
-        // Prevent keys from being detached while the slot's key names are collected.
-        let _whole = shards.whole();
         shards.visit(shards.of(stretch.hash), |shard| {
             shard.begin_export(slot);
             for (index, db) in shard.dbs() {
-                self.names.extend(db.slot_entries(slot).map(|entry| (index, entry.key.into())));
+                let detached = shard.detached(index).map(|(name, ..)| name);
+                let here = db.slot_entries(slot).map(|entry| entry.key);
+                let names = here.chain(detached.filter(|name| slot_of(name) == slot));
+                self.names.extend(names.map(|name| (index, name.into())));
             }
         });
         self.job.count_sent(1, 0);
@@ -238,60 +239,56 @@ impl Exporter {
         self.names.extend(self.stale.drain(..));
     }
 
-    /// Serializes a batch of queued keys. Stops at a large key, and returns its name.
-    fn push_small_keys(&mut self) -> Option<Name> {
-        let (engine, worker) = (self.engine, &mut self.worker);
-        let batch = self.names.iter().take(BATCH_KEYS);
+    /// Serializes a batch of queued keys. Stops at a large key, and returns its name. The outer
+    /// `None` means that the server stops.
+    fn push_small_keys(&mut self) -> Option<Option<Name>> {
+        let Self { engine, worker, names, followed, out, .. } = self;
+        let batch = names.iter().take(BATCH_KEYS);
         let keys: Vec<Key<'_>> = batch.clone().map(|(_, name)| Key::new(name)).collect();
-        let mut locked = lock(engine, &keys);
+        let mut locked = admit::blocking(engine, worker, Scope::Read(&keys), |_| true)?;
         worker.work.writes = false;
-        // Compression would multiply the time under the locks.
-        let env = Env { compress: false, ..env!(engine, worker, true) };
-        let mut data =
-            Data { locked: &mut locked, db: 0, env: &env, work: &mut worker.work, keys: &[] };
         let (mut done, mut is_large) = (0, false);
-        for ((db, name), key) in batch.zip(&keys) {
-            data.db = *db;
-            if !self.followed.get(name).is_some_and(|sent| sent.contains_key(db)) {
-                is_large = data.find(*key).is_some()
-                    && matches!(data.view(*key), Some(Stored::Object(v)) if v.heap_bytes() > LARGE);
-                if is_large || self.out.bytes.len() >= BATCH_BYTES {
-                    break;
+        worker.with_data(engine, &mut locked, Caller::server(0), |data| {
+            // Compression would multiply the time under the locks.
+            let env = Env { compress: false, ..*data.env };
+            for ((db, name), key) in batch.zip(&keys) {
+                data.db = *db;
+                if !followed.get(name).is_some_and(|sent| sent.contains_key(db)) {
+                    is_large = data.find(*key).is_some()
+                        && matches!(data.view(*key), Some(Stored::Object(v)) if v.heap_bytes() > LARGE);
+                    if is_large || out.bytes.len() >= BATCH_BYTES {
+                        break;
+                    }
+                    out.push_key(*db, data.db_of(*key), *key, &env);
                 }
-                self.out.push_key(*db, data.db_of(*key), *key, &env);
+                done += 1;
             }
-            done += 1;
-        }
-        conclude(engine, &mut data);
+        });
+        commit(engine, worker, &mut locked, 0);
         drop(locked);
-        self.names.drain(..done);
-        if is_large { self.names.pop_front() } else { None }
+        names.drain(..done);
+        Some(if is_large { names.pop_front() } else { None })
     }
 
     /// Serializes a large key and follows it from then on.
-    fn push_large_key(&mut self, (db, name): Name) {
-        let (engine, key) = (self.engine, Key::new(&name));
+    fn push_large_key(&mut self, (db, name): Name) -> Option<()> {
+        let Self { engine, worker, out, .. } = self;
+        let key = Key::new(&name);
         self.reader.get_or_insert_with(|| LogReader::new(engine, &self.job));
-        let locked = lock(engine, &[key]);
+        let mut locked = admit::blocking(engine, worker, Scope::Read(&[key]), |_| true)?;
         let offset = engine.log.end();
-        let env = env!(engine, self.worker, true);
         // While the key is detached, only its own clients wait.
-        match locked.detach(&[key], false) {
-            Ok(detached) => {
-                let private = detached.lock();
-                self.out.push_key(db, private.db(db, key), key, &env);
-                drop(detached.attach(private));
-            }
-            Err(locked) => self.out.push_key(db, locked.db(db, key), key, &env),
+        let detached = detach::begin(engine, worker, &mut locked, &[key], false, None);
+        worker.with_data(engine, &mut locked, Caller::server(db), |data| {
+            out.push_key(db, data.db_of(key), key, data.env);
+        });
+        if let Some(detached) = detached {
+            detach::end(engine, worker, &mut locked, detached);
         }
+        drop(locked);
         self.followed.entry(name).or_default().insert(db, offset);
+        Some(())
     }
-}
-
-fn lock(engine: &'static Engine, keys: &[Key<'_>]) -> Locked<'static> {
-    let mut plan = Plan::none();
-    plan.add_keys(&engine.shards, keys);
-    lock_patiently(&engine.shards, &plan, keys)
 }
 
 impl Drop for Exporter {

@@ -3,7 +3,7 @@
 //!
 //! Event loops read the map of the cluster, an immutable [`View`], and keep it until its version
 //! changes. **A change of the map takes effect when it is published**: it makes every command that
-//! is still without its locks pass the gate again (`gate::is_outdated`), as changes of users and
+//! is still without its locks pass the gate again, as changes of users and
 //! pauses do. So no write lands in a slot that this node has given away, and no read misses a key
 //! that MIGRATE has just taken.
 

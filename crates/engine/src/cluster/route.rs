@@ -30,14 +30,13 @@ use ochre_command::{Key, ReplyError};
 use ochre_config::Compat;
 use ochre_keyspace::shard::DbIndex;
 use ochre_pubsub::Kind;
-use ochre_resp::Reply;
 use smallvec::{SmallVec, smallvec};
 
 use super::client_of;
 use crate::actions::pubsub;
 use crate::context::Context;
 use crate::engine::Engine;
-use crate::request::gate::says_it_writes;
+use crate::request::gate::{Stop, says_it_writes};
 use crate::session::Session;
 use crate::state::clients::FLAG_READONLY;
 use crate::state::registry::Row;
@@ -159,13 +158,13 @@ fn is_served(worker: &mut Worker, handle: &Handle, key: &[u8]) -> bool {
 }
 
 /// Returns the redirect or error for a command that cannot run on this node. Requires cluster mode.
-pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option<ReplyError> {
+pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option<Stop> {
     let handle = cx.engine.cluster.handle()?;
     if row.one_key && row.spec.group != Group::Generic && is_served(cx.worker, handle, args[1]) {
         return None;
     }
     if let Some(text) = refused_in_cluster(cx, row, args) {
-        return Some(ReplyError::fixed(text));
+        return Some(ReplyError::fixed(text).into());
     }
     let is_exec = row.spec.name == "exec";
     // Commands on the whole keyspace need the map too, to skip other nodes' keys.
@@ -187,7 +186,7 @@ pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option
         _ => collect(row, args, db, &mut slots),
     };
     if let Err(error) = collected {
-        return Some(error);
+        return Some(error.into());
     }
     let is_only = slots.len() == 1;
     let owner = |keys: &Keys<'_>| view.owners[usize::from(keys.slot)];
@@ -198,7 +197,7 @@ pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option
             && slots.windows(2).all(|pair| owner(&pair[0]) == owner(&pair[1]))
     };
     if slots.len() > 1 && !may_cross() {
-        return Some(CROSS_SLOT);
+        return Some(CROSS_SLOT.into());
     }
     slots.iter().find_map(|keys| decide(cx, row, args, &view, keys, is_only).err())
 }
@@ -235,7 +234,7 @@ fn decide(
     view: &View,
     keys: &Keys<'_>,
     is_only: bool,
-) -> Result<(), ReplyError> {
+) -> Result<(), Stop> {
     let slot = keys.slot;
     let settings = &cx.worker.runtime.settings.cluster;
     let writes = || says_it_writes(cx, row, args);
@@ -244,7 +243,7 @@ fn decide(
         return Ok(());
     }
     if view.owner(slot).is_none() {
-        return Err(NOT_SERVED);
+        return Err(NOT_SERVED.into());
     }
     let has_lease = |handle: &Arc<Handle>| handle.has_lease((cx.worker.now.mono_us / 1000) as i64);
     if !view.is_ok || !cx.engine.cluster.handle().is_some_and(has_lease) {
@@ -253,10 +252,10 @@ fn decide(
             false => settings.reads_when_down,
         };
         if !is_served {
-            return Err(DOWN);
+            return Err(DOWN.into());
         }
         if !keys.are_channels && writes() {
-            return Err(READS_ONLY);
+            return Err(READS_ONLY.into());
         }
     }
     let may_read = keys.are_channels || cx.session.info.has_flag(FLAG_READONLY) && !writes();
@@ -268,25 +267,28 @@ fn decide(
     }
     // A manager moves one database after the other, and would miss a key that changes databases.
     if (is_importing || is_migrating) && keys.changes_database {
-        return Err(TRY_AGAIN);
+        return Err(TRY_AGAIN.into());
     }
     let is_queueing = cx.session.multi.is_some() && row.spec.name != "exec";
     if view.is_mine(slot) || view.is_my_primarys(slot) && may_read {
         if !is_migrating || keys.are_channels || is_queueing || row.spec.name == "clusterscan" {
             return Ok(());
         }
-        return match missing(cx, &keys.names) {
+        return match missing(cx, &keys.names)? {
             0 => Ok(()),
             // The target of the slot has no keys of other slots.
-            count if count < keys.names.len() || !is_only => Err(TRY_AGAIN),
-            _ => Err(view.ask(slot, client_of(cx.session)).map_or(NOT_SERVED, ReplyError::new)),
+            count if count < keys.names.len() || !is_only => Err(TRY_AGAIN.into()),
+            _ => Err(view
+                .ask(slot, client_of(cx.session))
+                .map_or(NOT_SERVED, ReplyError::new)
+                .into()),
         };
     }
     if is_importing && (cx.session.asking || row.spec.flags.contains(Flags::ASKING)) {
-        let is_whole = is_queueing || keys.names.len() < 2 || missing(cx, &keys.names) == 0;
-        return if is_whole { Ok(()) } else { Err(TRY_AGAIN) };
+        let is_whole = is_queueing || keys.names.len() < 2 || missing(cx, &keys.names)? == 0;
+        return if is_whole { Ok(()) } else { Err(TRY_AGAIN.into()) };
     }
-    Err(view.moved(slot, client_of(cx.session)).map_or(NOT_SERVED, ReplyError::new))
+    Err(view.moved(slot, client_of(cx.session)).map_or(NOT_SERVED, ReplyError::new).into())
 }
 
 /// Whether a command writes a key into another database than `db`.
@@ -297,20 +299,15 @@ fn changes_database(row: &Row, args: &[&[u8]], db: DbIndex) -> bool {
     row.spec.name == "move" || row.spec.name == "copy" && args[3..].windows(2).any(is_other)
 }
 
-/// Counts the keys that are absent or expired.
-fn missing(cx: &Context<'_>, names: &[(DbIndex, &[u8])]) -> usize {
-    let (shards, now) = (&cx.engine.shards, cx.worker.now.unix_ms);
-    let is_missing = |&&(db, name): &&(DbIndex, &[u8])| {
-        let key = Key::new(name);
-        let mut is_there = false;
-        shards.visit(shards.of(key.hash), |shard| {
-            let db = shard.db(db);
-            is_there =
-                shard.misses(key.hash) || db.find(key).is_some_and(|at| db.entry(at).is_live(now));
-        });
-        !is_there
+/// Counts the keys that are absent or expired. The command is put back if one of them is in use.
+fn missing(cx: &Context<'_>, names: &[(DbIndex, &[u8])]) -> Result<usize, Stop> {
+    let keys: SmallVec<[Key<'_>; 4]> = names.iter().map(|(_, name)| Key::new(name)).collect();
+    let locked = cx.worker.runner.lock_keys(&keys).map_err(Stop::PutBack)?;
+    let is_missing = |((db, _), key): &(&(DbIndex, &[u8]), &Key<'_>)| {
+        let db = locked.db(*db, **key);
+        !db.find(**key).is_some_and(|at| db.entry(at).is_live(cx.worker.now.unix_ms))
     };
-    names.iter().filter(is_missing).count()
+    Ok(names.iter().zip(&keys).filter(is_missing).count())
 }
 
 /// The error for a blocked client whose keys have moved; `None` if it can keep waiting.
@@ -320,7 +317,7 @@ pub fn refusal_of_wait(
     session: &Session,
 ) -> Option<ReplyError> {
     let view = worker.cluster_view(engine.cluster.handle()?);
-    let blocked = session.blocked.as_ref()?;
+    let blocked = session.blocked()?;
     let slot = slot_of(blocked.first_key()?);
     if view.owner(slot).is_none() {
         return Some(NOT_SERVED);
@@ -337,30 +334,24 @@ pub fn refusal_of_wait(
 
 /// Unsubscribes a client from shard channels that moved away, and notifies it. Returns false if
 /// there are none.
-pub fn end_subscriptions(
-    engine: &Engine,
-    worker: &mut Worker,
-    session: &mut Session,
-    output: &mut Vec<u8>,
-) -> bool {
-    let Some(handle) = engine.cluster.handle() else { return false };
-    let view = worker.cluster_view(handle);
-    let names = session.subscriptions.as_ref().map(|held| held.names(Kind::Shard));
-    let is_elsewhere = |name: &[u8]| {
-        let slot = slot_of(name);
-        !view.is_mine(slot) && !view.is_my_primarys(slot)
-    };
-    let mut any = false;
-    for name in names.unwrap_or_default().iter().filter(|name| is_elsewhere(name)) {
-        let count = pubsub::unsubscribe(engine, session, Kind::Shard, name);
-        let mut reply = Reply::new(output, session.protocol);
+pub fn end_subscriptions(cx: &mut Context<'_>) -> bool {
+    let Some(handle) = cx.engine.cluster.handle() else { return false };
+    let view = cx.worker.cluster_view(handle);
+    let held = cx.session.subscriptions.as_ref();
+    let mut names = held.map(|held| held.names(Kind::Shard)).unwrap_or_default();
+    names.retain(|name| !view.is_mine(slot_of(name)) && !view.is_my_primarys(slot_of(name)));
+    if !names.is_empty() {
+        pubsub::drain(cx, Kind::Shard, &names);
+    }
+    for name in &names {
+        let count = pubsub::unsubscribe(cx.engine, cx.session, Kind::Shard, name);
+        let mut reply = cx.reply();
         reply.push(3);
         reply.bulk("sunsubscribe");
         reply.bulk(name);
         reply.integer(count as i64);
-        any = true;
     }
-    any
+    !names.is_empty()
 }
 
 /// Returns the error for a script's command that cannot run on this node. The declared keys route

@@ -19,6 +19,7 @@ use crate::state::registry::Row;
 
 const BASIC: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE);
 const ADMIN: Flags = BASIC.union(Flags::ADMIN);
+const CHANGES: Flags = ADMIN.union(Flags::BARRIER);
 const ALL_NODES: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
 const USERS: &str = "O(N) with N the number of users";
 
@@ -49,7 +50,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
         sub(
             "deluser",
             -3,
-            ADMIN,
+            CHANGES,
             deluser,
             (
                 "6.0.0",
@@ -81,7 +82,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
         ),
         help::row("6.0.0", Group::Server),
         sub("list", 2, ADMIN, list, ("6.0.0", "Gives all users as lines of rules.", USERS, "")),
-        sub("load", 2, ADMIN, load, ("6.0.0", "Reads the file of users again.", USERS, "")),
+        sub("load", 2, CHANGES, load, ("6.0.0", "Reads the file of users again.", USERS, "")),
         sub(
             "log",
             -2,
@@ -99,7 +100,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
         sub(
             "setuser",
             -3,
-            ADMIN,
+            CHANGES,
             setuser,
             (
                 "6.0.0",

@@ -93,8 +93,14 @@ const SUBCOMMANDS: &[SessionRow] = &[
         ("8.1.0", "Shows the connection what is past its time, in import mode.", "ON | OFF"),
     ),
     sub("info", 2, BASIC, info, ("6.2.0", "Describes the connection.", "")).tips(VARIES),
-    sub("kill", -3, ADMIN, kill, ("2.4.0", "Closes connections.", KILL_SYNTAX))
-        .also(Categories::CONNECTION),
+    sub(
+        "kill",
+        -3,
+        ADMIN.union(Flags::BARRIER),
+        kill,
+        ("2.4.0", "Closes connections.", KILL_SYNTAX),
+    )
+    .also(Categories::CONNECTION),
     sub("list", -2, ADMIN, list, ("2.4.0", "Describes all connections.", LIST_SYNTAX)).tips(VARIES),
     sub(
         "no-evict",
@@ -113,7 +119,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub(
         "pause",
         -3,
-        ADMIN,
+        ADMIN.union(Flags::BARRIER),
         pause,
         ("3.0.0", "Holds commands back for a time.", "timeout [WRITE | ALL]"),
     ),
@@ -347,13 +353,13 @@ fn pause(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let stricter = if cx.engine.pause(now) == Pause::All { Pause::All } else { mode };
     let until =
         until.max(if cx.engine.pause(now) == Pause::Off { 0 } else { cx.engine.pauses.until_ms() });
-    cx.engine.set_pause(stricter, until);
+    cx.engine.pauses.set(stricter, until);
     cx.reply().ok();
     Ok(())
 }
 
 fn unpause(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    cx.engine.set_pause(Pause::Off, 0);
+    cx.engine.pauses.set(Pause::Off, 0);
     cx.engine.send_to_all(|| Message::Wake);
     cx.reply().ok();
     Ok(())

@@ -49,10 +49,10 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const BAD_SLOT: ReplyError = ReplyError::fixed("ERR Invalid or out of range slot");
 
 const MANAGES: Flags =
-    Flags::ADMIN.union(Flags::STALE).union(Flags::NO_ASYNC_LOADING).union(Flags::WALKS_SHARDS);
+    Flags::ADMIN.union(Flags::STALE).union(Flags::NO_ASYNC_LOADING).union(Flags::ALL_KEYS);
 const MOVES: Flags = Flags::ADMIN.union(Flags::STALE).union(Flags::NO_ASYNC_LOADING);
 const LOOKS: Flags = Flags::STALE;
-const COUNTS: Flags = Flags::STALE.union(Flags::WALKS_SHARDS);
+const COUNTS: Flags = Flags::STALE.union(Flags::ALL_KEYS);
 const ANY_TIME: Flags = Flags::LOADING.union(Flags::STALE);
 const CHANGES: &[&str] = &["nondeterministic_output"];
 
@@ -90,7 +90,7 @@ pub const COMMANDS: &[SessionRow] = &[
     SessionRow::new(
         "clusterscan",
         -2,
-        Flags::READONLY.union(Flags::WALKS_SHARDS),
+        Flags::READONLY.union(Flags::ALL_KEYS),
         Group::Cluster,
         scan::clusterscan,
     )
@@ -226,7 +226,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub(
         "reset",
         -2,
-        Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::STALE).union(Flags::WALKS_SHARDS),
+        Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::STALE).union(Flags::ALL_KEYS),
         "3.0.0",
         "Makes this node forget the cluster.",
         "[HARD | SOFT]",
@@ -437,7 +437,7 @@ fn order(
     let keys = match Order::slot(&words) {
         Some(slot) => count_all(cx, slot),
         // Such a subcommand needs no count, and a transaction has not locked the shards for it.
-        None if !row.spec.flags.contains(Flags::WALKS_SHARDS) => 0,
+        None if !row.spec.flags.intersects(Flags::BEYOND_KEYS) => 0,
         None => {
             let mut keys = 0;
             cx.each_shard(|shard| {
@@ -473,7 +473,7 @@ fn order(
                 let mut reply = Vec::new();
                 write(&answers, &mut Reply::new(&mut reply, protocol));
                 let client = waiter.client;
-                engine.send_to(waiter.event_loop, Message::Served { client, reply, time_ns: 0 });
+                engine.send_to(waiter.event_loop, Message::reply(client, reply));
             }
         }),
     );

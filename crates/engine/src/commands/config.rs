@@ -43,7 +43,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
         SessionRow::new("rewrite", 2, FLAGS, Group::Server, rewrite)
             .docs("2.8.0", "Writes the values in force to the configuration file.", "O(1)", "")
             .tips(ALL_NODES),
-        SessionRow::new("set", -4, FLAGS, Group::Server, set)
+        SessionRow::new("set", -4, FLAGS.union(Flags::BARRIER), Group::Server, set)
             .docs(
                 "2.0.0",
                 "Changes directives, all of them or none.",

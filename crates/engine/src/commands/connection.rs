@@ -5,6 +5,7 @@ use ochre_command::outcome::{DB_OUT_OF_RANGE, SYNTAX};
 use ochre_command::spec::{Flags, Group};
 use ochre_command::{ReplyError, Result};
 use ochre_config::Compat;
+use ochre_pubsub::Kind;
 use ochre_resp::Protocol;
 
 use crate::actions::acl;
@@ -13,7 +14,7 @@ use crate::commands::{module, transaction};
 use crate::context::{Context, SessionFn};
 use crate::session::ReplyMode;
 use crate::state::clients::{
-    FLAG_DEBUGS, FLAG_IMPORTS, FLAG_MONITOR, FLAG_NO_EVICT, FLAG_NO_TOUCH, FLAG_READONLY,
+    FLAG_DEBUGS, FLAG_IMPORTS, FLAG_NO_EVICT, FLAG_NO_TOUCH, FLAG_READONLY,
 };
 use crate::state::registry::Row;
 
@@ -237,10 +238,11 @@ fn quit(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 
 fn reset(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     transaction::end(cx);
-    if cx.session.monitor {
-        cx.session.monitor = false;
-        cx.engine.monitors.fetch_sub(1, std::sync::atomic::Ordering::Relaxed);
+    for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
+        let names = cx.session.subscriptions.as_ref().map(|held| held.names(kind));
+        crate::actions::pubsub::drain(cx, kind, &names.unwrap_or_default());
     }
+    crate::actions::monitor::stop(cx.engine, cx.session);
     crate::actions::tracking::stop(cx.engine, cx.session);
     crate::actions::pubsub::unsubscribe_all(cx.engine, cx.session);
     let session = &mut *cx.session;
@@ -249,8 +251,7 @@ fn reset(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     session.reply_mode = ReplyMode::On;
     session.no_touch = false;
     session.imports = false;
-    let flags =
-        FLAG_MONITOR | FLAG_NO_EVICT | FLAG_NO_TOUCH | FLAG_IMPORTS | FLAG_DEBUGS | FLAG_READONLY;
+    let flags = FLAG_NO_EVICT | FLAG_NO_TOUCH | FLAG_IMPORTS | FLAG_DEBUGS | FLAG_READONLY;
     session.info.set_flag(flags, false);
     session.info.change_names(|names| names.name.clear());
     acl::admit(cx.engine, cx.session);

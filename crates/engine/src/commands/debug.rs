@@ -11,10 +11,11 @@ use ochre_command::{Key, ReplyError, Result};
 use ochre_keyspace::db::NewValue;
 use ochre_keyspace::lock::Locked;
 
-use crate::actions::digest;
+use crate::actions::{digest, tracking};
 use crate::commands::help;
 use crate::commands::table::SessionRow;
 use crate::context::{Context, SessionFn};
+use crate::state::loading::UnderWay;
 use crate::state::registry::Row;
 
 const FLAGS: Flags = Flags::ADMIN
@@ -41,7 +42,7 @@ const fn sub(
 
 /// Maximum delay of DEBUG AOF-FLUSH-SLEEP, in microseconds.
 const AOF_SLEEP_MAX_US: u64 = 60_000_000;
-const WALK: Flags = Flags::WALKS_SHARDS;
+const ALL: Flags = Flags::ALL_KEYS;
 const NONE: Flags = Flags::empty();
 
 /// Specs of the commands in this file.
@@ -67,11 +68,11 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
             "Gives the history of the data a new name.",
             "",
         ),
-        sub("digest", 2, WALK, all_digest, "Gives a fingerprint of the whole data set.", ""),
+        sub("digest", 2, ALL, all_digest, "Gives a fingerprint of the whole data set.", ""),
         sub(
             "digest-value",
             -2,
-            WALK,
+            ALL,
             value_digest,
             "Gives fingerprints of values.",
             "[key [key ...]]",
@@ -79,7 +80,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
         sub(
             "drop-cluster-packet-filter",
             3,
-            WALK,
+            ALL,
             super::cluster::debug,
             "Ignores messages of the cluster bus of one type; -2 ignores all, -1 none.",
             "packet-type",
@@ -87,7 +88,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
         sub(
             "close-cluster-link-on-packet-drop",
             3,
-            WALK,
+            ALL,
             super::cluster::debug,
             "Closes a bus link when a message on it is ignored.",
             "on",
@@ -95,7 +96,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
         sub(
             "disable-cluster-random-ping",
             3,
-            WALK,
+            ALL,
             super::cluster::debug,
             "Stops the PING that a random node gets every second.",
             "on",
@@ -103,7 +104,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
         sub(
             "disable-cluster-reconnection",
             3,
-            WALK,
+            ALL,
             super::cluster::debug,
             "Stops opening bus links.",
             "on",
@@ -111,7 +112,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
         sub(
             "clusterlink",
             5,
-            WALK,
+            ALL,
             super::cluster::debug,
             "Closes the bus links with a node.",
             "KILL TO|FROM|ALL node-id",
@@ -119,18 +120,18 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
         sub(
             "slotmigration",
             4,
-            WALK,
+            ALL,
             super::cluster::debug,
             "Stops atomic slot migrations before a step.",
             "PREVENT-PAUSE|PREVENT-FAILOVER on",
         ),
         sub("error", 3, NONE, error, "Answers with an error.", "message"),
         help::row("5.0.0", Group::Server),
-        sub("htstats", -3, WALK, htstats, "Describes a database's tables.", "dbid [FULL]"),
+        sub("htstats", -3, ALL, htstats, "Describes a database's tables.", "dbid [FULL]"),
         sub("jmap", 2, NONE, accepted, "Does nothing.", ""),
         sub("log", 3, NONE, log, "Writes a line to the log.", "message"),
-        sub("object", -3, WALK, object, "Describes a value.", "key [FAST]"),
-        sub("populate", -3, WALK, populate, "Makes keys.", "count [prefix [size]]"),
+        sub("object", -3, ALL, object, "Describes a value.", "key [FAST]"),
+        sub("populate", -3, ALL, populate, "Makes keys.", "count [prefix [size]]"),
         sub("protocol", 3, NONE, protocol, "Answers with each form of reply.", "type"),
         sub(
             "quicklist-packed-threshold",
@@ -247,6 +248,7 @@ fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         return Err(ReplyError::fixed("ERR DEBUG RELOAD is not possible inside a transaction"));
     }
     let engine = cx.engine;
+    let _loading = stop_clients(cx);
     if save {
         if !engine.saves.begin(cx.worker.now.unix_ms / 1000) {
             return Err(ReplyError::fixed("ERR Background save already in progress"));
@@ -262,6 +264,15 @@ fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     engine.host.reload(engine).map_err(|_| FAILED)?;
     cx.reply().ok();
     Ok(())
+}
+
+/// Refuses all commands on data until the result is dropped, and waits for those that run. A write
+/// between the save and the load would be lost.
+fn stop_clients(cx: &mut Context<'_>) -> UnderWay<'static> {
+    cx.worker.runner.leave();
+    let loading = cx.engine.loading.begin(cx.worker.now.unix_ms / 1000, 0);
+    drop(cx.engine.shards.lock_all());
+    loading
 }
 
 /// Whether the server holds any key or function library.
@@ -282,17 +293,15 @@ fn change_history(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 
 fn flush_all(cx: &mut Context<'_>) {
     let engine = cx.engine;
-    {
-        let _whole = engine.shards.whole();
-        for id in 0..engine.shards.count() {
-            engine.shards.visit(id as ochre_keyspace::lock::ShardId, |shard| {
-                for index in shard.numbers() {
-                    cx.worker.bin.free_db(shard.take_db(index).0);
-                }
-            });
+    let mut locked = engine.shards.lock_all();
+    for shard in locked.each_mut() {
+        for index in shard.numbers() {
+            shard.mark_db_changed(index, None, cx.worker.now.unix_ms);
+            cx.worker.bin.free_db(shard.take_db(index).0);
         }
-        engine.scripts.clear_libraries();
     }
+    tracking::invalidate_all(engine, &mut locked);
+    engine.scripts.clear_libraries();
 }
 
 /// Maximum number of 10 ms waits of DEBUG LOADAOF for a running snapshot.
@@ -304,6 +313,7 @@ fn loadaof(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     if cx.held.is_some() {
         return Err(FAILED);
     }
+    let _loading = stop_clients(cx);
     // A rewrite that has just begun ends soon; this command is for tests.
     let now_s = cx.worker.now.unix_ms / 1000;
     if !(0..LOADAOF_TRIES).any(|_| {
@@ -360,7 +370,7 @@ fn aof_flush_sleep(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn replicate(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    crate::request::script::running::log_command(cx, &args[2..]);
+    cx.log_command(&args[2..]);
     cx.reply().ok();
     Ok(())
 }
@@ -379,7 +389,7 @@ fn sleep(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     cx.engine.host.sleep(seconds);
     cx.engine.primary_link.halt(false);
     // Later commands of a transaction must see keys as expired.
-    cx.worker.now.catch_up(cx.engine.host.ticks_ns());
+    cx.worker.read_clock(cx.engine);
     cx.reply().ok();
     Ok(())
 }

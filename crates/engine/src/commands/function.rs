@@ -6,27 +6,23 @@
 //! Source: "Functions" of the Redis documentation; redis-server 7.0.15.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use ochre_base::glob;
 use ochre_command::args::is;
 use ochre_command::spec::{Categories, Flags, Group};
 use ochre_command::{ReplyError, Result};
+use ochre_script::proof;
 use ochre_script::store::{FunctionFacts, Libraries, Library};
 use ochre_script::{dump, shebang};
-use smallvec::smallvec;
 
 use crate::commands::help;
 use crate::commands::scripting::{ANY_KEYS, ANY_KEYS_RO, RUNS, RUNS_RO, split_keys};
 use crate::commands::table::SessionRow;
 use crate::context::{Context, SessionFn};
-use crate::request::lockplan::Plan;
 use crate::request::script::local::{self, Local};
 use crate::request::script::running::{self, Call};
-use crate::request::{detach, gate};
 use crate::state::registry::Row;
 use crate::state::scripts::Kind;
-use crate::worker::PutBack;
 
 const COST: &str = "Depends on the function that is executed.";
 
@@ -66,7 +62,7 @@ const fn sub(
 }
 
 /// Flags of the subcommands that change libraries. A transaction takes all locks for them.
-const CHANGES: Flags = Flags::WRITE.union(Flags::WALKS_SHARDS);
+const CHANGES: Flags = Flags::WRITE.union(Flags::ALL_KEYS);
 
 const ALL: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
 
@@ -159,8 +155,7 @@ fn fcall(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
             name: facts.name.as_bytes(),
             function: &callable.function,
             script: running::admit(cx, row, args, Some(facts.flags))?,
-            confined: false,
-            widened: &facts.widened,
+            confined: facts.proven,
             keys,
             args: rest,
             command: args,
@@ -172,45 +167,35 @@ fn fcall(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
 
 /// Builds a library from its source, loading it once to find its functions.
 fn build(local: &Local, source: &[u8]) -> Result<Library> {
-    let (name, _) = shebang::library(source).map_err(ReplyError::new)?;
+    let (name, code) = shebang::library(source).map_err(ReplyError::new)?;
+    let confined = local.with_lookup(|lookup| proof::confined_functions(code, lookup));
     let functions = local
         .load(source)?
         .into_iter()
         .map(|function| {
             Arc::new(FunctionFacts {
+                proven: confined.contains(&function.name),
                 name: function.name,
                 description: function.description,
                 flags: function.flags,
-                widened: AtomicBool::new(false),
             })
         })
         .collect();
     Ok(Library { name, code: source.to_vec(), functions })
 }
 
-/// Changes the libraries and logs the command. Returns false if the command was put back instead.
-///
-/// A client holds the lock of shard 0 for both steps, as if the libraries were a key. So the log has
-/// the order of the changes, and a change lies wholly before or after a snapshot or a pause.
+/// Changes the libraries and logs the command. The command is exclusive, so no function runs, and the
+/// change lies wholly before or after a snapshot.
 fn commit(
     cx: &mut Context<'_>,
     args: &[&[u8]],
     change: impl FnOnce(&mut Libraries) -> Result,
-) -> Result<bool> {
-    let _locked;
-    if cx.held.is_none() && !cx.worker.must_obey() {
-        let Some(locked) = detach::lock(cx, &Plan::Set(smallvec![0]), |_| None) else {
-            return Ok(false);
-        };
-        _locked = locked;
-        if gate::is_outdated(cx) {
-            cx.worker.put_back = Some(PutBack::Outdated);
-            return Ok(false);
-        }
-    }
+) -> Result {
     cx.engine.scripts.change_libraries(change)?;
-    running::log_command(cx, args);
-    Ok(true)
+    // A function that was looked up, but has not begun, is looked up again.
+    cx.engine.shards.raise_version();
+    cx.log_command(args);
+    Ok(())
 }
 
 fn load(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
@@ -231,9 +216,8 @@ fn load(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         return Err(ReplyError::new(format!("ERR Library '{name}' already exists")));
     }
     let library = local::with(cx, |local, _| build(local, source))?;
-    if commit(cx, args, |libraries| libraries.add(library, replace).map_err(ReplyError::new))? {
-        cx.reply().bulk(name);
-    }
+    commit(cx, args, |libraries| libraries.add(library, replace).map_err(ReplyError::new))?;
+    cx.reply().bulk(name);
     Ok(())
 }
 
@@ -242,9 +226,8 @@ fn delete(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let change = |libraries: &mut Libraries| {
         libraries.remove(&name).then_some(()).ok_or(ReplyError::fixed("ERR Library not found"))
     };
-    if commit(cx, args, change)? {
-        cx.reply().ok();
-    }
+    commit(cx, args, change)?;
+    cx.reply().ok();
     Ok(())
 }
 
@@ -264,9 +247,8 @@ fn flush(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         libraries.clear();
         Ok(())
     };
-    if commit(cx, args, change)? {
-        cx.reply().ok();
-    }
+    commit(cx, args, change)?;
+    cx.reply().ok();
     Ok(())
 }
 
@@ -428,9 +410,8 @@ fn restore(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         *libraries = trial;
         Ok(())
     };
-    if commit(cx, args, change)? {
-        cx.reply().ok();
-    }
+    commit(cx, args, change)?;
+    cx.reply().ok();
     Ok(())
 }
 

@@ -144,7 +144,7 @@ fn within(cursor: &mut Cursor<'_>, what: &str, min: i64, max: i64) -> Result<i64
 
 impl Moment {
     fn take(engine: &Engine, at_ms: i64) -> Self {
-        let stats = engine.all_stats();
+        let stats = engine.counters();
         Self { at_ms, cpu: engine.host.facts().cpu, net: stats.net_in + stats.net_out }
     }
 }

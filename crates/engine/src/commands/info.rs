@@ -149,8 +149,7 @@ fn render(cx: &mut Context<'_>, wanted: &[&str]) -> String {
     if wants(&["commandstats", "latencystats"]) {
         stats = cx.engine.all_stats();
     } else if wants(&["stats", "cpu", "errorstats"]) {
-        // A sum without rows skips the histograms of the commands, which are slow to merge.
-        (0..cx.engine.mailboxes.len()).for_each(|at| stats.merge(&cx.engine.stats(at as u16)));
+        stats = cx.engine.counters();
     }
     stats.defrag = cx.engine.stats(0).defrag;
     let has_facts = wants(&["server", "memory", "cpu"]);

@@ -11,8 +11,7 @@ use ochre_command::{Key, Result};
 use crate::commands::help;
 use crate::commands::table::SessionRow;
 use crate::context::Context;
-use crate::request::detach;
-use crate::request::lockplan::Plan;
+use crate::request::admit::{self, Scope};
 use crate::state::registry::Row;
 
 /// Specs of the commands in this file.
@@ -62,11 +61,9 @@ fn usage(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         let is_live = db.entry(slot).is_live(now);
         is_live.then(|| db.key_bytes(slot))
     };
-    let mut plan = Plan::none();
-    plan.add_hash(&cx.engine.shards, key.hash);
     let bytes = match &mut cx.held {
         Some(locked) => measure(locked.shard_mut(key.hash)),
-        None => match detach::lock(cx, &plan, |locked| locked.missing(&[key])) {
+        None => match admit::command(cx, Scope::Read(&[key])) {
             Some(mut locked) => measure(locked.shard_mut(key.hash)),
             None => return Ok(()),
         },

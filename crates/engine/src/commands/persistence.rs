@@ -10,16 +10,18 @@ use crate::context::Context;
 use crate::state::registry::Row;
 
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::NO_ASYNC_LOADING);
+/// Flags of a command that takes the cut of a snapshot.
+const CUTS: Flags = ADMIN.union(Flags::ALL_KEYS);
 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
-    SessionRow::new("save", 1, ADMIN.union(Flags::NO_MULTI), Group::Server, save).docs(
+    SessionRow::new("save", 1, CUTS.union(Flags::NO_MULTI), Group::Server, save).docs(
         "1.0.0",
         "Writes a snapshot, and answers when it is on disk.",
         "O(N) with N the number of keys",
         "",
     ),
-    SessionRow::new("bgsave", -1, ADMIN, Group::Server, bgsave).docs(
+    SessionRow::new("bgsave", -1, CUTS, Group::Server, bgsave).docs(
         "1.0.0",
         "Writes a snapshot in the background, or gives up the one under way.",
         "O(1)",

@@ -1,6 +1,5 @@
 //! SUBSCRIBE and similar, PUBLISH, SPUBLISH, PUBSUB.
 
-use ochre_cluster::output::PubSub;
 use ochre_command::spec::{Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{ReplyError, Result};
 use ochre_pubsub::Kind;
@@ -9,7 +8,6 @@ use crate::actions::pubsub;
 use crate::commands::help;
 use crate::commands::table::SessionRow;
 use crate::context::{Context, SessionFn};
-use crate::request::script::running;
 use crate::state::registry::Row;
 
 const LISTEN: Flags =
@@ -222,6 +220,10 @@ fn sunsubscribe(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn listen(cx: &mut Context<'_>, args: &[&[u8]], kind: Kind, word: &str) -> Result {
+    // In a transaction, the client gets the messages that are published from here on.
+    if let Some(pushes) = &mut cx.worker.work.pushes {
+        pushes.horizon = None;
+    }
     for name in &args[1..] {
         let count = pubsub::subscribe(cx.engine, cx.session, kind, name);
         confirm(cx, word, Some(name), count);
@@ -231,6 +233,7 @@ fn listen(cx: &mut Context<'_>, args: &[&[u8]], kind: Kind, word: &str) -> Resul
 
 fn leave(cx: &mut Context<'_>, args: &[&[u8]], kind: Kind, word: &str) -> Result {
     if args.len() > 1 {
+        pubsub::drain(cx, kind, &args[1..]);
         for name in &args[1..] {
             let count = pubsub::unsubscribe(cx.engine, cx.session, kind, name);
             confirm(cx, word, Some(name), count);
@@ -239,6 +242,7 @@ fn leave(cx: &mut Context<'_>, args: &[&[u8]], kind: Kind, word: &str) -> Result
     }
     let names = cx.session.subscriptions.as_ref().map(|held| held.names(kind));
     let names = names.unwrap_or_default();
+    pubsub::drain(cx, kind, &names);
     for name in &names {
         let count = pubsub::unsubscribe(cx.engine, cx.session, kind, name);
         confirm(cx, word, Some(name), count);
@@ -261,27 +265,20 @@ fn confirm(cx: &mut Context<'_>, word: &str, name: Option<&[u8]>, count: usize) 
     reply.integer(count as i64);
 }
 
-/// Forwards a published message over the cluster bus, or else to replicas through the replication
-/// stream.
-fn tell_others(cx: &mut Context<'_>, kind: PubSub, args: &[&[u8]]) {
-    if let Some(handle) = cx.engine.cluster.handle() {
-        // If the queue is full the message is dropped, as on a broken link.
-        handle.publish(kind, args[1], args[2]);
-    } else if cx.engine.replicas.count() > 0 {
-        running::log_command(cx, args);
-    }
-}
-
 fn publish(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let receivers = pubsub::publish(cx.engine, args[1], args[2]);
-    tell_others(cx, PubSub::Everywhere, args);
-    cx.reply().integer(receivers as i64);
-    Ok(())
+    publish_on(cx, Kind::Channel, args)
 }
 
 fn spublish(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let receivers = pubsub::publish_shard(cx.engine, args[1], args[2]);
-    tell_others(cx, PubSub::Shard, args);
+    publish_on(cx, Kind::Shard, args)
+}
+
+fn publish_on(cx: &mut Context<'_>, kind: Kind, args: &[&[u8]]) -> Result {
+    let receivers = pubsub::publish(cx, kind, args[1], args[2]);
+    // In a cluster, replicas get the message over the bus.
+    if !cx.engine.cluster.is_on() && cx.engine.replicas.count() > 0 {
+        cx.log_command(args);
+    }
     cx.reply().integer(receivers as i64);
     Ok(())
 }

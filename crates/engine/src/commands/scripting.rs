@@ -23,20 +23,20 @@ use crate::state::clients::FLAG_DEBUGS;
 use crate::state::registry::Row;
 use crate::state::scripts::Kind;
 
-/// Flags of all commands that run a script. `WALKS_SHARDS`: EXEC holds all locks for it.
+/// Flags of all commands that run a script.
 pub(crate) const RUNS: Flags = Flags::NOSCRIPT
     .union(Flags::STALE)
     .union(Flags::SKIP_MONITOR)
     .union(Flags::NO_MANDATORY_KEYS)
     .union(Flags::MOVABLEKEYS)
-    .union(Flags::WALKS_SHARDS);
+    .union(Flags::RUNS_SCRIPT);
 pub(crate) const RUNS_RO: Flags = Flags::NOSCRIPT
     .union(Flags::STALE)
     .union(Flags::SKIP_MONITOR)
     .union(Flags::NO_MANDATORY_KEYS)
     .union(Flags::MOVABLEKEYS)
     .union(Flags::READONLY)
-    .union(Flags::WALKS_SHARDS);
+    .union(Flags::RUNS_SCRIPT);
 pub(crate) const ANY_KEYS: &[KeySpec] =
     &[KeySpec::counted(2, KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE))];
 pub(crate) const ANY_KEYS_RO: &[KeySpec] =
@@ -258,7 +258,6 @@ fn run(
         function: &chunk.function,
         script: running::admit(cx, row, command, script.flags)?,
         confined: script.proven,
-        widened: &script.widened,
         keys,
         args,
         command,
@@ -294,6 +293,8 @@ fn flush(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         _ => return Err(ReplyError::fixed("ERR SCRIPT FLUSH only support SYNC|ASYNC option")),
     }
     cx.engine.scripts.flush();
+    // A script that was looked up, but has not begun, is looked up again.
+    cx.engine.shards.raise_version();
     cx.reply().ok();
     Ok(())
 }

@@ -1,7 +1,6 @@
 //! TIME, LOLWUT, MONITOR, SHUTDOWN, ROLE, LASTSAVE.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use ochre_command::args::is;
 use ochre_command::outcome::{NOT_INTEGER, SYNTAX};
@@ -12,7 +11,6 @@ use crate::actions::shutdown::{self, Begun};
 use crate::commands::table::SessionRow;
 use crate::context::Context;
 use crate::request::blocking;
-use crate::state::clients::FLAG_MONITOR;
 use crate::state::registry::Row;
 use crate::state::shutdown::{LastSave, Order};
 
@@ -49,6 +47,10 @@ pub const COMMANDS: &[SessionRow] =
     ];
 
 fn time(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    // In a script or transaction, time stands still.
+    if cx.held.is_none() {
+        cx.worker.read_clock(cx.engine);
+    }
     let us = cx.worker.now.unix_us;
     let mut reply = cx.reply();
     reply.array(2);
@@ -85,11 +87,7 @@ fn monitor(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     if cx.session.multi.is_some() || cx.held.is_some() {
         return Err(ReplyError::fixed("ERR MONITOR isn't allowed for DENY BLOCKING client"));
     }
-    if !cx.session.monitor {
-        cx.session.monitor = true;
-        cx.session.info.set_flag(FLAG_MONITOR, true);
-        cx.engine.monitors.fetch_add(1, Ordering::Relaxed);
-    }
+    crate::actions::monitor::start(cx.engine, cx.session);
     cx.reply().ok();
     Ok(())
 }
@@ -137,9 +135,11 @@ fn shutdown(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         (_, true) => LastSave::Never,
         _ => LastSave::AsConfigured,
     };
-    // A slow script may keep the replication log from settling, so skip the wait for replicas.
-    let now = now || cx.engine.scripts.busy().is_some();
     let order = Order { save, now, force, failover };
+    if cx.held.is_none() {
+        // The shutdown waits for all running commands, and must not count itself.
+        cx.worker.runner.leave();
+    }
     match shutdown::begin(cx.engine, order, cx.worker.now.unix_ms) {
         Begun::Ends => cx.session.close_after_reply = true,
         Begun::Failed => return Err(shutdown::FAILED),

@@ -168,6 +168,24 @@ mod tests {
         assert_eq!(table.find_called(b"GET").map(|row| row.spec.name), Some("set"));
     }
 
+    /// A command without an extent never releases its shard, however long it takes.
+    #[test]
+    fn every_command_that_may_be_slow_states_its_extent() {
+        let is_cheap = |cost: &str| {
+            let rest =
+                ["O(1)", "O(log(N))", "O(log N)"].iter().find_map(|it| cost.strip_prefix(it));
+            rest.is_some_and(|rest| !rest.contains("O("))
+        };
+        let rows = standard().rows().iter().filter(|row| !row.spec.flags.contains(Flags::SESSION));
+        let lacking = rows.filter(|row| {
+            row.subcommands.is_empty()
+                && row.spec.extent == ochre_command::spec::Extent::Few
+                && !row.spec.flags.contains(Flags::ALL_KEYS)
+                && !is_cheap(row.spec.complexity)
+        });
+        assert_eq!(Vec::from_iter(lacking.map(|row| &row.full_name)), [""; 0]);
+    }
+
     #[test]
     fn every_row_is_found_by_its_name_in_any_case() {
         let table = build();

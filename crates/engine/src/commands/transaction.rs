@@ -2,31 +2,31 @@
 //!
 //! EXEC takes the locks of all queued commands' keys and of the watched keys at once, checks
 //! whether a watched key changed, runs the queue to the end, serves blocked clients, appends all
-//! effects as one record, and only then releases the locks, so no other client interleaves.
+//! effects as one record, and only then releases the locks, so no other client interleaves. A
+//! transaction with a script, or with a command that goes beyond its keys, runs in exclusive mode.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ochre_command::data::Data;
-use ochre_command::keys::each_key;
 use ochre_command::spec::{Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{ReplyError, Result};
 use ochre_config::Compat;
 use ochre_keyspace::db::Key;
 use ochre_keyspace::lock::Locked;
+use smallvec::SmallVec;
 
 use crate::actions::monitor;
-use crate::commands::table::{self, SessionRow};
-use crate::context::{Context, env};
-use crate::engine::Engine;
+use crate::commands::table::SessionRow;
+use crate::context::Context;
+use crate::request::admit::{self, Scope};
+use crate::request::commit::commit;
+use crate::request::detach;
 use crate::request::gate::{self, Gate, Request};
-use crate::request::lockplan::Plan;
+use crate::request::handler::{self, Call};
 use crate::request::run::{self, show_multi};
-use crate::request::{blocking, detach};
-use crate::session::{Multi, Queued, Session, Watch};
+use crate::session::{Multi, Session, Watch};
 use crate::state::registry::{Row, Run};
-use crate::worker::PutBack;
+use crate::worker::Caller;
 
 const FLAGS: Flags =
     Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE).union(Flags::ALLOW_BUSY);
@@ -104,33 +104,20 @@ fn watch(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if cx.session.multi.is_some() {
         return Err(nested(cx, "watch", "ERR WATCH inside MULTI is not allowed"));
     }
-    let engine = cx.engine;
-    for name in &args[1..] {
-        let key = Key::new(name);
-        let mut plan = Plan::none();
-        plan.add_hash(&engine.shards, key.hash);
-        let Some(locked) = detach::lock(cx, &plan, |locked| locked.missing(&[key])) else {
-            return Ok(());
-        };
-        let mut locked = blocking::with_destinations(engine, &mut cx.worker.now, locked);
-        let (worker, session) = (&mut *cx.worker, &mut *cx.session);
-        worker.work.writes = false;
-        let env = env!(engine, worker, true);
-        let mut data = Data {
-            locked: &mut locked,
-            db: session.db,
-            env: &env,
-            work: &mut worker.work,
-            keys: &[],
-        };
+    let keys: Vec<Key<'_>> = args[1..].iter().map(|name| Key::new(name)).collect();
+    let Some(mut locked) = admit::command(cx, Scope::Read(&keys)) else { return Ok(()) };
+    let (engine, worker, session) = (cx.engine, &mut **cx.worker, &mut **cx.session);
+    worker.work.writes = false;
+    for key in keys {
         // Delete an expired key first, or its later deletion would trigger the watch.
-        let was_live = data.find(key).is_some();
-        run::conclude(engine, &mut data);
-        if !locked.shard_mut(key.hash).watch(session.db, name, &session.watch_flag) {
-            continue;
+        let was_live = worker.with_data(engine, &mut locked, Caller::server(session.db), |data| {
+            data.find(key).is_some()
+        });
+        if locked.shard_mut(key.hash).watch(session.db, key.name, &session.watch_flag) {
+            session.watches.push(Watch { db: session.db, name: key.name.to_vec(), was_live });
         }
-        session.watches.push(Watch { db: session.db, name: name.to_vec(), was_live });
     }
+    commit(engine, worker, &mut locked, session.db);
     let session = &cx.session;
     session.info.watching.store(session.watches.len() as u32, Ordering::Relaxed);
     cx.reply().ok();
@@ -146,8 +133,8 @@ fn unwatch(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 /// Discards all watches of a session.
 pub fn drop_watches(engine: &crate::engine::Engine, session: &mut Session) {
     for Watch { db, name, .. } in session.watches.drain(..) {
-        let id = engine.shards.of(Key::new(&name).hash);
-        engine.tidy_shard(id, |shard| shard.unwatch(db, &name, &session.watch_flag));
+        let flag = Arc::clone(&session.watch_flag);
+        engine.tidy_shard(Key::new(&name).hash, move |shard| shard.unwatch(db, &name, &flag));
     }
     forget_watches(session);
 }
@@ -177,120 +164,83 @@ fn exec(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
             "EXECABORT Transaction discarded because of previous errors.",
         ));
     }
-    let engine = cx.engine;
-    let plan = plan(cx, &multi.queue);
     let watches = std::mem::take(&mut cx.session.watches);
-    let locked = detach::lock(cx, &plan, |locked| {
-        let watched = watches.iter().map(|watch| Key::new(&watch.name));
-        let keys: Vec<Key<'_>> = watched.chain(keys_of(engine, &multi.queue)).collect();
-        locked.missing(&keys)
-    });
-    cx.session.watches = watches;
-    let Some(mut locked) = locked else {
-        cx.session.multi = Some(multi);
+    if run_queue(cx, &multi, &watches).is_none() {
+        (cx.session.multi, cx.session.watches) = (Some(multi), watches);
         show_multi(cx);
-        return Ok(());
-    };
-    let writes =
-        |queued: &Queued| engine.registry.row(queued.row).spec.flags.contains(Flags::WRITE);
-    if multi.queue.iter().any(writes) {
-        locked = blocking::with_destinations(engine, &mut cx.worker.now, locked);
-    }
-    if gate::is_outdated(cx) {
-        cx.worker.put_back = Some(PutBack::Outdated);
-        cx.session.multi = Some(multi);
-        show_multi(cx);
-        return Ok(());
-    }
-    let dirty = is_dirty(cx, &locked);
-    // Drop the watches before running the queue, as Redis and Valkey do. A queued UNWATCH then
-    // needs no locks.
-    for Watch { db, name, .. } in cx.session.watches.drain(..) {
-        locked.shard_mut(Key::new(&name).hash).unwatch(db, &name, &cx.session.watch_flag);
-    }
-    forget_watches(cx.session);
-    if dirty {
-        cx.reply().null_array();
-        return Ok(());
-    }
-    let mut detached = None;
-    if is_long(cx, &locked, &multi.queue) {
-        let keys: Vec<Key<'_>> = keys_of(engine, &multi.queue).collect();
-        locked = match detach::detach_keys(cx, locked, &keys) {
-            Ok((keys_out, private)) => {
-                detached = Some(keys_out);
-                private
-            }
-            Err(held) => held,
-        };
-    }
-    cx.reply().array(multi.queue.len());
-    for queued in &multi.queue {
-        let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
-        locked = run_one(cx, locked, engine.registry.row(queued.row), &args);
-    }
-    match detached {
-        Some(detached) => drop(detach::reattach(cx, detached, locked)),
-        None => run::conclude_transaction(cx, &mut locked),
     }
     Ok(())
 }
 
-/// The keys that queued commands declare.
-fn keys_of<'q>(
-    engine: &'static Engine,
-    queue: &'q [Queued],
-) -> impl Iterator<Item = Key<'q>> + use<'q> {
-    queue.iter().flat_map(|queued| {
-        let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
-        let mut keys = Vec::new();
-        each_key(&engine.registry.row(queued.row).spec, &args, |at, flags| {
-            if !flags.contains(KeyFlags::NOT_KEY) {
-                keys.push(Key::new(args[at]));
-            }
-        });
-        keys
-    })
+/// A queued command, ready to run.
+struct Command<'q> {
+    row: &'static Row,
+    args: Vec<&'q [u8]>,
+    keys: SmallVec<[Key<'q>; 8]>,
 }
 
-/// Whether the queue is likely to take long, and needs nothing but its keys.
-fn is_long(cx: &Context<'_>, locked: &Locked<'static>, queue: &[Queued]) -> bool {
-    let registry = cx.engine.registry;
-    let is_data = |queued: &Queued| matches!(registry.row(queued.row).run, Run::Data);
-    let mut long = queue.iter().filter(|queued| {
+/// Admits a transaction, runs it and commits it. Returns `None` if it was put back.
+fn run_queue(cx: &mut Context<'_>, multi: &Multi, watches: &[Watch]) -> Option<()> {
+    let engine = cx.engine;
+    let commands = Vec::from_iter(multi.queue.iter().map(|queued| {
+        let row = engine.registry.row(queued.row);
         let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
-        let keys: Vec<Key<'_>> = keys_of(cx.engine, std::slice::from_ref(queued)).collect();
-        detach::is_long(cx, locked, registry.row(queued.row), &args, &keys)
-    });
-    // Reads of a tracking client are recorded in the keys' shards.
-    let is_plain = !locked.holds_all() && cx.session.tracking.is_none();
-    let names = || keys_of(cx.engine, queue).map(|key| key.name).collect::<BTreeSet<_>>();
-    is_plain && long.next().is_some() && queue.iter().all(is_data) && names().len() <= detach::KEYS
-}
-
-/// Computes the lock set for all queued commands and watched keys.
-fn plan(cx: &Context<'_>, queue: &[Queued]) -> Plan {
-    let shards = &cx.engine.shards;
-    let mut plan = Plan::none();
-    for watch in &cx.session.watches {
-        plan.add_hash(shards, Key::new(&watch.name).hash);
+        Command { row, keys: handler::keys_of(row, &args), args }
+    }));
+    let mut keys: Vec<Key<'_>> = watches.iter().map(|watch| Key::new(&watch.name)).collect();
+    keys.extend(commands.iter().flat_map(|command| &command.keys));
+    let has = |flags| commands.iter().any(|command| command.row.spec.flags.intersects(flags));
+    let writes = has(Flags::WRITE);
+    let is_exclusive = has(Flags::RUNS_SCRIPT)
+        || commands.iter().any(|command| handler::goes_beyond(command.row, &command.keys));
+    let scope = if is_exclusive { Scope::Exclusive } else { Scope::of(&keys, writes) };
+    let mut locked = admit::sequence(cx, scope)?;
+    let is_long = !locked.is_exclusive()
+        && commands.iter().any(|it| detach::is_long(cx, &locked, it.row, &it.args, &it.keys));
+    if is_long {
+        detach::has_turn(cx, &keys, true).then_some(())?;
     }
-    for queued in queue {
-        let row = cx.engine.registry.row(queued.row);
-        if row.spec.flags.intersects(Flags::WALKS_SHARDS.union(Flags::ALL_KEYS)) {
-            return Plan::All;
+
+    // The watches end before the queue runs, as in Redis and Valkey.
+    keys[..watches.len()].iter().for_each(|key| _ = locked.widen(key.hash));
+    let is_dirty = is_dirty(cx, &locked, watches);
+    for (Watch { db, name, .. }, key) in watches.iter().zip(&keys) {
+        locked.shard_mut(key.hash).unwatch(*db, name, &cx.session.watch_flag);
+    }
+    forget_watches(cx.session);
+    if is_dirty {
+        cx.reply().null_array();
+        return Some(());
+    }
+
+    let mut detached = None;
+    // A session command may release the locks, which it cannot do with detached keys.
+    if is_long && commands.iter().all(|command| matches!(command.row.run, Run::Data)) {
+        keys.sort_unstable_by_key(|key| key.name);
+        keys.dedup_by_key(|key| key.name);
+        detached = detach::begin(engine, cx.worker, &mut locked, &keys, writes, None);
+    }
+    let start = cx.out.buffer().len();
+    cx.reply().array(commands.len());
+    for command in &commands {
+        locked = run_one(cx, locked, command);
+        if cx.worker.is_abandoned {
+            cx.out.retract(start);
+            return Some(());
         }
-        let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
-        plan.add_command(shards, &row.spec, &args);
     }
-    plan
+    if let Some(detached) = detached {
+        detach::end(engine, cx.worker, &mut locked, detached);
+    }
+    commit(engine, cx.worker, &mut locked, cx.session.db);
+    Some(())
 }
 
 /// Whether a watched key changed or expired since WATCH. All their shards are locked.
-fn is_dirty(cx: &Context<'_>, locked: &Locked<'static>) -> bool {
+fn is_dirty(cx: &Context<'_>, locked: &Locked<'static>, watches: &[Watch]) -> bool {
     let now = cx.worker.now.unix_ms;
     cx.session.watch_flag.load(Ordering::Acquire)
-        || cx.session.watches.iter().filter(|watch| watch.was_live).any(|watch| {
+        || watches.iter().filter(|watch| watch.was_live).any(|watch| {
             let key = Key::new(&watch.name);
             let db = locked.db(watch.db, key);
             db.find(key).is_some_and(|slot| !db.entry(slot).is_live(now))
@@ -301,8 +251,7 @@ fn is_dirty(cx: &Context<'_>, locked: &Locked<'static>) -> bool {
 fn run_one(
     cx: &mut Context<'_>,
     mut locked: Locked<'static>,
-    row: &'static Row,
-    args: &[&[u8]],
+    Command { row, args, keys }: &Command<'_>,
 ) -> Locked<'static> {
     let clock = cx.engine.host.ticks_ns();
     let before = cx.out.pending();
@@ -311,20 +260,21 @@ fn run_one(
         monitor::feed(cx, row, args);
     }
     let request = Request { row, args, script: None };
-    if let Err(error) = Gate::arm(cx, gate::EXEC).check_nested(cx, &request) {
+    let verdict = Gate::arm(cx, gate::EXEC).check_nested(cx, &request);
+    if let Err(error) = verdict.and_then(|()| handler::reach(&mut locked, row, keys)) {
         run::fail(cx, row, &error);
         return locked;
     }
     match row.run {
-        Run::Data => run::run_in_transaction(cx, &mut locked, row, args),
+        Run::Data => {
+            drop(run::run_for_client(cx, &mut locked, Call { row, args, keys, may_block: false }));
+        }
         Run::Server => {
-            let start = cx.out.buffer().len();
             cx.held = Some(locked);
-            let result = table::handler(cx.engine.registry, row)(cx, args, row);
+            let result = handler::run_session(cx, row, args);
             // Only this function takes the locks back.
             locked = cx.held.take().unwrap_or_else(|| cx.engine.shards.lock_none());
             if let Err(error) = result {
-                cx.out.buffer().truncate(start);
                 run::fail(cx, row, &error);
             }
         }

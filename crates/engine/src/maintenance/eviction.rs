@@ -1,28 +1,32 @@
 //! Eviction of keys while memory is above `maxmemory`.
 
-use ochre_keyspace::evict::Order;
+use ochre_command::Key;
+use ochre_command::data::Class;
+use ochre_keyspace::admission::Refusal;
+use ochre_keyspace::evict::{Order, Victim};
 
 use crate::engine::Engine;
-use crate::request::blocking;
+use crate::request::commit::commit;
 use crate::state::pause::Pause;
-use crate::worker::Worker;
+use crate::worker::{Caller, Worker};
 
 /// Evicts keys until memory is below `maxmemory` or the time budget runs out. Returns false if
-/// memory stays above and no key can be evicted.
+/// memory stays above and no key can be evicted, and fails if the keys to evict are in use. The
+/// worker has entered.
 #[cold]
-pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> bool {
+pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<bool, Refusal> {
     let limit = worker.runtime.maxmemory;
     if worker.follows && worker.runtime.settings.replica.ignore_maxmemory {
         // A replica leaves eviction to its primary.
-        return true;
+        return Ok(true);
     }
     if ochre_base::memory::used() <= limit || engine.pause(worker.now.unix_ms) != Pause::Off {
         // CLIENT PAUSE promises that the data stays as it is.
-        return true;
+        return Ok(true);
     }
     let evicts = worker.runtime.policy != ochre_keyspace::evict::Policy::NoEviction;
     if !evicts || worker.runtime.settings.import_mode {
-        return false;
+        return Ok(false);
     }
     let order = Order {
         policy: worker.runtime.policy,
@@ -33,24 +37,28 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> bool {
     let patience = patience_ns(worker.runtime.settings.eviction_tenacity);
     let mut evicted = 0u64;
     let fits = loop {
-        if !worker.evictor.evict_one(&engine.shards, &order, &engine.log, &worker.bin, engine) {
-            break ochre_base::memory::used() <= limit;
-        }
+        let keeps = |name: &[u8]| engine.cluster.imports_key(name);
+        let Victim { mut locked, db, name } =
+            match worker.evictor.choose(&worker.runner, &order, &keeps) {
+                Ok(Some(victim)) => victim,
+                Ok(None) => break Ok(ochre_base::memory::used() <= limit),
+                Err(refusal) => break Err(refusal),
+            };
+        worker.with_data(engine, &mut locked, Caller::server(db), |data| {
+            data.remove(Key::new(&name), Class::Evicted, "evicted")
+        });
+        commit(engine, worker, &mut locked, db);
         evicted += 1;
         if ochre_base::memory::used() <= limit {
-            break true;
+            break Ok(true);
         }
         // Values queued for lazy freeing still count as used memory. After the time budget the
         // command proceeds, as in Redis while eviction makes progress.
         if evicted.is_multiple_of(16) && engine.host.ticks_ns() - start > patience {
-            break true;
+            break Ok(true);
         }
     };
     engine.stats(worker.index).evicted_keys += evicted;
-    if !worker.evictor.gone.is_empty() {
-        let mut gone = std::mem::take(&mut worker.evictor.gone);
-        blocking::serve_deleted_keys(engine, worker, &mut gone);
-    }
     fits
 }
 

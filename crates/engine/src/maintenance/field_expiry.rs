@@ -6,19 +6,19 @@
 use std::sync::Arc;
 
 use ochre_command::Key;
-use ochre_command::data::Data;
 use ochre_families::hash::drop_expired_fields;
 use ochre_keyspace::lock::ShardId;
 
-use crate::context::env;
 use crate::engine::Engine;
-use crate::request::run::conclude;
-use crate::worker::Worker;
+use crate::request::commit::commit;
+use crate::worker::{Caller, Worker};
 
 /// Maximum hashes processed per shard and run.
 const HASHES: usize = 64;
-/// Maximum fields removed per lock acquisition.
+/// Maximum fields removed from one hash at a time.
 const FIELDS: usize = 64;
+/// Fields removed under one lock, after which each further hash loses only one.
+const FIELDS_PER_LOCK: usize = 256;
 
 /// Removes expired fields in the shards `owner`, `owner + loops`, ... for one pass, or until
 /// `out_of_time`. Returns true if work remains.
@@ -30,42 +30,37 @@ pub fn run(
 ) -> bool {
     let mut more = false;
     for id in (owner..engine.shards.count()).step_by(loops) {
+        let id = id as ShardId;
+        // A busy shard is skipped; the next run visits it again.
+        let Ok(mut locked) = worker.runner.lock_shards(id..id + 1) else { continue };
         let mut due: Vec<(u16, Arc<[u8]>)> = Vec::new();
         let now = worker.now.unix_ms;
-        engine.shards.try_lock_one(id as ShardId, |shard| {
-            for (index, db) in shard.dbs_mut() {
-                while due.len() < HASHES
-                    && let Some(name) = db.take_due_hash(now)
-                {
-                    match engine.cluster.imports_key(&name) {
-                        true => db.postpone_hash(&name, now),
-                        false => due.push((index, name)),
-                    }
+        for (index, db) in locked.shard_mut(id.into()).dbs_mut() {
+            while due.len() < HASHES
+                && let Some(name) = db.take_due_hash(now)
+            {
+                match engine.cluster.imports_key(&name) {
+                    true => db.postpone_hash(&name, now),
+                    false => due.push((index, name)),
                 }
             }
-        });
-        more |= due.len() == HASHES;
-        for (db, name) in due {
-            let full = drop_fields(engine, worker, db, &name);
-            more |= full;
-            // A loop without clients has no other occasion to publish its counts.
-            worker.flush_counts(engine);
         }
+        more |= due.len() == HASHES;
+        let mut left = FIELDS_PER_LOCK;
+        for (db, name) in due {
+            // This also indexes the hash again if fields with TTLs remain.
+            let most = left.clamp(1, FIELDS);
+            let dropped = worker.with_data(engine, &mut locked, Caller::server(db), |data| {
+                drop_expired_fields(data, Key::new(&name), most)
+            });
+            commit(engine, worker, &mut locked, db);
+            left = left.saturating_sub(dropped);
+            more |= dropped == most;
+        }
+        drop(locked);
         if out_of_time() {
             return true;
         }
     }
     more
-}
-
-/// Removes the expired fields of one hash, and reindexes it if fields with TTLs remain. Returns
-/// true if it stopped at the field limit.
-fn drop_fields(engine: &'static Engine, worker: &mut Worker, db: u16, name: &[u8]) -> bool {
-    let key = Key::new(name);
-    let mut locked = engine.shards.lock_one(engine.shards.of(key.hash));
-    let env = env!(engine, worker, true);
-    let mut data = Data { locked: &mut locked, db, env: &env, work: &mut worker.work, keys: &[] };
-    let dropped = drop_expired_fields(&mut data, key, FIELDS);
-    conclude(engine, &mut data);
-    dropped == FIELDS
 }

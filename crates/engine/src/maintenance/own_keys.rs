@@ -5,8 +5,7 @@
 //! deletes expired keys locally, and forgets keys that are gone or have no TTL.
 //!
 //! Limits: 100,000 names per event loop; further keys are hidden when they expire, but not deleted.
-//! Only declared keys of single commands are recorded, not those of transactions and scripts. A
-//! role change clears the list.
+//! A role change clears the list.
 //!
 //! Source: the published notes on writable replicas; behaviour of redis-server 7.0.15.
 
@@ -14,13 +13,13 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use ochre_keyspace::db::Key;
-use ochre_keyspace::expire::{self, Gone};
-use ochre_keyspace::log::Effects;
+use ochre_keyspace::lock::Locked;
 use ochre_keyspace::shard::DbIndex;
 
 use crate::engine::Engine;
-use crate::request::blocking;
-use crate::worker::Worker;
+use crate::request::admit::{self, Scope};
+use crate::request::commit::commit;
+use crate::worker::{Caller, Worker};
 
 /// Maximum key names recorded per event loop.
 const OWN_MAX: usize = 100_000;
@@ -40,22 +39,24 @@ pub struct OwnKeys {
 }
 
 impl OwnKeys {
-    /// Records keys with a TTL that a client has written.
+    /// Records those of a write's keys that have a TTL, in any database. Their locks are held.
     #[cold]
-    pub(crate) fn remember<'k>(
-        &mut self,
-        role_version: u64,
-        db: DbIndex,
-        names: impl Iterator<Item = &'k [u8]>,
-    ) {
+    pub(crate) fn remember(&mut self, role_version: u64, locked: &Locked<'_>, keys: &[Key<'_>]) {
+        for key in keys {
+            for (index, db) in locked.shard(key.hash).dbs() {
+                if db.find(*key).is_some_and(|at| db.entry(at).expiry.is_some()) {
+                    self.insert(role_version, (index, key.name.to_vec()));
+                }
+            }
+        }
+    }
+
+    fn insert(&mut self, role_version: u64, name: Name) {
         if self.role_version != role_version {
             *self = Self { role_version, ..Self::default() };
         }
-        for name in names {
-            if self.names.len() >= OWN_MAX {
-                return;
-            }
-            self.names.insert((db, name.to_vec()));
+        if self.names.len() < OWN_MAX {
+            self.names.insert(name);
         }
     }
 
@@ -80,46 +81,25 @@ impl OwnKeys {
     }
 }
 
-/// Deletes some expired keys and returns their number. Each event loop of a replica calls this
-/// periodically.
-pub fn expire(engine: &'static Engine, worker: &mut Worker) -> u64 {
-    if worker.own_keys.names.is_empty() {
-        return 0;
-    }
+/// Deletes some expired keys. Each event loop of a replica calls this periodically, after its worker
+/// has entered.
+pub fn expire(engine: &'static Engine, worker: &mut Worker) {
     if worker.own_keys.role_version != worker.role_version {
         worker.own_keys = OwnKeys::default();
-        return 0;
     }
-    let (mut deleted, now) = (0, worker.now.unix_ms);
-    let mut gone = Gone::new();
     for (db, name) in worker.own_keys.next_step() {
         let key = Key::new(&name);
-        let is_known = engine.shards.visit(engine.shards.of(key.hash), |shard| {
-            let data = shard.db(db);
-            let entry = data.find(key).map(|at| data.entry(at));
-            let expiry = entry.and_then(|entry| entry.expiry);
-            let is_due = entry.is_some_and(|entry| !entry.is_live(now));
-            if is_due {
-                // A replica logs only its primary's stream, so the effect is dropped.
-                let mut effects = Effects::default();
-                expire::expire(
-                    shard,
-                    db,
-                    &name,
-                    (&engine.log, &worker.bin, engine),
-                    &mut effects,
-                    &mut gone,
-                );
-                deleted += 1;
-            }
-            (expiry.is_some() && !is_due) || shard.misses(key.hash)
+        let Ok(mut locked) = admit::try_lock(engine, worker, Scope::Read(&[key])) else { continue };
+        let still_expires = worker.with_data(engine, &mut locked, Caller::server(db), |data| {
+            // A lookup for a write deletes an expired key, even on a replica.
+            data.work.writes = true;
+            data.find(key).is_some_and(|at| data.expiry_at(key, at).is_some())
         });
-        if !is_known {
+        commit(engine, worker, &mut locked, db);
+        if !still_expires {
             worker.own_keys.names.remove(&(db, name));
         }
     }
-    blocking::serve_deleted_keys(engine, worker, &mut gone);
-    deleted
 }
 
 #[cfg(test)]
@@ -130,13 +110,13 @@ mod tests {
     fn names_are_looked_at_in_a_circle_and_forgotten_with_the_role() {
         let mut own = OwnKeys::default();
         let names: Vec<String> = (0..STEP * 2).map(|n| format!("k{n:03}")).collect();
-        own.remember(1, 0, names.iter().map(|name| name.as_bytes()));
+        names.into_iter().for_each(|name| own.insert(1, (0, name.into_bytes())));
         let (first, second) = (own.next_step(), own.next_step());
         assert_eq!((first.len(), second.len()), (STEP, STEP));
         assert!(first.last() < second.first());
         assert!(own.next_step().is_empty());
         assert_eq!(own.next_step(), first);
-        own.remember(2, 0, std::iter::once(&b"x"[..]));
+        own.insert(2, (0, b"x".to_vec()));
         assert_eq!(own.next_step(), [(0, b"x".to_vec())]);
     }
 }

@@ -19,7 +19,6 @@
 use std::sync::Arc;
 
 use ochre_base::clock::Now;
-use ochre_command::data::PendingEffects;
 use ochre_keyspace::db::Db;
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::shard::DbIndex;
@@ -69,7 +68,6 @@ impl Applier {
         );
         // The primary gets no replies.
         self.out.retract(0);
-        self.worker.attention.clear();
         done
     }
 }
@@ -136,14 +134,5 @@ pub fn exchange(
         if lazy {
             bin.free_db(table);
         }
-    }
-}
-
-/// Appends the current bytes to the log. `db` is selected after them.
-pub(crate) fn commit(engine: &Engine, work: &mut PendingEffects, db: DbIndex) {
-    work.effects.clear();
-    if !work.raw.is_empty() {
-        engine.log.append_raw(&work.raw, db);
-        work.raw.clear();
     }
 }

@@ -5,11 +5,10 @@
 //! the batch stays in the input and is parsed again later.
 
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 
 use ochre_command::Key;
 use ochre_command::keys::each_key;
-use ochre_command::spec::{Group, KeyFlags};
+use ochre_command::spec::{Flags, KeyFlags};
 use ochre_resp::request::{ArgRange, Args, short_command};
 use ochre_resp::{Limits, Output, Parsed, Parser, ProtocolError};
 use smallvec::SmallVec;
@@ -17,6 +16,7 @@ use smallvec::SmallVec;
 use crate::actions::output_limit;
 use crate::context::Context;
 use crate::engine::Engine;
+use crate::request::detach::SLOW_NS;
 use crate::request::obey;
 use crate::request::prefetch::{Elements, element, fetch_elements, fetch_keys};
 use crate::request::run::{Step, execute};
@@ -135,7 +135,8 @@ pub fn process(
         }
         break;
     }
-    if cx.worker.defers_counts && cx.worker.calls.len() < CALLS_KEPT {
+    cx.worker.runner.leave();
+    if cx.worker.has_event_loop && cx.worker.calls.len() < CALLS_KEPT {
         cx.count_for_client();
     } else {
         cx.flush_counts();
@@ -218,7 +219,8 @@ fn look_up(cx: &Context<'_>, commands: &mut [Command], operands: &mut Operands<'
             } else if row.is_plain && row.parent.is_none() {
                 last = Some((args[0], row));
             }
-            let uses_keys = matches!(row.run, Run::Data) || row.spec.group == Group::Scripting;
+            let uses_keys =
+                matches!(row.run, Run::Data) || row.spec.flags.contains(Flags::RUNS_SCRIPT);
             if row.one_key && args.len() > 1 {
                 keys.push(Key::new(args[1]));
             } else if uses_keys && row.spec.accepts(args.len()) {
@@ -281,9 +283,13 @@ fn run_all(
             obey::begin(cx, command.row, &input[consumed..command.end]);
         }
         // A TTL counts from now, however long the commands before took.
-        cx.worker.now.catch_up(start_ns);
+        cx.worker.catch_up(engine, start_ns);
         let step = execute(cx, &mut gate, command.row, args, keys);
-        if obeys {
+        if obeys && step == Step::Wait {
+            // The server stops, and the command has not run.
+            cx.worker.work.discard();
+            cx.session.close_after_reply = true;
+        } else if obeys {
             obey::end(cx, reply_start);
         }
         debug_assert!(cx.worker.work.ready.is_empty(), "{:?} left blocked clients", command.row);
@@ -291,7 +297,6 @@ fn run_all(
             cx.session.written_to = std::mem::take(&mut cx.worker.work.logged_to);
         }
         if step == Step::Wait {
-            suspend(cx);
             return consumed;
         }
         consumed = command.end;
@@ -300,11 +305,12 @@ fn run_all(
         if let Some(row) = command.row.filter(|_| step == Step::Done) {
             let replied = cx.out.pending().saturating_sub(pending);
             cx.count_for_slot(row, args, end_ns - start_ns, replied);
-            match cx.session.blocked {
+            match cx.session.blocked() {
                 Some(_) => cx.count_waiting(row, args, end_ns - start_ns),
                 None => cx.count_call(row, args, end_ns - start_ns, replied),
             }
         }
+        cx.session.was_slow = end_ns - start_ns >= SLOW_NS;
         start_ns = end_ns;
         if cx.out.pending() >= cx.worker.runtime.reply_max {
             output_limit::consider(cx);
@@ -324,16 +330,6 @@ fn run_all(
     input.len()
 }
 
-/// Hands a client whose command has to wait to its event loop, which resumes it later.
-#[cold]
-fn suspend(cx: &mut Context<'_>) {
-    if cx.session.held_up.is_none() {
-        cx.session.paused = true;
-        cx.engine.blocked.fetch_add(1, Ordering::Relaxed);
-    }
-    cx.worker.attention.push(cx.session.id());
-}
-
 /// Saves the empty data set before FLUSHALL replies, if there are save points. If another save is
 /// running, this one stays scheduled.
 #[cold]
@@ -344,6 +340,7 @@ fn save_flushed(cx: &mut Context<'_>) {
         return;
     }
     cx.flush_counts();
+    cx.worker.runner.release();
     if engine.saves.begin(cx.worker.now.unix_ms / 1000) {
         engine.saves.change(|state| state.scheduled = false);
         // A failure is logged and shown in INFO; the changes remain unsaved.

@@ -10,65 +10,37 @@
 //! ([`waiting::is_ready`]), because a claim cannot be undone. A consumer group's readers get an
 //! error when their key or group is deleted.
 //!
-//! A waiter may write a second key (BLMOVE). A writer's locks must then hold that key's shard too:
-//! `with_destinations` looks at the waiters of the shards it holds, and takes all locks when one of
-//! them needs a shard that is not held. Such a waiter is rare, and the check costs one test of an empty
-//! map otherwise.
+//! A waiter may write a second key (BLMOVE). The writer has locked it too: see
+//! [`crate::request::admit`]. A client that has closed its connection is never served, even if its
+//! event loop has not noticed that yet.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ochre_base::clock::{Millis, Now};
+use ochre_base::clock::Millis;
 use ochre_base::compat::Compat;
 use ochre_command::Key;
 use ochre_command::args::is;
 use ochre_command::ctx::{Block, OnTimeout};
 use ochre_command::data::Data;
-use ochre_command::outcome::{ReplyError, WRONG_TYPE};
+use ochre_command::outcome::{ReplyError, SYNTAX, WRONG_TYPE};
 use ochre_families::list::blocking::is_enough;
 use ochre_families::stream::waiting;
-use ochre_keyspace::expire::Gone;
 use ochre_keyspace::lock::Locked;
 use ochre_keyspace::shard::{BlockedCommand, Waiter};
 use ochre_resp::{Protocol, Reply};
 use ochre_types::value::Type;
 
 use crate::actions::{acl, replication};
-use crate::context::{Context, env};
+use crate::context::Context;
 use crate::engine::Engine;
-use crate::request::run::{call, conclude, log_effects};
-use crate::session::{Blocked, MigrationStep, Session};
+use crate::request::commit;
+use crate::request::handler::{Call, call_handler};
+use crate::session::{Blocked, MigrationStep, Session, Wait};
 use crate::state::clients::FLAG_BLOCKED;
 use crate::state::mailbox::Message;
 use crate::state::registry::Row;
 use crate::state::replicas::AckWait;
-use crate::worker::Worker;
-
-/// Extends a writer's lock set to the destination keys of its shards' waiters.
-#[inline]
-pub(crate) fn with_destinations(
-    engine: &'static Engine,
-    now: &mut Now,
-    locked: Locked<'static>,
-) -> Locked<'static> {
-    if locked.each().all(|shard| !shard.has_waiters()) {
-        return locked;
-    }
-    if destinations_held(&locked) {
-        return locked;
-    }
-    drop(locked);
-    let all = engine.shards.lock_all();
-    now.catch_up(engine.host.ticks_ns());
-    all
-}
-
-/// Whether the destination keys of these shards' waiters are all locked and attached.
-pub(crate) fn destinations_held(locked: &Locked<'static>) -> bool {
-    locked.each().flat_map(|shard| shard.waiters()).all(|(_, _, waiter)| {
-        waiter.is_claimed() || waiter.command.also.iter().all(|&hash| is_at_hand(locked, hash))
-    })
-}
 
 /// Whether the key with this hash is locked and attached.
 fn is_at_hand(locked: &Locked<'_>, hash: u64) -> bool {
@@ -77,7 +49,7 @@ fn is_at_hand(locked: &Locked<'_>, hash: u64) -> bool {
 
 /// Puts the client into its keys' queues, under the locks its command holds.
 pub(crate) fn enqueue(cx: &mut Context<'_>, locked: &mut Locked<'static>, row: &Row, block: Block) {
-    let session = &mut *cx.session;
+    let session = &cx.session;
     let command = BlockedCommand {
         keys: block.keys,
         args: block.serve,
@@ -85,26 +57,19 @@ pub(crate) fn enqueue(cx: &mut Context<'_>, locked: &mut Locked<'static>, row: &
         wants: block.wants,
         db: session.db,
         protocol: session.protocol.version() as u8,
-        also: block.also.iter().map(|name| Key::new(name).hash).collect(),
+        also: block.also,
         allowed_by: session.access.version,
+        peer: session.peer.clone(),
     };
     let waiter = Arc::new(Waiter::new(cx.worker.index, session.id(), command));
     for name in &waiter.command.keys {
         locked.shard_mut(Key::new(name).hash).wait(session.db, name, Arc::clone(&waiter));
     }
     session.info.set_waiting(Some(Arc::clone(&waiter)));
-    session.blocked = Some(Blocked {
-        waiter: Some(waiter),
-        deadline: block.deadline,
-        on_timeout: block.on_timeout,
-        acks: None,
-        next_step: None,
-        since_ns: cx.engine.host.ticks_ns(),
-        row: row.id,
-    });
-    session.info.set_flag(FLAG_BLOCKED, true);
-    cx.engine.blocked.fetch_add(1, Ordering::Relaxed);
-    cx.worker.attention.push(session.id());
+    begin(cx, row, Some(waiter));
+    if let Some(blocked) = cx.session.blocked_mut() {
+        (blocked.deadline, blocked.on_timeout) = (block.deadline, block.on_timeout);
+    }
 }
 
 /// Creates a waiter that waits for no key.
@@ -119,6 +84,7 @@ pub(crate) fn waiter(cx: &Context<'_>) -> Arc<Waiter> {
         protocol: session.protocol.version() as u8,
         also: Vec::new(),
         allowed_by: 0,
+        peer: None,
     };
     Arc::new(Waiter::new(cx.worker.index, session.id(), command))
 }
@@ -126,7 +92,9 @@ pub(crate) fn waiter(cx: &Context<'_>) -> Arc<Waiter> {
 /// Blocks the client without keys or a timeout. Without a waiter only the loop can end the wait.
 pub(crate) fn begin(cx: &mut Context<'_>, row: &Row, waiter: Option<Arc<Waiter>>) {
     let session = &mut *cx.session;
-    session.blocked = Some(Blocked {
+    session.wait = Some(Wait::Blocked(Blocked {
+        later_pushes: Vec::new(),
+        role_version: cx.worker.role_version,
         waiter,
         deadline: None,
         on_timeout: OnTimeout::Null,
@@ -134,10 +102,9 @@ pub(crate) fn begin(cx: &mut Context<'_>, row: &Row, waiter: Option<Arc<Waiter>>
         next_step: None,
         since_ns: cx.engine.host.ticks_ns(),
         row: row.id,
-    });
+    }));
     session.info.set_flag(FLAG_BLOCKED, true);
     cx.engine.blocked.fetch_add(1, Ordering::Relaxed);
-    cx.worker.attention.push(session.id());
 }
 
 /// Blocks the client until `wait` is met, or until `deadline` in Unix milliseconds.
@@ -151,40 +118,47 @@ pub(crate) fn await_acks(
     let waiter = waiter(cx);
     cx.session.info.set_waiting(Some(Arc::clone(&waiter)));
     begin(cx, row, Some(Arc::clone(&waiter)));
-    if let Some(blocked) = &mut cx.session.blocked {
+    if let Some(blocked) = cx.session.blocked_mut() {
         (blocked.deadline, blocked.acks, blocked.next_step) = (deadline, Some(wait), next_step);
     }
     replication::wait(cx.engine, waiter, wait);
 }
 
+/// The replies for served clients, each with its event loop.
+type Replies = Vec<(u16, Message)>;
+
 /// Serves the waiters of all keys that became ready, until none can be served.
 #[cold]
-pub(crate) fn serve(engine: &'static Engine, data: &mut Data<'_>) {
+pub(crate) fn serve(engine: &'static Engine, data: &mut Data<'_>, replies: &mut Replies) {
     let db_before = data.db;
     while !data.work.ready.is_empty() {
         // Serving may make further keys ready (a chain of BLMOVE); the next pass serves them.
         for (db, name) in std::mem::take(&mut data.work.ready) {
             data.db = db;
-            serve_key(engine, data, &name);
+            serve_key(engine, data, &name, replies);
         }
     }
     data.db = db_before;
 }
 
-fn serve_key(engine: &'static Engine, data: &mut Data<'_>, name: &[u8]) {
+fn serve_key(engine: &'static Engine, data: &mut Data<'_>, name: &[u8], replies: &mut Replies) {
     let key = Key::new(name);
     let db = data.db;
-    serve_readers(engine, data, key);
+    serve_readers(engine, data, key, replies);
     let mut position = 0;
     while let Some((_, waiter)) = data.locked.shard_mut(key.hash).waiter(db, name, position) {
         if data.find(key).is_none() {
             return;
         }
-        if !can_serve(data, key, &waiter.command) {
+        // An exclusive writer locks the destinations only now.
+        let also = &waiter.command.also;
+        if !can_serve(data, key, &waiter.command)
+            || !also.iter().all(|name| data.locked.widen(Key::new(name).hash))
+        {
             position += 1;
             continue;
         }
-        if waiter.claim() {
+        if claim_for_reply(&waiter) {
             let command = &waiter.command;
             // A transaction may have filled several of the waiter's keys. Serve the first one in
             // argument order.
@@ -196,7 +170,7 @@ fn serve_key(engine: &'static Engine, data: &mut Data<'_>, name: &[u8]) {
             if let Some(place) = args.get_mut(command.key_at) {
                 *place = first.map_or(name, Vec::as_slice);
             }
-            serve_one(engine, data, &args, &waiter);
+            replies.push((waiter.event_loop, serve_one(engine, data, &args, &waiter)));
         }
     }
 }
@@ -211,12 +185,17 @@ fn can_serve(data: &mut Data<'_>, key: Key<'_>, command: &BlockedCommand) -> boo
 
 /// Serves all blocked readers of a stream, since reading consumes nothing. If the key is gone,
 /// group readers get an error.
-fn serve_readers(engine: &'static Engine, data: &mut Data<'_>, key: Key<'_>) {
+fn serve_readers(
+    engine: &'static Engine,
+    data: &mut Data<'_>,
+    key: Key<'_>,
+    replies: &mut Replies,
+) {
     let waiters = data.locked.shard_mut(key.hash).stream_waiters(data.db, key.name);
     for waiter in waiters {
         let args: Vec<&[u8]> = waiter.command.args.iter().map(Vec::as_slice).collect();
         let Some(one) = waiting::narrow(&args, |name| name == key.name) else { continue };
-        if !waiting::is_ready(data, key, &one) || !waiter.claim() {
+        if !waiting::is_ready(data, key, &one) || !claim_for_reply(&waiter) {
             continue;
         }
         // A transaction may have written several of the waiter's streams. Their shards are locked,
@@ -224,51 +203,44 @@ fn serve_readers(engine: &'static Engine, data: &mut Data<'_>, key: Key<'_>) {
         // omitted.
         let locked = &*data.locked;
         let all = waiting::narrow(&args, |name| is_at_hand(locked, Key::new(name).hash));
-        serve_one(engine, data, &all.unwrap_or(one), &waiter);
+        replies.push((waiter.event_loop, serve_one(engine, data, &all.unwrap_or(one), &waiter)));
     }
 }
 
-fn serve_one(engine: &'static Engine, data: &mut Data<'_>, args: &[&[u8]], waiter: &Waiter) {
+/// Claims a waiter. Returns false if its wait has ended, or if its client has gone. The event loop of
+/// such a client closes the connection.
+fn claim_for_reply(waiter: &Waiter) -> bool {
+    waiter.claim() && !waiter.command.peer.as_ref().is_some_and(|peer| peer.has_hung_up())
+}
+
+/// Runs a claimed waiter's command, and logs it. Returns the message with its reply.
+fn serve_one(
+    engine: &'static Engine,
+    data: &mut Data<'_>,
+    args: &[&[u8]],
+    waiter: &Waiter,
+) -> Message {
     let command = &waiter.command;
-    let Some(row) = engine.registry.resolve(args) else { return };
     let protocol = if command.protocol == 3 { Protocol::Resp3 } else { Protocol::Resp2 };
-    let mut out = Vec::new();
-    if command.allowed_by != engine.acl.version()
-        && let Err(error) = acl::still_allows(engine, waiter, row, args, data.env.compat)
-    {
-        Reply::new(&mut out, protocol).error(error.0.as_bytes());
-        let message = Message::Served { client: waiter.client, reply: out, time_ns: 0 };
-        engine.send_to(waiter.event_loop, message);
-        return;
-    }
+    let (mut reply, began_ns) = (Vec::new(), engine.host.ticks_ns());
     let kept = std::mem::take(&mut data.work.blobs);
-    let began_ns = engine.host.ticks_ns();
-    let (error, _) = call(data, Reply::new(&mut out, protocol), row, args, false);
-    let blobs = std::mem::replace(&mut data.work.blobs, kept);
-    if let Some(error) = error {
-        let error = as_told_to_waiters(data, args, error);
-        Reply::new(&mut out, protocol).error(error.0.as_bytes());
+    let result = engine.registry.resolve(args).ok_or(SYNTAX).and_then(|row| {
+        if command.allowed_by != engine.acl.version() {
+            acl::still_allows(engine, waiter, row, args, data.env.compat)?;
+        }
+        let call = Call { row, args, keys: &[], may_block: false };
+        let result = call_handler(data, call, Reply::new(&mut reply, protocol));
+        result.map_err(|error| as_told_to_waiters(data, args, error))
+    });
+    if let Err(error) = result {
+        Reply::new(&mut reply, protocol).error(error.0.as_bytes());
     }
-    for (at, blob) in blobs.into_iter().rev() {
-        out.splice(at..at, blob.iter().copied());
+    for (at, blob) in std::mem::replace(&mut data.work.blobs, kept).into_iter().rev() {
+        reply.splice(at..at, blob.iter().copied());
     }
-    log_effects(engine, data);
+    commit::log(engine, data.work, data.db);
     let time_ns = engine.host.ticks_ns().saturating_sub(began_ns);
-    let client = waiter.client;
-    engine.send_to(waiter.event_loop, Message::Served { client, reply: out, time_ns });
-}
-
-/// Unblocks consumer group readers whose key expired or was evicted. No lock is held.
-pub fn serve_deleted_keys(engine: &'static Engine, worker: &mut Worker, gone: &mut Gone) {
-    for (db, name) in gone.drain(..) {
-        let locked = engine.shards.lock_one(engine.shards.of(Key::new(&name).hash));
-        let mut locked = with_destinations(engine, &mut worker.now, locked);
-        worker.work.ready.push((db, name));
-        let env = env!(engine, worker, true);
-        let mut data =
-            Data { locked: &mut locked, db, env: &env, work: &mut worker.work, keys: &[] };
-        conclude(engine, &mut data);
-    }
+    Message::Served { client: waiter.client, reply, time_ns, written_to: data.work.logged_to }
 }
 
 /// The error that ends a wait. Redis 7.0 has a special error for a stream that is gone.
@@ -283,30 +255,22 @@ fn as_told_to_waiters(data: &mut Data<'_>, args: &[&[u8]], error: ReplyError) ->
     error
 }
 
-/// Cancels a client's wait from its own event loop. Returns false if a writer has already served
-/// the client; the caller must then wait for that reply.
-pub fn cancel(engine: &'static Engine, session: &mut Session) -> bool {
-    let Some(blocked) = &session.blocked else { return false };
-    if let Some(waiter) = &blocked.waiter
-        && !waiter.claim()
-    {
-        return false;
-    }
-    release(engine, session);
-    true
-}
-
-/// Clears the client's blocked state after its wait has ended.
-pub fn release(engine: &'static Engine, session: &mut Session) -> Option<Blocked> {
-    let blocked = session.blocked.take()?;
+/// Ends the client's blocked state, and takes it out of its keys' queues.
+pub(crate) fn release(engine: &'static Engine, session: &mut Session) -> Option<Blocked> {
+    let Some(Wait::Blocked(blocked)) =
+        session.wait.take_if(|wait| matches!(wait, Wait::Blocked(_)))
+    else {
+        return None;
+    };
     session.info.set_flag(FLAG_BLOCKED, false);
     session.info.set_waiting(None);
     engine.blocked.fetch_sub(1, Ordering::Relaxed);
     if let Some(waiter) = &blocked.waiter {
-        for name in &waiter.command.keys {
-            let id = engine.shards.of(Key::new(name).hash);
-            engine.tidy_shard(id, |shard| {
-                shard.forget_waiter(waiter.command.db, name, waiter);
+        waiter.claim();
+        for (at, name) in waiter.command.keys.iter().enumerate() {
+            let waiter = Arc::clone(waiter);
+            engine.tidy_shard(Key::new(name).hash, move |shard| {
+                shard.forget_waiter(waiter.command.db, &waiter.command.keys[at], &waiter);
             });
         }
     }

@@ -1,23 +1,18 @@
-//! Events that reach a client between its commands: pushed messages, invalidations, the end of a
-//! blocking command, and the disconnect.
+//! Events that reach a client between its commands: the end of a wait, and the disconnect.
 //!
 //! The event loop finds the client and calls these functions. The test bench does the same.
 
 use std::sync::atomic::Ordering;
 
-use ochre_resp::{Protocol, Reply};
-
-use crate::actions::{pubsub, slowlog, tracking};
+use crate::actions::{inbox, monitor, pubsub, slowlog, tracking};
 use crate::cluster::moves;
 use crate::commands::cluster::replicate;
 use crate::commands::transaction;
 use crate::context::Context;
 use crate::engine::Engine;
-use crate::request::blocking;
-use crate::session::{MigrationStep, Session};
-use crate::state::clients::{FLAG_CLOSING, FLAG_TRACKING_BROKEN};
-use crate::state::mailbox::Message;
-use crate::state::tracking::{Cause, Names};
+use crate::request::{admit, blocking};
+use crate::session::{MigrationStep, Session, Wait};
+use crate::state::clients::FLAG_CLOSING;
 
 /// The result of a blocking command.
 #[derive(Debug, Clone, Copy)]
@@ -28,6 +23,8 @@ pub enum Unblocked<'a> {
         reply: &'a [u8],
         /// Run time of the command, in nanoseconds.
         time_ns: u64,
+        /// The log offset after the command's effects; 0 if it had none.
+        written_to: u64,
     },
     /// The timeout passed.
     TimedOut,
@@ -54,11 +51,12 @@ pub fn unblock(cx: &mut Context<'_>, result: Unblocked<'_>) -> bool {
     match (result, blocked.acks) {
         _ if let Some(step) = blocked.next_step => {
             replicate::resume(cx, engine.registry.row(blocked.row), step, result);
-            if cx.session.blocked.is_some() {
+            if cx.session.blocked().is_some() {
                 return true;
             }
         }
-        (Unblocked::Served { reply, time_ns }, _) => {
+        (Unblocked::Served { reply, time_ns, written_to }, _) => {
+            cx.session.written_to = cx.session.written_to.max(written_to);
             cx.out.buffer().extend_from_slice(reply);
             served_ns = time_ns;
         }
@@ -69,6 +67,9 @@ pub fn unblock(cx: &mut Context<'_>, result: Unblocked<'_>) -> bool {
     let reply = &cx.out.buffer()[start..];
     let reply_bytes = reply.len();
     cx.worker.count_served(blocked.row, reply);
+    for push in &blocked.later_pushes {
+        inbox::write(engine, cx.session, push, cx.out.buffer());
+    }
     if let Some(call) = cx.session.waiting_call.take() {
         let args: Vec<&[u8]> = call.args.iter().map(Vec::as_slice).collect();
         let row = engine.registry.row(blocked.row);
@@ -77,76 +78,32 @@ pub fn unblock(cx: &mut Context<'_>, result: Unblocked<'_>) -> bool {
     true
 }
 
-/// Lets a paused client try its command again.
-pub fn unpause(engine: &Engine, session: &mut Session) {
-    if std::mem::take(&mut session.paused) {
-        engine.blocked.fetch_sub(1, Ordering::Relaxed);
+/// Lets a client go on whose pause may be over, or whose ticket was woken. Its next command may have
+/// to wait again.
+pub fn resume(engine: &'static Engine, session: &mut Session) {
+    match session.wait {
+        Some(Wait::Paused) => {
+            engine.blocked.fetch_sub(1, Ordering::Relaxed);
+            session.wait = None;
+        }
+        Some(Wait::Turn) => session.wait = None,
+        Some(Wait::Barrier(version)) => admit::await_barrier(engine, session, version),
+        Some(Wait::Blocked(_)) | None => {}
     }
 }
 
-/// Writes a published message. `message` is a RESP2 array; a RESP3 client gets it as a push.
-pub fn push(session: &Session, message: &[u8], out: &mut Vec<u8>) {
-    let start = out.len();
-    out.extend_from_slice(message);
-    if session.protocol == Protocol::Resp3 {
-        out[start] = b'>';
-    }
-}
-
-/// Writes an invalidation, or forwards it to the client that the session redirects to.
-pub fn invalidate(
-    engine: &Engine,
-    session: &mut Session,
-    names: &Names,
-    cause: Cause,
-    out: &mut Vec<u8>,
-) {
-    let by_prefix = session.tracking.as_ref().map(|tracking| tracking.bcast);
-    let redirect = session.tracking.as_ref().map_or(0, |tracking| tracking.redirect);
-    match (cause, by_prefix) {
-        (Cause::Redirect, _) => tracking::write_invalidation(session, names, true, out),
-        // The client has turned tracking off or changed its mode since.
-        (_, None) | (Cause::Read, Some(true)) | (Cause::Prefix, Some(false)) => {}
-        _ if redirect == 0 => tracking::write_invalidation(session, names, false, out),
-        _ => match engine.clients.by_id(redirect) {
-            None => report_broken_redirect(session, redirect, out),
-            Some(target) => {
-                let (clients, names, cause) = (vec![redirect], names.clone(), Cause::Redirect);
-                engine.send_to(target.event_loop, Message::Invalidate { clients, names, cause });
-            }
-        },
-    }
-}
-
-fn report_broken_redirect(session: &mut Session, target: u64, out: &mut Vec<u8>) {
-    let Some(tracking) = &mut session.tracking else { return };
-    tracking.broken = true;
-    session.info.set_flag(FLAG_TRACKING_BROKEN, true);
-    if session.protocol == Protocol::Resp3 {
-        let mut reply = Reply::new(out, session.protocol);
-        reply.push(2);
-        reply.bulk("tracking-redir-broken");
-        reply.integer(target as i64);
-    }
-}
-
-/// First step of a disconnect: removes the client's waits and watches. Takes shard locks.
-pub fn leave_shards(engine: &'static Engine, session: &mut Session) {
-    if let Some(MigrationStep::SetSlot(step)) =
-        session.blocked.as_ref().and_then(|blocked| blocked.next_step)
-    {
-        replicate::revoke(engine, step.slot);
-    }
-    if !blocking::cancel(engine, session) {
-        blocking::release(engine, session);
-    }
-    transaction::drop_watches(engine, session);
-}
-
-/// Second step of a disconnect: removes the client from all shared state. `now_s` is Unix time.
+/// Removes a client from all shared state. Never waits for a shard. `now_s` is Unix time.
 pub fn disconnect(engine: &'static Engine, session: &mut Session, now_s: i64) {
     session.info.set_flag(FLAG_CLOSING, true);
-    unpause(engine, session);
+    if let Some(MigrationStep::SetSlot(step)) = session.blocked().and_then(|it| it.next_step) {
+        replicate::revoke(engine, step.slot);
+    }
+    blocking::release(engine, session);
+    if let Some(Wait::Paused) = session.wait.take() {
+        engine.blocked.fetch_sub(1, Ordering::Relaxed);
+    }
+    session.ticket = None;
+    transaction::drop_watches(engine, session);
     pubsub::unsubscribe_all(engine, session);
     tracking::stop(engine, session);
     if let Some(import) = session.import.take() {
@@ -156,8 +113,6 @@ pub fn disconnect(engine: &'static Engine, session: &mut Session, now_s: i64) {
         engine.replicas.remove(session.id());
         engine.log.unpin(session.id());
     }
-    if session.monitor {
-        engine.monitors.fetch_sub(1, Ordering::Relaxed);
-    }
+    monitor::stop(engine, session);
     engine.clients.remove(session.id());
 }

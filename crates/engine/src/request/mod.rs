@@ -3,19 +3,25 @@
 //! 1. [`batch`] parses the input, looks the commands up and hashes their keys.
 //! 2. [`prefetch`] loads the keys' memory into the CPU cache.
 //! 3. `gate` refuses, queues or delays a command. Its table `RULES` lists every reason.
-//! 4. `run` takes the locks, calls the handler, serves blocked clients and logs the effects.
+//! 4. `admit` gives it its locks and its time, or a ticket.
+//! 5. `handler` runs it.
+//! 6. `commit` makes all its effects visible.
+//!
+//! [`run`] leads a command through steps 3 to 6.
 //!
 //! [`apply`] feeds the primary's stream into this path, and [`replay`] the AOF. The modules here
 //! call each other, because a command can run others: EXEC, a script, or a write that serves a
 //! blocked client.
 
+pub(crate) mod admit;
 pub mod apply;
 pub mod batch;
 pub mod blocking;
+pub(crate) mod commit;
 pub mod delivery;
 pub(crate) mod detach;
 pub(crate) mod gate;
-pub mod lockplan;
+pub(crate) mod handler;
 pub mod obey;
 pub mod prefetch;
 pub mod replay;

@@ -15,7 +15,7 @@ use ochre_command::ReplyError;
 use ochre_command::spec::Flags;
 
 use crate::context::Context;
-use crate::request::{apply, gate};
+use crate::request::{commit, gate};
 use crate::session::Session;
 use crate::state::registry::Row;
 use crate::worker::Source;
@@ -87,8 +87,8 @@ pub(crate) fn begin(cx: &mut Context<'_>, row: Option<&Row>, raw: &[u8]) {
 pub(crate) fn end(cx: &mut Context<'_>, reply_start: usize) {
     cx.out.retract(reply_start);
     cx.worker.obeyed.count += 1;
-    cx.session.close_after_reply = cx.worker.obeyed.refusal.is_some();
+    cx.session.close_after_reply = cx.worker.obeyed.refusal.is_some() || cx.worker.is_abandoned;
     if cx.worker.source == Source::Primary && cx.session.multi.is_none() {
-        apply::commit(cx.engine, &mut cx.worker.work, cx.session.db);
+        commit::log(cx.engine, &mut cx.worker.work, cx.session.db);
     }
 }

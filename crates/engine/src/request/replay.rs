@@ -60,7 +60,6 @@ impl Replay {
             bytes,
             &mut self.out,
         );
-        self.worker.attention.clear();
         let at = self.worker.obeyed.count;
         if let Some(reason) = self.worker.obeyed.refusal.take() {
             return Err(Refusal { at: at - 1, reason });

@@ -1,25 +1,26 @@
-//! Running one command: gate, locks, handler, blocked clients, log, counts.
+//! Leads one command through its life cycle: gate, admission, handler, commit.
 
-use ochre_command::ctx::Block;
-use ochre_command::data::{Data, Env};
 use ochre_command::spec::{Flags, Group};
-use ochre_command::{Ctx, Key, ReplyError};
-use ochre_keyspace::detach::Obstacle;
+use ochre_command::{Key, ReplyError};
+use ochre_keyspace::admission::{Obstacle, Refusal};
 use ochre_keyspace::lock::Locked;
-use ochre_resp::Reply;
 
-use crate::actions::{monitor, output_limit, tracking};
+use crate::actions::{inbox, monitor, output_limit, tracking};
 use crate::cluster;
 use crate::commands::replication::answered;
-use crate::commands::table;
-use crate::context::{Context, env};
+use crate::context::Context;
+use crate::request::admit::{self, Scope};
+use crate::request::commit::commit;
 use crate::request::gate::{self, Gate, Request, Stop};
-use crate::request::lockplan::Plan;
-use crate::request::{apply, blocking, detach, obey};
-use crate::session::{Queued, ReplyMode, Session};
+use crate::request::handler::{self, Call};
+use crate::request::{blocking, detach, obey};
+use crate::session::{Queued, ReplyMode, Session, Wait};
 use crate::state::clients::FLAG_MULTI;
 use crate::state::registry::{Row, Run};
-use crate::worker::{PutBack, Worker};
+use crate::worker::{Caller, PutBack, Worker};
+
+/// Immediate retries of a command before it takes a ticket.
+const RETRIES: u32 = 4;
 
 /// The outcome of an attempt to run a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +29,7 @@ pub enum Step {
     Done,
     /// The command was refused, or queued for EXEC.
     NotRun,
-    /// The command waits for a pause to end or for its keys. It stays in the input buffer for a
+    /// The command waits for a pause to end or for its turn. It stays in the input buffer for a
     /// retry.
     Wait,
 }
@@ -45,62 +46,109 @@ pub(crate) fn execute<'a>(
     args: &'a [&'a [u8]],
     keys: &'a [Key<'a>],
 ) -> Step {
-    // A command that is tried again has been shown to monitors already.
-    let mut is_shown = cx.session.held_up_since_ns.is_some();
-    loop {
-        let armed = match *gate {
-            Some(armed) if !gate::is_outdated(cx) => armed,
-            _ => Gate::of_session(cx),
-        };
-        let Some(row) = row else { return stop(cx, None, args, gate::unknown(cx, args)) };
-        // Any other command may change the session or the configuration.
-        *gate = row.is_plain.then_some(armed);
-        let verdict = armed.check(cx, &Request { row, args, script: None });
-        // The gate may have evicted keys. Their invalidations precede the reply, as in Redis.
-        if cx.session.tracking.is_some() {
-            tracking::deliver_own(cx);
+    let mut retries = 0;
+    let step = loop {
+        if let Some(step) = attempt(cx, gate, row, args, keys) {
+            break step;
         }
-        if let Err(reason) = verdict {
-            return stop(cx, Some(row), args, reason);
+        if !may_retry(cx, &mut retries) {
+            return Step::Wait;
         }
-        let start = cx.out.buffer().len();
-        cx.worker.imports = cx.session.imports;
-        let is_monitored = monitor::is_on(cx.engine);
-        if is_monitored && !is_shown && !monitor::is_shown_late(row) {
-            monitor::feed(cx, row, args);
-            is_shown = true;
+    };
+    if cx.session.ticket.is_some() {
+        admit::end_wait(cx);
+    }
+    if cx.worker.needs_barrier {
+        pass_barrier(cx);
+    }
+    step
+}
+
+/// Tries a command once. Returns `None` if it was put back.
+#[inline(always)]
+fn attempt<'a>(
+    cx: &mut Context<'_>,
+    gate: &mut Option<Gate>,
+    row: Option<&'static Row>,
+    args: &'a [&'a [u8]],
+    keys: &'a [Key<'a>],
+) -> Option<Step> {
+    let armed = match *gate {
+        Some(armed) if cx.worker.runner.is_current() => armed,
+        _ => Gate::of_session(cx),
+    };
+    let Some(row) = row else { return stop(cx, None, args, gate::unknown(cx, args)) };
+    // Any other command may change the session or the configuration.
+    *gate = row.is_plain.then_some(armed);
+    let verdict = armed.check(cx, &Request { row, args, script: None });
+    // The gate may have evicted keys. Their invalidations precede the reply, as in Redis.
+    if armed.gets_pushes {
+        tracking::trim_for_command(cx);
+        inbox::deliver(cx);
+    }
+    if let Err(reason) = verdict {
+        return stop(cx, Some(row), args, reason);
+    }
+    let start = cx.out.buffer().len();
+    cx.worker.imports = cx.session.imports;
+    let is_monitored = monitor::is_on(cx.engine);
+    if is_monitored && !monitor::is_shown_late(row) {
+        monitor::feed(cx, row, args);
+    }
+    match row.run {
+        Run::Data => run_data(cx, row, args, keys)?,
+        Run::Server => run_session(cx, row, args, is_monitored)?,
+    }
+    if cx.session.tracking.is_some() {
+        tracking::after_command(cx, row);
+    }
+    finish(cx, Some(row), start);
+    Some(Step::Done)
+}
+
+/// Handles a command that was put back. Returns false if its client waits now.
+#[cold]
+fn may_retry(cx: &mut Context<'_>, retries: &mut u32) -> bool {
+    // The command's line for monitors is all that can be pending.
+    cx.worker.work.pushes = None;
+    *retries += 1;
+    match cx.worker.put_back.take() {
+        Some(PutBack { refusal: Refusal::Wait(obstacle), need }) => admit::wait(cx, need, obstacle),
+        // Exclusive commands keep coming between.
+        Some(PutBack { need, .. }) if *retries > RETRIES => {
+            admit::wait(cx, need, Obstacle::Exclusive)
         }
-        match row.run {
-            Run::Data => run_data(cx, row, args, keys),
-            Run::Server => run_session(cx, row, args),
-        }
-        match cx.worker.put_back.take() {
-            None => {}
-            Some(PutBack::Outdated) => continue,
-            Some(PutBack::InUse(obstacle)) => return hold_up(cx, obstacle),
-        }
-        if is_monitored && monitor::is_shown_late(row) {
-            monitor::feed(cx, row, args);
-        }
-        if cx.session.tracking.is_some() {
-            tracking::after_command(cx, row);
-        }
-        finish(cx, Some(row), start);
-        return Step::Done;
+        _ => true,
+    }
+}
+
+/// Raises the gate's version after a command that has changed what others may do.
+#[cold]
+fn pass_barrier(cx: &mut Context<'_>) {
+    cx.worker.needs_barrier = false;
+    cx.worker.runner.leave();
+    let version = cx.engine.shards.raise_version();
+    if cx.session.wait.is_none() && !cx.worker.must_obey() {
+        admit::await_barrier(cx.engine, cx.session, version);
     }
 }
 
 /// Handles a command that the gate has stopped.
-fn stop(cx: &mut Context<'_>, row: Option<&Row>, args: &[&[u8]], reason: Stop) -> Step {
+fn stop(cx: &mut Context<'_>, row: Option<&Row>, args: &[&[u8]], reason: Stop) -> Option<Step> {
     let start = cx.out.buffer().len();
     match (reason, row) {
-        (Stop::Wait, _) => return Step::Wait,
+        (Stop::Pause, _) => {
+            cx.session.wait = Some(Wait::Paused);
+            cx.engine.blocked.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+            return Some(Step::Wait);
+        }
+        (Stop::PutBack(refusal), _) => return admit::put_back(cx, refusal, Scope::Read(&[])),
         (Stop::Refuse(error), _) => refuse(cx, row, &error),
         (Stop::Queue, Some(row)) => queue(cx, row, args),
         (Stop::Close | Stop::Queue, _) => cx.session.close_after_reply = true,
     }
     finish(cx, row, start);
-    Step::NotRun
+    Some(Step::NotRun)
 }
 
 /// Ends a command whose reply begins at offset `start` of the output.
@@ -118,128 +166,129 @@ fn finish(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
     }
 }
 
-/// Runs a command that acts on the session or the server, and takes its own locks.
-fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) {
+/// Runs a command that acts on the session or the server. Returns `None` if it was put back.
+///
+/// The row's flags admit a command that uses data beyond named keys. Any other handler admits its
+/// command itself if it needs locks.
+fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]], is_monitored: bool) -> Option<()> {
     // Most session commands may read the statistics; scripting commands do not.
     if row.spec.group != Group::Scripting {
         cx.flush_counts();
     }
-    // Cluster managers list a slot's keys and treat unlisted keys as absent.
-    let lists_slots =
-        row.spec.group == Group::Cluster && row.spec.flags.contains(Flags::WALKS_SHARDS);
-    let _whole = match lists_slots.then(|| cx.engine.shards.try_whole()).transpose() {
-        Ok(whole) => whole,
-        // A command from the primary cannot be put back.
-        Err(_) if !cx.worker.backs_off => Some(cx.engine.shards.whole()),
-        Err(obstacle) => {
-            cx.worker.put_back = Some(PutBack::InUse(obstacle));
-            return;
+    let flags = row.spec.flags;
+    let mut locked = match () {
+        () if flags.contains(Flags::RUNS_SCRIPT) => cx.engine.shards.lock_none(),
+        () if flags.contains(Flags::ALL_KEYS) => admit::command(cx, Scope::Exclusive)?,
+        () if flags.contains(Flags::WALKS_SHARDS) => admit::command(cx, Scope::Walk)?,
+        () if flags.contains(Flags::MAY_REPLICATE) => admit::command(cx, Scope::Read(&[]))?,
+        () => {
+            cx.worker.runner.release();
+            cx.engine.shards.lock_none()
         }
     };
-    let start = cx.out.buffer().len();
-    if let Err(error) = table::handler(cx.engine.registry, row)(cx, args, row) {
-        cx.out.buffer().truncate(start);
+    if flags.intersects(Flags::ALL_KEYS | Flags::WALKS_SHARDS) {
+        // The handler may go on long after it has released the data, as SAVE does.
+        admit::end_wait(cx);
+    }
+    let result = handler::run_session(cx, row, args);
+    if cx.worker.put_back.is_some() {
+        return None;
+    }
+    if let Err(error) = result {
         fail(cx, row, &error);
     }
+    if is_monitored && monitor::is_shown_late(row) {
+        monitor::feed(cx, row, args);
+    }
+    // The primary's bytes are logged after the command, or by EXEC.
+    let raw = std::mem::take(&mut cx.worker.work.raw);
+    commit(cx.engine, cx.worker, &mut locked, cx.session.db);
+    cx.worker.work.raw = raw;
+    Some(())
 }
 
-/// Suspends the client until the keys of its next command are available.
-#[cold]
-fn hold_up(cx: &mut Context<'_>, obstacle: Obstacle) -> Step {
-    cx.session.held_up = Some(obstacle);
-    let now_ns = cx.engine.host.ticks_ns();
-    cx.session.held_up_since_ns.get_or_insert(now_ns);
-    Step::Wait
-}
-
-/// Takes the locks of a data command and runs it.
-/// Sets [`Worker::put_back`] instead when the command cannot run now.
-#[inline]
+/// Admits a data command, runs it and commits it. Returns `None` if it was put back.
+#[inline(always)]
 fn run_data<'a>(
     cx: &mut Context<'_>,
     row: &'static Row,
     args: &'a [&'a [u8]],
     keys: &'a [Key<'a>],
-) {
-    let engine = cx.engine;
-    let locked = match keys {
-        [key] => match engine.shards.lock_one_soon(engine.shards.of(key.hash)) {
-            Ok(locked) if !engine.shards.has_detached() || locked.missing(keys).is_none() => {
-                Some(locked)
-            }
-            other => {
-                drop(other);
-                lock_keys(cx, row, keys)
-            }
-        },
-        [] if !row.spec.flags.contains(Flags::ALL_KEYS) => Some(engine.shards.lock_none()),
-        _ => lock_keys(cx, row, keys),
+) -> Option<()> {
+    let (engine, writes) = (cx.engine, row.spec.flags.contains(Flags::WRITE));
+    let mut locked = match handler::goes_beyond(row, keys) {
+        false => admit::command(cx, Scope::of(keys, writes))?,
+        true => admit_beyond_keys(cx, row)?,
     };
-    let Some(mut locked) = locked else { return };
-    if row.spec.flags.contains(Flags::WRITE) {
-        locked = blocking::with_destinations(engine, &mut cx.worker.now, locked);
-    }
-    if gate::is_outdated(cx) {
-        cx.worker.put_back = Some(PutBack::Outdated);
-        return;
-    }
+    let mut detached = None;
     if detach::is_long(cx, &locked, row, args, keys) {
-        match detach::detach_keys(cx, locked, keys) {
-            Ok(keys_out) => {
-                detach::run(cx, row, args, keys, keys_out);
-                return;
-            }
-            Err(held) => locked = held,
-        }
+        detach::has_turn(cx, keys, true).then_some(())?;
+        detached = detach::begin(engine, cx.worker, &mut locked, keys, writes, None);
+    } else if cx.session.was_slow {
+        // The estimate can miss, and overlapping slow commands must not starve a ticket.
+        detach::has_turn(cx, keys, false).then_some(())?;
     }
-    let (error, block) = {
-        let worker = &mut *cx.worker;
-        let obeys = worker.must_obey();
-        let env = Env {
-            reply_max: reply_max(worker, cx.session),
-            ..env!(engine, worker, cx.session.no_touch)
-        };
-        let mut data = Data {
-            locked: &mut locked,
-            db: cx.session.db,
-            env: &env,
-            work: &mut worker.work,
-            keys,
-        };
-        let reply = output_limit::reply(cx.out, cx.session.protocol, env.reply_max);
-        let (error, block) = call(&mut data, reply, row, args, !obeys);
-        if worker.follows && !obeys && row.spec.flags.contains(Flags::WRITE) {
-            let expires = |key: &&Key<'_>| {
-                let db = data.db_of(**key);
-                db.find(**key).is_some_and(|slot| db.entry(slot).expiry.is_some())
-            };
-            let names = keys.iter().filter(expires).map(|key| key.name);
-            worker.own_keys.remember(worker.role_version, data.db, names);
-        }
-        conclude(engine, &mut data);
-        (error, block)
-    };
+    let call = Call { row, args, keys, may_block: !cx.worker.must_obey() };
+    let block = run_for_client(cx, &mut locked, call);
+    if let Some(detached) = detached {
+        detach::end(engine, cx.worker, &mut locked, detached);
+    }
+    commit(engine, cx.worker, &mut locked, cx.session.db);
     if let Some(block) = block {
         blocking::enqueue(cx, &mut locked, row, *block);
     }
-    if cx.session.tracking.is_some() {
-        tracking::remember(engine, cx.session, &mut locked, row, args);
-    }
     drop(locked);
-    splice_blobs(cx);
-    if let Some(error) = error {
-        fail(cx, row, &error);
+    if keys.is_empty() && !cx.worker.work.seen_expired.is_empty() {
+        delete_seen_expired(cx);
     }
+    Some(())
 }
 
-/// Locks a command's keys, none of them detached; `None` if the command is put back.
-fn lock_keys(cx: &mut Context<'_>, row: &Row, keys: &[Key<'_>]) -> Option<Locked<'static>> {
-    let mut plan = Plan::none();
-    match row.spec.flags.contains(Flags::ALL_KEYS) && keys.len() != 1 {
-        true => plan = Plan::All,
-        false => plan.add_keys(&cx.engine.shards, keys),
+/// Admits a data command that needs more than its named keys.
+#[cold]
+fn admit_beyond_keys(cx: &mut Context<'_>, row: &Row) -> Option<Locked<'static>> {
+    let mut locked = match () {
+        () if row.spec.flags.contains(Flags::WALKS_SHARDS) => admit::command(cx, Scope::Walk),
+        () if row.spec.flags.contains(Flags::ALL_SHARDS) => admit::command(cx, Scope::AllShards),
+        () => admit::command(cx, Scope::Exclusive),
+    }?;
+    locked.widen_all();
+    Some(locked)
+}
+
+/// Runs a data command under its locks, and writes its reply or its error to the client's output.
+#[inline(always)]
+pub(crate) fn run_for_client(
+    cx: &mut Context<'_>,
+    locked: &mut Locked<'static>,
+    call: Call<'_>,
+) -> Option<Box<ochre_command::ctx::Block>> {
+    let reply_max = reply_max(cx.worker, cx.session);
+    let reply = output_limit::reply(cx.out, cx.session.protocol, reply_max);
+    let result =
+        handler::run_data(cx.engine, (cx.worker, cx.session), locked, call, (reply, reply_max));
+    if !cx.worker.work.blobs.is_empty() {
+        for (at, blob) in cx.worker.work.blobs.drain(..) {
+            cx.out.splice(at, blob);
+        }
     }
-    detach::lock(cx, &plan, |locked| locked.missing(keys))
+    result.unwrap_or_else(|error| {
+        fail(cx, call.row, &error);
+        None
+    })
+}
+
+/// Deletes the expired keys that SCAN has met. Busy ones are left to active expiry.
+#[cold]
+fn delete_seen_expired(cx: &mut Context<'_>) {
+    let (engine, worker, db) = (cx.engine, &mut **cx.worker, cx.session.db);
+    for name in std::mem::take(&mut worker.work.seen_expired) {
+        let key = Key::new(&name);
+        if let Ok(mut locked) = admit::try_lock(engine, worker, Scope::Read(&[key])) {
+            worker.with_data(engine, &mut locked, Caller::server(db), |data| data.find(key));
+            commit(engine, worker, &mut locked, db);
+        }
+    }
 }
 
 /// Reply size at which the client is disconnected (`crate::actions::output_limit`).
@@ -247,77 +296,6 @@ fn lock_keys(cx: &mut Context<'_>, row: &Row, keys: &[Key<'_>]) -> Option<Locked
 pub(crate) fn reply_max(worker: &Worker, session: &Session) -> usize {
     let max = worker.runtime.reply_max;
     if max == usize::MAX || output_limit::applies(worker, session) { max } else { usize::MAX }
-}
-
-/// Calls a handler under locks that are held, and collects its effects. On an error the reply is
-/// rolled back.
-#[inline]
-pub(crate) fn call(
-    data: &mut Data<'_>,
-    mut reply: Reply<'_>,
-    row: &Row,
-    args: &[&[u8]],
-    may_block: bool,
-) -> (Option<ReplyError>, Option<Box<Block>>) {
-    let before = data.begin();
-    data.work.writes = row.spec.flags.contains(Flags::WRITE);
-    let start = reply.len();
-    let db = data.db;
-    let keys = data.keys;
-    let lent = Data { keys, ..data.lend(db) };
-    let mut ctx =
-        Ctx { args, spec: &row.spec, data: lent, reply: reply.lend(), may_block, block: None };
-    let result = (row.spec.handler)(&mut ctx);
-    let block = ctx.block.take();
-    drop(ctx);
-    data.finish(before, args);
-    match result {
-        Ok(()) => (None, block),
-        Err(error) => {
-            reply.truncate(start);
-            data.work.blobs.retain(|(at, _)| *at <= start);
-            (Some(error), None)
-        }
-    }
-}
-
-/// Serves blocked clients and logs all effects, before the locks are released.
-#[inline]
-pub(crate) fn conclude(engine: &'static crate::engine::Engine, data: &mut Data<'_>) {
-    if !data.work.ready.is_empty() {
-        // The effects of served clients follow in separate records, as in Redis and Valkey.
-        log_effects(engine, data);
-        blocking::serve(engine, data);
-    }
-    if data.work.flushed {
-        data.work.flushed = false;
-        tracking::invalidate_all(engine, data.locked);
-    }
-    if !data.work.stale.is_empty() || !data.work.changed_keys.is_empty() {
-        tracking::send(engine, data.work);
-    }
-    log_effects(engine, data);
-}
-
-/// Appends the collected effects as one record.
-#[inline]
-pub(crate) fn log_effects(engine: &'static crate::engine::Engine, data: &mut Data<'_>) {
-    if !data.work.raw.is_empty() {
-        apply::commit(engine, data.work, data.db);
-    } else if !data.work.effects.is_empty() {
-        data.work.logged_to = engine.log.append(&data.work.effects);
-        data.work.effects.clear();
-    }
-}
-
-/// Moves large strings that handlers referenced into the output.
-#[inline]
-pub(crate) fn splice_blobs(cx: &mut Context<'_>) {
-    if !cx.worker.work.blobs.is_empty() {
-        for (at, blob) in cx.worker.work.blobs.drain(..) {
-            cx.out.splice(at, blob);
-        }
-    }
 }
 
 fn queue(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) {
@@ -425,41 +403,4 @@ pub(crate) fn show_multi(cx: &Context<'_>) {
     info.multi.store(count, relaxed);
     info.multi_bytes.store(bytes, relaxed);
     info.set_flag(FLAG_MULTI, cx.session.multi.is_some());
-}
-
-/// Runs a data command under EXEC's locks and writes its reply to the session's output.
-pub(crate) fn run_in_transaction(
-    cx: &mut Context<'_>,
-    locked: &mut Locked<'static>,
-    row: &'static Row,
-    args: &[&[u8]],
-) {
-    let engine = cx.engine;
-    let error = {
-        let worker = &mut *cx.worker;
-        let env = Env {
-            reply_max: reply_max(worker, cx.session),
-            ..env!(engine, worker, cx.session.no_touch)
-        };
-        let mut data =
-            Data { locked, db: cx.session.db, env: &env, work: &mut worker.work, keys: &[] };
-        let reply = output_limit::reply(cx.out, cx.session.protocol, env.reply_max);
-        call(&mut data, reply, row, args, false).0
-    };
-    if cx.session.tracking.is_some() {
-        tracking::remember(engine, cx.session, locked, row, args);
-    }
-    splice_blobs(cx);
-    if let Some(error) = error {
-        fail(cx, row, &error);
-    }
-}
-
-/// Serves blocked clients and logs a transaction's effects, before its locks are released.
-pub(crate) fn conclude_transaction(cx: &mut Context<'_>, locked: &mut Locked<'static>) {
-    let engine = cx.engine;
-    let worker = &mut *cx.worker;
-    let env = env!(engine, worker, cx.session.no_touch);
-    let mut data = Data { locked, db: cx.session.db, env: &env, work: &mut worker.work, keys: &[] };
-    conclude(engine, &mut data);
 }

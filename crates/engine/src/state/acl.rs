@@ -106,13 +106,7 @@ impl Acl {
         result
     }
 
-    /// Makes every session pass the gate again, including commands that wait for locks
-    /// (`gate::is_outdated`). Pauses and kills use this to take effect before their reply.
-    pub(crate) fn recheck(&self) {
-        self.version.fetch_add(1, Ordering::AcqRel);
-    }
-
-    /// Version of the users, and of all else that [`Acl::recheck`] announces.
+    /// Version of the users.
     #[inline]
     pub(crate) fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)

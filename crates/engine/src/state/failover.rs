@@ -27,8 +27,8 @@ pub(crate) enum Stage {
 pub struct Failover {
     pub(crate) on: AtomicBool,
     pub(crate) stage: Mutex<Option<Stage>>,
-    /// Number of failovers that have begun.
-    pub(crate) begun: AtomicU64,
+    /// The version of the barrier after which no write runs.
+    pub(crate) barrier: AtomicU64,
     role: Mutex<()>,
 }
 

@@ -1,20 +1,21 @@
-//! The queue of messages from other threads to an event loop.
+//! The queues from other threads to an event loop: messages for the loop, and pushes for its clients.
 //!
-//! Messages are taken between commands, so that none overtakes a reply already on its way. The
-//! sender wakes the loop only when it sleeps: a loop that is busy, or has been woken already, costs
-//! the sender no system call. Order: a mailbox's lock is the last one taken, and nothing is done
-//! under it but a push or a swap. The queue's length is bounded by its producers (one reply for
-//! each blocked client, one line for each monitor and command, which the monitor's output limit
-//! bounds).
+//! The sender wakes the loop only when it sleeps: a loop that is busy, or has been woken already,
+//! costs the sender no system call.
+//!
+//! A push stays here until the thread that has its connection takes it, and that thread writes it at
+//! once. So a client's pushes have one order, wherever its commands run ([`crate::actions::inbox`]).
+//!
+//! A mailbox's lock is the last one taken. Its length is bounded by its producers: one message for
+//! each waiting client, and pushes until the next iteration, which applies the output limits.
 
 #[cfg(feature = "shuttle")]
-use shuttle::sync::Mutex;
-#[cfg(not(feature = "shuttle"))]
-use std::sync::Mutex;
+use shuttle::sync::{Mutex, MutexGuard};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, PoisonError};
+#[cfg(not(feature = "shuttle"))]
+use std::sync::{Mutex, MutexGuard};
 
-use crate::state::migrate_round::Round;
 use crate::state::tracking::{Cause, Names};
 use crate::state::transfer::StreamReader;
 
@@ -29,6 +30,13 @@ pub enum Message {
         reply: Vec<u8>,
         /// Execution time of the command, in nanoseconds.
         time_ns: u64,
+        /// The log offset after the command's effects; 0 if it had none.
+        written_to: u64,
+    },
+    /// A client's ticket was woken.
+    Resume {
+        /// ID of the client.
+        client: u64,
     },
     /// Ends a wait that CLIENT UNBLOCK has claimed.
     Unblock {
@@ -42,22 +50,6 @@ pub enum Message {
         /// ID of the client to disconnect.
         client: u64,
     },
-    /// A published message for clients of the loop, encoded for RESP2.
-    Push {
-        /// IDs of the receiving subscribers.
-        clients: Vec<u64>,
-        /// The RESP2-encoded message.
-        bytes: Arc<[u8]>,
-    },
-    /// An invalidation for tracking clients.
-    Invalidate {
-        /// IDs of the tracking clients or their redirect targets.
-        clients: Vec<u64>,
-        /// The invalidated keys; `None` for all keys.
-        names: Names,
-        /// The reason for the invalidation.
-        cause: Cause,
-    },
     /// The result of a replica's snapshot request.
     Snapshot {
         /// The replica's client ID.
@@ -65,10 +57,6 @@ pub enum Message {
         /// The snapshot to send; `None` if it failed.
         snapshot: Option<Snapshot>,
     },
-    /// A MIGRATE round has finished for one of this event loop's clients.
-    Migrated(Box<Round>),
-    /// A line for the loop's monitors.
-    Monitor(Arc<[u8]>),
     /// The slot map has changed, so blocked clients and shard subscribers may need a redirect.
     ClusterChanged,
     /// The wall clock has jumped. The event loop drops the sender once it uses the new time.
@@ -76,6 +64,39 @@ pub enum Message {
     /// Recheck paused clients and the configuration.
     Wake,
 }
+
+impl Message {
+    /// The encoded reply for a blocked client whose command has written nothing.
+    pub fn reply(client: u64, reply: Vec<u8>) -> Self {
+        Self::Served { client, reply, time_ns: 0, written_to: 0 }
+    }
+
+    /// The client that the message is for; `None` if it is for the event loop.
+    pub fn client(&self) -> Option<u64> {
+        match *self {
+            Self::Served { client, .. }
+            | Self::Resume { client }
+            | Self::Unblock { client, .. }
+            | Self::Kill { client }
+            | Self::Snapshot { client, .. } => Some(client),
+            Self::ClusterChanged | Self::DateChanged(_) | Self::Wake => None,
+        }
+    }
+}
+
+/// Output for a client that is no reply to one of its commands.
+#[derive(Debug, Clone)]
+pub enum Push {
+    /// A published message, encoded for RESP2.
+    Message(Arc<[u8]>),
+    /// An invalidation of cached keys.
+    Invalidate(Names, Cause),
+    /// An encoded line for a client in MONITOR mode.
+    Monitor(Arc<[u8]>),
+}
+
+/// Pushes in order, each with the ascending IDs of its clients.
+pub type Pushes = Vec<(Vec<u64>, Push)>;
 
 /// The source of a snapshot transfer.
 #[derive(Debug)]
@@ -124,8 +145,9 @@ pub struct Mailbox {
 #[derive(Default)]
 struct Queue {
     messages: Vec<Message>,
-    /// Invalidations for clients whose commands are still in progress, by client.
-    kept: Vec<(u64, Names, Cause)>,
+    pushes: Pushes,
+    /// Older pushes for clients whose connections are away on other threads.
+    kept: Vec<(u64, Push)>,
     /// The loop waits for events, or is about to, and has not been woken.
     asleep: bool,
 }
@@ -142,10 +164,13 @@ impl Mailbox {
         Self { queue: Mutex::new(Queue::default()), wake }
     }
 
-    /// Enqueues a message.
-    pub fn send(&self, message: Message) {
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        queue.messages.push(message);
+    fn lock(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn add(&self, add: impl FnOnce(&mut Queue)) {
+        let mut queue = self.lock();
+        add(&mut queue);
         let asleep = std::mem::take(&mut queue.asleep);
         drop(queue);
         if asleep {
@@ -153,42 +178,55 @@ impl Mailbox {
         }
     }
 
-    /// Moves all pending messages to `into`, which must be empty.
-    pub fn take(&self, into: &mut Vec<Message>) {
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Enqueues a message.
+    pub fn send(&self, message: Message) {
+        self.add(|queue| queue.messages.push(message));
+    }
+
+    /// Enqueues a push for clients of this loop. Their IDs ascend.
+    pub(crate) fn push(&self, clients: Vec<u64>, push: Push) {
+        self.add(|queue| queue.pushes.push((clients, push)));
+    }
+
+    /// Moves all messages and pushes into the two lists, which must be empty. Pushes for the clients
+    /// in `away` stay.
+    pub fn take(&self, messages: &mut Vec<Message>, pushes: &mut Pushes, away: &[u64]) {
+        let queue = &mut *self.lock();
         queue.asleep = false;
-        std::mem::swap(&mut queue.messages, into);
+        std::mem::swap(&mut queue.messages, messages);
+        std::mem::swap(&mut queue.pushes, pushes);
+        for &client in away {
+            queue.kept.extend(take_out(pushes, client).map(|push| (client, push)));
+        }
     }
 
-    /// Holds an invalidation for a client whose command runs on another thread.
-    pub fn keep(&self, client: u64, names: Names, cause: Cause) {
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        queue.kept.push((client, names, cause));
+    /// Takes out the pushes for one client, in order.
+    pub fn take_pushes_of(&self, client: u64) -> Vec<Push> {
+        let queue = &mut *self.lock();
+        let kept = queue.kept.extract_if(.., |(other, _)| *other == client);
+        kept.map(|(_, push)| push).chain(take_out(&mut queue.pushes, client)).collect()
     }
 
-    /// Takes out the invalidations for one client.
-    pub fn take_invalidations(&self, of: u64) -> Vec<(Names, Cause)> {
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        let kept = queue.kept.extract_if(.., |(client, ..)| *client == of);
-        let mut taken: Vec<_> = kept.map(|(_, names, cause)| (names, cause)).collect();
-        queue.messages.retain_mut(|message| match message {
-            Message::Invalidate { clients, names, cause } if clients.contains(&of) => {
-                clients.retain(|client| *client != of);
-                taken.push((names.clone(), *cause));
-                !clients.is_empty()
-            }
-            _ => true,
-        });
-        taken
+    /// Drops everything, after the server has stopped.
+    pub(crate) fn clear(&self) {
+        *self.lock() = Queue::default();
     }
 
     /// Marks the event loop as asleep, so that senders wake it. Returns false if messages are
     /// pending.
     pub fn may_sleep(&self) -> bool {
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        queue.asleep = queue.messages.is_empty();
+        let mut queue = self.lock();
+        queue.asleep = queue.messages.is_empty() && queue.pushes.is_empty();
         queue.asleep
     }
+}
+
+/// Removes a client from the recipients of `pushes`, and yields those that were for it.
+fn take_out(pushes: &mut Pushes, client: u64) -> impl Iterator<Item = Push> {
+    pushes.iter_mut().filter_map(move |(clients, push)| {
+        clients.remove(clients.binary_search(&client).ok()?);
+        Some(push.clone())
+    })
 }
 
 #[cfg(all(test, not(feature = "shuttle")))]
@@ -214,7 +252,7 @@ mod tests {
         assert_eq!(wakes.load(Ordering::Relaxed), 0);
         assert!(!mailbox.may_sleep(), "there is a message");
         let mut taken = Vec::new();
-        mailbox.take(&mut taken);
+        mailbox.take(&mut taken, &mut Vec::new(), &[]);
         assert_eq!(taken.len(), 1);
         assert!(mailbox.may_sleep());
         mailbox.send(Message::Wake);

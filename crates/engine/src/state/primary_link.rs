@@ -2,10 +2,9 @@
 //! thread, the gate, INFO and ROLE read it.
 //!
 //! **Becoming a replica** takes two steps, because a write may have passed the gate already. First
-//! [`PrimaryLink::follow`] publishes the role. Each event loop sees it in its next iteration,
-//! refuses writes, and confirms that ([`PrimaryLink::loop_knows`]). Then the link thread switches
-//! the log to the primary's stream. Until then effects are logged as before, so the link's first
-//! offset includes every write.
+//! [`PrimaryLink::follow`] publishes the role, and the gate refuses writes. Then the link thread takes
+//! all locks, which waits for older commands, and switches the log to the primary's stream. Until
+//! then effects are logged as before, so the link's first offset includes every write.
 //!
 //! **Becoming a primary** takes one step (`replication::promote`), under the lock that the link's thread holds while
 //! it applies a batch: afterwards not a byte of the old primary is applied, and the client that asked may write
@@ -89,7 +88,7 @@ pub struct LinkView {
 }
 
 /// The configured primary and the state of the link.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct PrimaryLink {
     version: AtomicU64,
     follows: AtomicBool,
@@ -97,8 +96,6 @@ pub struct PrimaryLink {
     linked: AtomicBool,
     primary: Mutex<Option<Primary>>,
     changed: Condvar,
-    /// The role version that each event loop has applied.
-    seen: Vec<AtomicU64>,
     /// Held while a batch of the stream is applied.
     pub(crate) applying: Mutex<()>,
     /// Number of clients in DEBUG SLEEP, which stalls the link.
@@ -107,21 +104,6 @@ pub struct PrimaryLink {
 }
 
 impl PrimaryLink {
-    /// Creates the state of a primary with `loops` event loops.
-    pub fn new(loops: usize) -> Self {
-        Self {
-            version: AtomicU64::new(0),
-            follows: AtomicBool::new(false),
-            linked: AtomicBool::new(false),
-            primary: Mutex::default(),
-            changed: Condvar::new(),
-            seen: (0..loops).map(|_| AtomicU64::new(0)).collect(),
-            applying: Mutex::default(),
-            halts: AtomicUsize::new(0),
-            view: Mutex::default(),
-        }
-    }
-
     fn lock_primary(&self) -> MutexGuard<'_, Option<Primary>> {
         self.primary.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -202,18 +184,6 @@ impl PrimaryLink {
         self.changed.notify_all();
     }
 
-    /// Records that an event loop has applied this role version.
-    pub fn loop_knows(&self, event_loop: u16, version: u64) {
-        if let Some(seen) = self.seen.get(usize::from(event_loop)) {
-            seen.store(version, Ordering::Release);
-        }
-    }
-
-    /// Whether all event loops have applied this role version or a later one.
-    pub fn all_loops_know(&self, version: u64) -> bool {
-        self.seen.iter().all(|seen| seen.load(Ordering::Acquire) >= version)
-    }
-
     /// Takes the lock for applying a batch; `None` if `version` is outdated.
     pub fn begin_batch(&self, version: u64) -> Option<MutexGuard<'_, ()>> {
         let batch = self.applying.lock().unwrap_or_else(PoisonError::into_inner);
@@ -263,15 +233,11 @@ mod tests {
 
     #[test]
     fn what_is_done_for_an_older_primary_is_void() {
-        let primary_link = PrimaryLink::new(2);
+        let primary_link = PrimaryLink::default();
         assert!(!primary_link.is_on() && primary_link.primary().is_none());
         primary_link.follow(Primary { host: "a".into(), port: 1 });
         let version = primary_link.version();
         assert!(primary_link.is_on() && !primary_link.is_linked());
-        assert!(!primary_link.all_loops_know(version));
-        primary_link.loop_knows(0, version);
-        primary_link.loop_knows(1, version);
-        assert!(primary_link.all_loops_know(version));
         primary_link.show(version, |view| view.state = LinkState::Connected);
         assert!(primary_link.is_linked() && primary_link.begin_batch(version).is_some());
         primary_link.follow(Primary { host: "b".into(), port: 2 });

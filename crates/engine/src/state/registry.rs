@@ -49,8 +49,6 @@ pub struct Row {
     /// A data command that has no subcommands and is not protected. With the right arity it skips
     /// the gate's rules on form.
     pub is_plain: bool,
-    /// The share of its values that the command traverses.
-    pub(crate) extent: Extent,
 }
 
 impl std::fmt::Debug for Row {
@@ -167,10 +165,6 @@ impl Registry {
             one_key,
             is_renamed,
             is_plain,
-            extent: match run {
-                Run::Data => Extent::of(spec.name),
-                Run::Server => Extent::Part,
-            },
         });
     }
 
@@ -318,38 +312,6 @@ impl Registry {
 
 fn is_named(row: &Row, name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(row.spec.name.as_bytes())
-}
-
-/// The share of its values that a command traverses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Extent {
-    /// The command visits only a few elements.
-    Part,
-    /// The command traverses the whole value.
-    Whole,
-    /// The range of ranks from argument 2 to argument 3.
-    Ranks,
-    /// The elements between two bounds, unless there is a LIMIT or a COUNT.
-    Bounds,
-}
-
-impl Extent {
-    /// The extent of the command with this name.
-    pub(crate) fn of(name: &str) -> Self {
-        match name {
-            "smembers" | "sunion" | "sinter" | "sdiff" | "sunionstore" | "sinterstore"
-            | "sdiffstore" | "sintercard" | "hgetall" | "hkeys" | "hvals" | "zunion" | "zinter"
-            | "zdiff" | "zunionstore" | "zinterstore" | "zdiffstore" | "zintercard"
-            | "zrangestore" | "copy" | "dump" | "lpos" | "lrem" | "ltrim" | "linsert" | "lcs"
-            | "bitcount" | "bitpos" | "bitop" | "georadius" | "georadiusbymember" | "geosearch"
-            | "geosearchstore" | "zremrangebyrank" | "zremrangebyscore" | "zremrangebylex"
-            | "xtrim" | "sort" | "sort_ro" | "restore" | "restore-asking" => Self::Whole,
-            "lrange" | "zrange" | "zrevrange" => Self::Ranks,
-            "zrangebyscore" | "zrangebylex" | "zrevrangebyscore" | "zrevrangebylex" | "xrange"
-            | "xrevrange" => Self::Bounds,
-            _ => Self::Part,
-        }
-    }
 }
 
 #[cfg(test)]

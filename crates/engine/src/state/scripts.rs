@@ -186,6 +186,13 @@ impl ScriptEngine {
         ))
     }
 
+    /// Requests termination of all busy scripts and functions that have not written.
+    pub(crate) fn kill_harmless(&self) {
+        for slow in self.slow().iter().filter(|slow| !slow.wrote.load(Ordering::Acquire)) {
+            slow.killed.store(true, Ordering::Release);
+        }
+    }
+
     /// Whether a script may write, that is, does not declare `no-writes`.
     pub(crate) fn may_write(&self, row: &Row, script: &[u8]) -> bool {
         let runs = matches!(row.spec.name, "eval" | "evalsha" | "fcall");

@@ -34,6 +34,8 @@ pub(crate) struct Stage {
     pub(crate) order: Order,
     /// End of the wait for replicas, in Unix milliseconds.
     pub(crate) deadline_ms: i64,
+    /// The version of the barrier after which no write runs.
+    pub(crate) barrier: u64,
     /// The final save has begun, so the shutdown can no longer be aborted.
     pub(crate) is_final: bool,
     /// Clients blocked in SHUTDOWN.

@@ -1,7 +1,7 @@
 //! Shared state of client-side caching. The tracked keys themselves are stored in their shards.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize};
 
 use ochre_pubsub::Prefixes;
 
@@ -14,6 +14,8 @@ pub struct TrackingTables {
     pub clients: AtomicUsize,
     /// Number of tracked keys in all shards. May briefly lag behind a writer.
     pub keys: AtomicI64,
+    /// A client has ever redirected its invalidations to another.
+    pub(crate) has_redirects: AtomicBool,
     /// The position at which trimming resumes.
     pub(crate) cursor: AtomicUsize,
 }
@@ -29,6 +31,13 @@ pub enum Cause {
     Flush,
     /// Another client redirects its invalidations to this one.
     Redirect,
+}
+
+impl Cause {
+    /// Whether the invalidation concerns a client that tracks by prefix, or one that does not.
+    pub(crate) fn concerns(self, by_prefix: bool) -> bool {
+        self != if by_prefix { Self::Read } else { Self::Prefix }
+    }
 }
 
 /// The names of invalidated keys; `None` for all keys.

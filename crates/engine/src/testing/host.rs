@@ -3,6 +3,8 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use ochre_base::clock::Now;
 use ochre_cluster::NodeId;
@@ -17,7 +19,17 @@ use crate::state::shutdown::LastSave;
 use crate::state::slot_migration::Move;
 use crate::state::transfer::SyncRequest;
 
-pub(super) struct NoProcess;
+#[derive(Debug, Default)]
+pub(super) struct NoProcess {
+    /// Unix time in microseconds, which the test moves.
+    unix_us: AtomicU64,
+}
+
+impl NoProcess {
+    pub(super) fn advance(&self, time: Duration) {
+        self.unix_us.fetch_add(time.as_micros() as u64, Ordering::Relaxed);
+    }
+}
 
 #[track_caller]
 fn unsupported() -> ! {
@@ -34,7 +46,8 @@ impl Host for NoProcess {
     }
 
     fn now(&self) -> Now {
-        unsupported()
+        let unix_us = self.unix_us.load(Ordering::Relaxed);
+        Now { unix_ms: (unix_us / 1000) as i64, unix_us, mono_us: unix_us }
     }
 
     fn apply(&self, _: &Settings, _: &[Id]) -> Result<(), (Id, String)> {

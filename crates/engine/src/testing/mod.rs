@@ -18,16 +18,16 @@ use std::io::IoSlice;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ochre_base::clock::Now;
 use ochre_config::{Config, Settings, Surroundings};
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_resp::{Output, Parser};
 
 use self::host::NoProcess;
-use crate::actions::acl;
+use crate::actions::{acl, inbox};
 use crate::commands::table;
 use crate::context::Context;
 use crate::engine::Engine;
+use crate::host::Host;
 use crate::request::batch::process;
 use crate::request::delivery::{self, Unblocked};
 use crate::session::Session;
@@ -55,7 +55,7 @@ pub struct Bench {
     loops: BTreeMap<u16, Box<Worker>>,
     clients: BTreeMap<u64, Client>,
     ids: BTreeMap<String, u64>,
-    unix_time: Duration,
+    host: &'static NoProcess,
 }
 
 impl Bench {
@@ -63,17 +63,14 @@ impl Bench {
     pub fn new(loops: u16) -> Self {
         let config = Config::new(&Surroundings { cores: loops.into(), folder: ".".into() });
         let runtime = RuntimeConfig::of(Settings::of(&config));
-        let mailboxes = (0..loops).map(|_| Mailbox::new(Box::new(NoProcess))).collect();
-        let engine = Box::leak(Box::new(Engine::new(
-            mailboxes,
-            runtime,
-            config,
-            table::standard(),
-            &NoProcess,
-        )));
+        let mailboxes = (0..loops).map(|_| Mailbox::new(Box::new(NoProcess::default()))).collect();
+        let host: &NoProcess = Box::leak(Box::default());
+        host.advance(START);
+        let engine: &Engine =
+            Box::leak(Box::new(Engine::new(mailboxes, runtime, config, table::standard(), host)));
         let loops =
             (0..loops).map(|n| (n, Worker::new(engine, n, LazyFree::inline(), 1))).collect();
-        Self { engine, loops, clients: BTreeMap::new(), ids: BTreeMap::new(), unix_time: START }
+        Self { engine, loops, clients: BTreeMap::new(), ids: BTreeMap::new(), host }
     }
 
     /// Sends bytes from a client, which connects when its name is first used.
@@ -104,22 +101,17 @@ impl Bench {
 
     /// Moves the clock forward, and ends the waits and pauses that time out.
     pub fn advance(&mut self, time: Duration) {
-        self.unix_time += time;
-        let now_ms = self.now().unix_ms;
+        self.host.advance(time);
+        let now_ms = self.host.now().unix_ms;
         for id in self.clients.keys().copied().collect::<Vec<_>>() {
             self.with(id, |cx| {
-                let deadline = cx.session.blocked.as_ref().and_then(|blocked| blocked.deadline);
+                let deadline = cx.session.blocked().and_then(|blocked| blocked.deadline);
                 if deadline.is_some_and(|at| at <= now_ms) && cx.session.info.claim_wait() {
                     delivery::unblock(cx, Unblocked::TimedOut);
                 }
             });
         }
         self.settle();
-    }
-
-    fn now(&self) -> Now {
-        let unix_us = self.unix_time.as_micros() as u64;
-        Now { unix_ms: (unix_us / 1000) as i64, unix_us, mono_us: unix_us }
     }
 
     fn client(&mut self, name: &str) -> &mut Client {
@@ -159,9 +151,16 @@ impl Bench {
                 is_busy |= self.run_input(id);
             }
             for mailbox in &self.engine.mailboxes {
-                let mut messages = Vec::new();
-                mailbox.take(&mut messages);
-                is_busy |= !messages.is_empty();
+                let (mut messages, mut pushes) = Default::default();
+                mailbox.take(&mut messages, &mut pushes, &[]);
+                is_busy |= !messages.is_empty() || !pushes.is_empty();
+                for (clients, push) in pushes {
+                    for id in clients {
+                        self.with(id, |cx| {
+                            inbox::write(cx.engine, cx.session, &push, cx.out.buffer());
+                        });
+                    }
+                }
                 messages.into_iter().for_each(|message| self.deliver(message));
             }
         }
@@ -169,18 +168,17 @@ impl Bench {
 
     /// Runs a client's pending commands. Returns whether any ran.
     fn run_input(&mut self, id: u64) -> bool {
-        let (engine, now) = (self.engine, self.now());
+        let (engine, now) = (self.engine, self.host.now());
         let Client { session, parser, input, output, is_closed } =
             self.clients.get_mut(&id).unwrap();
         let worker = self.loops.get_mut(&session.info.event_loop).unwrap();
         worker.begin_iteration(engine, now);
-        delivery::unpause(engine, session);
+        delivery::resume(engine, session);
         if *is_closed || session.is_waiting() {
             return false;
         }
         let done = process(engine, worker, session, parser, input, output);
         input.drain(..done.consumed);
-        worker.attention.clear();
         if done.broken || session.close_after_reply {
             self.disconnect(id);
         }
@@ -189,35 +187,22 @@ impl Bench {
 
     fn deliver(&mut self, message: Message) {
         match message {
-            Message::Served { client, reply, time_ns } => {
+            Message::Served { client, reply, time_ns, written_to } => {
                 self.with(client, |cx| {
-                    delivery::unblock(cx, Unblocked::Served { reply: &reply, time_ns })
+                    delivery::unblock(cx, Unblocked::Served { reply: &reply, time_ns, written_to })
                 });
             }
             Message::Unblock { client, error } => {
                 self.with(client, |cx| delivery::unblock(cx, Unblocked::by_command(error)));
             }
             Message::Kill { client } => self.disconnect(client),
-            Message::Push { clients, bytes } => {
-                for id in clients {
-                    self.with(id, |cx| delivery::push(cx.session, &bytes, cx.out.buffer()));
-                }
-            }
-            Message::Invalidate { clients, names, cause } => {
-                for id in clients {
-                    self.with(id, |cx| {
-                        delivery::invalidate(cx.engine, cx.session, &names, cause, cx.out.buffer());
-                    });
-                }
-            }
-            Message::Wake => {}
+            Message::Resume { .. } | Message::Wake => {}
             other => panic!("the test bench does not handle {other:?}"),
         }
     }
 
     fn disconnect(&mut self, id: u64) {
         self.with(id, |cx| {
-            delivery::leave_shards(cx.engine, cx.session);
             delivery::disconnect(cx.engine, cx.session, cx.worker.now.unix_ms / 1000);
         });
         self.clients.get_mut(&id).unwrap().is_closed = true;

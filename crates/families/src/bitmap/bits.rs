@@ -10,7 +10,7 @@ use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int, is};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_types::bitmap;
 
 use super::{bit_offset, lend_bytes, text_bytes};
@@ -32,18 +32,24 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("getbit", 3, Flags::READONLY.union(Flags::FAST), Group::Bitmap, getbit)
         .keys(&[READS])
         .docs("2.2.0", "Gives a bit of a string.", "O(1)", "key offset"),
-    CommandSpec::new("bitcount", -2, Flags::READONLY, Group::Bitmap, bitcount).keys(&[READS]).docs(
-        "2.6.0",
-        "Counts the bits that are set in a string or a part of it.",
-        "O(N)",
-        "key [start [end [BYTE | BIT]]]",
-    ),
-    CommandSpec::new("bitpos", -3, Flags::READONLY, Group::Bitmap, bitpos).keys(&[READS]).docs(
-        "2.8.7",
-        "Finds the first bit that is set, or clear, in a string or a part of it.",
-        "O(N)",
-        "key bit [start [end [BYTE | BIT]]]",
-    ),
+    CommandSpec::new("bitcount", -2, Flags::READONLY, Group::Bitmap, bitcount)
+        .keys(&[READS])
+        .extent(Extent::Whole)
+        .docs(
+            "2.6.0",
+            "Counts the bits that are set in a string or a part of it.",
+            "O(N)",
+            "key [start [end [BYTE | BIT]]]",
+        ),
+    CommandSpec::new("bitpos", -3, Flags::READONLY, Group::Bitmap, bitpos)
+        .keys(&[READS])
+        .extent(Extent::Whole)
+        .docs(
+            "2.8.7",
+            "Finds the first bit that is set, or clear, in a string or a part of it.",
+            "O(N)",
+            "key bit [start [end [BYTE | BIT]]]",
+        ),
 ];
 
 // HOT PATH: one lookup and one byte changed in place.

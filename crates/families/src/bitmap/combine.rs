@@ -7,7 +7,7 @@ use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::args::is;
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Data, Key};
 use ochre_keyspace::db::Text;
 use ochre_types::bitmap::{self, Operation};
@@ -22,6 +22,7 @@ pub const COMMANDS: &[CommandSpec] =
             KeySpec::one(2, KeyFlags::OW.union(KeyFlags::UPDATE)),
             KeySpec::range(3, -1, 1, KeyFlags::RO.union(KeyFlags::ACCESS)),
         ])
+        .extent(Extent::Whole)
         .docs(
             "2.6.0",
             "Combines strings bit by bit and stores the result.",

@@ -8,7 +8,7 @@ use ochre_command::Ctx;
 use ochre_command::args::{Cursor, is};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_types::bitmap::field::{Field, Overflow};
 use smallvec::SmallVec;
 
@@ -26,6 +26,7 @@ pub const COMMANDS: &[CommandSpec] = &[
                 .union(KeyFlags::UPDATE)
                 .union(KeyFlags::VARIABLE_FLAGS),
         )])
+        .extent(Extent::Arguments)
         .docs(
             "3.2.0",
             "Reads, sets and increments integers of any width within a string.",
@@ -43,6 +44,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         bitfield_ro,
     )
     .keys(&[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))])
+    .extent(Extent::Arguments)
     .docs(
         "6.0.0",
         "Reads integers of any width within a string.",

@@ -7,7 +7,7 @@ use ochre_command::Ctx;
 use ochre_command::args::Cursor;
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, Result, WRONG_TYPE};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_types::geohash;
 use ochre_types::limits::Limits;
 use ochre_types::value::Value;
@@ -22,6 +22,7 @@ const READS: KeySpec = KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS));
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("geoadd", -5, Flags::WRITE.union(Flags::DENYOOM), Group::Geo, geoadd)
         .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE))])
+        .extent(Extent::Arguments)
         .docs(
             "3.2.0",
             "Adds members with their places to a geospatial index, or moves them.",
@@ -34,18 +35,24 @@ pub const COMMANDS: &[CommandSpec] = &[
         "O(1)",
         "key member1 member2 [M | KM | FT | MI]",
     ),
-    CommandSpec::new("geohash", -2, Flags::READONLY, Group::Geo, geohash).keys(&[READS]).docs(
-        "3.2.0",
-        "Gives the places of members as geohash texts.",
-        "O(1) for each member.",
-        "key [member [member ...]]",
-    ),
-    CommandSpec::new("geopos", -2, Flags::READONLY, Group::Geo, geopos).keys(&[READS]).docs(
-        "3.2.0",
-        "Gives the longitudes and latitudes of members.",
-        "O(1) for each member.",
-        "key [member [member ...]]",
-    ),
+    CommandSpec::new("geohash", -2, Flags::READONLY, Group::Geo, geohash)
+        .keys(&[READS])
+        .extent(Extent::Arguments)
+        .docs(
+            "3.2.0",
+            "Gives the places of members as geohash texts.",
+            "O(1) for each member.",
+            "key [member [member ...]]",
+        ),
+    CommandSpec::new("geopos", -2, Flags::READONLY, Group::Geo, geopos)
+        .keys(&[READS])
+        .extent(Extent::Arguments)
+        .docs(
+            "3.2.0",
+            "Gives the longitudes and latitudes of members.",
+            "O(1) for each member.",
+            "key [member [member ...]]",
+        ),
 ];
 
 /// The options of GEOADD.

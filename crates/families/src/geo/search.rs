@@ -19,7 +19,7 @@ use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int, is};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{Begin, CommandSpec, Find, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{Begin, CommandSpec, Extent, Find, Flags, Group, KeyFlags, KeySpec};
 use ochre_keyspace::db::NewValue;
 use ochre_types::geohash::area::{Area, Shape};
 use ochre_types::geohash::{Position, bits_of, decode};
@@ -46,6 +46,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("georadius", -6, WRITE.union(Flags::MOVABLEKEYS), Group::Geo, georadius)
         .keys(&[KeySpec::one(1, READS), behind("STORE", 6), behind("STOREDIST", 6)])
         .deprecated("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument")
+        .extent(Extent::Whole)
         .docs(
             "3.2.0",
             "Gives the members within a distance from a place, or stores them.",
@@ -65,6 +66,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         "6.2.0",
         "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments",
     )
+    .extent(Extent::Whole)
     .docs(
         "3.2.0",
         "Gives the members within a distance from a member, or stores them.",
@@ -75,6 +77,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("georadius_ro", -6, READ, Group::Geo, georadius_ro)
         .keys(&[KeySpec::one(1, READS)])
         .deprecated("6.2.0", "`GEOSEARCH` with the `BYRADIUS` argument")
+        .extent(Extent::Whole)
         .docs(
             "3.2.10",
             "Gives the members within a distance from a place.",
@@ -85,6 +88,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("georadiusbymember_ro", -5, READ, Group::Geo, georadiusbymember_ro)
         .keys(&[KeySpec::one(1, READS)])
         .deprecated("6.2.0", "`GEOSEARCH` with the `BYRADIUS` and `FROMMEMBER` arguments")
+        .extent(Extent::Whole)
         .docs(
             "3.2.10",
             "Gives the members within a distance from a member.",
@@ -94,6 +98,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("geosearch", -7, READ, Group::Geo, geosearch)
         .keys(&[KeySpec::one(1, READS)])
+        .extent(Extent::Whole)
         .docs(
             "6.2.0",
             "Gives the members within a circle, a box or a polygon.",
@@ -105,6 +110,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("geosearchstore", -8, WRITE, Group::Geo, geosearchstore)
         .keys(&[KeySpec::one(1, STORES), KeySpec::one(2, READS)])
+        .extent(Extent::Whole)
         .docs(
             "6.2.0",
             "Stores the members within a circle, a box or a polygon.",

@@ -18,7 +18,7 @@ use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::args;
 use ochre_command::data::{Class, Data};
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Group, Handler, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Group, Handler, KeySpec};
 use ochre_command::{Ctx, Key};
 use ochre_types::hash::{EXPIRE_AT_MS_MAX, Field};
 use smallvec::SmallVec;
@@ -35,11 +35,13 @@ const UPDATED: &[KeySpec] = &[KeySpec::one(1, UPDATES)];
 const READ: &[KeySpec] = &[KeySpec::one(1, READS)];
 
 const fn setter(name: &'static str, handler: Handler) -> CommandSpec {
-    CommandSpec::new(name, -6, WRITE_FAST, Group::Hash, handler).keys(UPDATED)
+    CommandSpec::new(name, -6, WRITE_FAST, Group::Hash, handler)
+        .keys(UPDATED)
+        .extent(Extent::Arguments)
 }
 
 const fn asker(name: &'static str, handler: Handler) -> CommandSpec {
-    CommandSpec::new(name, -5, READ_FAST, Group::Hash, handler).keys(READ)
+    CommandSpec::new(name, -5, READ_FAST, Group::Hash, handler).keys(READ).extent(Extent::Arguments)
 }
 
 /// Specs of the commands in this file.
@@ -287,11 +289,11 @@ fn set_expiries(ctx: &mut Ctx<'_>, form: TimeForm) -> Result {
     if is_past {
         ctx.data.work.counts.expired_fields += touched.len() as u64;
         collection::changed(&mut ctx.data, key, left, Class::Hash, "hexpired");
-        tell_fields(&ctx.data, key, "hexpired", &touched);
+        tell_fields(&mut ctx.data, key, "hexpired", &touched);
         log_removal(&mut ctx.data, key, &touched);
     } else {
         ctx.data.changed(key, Class::Hash, "hexpire");
-        tell_fields(&ctx.data, key, "hexpire", &touched);
+        tell_fields(&mut ctx.data, key, "hexpire", &touched);
         log_expiry(&mut ctx.data, key, at, &touched);
     }
     Ok(())
@@ -386,7 +388,7 @@ fn hpersist(ctx: &mut Ctx<'_>) -> Result {
         write_all(ctx, fields.len(), -2);
     } else if !touched.is_empty() {
         ctx.data.changed(key, Class::Hash, "hpersist");
-        tell_fields(&ctx.data, key, "hpersist", &touched);
+        tell_fields(&mut ctx.data, key, "hpersist", &touched);
         log_persist(&mut ctx.data, key, &touched);
     }
     Ok(())

@@ -8,7 +8,7 @@ use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::args::Cursor;
 use ochre_command::data::{Class, Left};
 use ochre_command::outcome::{self, Result};
-use ochre_command::spec::{CommandSpec, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Key};
 use ochre_types::hash::HashRef;
 use smallvec::SmallVec;
@@ -27,6 +27,7 @@ use crate::collection::{self, write_entry};
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("hgetex", -5, WRITE_FAST, Group::Hash, hgetex)
         .keys(&[KeySpec::one(1, UPDATES_READS)])
+        .extent(Extent::Arguments)
         .docs(
             "8.0.0",
             "Returns the values of fields of a hash and sets or removes the fields' expiries.",
@@ -36,6 +37,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("hsetex", -6, GROW_FAST, Group::Hash, hsetex)
         .keys(&[KeySpec::one(1, INSERTS)])
+        .extent(Extent::Arguments)
         .docs(
             "8.0.0",
             "Gives fields of a hash their values and sets or removes the fields' expiries.",
@@ -46,6 +48,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("hgetdel", -5, WRITE_FAST, Group::Hash, hgetdel)
         .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE))])
+        .extent(Extent::Arguments)
         .docs(
             "8.0.0",
             "Removes fields from a hash and returns their values.",
@@ -210,17 +213,17 @@ fn hgetex(ctx: &mut Ctx<'_>) -> Result {
         Some(_) if is_past => {
             ctx.data.work.counts.expired_fields += touched.len() as u64;
             collection::changed(&mut ctx.data, key, left, Class::Hash, "hexpired");
-            tell_fields(&ctx.data, key, "hexpired", &touched);
+            tell_fields(&mut ctx.data, key, "hexpired", &touched);
             log_removal(&mut ctx.data, key, &touched);
         }
         Some(at) => {
             ctx.data.changed(key, Class::Hash, "hexpire");
-            tell_fields(&ctx.data, key, "hexpire", &touched);
+            tell_fields(&mut ctx.data, key, "hexpire", &touched);
             log_expiry(&mut ctx.data, key, at, &touched);
         }
         None => {
             ctx.data.changed(key, Class::Hash, "hpersist");
-            tell_fields(&ctx.data, key, "hpersist", &touched);
+            tell_fields(&mut ctx.data, key, "hpersist", &touched);
             log_persist(&mut ctx.data, key, &touched);
         }
     }
@@ -287,9 +290,9 @@ fn set_in_the_past(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
     })?;
     ctx.data.work.counts.expired_fields += (pairs.len() / 2) as u64;
     ctx.data.tell(key, Class::Hash, "hset");
-    tell_fields(&ctx.data, key, "hset", &names(pairs));
+    tell_fields(&mut ctx.data, key, "hset", &names(pairs));
     ctx.data.tell(key, Class::Hash, "hexpire");
-    tell_fields(&ctx.data, key, "hexpire", &names(pairs));
+    tell_fields(&mut ctx.data, key, "hexpire", &names(pairs));
     match edited {
         Some(((), left)) if !gone.is_empty() => {
             collection::changed(&mut ctx.data, key, left, Class::Hash, "hexpired");
@@ -297,7 +300,7 @@ fn set_in_the_past(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
         }
         _ => ctx.data.tell(key, Class::Hash, "hexpired"),
     }
-    tell_fields(&ctx.data, key, "hexpired", &names(pairs));
+    tell_fields(&mut ctx.data, key, "hexpired", &names(pairs));
     Ok(())
 }
 
@@ -313,9 +316,9 @@ fn set_until(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]], at: Millis) -> Re
         Ok(())
     })?;
     ctx.data.changed(key, Class::Hash, "hset");
-    tell_fields(&ctx.data, key, "hset", &names(pairs));
+    tell_fields(&mut ctx.data, key, "hset", &names(pairs));
     ctx.data.tell(key, Class::Hash, "hexpire");
-    tell_fields(&ctx.data, key, "hexpire", &names(pairs));
+    tell_fields(&mut ctx.data, key, "hexpire", &names(pairs));
     log_values(&mut ctx.data, key, pairs);
     log_expiry(&mut ctx.data, key, at, &names(pairs));
     Ok(())
@@ -332,7 +335,7 @@ fn set_for_good(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
         Ok(())
     })?;
     ctx.data.changed(key, Class::Hash, "hset");
-    tell_fields(&ctx.data, key, "hset", &names(pairs));
+    tell_fields(&mut ctx.data, key, "hset", &names(pairs));
     log_values(&mut ctx.data, key, pairs);
     Ok(())
 }
@@ -355,7 +358,7 @@ fn set_keeping(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
         Ok(())
     })?;
     ctx.data.changed(key, Class::Hash, "hset");
-    tell_fields(&ctx.data, key, "hset", &names(pairs));
+    tell_fields(&mut ctx.data, key, "hset", &names(pairs));
     if !any_expires {
         log_values(&mut ctx.data, key, pairs);
         return Ok(());

@@ -77,7 +77,7 @@ fn hincrby(ctx: &mut Ctx<'_>) -> Result {
     })?;
     if let Some(((sum, before), _)) = edited {
         ctx.data.changed(key, Class::Hash, "hincrby");
-        tell_fields(&ctx.data, key, "hincrby", &[field]);
+        tell_fields(&mut ctx.data, key, "hincrby", &[field]);
         if before == Before::Expired {
             let text = format_i64(sum, &mut digits);
             log_values(&mut ctx.data, key, &[field, text]);
@@ -114,7 +114,7 @@ fn hincrbyfloat(ctx: &mut Ctx<'_>) -> Result {
     })?;
     if let Some((before, _)) = edited {
         ctx.data.changed(key, Class::Hash, "hincrbyfloat");
-        tell_fields(&ctx.data, key, "hincrbyfloat", &[field]);
+        tell_fields(&mut ctx.data, key, "hincrbyfloat", &[field]);
         if before == Before::Expiring {
             let effect = [b"HSETEX", key.name, b"KEEPTTL", b"FIELDS", b"1", field, &text];
             ctx.data.effect(effect.iter());

@@ -123,7 +123,7 @@ pub fn drop_expired_fields(data: &mut Data<'_>, key: Key<'_>, most: usize) -> us
 
 /// Emits a subkey event that lists the affected fields.
 #[inline]
-fn tell_fields(data: &Data<'_>, key: Key<'_>, event: &'static str, fields: &[&[u8]]) {
+fn tell_fields(data: &mut Data<'_>, key: Key<'_>, event: &'static str, fields: &[&[u8]]) {
     data.tell_parts(key, Class::Hash, event, fields.iter().copied());
 }
 

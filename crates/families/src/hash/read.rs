@@ -3,7 +3,7 @@
 use ochre_base::rng::Rng;
 use ochre_command::args;
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Reply};
 use ochre_types::hash::{Field, HashRef};
 use smallvec::SmallVec;
@@ -23,6 +23,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("hmget", -3, READ_FAST, Group::Hash, hmget)
         .element(2)
         .keys(&[KeySpec::one(1, READS)])
+        .extent(Extent::Arguments)
         .docs(
             "2.0.0",
             "Returns the values of fields of a hash.",
@@ -47,14 +48,17 @@ pub const COMMANDS: &[CommandSpec] = &[
         .docs("2.0.0", "Counts the fields of a hash.", "O(1)", "key"),
     CommandSpec::new("hkeys", 2, Flags::READONLY, Group::Hash, hkeys)
         .keys(&[KeySpec::one(1, READS)])
+        .extent(Extent::Whole)
         .docs("2.0.0", "Returns the names of all fields of a hash.", "O(N) for N fields", "key")
         .tips(ANY_ORDER),
     CommandSpec::new("hvals", 2, Flags::READONLY, Group::Hash, hvals)
         .keys(&[KeySpec::one(1, READS)])
+        .extent(Extent::Whole)
         .docs("2.0.0", "Returns the values of all fields of a hash.", "O(N) for N fields", "key")
         .tips(ANY_ORDER),
     CommandSpec::new("hgetall", 2, Flags::READONLY, Group::Hash, hgetall)
         .keys(&[KeySpec::one(1, READS)])
+        .extent(Extent::Whole)
         .docs(
             "2.0.0",
             "Returns all fields of a hash with their values.",
@@ -64,6 +68,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .tips(ANY_ORDER),
     CommandSpec::new("hrandfield", -2, Flags::READONLY, Group::Hash, hrandfield)
         .keys(&[KeySpec::one(1, READS)])
+        .extent(Extent::Count(2))
         .docs(
             "6.2.0",
             "Returns random fields of a hash.",
@@ -73,6 +78,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .tips(ANY_OUTPUT),
     CommandSpec::new("hscan", -3, Flags::READONLY, Group::Hash, hscan)
         .keys(&[KeySpec::one(1, READS)])
+        .extent(Extent::CountOption)
         .docs(
             "2.8.0",
             "Walks over the fields of a hash, some with each call.",

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use ochre_base::clock::Now;
 use ochre_command::Key;
-use ochre_command::data::{Data, Env, PendingEffects};
+use ochre_command::data::{Data, Env};
+use ochre_command::pending::PendingEffects;
 use ochre_keyspace::evict::AccessClock;
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::lock::Shards;
@@ -598,7 +599,7 @@ fn expired_fields_are_dropped_in_portions() {
             save_format: None,
             hidden: None,
             interest: ochre_keyspace::notify::Interest::default(),
-            listener: &ochre_keyspace::notify::Silent,
+            server: &(),
         };
         let mut data = Data { locked: &mut locked, db: 0, env: &env, work: &mut work, keys: &[] };
         let key = Key::new(b"h");

@@ -3,7 +3,7 @@
 use ochre_command::Ctx;
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, Result};
-use ochre_command::spec::{CommandSpec, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Group, KeyFlags, KeySpec};
 
 use super::{
     GROW_FAST, INSERTS, Names, UPDATES, WRITE_FAST, hash_mut, log_values, new_hash, note_expired,
@@ -16,6 +16,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("hset", -4, GROW_FAST, Group::Hash, hset)
         .element(2)
         .keys(&[KeySpec::one(1, UPDATES)])
+        .extent(Extent::Arguments)
         .docs(
             "2.0.0",
             "Gives fields of a hash their values; the hash is made when it is absent.",
@@ -24,6 +25,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("hmset", -4, GROW_FAST, Group::Hash, hmset)
         .keys(&[KeySpec::one(1, UPDATES)])
+        .extent(Extent::Arguments)
         .docs(
             "2.0.0",
             "Gives fields of a hash their values.",
@@ -43,6 +45,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("hdel", -3, WRITE_FAST, Group::Hash, hdel)
         .element(2)
         .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::DELETE))])
+        .extent(Extent::Arguments)
         .docs(
             "2.0.0",
             "Removes fields from a hash, and the hash with the last one.",
@@ -104,7 +107,7 @@ fn hsetnx(ctx: &mut Ctx<'_>) -> Result {
     let set = matches!(edited, Some((true, _)));
     if set {
         ctx.data.changed(key, Class::Hash, "hset");
-        tell_fields(&ctx.data, key, "hset", &[field]);
+        tell_fields(&mut ctx.data, key, "hset", &[field]);
         if had_expired {
             log_values(&mut ctx.data, key, &[field, text]);
         }
@@ -132,7 +135,7 @@ fn hdel(ctx: &mut Ctx<'_>) -> Result {
         if !deleted.is_empty() {
             ctx.data.work.counts.expired_fields += expired.len() as u64;
             collection::changed(&mut ctx.data, key, left, Class::Hash, "hdel");
-            tell_fields(&ctx.data, key, "hdel", &deleted);
+            tell_fields(&mut ctx.data, key, "hdel", &deleted);
         } else if !expired.is_empty() {
             ctx.data.effect(ctx.args.iter());
             note_expired(&mut ctx.data, key, left, &expired);

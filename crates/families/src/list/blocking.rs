@@ -9,7 +9,7 @@
 use ochre_command::args;
 use ochre_command::ctx::{Block, OnTimeout};
 use ochre_command::outcome::Result;
-use ochre_command::spec::{CommandSpec, Flags, Group, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeySpec};
 use ochre_command::{Ctx, Data, Key};
 use ochre_types::list::End;
 use ochre_types::value::Type;
@@ -24,6 +24,7 @@ const WAITS: Flags = Flags::WRITE.union(Flags::BLOCKING);
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("blpop", -3, WAITS, Group::List, blpop)
         .keys(&[KeySpec::range(1, -2, 1, TAKES)])
+        .extent(Extent::Arguments)
         .docs(
             "2.0.0",
             "Removes the first element of the first list that has one, waiting for it if need be.",
@@ -32,6 +33,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("brpop", -3, WAITS, Group::List, brpop)
         .keys(&[KeySpec::range(1, -2, 1, TAKES)])
+        .extent(Extent::Arguments)
         .docs(
             "2.0.0",
             "Removes the last element of the first list that has one, waiting for it if need be.",
@@ -40,6 +42,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("blmpop", -5, WAITS.union(Flags::MOVABLEKEYS), Group::List, blmpop)
         .keys(&[KeySpec::counted(2, TAKES)])
+        .extent(Extent::CountOption)
         .docs(
             "7.0.0",
             "Removes elements from the first of several lists that has any, waiting if need be.",
@@ -56,6 +59,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("blmovem", -6, GROW.union(Flags::BLOCKING), Group::List, blmovem)
         .keys(&[KeySpec::one(1, TAKES), KeySpec::one(2, INSERTS)])
+        .extent(Extent::Whole)
         .docs(
             "8.10.0",
             "Moves several elements from one list to another and returns them, waiting for them if \

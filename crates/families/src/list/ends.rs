@@ -4,7 +4,7 @@ use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::args::{self, Cursor};
 use ochre_command::data::{Class, Data};
 use ochre_command::outcome::{self, Result};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeySpec};
 use ochre_command::{Ctx, Key, Reply};
 use ochre_types::list::End;
 use ochre_types::value::Value;
@@ -19,6 +19,7 @@ use crate::collection::{self, write_entry};
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("lpush", -3, GROW_FAST, Group::List, lpush)
         .keys(&[KeySpec::one(1, INSERTS)])
+        .extent(Extent::Arguments)
         .docs(
             "1.0.0",
             "Puts elements at the head of a list, which is made when it is absent.",
@@ -27,6 +28,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("rpush", -3, GROW_FAST, Group::List, rpush)
         .keys(&[KeySpec::one(1, INSERTS)])
+        .extent(Extent::Arguments)
         .docs(
             "1.0.0",
             "Puts elements at the tail of a list, which is made when it is absent.",
@@ -35,6 +37,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("lpushx", -3, GROW_FAST, Group::List, lpushx)
         .keys(&[KeySpec::one(1, INSERTS)])
+        .extent(Extent::Arguments)
         .docs(
             "2.2.0",
             "Puts elements at the head of a list that exists.",
@@ -43,6 +46,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("rpushx", -3, GROW_FAST, Group::List, rpushx)
         .keys(&[KeySpec::one(1, INSERTS)])
+        .extent(Extent::Arguments)
         .docs(
             "2.2.0",
             "Puts elements at the tail of a list that exists.",
@@ -51,6 +55,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("lpop", -2, WRITE_FAST, Group::List, lpop)
         .keys(&[KeySpec::one(1, TAKES)])
+        .extent(Extent::Count(2))
         .docs(
             "1.0.0",
             "Removes the first elements of a list and returns them.",
@@ -59,6 +64,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("rpop", -2, WRITE_FAST, Group::List, rpop)
         .keys(&[KeySpec::one(1, TAKES)])
+        .extent(Extent::Count(2))
         .docs(
             "1.0.0",
             "Removes the last elements of a list and returns them.",
@@ -67,6 +73,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("lmpop", -4, Flags::WRITE.union(Flags::MOVABLEKEYS), Group::List, lmpop)
         .keys(&[KeySpec::counted(1, TAKES)])
+        .extent(Extent::CountOption)
         .docs(
             "7.0.0",
             "Removes elements from the first of several lists that is not empty, and returns them.",

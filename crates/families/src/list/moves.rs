@@ -15,7 +15,7 @@
 use ochre_command::args::{Cursor, int_or};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, Result};
-use ochre_command::spec::{CommandSpec, Group, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Group, KeySpec};
 use ochre_command::{Ctx, Key};
 use ochre_types::list::End;
 use smallvec::SmallVec;
@@ -46,6 +46,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .deprecated("6.2.0", "`LMOVE` with the `RIGHT` and `LEFT` arguments"),
     CommandSpec::new("lmovem", -5, GROW, Group::List, lmovem)
         .keys(&[KeySpec::one(1, TAKES), KeySpec::one(2, INSERTS)])
+        .extent(Extent::Whole)
         .docs(
             "8.10.0",
             "Moves several elements from an end of one list to an end of another and returns them.",

@@ -5,7 +5,7 @@ use ochre_command::Ctx;
 use ochre_command::args::{self, Cursor};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_types::list::{End, Side};
 
 use super::{DELETES, GROW, INSERTS, READ_FAST, READS, UPDATES, list_mut, list_view};
@@ -18,6 +18,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .docs("1.0.0", "Counts the elements of a list.", "O(1)", "key"),
     CommandSpec::new("lindex", 3, Flags::READONLY, Group::List, lindex)
         .keys(&[KeySpec::one(1, READS)])
+        .extent(Extent::Arguments)
         .docs(
             "1.0.0",
             "Returns the element at a position of a list.",
@@ -26,6 +27,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("lrange", 4, Flags::READONLY, Group::List, lrange)
         .keys(&[KeySpec::one(1, READS)])
+        .extent(Extent::Ranks)
         .docs(
             "1.0.0",
             "Returns neighbouring elements of a list.",
@@ -34,20 +36,25 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("lpos", -3, Flags::READONLY, Group::List, lpos)
         .keys(&[KeySpec::one(1, READS)])
+        .extent(Extent::Whole)
         .docs(
             "6.0.6",
             "Returns the positions of elements that equal a value.",
             "O(N) for N elements that are looked at, which MAXLEN bounds",
             "key element [RANK rank] [COUNT num-matches] [MAXLEN len]",
         ),
-    CommandSpec::new("lset", 4, GROW, Group::List, lset).keys(&[KeySpec::one(1, UPDATES)]).docs(
-        "1.0.0",
-        "Replaces the element at a position of a list.",
-        "O(N) for N elements between the position and the nearer end",
-        "key index element",
-    ),
+    CommandSpec::new("lset", 4, GROW, Group::List, lset)
+        .keys(&[KeySpec::one(1, UPDATES)])
+        .extent(Extent::Arguments)
+        .docs(
+            "1.0.0",
+            "Replaces the element at a position of a list.",
+            "O(N) for N elements between the position and the nearer end",
+            "key index element",
+        ),
     CommandSpec::new("linsert", 5, GROW, Group::List, linsert)
         .keys(&[KeySpec::one(1, INSERTS)])
+        .extent(Extent::Whole)
         .docs(
             "2.2.0",
             "Puts an element before or after the first one that equals a value.",
@@ -56,6 +63,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("lrem", 4, Flags::WRITE, Group::List, lrem)
         .keys(&[KeySpec::one(1, DELETES)])
+        .extent(Extent::Whole)
         .docs(
             "1.0.0",
             "Removes elements that equal a value.",
@@ -64,6 +72,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("ltrim", 4, Flags::WRITE, Group::List, ltrim)
         .keys(&[KeySpec::one(1, DELETES)])
+        .extent(Extent::Whole)
         .docs(
             "1.0.0",
             "Removes all elements of a list but some neighbouring ones.",

@@ -18,7 +18,7 @@ use std::ops::ControlFlow;
 use ochre_command::args::{self, Cursor};
 use ochre_command::data::{Class, Data};
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Key, Reply};
 use ochre_keyspace::db::NewValue;
 use ochre_types::hyperloglog;
@@ -43,6 +43,7 @@ const ANY_ORDER: &[&str] = &["nondeterministic_output_order"];
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("sinter", -2, Flags::READONLY, Group::Set, sinter)
         .keys(READ_KEYS)
+        .extent(Extent::Whole)
         .docs(
             "1.0.0",
             "Returns the members that all of several sets have.",
@@ -52,6 +53,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .tips(ANY_ORDER),
     CommandSpec::new("sunion", -2, Flags::READONLY, Group::Set, sunion)
         .keys(READ_KEYS)
+        .extent(Extent::Whole)
         .docs(
             "1.0.0",
             "Returns the members that any of several sets has.",
@@ -61,6 +63,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .tips(ANY_ORDER),
     CommandSpec::new("sdiff", -2, Flags::READONLY, Group::Set, sdiff)
         .keys(READ_KEYS)
+        .extent(Extent::Whole)
         .docs(
             "1.0.0",
             "Returns the members of the first set that no other set has.",
@@ -68,26 +71,36 @@ pub const COMMANDS: &[CommandSpec] = &[
             "key [key ...]",
         )
         .tips(ANY_ORDER),
-    CommandSpec::new("sinterstore", -3, STORES, Group::Set, sinterstore).keys(STORE_KEYS).docs(
-        "1.0.0",
-        "Stores the members that all of several sets have.",
-        "O(N*M) at worst for N members of the smallest of M sets",
-        "destination key [key ...]",
-    ),
-    CommandSpec::new("sunionstore", -3, STORES, Group::Set, sunionstore).keys(STORE_KEYS).docs(
-        "1.0.0",
-        "Stores the members that any of several sets has.",
-        "O(N) for N members of all sets",
-        "destination key [key ...]",
-    ),
-    CommandSpec::new("sdiffstore", -3, STORES, Group::Set, sdiffstore).keys(STORE_KEYS).docs(
-        "1.0.0",
-        "Stores the members of the first set that no other set has.",
-        "O(N) for N members of all sets",
-        "destination key [key ...]",
-    ),
+    CommandSpec::new("sinterstore", -3, STORES, Group::Set, sinterstore)
+        .keys(STORE_KEYS)
+        .extent(Extent::Whole)
+        .docs(
+            "1.0.0",
+            "Stores the members that all of several sets have.",
+            "O(N*M) at worst for N members of the smallest of M sets",
+            "destination key [key ...]",
+        ),
+    CommandSpec::new("sunionstore", -3, STORES, Group::Set, sunionstore)
+        .keys(STORE_KEYS)
+        .extent(Extent::Whole)
+        .docs(
+            "1.0.0",
+            "Stores the members that any of several sets has.",
+            "O(N) for N members of all sets",
+            "destination key [key ...]",
+        ),
+    CommandSpec::new("sdiffstore", -3, STORES, Group::Set, sdiffstore)
+        .keys(STORE_KEYS)
+        .extent(Extent::Whole)
+        .docs(
+            "1.0.0",
+            "Stores the members of the first set that no other set has.",
+            "O(N) for N members of all sets",
+            "destination key [key ...]",
+        ),
     CommandSpec::new("sintercard", -3, COUNTS, Group::Set, sintercard)
         .keys(&[KeySpec::counted(1, READS)])
+        .extent(Extent::Whole)
         .docs(
             "7.0.0",
             "Counts the members that all of several sets have.",
@@ -96,6 +109,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("sunioncard", -3, COUNTS, Group::Set, sunioncard)
         .keys(&[KeySpec::counted(1, READS)])
+        .extent(Extent::Whole)
         .docs(
             "8.10.0",
             "Counts the members that any of several sets has.",
@@ -104,6 +118,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("sdiffcard", -3, COUNTS, Group::Set, sdiffcard)
         .keys(&[KeySpec::counted(1, READS)])
+        .extent(Extent::Whole)
         .docs(
             "8.10.0",
             "Counts the members of the first set that no other set has.",

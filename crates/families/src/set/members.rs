@@ -3,7 +3,7 @@
 use ochre_command::Ctx;
 use ochre_command::data::Class;
 use ochre_command::outcome::Result;
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_types::limits::Limits;
 use ochre_types::packed::Entry;
 use ochre_types::set::{Set, SetRef};
@@ -17,6 +17,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("sadd", -3, WRITE_FAST.union(Flags::DENYOOM), Group::Set, sadd)
         .element(2)
         .keys(&[KeySpec::one(1, INSERTS)])
+        .extent(Extent::Arguments)
         .docs(
             "1.0.0",
             "Adds members to a set, which is made when it is absent.",
@@ -26,6 +27,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("srem", -3, WRITE_FAST, Group::Set, srem)
         .element(2)
         .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::DELETE))])
+        .extent(Extent::Arguments)
         .docs(
             "1.0.0",
             "Removes members from a set.",
@@ -49,6 +51,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .docs("1.0.0", "Says whether a value is a member of a set.", "O(1)", "key member"),
     CommandSpec::new("smismember", -3, READ_FAST, Group::Set, smismember)
         .keys(&[KeySpec::one(1, READS)])
+        .extent(Extent::Arguments)
         .docs(
             "6.2.0",
             "Says of each of several values whether it is a member of a set.",
@@ -57,10 +60,12 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("smembers", 2, Flags::READONLY, Group::Set, smembers)
         .keys(&[KeySpec::one(1, READS)])
+        .extent(Extent::Whole)
         .docs("1.0.0", "Returns all members of a set.", "O(N) for N members", "key")
         .tips(&["nondeterministic_output_order"]),
     CommandSpec::new("sscan", -3, Flags::READONLY, Group::Set, sscan)
         .keys(&[KeySpec::one(1, READS)])
+        .extent(Extent::CountOption)
         .docs(
             "2.8.0",
             "Walks over the members of a set, some with each call.",

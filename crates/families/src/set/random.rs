@@ -7,7 +7,7 @@ use ochre_command::Ctx;
 use ochre_command::args;
 use ochre_command::data::{Class, Left};
 use ochre_command::outcome::{self, Result};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeySpec};
 use smallvec::SmallVec;
 
 use super::{READS, TAKES, WRITE_FAST, set_mut, set_view};
@@ -17,6 +17,7 @@ use crate::collection::{self, Sample, write_entry};
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("spop", -2, WRITE_FAST, Group::Set, spop)
         .keys(&[KeySpec::one(1, TAKES)])
+        .extent(Extent::Count(2))
         .docs(
             "1.0.0",
             "Removes random members from a set and returns them.",
@@ -26,6 +27,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .tips(&["nondeterministic_output"]),
     CommandSpec::new("srandmember", -2, Flags::READONLY, Group::Set, srandmember)
         .keys(&[KeySpec::one(1, READS)])
+        .extent(Extent::Count(2))
         .docs(
             "1.0.0",
             "Returns random members of a set.",

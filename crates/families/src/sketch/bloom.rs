@@ -15,6 +15,7 @@ use ochre_base::num::{F64_TEXT_MAX, format_f64, parse_f64};
 use ochre_command::args::{Cursor, int_or, is};
 use ochre_command::outcome::{ReplyError, Result, SYNTAX, wrong_arity};
 use ochre_command::spec::CommandSpec;
+use ochre_command::spec::Extent;
 use ochre_command::{Ctx, Key, Reply};
 use ochre_types::sketch::bloom::{AddError, Options};
 use ochre_types::sketch::{Bloom, TooLarge};
@@ -34,32 +35,32 @@ pub const COMMANDS: &[CommandSpec] = &[
         "O(1)",
         "key error_rate capacity [EXPANSION expansion] [NONSCALING]",
     ),
-    row("bf.add", 3, GROWS, add).keys(KEY_INSERT).docs(
+    row("bf.add", 3, GROWS, add).keys(KEY_INSERT).extent(Extent::Arguments).docs(
         "1.0.0",
         "Adds an item to a Bloom filter, which is made if need be.",
         "O(k), where k is the number of hash functions used by the last sub-filter",
         "key item",
     ),
-    row("bf.madd", -3, GROWS, madd).keys(KEY_INSERT).docs(
+    row("bf.madd", -3, GROWS, madd).keys(KEY_INSERT).extent(Extent::Arguments).docs(
         "1.0.0",
         "Adds items to a Bloom filter, which is made if need be.",
         "O(k * n), where k is the number of hash functions and n is the number of items",
         "key item [item ...]",
     ),
-    row("bf.insert", -4, GROWS, insert).keys(KEY_INSERT).docs(
+    row("bf.insert", -4, GROWS, insert).keys(KEY_INSERT).extent(Extent::Arguments).docs(
         "1.0.0",
         "Adds items to a Bloom filter, which is made with these options if need be.",
         "O(k * n), where k is the number of hash functions and n is the number of items",
         "key [CAPACITY capacity] [ERROR error] [EXPANSION expansion] [TIGHTENING tightening] \
          [VALIDATESCALETO items] [NOCREATE] [NONSCALING] ITEMS item [item ...]",
     ),
-    row("bf.exists", 3, READS, exists).keys(KEY_READ).docs(
+    row("bf.exists", 3, READS, exists).keys(KEY_READ).extent(Extent::Arguments).docs(
         "1.0.0",
         "Says whether an item was added to a Bloom filter.",
         "O(k), where k is the number of hash functions used by the last sub-filter",
         "key item",
     ),
-    row("bf.mexists", -3, READS, mexists).keys(KEY_READ).docs(
+    row("bf.mexists", -3, READS, mexists).keys(KEY_READ).extent(Extent::Arguments).docs(
         "1.0.0",
         "Says of each item whether it was added to a Bloom filter.",
         "O(k * n), where k is the number of hash functions and n is the number of items",
@@ -77,19 +78,19 @@ pub const COMMANDS: &[CommandSpec] = &[
         "O(1)",
         "key [CAPACITY | SIZE | FILTERS | ITEMS | EXPANSION]",
     ),
-    row("bf.debug", 2, READS, debug).keys(KEY_READ).docs(
+    row("bf.debug", 2, READS, debug).keys(KEY_READ).extent(Extent::Arguments).docs(
         "1.0.0",
         "Describes each layer of a Bloom filter.",
         "O(n), where n is the number of layers",
         "key",
     ),
-    row("bf.scandump", 3, READS, scandump).keys(KEY_READ).docs(
+    row("bf.scandump", 3, READS, scandump).keys(KEY_READ).extent(Extent::Whole).docs(
         "1.0.0",
         "Gives a Bloom filter piece by piece.",
         "O(n), where n is the capacity",
         "key iterator",
     ),
-    row("bf.loadchunk", 4, GROWS, loadchunk).keys(KEY_UPDATE).docs(
+    row("bf.loadchunk", 4, GROWS, loadchunk).keys(KEY_UPDATE).extent(Extent::Whole).docs(
         "1.0.0",
         "Puts a piece of a Bloom filter back.",
         "O(n), where n is the capacity",

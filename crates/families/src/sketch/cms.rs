@@ -9,6 +9,7 @@ use ochre_command::args::{int_or, is};
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result, wrong_arity};
 use ochre_command::spec::CommandSpec;
+use ochre_command::spec::Extent;
 use ochre_command::{Ctx, Data, Key};
 use ochre_types::sketch::cms::{Overflow, dimensions};
 use ochre_types::sketch::{Cms, TooLarge};
@@ -32,19 +33,19 @@ pub const COMMANDS: &[CommandSpec] = &[
         "O(1)",
         "key error probability",
     ),
-    row("cms.incrby", -4, GROWS, incrby).keys(KEY_UPDATE).docs(
+    row("cms.incrby", -4, GROWS, incrby).keys(KEY_UPDATE).extent(Extent::Arguments).docs(
         "2.0.0",
         "Adds to the counts of items.",
         "O(n) where n is the number of items",
         "key item increment [item increment ...]",
     ),
-    row("cms.query", -3, READS_FAST, query).keys(KEY_READ).docs(
+    row("cms.query", -3, READS_FAST, query).keys(KEY_READ).extent(Extent::Arguments).docs(
         "2.0.0",
         "Estimates the counts of items.",
         "O(n) where n is the number of items",
         "key item [item ...]",
     ),
-    row("cms.merge", -4, GROWS, merge).keys(KEYS_MERGE).docs(
+    row("cms.merge", -4, GROWS, merge).keys(KEYS_MERGE).extent(Extent::Whole).docs(
         "2.0.0",
         "Stores the weighted sum of count-min sketches in one that is there.",
         "O(n) where n is the number of sketches",

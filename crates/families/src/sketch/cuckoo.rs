@@ -11,7 +11,7 @@
 use ochre_command::args::{Cursor, int_or, is};
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result, SYNTAX, wrong_arity};
-use ochre_command::spec::{CommandSpec, Flags};
+use ochre_command::spec::{CommandSpec, Extent, Flags};
 use ochre_command::{Ctx, Key};
 use ochre_types::sketch::cuckoo::{AddError, Options};
 use ochre_types::sketch::{Cuckoo, TooLarge};
@@ -36,55 +36,58 @@ pub const COMMANDS: &[CommandSpec] = &[
         "O(1)",
         "key capacity [BUCKETSIZE bucketsize] [MAXITERATIONS maxiterations] [EXPANSION expansion]",
     ),
-    row("cf.add", 3, GROWS, add).keys(KEY_INSERT).docs(
+    row("cf.add", 3, GROWS, add).keys(KEY_INSERT).extent(Extent::Arguments).docs(
         "1.0.0",
         "Adds an item to a cuckoo filter, which is made if need be.",
         ADD_COMPLEXITY,
         "key item",
     ),
-    row("cf.addnx", 3, GROWS, addnx).keys(KEY_INSERT).docs(
+    row("cf.addnx", 3, GROWS, addnx).keys(KEY_INSERT).extent(Extent::Arguments).docs(
         "1.0.0",
         "Adds an item to a cuckoo filter unless it is there.",
         ADD_COMPLEXITY,
         "key item",
     ),
-    row("cf.insert", -4, GROWS, insert).keys(KEY_INSERT).docs(
+    row("cf.insert", -4, GROWS, insert).keys(KEY_INSERT).extent(Extent::Arguments).docs(
         "1.0.0",
         "Adds items to a cuckoo filter, which is made with this capacity if need be.",
         INSERT_COMPLEXITY,
         INSERT_SYNTAX,
     ),
-    row("cf.insertnx", -4, GROWS, insertnx).keys(KEY_INSERT).docs(
+    row("cf.insertnx", -4, GROWS, insertnx).keys(KEY_INSERT).extent(Extent::Arguments).docs(
         "1.0.0",
         "Adds those of the items that a cuckoo filter does not hold.",
         INSERT_COMPLEXITY,
         INSERT_SYNTAX,
     ),
-    row("cf.exists", 3, READS, exists).keys(KEY_READ).docs(
+    row("cf.exists", 3, READS, exists).keys(KEY_READ).extent(Extent::Arguments).docs(
         "1.0.0",
         "Says whether an item is in a cuckoo filter.",
         "O(k), where k is the number of sub-filters",
         "key item",
     ),
-    row("cf.mexists", -3, READS, mexists).keys(KEY_READ).docs(
+    row("cf.mexists", -3, READS, mexists).keys(KEY_READ).extent(Extent::Arguments).docs(
         "1.0.0",
         "Says of each item whether it is in a cuckoo filter.",
         "O(k * n), where k is the number of sub-filters and n is the number of items",
         "key item [item ...]",
     ),
-    row("cf.del", 3, Flags::WRITE.union(Flags::FAST), del).keys(KEY_DELETE).docs(
-        "1.0.0",
-        "Removes an item from a cuckoo filter once.",
-        "O(k), where k is the number of sub-filters",
-        "key item",
-    ),
-    row("cf.compact", 2, Flags::WRITE, compact).keys(KEY_UPDATE).docs(
+    row("cf.del", 3, Flags::WRITE.union(Flags::FAST), del)
+        .keys(KEY_DELETE)
+        .extent(Extent::Arguments)
+        .docs(
+            "1.0.0",
+            "Removes an item from a cuckoo filter once.",
+            "O(k), where k is the number of sub-filters",
+            "key item",
+        ),
+    row("cf.compact", 2, Flags::WRITE, compact).keys(KEY_UPDATE).extent(Extent::Whole).docs(
         "1.0.0",
         "Moves a cuckoo filter's items into as few sub-filters as they fit.",
         "O(k * n), where k is the number of sub-filters and n is the capacity",
         "key",
     ),
-    row("cf.count", 3, READS_FAST, count).keys(KEY_READ).docs(
+    row("cf.count", 3, READS_FAST, count).keys(KEY_READ).extent(Extent::Arguments).docs(
         "1.0.0",
         "Tells how often an item may have been added to a cuckoo filter.",
         "O(k), where k is the number of sub-filters",
@@ -96,13 +99,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         "O(1)",
         "key",
     ),
-    row("cf.scandump", 3, READS, scandump).keys(KEY_READ).docs(
+    row("cf.scandump", 3, READS, scandump).keys(KEY_READ).extent(Extent::Whole).docs(
         "1.0.0",
         "Gives a cuckoo filter piece by piece.",
         "O(n), where n is the capacity",
         "key iterator",
     ),
-    row("cf.loadchunk", 4, GROWS, loadchunk).keys(KEY_UPDATE).docs(
+    row("cf.loadchunk", 4, GROWS, loadchunk).keys(KEY_UPDATE).extent(Extent::Whole).docs(
         "1.0.0",
         "Puts a piece of a cuckoo filter back.",
         "O(n), where n is the capacity",

@@ -9,7 +9,7 @@ use ochre_base::num::{parse_f64, parse_i64};
 use ochre_command::args::{Cursor, int_or};
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result, wrong_arity};
-use ochre_command::spec::{CommandSpec, Flags};
+use ochre_command::spec::{CommandSpec, Extent, Flags};
 use ochre_command::{Ctx, Data, Key};
 use ochre_types::sketch::tdigest::Sorted;
 use ochre_types::sketch::{TDigest, TooLarge};
@@ -29,13 +29,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         "O(1)",
         "key [COMPRESSION compression]",
     ),
-    row("tdigest.add", -3, GROWS, add).keys(KEY_UPDATE).docs(
+    row("tdigest.add", -3, GROWS, add).keys(KEY_UPDATE).extent(Extent::Arguments).docs(
         "2.4.0",
         "Adds numbers to a t-digest.",
         "O(N) where N is the number of samples to add",
         "key value [value ...]",
     ),
-    row("tdigest.merge", -4, GROWS, merge).keys(KEYS_MERGE).docs(
+    row("tdigest.merge", -4, GROWS, merge).keys(KEYS_MERGE).extent(Extent::Whole).docs(
         "2.4.0",
         "Merges t-digests into one, which is made if need be.",
         "O(N*K), where N is the number of centroids and K being the number of input sketches",
@@ -47,37 +47,37 @@ pub const COMMANDS: &[CommandSpec] = &[
         "O(1)",
         "key",
     ),
-    row("tdigest.quantile", -3, READS, quantile).keys(KEY_READ).docs(
+    row("tdigest.quantile", -3, READS, quantile).keys(KEY_READ).extent(Extent::Arguments).docs(
         "2.4.0",
         "Estimates the numbers below which these shares of all numbers lie.",
         "O(N) where N is the number of quantiles specified.",
         "key quantile [quantile ...]",
     ),
-    row("tdigest.cdf", -3, READS, cdf).keys(KEY_READ).docs(
+    row("tdigest.cdf", -3, READS, cdf).keys(KEY_READ).extent(Extent::Arguments).docs(
         "2.4.0",
         "Estimates which share of all numbers lies below each of these.",
         PER_NUMBER,
         "key value [value ...]",
     ),
-    row("tdigest.rank", -3, READS, rank).keys(KEY_READ).docs(
+    row("tdigest.rank", -3, READS, rank).keys(KEY_READ).extent(Extent::Arguments).docs(
         "2.4.0",
         "Estimates how many numbers lie below each of these.",
         PER_NUMBER,
         "key value [value ...]",
     ),
-    row("tdigest.revrank", -3, READS, revrank).keys(KEY_READ).docs(
+    row("tdigest.revrank", -3, READS, revrank).keys(KEY_READ).extent(Extent::Arguments).docs(
         "2.4.0",
         "Estimates how many numbers lie above each of these.",
         PER_NUMBER,
         "key value [value ...]",
     ),
-    row("tdigest.byrank", -3, READS, byrank).keys(KEY_READ).docs(
+    row("tdigest.byrank", -3, READS, byrank).keys(KEY_READ).extent(Extent::Arguments).docs(
         "2.4.0",
         "Estimates the numbers with these ranks, the lowest having rank 0.",
         "O(N) where N is the number of ranks specified.",
         "key rank [rank ...]",
     ),
-    row("tdigest.byrevrank", -3, READS, byrevrank).keys(KEY_READ).docs(
+    row("tdigest.byrevrank", -3, READS, byrevrank).keys(KEY_READ).extent(Extent::Arguments).docs(
         "2.4.0",
         "Estimates the numbers with these ranks, the highest having rank 0.",
         "O(N) where N is the number of reverse ranks specified.",
@@ -95,7 +95,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         "O(1)",
         "key",
     ),
-    row("tdigest.trimmed_mean", 4, READS, trimmed_mean).keys(KEY_READ).docs(
+    row("tdigest.trimmed_mean", 4, READS, trimmed_mean).keys(KEY_READ).extent(Extent::Whole).docs(
         "2.4.0",
         "Estimates the mean of the numbers between two quantiles.",
         "O(N) where N is the number of centroids",

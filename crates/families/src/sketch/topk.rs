@@ -10,6 +10,7 @@ use ochre_command::args::is;
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result, wrong_arity};
 use ochre_command::spec::CommandSpec;
+use ochre_command::spec::Extent;
 use ochre_command::{Ctx, Key};
 use ochre_types::sketch::{TooLarge, TopK};
 
@@ -25,19 +26,19 @@ pub const COMMANDS: &[CommandSpec] = &[
         "O(1)",
         "key topk [width depth decay]",
     ),
-    row("topk.add", -3, GROWS, add).keys(KEY_UPDATE).docs(
+    row("topk.add", -3, GROWS, add).keys(KEY_UPDATE).extent(Extent::Arguments).docs(
         "2.0.0",
         "Counts items once each, and tells which left the list for them.",
         "O(n * k) where n is the number of items and k is the depth",
         "key item [item ...]",
     ),
-    row("topk.incrby", -4, GROWS, incrby).keys(KEY_UPDATE).docs(
+    row("topk.incrby", -4, GROWS, incrby).keys(KEY_UPDATE).extent(Extent::Arguments).docs(
         "2.0.0",
         "Adds to the counts of items, and tells which left the list for them.",
         "O(n * k * incr) where n is the number of items, k is the depth and incr is the increment",
         "key item increment [item increment ...]",
     ),
-    row("topk.query", -3, READS_FAST, query).keys(KEY_READ).docs(
+    row("topk.query", -3, READS_FAST, query).keys(KEY_READ).extent(Extent::Arguments).docs(
         "2.0.0",
         "Says of each item whether it is one of the k.",
         "O(n) where n is the number of items",
@@ -45,6 +46,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
     row("topk.count", -3, READS_FAST, count)
         .keys(KEY_READ)
+        .extent(Extent::Arguments)
         .docs(
             "2.0.0",
             "Estimates the counts of items.",
@@ -52,7 +54,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             "key item [item ...]",
         )
         .deprecated("2.4.0", "TOPK.LIST WITHCOUNT"),
-    row("topk.list", -2, READS, list).keys(KEY_READ).docs(
+    row("topk.list", -2, READS, list).keys(KEY_READ).extent(Extent::Whole).docs(
         "2.0.0",
         "Lists the k most frequent items.",
         "O(k*log(k)) where k is the value of top-k",

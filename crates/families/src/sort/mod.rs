@@ -18,7 +18,9 @@
 use ochre_command::args::{Cursor, is};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result, WRONG_TYPE};
-use ochre_command::spec::{Begin, Categories, CommandSpec, Find, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{
+    Begin, Categories, CommandSpec, Extent, Find, Flags, Group, KeyFlags, KeySpec,
+};
 use ochre_command::{Ctx, Key};
 use ochre_keyspace::db::NewValue;
 use ochre_types::list::List;
@@ -65,6 +67,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     )
     .keys(&[KeySpec::one(1, READS), BY, GET, STORE])
     .also(CATEGORIES)
+    .extent(Extent::Whole)
     .docs(
         "1.0.0",
         "Sorts the elements of a list, a set or a sorted set, and answers or stores them.",
@@ -81,6 +84,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     )
     .keys(&[KeySpec::one(1, READS), BY, GET])
     .also(CATEGORIES)
+    .extent(Extent::Whole)
     .docs(
         "7.0.0",
         "Sorts the elements of a list, a set or a sorted set.",

@@ -4,7 +4,7 @@ use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int};
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result, SYNTAX};
-use ochre_command::spec::{CommandSpec, Flags, Group as Family, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group as Family, KeySpec};
 use ochre_types::stream::{Deleted, Pending, Stream, StreamId};
 
 use super::delete::{code, references_and_ids};
@@ -14,26 +14,33 @@ const FAST: Flags = Flags::WRITE.union(Flags::FAST);
 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec::new("xack", -4, FAST, Family::Stream, xack).keys(&[UPDATE]).docs(
-        "5.0.0",
-        "Acknowledges entries: they are pending no more.",
-        "O(1) for each message ID processed.",
-        "key group id [id ...]",
-    ),
+    CommandSpec::new("xack", -4, FAST, Family::Stream, xack)
+        .keys(&[UPDATE])
+        .extent(Extent::Arguments)
+        .docs(
+            "5.0.0",
+            "Acknowledges entries: they are pending no more.",
+            "O(1) for each message ID processed.",
+            "key group id [id ...]",
+        ),
     CommandSpec::new("xackdel", -6, FAST, Family::Stream, xackdel)
         .keys(&[KeySpec::one(1, UPDATES.union(DELETES))])
+        .extent(Extent::Arguments)
         .docs(
             "8.2.0",
             "Acknowledges entries and removes them from the stream.",
             "O(1) for each entry ID processed.",
             "key group [KEEPREF | DELREF | ACKED] IDS numids id [id ...]",
         ),
-    CommandSpec::new("xnack", -7, FAST, Family::Stream, xnack).keys(&[UPDATE]).docs(
-        "8.8.0",
-        "Gives pending entries back to the group, for anybody to claim.",
-        "O(1) for each message ID processed.",
-        "key group <SILENT | FAIL | FATAL> IDS numids id [id ...] [RETRYCOUNT count] [FORCE]",
-    ),
+    CommandSpec::new("xnack", -7, FAST, Family::Stream, xnack)
+        .keys(&[UPDATE])
+        .extent(Extent::Arguments)
+        .docs(
+            "8.8.0",
+            "Gives pending entries back to the group, for anybody to claim.",
+            "O(1) for each message ID processed.",
+            "key group <SILENT | FAIL | FATAL> IDS numids id [id ...] [RETRYCOUNT count] [FORCE]",
+        ),
 ];
 
 fn xack(ctx: &mut Ctx<'_>) -> Result {

@@ -8,7 +8,7 @@ use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int_or};
 use ochre_command::data::Class;
 use ochre_command::outcome::{NO_SUCH_KEY, ReplyError, Result, SYNTAX, wrong_arity};
-use ochre_command::spec::{CommandSpec, Flags, Group};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group};
 use ochre_types::limits::Limits;
 use ochre_types::stream::{References, Stream, StreamId, Trimmed, message_id};
 
@@ -22,6 +22,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("xadd", -5, ADDS, Group::Stream, xadd)
         .keys(&[UPDATE])
         .tips(&["nondeterministic_output"])
+        .extent(Extent::Arguments)
         .docs(
             "5.0.0",
             "Appends an entry to a stream, which it makes if need be.",

@@ -7,7 +7,7 @@ use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int, int_or, is};
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result, SYNTAX};
-use ochre_command::spec::{CommandSpec, Flags, Group as Family};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group as Family};
 use ochre_command::{Data, Key, Reply};
 use ochre_types::stream::{ConsumerId, Pending, Stream, StreamId};
 
@@ -31,6 +31,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("xautoclaim", -6, FAST, Family::Stream, xautoclaim)
         .keys(&[DELETE])
         .tips(VARIES)
+        .extent(Extent::CountOption)
         .docs(
             "6.2.0",
             "Takes over those entries of a group that have been pending for long.",

@@ -4,7 +4,7 @@ use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int};
 use ochre_command::data::Class;
 use ochre_command::outcome::{NO_SUCH_KEY, ReplyError, Result, SYNTAX};
-use ochre_command::spec::{CommandSpec, Flags, Group};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group};
 use ochre_types::stream::{Deleted, References, StreamId};
 
 use super::add::exact_trim;
@@ -15,21 +15,28 @@ const FAST: Flags = Flags::WRITE.union(Flags::FAST);
 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec::new("xdel", -3, FAST, Group::Stream, xdel).keys(&[DELETE]).docs(
-        "5.0.0",
-        "Removes entries of a stream by their ids.",
-        "O(1) for each single item to delete in the stream, regardless of the stream size.",
-        "key id [id ...]",
-    ),
-    CommandSpec::new("xdelex", -5, FAST, Group::Stream, xdelex).keys(&[DELETE]).docs(
-        "8.2.0",
-        "Removes entries of a stream, and says what becomes of groups' references to them.",
-        "O(1) for each single item to delete in the stream, regardless of the stream size.",
-        "key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]",
-    ),
+    CommandSpec::new("xdel", -3, FAST, Group::Stream, xdel)
+        .keys(&[DELETE])
+        .extent(Extent::Arguments)
+        .docs(
+            "5.0.0",
+            "Removes entries of a stream by their ids.",
+            "O(1) for each single item to delete in the stream, regardless of the stream size.",
+            "key id [id ...]",
+        ),
+    CommandSpec::new("xdelex", -5, FAST, Group::Stream, xdelex)
+        .keys(&[DELETE])
+        .extent(Extent::Arguments)
+        .docs(
+            "8.2.0",
+            "Removes entries of a stream, and says what becomes of groups' references to them.",
+            "O(1) for each single item to delete in the stream, regardless of the stream size.",
+            "key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]",
+        ),
     CommandSpec::new("xtrim", -4, Flags::WRITE, Group::Stream, xtrim)
         .keys(&[DELETE])
         .tips(&["nondeterministic_output"])
+        .extent(Extent::Whole)
         .docs(
             "5.0.0",
             "Removes the oldest entries of a stream.",

@@ -4,7 +4,7 @@ use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Flags, Group as Family, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group as Family, KeyFlags, KeySpec};
 use ochre_types::stream::{Group, Stream, StreamId};
 
 use super::{
@@ -42,6 +42,7 @@ pub const COMMANDS: &[CommandSpec] =
                 ),
             CommandSpec::new("destroy", 4, Flags::WRITE, Family::Stream, destroy)
                 .keys(&[DELETE])
+                .extent(Extent::Whole)
                 .docs(
                     "5.0.0",
                     "Removes a consumer group.",

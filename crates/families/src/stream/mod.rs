@@ -8,8 +8,9 @@
 //! edges by comparison with redis-server 7.0.15.
 
 use ochre_command::args::{Cursor, int_or, is};
-use ochre_command::data::{Left, PendingEffects};
+use ochre_command::data::Left;
 use ochre_command::outcome::{ReplyError, Result, WRONG_TYPE};
+use ochre_command::pending::PendingEffects;
 use ochre_command::spec::{KeyFlags, KeySpec};
 use ochre_command::{Data, Key, Reply};
 use ochre_keyspace::db::Stored;

@@ -3,7 +3,7 @@
 use ochre_command::Ctx;
 use ochre_command::args::{int, is};
 use ochre_command::outcome::{Result, SYNTAX};
-use ochre_command::spec::{CommandSpec, Flags, Group as Family, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group as Family, KeySpec};
 use ochre_types::stream::{Group, Pending, StreamId};
 
 use super::{READS, interval_end, interval_start, no_group, owner_name, read, write_id};
@@ -13,7 +13,7 @@ pub const COMMANDS: &[CommandSpec] =
     &[CommandSpec::new("xpending", -3, Flags::READONLY, Family::Stream, xpending)
         .keys(&[KeySpec::one(1, READS)])
         .tips(&["nondeterministic_output"])
-        .docs(
+        .extent(Extent::Count(5)).docs(
             "5.0.0",
             "Lists what consumers of a group were given and have not acknowledged, or sums it up.",
             "O(N) with N being the number of elements returned, so asking for a small fixed number \

@@ -3,7 +3,7 @@
 use ochre_command::Ctx;
 use ochre_command::args::Cursor;
 use ochre_command::outcome::{Result, SYNTAX};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_types::stream::Order;
 
 use super::{READS, interval_end, interval_start, read, write_entry};
@@ -19,6 +19,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .docs("5.0.0", "Counts the entries of a stream.", "O(1)", "key"),
     CommandSpec::new("xrange", -4, Flags::READONLY, Group::Stream, xrange)
         .keys(&[KeySpec::one(1, READS)])
+        .extent(Extent::Bounds)
         .docs(
             "5.0.0",
             "Gives the entries of a stream whose ids lie in a range.",
@@ -27,6 +28,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("xrevrange", -4, Flags::READONLY, Group::Stream, xrevrange)
         .keys(&[KeySpec::one(1, READS)])
+        .extent(Extent::Bounds)
         .docs(
             "5.0.0",
             "Gives the entries of a stream whose ids lie in a range, from the highest on.",

@@ -13,7 +13,7 @@ use ochre_command::data::Class;
 use ochre_command::outcome::{
     NOT_INTEGER, ReplyError, Result, SYNTAX, TIMEOUT_NEGATIVE, TIMEOUT_RANGE,
 };
-use ochre_command::spec::{Begin, CommandSpec, Find, Flags, Group as Family, KeySpec};
+use ochre_command::spec::{Begin, CommandSpec, Extent, Find, Flags, Group as Family, KeySpec};
 use ochre_command::{Key, Reply};
 use ochre_types::stream::{ConsumerId, Order, Pending, Stream, StreamId};
 use ochre_types::value::Type;
@@ -35,6 +35,7 @@ const WAITS: Flags = Flags::BLOCKING.union(Flags::MOVABLEKEYS);
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("xread", -4, Flags::READONLY.union(WAITS), Family::Stream, xread)
         .keys(&[keys_behind(1)])
+        .extent(Extent::CountOption)
         .docs(
             "5.0.0",
             "Gives the entries of streams behind given ids, waiting for some if need be.",
@@ -43,6 +44,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("xreadgroup", -7, Flags::WRITE.union(WAITS), Family::Stream, xreadgroup)
         .keys(&[keys_behind(4)])
+        .extent(Extent::CountOption)
         .docs(
             "5.0.0",
             "Gives a consumer of a group new entries or its pending ones, waiting if need be.",

@@ -10,7 +10,7 @@ use ochre_base::num::I64_TEXT_MAX;
 use ochre_command::args::int;
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Key};
 use ochre_keyspace::db::{INLINE_STRING_MAX, NewValue};
 use ochre_types::table::EntryRef;
@@ -33,6 +33,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         append,
     )
     .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::INSERT))])
+    .extent(Extent::Arguments)
     .docs(
         "2.0.0",
         "Appends to the string under a key; an absent key counts as empty.",
@@ -41,6 +42,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
     CommandSpec::new("setrange", 4, Flags::WRITE.union(Flags::DENYOOM), Group::String, setrange)
         .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE))])
+        .extent(Extent::Arguments)
         .docs(
             "2.2.0",
             "Overwrites a part of a string from an offset on, padding it with zero bytes.",

@@ -10,7 +10,7 @@
 use ochre_base::num::I64_TEXT_MAX;
 use ochre_command::Ctx;
 use ochre_command::outcome::Result;
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::bytes;
@@ -22,6 +22,7 @@ pub(super) const LEN: usize = 16;
 pub const COMMANDS: &[CommandSpec] =
     &[CommandSpec::new("digest", 2, Flags::READONLY.union(Flags::FAST), Group::String, digest)
         .keys(&[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .extent(Extent::Whole)
         .docs(
             "8.4.0",
             "Gives the hash digest of a string as a hexadecimal number.",

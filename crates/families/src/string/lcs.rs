@@ -8,7 +8,7 @@ use ochre_base::num::I64_TEXT_MAX;
 use ochre_command::Ctx;
 use ochre_command::args::Cursor;
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_keyspace::db::Text;
 
 use super::bytes;
@@ -17,6 +17,7 @@ use super::bytes;
 pub const COMMANDS: &[CommandSpec] =
     &[CommandSpec::new("lcs", -3, Flags::READONLY, Group::String, lcs)
         .keys(&[KeySpec::range(1, 1, 1, KeyFlags::RO.union(KeyFlags::ACCESS))])
+        .extent(Extent::Whole)
         .docs(
             "7.0.0",
             "Finds the longest common subsequence of two strings.",

@@ -4,7 +4,7 @@
 use ochre_command::args::int_or;
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{Begin, CommandSpec, Find, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{Begin, CommandSpec, Extent, Find, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Key};
 use ochre_keyspace::db::NewValue;
 
@@ -20,6 +20,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("mget", -2, Flags::READONLY.union(Flags::FAST), Group::String, mget)
         .keys(&[KeySpec::range(1, -1, 1, KeyFlags::RO.union(KeyFlags::ACCESS))])
         .tips(&["request_policy:multi_shard"])
+        .extent(Extent::Arguments)
         .docs(
             "1.0.0",
             "Gives the string values of several keys, null for those that hold none.",
@@ -29,6 +30,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("mset", -3, WRITE, Group::String, mset)
         .keys(&[KeySpec::range(1, -1, 2, UPDATES)])
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
+        .extent(Extent::Arguments)
         .docs(
             "1.0.1",
             "Sets the string values of several keys.",
@@ -37,6 +39,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("msetnx", -3, WRITE, Group::String, msetnx)
         .keys(&[KeySpec::range(1, -1, 2, KeyFlags::OW.union(KeyFlags::INSERT))])
+        .extent(Extent::Arguments)
         .docs(
             "1.0.1",
             "Sets the string values of several keys if none of them exists.",
@@ -50,6 +53,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             flags: UPDATES,
         }])
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
+        .extent(Extent::Arguments)
         .docs(
             "9.1.0",
             "Sets the string values of several keys with one expiry, if all or none of them exist.",

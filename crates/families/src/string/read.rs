@@ -7,7 +7,7 @@ use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::args::int;
 use ochre_command::data::Class;
 use ochre_command::outcome::Result;
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Key};
 
 use super::options::{Expiry, Options, Syntax};
@@ -27,15 +27,19 @@ pub const COMMANDS: &[CommandSpec] = &[
         "O(1)",
         "key",
     ),
-    CommandSpec::new("getrange", 4, READ, Group::String, getrange).keys(&[READS]).docs(
-        "2.4.0",
-        "Gives a part of the string under a key.",
-        "O(N) where N is the length of the returned part.",
-        "key start end",
-    ),
+    CommandSpec::new("getrange", 4, READ, Group::String, getrange)
+        .keys(&[READS])
+        .extent(Extent::Arguments)
+        .docs(
+            "2.4.0",
+            "Gives a part of the string under a key.",
+            "O(N) where N is the length of the returned part.",
+            "key start end",
+        ),
     CommandSpec::new("substr", 4, READ, Group::String, getrange)
         .keys(&[READS])
         .deprecated("2.0.0", "`GETRANGE`")
+        .extent(Extent::Arguments)
         .docs(
             "1.0.0",
             "Gives a part of the string under a key.",

@@ -9,7 +9,7 @@ use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::args::is;
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, Result};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Key};
 use ochre_keyspace::db::NewValue;
 
@@ -63,6 +63,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             1,
             KeyFlags::RW.union(KeyFlags::DELETE).union(KeyFlags::VARIABLE_FLAGS),
         )])
+        .extent(Extent::Whole)
         .docs(
             "8.4.0",
             "Deletes a key, if need be only when the string it holds compares as asked.",

@@ -7,7 +7,7 @@ use ochre_command::Ctx;
 use ochre_command::args::{Cursor, float};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_types::limits::Limits;
 use ochre_types::zset::{Change, Zset};
 use smallvec::SmallVec;
@@ -21,6 +21,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zadd", -4, WRITE_FAST, Group::SortedSet, zadd)
         .element(3)
         .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE))])
+        .extent(Extent::Arguments)
         .docs(
             "1.2.0",
             "Adds members to a sorted set, or changes their scores.",

@@ -15,7 +15,7 @@
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::args::{Cursor, float, int, int_or, is};
 use ochre_command::outcome::{self, ReplyError, Result, WRONG_TYPE};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Data, Key};
 use ochre_keyspace::db::Stored;
 use ochre_types::packed;
@@ -40,47 +40,47 @@ const DIFF_COST: &str = "O((N+L)*log(N)) at worst, where N is the number of memb
 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec::new("zunion", -3, READ, Group::SortedSet, zunion).keys(INPUTS).docs(
+    CommandSpec::new("zunion", -3, READ, Group::SortedSet, zunion).keys(INPUTS).extent(Extent::Whole).docs(
         "6.2.0",
         "Gives the union of sorted sets.",
         UNION_COST,
         "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>] \
          [WITHSCORES]",
     ),
-    CommandSpec::new("zinter", -3, READ, Group::SortedSet, zinter).keys(INPUTS).docs(
+    CommandSpec::new("zinter", -3, READ, Group::SortedSet, zinter).keys(INPUTS).extent(Extent::Whole).docs(
         "6.2.0",
         "Gives the intersection of sorted sets.",
         INTER_COST,
         "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>] \
          [WITHSCORES]",
     ),
-    CommandSpec::new("zdiff", -3, READ, Group::SortedSet, zdiff).keys(INPUTS).docs(
+    CommandSpec::new("zdiff", -3, READ, Group::SortedSet, zdiff).keys(INPUTS).extent(Extent::Whole).docs(
         "6.2.0",
         "Gives the members of a sorted set that are in none of the others.",
         DIFF_COST,
         "numkeys key [key ...] [WITHSCORES]",
     ),
-    CommandSpec::new("zunionstore", -4, WRITE, Group::SortedSet, zunionstore).keys(STORES).docs(
+    CommandSpec::new("zunionstore", -4, WRITE, Group::SortedSet, zunionstore).keys(STORES).extent(Extent::Whole).docs(
         "2.0.0",
         "Stores the union of sorted sets under a key.",
         UNION_COST,
         "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] \
          [AGGREGATE <SUM | MIN | MAX | COUNT>]",
     ),
-    CommandSpec::new("zinterstore", -4, WRITE, Group::SortedSet, zinterstore).keys(STORES).docs(
+    CommandSpec::new("zinterstore", -4, WRITE, Group::SortedSet, zinterstore).keys(STORES).extent(Extent::Whole).docs(
         "2.0.0",
         "Stores the intersection of sorted sets under a key.",
         INTER_COST,
         "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] \
          [AGGREGATE <SUM | MIN | MAX | COUNT>]",
     ),
-    CommandSpec::new("zdiffstore", -4, WRITE, Group::SortedSet, zdiffstore).keys(STORES).docs(
+    CommandSpec::new("zdiffstore", -4, WRITE, Group::SortedSet, zdiffstore).keys(STORES).extent(Extent::Whole).docs(
         "6.2.0",
         "Stores the members of a sorted set that are in none of the others under a key.",
         DIFF_COST,
         "destination numkeys key [key ...]",
     ),
-    CommandSpec::new("zintercard", -3, READ, Group::SortedSet, zintercard).keys(INPUTS).docs(
+    CommandSpec::new("zintercard", -3, READ, Group::SortedSet, zintercard).keys(INPUTS).extent(Extent::Whole).docs(
         "7.0.0",
         "Counts the members of the intersection of sorted sets.",
         "O(N*K) where N is the number of members of the smallest input and K the number of inputs.",

@@ -8,8 +8,9 @@
 //!
 //! Source: documentation of the sorted-set commands of Redis 7.2 and Valkey 9.1.
 
-use ochre_command::data::{Class, Left, PendingEffects};
+use ochre_command::data::{Class, Left};
 use ochre_command::outcome::{Result, WRONG_TYPE};
+use ochre_command::pending::PendingEffects;
 use ochre_command::{Data, Key, Reply};
 use ochre_keyspace::db::Stored;
 use ochre_types::limits::Limits;

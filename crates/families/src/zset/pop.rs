@@ -9,7 +9,7 @@ use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::args::{Cursor, deadline, int_or, is, positive_int};
 use ochre_command::ctx::{Block, OnTimeout};
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Key};
 use ochre_types::value::Type;
 use ochre_types::zset::Order;
@@ -25,7 +25,7 @@ const COST: &str = "O(M*log(N)) where N is the number of members of the set and 
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zpopmin", -2, WRITE_FAST, Group::SortedSet, zpopmin)
         .keys(&[KeySpec::one(1, POPS)])
-        .docs(
+        .extent(Extent::Count(2)).docs(
             "5.0.0",
             "Removes the members with the lowest scores and gives them.",
             COST,
@@ -33,7 +33,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ),
     CommandSpec::new("zpopmax", -2, WRITE_FAST, Group::SortedSet, zpopmax)
         .keys(&[KeySpec::one(1, POPS)])
-        .docs(
+        .extent(Extent::Count(2)).docs(
             "5.0.0",
             "Removes the members with the highest scores and gives them.",
             COST,
@@ -75,7 +75,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         zmpop,
     )
     .keys(&[KeySpec::counted(1, POPS)])
-    .docs(
+    .extent(Extent::CountOption).docs(
         "7.0.0",
         "Takes the lowest or highest members of the first of several sets that has any.",
         "O(K) + O(M*log(N)) where K is the number of keys, N the number of members of the set and \
@@ -90,7 +90,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         bzmpop,
     )
     .keys(&[KeySpec::counted(2, POPS)])
-    .docs(
+    .extent(Extent::CountOption).docs(
         "7.0.0",
         "Takes the lowest or highest members of the first of several sets that has any, or waits \
          for some.",

@@ -4,7 +4,7 @@ use ochre_base::glob::{Case, matches};
 use ochre_base::num::parse_u64;
 use ochre_command::args::{Cursor, int_within, is};
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Reply};
 
 use super::{Scores, begin_entries, read, write_entry};
@@ -18,6 +18,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zrandmember", -2, Flags::READONLY, Group::SortedSet, zrandmember)
         .keys(&[READS])
         .tips(VARIES)
+        .extent(Extent::Count(2))
         .docs(
             "6.2.0",
             "Gives random members of a sorted set, different ones unless the count is negative.",
@@ -27,6 +28,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zscan", -3, Flags::READONLY, Group::SortedSet, zscan)
         .keys(&[READS])
         .tips(VARIES)
+        .extent(Extent::CountOption)
         .docs(
             "2.8.0",
             "Walks over the members and scores of a sorted set in steps.",

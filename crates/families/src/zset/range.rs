@@ -5,7 +5,7 @@ use std::ops::Range;
 use ochre_command::Ctx;
 use ochre_command::args::Cursor;
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_types::zset::{Order, Zset, ZsetRef};
 
 use super::bounds::{Bounds, Ranks, lex_range, score_range};
@@ -19,15 +19,19 @@ const COST: &str = "O(log(N)+M) where N is the number of members of the set and 
 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
-    CommandSpec::new("zrange", -4, READ, Group::SortedSet, zrange).keys(&[READS]).docs(
-        "1.2.0",
-        "Gives the members in a range of ranks, scores or names.",
-        COST,
-        "key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
-    ),
+    CommandSpec::new("zrange", -4, READ, Group::SortedSet, zrange)
+        .keys(&[READS])
+        .extent(Extent::Ranks)
+        .docs(
+            "1.2.0",
+            "Gives the members in a range of ranks, scores or names.",
+            COST,
+            "key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
+        ),
     CommandSpec::new("zrevrange", -4, READ, Group::SortedSet, zrevrange)
         .keys(&[READS])
         .deprecated("6.2.0", "`ZRANGE` with the `REV` argument")
+        .extent(Extent::Ranks)
         .docs(
             "1.2.0",
             "Gives the members in a range of ranks, counted from the highest score.",
@@ -37,6 +41,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zrangebyscore", -4, READ, Group::SortedSet, zrangebyscore)
         .keys(&[READS])
         .deprecated("6.2.0", "`ZRANGE` with the `BYSCORE` argument")
+        .extent(Extent::Bounds)
         .docs(
             "1.0.5",
             "Gives the members in a range of scores.",
@@ -46,6 +51,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zrevrangebyscore", -4, READ, Group::SortedSet, zrevrangebyscore)
         .keys(&[READS])
         .deprecated("6.2.0", "`ZRANGE` with the `REV` and `BYSCORE` arguments")
+        .extent(Extent::Bounds)
         .docs(
             "2.2.0",
             "Gives the members in a range of scores, the highest first.",
@@ -55,6 +61,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zrangebylex", -4, READ, Group::SortedSet, zrangebylex)
         .keys(&[READS])
         .deprecated("6.2.0", "`ZRANGE` with the `BYLEX` argument")
+        .extent(Extent::Bounds)
         .docs(
             "2.8.9",
             "Gives the members in a range of names, all scores being equal.",
@@ -64,6 +71,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("zrevrangebylex", -4, READ, Group::SortedSet, zrevrangebylex)
         .keys(&[READS])
         .deprecated("6.2.0", "`ZRANGE` with the `REV` and `BYLEX` arguments")
+        .extent(Extent::Bounds)
         .docs(
             "2.8.9",
             "Gives the members in a range of names, the last first, all scores being equal.",
@@ -81,6 +89,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         KeySpec::one(1, KeyFlags::OW.union(KeyFlags::UPDATE)),
         KeySpec::one(2, KeyFlags::RO.union(KeyFlags::ACCESS)),
     ])
+    .extent(Extent::Whole)
     .docs(
         "6.2.0",
         "Stores the members in a range of ranks, scores or names under another key.",

@@ -3,7 +3,7 @@
 use ochre_command::Ctx;
 use ochre_command::args::is;
 use ochre_command::outcome::{self, Result};
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_types::zset::Order;
 
 use super::bounds::{lex_range, score_range};
@@ -21,12 +21,15 @@ pub const COMMANDS: &[CommandSpec] = &[
         .element(2)
         .keys(&[READS])
         .docs("1.2.0", "Gives the score of a member.", "O(1)", "key member"),
-    CommandSpec::new("zmscore", -3, READ_FAST, Group::SortedSet, zmscore).keys(&[READS]).docs(
-        "6.2.0",
-        "Gives the scores of several members.",
-        "O(N) where N is the number of members asked for.",
-        "key member [member ...]",
-    ),
+    CommandSpec::new("zmscore", -3, READ_FAST, Group::SortedSet, zmscore)
+        .keys(&[READS])
+        .extent(Extent::Arguments)
+        .docs(
+            "6.2.0",
+            "Gives the scores of several members.",
+            "O(N) where N is the number of members asked for.",
+            "key member [member ...]",
+        ),
     CommandSpec::new("zrank", -3, READ_FAST, Group::SortedSet, zrank)
         .element(2)
         .keys(&[READS])

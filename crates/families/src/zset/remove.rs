@@ -2,7 +2,7 @@
 
 use ochre_command::Ctx;
 use ochre_command::outcome::Result;
-use ochre_command::spec::{CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_types::zset::Order;
 
 use super::bounds::{Bounds, Ranks, lex_range, score_range};
@@ -22,7 +22,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         zrem,
     )
     .element(2).keys(&[REMOVES])
-    .docs(
+    .extent(Extent::Arguments).docs(
         "1.2.0",
         "Removes members from a sorted set.",
         "O(M*log(N)) where N is the number of members of the set and M that of those to remove.",
@@ -30,13 +30,13 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
     CommandSpec::new("zremrangebyrank", 4, Flags::WRITE, Group::SortedSet, by_rank)
         .keys(&[REMOVES])
-        .docs("2.0.0", "Removes the members in a range of ranks.", COST, "key start stop"),
+        .extent(Extent::Whole).docs("2.0.0", "Removes the members in a range of ranks.", COST, "key start stop"),
     CommandSpec::new("zremrangebyscore", 4, Flags::WRITE, Group::SortedSet, by_score)
         .keys(&[REMOVES])
-        .docs("1.2.0", "Removes the members in a range of scores.", COST, "key min max"),
+        .extent(Extent::Whole).docs("1.2.0", "Removes the members in a range of scores.", COST, "key min max"),
     CommandSpec::new("zremrangebylex", 4, Flags::WRITE, Group::SortedSet, by_lex)
         .keys(&[REMOVES])
-        .docs(
+        .extent(Extent::Whole).docs(
             "2.8.9",
             "Removes the members in a range of names, all scores being equal.",
             COST,

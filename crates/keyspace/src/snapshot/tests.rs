@@ -181,7 +181,7 @@ fn change(shards: &Shards, (what, n, size): (u8, u16, u16)) {
         shards.lock_all().each_mut().for_each(|shard| shard.swap_dbs(index, (index + 1) % 3));
         return;
     }
-    let mut locked = shards.lock_one(shards.of(key.hash));
+    let mut locked = shards.lock_set(&[shards.of(key.hash)]);
     let db = locked.db_mut(index, key);
     let slot = db.find(key);
     let text = vec![b'x'; usize::from(size) % 3000];
@@ -481,7 +481,7 @@ fn a_lost_value_ends_the_snapshot() {
     let shards = Shards::new(64);
     let key = Key::new(b"large");
     let value = collection(0, 500, &mut Rng::new(1));
-    shards.lock_one(shards.of(key.hash)).db_mut(0, key).put(
+    shards.lock_set(&[shards.of(key.hash)]).db_mut(0, key).put(
         key,
         None,
         NewValue::Whole(value),
@@ -490,7 +490,7 @@ fn a_lost_value_ends_the_snapshot() {
     );
     let (taken, walker) = begin(&shards);
     {
-        let mut locked = shards.lock_one(shards.of(key.hash));
+        let mut locked = shards.lock_set(&[shards.of(key.hash)]);
         let db = locked.db_mut(0, key);
         let slot = db.find(key).unwrap();
         drop(db.detach(slot));

@@ -16,6 +16,7 @@
 use std::cell::Cell;
 use std::fmt;
 use std::io::{self, IoSlice, Read, Write};
+use std::sync::Arc;
 
 use mio::net::TcpStream;
 use rustls::{Connection, ServerConnection};
@@ -38,7 +39,7 @@ thread_local! {
 
 /// A non-blocking TLS connection.
 pub struct TlsStream {
-    stream: TcpStream,
+    stream: Arc<TcpStream>,
     tls: Connection,
     /// Records that were read and not yet given to rustls.
     unfed: Vec<u8>,
@@ -63,17 +64,17 @@ impl fmt::Debug for TlsStream {
 
 impl TlsStream {
     /// Creates the server side of an accepted connection. Does not perform the handshake.
-    pub fn accept(stream: TcpStream, acceptor: &Acceptor) -> io::Result<Self> {
+    pub fn accept(stream: Arc<TcpStream>, acceptor: &Acceptor) -> io::Result<Self> {
         let tls = ServerConnection::new(acceptor.0.clone()).map_err(io::Error::other)?;
         Ok(Self::new(stream, tls.into()))
     }
 
     /// Creates the client side of an open or connecting socket. Does not perform the handshake.
-    pub fn connect(stream: TcpStream, connector: &Connector) -> io::Result<Self> {
+    pub fn connect(stream: Arc<TcpStream>, connector: &Connector) -> io::Result<Self> {
         Ok(Self::new(stream, connector.connection()?.into()))
     }
 
-    fn new(stream: TcpStream, tls: Connection) -> Self {
+    fn new(stream: Arc<TcpStream>, tls: Connection) -> Self {
         Self {
             stream,
             tls,
@@ -86,13 +87,8 @@ impl TlsStream {
     }
 
     /// The underlying socket.
-    pub fn tcp(&self) -> &TcpStream {
+    pub fn tcp(&self) -> &Arc<TcpStream> {
         &self.stream
-    }
-
-    /// The underlying socket, for registration with a poller.
-    pub fn tcp_mut(&mut self) -> &mut TcpStream {
-        &mut self.stream
     }
 
     /// Whether the handshake is in progress.
@@ -181,7 +177,7 @@ impl TlsStream {
     /// Reads the socket once.
     fn read_records(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
-            match self.stream.read(buffer) {
+            match (&*self.stream).read(buffer) {
                 Ok(bytes) => {
                     self.drained = bytes < buffer.len();
                     self.closed |= bytes == 0;
@@ -272,7 +268,7 @@ impl TlsStream {
     /// Sends records until none is left (true) or the socket is full.
     fn send(&mut self) -> io::Result<bool> {
         while self.tls.wants_write() {
-            match self.tls.write_tls(&mut self.stream) {
+            match self.tls.write_tls(&mut &*self.stream) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),

@@ -227,6 +227,7 @@ impl Driver {
                 }
                 Request::Replicated(news) => self.pass(Input::Replicated(news)),
                 Request::Publish { kind, channel, message } => {
+                    self.server.iter_mut().for_each(|server| server.secure_writes());
                     self.pass(Input::Publish { kind, channel: &channel, message: &message });
                 }
                 Request::WritesPaused => {

@@ -66,8 +66,8 @@ impl Link {
         let ip: IpAddr = ip.parse().map_err(io::Error::other)?;
         let stream = mio::net::TcpStream::connect(SocketAddr::new(ip, port))?;
         let socket = match connector {
-            None => Socket::Tcp(stream),
-            Some(connector) => Socket::Tls(Box::new(TlsStream::connect(stream, connector)?)),
+            None => Socket::Tcp(stream.into()),
+            Some(connector) => Socket::Tls(Box::new(TlsStream::connect(stream.into(), connector)?)),
         };
         Ok(Self::new(socket, Phase::Connecting, now_ms))
     }

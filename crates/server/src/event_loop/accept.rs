@@ -153,27 +153,18 @@ impl EventLoop {
         }
         let mut session = Session::new(info, false);
         ochre_engine::actions::acl::admit(self.engine, &mut session);
-        let index = self.io.free.pop().unwrap_or(self.io.connections.len());
+        let index = self.io.connections.next_index();
         if let Err(error) = socket.register(self.io.registry()?, Token(index)) {
-            if index < self.io.connections.len() {
-                self.io.free.push(index);
-            }
             self.engine.clients.remove(session.id());
             return Err(error);
         }
-        self.io.by_id.insert(session.id(), index);
         let mut connection = Box::new(Connection::new(socket, session));
         if is_tls {
             let until = self.worker.now.unix_ms + HANDSHAKE_MS;
             connection.handshake_until = Some(until);
             self.io.timers.insert((until, connection.session.id()));
         }
-        let connection = Some(connection);
-        if index == self.io.connections.len() {
-            self.io.connections.push(connection);
-        } else {
-            self.io.connections[index] = connection;
-        }
+        self.io.connections.insert(connection);
         self.count_memory(index);
         if !is_tls {
             self.engine.stats(self.worker.index).connections += 1;
@@ -183,7 +174,7 @@ impl EventLoop {
 
     /// Advances a pending TLS handshake. Returns true once commands can be read.
     pub(super) fn shake_hands(&mut self, index: usize) -> bool {
-        let Some(Some(connection)) = self.io.connections.get_mut(index) else { return false };
+        let Some(connection) = self.io.connections.here(index) else { return false };
         let Some(until) = connection.handshake_until else { return true };
         match connection.socket.handshake() {
             Ok(true) => {
@@ -214,7 +205,7 @@ impl EventLoop {
 
     /// Closes a connection whose handshake failed.
     pub(super) fn refuse_handshake(&mut self, index: usize, why: &str) {
-        let Some(Some(connection)) = self.io.connections.get(index) else { return };
+        let Some(connection) = self.io.connections.here(index) else { return };
         let info = &connection.session.info;
         let (addr, laddr) = (&info.addr, &info.laddr);
         crate::log::warning(&format!(
@@ -226,10 +217,10 @@ impl EventLoop {
 
     /// Admits a client after its handshake, as the user named by its certificate, if any.
     fn welcome(&mut self, index: usize) {
-        let Some(Some(connection)) = self.io.connections.get(index) else { return };
-        let denied = self.is_denied(&connection.socket);
-        let user = self.worker.runtime.settings.tls.user;
-        let Some(Some(connection)) = self.io.connections.get_mut(index) else { return };
+        let Some(connection) = self.io.connections.here(index) else { return };
+        let (settings, open) = (&self.worker.runtime.settings, self.engine.acl.needs_no_password());
+        let (denied, user) =
+            (is_denied(settings, open, connection.socket.is_local()), settings.tls.user);
         let mut stats = self.engine.stats(self.worker.index);
         if denied {
             stats.rejected_connections += 1;

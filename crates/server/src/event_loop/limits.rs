@@ -68,7 +68,7 @@ fn is_over(limit: &OutputLimit, pending: u64, since: &mut Option<i64>, now: i64)
 impl EventLoop {
     /// Whether a client must be closed for exceeding its output buffer limit. Logs the reason.
     pub(super) fn is_over_output_limit(&mut self, index: usize) -> bool {
-        let Some(Some(connection)) = self.io.connections.get_mut(index) else { return false };
+        let Some(connection) = self.io.connections.here(index) else { return false };
         let listens = connection.session.info.has_flag(FLAG_PUBSUB);
         let class = match (listens, connection.session.replica.is_some()) {
             (_, true) => CLASS_REPLICA,
@@ -92,7 +92,7 @@ impl EventLoop {
 
     /// Brings the count of a connection's memory up to date.
     pub(super) fn count_memory(&mut self, index: usize) {
-        let Some(Some(connection)) = self.io.connections.get_mut(index) else { return };
+        let Some(connection) = self.io.connections.here(index) else { return };
         let bytes = connection.memory();
         self.io.memory.sum += bytes as i64 - connection.counted as i64;
         connection.counted = bytes;
@@ -154,7 +154,7 @@ impl EventLoop {
             crate::log::verbose(&format!("Evicting client: {}", shown(&info)));
             self.engine.stats(self.worker.index).evicted_clients += 1;
             if info.event_loop == self.worker.index {
-                if let Some(&index) = self.io.by_id.get(&info.id) {
+                if let Some(index) = self.io.connections.index_of(info.id) {
                     self.close(index);
                 }
             } else {
@@ -168,8 +168,8 @@ impl EventLoop {
     pub(super) fn inspect_clients(&mut self) {
         let now = self.worker.now.unix_ms / 1000;
         let timeout = self.worker.runtime.settings.timeout_s as i64;
-        for index in 0..self.io.connections.len() {
-            let Some(connection) = &mut self.io.connections[index] else { continue };
+        for index in self.io.connections.indices() {
+            let Some(connection) = self.io.connections.here(index) else { continue };
             if let Some(import) = &connection.session.import
                 && !import.is_over()
             {
@@ -181,12 +181,12 @@ impl EventLoop {
                     continue;
                 }
                 moves::say(connection.output.buffer(), &["ACK"]);
-                self.after_commands(index);
+                self.note_output(index);
             }
-            let Some(connection) = &mut self.io.connections[index] else { continue };
+            let Some(connection) = self.io.connections.here(index) else { continue };
             let session = &connection.session;
             let idle = now - session.info.last_seen.load(Ordering::Relaxed);
-            let waits = session.blocked.is_some() || session.monitor;
+            let waits = session.is_waiting() || session.monitor;
             if timeout > 0 && idle > timeout && !waits {
                 crate::log::verbose("Closing idle client");
                 self.close(index);

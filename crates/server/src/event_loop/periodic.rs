@@ -6,7 +6,7 @@ use ochre_engine::actions::{failover, shutdown, tracking};
 use ochre_engine::engine::Engine;
 use ochre_engine::worker::Worker;
 
-use super::{EventLoop, Hands, INSPECTION_MS, Shared, replicas};
+use super::{EventLoop, INSPECTION_MS, Shared, ThreadResources, replicas};
 use crate::maintenance::Maintenance;
 use crate::persist::save;
 
@@ -41,7 +41,7 @@ impl EventLoop {
         let Some(maintenance) = &self.io.maintenance else { return };
         let ends = engine.failover.is_on() || engine.shutdown.is_on();
         if maintenance.is_due(worker, &self.shared.clock) || (worker.index == 0 && ends) {
-            self.work_aside(keep_data);
+            self.maintain_parked(keep_data);
         }
     }
 
@@ -56,14 +56,18 @@ impl EventLoop {
 }
 
 /// One step of keyspace maintenance. Loop 0 also runs the server-wide periodic tasks.
-fn keep_data(maintenance: &mut Maintenance, hands: &mut Hands<'_>) {
-    let Hands { engine, shared, worker, .. } = hands;
+fn keep_data(maintenance: &mut Maintenance, resources: &mut ThreadResources<'_>) {
+    let ThreadResources { engine, shared, worker, .. } = resources;
     let loading = engine.loading.is_on() || engine.loading.is_incomplete();
+    worker.enter(engine);
     maintenance.run(engine, worker, &shared.clock);
+    worker.runner.leave();
+    worker.flush_counts(engine);
     let now_ms = worker.now.unix_ms;
     if worker.index != 0 {
         return;
     }
+    engine.revisit_shards();
     if engine.failover.is_on() {
         failover::tick(engine, now_ms);
     }
@@ -78,8 +82,9 @@ fn keep_data(maintenance: &mut Maintenance, hands: &mut Hands<'_>) {
     }
     replicas::keep_log(engine, shared, worker);
     if !loading && save::when_due(engine, now_ms / 1000) {
-        // A failure is logged, shown in INFO and retried later.
-        drop(engine.host.save_in_background(engine, false));
+        // The snapshot's thread takes the cut, which may wait for a slow command. A failure is
+        // logged, shown in INFO and retried later.
+        drop(engine.host.save_in_background(engine, true));
     }
     let max = worker.runtime.settings.tracking_table_max_keys;
     if max > 0 {

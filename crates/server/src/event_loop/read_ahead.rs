@@ -24,7 +24,7 @@ impl EventLoop {
         let (mut hashes, mut args) = (Vec::with_capacity(AHEAD), std::mem::take(&mut self.args));
         let mut db = None;
         for ready in next.filter(|ready| ready.read && !ready.closed && ready.token < FIRST_TOKEN) {
-            let Some(Some(connection)) = io.connections.get_mut(ready.token) else { continue };
+            let Some(connection) = io.connections.here(ready.token) else { continue };
             let its_db = connection.session.db;
             let Some(bytes) = connection.read_ahead(&mut self.scratch) else { continue };
             if *db.get_or_insert(its_db) == its_db {

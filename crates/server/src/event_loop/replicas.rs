@@ -38,7 +38,7 @@ const GATHERED_NS: u64 = 1_000_000;
 impl EventLoop {
     /// Starts sending a replica its snapshot, or handles the snapshot's failure.
     pub(super) fn start_stream(&mut self, client: u64, snapshot: Option<Snapshot>) {
-        let Some(&index) = self.io.by_id.get(&client) else {
+        let Some(index) = self.io.connections.index_of(client) else {
             // The replica disconnected before the snapshot cut, which pinned the log for it.
             self.engine.log.unpin(client);
             return;
@@ -50,8 +50,8 @@ impl EventLoop {
             self.close(index);
             return;
         };
-        let Some(Some(connection)) = self.io.connections.get_mut(index) else { return };
-        let Connection { session, output, .. } = &mut **connection;
+        let Some(connection) = self.io.connections.here(index) else { return };
+        let Connection { session, output, .. } = connection;
         let Some(state) = &mut session.replica else { return };
         state.offset = snapshot.offset;
         self.engine.log.pin(client, snapshot.offset);
@@ -101,7 +101,7 @@ impl EventLoop {
     pub(super) fn feed_replicas(&mut self) -> bool {
         let mut more = false;
         for client in self.io.replicas.clone() {
-            let Some(&index) = self.io.by_id.get(&client) else {
+            let Some(index) = self.io.connections.index_of(client) else {
                 self.io.replicas.retain(|other| *other != client);
                 continue;
             };
@@ -122,7 +122,7 @@ impl EventLoop {
         let epoch = self.engine.replicas.epoch();
         let now_ms = self.worker.now.unix_ms;
         for _ in 0..ROUNDS {
-            let Some(Some(connection)) = self.io.connections.get_mut(index) else { return false };
+            let Some(connection) = self.io.connections.here(index) else { return false };
             if connection.session.replica.as_ref().is_some_and(|state| state.epoch != epoch) {
                 log::notice(&format!(
                     "Replication ID changed: disconnecting replica {} so that it resynchronizes",
@@ -134,11 +134,11 @@ impl EventLoop {
             if self.cut_off_when_behind(index, limit) {
                 return false;
             }
-            let Some(Some(connection)) = self.io.connections.get_mut(index) else { return false };
+            let Some(connection) = self.io.connections.here(index) else { return false };
             if connection.stuck {
                 return false;
             }
-            let Connection { session, output, .. } = &mut **connection;
+            let Connection { session, output, .. } = connection;
             let Some(state) = &mut session.replica else { return false };
             let room = FILL.saturating_sub(output.pending());
             let Ok(filled) = fill(self.engine, state, room, now_ms, output.buffer()) else {
@@ -161,7 +161,7 @@ impl EventLoop {
     /// Disconnects a replica that lags too far while the log cannot be sent to it. Returns true if
     /// it did.
     fn cut_off_when_behind(&mut self, index: usize, limit: u64) -> bool {
-        let Some(Some(connection)) = self.io.connections.get(index) else { return false };
+        let Some(connection) = self.io.connections.here(index) else { return false };
         let Some(state) = &connection.session.replica else { return false };
         let waits = match state.supply {
             Supply::Nothing => false,
@@ -200,9 +200,8 @@ impl EventLoop {
         let now_ms = self.worker.now.unix_ms;
         let timeout_ms = self.worker.runtime.settings.repl_timeout_ms;
         for client in self.io.replicas.clone() {
-            let Some(&index) = self.io.by_id.get(&client) else { continue };
-            let Some(Some(connection)) = self.io.connections.get_mut(index) else { continue };
-            let connection = &mut **connection;
+            let Some(index) = self.io.connections.index_of(client) else { continue };
+            let Some(connection) = self.io.connections.here(index) else { continue };
             let output = &mut connection.output;
             let Some(state) = &connection.session.replica else { continue };
             let replica = &state.replica;
@@ -258,11 +257,14 @@ pub(super) fn keep_log(engine: &Engine, shared: &Shared, worker: &Worker) {
     if wanted || shared.aof.is_on() || !engine.log.is_on() {
         return;
     }
-    let _all = engine.shards.lock_all();
-    if engine.replicas.count() == 0 && !shared.aof.is_on() && !exports() {
+    worker.runner.enter();
+    // If commands are in the way, the next call tries again.
+    let is_alone = worker.runner.lock_exclusive().is_ok();
+    if is_alone && engine.replicas.count() == 0 && !shared.aof.is_on() && !exports() {
         log::notice("Replication backlog freed: no replica connected within repl-backlog-ttl");
         engine.stop_log();
     }
+    worker.runner.leave();
 }
 
 /// Appends up to `room` bytes of a replica's pending data and returns the count. Fails if the file

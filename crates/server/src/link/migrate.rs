@@ -21,8 +21,8 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use ochre_engine::commands::migrate::finish;
 use ochre_engine::engine::Engine;
-use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::migrate_round::{Broken, Login, Round, Target};
 use ochre_net::outgoing;
 
@@ -98,13 +98,9 @@ impl Movers {
         drop(queues);
         if let Some(mut round) = left {
             round.broken = Some(Broken::Connecting);
-            give_back(engine, round);
+            finish(engine, *round);
         }
     }
-}
-
-fn give_back(engine: &'static Engine, round: Box<Round>) {
-    engine.send_to(round.event_loop(), Message::Migrated(round));
 }
 
 /// The state of the thread that sends keys to one MIGRATE target.
@@ -128,7 +124,7 @@ impl Mover {
     fn run(mut self, rounds: &Receiver<Box<Round>>) {
         while let Some(mut round) = self.next(rounds) {
             self.carry(&mut round);
-            give_back(self.engine, round);
+            finish(self.engine, *round);
         }
     }
 

@@ -57,8 +57,6 @@ const CONNECT: Duration = Duration::from_secs(5);
 const SETTLED_MS: i64 = 100;
 /// Delay between connection attempts.
 const RETRY: Duration = Duration::from_secs(1);
-/// Polling interval while event loops adopt the new role.
-const STEP: Duration = Duration::from_millis(1);
 /// Polling interval while DEBUG SLEEP suspends the server.
 const HALT: Duration = Duration::from_millis(20);
 /// Maximum stream bytes buffered while writes are paused. The primary holds the rest.
@@ -190,18 +188,10 @@ impl Follower {
         });
     }
 
-    /// Waits until no event loop writes, then switches the log to follow the primary. Returns false
+    /// Waits for the writes that have passed the gate, then switches the log to follow the primary. Returns false
     /// if the primary changed meanwhile.
     fn step_down(&mut self, version: u64) -> bool {
         let engine = self.wire.engine;
-        while !engine.primary_link.all_loops_know(version) {
-            let over = engine.stopping.load(Ordering::Relaxed);
-            if over || engine.primary_link.version() != version {
-                return false;
-            }
-            engine.send_to_all(|| Message::Wake);
-            std::thread::sleep(STEP);
-        }
         let Some(_batch) = engine.primary_link.begin_batch(version) else { return false };
         let _all = engine.shards.lock_all();
         if engine.log.follows() {

@@ -124,7 +124,7 @@ fn keep(talk: &Conversation<'_>, received: Received) {
         }
         std::thread::sleep(STEP);
     }
-    let dirty = engine.all_stats().dirty;
+    let dirty = engine.counters().dirty;
     let is_logged = talk.wire.shared.aof.is_on();
     let kept = received
         .place(&settings.dbfilename)

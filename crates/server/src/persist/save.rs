@@ -217,11 +217,16 @@ impl Cut {
                 engine.saves.cancel();
                 records.give_up();
             }
+            if engine.shards.is_closed() {
+                log::warning("No snapshot is taken, because a script was ended half done");
+                engine.saves.cancel();
+                records.give_up();
+            }
             libraries = engine.scripts.sources();
             at_cut();
             let origin = Origin::at_cut(engine);
             let capture: Arc<dyn Capture> = Arc::clone(&records) as Arc<dyn Capture>;
-            (capture, (records, form, origin, engine.all_stats().dirty))
+            (capture, (records, form, origin, engine.counters().dirty))
         });
         // The cut may have waited for a slow command. The file must not be dated before that write.
         let now = engine.host.now();

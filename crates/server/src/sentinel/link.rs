@@ -70,8 +70,8 @@ impl Link {
         let addr = SocketAddr::new(ip, port);
         let stream = mio::net::TcpStream::connect(addr)?;
         let mut socket = match connector {
-            None => Socket::Tcp(stream),
-            Some(connector) => Socket::Tls(Box::new(TlsStream::connect(stream, connector)?)),
+            None => Socket::Tcp(stream.into()),
+            Some(connector) => Socket::Tls(Box::new(TlsStream::connect(stream.into(), connector)?)),
         };
         socket.register(registry, token)?;
         let limits = ReplyLimits { bulk_bytes: REPLY_MAX, elements: ELEMENTS_MAX, depth: 8 };

@@ -23,11 +23,11 @@ fn begin(client: &mut Client, key: &str) {
     client.send(&["EVAL", SLOW, "1", key]);
 }
 
-/// Waits until the slow command has written its key for the first time, and another thread serves its loop.
+/// Waits until the slow command runs, and another thread serves its loop.
 fn await_slow(server: &Server) {
     let mut client = server.client();
     eventually("the script runs", || {
-        client.cmd(&["KEYS", "list"]).items().is_some_and(|keys| !keys.is_empty())
+        ochre_testkit::line::show(&client.cmd(&["CLIENT", "LIST"])).contains("cmd=eval")
     });
     eventually("another thread goes on", || handovers(&mut client) > 0);
 }
@@ -110,12 +110,13 @@ fn observers_are_told() {
     assert!(ochre_testkit::line::show(&told).contains("invalidate"), "{told:?}");
 }
 
-/// Whole-keyspace commands either include a detached key or wait for it.
+/// Whole-keyspace commands either see a detached key as it was before the command, or wait for it.
 #[test]
 fn the_keyspace_is_whole() {
     let server = server("2");
     let [mut slow, mut other] = [(); 2].map(|()| server.client());
     other.cmd(&["SET", "more", "1"]);
+    other.cmd(&["RPUSH", "list", "first"]);
     begin(&mut slow, "list");
     await_slow(&server);
     assert_eq!(other.cmd(&["DBSIZE"]), Value::Integer(2));
@@ -125,7 +126,7 @@ fn the_keyspace_is_whole() {
     assert_eq!(slow.reply_within(MOMENT).unwrap(), None, "all of this was while it ran");
     // FLUSHALL must wait for detached keys.
     other.send(&["FLUSHALL"]);
-    assert_eq!(slow.reply(), Value::Integer(2));
+    assert_eq!(slow.reply(), Value::Integer(3));
     assert_eq!(other.reply(), Value::Status(b"OK".to_vec()));
     assert_eq!(other.cmd(&["DBSIZE"]), Value::Integer(0));
 }

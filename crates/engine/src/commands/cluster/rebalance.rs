@@ -96,7 +96,7 @@ pub(super) fn rebalance(
             let mut reply = Vec::new();
             write(&outcome, options, &mut Reply::new(&mut reply, protocol));
             let client = answered.client;
-            engine.send_to(answered.event_loop, Message::Served { client, reply, time_ns: 0 });
+            engine.send_to(answered.event_loop, Message::reply(client, reply));
         }
     };
     let begun = engine.host.run_aside("rebalance", Box::new(work));

@@ -36,9 +36,7 @@ impl Engine {
         });
         drop(held);
         self.migrations.holding.fetch_add(1, Ordering::AcqRel);
-        // Commands that have passed the gate and wait for their locks pass it again.
-        self.acl.recheck();
-        drop(self.shards.lock_all());
+        self.shards.barrier();
     }
 
     /// Holds back reads of held slots too.
@@ -52,7 +50,7 @@ impl Engine {
     /// Resumes writes to these slots.
     pub fn release_slots(&self, slots: impl Iterator<Item = u16>) {
         // A command routed by the old map may find the hold gone. It must pass the gate again.
-        self.acl.recheck();
+        self.shards.raise_version();
         let mut held = self.migrations.held();
         slots.for_each(|slot| {
             held.slots.remove(slot);
@@ -94,8 +92,8 @@ fn names_granted(held: &Held, row: &Row, args: &[&[u8]]) -> bool {
 
 fn names_held(held: &Held, now_ms: i64, row: &Row, args: &[&[u8]]) -> bool {
     // A script may write keys that it does not declare.
-    let anywhere = row.spec.flags.contains(Flags::WRITE)
-        && row.spec.flags.intersects(Flags::ALL_KEYS | Flags::WALKS_SHARDS);
+    let anywhere =
+        row.spec.flags.contains(Flags::WRITE) && row.spec.flags.intersects(Flags::BEYOND_KEYS);
     if anywhere || row.spec.group == Group::Scripting {
         return !held.slots.is_empty() || held.keys.values().any(|one| one.until_ms > now_ms);
     }

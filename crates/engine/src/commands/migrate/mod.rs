@@ -2,8 +2,8 @@
 //!
 //! Redis and Valkey block the server while they talk to the target. Here no lock is held during
 //! I/O, so MIGRATE works in *rounds*. A round serializes and watches keys under their locks. A host
-//! thread ([`crate::host::Host::migrate`]) sends them while the client is blocked. The client's
-//! event loop then locks the keys again and deletes those that the target acknowledged.
+//! thread ([`crate::host::Host::migrate`]) sends them while the client is blocked. That thread
+//! then locks the keys again and deletes those that the target acknowledged.
 //!
 //! **No write is lost.** A key is deleted only if its watch shows no change since it was
 //! serialized. Two mechanisms handle concurrent writes:
@@ -35,11 +35,12 @@ use std::time::Duration;
 use ochre_command::args::{Cursor, int};
 use ochre_command::outcome::SYNTAX;
 use ochre_command::spec::{Begin, Categories, Find, Flags, Group, KeyFlags, KeySpec};
-use ochre_command::{ReplyError, Result};
+use ochre_command::{Key, ReplyError, Result};
 use ochre_families::dump::Form;
 
 use crate::commands::table::SessionRow;
 use crate::context::Context;
+use crate::request::admit::{self, Scope};
 use crate::request::blocking;
 use crate::state::migrate_round::{Login, Migration, Pending, Round, Target};
 use crate::state::registry::Row;
@@ -143,6 +144,11 @@ fn migrate(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         return Err(ReplyError::fixed("ERR MIGRATE is not allowed in a transaction or script"));
     }
     let engine = cx.engine;
+    // Wait for slow commands on the keys with a ticket, not with this thread.
+    let keys: Vec<Key<'_>> = request.keys.iter().map(|name| Key::new(name)).collect();
+    if admit::command(cx, Scope::Read(&keys)).is_none() {
+        return Ok(());
+    }
     let mut known = BTreeSet::new();
     let left: VecDeque<Pending> = request
         .keys
@@ -158,7 +164,7 @@ fn migrate(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         return Err(ReplyError::fixed("TRYAGAIN Too many MIGRATE commands are under way"));
     };
     // Writers that have already passed the gate must pass it again.
-    engine.acl.recheck();
+    engine.shards.raise_version();
     let mut migration = Migration {
         client: cx.session.id(),
         event_loop: cx.worker.index,
@@ -181,6 +187,7 @@ fn migrate(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     }
     let round = Round::new(Arc::new(request.target), items, migration);
     blocking::begin(cx, row, None);
+    cx.worker.runner.leave();
     engine.host.migrate(engine, Box::new(round));
     Ok(())
 }

@@ -3,7 +3,7 @@
 //! ```text
 //! gather    locks: payloads, watches                      the client's loop
 //! Round     [AUTH] [SELECT], then RESTORE or DEL a key    a background thread
-//! finish    locks: delete unchanged keys                  the client's loop
+//! finish    locks: delete unchanged keys                  the same thread
 //! ```
 //!
 //! AUTH and SELECT must succeed before any key is sent, or keys could land in the wrong database.
@@ -17,26 +17,30 @@ use ochre_command::data::{Class, Data};
 use ochre_families::dump::{Form, payload};
 use ochre_keyspace::db::Stored;
 use ochre_keyspace::entry::Kind;
+use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::lock::Locked;
 use ochre_keyspace::shard::{DbIndex, WatchFlag};
 use ochre_resp::Reply;
 use ochre_types::value::Value;
 
 use super::{ROUND_BYTES, ROUND_KEYS, TRIES};
-use crate::context::env;
 use crate::engine::Engine;
-use crate::request::blocking::with_destinations;
-use crate::request::detach::lock_patiently;
-use crate::request::lockplan::Plan;
-use crate::request::run::conclude;
+use crate::request::admit::{self, Scope};
+use crate::request::commit::commit;
 use crate::state::mailbox::Message;
 use crate::state::migrate_round::{Item, Migration, Pending, Put, Round};
-use crate::worker::Worker;
+use crate::state::pause::Pause;
+use crate::worker::{Caller, Worker};
 
 const CHANGED: &str = "ERR a key changed while it was sent, time and again: it is still here, and an \
                        older copy of it is at the target instance";
 const FOLLOWS: &str = "READONLY this server has become a replica while keys were sent: they are still \
                        here, and copies of them are at the target instance";
+
+const STOPS: &str = "ERR the server is shutting down";
+
+/// Seconds between two looks at a pause that keeps moved keys from being deleted.
+const PAUSE_STEP_S: f64 = 0.01;
 
 impl Migration {
     /// Releases the held keys.
@@ -56,30 +60,24 @@ pub(super) fn gather(
     while items.is_empty() && !migration.left.is_empty() {
         let next = migration.left.iter().take(ROUND_KEYS);
         let keys: Vec<Key<'_>> = next.map(|pending| Key::new(&pending.name)).collect();
-        let mut plan = Plan::none();
-        plan.add_keys(&engine.shards, &keys);
-        let mut locked = lock_patiently(&engine.shards, &plan, &keys);
-        worker.work.writes = false;
-        let env = env!(engine, worker, true);
-        let mut data = Data {
-            locked: &mut locked,
-            db: migration.db,
-            env: &env,
-            work: &mut worker.work,
-            keys: &[],
+        let Some(mut locked) = admit::blocking(engine, worker, Scope::Read(&keys), |_| true) else {
+            note_error(migration, Some(STOPS.to_owned()));
+            break;
         };
-        let mut bytes = 0;
-        for _ in 0..ROUND_KEYS {
-            if bytes >= ROUND_BYTES {
-                break;
+        worker.work.writes = false;
+        worker.with_data(engine, &mut locked, Caller::server(migration.db), |data| {
+            let mut bytes = 0;
+            for _ in 0..ROUND_KEYS {
+                let Some(pending) = migration.left.pop_front_if(|_| bytes < ROUND_BYTES) else {
+                    break;
+                };
+                if let Some(item) = take(engine, data, migration, pending) {
+                    bytes += item.put.as_ref().map_or(0, |put| put.payload.len());
+                    items.push(item);
+                }
             }
-            let Some(pending) = migration.left.pop_front() else { break };
-            if let Some(item) = take(engine, &mut data, migration, pending) {
-                bytes += item.put.as_ref().map_or(0, |put| put.payload.len());
-                items.push(item);
-            }
-        }
-        conclude(engine, &mut data);
+        });
+        commit(engine, worker, &mut locked, migration.db);
     }
     items
 }
@@ -123,20 +121,10 @@ fn take(
     Some(Item { name, put, watch })
 }
 
-/// The result of a completed MIGRATE.
-#[derive(Debug)]
-pub struct Done {
-    /// ID of the client that sent MIGRATE.
-    pub client: u64,
-    /// The encoded reply.
-    pub reply: Vec<u8>,
-    /// The replication offset after the deletions; 0 if no key was deleted.
-    pub written_to: u64,
-}
-
-/// Handles a finished round: deletes the migrated keys, then starts the next round or ends the
-/// command.
-pub fn finish(engine: &'static Engine, worker: &mut Worker, round: Round) -> Option<Done> {
+/// Handles a finished round: deletes the migrated keys, then starts the next round or sends the
+/// reply. Blocks while writes are paused or the keys are in use, so no event loop calls it.
+pub fn finish(engine: &'static Engine, round: Round) {
+    let worker = &mut *Worker::new(engine, round.event_loop(), LazyFree::inline(), 0);
     let Round { target, items, refused, answers, broken, mut migration } = round;
     note_error(&mut migration, refused.map(|text| replied(&text)));
     settle(engine, worker, &mut migration, items, answers);
@@ -147,8 +135,7 @@ pub fn finish(engine: &'static Engine, worker: &mut Worker, round: Round) -> Opt
     if !over {
         let items = gather(engine, worker, &mut migration);
         if !items.is_empty() {
-            engine.host.migrate(engine, Box::new(Round::new(target, items, migration)));
-            return None;
+            return engine.host.migrate(engine, Box::new(Round::new(target, items, migration)));
         }
     }
     let mut out = Vec::new();
@@ -157,9 +144,10 @@ pub fn finish(engine: &'static Engine, worker: &mut Worker, round: Round) -> Opt
         None => reply.ok(),
         Some(text) => reply.error(text),
     }
-    let done = Done { client: migration.client, reply: out, written_to: migration.written_to };
+    worker.flush_counts(engine);
+    let Migration { client, event_loop, written_to, .. } = migration;
     migration.end(engine);
-    Some(done)
+    engine.send_to(event_loop, Message::Served { client, reply: out, time_ns: 0, written_to });
 }
 
 fn replied(text: &str) -> String {
@@ -181,16 +169,22 @@ fn settle(
     answers: Vec<Result<(), String>>,
 ) {
     let keys: Vec<Key<'_>> = items.iter().map(|item| Key::new(&item.name)).collect();
-    let mut plan = Plan::none();
-    plan.add_keys(&engine.shards, &keys);
-    let mut locked =
-        with_destinations(engine, &mut worker.now, lock_patiently(&engine.shards, &plan, &keys));
+    let is_unpaused = |worker: &Worker| engine.pause(worker.now.unix_ms) == Pause::Off;
+    let mut locked = loop {
+        match admit::blocking(engine, worker, Scope::Read(&keys), is_unpaused) {
+            Some(locked) => break locked,
+            None if engine.is_stopping() => return note_error(migration, Some(STOPS.to_owned())),
+            None => engine.host.sleep(PAUSE_STEP_S),
+        }
+    };
     let mut moved: Vec<Vec<u8>> = Vec::new();
     let (mut changed, mut is_foreign) = (false, false);
     let mut answers = answers.into_iter();
     for item in items {
         let is_same = end_watch(&mut locked, migration.db, &item)
-            && !has_changed_stream(&locked, &env!(engine, worker, true), migration, &item);
+            && !worker.with_data(engine, &mut locked, Caller::server(migration.db), |data| {
+                has_changed_stream(data.locked, data.env, migration, &item)
+            });
         match answers.next() {
             None => {}
             Some(Ok(())) if migration.copy => {}
@@ -259,22 +253,22 @@ fn delete(
 ) -> u64 {
     worker.work.writer = migration.client;
     worker.work.writes = true;
-    let env = env!(engine, worker, true);
-    let mut data = Data { locked, db: migration.db, env: &env, work: &mut worker.work, keys: &[] };
-    let before = data.begin();
-    let mut words: Vec<&[u8]> = vec![b"DEL"];
-    for name in moved {
-        let key = Key::new(name);
-        if data.delete(key) {
-            data.changed(key, Class::Generic, "del");
-            words.push(name);
+    worker.with_data(engine, locked, Caller::server(migration.db), |data| {
+        let before = data.begin();
+        let mut words: Vec<&[u8]> = vec![b"DEL"];
+        for name in moved {
+            let key = Key::new(name);
+            if data.delete(key) {
+                data.changed(key, Class::Generic, "del");
+                words.push(name);
+            }
         }
-    }
-    data.finish(before, &words);
-    conclude(engine, &mut data);
+        data.finish(before, &words);
+    });
+    commit(engine, worker, locked, migration.db);
     if engine.cluster.is_on() {
         // Readers waiting for these locks must pass the gate again, so that they get ASK.
-        engine.acl.recheck();
+        engine.shards.raise_version();
     }
     std::mem::take(&mut worker.work.logged_to)
 }

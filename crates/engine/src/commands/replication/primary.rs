@@ -176,7 +176,6 @@ fn become_replica(
     let took_ms = cx.worker.now.unix_ms;
     let state = ReplicaState { replica, offset, epoch, supply, took_ms, rdb_only };
     cx.session.replica = Some(Box::new(state));
-    cx.worker.new_replicas.push(id);
     Ok(())
 }
 

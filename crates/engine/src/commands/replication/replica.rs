@@ -10,26 +10,31 @@ use ochre_command::{ReplyError, Result};
 use crate::actions::failover::show_primary;
 use crate::actions::replication;
 use crate::context::Context;
+use crate::request::admit::{self, Scope};
+use crate::request::commit::commit;
 use crate::request::gate::loading_error;
-use crate::request::run;
 use crate::state::mailbox::Message;
 use crate::state::primary_link::{LinkState, Primary};
 use crate::state::registry::Row;
 use crate::state::replicas::Replica;
 
 pub(super) fn replicaof(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
-    let Some(mut locked) = cx.held.take() else { return change_role(cx, args) };
-    let has_keys = locked.ids().next().is_some();
-    if has_keys {
-        // The role change waits for the link thread, which may need these locks. So the transaction
-        // is split here; its two halves belong to different histories anyway.
-        run::conclude_transaction(cx, &mut locked);
-    }
+    let Some(mut locked) = cx.held.take() else {
+        // A promotion needs all locks. Wait for them with a ticket, not with this thread.
+        if is(args[1], "no") && cx.worker.follows && admit::command(cx, Scope::Exclusive).is_none()
+        {
+            return Ok(());
+        }
+        return change_role(cx, args);
+    };
+    let has_keys = locked.is_exclusive() || locked.ids().next().is_some();
+    // The role change waits for the link thread, which may need these locks. So the transaction is
+    // split here; its two halves belong to different histories anyway.
+    commit(cx.engine, cx.worker, &mut locked, cx.session.db);
     drop(locked);
     let result = change_role(cx, args);
-    if has_keys {
-        cx.held = Some(cx.engine.shards.lock_all());
-    }
+    let shards = &cx.engine.shards;
+    cx.held = Some(if has_keys { shards.lock_all() } else { shards.lock_none() });
     result
 }
 
@@ -39,6 +44,7 @@ fn change_role(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
         _ => Some(primary(cx, args)?),
     };
     let engine = cx.engine;
+    cx.worker.runner.leave();
     let _role = engine.failover.change_role();
     let current = engine.primary_link.primary();
     if target.is_some() && target == current {

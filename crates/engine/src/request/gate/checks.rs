@@ -174,7 +174,7 @@ pub(super) fn cluster(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     route::refusal(cx, row, args).map_or(Ok(()), Err)?;
     // After a failover, the slot map changes a moment before the role. Writes wait for both.
     let waits = cx.worker.follows && route::awaits_role(cx) && may_write(cx, row, args);
-    if waits { Err(Stop::Wait) } else { Ok(()) }
+    if waits { Err(Stop::Pause) } else { Ok(()) }
 }
 
 pub(super) fn busy_script(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
@@ -186,13 +186,20 @@ pub(super) fn busy_script(cx: &mut Context<'_>, request: &Request<'_>) -> Verdic
     }
 }
 
-/// Evicts keys if necessary. If that fails, refuses commands that can allocate.
+/// Evicts keys if necessary, and gives the verdict on memory. If that is bad, refuses commands that
+/// can allocate.
 pub(super) fn out_of_memory(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
-    // No key is evicted from a data set that is still loading. SCRIPT KILL must not wait for the
-    // locks of the busy script.
-    let fits =
-        cx.engine.loading.is_on() || cx.engine.scripts.is_busy() || make_room(cx.engine, cx.worker);
-    refuse_if(!fits && any_has(cx, request, Flags::DENYOOM), OOM)
+    // No key is evicted from a data set that is still loading.
+    let fits = if cx.engine.loading.is_on() { Ok(true) } else { make_room(cx.engine, cx.worker) };
+    cx.worker.is_out_of_memory = fits == Ok(false);
+    match fits {
+        Ok(true) => Ok(()),
+        Ok(false) => refuse_if(any_has(cx, request, Flags::DENYOOM), OOM),
+        Err(refusal) if any_has(cx, request, Flags::DENYOOM | Flags::RUNS_SCRIPT) => {
+            Err(Stop::PutBack(refusal))
+        }
+        Err(_) => Ok(()),
+    }
 }
 
 /// Restricts the commands of a RESP2 subscriber, which cannot distinguish replies from messages.
@@ -278,7 +285,7 @@ pub(super) fn redirect(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     {
         // The target of a FAILOVER would send the client back until it has taken over.
         let is_early = cx.engine.failover.is_in_progress();
-        return if is_early { Err(Stop::Wait) } else { refuse(primary.redirect()) };
+        return if is_early { Err(Stop::Pause) } else { refuse(primary.redirect()) };
     }
     Ok(())
 }
@@ -306,7 +313,7 @@ pub(super) fn is_stale(cx: &Context<'_>) -> bool {
 pub(super) fn loading(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let needs_data = |row: &Row, _: Option<&[u8]>| {
         let shows_slot_map =
-            row.spec.group == Group::Cluster && !row.spec.flags.contains(Flags::WALKS_SHARDS);
+            row.spec.group == Group::Cluster && !row.spec.flags.intersects(Flags::BEYOND_KEYS);
         !row.spec.flags.contains(Flags::LOADING) && !shows_slot_map
     };
     let loading = &cx.engine.loading;
@@ -341,7 +348,7 @@ pub(super) fn in_multi(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
 }
 
 pub(super) fn migrating(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
-    if migrate::hold::touches(cx, request.row, request.args) { Err(Stop::Wait) } else { Ok(()) }
+    if migrate::hold::touches(cx, request.row, request.args) { Err(Stop::Pause) } else { Ok(()) }
 }
 
 pub(super) fn paused(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
@@ -353,7 +360,7 @@ pub(super) fn paused(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     // A replica's acknowledgements must arrive, or it would time out during a long pause.
     let is_exempt = cx.session.replica.is_some()
         || matches!(request.row.full_name.as_str(), "client|unpause" | "quit" | "shutdown");
-    if is_held && !is_exempt { Err(Stop::Wait) } else { Ok(()) }
+    if is_held && !is_exempt { Err(Stop::Pause) } else { Ok(()) }
 }
 
 /// Whether the command may add to the replication log. A script may, unless it declares `no-writes`.

@@ -4,8 +4,8 @@
 //! Most rules cannot fire for most clients. [`Gate::arm`] therefore tests the condition of each
 //! rule once per batch and keeps a bit mask. A command is checked only against the armed rules.
 //!
-//! The mask is computed again after a command that can change the session, and when
-//! [`is_outdated`] is true. Any other change by another thread applies from the next batch.
+//! The mask is computed again after a command that can change the session, and when the gate's
+//! version has changed ([`ochre_keyspace::admission`]). Other changes apply from the next batch.
 //!
 //! To add a reason, add a row to [`RULES`] and its check to [`checks`] or [`script`].
 
@@ -15,6 +15,7 @@ mod script;
 use std::sync::atomic::Ordering;
 
 use ochre_command::ReplyError;
+use ochre_keyspace::admission::Refusal;
 
 use crate::actions::acl;
 use crate::context::Context;
@@ -67,7 +68,7 @@ const RULES: &[Rule] = &[
     rule(checks::read_only,         CLIENT | SCRIPT,        |cx| cx.worker.is_read_only()),
     rule(checks::stale,             CLIENT | SCRIPT,        |cx| cx.worker.follows),
     rule(script::declared_flags,    SCRIPT_START,           |cx| !cx.worker.must_obey()),
-    rule(script::out_of_memory,     SCRIPT,                 is_over_maxmemory),
+    rule(script::out_of_memory,     SCRIPT,                 |cx| cx.worker.is_out_of_memory),
     rule(checks::loading,           CLIENT,                 may_load),
     rule(checks::in_multi,          CLIENT | STREAM,        |cx| cx.session.multi.is_some()),
     rule(checks::migrating,         CLIENT,                 |cx| cx.engine.migrations.hold_any()),
@@ -81,10 +82,6 @@ fn is_killed(cx: &Context<'_>) -> bool {
 
 fn is_paused(cx: &Context<'_>) -> bool {
     cx.engine.pause(cx.worker.now.unix_ms) != Pause::Off
-}
-
-fn is_over_maxmemory(cx: &Context<'_>) -> bool {
-    cx.worker.runtime.maxmemory > 0 && ochre_base::memory::used() > cx.worker.runtime.maxmemory
 }
 
 /// Whether loading may be in progress during this batch. A replica can start to load at any time.
@@ -109,8 +106,10 @@ pub(crate) enum Stop {
     Refuse(ReplyError),
     /// The command is queued for EXEC.
     Queue,
-    /// The client waits, and the command is tried again.
-    Wait,
+    /// The client waits for the end of a pause, and the command is tried again.
+    Pause,
+    /// The gate cannot decide without data that is in use.
+    PutBack(Refusal),
     /// The connection is closed without a reply.
     Close,
 }
@@ -149,19 +148,26 @@ const _: () = assert!(RULES.len() <= u32::BITS as usize);
 pub(crate) struct Gate {
     state_rules: u32,
     form_rules: u32,
+    /// The session may have pushes waiting, which precede its next reply.
+    pub(crate) gets_pushes: bool,
 }
 
 impl Gate {
-    /// The gate for the commands that a session sends. Updates the session's permissions first.
+    /// The gate for the commands that a session sends. The worker enters under the current version
+    /// before any condition is read, so admission notices every later change.
     pub(crate) fn of_session(cx: &mut Context<'_>) -> Self {
+        cx.worker.enter(cx.engine);
+        cx.worker.is_out_of_memory = false;
         if cx.worker.must_obey() {
             return Self::arm(cx, STREAM);
         }
-        // The version is read before the conditions, so `is_outdated` finds any later change.
-        if is_outdated(cx) {
+        let session = &cx.session;
+        let gets_pushes =
+            session.tracking.is_some() || session.subscriptions.is_some() || session.monitor;
+        if session.access.version != cx.engine.acl.version() {
             acl::refresh(cx);
         }
-        Self::arm(cx, CLIENT)
+        Self { gets_pushes, ..Self::arm(cx, CLIENT) }
     }
 
     /// The gate for the commands that a script calls. It is valid until the script ends.
@@ -208,14 +214,4 @@ impl Gate {
             _ => ReplyError::fixed("ERR the command cannot run inside a script or transaction now"),
         })
     }
-}
-
-/// Whether the session must pass the gate again: a user changed, a pause began, a client was killed
-/// or a slot moved since the gate was armed.
-///
-/// A command checks this once more when it holds its locks and has had no effect yet. So no effect
-/// contradicts a reply that an administrator has received.
-#[inline]
-pub(crate) fn is_outdated(cx: &Context<'_>) -> bool {
-    cx.session.access.version != cx.engine.acl.version() && !cx.worker.must_obey()
 }

@@ -11,7 +11,7 @@ use ochre_config::Compat;
 use ochre_script::shebang::Flags as Declared;
 
 use super::checks::{MASTER_DOWN, OOM, READ_ONLY, is_stale, refuse_if};
-use super::{Request, Verdict, is_over_maxmemory};
+use super::{Request, Verdict};
 use crate::actions::acl;
 use crate::cluster::route;
 use crate::context::Context;
@@ -111,7 +111,7 @@ pub(super) fn declared_flags(cx: &mut Context<'_>, request: &Request<'_>) -> Ver
     refuse_if(writes && cx.worker.is_read_only(), READ_ONLY)?;
     refuse_if(is_stale(cx) && !script.declares(Declared::ALLOW_STALE), MASTER_DOWN)?;
     refuse_if(
-        !script.ignores_maxmemory() && is_over_maxmemory(cx),
+        !script.ignores_maxmemory() && cx.worker.is_out_of_memory,
         "OOM allow-oom flag is not set on the script, can not run it when used memory > \
          'maxmemory'",
     )

@@ -172,26 +172,29 @@ impl Local {
         }
         let (flags, code) = shebang::script(source).map_err(ReplyError::new)?;
         let function = self.compile(code)?;
-        let registry = self.engine.registry;
-        let lookup = |name: &[u8], first: Option<&[u8]>| -> Option<&CommandSpec> {
-            let row = match first {
-                Some(first) => registry.resolve_called(&[name, first]),
-                None => registry.find_called(name),
-            };
-            row.map(|row| &row.spec)
-        };
         let script = Script {
             sha,
             source: source.to_vec(),
             flags,
-            proven: proof::is_confined(code, &lookup),
-            widened: AtomicBool::new(false),
+            proven: self.with_lookup(|lookup| proof::is_confined(code, lookup)),
             loaded: AtomicBool::new(loaded),
             dropped: AtomicBool::new(false),
             used: AtomicU64::new(u64::MAX),
         };
         let script = self.engine.scripts.scripts().add(script);
         Ok(self.keep(Chunk { script, function }))
+    }
+
+    /// Calls `prove` with the command table, as scripts see it.
+    pub(crate) fn with_lookup<R>(&self, prove: impl FnOnce(proof::Lookup<'_, 'static>) -> R) -> R {
+        let registry = self.engine.registry;
+        prove(&|name: &[u8], first: Option<&[u8]>| -> Option<&CommandSpec> {
+            let row = match first {
+                Some(first) => registry.resolve_called(&[name, first]),
+                None => registry.find_called(name),
+            };
+            row.map(|row| &row.spec)
+        })
     }
 
     /// Looks up a function by name, ignoring case.

@@ -1,13 +1,9 @@
 //! A script in progress: its locks, its commands, its limits.
 //!
-//! **Locks.** A script that is proven to stay within its declared keys takes their shards' locks
-//! and nothing else, so that scripts on other keys run concurrently. Any other script takes the
-//! script lock first: then it may widen its set when it touches a key that it did not declare. A
-//! script that has done so takes all locks from then on. Inside EXEC all locks are held already.
-//!
-//! After a millisecond, the script's declared keys are detached and the locks are released
-//! ([`crate::request::detach`]). The keys are reattached before the script accesses another key.
-//! A script that has accessed another key keeps its locks, because nothing else protects that key.
+//! **Locks.** A script that is proven to stay within its declared keys locks their shards, and runs
+//! beside other commands. After a millisecond its keys are detached and the locks are released
+//! ([`crate::request::detach`]). Any other script runs in exclusive mode, and locks each shard when
+//! it first touches it. So does a transaction with a script.
 //!
 //! **Commands** run as in EXEC: the row is looked up, the script's own rules are checked, the
 //! handler runs under the locks that are held, its effects are collected. They use the client's
@@ -17,6 +13,9 @@
 //! **Time.** After `busy-reply-threshold`, the script is marked as busy for all event loops. The
 //! interpreter's interrupt callback then checks for a kill request. By then another thread serves
 //! the loop's other clients.
+//!
+//! **Shutdown.** A script that still runs when the server stops commits nothing. Its changes cannot
+//! be undone, so no command or snapshot is admitted after it.
 
 mod host;
 
@@ -25,14 +24,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_base::compat::Compat;
 use ochre_base::slot::slot_of;
-use ochre_command::data::{Data, Env};
-use ochre_command::keys::each_key;
-use ochre_command::spec::{Flags, KeyFlags};
+use ochre_command::spec::Flags;
 use ochre_command::{Key, ReplyError, Result};
-use ochre_keyspace::detach::Detached;
-use ochre_keyspace::lock::{Locked, ScriptLock};
-use ochre_keyspace::log::Effects;
-use ochre_keyspace::shard::DbIndex;
+use ochre_keyspace::detach::{Before, DetachedKeys};
+use ochre_keyspace::lock::Locked;
 use ochre_resp::{Output, Protocol, Reply};
 use ochre_script::vm::{Done, Entry};
 use ochre_script::{Function, shebang};
@@ -40,17 +35,18 @@ use smallvec::SmallVec;
 
 use crate::actions::{output_limit, tracking};
 use crate::cluster;
-use crate::commands::table;
-use crate::context::{Context, env};
+use crate::context::Context;
 use crate::engine::Engine;
+use crate::request::admit::{self, Scope};
+use crate::request::commit::commit;
 use crate::request::gate::{self, Gate, Request, ScriptState};
-use crate::request::lockplan::Plan;
+use crate::request::handler::{self, UNDECLARED, keys_of};
 use crate::request::script::local::Local;
-use crate::request::{blocking, detach, obey, run};
+use crate::request::{detach, obey, run};
 use crate::session::Session;
-use crate::state::registry::{Row, Run};
+use crate::state::registry::Row;
 use crate::state::scripts::{Kind, Slow};
-use crate::worker::{PutBack, Worker};
+use crate::worker::Worker;
 
 /// Maximum arguments of the calling command that FUNCTION STATS shows.
 const SHOWN_WORDS: usize = 32;
@@ -80,8 +76,6 @@ pub(crate) struct Call<'a> {
     pub(crate) script: ScriptState,
     /// The script is proven to stay within its declared keys.
     pub(crate) confined: bool,
-    /// The script has accessed an undeclared key before.
-    pub(crate) widened: &'a AtomicBool,
     pub(crate) keys: &'a [&'a [u8]],
     pub(crate) args: &'a [&'a [u8]],
     /// All arguments of the invoking command, including its name.
@@ -96,15 +90,13 @@ pub(crate) struct Running {
     session: Box<Session>,
     /// Output buffer for session commands.
     scratch: Output,
-    locked: Option<Locked<'static>>,
-    right: Option<ScriptLock<'static>>,
+    locked: Locked<'static>,
     kind: Kind,
     script: ScriptState,
     gate: Gate,
     logged: bool,
     /// The script has read a key for a tracking client.
     read: bool,
-    widened: bool,
     name: Vec<u8>,
     command: Vec<Vec<u8>>,
     /// Time of the first command or interrupt. Setting it lazily saves a clock read.
@@ -112,10 +104,12 @@ pub(crate) struct Running {
     slow: Option<Arc<Slow>>,
     /// The declared keys, concatenated, and their end offsets.
     declared: (Vec<u8>, Vec<usize>),
-    /// The keys may be detached once the script has run for a while.
-    may_detach: bool,
+    /// The script has run for long enough to count as a slow command.
+    is_long: bool,
+    /// The declared keys before the first write of a confined script.
+    before: Before,
     /// Set while the keys are detached; `locked` is then the private shard.
-    detached: Option<Detached<'static>>,
+    detached: Option<DetachedKeys<'static>>,
 }
 
 impl Running {
@@ -125,20 +119,19 @@ impl Running {
             worker: Worker::new(cx.engine, cx.worker.index, cx.worker.bin.clone(), 0),
             session: Session::new(Arc::clone(&cx.session.info), true),
             scratch: Output::default(),
-            locked: None,
-            right: None,
+            locked: cx.engine.shards.lock_none(),
             kind: Kind::Script,
             script: ScriptState::default(),
             gate: Gate::default(),
             logged: true,
             read: false,
-            widened: false,
             name: Vec::new(),
             command: Vec::new(),
             started_ns: None,
             slow: None,
             declared: Default::default(),
-            may_detach: false,
+            is_long: false,
+            before: Before::default(),
             detached: None,
         }
     }
@@ -149,7 +142,7 @@ impl Running {
         self.gate = Gate::of_script(cx);
         self.logged = true;
         self.read = false;
-        self.widened = false;
+        self.is_long = false;
         self.started_ns = None;
         if cx.engine.cluster.is_on() {
             self.script.slot.set(call.keys.first().map(|key| slot_of(key)));
@@ -180,21 +173,16 @@ impl Running {
 /// Runs a script and writes its reply, or its error, which is counted here.
 pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Call<'_>) {
     let engine = cx.engine;
+    let keys: SmallVec<[Key<'_>; 8]> = call.keys.iter().map(|name| Key::new(name)).collect();
+    let scope = match call.confined {
+        true => Scope::of(&keys, !call.script.is_read_only()),
+        false => Scope::Exclusive,
+    };
+    let in_transaction = cx.held.is_some();
+    let Some(locked) = cx.held.take().or_else(|| admit::sequence(cx, scope)) else { return };
     let mut state = local.spare.take().unwrap_or_else(|| Box::new(Running::new(cx)));
     state.begin(cx, call);
-    let in_transaction = cx.held.is_some();
-    let Some((locked, right)) = lock(cx, call) else {
-        local.spare = Some(state);
-        return;
-    };
-    if !in_transaction && gate::is_outdated(cx) {
-        cx.worker.put_back = Some(PutBack::Outdated);
-        local.spare = Some(state);
-        return;
-    }
-    state.may_detach =
-        !in_transaction && cx.session.tracking.is_none() && call.keys.len() <= detach::KEYS;
-    (state.locked, state.right) = (Some(locked), right);
+    state.locked = locked;
     let (db, protocol) = (cx.session.db, cx.session.protocol);
     state.swap(cx);
     // `cx` holds the spare state now, and the client's own output.
@@ -213,25 +201,28 @@ pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Cal
         state.session.select(db);
     }
     state.swap(cx);
-    if let Some(detached) = state.detached.take()
-        && let Some(private) = state.locked.take()
-    {
-        state.locked = Some(detach::reattach(cx, detached, private));
+    let mut locked = std::mem::replace(&mut state.locked, engine.shards.lock_none());
+    // In Redis 7.0, a script that has read anything has read all its declared keys.
+    if state.read && cx.runtime().settings.compat == Compat::Redis70 {
+        keys.iter().for_each(|key| _ = locked.widen(key.hash));
+        tracking::remember(engine, cx.session, &mut locked, &keys);
     }
-    if state.read
-        && cx.runtime().settings.compat == Compat::Redis70
-        && let Some(locked) = &mut state.locked
-    {
-        tracking::remember_keys(engine, cx.session, locked, call.keys);
+    if cx.worker.is_abandoned {
+        engine.shards.close();
+        cx.worker.work.discard();
+        cx.session.close_after_reply = true;
+    }
+    if let Some(detached) = state.detached.take() {
+        detach::end(engine, cx.worker, &mut locked, detached);
     }
     if let Some(slow) = state.slow.take() {
         engine.scripts.remove_slow(&slow);
     }
-    if state.widened {
-        call.widened.store(true, Ordering::Relaxed);
-    }
-    finish(cx, &mut state, in_transaction);
     local.spare = Some(state);
+    match in_transaction {
+        true => cx.held = Some(locked),
+        false => commit(engine, cx.worker, &mut { locked }, db),
+    }
     if let Done::Failed { text, counted } = done {
         cx.reply().error(&text);
         let error = ReplyError::new(String::from_utf8_lossy(&text).into_owned());
@@ -244,62 +235,6 @@ pub(crate) fn run(local: &mut Local, cx: &mut Context<'_>, row: &Row, call: &Cal
             cx.count_failure(row);
         }
     }
-}
-
-/// Serves blocked clients, logs the effects, and releases the locks, unless EXEC will.
-fn finish(cx: &mut Context<'_>, state: &mut Running, in_transaction: bool) {
-    let Some(locked) = state.locked.take() else { return };
-    if in_transaction {
-        cx.held = Some(locked);
-        return;
-    }
-    drop(detach::conclude(cx, locked));
-    state.right = None;
-}
-
-/// The keys that a command names.
-#[inline]
-fn keys_of<'a>(row: &Row, args: &[&'a [u8]]) -> SmallVec<[Key<'a>; 8]> {
-    let mut keys = SmallVec::new();
-    each_key(&row.spec, args, |at, flags| {
-        if !flags.contains(KeyFlags::NOT_KEY) {
-            keys.push(Key::new(args[at]));
-        }
-    });
-    keys
-}
-
-/// Takes a script's initial locks. `None` if the command was put back.
-fn lock(
-    cx: &mut Context<'_>,
-    call: &Call<'_>,
-) -> Option<(Locked<'static>, Option<ScriptLock<'static>>)> {
-    let engine = cx.engine;
-    if let Some(held) = cx.held.take() {
-        return Some((held, None));
-    }
-    if call.widened.load(Ordering::Relaxed) {
-        return Some((detach::lock(cx, &Plan::All, |_| None)?, None));
-    }
-    let right = match (call.confined, cx.worker.backs_off) {
-        (true, _) => None,
-        (false, false) => Some(engine.shards.script_lock()),
-        (false, true) => match engine.shards.script_lock_soon() {
-            Ok(right) => Some(right),
-            Err(obstacle) => {
-                cx.worker.put_back = Some(PutBack::InUse(obstacle));
-                return None;
-            }
-        },
-    };
-    let keys: SmallVec<[Key<'_>; 8]> = call.keys.iter().map(|name| Key::new(name)).collect();
-    let mut plan = Plan::none();
-    plan.add_keys(&engine.shards, &keys);
-    let locked = detach::lock(cx, &plan, |locked| locked.missing(&keys))?;
-    if call.script.is_read_only() {
-        return Some((locked, right));
-    }
-    Some((blocking::with_destinations(engine, &mut cx.worker.now, locked), right))
 }
 
 impl Running {
@@ -320,83 +255,52 @@ impl Running {
 
     /// Whether an undeclared key is missing from a slot that moves key by key. Its lock is held.
     fn may_have_migrated(&self, key: Key<'_>) -> bool {
-        let (Some(view), Some(locked)) = (&self.worker.cluster_view, &self.locked) else {
-            return false;
-        };
-        view.migrating.contains_key(&slot_of(key.name))
-            && locked.db(self.session.db, key).find(key).is_none()
-            && self.declared_keys().all(|name| name != key.name)
+        self.worker.cluster_view.as_ref().is_some_and(|view| {
+            view.migrating.contains_key(&slot_of(key.name))
+                && self.locked.db(self.session.db, key).find(key).is_none()
+                && !self.has_declared(key)
+        })
+    }
+
+    fn has_declared(&self, key: Key<'_>) -> bool {
+        self.declared_keys().any(|name| name == key.name)
     }
 
     fn declared_keys(&self) -> impl Iterator<Item = &[u8]> {
-        let (names, ends) = &self.declared;
-        let starts = std::iter::once(0).chain(ends.iter().copied());
-        starts.zip(ends).map(|(from, &to)| &names[from..to])
+        split(&self.declared)
     }
 
-    /// Detaches the script's keys and releases their shards' locks.
+    /// Announces that the script is slow, and detaches its keys if it is confined to them.
     #[cold]
-    fn detach(&mut self) {
-        self.may_detach = false;
-        self.engine.host.takes_long(self.worker.index);
-        let Some(locked) = self.locked.take() else { return };
-        let keys: Vec<Key<'_>> = self.declared_keys().map(Key::new).collect();
-        match locked.detach(&keys, self.right.is_some()) {
-            Ok(detached) => {
-                self.locked = Some(detached.lock());
-                self.detached = Some(detached);
-            }
-            Err(held) => self.locked = Some(held),
-        }
-    }
-
-    /// Reattaches the keys, because the script needs others.
-    #[cold]
-    fn attach(&mut self) {
-        let Some(detached) = self.detached.take() else { return };
-        let Some(private) = self.locked.take() else { return };
-        let (engine, worker) = (self.engine, &mut self.worker);
-        self.locked =
-            Some(detach::put_keys_back(engine, worker, self.session.db, detached, private));
+    fn become_long(&mut self) {
+        self.is_long = true;
+        let names: Vec<Vec<u8>> = self.declared_keys().map(<[u8]>::to_vec).collect();
+        let (keys, writes) = (admit::with_names(&[], &names), !self.script.is_read_only());
+        let before = self.script.has_written.then_some(&self.before);
+        self.detached =
+            detach::begin(self.engine, &self.worker, &mut self.locked, &keys, writes, before);
     }
 
     /// Acquires the locks of a command's keys, or fails if the script may not take them.
     fn reach(&mut self, row: &Row, keys: &[Key<'_>]) -> Result {
-        let everything = row.spec.flags.intersects(Flags::ALL_KEYS.union(Flags::WALKS_SHARDS));
-        if self.may_detach || self.detached.is_some() {
-            let is_declared = |key: &Key<'_>| self.declared_keys().any(|name| name == key.name);
-            let stays_within = !everything && keys.iter().all(is_declared);
-            self.may_detach &= stays_within;
-            if self.detached.is_some() {
-                if stays_within && matches!(row.run, Run::Data) {
-                    return Ok(());
-                }
-                self.attach();
-            }
+        // A private shard would take any key.
+        if self.detached.is_some() && !keys.iter().all(|key| self.has_declared(*key)) {
+            return Err(UNDECLARED);
         }
-        let locked = self.locked.as_mut().ok_or(NO_LOCKS)?;
-        if locked.holds_all() {
-            return Ok(());
+        handler::reach(&mut self.locked, row, keys)
+    }
+
+    /// The memory that a command's reply, or all pending pushes, may take. They are built outside
+    /// the interpreter, where its own limit does not see them.
+    fn memory_max(&self) -> usize {
+        match self.worker.runtime.settings.script_memory_limit {
+            0 => usize::MAX,
+            limit => usize::try_from(limit).unwrap_or(usize::MAX),
         }
-        if everything {
-            let right = self.right.as_ref().ok_or(UNDECLARED)?;
-            locked.widen_all(right);
-            self.widened = true;
-            return Ok(());
-        }
-        for key in keys {
-            if !locked.holds(key.hash) {
-                let right = self.right.as_ref().ok_or(UNDECLARED)?;
-                locked.widen(key.hash, right);
-                self.widened = true;
-            }
-        }
-        let writes = row.spec.flags.contains(Flags::WRITE);
-        if writes && self.widened && !blocking::destinations_held(locked) {
-            let right = self.right.as_ref().ok_or(UNDECLARED)?;
-            locked.widen_all(right);
-        }
-        Ok(())
+    }
+
+    fn has_room_for_pushes(&self) -> bool {
+        self.worker.work.pushes.as_ref().is_none_or(|pushes| pushes.bytes < self.memory_max())
     }
 
     fn run_data(
@@ -411,33 +315,16 @@ impl Running {
         if keys.iter().any(|key| self.may_have_migrated(*key)) {
             return Err(cluster::route::NOT_LOCAL);
         }
-        let engine = self.engine;
-        let locked = self.locked.as_mut().ok_or(NO_LOCKS)?;
-        let worker = &mut self.worker;
+        let reply_max = self.memory_max();
+        let Self { engine, worker, session, locked, .. } = self;
         let kept = (!self.logged).then(|| std::mem::take(&mut worker.work.effects));
-        // The reply is built outside the interpreter, where its memory limit would not see it.
-        let reply_max = match worker.runtime.settings.script_memory_limit {
-            0 => usize::MAX,
-            limit => usize::try_from(limit).unwrap_or(usize::MAX),
-        };
-        let error = {
-            let env = Env { reply_max, ..env!(engine, worker, self.session.no_touch) };
-            let mut data = Data {
-                locked,
-                db: self.session.db,
-                env: &env,
-                work: &mut worker.work,
-                keys: &keys,
-            };
-            run::call(&mut data, Reply::new(out, protocol).within(reply_max), row, args, false).0
-        };
+        let call = handler::Call { row, args, keys: &keys, may_block: false };
+        let reply = (Reply::new(out, protocol).within(reply_max), reply_max);
+        let result = handler::run_data(engine, (worker, session), locked, call, reply);
         if let Some(kept) = kept {
             worker.work.effects = kept;
         }
-        if self.session.tracking.is_some() {
-            self.read |= row.spec.flags.contains(Flags::READONLY);
-            tracking::remember(engine, &self.session, locked, row, args);
-        }
+        self.read |= session.tracking.is_some() && row.spec.flags.contains(Flags::READONLY);
         let shared_bytes: usize = worker.work.blobs.iter().map(|(_, blob)| blob.len()).sum();
         if out.len() + shared_bytes >= reply_max {
             worker.work.blobs.clear();
@@ -448,7 +335,7 @@ impl Running {
                 out.splice(at..at, blob.iter().copied());
             }
         }
-        error.map_or(Ok(()), Err)
+        result.map(drop)
     }
 
     fn run_session(
@@ -459,15 +346,16 @@ impl Running {
         out: &mut Vec<u8>,
     ) -> Result {
         self.reach(row, &keys_of(row, args))?;
+        if row.spec.flags.contains(Flags::PUBSUB) && !self.has_room_for_pushes() {
+            return Err(ReplyError::fixed("ERR not enough memory for the messages of the script"));
+        }
         self.session.protocol = protocol;
-        let held = self.locked.take();
+        let held = Some(std::mem::replace(&mut self.locked, self.engine.shards.lock_none()));
         // Time is frozen during a script, even across DEBUG SLEEP. In Redis 7.0, only TIME
         // advances.
         let now = self.worker.now;
         if row.spec.name == "time" && self.worker.runtime.settings.compat == Compat::Redis70 {
-            let ticks_ns = self.engine.host.ticks_ns();
-            let since_ns = self.started_ns.unwrap_or(ticks_ns);
-            self.worker.now.unix_us += ticks_ns.saturating_sub(since_ns) / 1000;
+            self.worker.now = self.engine.host.now();
         }
         let mut cx = Context {
             engine: self.engine,
@@ -476,8 +364,10 @@ impl Running {
             out: &mut self.scratch,
             held,
         };
-        let result = table::handler(cx.engine.registry, row)(&mut cx, args, row);
-        self.locked = cx.held.take();
+        let result = handler::run_session(&mut cx, row, args);
+        if let Some(locked) = cx.held.take() {
+            self.locked = locked;
+        }
         self.worker.now = now;
         if result.is_ok() {
             out.extend_from_slice(self.scratch.buffer());
@@ -506,6 +396,9 @@ impl Running {
     fn note_write(&mut self) {
         if !self.script.has_written {
             self.script.has_written = true;
+            if !self.is_long && !self.locked.is_exclusive() {
+                self.before.note(&self.locked, split(&self.declared).map(Key::new));
+            }
             if let Some(slow) = &self.slow {
                 slow.wrote.store(true, Ordering::Release);
             }
@@ -524,6 +417,9 @@ impl Running {
         });
         self.engine.scripts.add_slow(Arc::clone(&slow));
         self.slow = Some(slow);
+        // Waiting commands get BUSY, as in Redis.
+        self.engine.shards.raise_version();
+        self.engine.shards.wake_all();
         let name = String::from_utf8_lossy(&self.name);
         self.engine.host.log(&format!(
             "Slow script detected: still in execution after {} milliseconds. You can try killing \
@@ -534,24 +430,8 @@ impl Running {
     }
 }
 
-/// The error for an undeclared key in a confined script. It turns a bug in the analysis into an
-/// error instead of a panic.
-const UNDECLARED: ReplyError =
-    ReplyError::fixed("ERR Script attempted to access a key that it did not declare");
-const NO_LOCKS: ReplyError = ReplyError::fixed("ERR the script's locks are in use");
-
-/// Logs a command that changes scripts or libraries: with the transaction in progress, or by
-/// itself.
-pub(crate) fn log_command(cx: &mut Context<'_>, args: &[&[u8]]) {
-    if !cx.engine.log.is_on() {
-        return;
-    }
-    let db: DbIndex = cx.session.db;
-    if cx.held.is_some() {
-        cx.worker.work.effects.push(db, args.iter());
-        return;
-    }
-    let mut effects = Effects::default();
-    effects.push(db, args.iter());
-    cx.worker.work.logged_to = cx.engine.log.append(&effects);
+/// Splits concatenated names at their end offsets.
+fn split((names, ends): &(Vec<u8>, Vec<usize>)) -> impl Iterator<Item = &[u8]> {
+    let starts = std::iter::once(0).chain(ends.iter().copied());
+    starts.zip(ends).map(|(from, &to)| &names[from..to])
 }

@@ -8,7 +8,7 @@ use crate::tls::options::{Options, SessionLimits, Verify};
 use crate::tls::testing::{Authority, Folder};
 
 /// Both ends of a loopback connection, without blocking.
-fn sockets() -> (TcpStream, TcpStream) {
+fn sockets() -> (Arc<TcpStream>, Arc<TcpStream>) {
     let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     let (server, _) = listener.accept().unwrap();
@@ -16,7 +16,7 @@ fn sockets() -> (TcpStream, TcpStream) {
         stream.set_nonblocking(true).unwrap();
         stream.set_nodelay(true).unwrap();
     }
-    (TcpStream::from_std(client), TcpStream::from_std(server))
+    (Arc::new(TcpStream::from_std(client)), Arc::new(TcpStream::from_std(server)))
 }
 
 /// Creates a client and server that trust the same CA, before their handshake.
@@ -162,7 +162,7 @@ fn a_good_bye_is_the_end_after_what_came_before() {
 #[test]
 fn what_is_no_handshake_is_an_error() {
     let (mut client, mut server) = pair(|_| {});
-    (&client.stream).write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
+    (&*client.stream).write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
     let deadline = deadline();
     let error = loop {
         match server.handshake() {
@@ -174,7 +174,7 @@ fn what_is_no_handshake_is_an_error() {
     assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     // The client receives nothing, not even an alert.
     drop(server);
-    while let Err(error) = (&client.stream).read(&mut [0; 10]).map(|bytes| assert_eq!(bytes, 0)) {
+    while let Err(error) = (&*client.stream).read(&mut [0; 10]).map(|bytes| assert_eq!(bytes, 0)) {
         if error.kind() != io::ErrorKind::WouldBlock {
             break;
         }

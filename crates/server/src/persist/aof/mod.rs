@@ -52,6 +52,11 @@ const SYNC_EVERY: Duration = Duration::from_secs(1);
 /// Minimum interval between log messages about the same failure, in seconds.
 const COMPLAIN_EVERY_S: i64 = 30;
 
+/// Proof that the AOF has all effects that were logged when it was made. A connection is flushed only
+/// with a fresh one, so nothing that tells of a write leaves the process before the write (G4).
+#[derive(Debug)]
+pub(crate) struct Durable(());
+
 /// The multi-part append-only file and its writer state.
 #[derive(Debug, Default)]
 pub(crate) struct Aof {
@@ -153,12 +158,16 @@ impl Aof {
         self.on.load(Ordering::Relaxed)
     }
 
-    /// Writes new log data, and fsyncs under `always`. Called after each iteration, before replies
-    /// are sent.
-    pub(crate) fn end_iteration(&self, engine: &Engine, settings: &Settings) {
-        if !self.is_on() {
-            return;
+    /// Writes new log data, and fsyncs under `always`. All output that exists now may then be sent.
+    #[inline]
+    pub(crate) fn secure(&self, engine: &Engine, settings: &Settings) -> Durable {
+        if self.is_on() {
+            self.write(engine, settings);
         }
+        Durable(())
+    }
+
+    fn write(&self, engine: &Engine, settings: &Settings) {
         let mut state = self.state();
         if let Err(error) = write_pending(&mut state, engine, settings) {
             self.complain(&mut state, engine, settings, &error);

@@ -9,11 +9,9 @@ use ochre_script::{Host, Tick, wording};
 
 use super::{Running, UNDECLARED};
 use crate::actions::{acl, monitor};
+use crate::request::detach::SLOW_NS;
 use crate::state::registry::Run;
 use crate::state::scripts::Kind;
-
-/// Time that a script runs before its keys are detached, in nanoseconds.
-const DETACH_NS: u64 = 1_000_000;
 
 impl Host for Box<Running> {
     fn call(&mut self, args: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>) {
@@ -35,8 +33,8 @@ impl Host for Box<Running> {
             }
             false => args,
         };
-        if monitor::is_on(self.engine) {
-            monitor::feed_script(&self.cx(), row, args);
+        if monitor::is_on(self.engine) && self.has_room_for_pushes() {
+            monitor::feed_script(&mut self.cx(), row, args);
         }
         if row.spec.flags.contains(Flags::WRITE) {
             self.note_write();
@@ -57,15 +55,16 @@ impl Host for Box<Running> {
     }
 
     fn tick(&mut self) -> Tick {
-        let threshold_ms = self.worker.runtime.settings.busy_reply_threshold_ms;
-        if threshold_ms == 0 && !self.may_detach {
-            return Tick::Continue;
+        if self.engine.is_stopping() {
+            self.worker.is_abandoned = true;
+            return Tick::Stop("ERR Script ended: the server is shutting down");
         }
+        let threshold_ms = self.worker.runtime.settings.busy_reply_threshold_ms;
         let now = self.engine.host.ticks_ns();
         let since = *self.started_ns.get_or_insert(now);
         let elapsed = now.saturating_sub(since);
-        if self.may_detach && elapsed >= DETACH_NS {
-            self.detach();
+        if !self.is_long && elapsed >= SLOW_NS {
+            self.become_long();
         }
         if threshold_ms == 0 {
             return Tick::Continue;
@@ -84,9 +83,6 @@ impl Host for Box<Running> {
                 (Compat::Valkey9, Kind::Script) => "ERR Script killed by user with SCRIPT KILL.",
                 _ => "ERR Script killed by user with SCRIPT KILL...",
             });
-        }
-        if self.engine.stopping.load(Ordering::Relaxed) {
-            return Tick::Stop("ERR Script ended: the server is shutting down");
         }
         Tick::Continue
     }

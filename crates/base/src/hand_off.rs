@@ -17,13 +17,13 @@ use std::sync::PoisonError;
 /// A slot in which an owner parks a value for a possible takeover. `T::default()` is the empty
 /// placeholder.
 #[derive(Debug, Default)]
-pub struct Desk<T>(Mutex<State<T>>);
+pub struct HandOffSlot<T>(Mutex<State<T>>);
 
 #[derive(Debug, Default)]
 struct State<T> {
-    /// The parked value if `is_laid` is set; otherwise `T::default()`.
+    /// The parked value if `is_parked` is set; otherwise `T::default()`.
     thing: T,
-    is_laid: bool,
+    is_parked: bool,
     /// Number of times the value was parked.
     runs: u64,
     owner: u64,
@@ -32,17 +32,17 @@ struct State<T> {
 /// The ID of a parked value's owner.
 pub type Owner = u64;
 
-impl<T> Desk<T> {
+impl<T> HandOffSlot<T> {
     fn lock(&self) -> MutexGuard<'_, State<T>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Parks the value, leaving the placeholder in `thing`.
     #[inline]
-    pub fn lay_down(&self, thing: &mut T) {
+    pub fn park(&self, thing: &mut T) {
         let mut state = self.lock();
         std::mem::swap(&mut state.thing, thing);
-        state.is_laid = true;
+        state.is_parked = true;
         state.runs += 1;
     }
 
@@ -54,24 +54,24 @@ impl<T> Desk<T> {
             return false;
         }
         std::mem::swap(&mut state.thing, thing);
-        state.is_laid = false;
+        state.is_parked = false;
         true
     }
 
     /// The park count, and whether the value is currently parked.
     pub fn look(&self) -> (u64, bool) {
         let state = self.lock();
-        (state.runs, state.is_laid)
+        (state.runs, state.is_parked)
     }
 
     /// Takes over the value if it is still parked for run number `run`. Returns the new owner ID.
     pub fn take_over(&self, thing: &mut T, run: u64) -> Option<Owner> {
         let mut state = self.lock();
-        if !state.is_laid || state.runs != run {
+        if !state.is_parked || state.runs != run {
             return None;
         }
         std::mem::swap(&mut state.thing, thing);
-        state.is_laid = false;
+        state.is_parked = false;
         state.owner += 1;
         Some(state.owner)
     }
@@ -83,18 +83,18 @@ mod tests {
 
     #[test]
     fn an_owner_learns_that_it_has_lost_the_thing() {
-        let desk = Desk::default();
+        let slot = HandOffSlot::default();
         let (mut mine, mut other) = (vec![1], Vec::new());
-        desk.lay_down(&mut mine);
-        assert!(mine.is_empty() && desk.look() == (1, true));
-        assert!(desk.take_back(&mut mine, 0) && mine == [1]);
-        assert_eq!(desk.take_over(&mut other, 1), None, "it does not lie here");
-        desk.lay_down(&mut mine);
-        assert_eq!(desk.take_over(&mut other, 1), None, "that was another time");
-        assert_eq!(desk.take_over(&mut other, 2), Some(1));
+        slot.park(&mut mine);
+        assert!(mine.is_empty() && slot.look() == (1, true));
+        assert!(slot.take_back(&mut mine, 0) && mine == [1]);
+        assert_eq!(slot.take_over(&mut other, 1), None, "it does not lie here");
+        slot.park(&mut mine);
+        assert_eq!(slot.take_over(&mut other, 1), None, "that was another time");
+        assert_eq!(slot.take_over(&mut other, 2), Some(1));
         assert_eq!(other, [1]);
-        assert!(!desk.take_back(&mut mine, 0) && mine.is_empty());
-        desk.lay_down(&mut other);
-        assert!(desk.take_back(&mut other, 1) && other == [1]);
+        assert!(!slot.take_back(&mut mine, 0) && mine.is_empty());
+        slot.park(&mut other);
+        assert!(slot.take_back(&mut other, 1) && other == [1]);
     }
 }

@@ -1,0 +1,98 @@
+//! The number of elements that a command visits, as its row states it.
+//!
+//! A command that visits many elements of a large value releases its shard while it works, so that
+//! only clients of its keys wait. A test demands an extent of every command whose documented
+//! complexity is not O(1) or O(log N).
+
+use ochre_base::num::parse_i64;
+
+use crate::args::is;
+
+/// Largest number of elements that still counts as few.
+const FEW: u64 = 2000;
+
+/// The elements that a command visits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Extent {
+    /// A constant or logarithmic number. This is the default.
+    Few,
+    /// A few for each argument, or so cheaply that the value's size does not matter.
+    Arguments,
+    /// Possibly the whole value.
+    Whole,
+    /// The range of ranks from argument 2 to argument 3.
+    Ranks,
+    /// Those between two bounds, unless there is a LIMIT or a COUNT.
+    Bounds,
+    /// As many as the argument at this index says, if it is present. A negative number asks for
+    /// repetitions, whatever the size of the value.
+    Count(u8),
+    /// As many as the option COUNT says, or a few without it.
+    CountOption,
+}
+
+impl Extent {
+    /// Whether a call may visit many elements. `is_large` tells whether one of its values is large.
+    pub fn may_be_many(self, args: &[&[u8]], is_large: impl FnOnce() -> bool) -> bool {
+        let number = |at: usize| args.get(at).and_then(|arg| parse_i64(arg));
+        let option = |name| Some(2 + args.iter().skip(2).rposition(|word| is(word, name))?);
+        let count = || number(option("count")? + 1);
+        let is_limited = || {
+            let limit = option("limit").and_then(|at| number(at + 2)).or_else(count);
+            limit.is_some_and(|limit| (0..=FEW as i64).contains(&limit))
+        };
+        let asks_for_many = match self {
+            Self::Few | Self::Arguments => false,
+            Self::Whole => true,
+            Self::Bounds => !is_limited(),
+            Self::Ranks => match (number(2), number(3)) {
+                (Some(from), Some(to)) if (from < 0) == (to < 0) => {
+                    to.saturating_sub(from) > FEW as i64 && !is_limited()
+                }
+                _ => !is_limited(),
+            },
+            Self::Count(at) => match number(at.into()) {
+                Some(count) if count < -(FEW as i64) => return true,
+                count => count.is_some_and(|count| count > FEW as i64),
+            },
+            Self::CountOption => count().is_some_and(|count| count.unsigned_abs() > FEW),
+        };
+        asks_for_many && is_large()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Extent::{self, Bounds, Count, CountOption, Ranks};
+
+    fn is_many(extent: Extent, line: &str) -> bool {
+        extent.may_be_many(&Vec::from_iter(line.split(' ').map(str::as_bytes)), || true)
+    }
+
+    #[test]
+    fn a_page_of_a_large_value_is_not_many() {
+        for (extent, line) in [
+            (Ranks, "LRANGE k 0 49"),
+            (Ranks, "lrange k -50 -1"),
+            (Ranks, "zrange k 1000 1010 withscores"),
+            (Ranks, "zrange k 5 +inf byscore limit 0 10"),
+            (Bounds, "xrange k - + count 10"),
+            (Count(2), "spop k"),
+            (Count(2), "srandmember k -10"),
+            (CountOption, "hscan k 0"),
+        ] {
+            assert!(!is_many(extent, line), "{line}");
+        }
+        for (extent, line) in [
+            (Ranks, "LRANGE k 0 -1"),
+            (Ranks, "zrange k 0 5000"),
+            (Bounds, "zrangebyscore k -inf +inf"),
+            (Bounds, "zrangebyscore k -inf +inf limit 0 -1"),
+            (Bounds, "xrange k - + count 1000000"),
+            (Count(2), "srandmember k -100000"),
+            (CountOption, "hscan k 0 count 100000"),
+        ] {
+            assert!(is_many(extent, line), "{line}");
+        }
+    }
+}

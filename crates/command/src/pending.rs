@@ -1,0 +1,147 @@
+//! The effects of the running command that others cannot see yet.
+//!
+//! A handler only adds to them. The engine releases all of them together when the command, script or
+//! transaction commits, while it still holds its locks (G4).
+
+use std::sync::Arc;
+
+use ochre_base::rng::Rng;
+use ochre_keyspace::log::Effects;
+use ochre_keyspace::notify::Reader;
+use ochre_keyspace::shard::DbIndex;
+
+/// Counters that commands update and the event loop collects.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Counts {
+    /// Number of lookups that found their key.
+    pub hits: u64,
+    /// Number of lookups that did not find their key.
+    pub misses: u64,
+    /// Number of keys deleted because they had expired.
+    pub expired: u64,
+    /// Number of hash fields found expired.
+    pub expired_fields: u64,
+    /// Number of changes made to the dataset.
+    pub dirty: u64,
+}
+
+/// Something to tell subscribers or monitors.
+#[derive(Debug)]
+pub enum Notice {
+    /// A keyspace event.
+    Event {
+        /// The event's name, such as `del`.
+        event: &'static str,
+        /// The key's database.
+        db: DbIndex,
+        /// The key's name.
+        key: Box<[u8]>,
+        /// The affected subkeys, such as hash fields. Empty for an event about the whole key.
+        subkeys: Box<[Box<[u8]>]>,
+    },
+    /// A message of PUBLISH or SPUBLISH.
+    Published {
+        /// The channel is a shard channel.
+        is_sharded: bool,
+        /// The channel's name.
+        channel: Box<[u8]>,
+        /// The message.
+        payload: Box<[u8]>,
+    },
+    /// An encoded line for clients in MONITOR mode.
+    Monitor(Arc<[u8]>),
+}
+
+/// The pushes that a command causes.
+#[derive(Debug, Default)]
+pub struct Pushes {
+    /// Notices in order, each with the number of the newest subscription that gets it.
+    pub notices: Vec<(u64, Notice)>,
+    /// The number of the newest subscription at the first notice; 0 if there was none. A later
+    /// subscriber gets none of the command's messages, rather than some.
+    pub horizon: Option<u64>,
+    /// Bytes of the published messages and MONITOR lines.
+    pub bytes: usize,
+    /// Changed keys to invalidate, each with its tracking clients.
+    pub stale: Vec<(Vec<u8>, Vec<Reader>)>,
+    /// Keys that the command changed, collected only while broadcast tracking is active.
+    pub changed_keys: Vec<Vec<u8>>,
+    /// Keys that expired or were evicted, collected in the same way. NOLOOP does not hide them.
+    pub removed_keys: Vec<Vec<u8>>,
+    /// Whether at least one database was flushed.
+    pub flushed: bool,
+}
+
+/// Effects, notifications and counters that one thread's commands accumulate.
+#[derive(Debug)]
+pub struct PendingEffects {
+    /// The commands to log.
+    pub effects: Effects,
+    /// Changed keys that have blocked clients.
+    pub ready: Vec<(DbIndex, Vec<u8>)>,
+    /// Messages and invalidations; `None` if there are none, as for most commands.
+    pub pushes: Option<Box<Pushes>>,
+    /// Expired keys that SCAN has met without their locks. The engine deletes them afterwards.
+    pub seen_expired: Vec<Vec<u8>>,
+    /// Statistics for the event loop to collect.
+    pub counts: Counts,
+    /// Random number generator for sampling.
+    pub rng: Rng,
+    /// All databases were flushed; the RDB file must be updated before the reply.
+    pub flushed_all: bool,
+    /// ID of the client that runs the commands; 0 for the server.
+    pub writer: u64,
+    /// The running command may write.
+    pub writes: bool,
+    /// On a replica, the running command or transaction as received from the primary. Logged
+    /// instead of its effects.
+    pub raw: Vec<u8>,
+    /// The log offset after the last record; 0 if not yet recorded.
+    pub logged_to: u64,
+    /// Large strings to be written at a position of the reply without a copy.
+    pub blobs: Vec<(usize, Arc<Vec<u8>>)>,
+    /// The running command supplied or suppressed its own effects, so it is not logged verbatim.
+    pub(crate) own_effects: bool,
+}
+
+impl PendingEffects {
+    /// Creates empty state and seeds its random number generator.
+    pub fn new(seed: u64) -> Self {
+        Self {
+            effects: Effects::default(),
+            ready: Vec::new(),
+            pushes: None,
+            seen_expired: Vec::new(),
+            flushed_all: false,
+            writer: 0,
+            writes: false,
+            raw: Vec::new(),
+            logged_to: 0,
+            counts: Counts::default(),
+            rng: Rng::new(seed),
+            blobs: Vec::new(),
+            own_effects: false,
+        }
+    }
+
+    /// The command's pushes, to add to them.
+    pub fn pushes(&mut self) -> &mut Pushes {
+        self.pushes.get_or_insert_default()
+    }
+
+    /// Forgets everything that the command would have committed.
+    pub fn discard(&mut self) {
+        self.effects.clear();
+        self.ready.clear();
+        self.raw.clear();
+        self.pushes = None;
+    }
+
+    /// Marks a key as ready for blocked clients. Deduplicates, because a script may change it
+    /// millions of times.
+    pub(crate) fn note_ready(&mut self, db: DbIndex, name: &[u8]) {
+        if !self.ready.iter().rev().any(|(at, other)| *at == db && *other == name) {
+            self.ready.push((db, name.to_vec()));
+        }
+    }
+}

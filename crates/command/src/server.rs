@@ -1,0 +1,28 @@
+//! The few things that a handler asks of the server around it.
+
+/// The server as a handler sees it. Called under shard locks, so an implementation takes leaf locks
+/// only. The defaults are those of a server without subscribers, for tests.
+pub trait Server: Sync {
+    /// The number of the newest subscription to a channel or pattern; 0 if there is none.
+    fn newest_subscription(&self) -> u64 {
+        0
+    }
+
+    /// Reports that all databases were flushed.
+    fn flushed_all(&self) {}
+
+    /// Logs a message for the operator about a client's input.
+    fn report(&self, _text: &str) {}
+
+    /// Whether payload checksums are ignored (DEBUG SET-SKIP-CHECKSUM-VALIDATION).
+    fn skips_checksums(&self) -> bool {
+        false
+    }
+
+    /// Whether a key belongs to a running slot import. Expiry and eviction skip such a key.
+    fn is_importing(&self, _name: &[u8]) -> bool {
+        false
+    }
+}
+
+impl Server for () {}

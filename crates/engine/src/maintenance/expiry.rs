@@ -1,0 +1,52 @@
+//! Active expiry of keys. The keyspace finds them; they are deleted and committed as a command's are.
+
+use ochre_command::Key;
+use ochre_keyspace::expire::{Expired, Expirer};
+use ochre_keyspace::lock::Locked;
+use ochre_keyspace::shard::DbIndex;
+
+use crate::engine::Engine;
+use crate::request::commit::commit;
+use crate::worker::{Caller, Worker};
+
+/// Deletes expired keys in the shards `owner`, `owner + loops`, ... for one round, or until
+/// `out_of_time`. The worker has entered.
+pub fn run(
+    engine: &'static Engine,
+    worker: &mut Worker,
+    share: (usize, usize),
+    out_of_time: impl FnMut() -> bool,
+) -> Expired {
+    let (mut cycle, now_ms) = (std::mem::take(&mut worker.expire), worker.now.unix_ms);
+    let done = cycle.run(share, now_ms, &mut Deleter { engine, worker, out_of_time });
+    worker.expire = cycle;
+    done
+}
+
+struct Deleter<'w, F> {
+    engine: &'static Engine,
+    worker: &'w mut Worker,
+    out_of_time: F,
+}
+
+impl<F: FnMut() -> bool> Expirer for Deleter<'_, F> {
+    fn runner(&self) -> &ochre_keyspace::admission::Runner<'static> {
+        &self.worker.runner
+    }
+
+    fn keeps(&self, name: &[u8]) -> bool {
+        self.engine.cluster.imports_key(name)
+    }
+
+    fn delete(&mut self, locked: &mut Locked<'static>, db: DbIndex, names: &[Vec<u8>]) {
+        locked.stamp_at_least(self.worker.now.unix_ms);
+        self.worker.with_data(self.engine, locked, Caller::server(db), |data| {
+            names.iter().for_each(|name| data.expire(Key::new(name)));
+        });
+        commit(self.engine, self.worker, locked, db);
+    }
+
+    fn is_out_of_time(&mut self) -> bool {
+        (self.out_of_time)()
+    }
+}

@@ -1,0 +1,272 @@
+//! Admits a command that has passed the gate: it gets its locks and its time, or it waits.
+//!
+//! **One moment (G2).** The time is fixed once the locks are held, and stays until the commit. Most
+//! commands use the thread's cached time, which is right to the millisecond. It is read again if a
+//! shard has seen a later one, so the later of two commands on a key never has the earlier time.
+//! Scripts and transactions always read the clock, because TIME shows its microseconds. The verdict
+//! on memory is the gate's: see [`crate::worker::Worker::is_out_of_memory`].
+//!
+//! **Waiting (G3).** A refused command has had no effect. It is put back into its client's input, and
+//! the client takes a ticket ([`ochre_keyspace::admission`]). The ticket's waker sends
+//! [`Message::Resume`] to the client's event loop. A thread without clients blocks instead.
+//!
+//! **Destinations.** A write may serve a blocked BLMOVE, which writes another key. So a writer locks
+//! the destinations of its keys' waiters too, and theirs in turn.
+
+use std::sync::Arc;
+use std::task::{Wake, Waker};
+
+use ochre_command::Key;
+use ochre_keyspace::admission::queue::{Need, Wait as Request};
+use ochre_keyspace::admission::{Obstacle, Refusal};
+use ochre_keyspace::detach::KEYS_MAX;
+use ochre_keyspace::lock::Locked;
+
+use crate::context::Context;
+use crate::engine::Engine;
+use crate::session::{Session, Wait};
+use crate::state::mailbox::Message;
+use crate::worker::{PutBack, Worker};
+
+/// The data that a command asks for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Scope<'a> {
+    /// The command only reads these keys.
+    Read(&'a [Key<'a>]),
+    /// The command may write these keys.
+    Write(&'a [Key<'a>]),
+    /// The command visits shards one at a time. It gets no locks.
+    Walk,
+    /// The command reads all shards at once.
+    AllShards,
+    /// The command may use any key. It gets no locks, but may take any.
+    Exclusive,
+}
+
+impl<'a> Scope<'a> {
+    /// The scope of a command that reads or writes `keys`.
+    #[inline]
+    pub(crate) fn of(keys: &'a [Key<'a>], writes: bool) -> Self {
+        if writes { Self::Write(keys) } else { Self::Read(keys) }
+    }
+
+    fn need(self) -> Need {
+        match self {
+            Self::Read(keys) | Self::Write(keys) => Need::of(keys),
+            Self::Walk | Self::AllShards | Self::Exclusive => Need::Everything,
+        }
+    }
+}
+
+/// Admits a client's command. Returns `None` if it was put back.
+#[inline(always)]
+pub(crate) fn command(cx: &mut Context<'_>, scope: Scope<'_>) -> Option<Locked<'static>> {
+    let turn = match scope {
+        Scope::Exclusive => cx.worker.runner.yield_to(cx.session.ticket.as_ref(), None, false),
+        _ => Ok(()),
+    };
+    match turn.map_err(Refusal::Wait).and_then(|()| try_lock(cx.engine, cx.worker, scope)) {
+        Ok(locked) => Some(locked),
+        Err(refusal) => put_back(cx, refusal, scope),
+    }
+}
+
+/// Admits a script or transaction, and gives it the precise time. Returns `None` if it was put back.
+pub(crate) fn sequence(cx: &mut Context<'_>, scope: Scope<'_>) -> Option<Locked<'static>> {
+    if let Scope::Read(keys) | Scope::Write(keys) = scope
+        && let Err(ticket) =
+            cx.worker.runner.yield_to(cx.session.ticket.as_ref(), Some(keys), false)
+    {
+        return put_back(cx, ticket.into(), scope);
+    }
+    let locked = command(cx, scope)?;
+    read_clock(cx.engine, cx.worker, &locked);
+    Some(locked)
+}
+
+/// Admits work of a thread that owns no event loop, and blocks until it has its locks. `may_run` is
+/// its gate. Returns `None` if that says no, or if the server stops.
+///
+/// The caller lets its runner leave afterwards.
+pub(crate) fn blocking(
+    engine: &'static Engine,
+    worker: &mut Worker,
+    scope: Scope<'_>,
+    may_run: impl Fn(&Worker) -> bool,
+) -> Option<Locked<'static>> {
+    let mut ticket = None;
+    while !engine.is_stopping() {
+        worker.enter(engine);
+        worker.read_clock(engine);
+        if !may_run(worker) {
+            break;
+        }
+        match try_lock(engine, worker, scope) {
+            Ok(locked) => return Some(locked),
+            Err(Refusal::Outdated) => {}
+            Err(Refusal::Wait(obstacle)) => {
+                worker.runner.leave();
+                engine.shards.block(&mut ticket, scope.need(), obstacle);
+            }
+        }
+    }
+    worker.runner.leave();
+    None
+}
+
+/// Takes the locks of `scope` and fixes the time, without waiting.
+#[inline(always)]
+pub(crate) fn try_lock(
+    engine: &'static Engine,
+    worker: &mut Worker,
+    scope: Scope<'_>,
+) -> Result<Locked<'static>, Refusal> {
+    let runner = &worker.runner;
+    let mut locked = match scope {
+        Scope::Read(keys) | Scope::Write(keys) => runner.lock_keys(keys)?,
+        Scope::Walk => runner.lock_for_walk()?,
+        Scope::AllShards => runner.lock_shards(engine.shards.ids())?,
+        Scope::Exclusive => {
+            let locked = runner.lock_exclusive()?;
+            worker.read_clock(engine);
+            return Ok(locked);
+        }
+    };
+    if let Scope::Write(keys) = scope
+        && locked.each().any(|shard| shard.has_waiters())
+    {
+        locked = lock_destinations(engine, worker, locked, keys)?;
+    }
+    if !locked.stamp(worker.now.unix_ms) {
+        read_clock(engine, worker, &locked);
+    }
+    Ok(locked)
+}
+
+fn read_clock(engine: &Engine, worker: &mut Worker, locked: &Locked<'_>) {
+    worker.read_clock(engine);
+    locked.stamp(worker.now.unix_ms);
+}
+
+/// Locks again with more keys until the destinations of all waiters are locked. With very many
+/// destinations, exclusive mode is cheaper.
+#[cold]
+fn lock_destinations(
+    engine: &Engine,
+    worker: &mut Worker,
+    mut locked: Locked<'static>,
+    keys: &[Key<'_>],
+) -> Result<Locked<'static>, Refusal> {
+    let mut known = Vec::new();
+    loop {
+        let found = destinations(&locked, keys);
+        if found.iter().all(|name| known.contains(name)) {
+            return Ok(locked);
+        }
+        drop(locked);
+        known.retain(|name| !found.contains(name));
+        known.extend(found);
+        if known.len() > KEYS_MAX {
+            let mut locked = worker.runner.lock_exclusive()?;
+            keys.iter().for_each(|key| _ = locked.widen(key.hash));
+            worker.read_clock(engine);
+            return Ok(locked);
+        }
+        locked = worker.runner.lock_keys(&with_names(keys, &known))?;
+    }
+}
+
+/// The keys that serving the waiters of `keys` may write, as far as the locked shards show them.
+/// Stops after more than [`KEYS_MAX`].
+pub(crate) fn destinations(locked: &Locked<'_>, keys: &[Key<'_>]) -> Vec<Vec<u8>> {
+    let add = |found: &mut Vec<Vec<u8>>, key: Key<'_>| {
+        let waiters = locked.holds(key.hash).then(|| locked.shard(key.hash).waiters_of(key.name));
+        for name in waiters.into_iter().flatten().flat_map(|waiter| &waiter.command.also) {
+            if found.len() > KEYS_MAX {
+                return;
+            } else if !found.contains(name) {
+                found.push(name.clone());
+            }
+        }
+    };
+    let mut found = Vec::new();
+    keys.iter().for_each(|key| add(&mut found, *key));
+    let mut next = 0;
+    while let Some(name) = found.get(next).cloned() {
+        add(&mut found, Key::new(&name));
+        next += 1;
+    }
+    found
+}
+
+/// `keys`, followed by the keys with these names.
+pub(crate) fn with_names<'a>(keys: &[Key<'a>], names: &'a [Vec<u8>]) -> Vec<Key<'a>> {
+    keys.iter().copied().chain(names.iter().map(|name| Key::new(name))).collect()
+}
+
+/// Notes that the command must be tried again. It has had no effect, and holds no lock.
+#[cold]
+pub(crate) fn put_back<T>(cx: &mut Context<'_>, refusal: Refusal, scope: Scope<'_>) -> Option<T> {
+    cx.worker.put_back = Some(PutBack { refusal, need: scope.need() });
+    None
+}
+
+/// Queues a command that was put back. A client waits for [`Message::Resume`]; any other thread
+/// blocks. Returns whether the command can be tried again now.
+#[cold]
+pub(crate) fn wait(cx: &mut Context<'_>, need: Need, obstacle: Obstacle) -> bool {
+    cx.worker.runner.leave();
+    if cx.worker.must_obey() {
+        cx.engine.shards.block(&mut cx.session.ticket, need, obstacle);
+        return !cx.engine.is_stopping();
+    }
+    if cx.session.ticket.is_none() {
+        cx.session.waiting_since_ns = cx.engine.host.ticks_ns();
+    }
+    cx.session.wait = Some(Wait::Turn);
+    enqueue(cx.engine, cx.session, need, obstacle);
+    false
+}
+
+/// Gives up the ticket of a command that has waited, and counts the wait.
+#[cold]
+pub(crate) fn end_wait(cx: &mut Context<'_>) {
+    if cx.session.ticket.take().is_some() && !cx.worker.must_obey() {
+        let waited_us =
+            cx.engine.host.ticks_ns().saturating_sub(cx.session.waiting_since_ns) / 1000;
+        let mut stats = cx.engine.stats(cx.worker.index);
+        stats.held_up_commands += 1;
+        stats.held_up_us += waited_us;
+        stats.held_up_us_max = stats.held_up_us_max.max(waited_us);
+    }
+}
+
+/// Holds a client's replies back until all commands older than `version` have ended (G5).
+pub(crate) fn await_barrier(engine: &'static Engine, session: &mut Session, version: u64) {
+    match engine.shards.behind_barrier(version) {
+        None => (session.wait, session.ticket) = (None, None),
+        Some(obstacle) => {
+            session.wait = Some(Wait::Barrier(version));
+            enqueue(engine, session, Need::Nothing, obstacle);
+        }
+    }
+}
+
+fn enqueue(engine: &'static Engine, session: &mut Session, need: Need, obstacle: Obstacle) {
+    let resume = Resume { engine, event_loop: session.info.event_loop, client: session.id() };
+    let waker = Waker::from(Arc::new(resume));
+    engine.shards.wait(&mut session.ticket, Request { need, obstacle, waker });
+}
+
+/// The waker of a client's ticket.
+struct Resume {
+    engine: &'static Engine,
+    event_loop: u16,
+    client: u64,
+}
+
+impl Wake for Resume {
+    fn wake(self: Arc<Self>) {
+        self.engine.send_to(self.event_loop, Message::Resume { client: self.client });
+    }
+}

@@ -1,0 +1,83 @@
+//! The commit point (G4): the one place where a command's effects become visible to others.
+//!
+//! A command, script or transaction collects its effects while it runs ([`PendingEffects`]).
+//! [`commit`] releases them while the locks are still held, in this order:
+//!
+//! 1. The log gets the effects as one record.
+//! 2. Blocked clients are served. Each adds a record of its own, as in Redis.
+//! 3. Messages, keyspace events, MONITOR lines and invalidations go to the inboxes, without those of
+//!    another command between them.
+//! 4. The served clients get their replies.
+//!
+//! So whatever tells of a write is sent after its record is in the log. An event loop writes the log
+//! to the AOF before it writes to any socket.
+
+use ochre_command::pending::PendingEffects;
+use ochre_keyspace::lock::Locked;
+use ochre_keyspace::shard::DbIndex;
+
+use crate::actions::{pubsub, tracking};
+use crate::engine::Engine;
+use crate::request::blocking;
+use crate::worker::{Caller, Worker};
+
+/// Releases all pending effects. `db` is the database that is selected afterwards.
+#[inline]
+pub(crate) fn commit(
+    engine: &'static Engine,
+    worker: &mut Worker,
+    locked: &mut Locked<'static>,
+    db: DbIndex,
+) {
+    let work = &mut worker.work;
+    if work.pushes.is_none() && work.ready.is_empty() && !locked.is_exclusive() {
+        return log(engine, work, db);
+    }
+    commit_with_pushes(engine, worker, locked, db);
+}
+
+#[inline(never)]
+fn commit_with_pushes(
+    engine: &'static Engine,
+    worker: &mut Worker,
+    locked: &mut Locked<'static>,
+    db: DbIndex,
+) {
+    let mut served = Vec::new();
+    if !worker.work.ready.is_empty() {
+        log(engine, &mut worker.work, db);
+        worker.with_data(engine, locked, Caller::server(db), |data| {
+            blocking::serve(engine, data, &mut served);
+        });
+    }
+    let pushes = worker.work.pushes.take();
+    // PUBLISH locks no shard. This lock gives its record the place that its message has.
+    let has_notices = pushes.as_ref().is_some_and(|pushes| !pushes.notices.is_empty());
+    let publisher = has_notices.then(|| engine.channels.publisher());
+    log(engine, &mut worker.work, db);
+    if let Some(pushes) = &pushes {
+        if let Some(publisher) = &publisher {
+            pubsub::send(engine, publisher, &pushes.notices);
+        }
+        tracking::send(engine, locked, pushes, worker.work.writer);
+    }
+    drop(publisher);
+    for (event_loop, message) in served {
+        engine.send_to(event_loop, message);
+    }
+    // An exclusive command has locked its shards after it got its time.
+    locked.stamp_at_least(worker.now.unix_ms);
+}
+
+/// Appends the collected effects as one record. A replica appends its primary's bytes instead.
+#[inline]
+pub(crate) fn log(engine: &Engine, work: &mut PendingEffects, db: DbIndex) {
+    if !work.raw.is_empty() {
+        work.effects.clear();
+        engine.log.append_raw(&work.raw, db);
+        work.raw.clear();
+    } else if !work.effects.is_empty() {
+        work.logged_to = engine.log.append(&work.effects);
+        work.effects.clear();
+    }
+}

@@ -1,0 +1,117 @@
+//! Runs a handler. Clients, transactions, scripts and slow commands all come through here.
+
+use ochre_command::ctx::Block;
+use ochre_command::data::Data;
+use ochre_command::keys::each_key;
+use ochre_command::spec::{Flags, KeyFlags};
+use ochre_command::{Ctx, Key, ReplyError, Result};
+use ochre_keyspace::lock::Locked;
+use ochre_resp::Reply;
+use smallvec::SmallVec;
+
+use crate::actions::tracking;
+use crate::commands::table;
+use crate::context::Context;
+use crate::engine::Engine;
+use crate::session::Session;
+use crate::state::registry::Row;
+use crate::worker::{Caller, Worker};
+
+/// The error for a key that a confined script did not declare. It turns a bug in the proof into an
+/// error instead of a panic.
+pub(crate) const UNDECLARED: ReplyError =
+    ReplyError::fixed("ERR Script attempted to access a key that it did not declare");
+
+/// One call of a data command.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Call<'a> {
+    pub(crate) row: &'a Row,
+    pub(crate) args: &'a [&'a [u8]],
+    /// The command's keys, in the order of the arguments.
+    pub(crate) keys: &'a [Key<'a>],
+    /// The command may block its client: it is not part of a script or transaction.
+    pub(crate) may_block: bool,
+}
+
+/// The keys that a command names.
+#[inline]
+pub(crate) fn keys_of<'a>(row: &Row, args: &[&'a [u8]]) -> SmallVec<[Key<'a>; 8]> {
+    let mut keys = SmallVec::new();
+    each_key(&row.spec, args, |at, flags| {
+        if !flags.contains(KeyFlags::NOT_KEY) {
+            keys.push(Key::new(args[at]));
+        }
+    });
+    keys
+}
+
+/// Whether a command needs more than the shards of `keys`. SORT does not if it names one key only.
+#[inline]
+pub(crate) fn goes_beyond(row: &Row, keys: &[Key<'_>]) -> bool {
+    row.spec.flags.intersects(Flags::BEYOND_KEYS.difference(Flags::RUNS_SCRIPT)) && keys.len() != 1
+}
+
+/// Makes sure that a command inside a script or transaction has the locks that it needs.
+#[inline]
+pub(crate) fn reach(locked: &mut Locked<'static>, row: &Row, keys: &[Key<'_>]) -> Result {
+    let is_locked = match goes_beyond(row, keys) {
+        true => locked.widen_all(),
+        false => keys.iter().all(|key| locked.widen(key.hash)),
+    };
+    if is_locked { Ok(()) } else { Err(UNDECLARED) }
+}
+
+/// Runs a data command for a session, under its locks. The effects stay pending, and so do large
+/// strings for the reply. Returns the command's wish to block, if any.
+#[inline(always)]
+pub(crate) fn run_data(
+    engine: &'static Engine,
+    (worker, session): (&mut Worker, &Session),
+    locked: &mut Locked<'static>,
+    call: Call<'_>,
+    (reply, reply_max): (Reply<'_>, usize),
+) -> Result<Option<Box<Block>>> {
+    let caller = Caller { db: session.db, no_touch: session.no_touch, reply_max };
+    let result = worker.with_data(engine, locked, caller, |data| call_handler(data, call, reply));
+    if worker.follows && !worker.must_obey() && call.row.spec.flags.contains(Flags::WRITE) {
+        worker.own_keys.remember(worker.role_version, locked, call.keys);
+    }
+    if session.tracking.is_some() && call.row.spec.flags.contains(Flags::READONLY) {
+        tracking::remember(engine, session, locked, call.keys);
+    }
+    result
+}
+
+/// Calls a data command's handler, and collects its effects. An error rolls the reply back.
+#[inline]
+pub(crate) fn call_handler(
+    data: &mut Data<'_>,
+    Call { row, args, keys, may_block }: Call<'_>,
+    mut reply: Reply<'_>,
+) -> Result<Option<Box<Block>>> {
+    let before = data.begin();
+    data.work.writes = row.spec.flags.contains(Flags::WRITE);
+    let (start, db) = (reply.len(), data.db);
+    let lent = Data { keys, ..data.lend(db) };
+    let mut ctx =
+        Ctx { args, spec: &row.spec, data: lent, reply: reply.lend(), may_block, block: None };
+    let result = (row.spec.handler)(&mut ctx).map(|()| ctx.block.take());
+    drop(ctx);
+    data.finish(before, args);
+    if result.is_err() {
+        reply.truncate(start);
+        data.work.blobs.retain(|(at, _)| *at <= start);
+    }
+    result
+}
+
+/// Calls the handler of a session or server command. An error rolls the reply back.
+pub(crate) fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Result {
+    let start = cx.out.buffer().len();
+    let result = table::handler(cx.engine.registry, row)(cx, args, row);
+    match result {
+        Ok(()) => cx.worker.needs_barrier |= row.spec.flags.contains(Flags::BARRIER),
+        Err(_) => cx.out.buffer().truncate(start),
+    }
+    result
+}

@@ -1,0 +1,480 @@
+//! Admission: a command gets its locks, or a ticket. No thread waits for a slow command (G3).
+//!
+//! Each thread that runs commands has a [`Runner`], whose slot shows other threads what it does:
+//!
+//! ```text
+//! outside     between batches, or waiting
+//! session     runs a command that uses no data, such as PING
+//! shared      runs a command on known keys, beside other runners
+//! exclusive   runs a command that may use any key; no other runner is shared or exclusive
+//! ```
+//!
+//! **Exclusive mode** costs one flag and a look at each slot, however many shards there are. The
+//! runner sets the flag, and waits briefly until no other runner is shared. The others test the flag
+//! once they hold their locks, and step back. The exclusive runner then locks shards as it needs
+//! them, in any order. It never keeps the flag while it waits for a slow command.
+//!
+//! **The version** counts changes that can alter the gate's verdict. A runner publishes the version
+//! under which its command passed the gate, and tests it again under its locks. So the barrier (G5)
+//! is: [`Shards::raise_version`], then wait until [`Shards::behind_barrier`] finds no older runner.
+//!
+//! **Waiting.** A refusal names its [`Obstacle`]. The caller takes a [`Ticket`] in that obstacle's
+//! queue, and the thread that removes the obstacle wakes it: see [`queue`].
+//!
+//! Ordering: a runner writes its slot and then reads the flag and the version; the other side writes
+//! the flag or the version and then reads the slots. All of these are `SeqCst`, so at least one side
+//! sees the other. A slot changes once per batch, not once per command.
+//!
+//! Locks: the list of slots is a leaf.
+
+pub mod queue;
+#[cfg(all(test, not(feature = "shuttle")))]
+mod tests;
+
+use std::sync::Arc;
+
+use self::queue::{Need, Queue, Ticket, Wait};
+use crate::db::Key;
+use crate::lock::{Locked, ShardId, Shards};
+use crate::sync::Ordering::{Relaxed, SeqCst};
+use crate::sync::{self, AtomicU64, AtomicUsize, Mutex, lock};
+
+/// Bits of a slot's word. The other bits count its changes, and so identify one run.
+const SHARED: u64 = 1;
+const EXCLUSIVE: u64 = 1 << 1;
+/// The command is slow, or a ticket waits for it. The end of the run wakes the queue.
+const SLOW: u64 = 1 << 2;
+/// The slow command keeps shards locked.
+const KEEPS_LOCKS: u64 = 1 << 3;
+const RUN_SHIFT: u32 = 4;
+
+/// Bits of the exclusive flag.
+const HELD: u64 = 1;
+/// A ticket waits for the flag.
+const AWAITED: u64 = 1 << 1;
+/// No command is admitted any more: see [`Shards::close`].
+const CLOSED: u64 = 1 << 2;
+
+/// Spins on the flag, or on a shared runner, before a command stops waiting. A few microseconds.
+const SPINS: u32 = if cfg!(feature = "shuttle") { 1 } else { 300 };
+/// Short sleeps after which a shared runner counts as slow. It may only have lost its processor.
+const NAPS: u32 = if cfg!(feature = "shuttle") { 1 } else { 20 };
+
+/// Something that a command must wait for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Obstacle {
+    /// This shard stays locked.
+    Shard(ShardId),
+    /// A slow command runs: it has detached a needed key, or it keeps an exclusive command out.
+    Command {
+        /// Index of the runner's slot.
+        slot: u32,
+        /// The slot's run.
+        run: u64,
+    },
+    /// Another runner is exclusive.
+    Exclusive,
+    /// The older ticket with this number goes first.
+    Ticket(u64),
+}
+
+/// The reason why a command was not admitted. It holds no lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Refusal {
+    /// The version has changed, so the command must pass the gate again.
+    Outdated,
+    /// The command must wait.
+    Wait(Obstacle),
+}
+
+impl From<Obstacle> for Refusal {
+    fn from(obstacle: Obstacle) -> Self {
+        Self::Wait(obstacle)
+    }
+}
+
+/// An atomic word on a cache line of its own.
+#[repr(align(128))]
+#[derive(Debug, Default)]
+struct Padded(AtomicU64);
+
+/// The state of admission that all runners share.
+#[derive(Debug)]
+pub(crate) struct Admission {
+    version: Padded,
+    exclusive: Padded,
+    /// A slot that no [`Runner`] refers to is free.
+    slots: Mutex<Vec<Arc<Slot>>>,
+    pub(crate) queue: Arc<Queue>,
+}
+
+impl Default for Admission {
+    fn default() -> Self {
+        let (exclusive, slots, queue) = Default::default();
+        Self { version: Padded(AtomicU64::new(1)), exclusive, slots, queue }
+    }
+}
+
+/// One runner's state, as other threads see it.
+#[repr(align(128))]
+#[derive(Debug, Default)]
+struct Slot {
+    /// The run and the mode bits. Other threads only add [`SLOW`].
+    word: AtomicU64,
+    /// The version under which the runner entered; 0 while it is outside.
+    version: AtomicU64,
+    /// The thread on which the runner entered.
+    thread: AtomicUsize,
+    index: u32,
+}
+
+impl Slot {
+    fn obstacle(&self, word: u64) -> Obstacle {
+        Obstacle::Command { slot: self.index, run: word >> RUN_SHIFT }
+    }
+}
+
+/// A thread's handle for running commands.
+#[derive(Debug)]
+pub struct Runner<'k> {
+    shards: &'k Shards,
+    slot: Arc<Slot>,
+}
+
+impl Shards {
+    /// Creates a runner, which is outside.
+    pub fn runner(&self) -> Runner<'_> {
+        let mut slots = lock(&self.admission.slots);
+        let free = slots.iter().find(|slot| Arc::strong_count(slot) == 1).cloned();
+        let slot = free.unwrap_or_else(|| {
+            let slot = Arc::new(Slot { index: slots.len() as u32, ..Slot::default() });
+            slots.push(Arc::clone(&slot));
+            slot
+        });
+        Runner { shards: self, slot }
+    }
+
+    /// Makes every command that does not hold its locks yet pass the gate again. Call it after the
+    /// change that the gate must see. Returns the new version.
+    pub fn raise_version(&self) -> u64 {
+        self.admission.version.0.fetch_add(1, SeqCst) + 1
+    }
+
+    /// A command that was admitted before `version` and still runs; `None` once all have committed.
+    /// The caller's own runner must be outside.
+    pub fn behind_barrier(&self, version: u64) -> Option<Obstacle> {
+        self.find_slot(|slot, _| (1..version).contains(&slot.version.load(SeqCst)))
+            .map(|(slot, word)| slot.obstacle(word))
+    }
+
+    /// Raises the version, and blocks until all older commands have committed. For threads that own
+    /// no event loop.
+    pub fn barrier(&self) {
+        let (version, mut ticket) = (self.raise_version(), None);
+        while let Some(obstacle) = self.behind_barrier(version) {
+            self.block(&mut ticket, Need::Nothing, obstacle);
+        }
+    }
+
+    /// Takes all locks in exclusive mode and raises the version. Blocks until the commands that run
+    /// now have ended, so a client's command should be admitted as exclusive first.
+    ///
+    /// The calling thread must hold no shard. Its runner is outside afterwards.
+    pub fn lock_all(&self) -> Locked<'_> {
+        let thread = sync::thread_token();
+        let is_own =
+            |slot: &Slot, _| slot.version.load(SeqCst) != 0 && slot.thread.load(SeqCst) == thread;
+        let runner = match self.find_slot(is_own) {
+            Some((slot, _)) => Runner { shards: self, slot },
+            None => self.runner(),
+        };
+        let mut ticket = None;
+        loop {
+            if runner.slot.version.load(Relaxed) == 0 {
+                runner.enter();
+            }
+            let Err(obstacle) = runner.become_exclusive(HELD) else { break };
+            runner.leave();
+            // Two waits make the ticket urgent, so that no further slow command starts.
+            self.block(&mut ticket, Need::Everything, obstacle);
+        }
+        drop(ticket);
+        self.raise_version();
+        Locked::of_all(self, runner)
+    }
+
+    /// Admits no command any more. A command calls this under its locks if it ends half done, so
+    /// that no other command sees its changes. [`Shards::lock_all`] still succeeds.
+    pub fn close(&self) {
+        self.admission.exclusive.0.fetch_or(CLOSED, SeqCst);
+    }
+
+    /// Whether [`Shards::close`] was called. The data must not be saved or sent then.
+    pub fn is_closed(&self) -> bool {
+        self.admission.exclusive.0.load(SeqCst) & CLOSED != 0
+    }
+
+    /// Puts a command into the queue of `obstacle`. `ticket` keeps its place if it has one already.
+    /// The waker is called once when a new attempt may succeed, possibly at once.
+    pub fn wait(&self, ticket: &mut Option<Ticket>, wait: Wait) {
+        let obstacle = wait.obstacle;
+        self.admission.queue.wait(ticket, wait);
+        // The ticket is in the queue before the obstacle is marked, so no wake-up can be lost.
+        if !self.mark_awaited(obstacle) {
+            self.admission.queue.wake(obstacle);
+        }
+    }
+
+    /// Like [`Shards::wait`], but blocks the thread. The caller must try again afterwards.
+    pub fn block(&self, ticket: &mut Option<Ticket>, need: Need, obstacle: Obstacle) {
+        self.wait(ticket, Wait { need, obstacle, waker: sync::thread_waker() });
+        sync::park();
+    }
+
+    /// Wakes all tickets, so that their commands pass the gate again.
+    pub fn wake_all(&self) {
+        self.admission.queue.wake_all();
+    }
+
+    /// Number of commands that hold a ticket.
+    pub fn tickets(&self) -> usize {
+        self.admission.queue.len()
+    }
+
+    /// Tells the owner of an obstacle to wake its queue. Returns false if the obstacle has gone.
+    fn mark_awaited(&self, obstacle: Obstacle) -> bool {
+        let mark = |word: &AtomicU64, bit, stands: &dyn Fn(u64) -> bool| {
+            word.fetch_update(SeqCst, SeqCst, |word| stands(word).then_some(word | bit)).is_ok()
+        };
+        match obstacle {
+            Obstacle::Shard(id) => self.mark_shard_awaited(id),
+            Obstacle::Command { slot, run } => {
+                let slot = Arc::clone(&lock(&self.admission.slots)[slot as usize]);
+                mark(&slot.word, SLOW, &|word| word >> RUN_SHIFT == run)
+            }
+            Obstacle::Exclusive => mark(&self.admission.exclusive.0, AWAITED, &|flag| flag != 0),
+            Obstacle::Ticket(number) => self.admission.queue.has(number),
+        }
+    }
+
+    /// The first slot that passes `test`, with its word. The word is read first.
+    fn find_slot(&self, test: impl Fn(&Slot, u64) -> bool) -> Option<(Arc<Slot>, u64)> {
+        lock(&self.admission.slots).iter().find_map(|slot| {
+            let word = slot.word.load(SeqCst);
+            test(slot, word).then(|| (Arc::clone(slot), word))
+        })
+    }
+}
+
+impl<'k> Runner<'k> {
+    /// The shards that the runner belongs to.
+    pub fn shards(&self) -> &'k Shards {
+        self.shards
+    }
+
+    /// Whether the runner is inside, and the version has not changed since it entered.
+    #[inline]
+    pub fn is_current(&self) -> bool {
+        self.slot.version.load(Relaxed) == self.shards.admission.version.0.load(SeqCst)
+    }
+
+    /// Enters under the current version, in session mode. The caller reads the gate's conditions
+    /// afterwards.
+    pub fn enter(&self) {
+        let was_inside = self.slot.version.load(Relaxed) != 0;
+        self.slot.thread.store(sync::thread_token(), Relaxed);
+        while !self.is_current() {
+            self.slot.version.swap(self.shards.admission.version.0.load(SeqCst), SeqCst);
+        }
+        if was_inside {
+            self.begin_run(0);
+        }
+    }
+
+    /// Goes outside, and wakes the commands that waited for this runner. It holds no lock.
+    pub fn leave(&self) {
+        if self.slot.version.load(Relaxed) != 0 {
+            self.slot.version.store(0, sync::Ordering::Release);
+            self.begin_run(0);
+        }
+    }
+
+    /// Switches to session mode, in which the runner keeps no other command out.
+    #[inline]
+    pub fn release(&self) {
+        if self.mode() != 0 {
+            self.begin_run(0);
+        }
+    }
+
+    /// Admits a command on these keys, and locks their shards.
+    #[inline]
+    pub fn lock_keys(&self, keys: &[Key<'_>]) -> Result<Locked<'k>, Refusal> {
+        self.share();
+        let locked = match keys {
+            [key] => self.shards.lock_one_soon(self.shards.of(key.hash))?,
+            _ => self.shards.lock_set_soon(self.shards.ids_of(keys))?,
+        };
+        match locked.missing(keys) {
+            None => self.confirm(locked),
+            Some(obstacle) => Err(obstacle.into()),
+        }
+    }
+
+    /// Admits a command on whole shards, and locks them. `ids` ascend. Keys may be detached.
+    pub fn lock_shards(
+        &self,
+        ids: impl ExactSizeIterator<Item = ShardId> + Clone,
+    ) -> Result<Locked<'k>, Refusal> {
+        self.share();
+        self.confirm(self.shards.lock_set_soon(ids)?)
+    }
+
+    /// Admits a command that visits shards one at a time. It waits while a slow command keeps
+    /// shards locked, so that no visit has to.
+    pub fn lock_for_walk(&self) -> Result<Locked<'k>, Refusal> {
+        self.share();
+        match self.shards.find_slot(|_, word| word & KEEPS_LOCKS != 0) {
+            None => self.confirm(self.shards.lock_none()),
+            Some((slot, word)) => Err(slot.obstacle(word).into()),
+        }
+    }
+
+    /// Admits a command that may use any key. The lock set is empty, and can be widened.
+    pub fn lock_exclusive(&self) -> Result<Locked<'k>, Refusal> {
+        self.become_exclusive(HELD | CLOSED)?;
+        if self.is_current() { Ok(Locked::widening(self.shards)) } else { Err(Refusal::Outdated) }
+    }
+
+    /// The older ticket that must go before a slow command with this need, if any. A command that
+    /// may or may not be slow (`is_known` is false) yields to urgent tickets only.
+    #[inline]
+    pub fn yield_to(
+        &self,
+        own: Option<&Ticket>,
+        keys: Option<&[Key<'_>]>,
+        is_known: bool,
+    ) -> Result<(), Obstacle> {
+        let queue = &self.shards.admission.queue;
+        if queue.is_clear(is_known) {
+            Ok(())
+        } else {
+            queue.first(self.shards, own, keys, is_known)
+        }
+    }
+
+    /// Announces that the running command is slow, so that no thread spins for it. Returns the
+    /// obstacle that stands for the command.
+    pub fn announce_slow(&self, keeps_locks: bool) -> Obstacle {
+        let bits = if keeps_locks { SLOW | KEEPS_LOCKS } else { SLOW };
+        self.slot.obstacle(self.slot.word.fetch_or(bits, SeqCst))
+    }
+
+    #[inline]
+    fn mode(&self) -> u64 {
+        self.slot.word.load(Relaxed) & ((1 << RUN_SHIFT) - 1)
+    }
+
+    /// Switches to shared mode. A run that others wait for ends first.
+    #[inline]
+    fn share(&self) {
+        if self.mode() != SHARED {
+            self.begin_run(SHARED);
+        }
+    }
+
+    /// Tests under the locks that no runner is exclusive, and that the gate's verdict still holds.
+    #[inline]
+    fn confirm(&self, locked: Locked<'k>) -> Result<Locked<'k>, Refusal> {
+        if self.shards.admission.exclusive.0.load(SeqCst) == 0 && self.is_current() {
+            return Ok(locked);
+        }
+        drop(locked);
+        Err(self.step_back())
+    }
+
+    /// Makes way for an exclusive runner, and waits briefly for its end.
+    #[cold]
+    fn step_back(&self) -> Refusal {
+        self.begin_run(0);
+        if self.spin_for_flag(HELD | CLOSED) {
+            Refusal::Outdated
+        } else {
+            Obstacle::Exclusive.into()
+        }
+    }
+
+    /// Whether the bits `blocking` of the flag become clear soon.
+    fn spin_for_flag(&self, blocking: u64) -> bool {
+        for _ in 0..SPINS {
+            match self.shards.admission.exclusive.0.load(SeqCst) {
+                flag if flag & blocking == 0 => return true,
+                // Others have given up already.
+                flag if flag & AWAITED != 0 => return false,
+                _ => sync::spin(),
+            }
+        }
+        false
+    }
+
+    /// Takes the flag, and waits until no other runner is shared.
+    fn become_exclusive(&self, blocking: u64) -> Result<(), Obstacle> {
+        let flag = &self.shards.admission.exclusive.0;
+        // Consecutive commands keep the mode, unless others wait.
+        if self.mode() == EXCLUSIVE && flag.load(SeqCst) == HELD {
+            return Ok(());
+        }
+        self.release();
+        // The flag would stop all other commands in vain.
+        let is_slow = |_: &Slot, word| word & (SHARED | SLOW) == SHARED | SLOW;
+        if let Some((slot, word)) = self.shards.find_slot(is_slow) {
+            return Err(slot.obstacle(word));
+        }
+        let take = |old| (old & blocking == 0).then_some(old | HELD);
+        while flag.fetch_update(SeqCst, SeqCst, take).is_err() {
+            if !self.spin_for_flag(blocking) {
+                return Err(Obstacle::Exclusive);
+            }
+        }
+        self.begin_run(EXCLUSIVE);
+        while let Some((slot, word)) = self.shards.find_slot(|_, word| word & SHARED != 0) {
+            if !ends_soon(&slot, word) {
+                self.begin_run(0);
+                return Err(slot.obstacle(word));
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the slot's run, wakes those who waited for it, and begins a run in `mode`.
+    fn begin_run(&self, mode: u64) {
+        let admission = &self.shards.admission;
+        let run = (self.slot.word.load(Relaxed) >> RUN_SHIFT) + 1;
+        let old = self.slot.word.swap(run << RUN_SHIFT | mode, SeqCst);
+        if old & EXCLUSIVE != 0 && admission.exclusive.0.fetch_and(CLOSED, SeqCst) & AWAITED != 0 {
+            admission.queue.wake(Obstacle::Exclusive);
+        }
+        if old & SLOW != 0 {
+            admission.queue.wake(self.slot.obstacle(old));
+        }
+    }
+}
+
+impl Drop for Runner<'_> {
+    fn drop(&mut self) {
+        self.leave();
+    }
+}
+
+/// Whether the run in `word` ends within a few milliseconds, without turning out to be slow.
+fn ends_soon(slot: &Slot, word: u64) -> bool {
+    for turn in 0..10 * SPINS + NAPS {
+        match slot.word.load(SeqCst) {
+            now if now >> RUN_SHIFT != word >> RUN_SHIFT => return true,
+            now if now & SLOW != 0 => return false,
+            _ if turn < 10 * SPINS => sync::spin(),
+            _ => sync::nap(),
+        }
+    }
+    false
+}

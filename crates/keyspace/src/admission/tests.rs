@@ -1,0 +1,144 @@
+//! Admission on one thread: who is refused, by what, and who is woken.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Wake;
+
+use super::*;
+
+/// A waiting command: its ticket, and the number of its wake-ups.
+#[derive(Default)]
+struct Waiting {
+    ticket: Option<Ticket>,
+    wakes: Arc<Wakes>,
+}
+
+#[derive(Default)]
+struct Wakes(AtomicUsize);
+
+impl Wake for Wakes {
+    fn wake(self: Arc<Self>) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+impl Waiting {
+    #[track_caller]
+    fn wait<T>(&mut self, shards: &Shards, need: Need, result: Result<T, impl Into<Refusal>>) {
+        let Some(Refusal::Wait(obstacle)) = result.err().map(Into::into) else {
+            panic!("the command did not have to wait")
+        };
+        let waker = Arc::clone(&self.wakes).into();
+        shards.wait(&mut self.ticket, Wait { need, obstacle, waker });
+    }
+
+    fn wakes(&self) -> usize {
+        self.wakes.0.load(Ordering::Relaxed)
+    }
+}
+
+fn entered(shards: &Shards) -> Runner<'_> {
+    let runner = shards.runner();
+    runner.enter();
+    runner
+}
+
+#[test]
+fn the_release_of_a_shard_wakes_its_tickets() {
+    let shards = Shards::new(64);
+    let (holder, other, keys) = (entered(&shards), entered(&shards), [Key::new(b"a")]);
+    let locked = holder.lock_keys(&keys).unwrap();
+    let mut get = Waiting::default();
+    get.wait(&shards, Need::of(&keys), other.lock_keys(&keys));
+    assert_eq!(get.wakes(), 0);
+    drop(locked);
+    assert_eq!(get.wakes(), 1);
+    assert!(other.lock_keys(&keys).is_ok());
+}
+
+#[test]
+fn a_ticket_for_an_obstacle_that_has_gone_is_woken_at_once() {
+    let shards = Shards::new(64);
+    let runner = entered(&shards);
+    let ended = runner.announce_slow(false);
+    runner.leave();
+    for obstacle in [Obstacle::Shard(1), Obstacle::Exclusive, Obstacle::Ticket(99), ended] {
+        let mut late = Waiting::default();
+        late.wait(&shards, Need::Nothing, Err::<(), _>(obstacle));
+        assert_eq!(late.wakes(), 1, "{obstacle:?}");
+    }
+}
+
+#[test]
+fn an_exclusive_command_waits_for_the_slow_ones_that_run_and_for_no_others() {
+    let shards = Shards::new(64);
+    let (slow, other) = (entered(&shards), entered(&shards));
+    let (a, b) = ([Key::new(b"a")], [Key::new(b"b")]);
+    let detached = slow.lock_keys(&a).unwrap().detach(&a, &slow, None).unwrap();
+    let mut flush = Waiting::default();
+    flush.wait(&shards, Need::Everything, other.lock_exclusive());
+    // Short commands and scripts go on. A slow command waits.
+    assert!(other.lock_keys(&b).is_ok() && other.yield_to(None, Some(&b), false).is_ok());
+    let mut later = Waiting::default();
+    later.wait(&shards, Need::of(&b), other.yield_to(None, Some(&b), true));
+
+    let private = detached.lock();
+    drop(detached.attach(private));
+    slow.leave();
+    assert_eq!((flush.wakes(), later.wakes()), (1, 0));
+    assert!(other.yield_to(flush.ticket.as_ref(), None, false).is_ok());
+    assert!(other.lock_exclusive().is_ok());
+    flush.ticket = None;
+    assert_eq!(later.wakes(), 1);
+}
+
+#[test]
+fn scripts_yield_to_a_ticket_that_has_waited_twice() {
+    let shards = Shards::new(64);
+    let (script, other) = (entered(&shards), entered(&shards));
+    let (a, b) = ([Key::new(b"a")], [Key::new(b"b")]);
+    let mut get = Waiting::default();
+    for wakes in 1..=2 {
+        assert!(script.yield_to(None, None, false).is_ok());
+        drop(script.lock_exclusive().unwrap());
+        get.wait(&shards, Need::of(&a), other.lock_keys(&a));
+        script.release();
+        assert_eq!(get.wakes(), wakes);
+    }
+    assert!(script.yield_to(None, None, false).is_err());
+    assert!(script.yield_to(None, Some(&a), false).is_err());
+    assert!(script.yield_to(None, Some(&b), false).is_ok());
+}
+
+#[test]
+fn the_barrier_waits_for_older_commands_only() {
+    let shards = Shards::new(64);
+    let old = entered(&shards);
+    let version = shards.raise_version();
+    let new = entered(&shards);
+    assert_eq!(old.lock_keys(&[]).err(), Some(Refusal::Outdated));
+    let mut pause = Waiting::default();
+    pause.wait(&shards, Need::Nothing, shards.behind_barrier(version).map_or(Ok(()), Err));
+    old.enter();
+    assert_eq!((pause.wakes(), shards.behind_barrier(version)), (1, None));
+    assert!(new.is_current());
+}
+
+#[test]
+fn a_walk_waits_only_for_a_command_that_keeps_its_locks() {
+    let shards = Shards::new(64);
+    let (slow, info) = (entered(&shards), entered(&shards));
+    slow.announce_slow(false);
+    assert!(info.lock_for_walk().is_ok());
+    slow.announce_slow(true);
+    assert!(info.lock_for_walk().is_err());
+}
+
+#[test]
+fn nothing_is_admitted_after_the_close() {
+    let shards = Shards::new(64);
+    let runner = entered(&shards);
+    shards.close();
+    assert!(runner.lock_keys(&[]).is_err() && runner.lock_exclusive().is_err());
+    drop(shards.lock_all());
+    assert!(shards.is_closed());
+}
