@@ -2,7 +2,7 @@
 //!
 //! The build uses profile-guided optimization. An instrumented binary first serves redis-benchmark:
 //! small commands with and without pipelining, collections, scripts and a save. The final binary
-//! has all features, and uses less CPU time than that of `cargo build --release`.
+//! has `object-stores`, and uses less CPU time than that of `cargo build --release`.
 //!
 //! The task stops at the first failed step.
 //!

@@ -4,7 +4,7 @@
 //! of `crates/conformance/upstream`:
 //!
 //! - `units-PART.txt`: the units, which are files of the suite.
-//! - `skip.txt` and `skip-PART.txt`: tests of a peer's inside, which never run. Each has its reason.
+//! - `skip.txt` and `skip-PART.txt`: tests that never run. Each has its reason.
 //! - `known-failures.txt`: lines of `PART UNIT: TEST`. These tests run, and their failure is counted
 //!   as a skip. One that passes is reported, so that its line can be removed.
 //! - `refused.txt`: tests that restore a corrupt payload and expect the peer to crash later. Ochre
@@ -133,7 +133,7 @@ impl Part {
     }
 
     fn listed_reason(&self) -> String {
-        format!("{} tests its own inside; the skip lists give each reason", self.suite.name())
+        format!("listed in {}/skip*.txt, each under its reason", self.suite.name())
     }
 
     /// Compares a unit's outcome with the known failures, and prints it.

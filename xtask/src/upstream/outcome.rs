@@ -3,6 +3,9 @@
 /// The name under which a unit fails if it hangs, or ends before its last test.
 const UNFINISHED: &str = "(does not finish)";
 
+/// The name under which a unit fails if one of its servers refuses to start.
+const NOT_STARTED: &str = "(a server does not start)";
+
 /// Failure texts that mean that a payload was refused, or caused no crash.
 const REFUSALS: &[&str] = &[
     "ERR Bad data format",
@@ -85,7 +88,8 @@ impl Outcome {
     }
 
     fn fail(&mut self, name: &str, error: &str) {
-        let name = name.trim();
+        // The suite names this failure after a path that differs from run to run.
+        let name = if name.starts_with("Can't start ") { NOT_STARTED } else { name.trim() };
         if !self.failures.iter().any(|(known, _)| known == name) {
             self.failures.push((name.to_owned(), error.chars().take(200).collect()));
         }
