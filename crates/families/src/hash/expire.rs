@@ -94,12 +94,15 @@ pub const COMMANDS: &[CommandSpec] = &[
         PER_FIELD,
         "key FIELDS numfields field [field ...]",
     ),
-    CommandSpec::new("hpersist", -5, WRITE_FAST, Group::Hash, hpersist).keys(UPDATED).docs(
-        "7.4.0",
-        "Lets fields of a hash no longer expire.",
-        PER_FIELD,
-        "key FIELDS numfields field [field ...]",
-    ),
+    CommandSpec::new("hpersist", -5, WRITE_FAST, Group::Hash, hpersist)
+        .keys(UPDATED)
+        .extent(Extent::Arguments)
+        .docs(
+            "7.4.0",
+            "Lets fields of a hash no longer expire.",
+            PER_FIELD,
+            "key FIELDS numfields field [field ...]",
+        ),
 ];
 
 /// The error for a field count that does not match the arguments.

@@ -23,13 +23,12 @@ fn begin(client: &mut Client, key: &str) {
     client.send(&["EVAL", SLOW, "1", key]);
 }
 
-/// Waits until the slow command runs, and another thread serves its loop.
-fn await_slow(server: &Server) {
+/// Sends the slow command, and waits until another thread serves its loop.
+fn begin_and_wait(server: &Server, slow: &mut Client, key: &str) {
     let mut client = server.client();
-    eventually("the script runs", || {
-        ochre_testkit::line::show(&client.cmd(&["CLIENT", "LIST"])).contains("cmd=eval")
-    });
-    eventually("another thread goes on", || handovers(&mut client) > 0);
+    let before = handovers(&mut client);
+    begin(slow, key);
+    eventually("another thread goes on", || handovers(&mut client) > before);
 }
 
 fn handovers(client: &mut Client) -> u64 {
@@ -44,8 +43,7 @@ fn clients_of_other_keys_are_served() {
     for n in 0..1000 {
         other.cmd(&["SET", &format!("k{n}"), &n.to_string()]);
     }
-    begin(&mut slow, "list");
-    await_slow(&server);
+    begin_and_wait(&server, &mut slow, "list");
     same.send(&["LLEN", "list"]);
     let (mut replies, mut longest) = (0, Duration::ZERO);
     let pushed = loop {
@@ -117,8 +115,7 @@ fn the_keyspace_is_whole() {
     let [mut slow, mut other] = [(); 2].map(|()| server.client());
     other.cmd(&["SET", "more", "1"]);
     other.cmd(&["RPUSH", "list", "first"]);
-    begin(&mut slow, "list");
-    await_slow(&server);
+    begin_and_wait(&server, &mut slow, "list");
     assert_eq!(other.cmd(&["DBSIZE"]), Value::Integer(2));
     assert_eq!(other.cmd(&["KEYS", "l*"]).items().unwrap().len(), 1);
     let scanned = other.cmd(&["SCAN", "0", "COUNT", "1000", "TYPE", "list"]);
@@ -137,8 +134,7 @@ fn a_slow_client_can_be_killed() {
     let server = server("1");
     let [mut slow, mut other] = [(); 2].map(|()| server.client());
     let Value::Integer(id) = slow.cmd(&["CLIENT", "ID"]) else { panic!("an id") };
-    begin(&mut slow, "list");
-    await_slow(&server);
+    begin_and_wait(&server, &mut slow, "list");
     assert_eq!(other.cmd(&["CLIENT", "KILL", "ID", &id.to_string()]), Value::Integer(1));
     assert_eq!(other.cmd(&["LLEN", "list"]), Value::Integer(2));
     eventually("it is gone", || {
