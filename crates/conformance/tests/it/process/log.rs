@@ -55,12 +55,14 @@ fn the_log_file_may_be_rotated_and_its_form_changed() {
     let mut server = Server::ochre(&["--logfile", "log.txt", "--loglevel", "verbose"]);
     let (path, rotated) = (server.dir().join("log.txt"), server.dir().join("log.1"));
     let mut client = server.client();
-    assert!(fs::read_to_string(&path).unwrap().contains("Ready to accept connections"));
+    wait_until("the server is ready", || {
+        fs::read_to_string(&path).unwrap().find("Ready to accept connections")
+    });
     fs::rename(&path, &rotated).unwrap();
     client.line("CONFIG SET log-format json log-timestamp-format milliseconds");
     client.line("CONFIG SET locale-collate C");
     let log = fs::read_to_string(&path).unwrap();
-    let line = log.lines().last().unwrap();
+    let line = log.lines().find(|line| line.contains("locale-collate")).unwrap();
     assert!(line.starts_with(&format!(
         "{{\"pid\":{},\"role\":\"primary\",\"timestamp\":\"1",
         server.pid()
