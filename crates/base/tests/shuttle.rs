@@ -66,17 +66,17 @@ fn one_owner_at_a_time() {
                 Some(steps)
             };
             let first = {
-                let slot = Arc::clone(&desk);
-                shuttle::thread::spawn(move || work(&desk, vec![0], 0))
+                let slot = Arc::clone(&slot);
+                shuttle::thread::spawn(move || work(&slot, vec![0], 0))
             };
             let second = {
-                let slot = Arc::clone(&desk);
+                let slot = Arc::clone(&slot);
                 shuttle::thread::spawn(move || {
                     let mut steps = Vec::new();
                     for _ in 0..5 {
                         let (run, is_parked) = slot.look();
                         if is_parked && let Some(owner) = slot.take_over(&mut steps, run) {
-                            return work(&desk, steps, owner);
+                            return work(&slot, steps, owner);
                         }
                         shuttle::thread::yield_now();
                     }
