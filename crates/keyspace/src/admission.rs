@@ -28,7 +28,8 @@
 //! Locks: the list of slots is a leaf.
 
 pub mod queue;
-#[cfg(all(test, not(feature = "shuttle")))]
+#[cfg(test)]
+#[cfg(not(feature = "shuttle"))]
 mod tests;
 
 use std::sync::Arc;
@@ -46,7 +47,12 @@ const EXCLUSIVE: u64 = 1 << 1;
 const SLOW: u64 = 1 << 2;
 /// The slow command keeps shards locked.
 const KEEPS_LOCKS: u64 = 1 << 3;
-const RUN_SHIFT: u32 = 4;
+/// The command has announced that it is slow, and counts against [`SLOW_MAX`].
+const ANNOUNCED: u64 = 1 << 4;
+const RUN_SHIFT: u32 = 5;
+
+/// Slow commands that may run before further scripts and slow commands wait. Each takes a thread.
+pub const SLOW_MAX: usize = 16;
 
 /// Bits of the exclusive flag.
 const HELD: u64 = 1;
@@ -103,6 +109,8 @@ struct Padded(AtomicU64);
 pub(crate) struct Admission {
     version: Padded,
     exclusive: Padded,
+    /// Number of slots with [`ANNOUNCED`].
+    slow: AtomicUsize,
     /// A slot that no [`Runner`] refers to is free.
     slots: Mutex<Vec<Arc<Slot>>>,
     pub(crate) queue: Arc<Queue>,
@@ -110,8 +118,8 @@ pub(crate) struct Admission {
 
 impl Default for Admission {
     fn default() -> Self {
-        let (exclusive, slots, queue) = Default::default();
-        Self { version: Padded(AtomicU64::new(1)), exclusive, slots, queue }
+        let (exclusive, slow, slots, queue) = Default::default();
+        Self { version: Padded(AtomicU64::new(1)), exclusive, slow, slots, queue }
     }
 }
 
@@ -293,9 +301,21 @@ impl<'k> Runner<'k> {
 
     /// Goes outside, and wakes the commands that waited for this runner. It holds no lock.
     pub fn leave(&self) {
-        if self.slot.version.load(Relaxed) != 0 {
+        if self.slot.version.load(Relaxed) != 0 || self.mode() != 0 {
             self.slot.version.store(0, sync::Ordering::Release);
             self.begin_run(0);
+        }
+    }
+
+    /// Goes outside, and queues the command that was refused: see [`Shards::wait`]. The ticket is
+    /// woken at once if the version has changed, because it may have missed [`Shards::wake_all`].
+    pub fn wait(&self, ticket: &mut Option<Ticket>, wait: Wait) {
+        let (admission, obstacle) = (&self.shards.admission, wait.obstacle);
+        let entered = self.slot.version.load(Relaxed);
+        self.leave();
+        self.shards.wait(ticket, wait);
+        if entered != admission.version.0.load(SeqCst) {
+            admission.queue.wake(obstacle);
         }
     }
 
@@ -346,8 +366,9 @@ impl<'k> Runner<'k> {
         if self.is_current() { Ok(Locked::widening(self.shards)) } else { Err(Refusal::Outdated) }
     }
 
-    /// The older ticket that must go before a slow command with this need, if any. A command that
-    /// may or may not be slow (`is_known` is false) yields to urgent tickets only.
+    /// Fails with what must go before a slow command on these keys: an older ticket, or one of
+    /// [`SLOW_MAX`] slow commands. A command that may or may not be slow (`is_known` is false) yields
+    /// to urgent tickets only.
     #[inline]
     pub fn yield_to(
         &self,
@@ -355,8 +376,12 @@ impl<'k> Runner<'k> {
         keys: Option<&[Key<'_>]>,
         is_known: bool,
     ) -> Result<(), Obstacle> {
-        let queue = &self.shards.admission.queue;
-        if queue.is_clear(is_known) {
+        let Admission { queue, slow, .. } = &self.shards.admission;
+        if slow.load(Relaxed) >= SLOW_MAX
+            && let Some((slot, word)) = self.shards.find_slot(|_, word| word & ANNOUNCED != 0)
+        {
+            Err(slot.obstacle(word))
+        } else if queue.is_clear(is_known) {
             Ok(())
         } else {
             queue.first(self.shards, own, keys, is_known)
@@ -366,8 +391,12 @@ impl<'k> Runner<'k> {
     /// Announces that the running command is slow, so that no thread spins for it. Returns the
     /// obstacle that stands for the command.
     pub fn announce_slow(&self, keeps_locks: bool) -> Obstacle {
-        let bits = if keeps_locks { SLOW | KEEPS_LOCKS } else { SLOW };
-        self.slot.obstacle(self.slot.word.fetch_or(bits, SeqCst))
+        let bits = SLOW | ANNOUNCED | if keeps_locks { KEEPS_LOCKS } else { 0 };
+        let old = self.slot.word.fetch_or(bits, SeqCst);
+        if old & ANNOUNCED == 0 {
+            self.shards.admission.slow.fetch_add(1, Relaxed);
+        }
+        self.slot.obstacle(old)
     }
 
     #[inline]
@@ -453,6 +482,9 @@ impl<'k> Runner<'k> {
         let old = self.slot.word.swap(run << RUN_SHIFT | mode, SeqCst);
         if old & EXCLUSIVE != 0 && admission.exclusive.0.fetch_and(CLOSED, SeqCst) & AWAITED != 0 {
             admission.queue.wake(Obstacle::Exclusive);
+        }
+        if old & ANNOUNCED != 0 {
+            admission.slow.fetch_sub(1, Relaxed);
         }
         if old & SLOW != 0 {
             admission.queue.wake(self.slot.obstacle(old));

@@ -196,6 +196,8 @@ impl Evictor {
         order: &Order,
         keeps: Keeps<'_>,
     ) -> Result<Option<Victim<'k>>, Refusal> {
+        // An exclusive command may hold every shard. Do not spin on each of them.
+        drop(runner.lock_keys(&[])?);
         let mut refusal = None;
         // Usually one attempt suffices. Retries cover a pool of already deleted keys and sampling
         // misses in sparse shards.

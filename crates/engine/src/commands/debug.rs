@@ -15,6 +15,7 @@ use crate::actions::{digest, tracking};
 use crate::commands::help;
 use crate::commands::table::SessionRow;
 use crate::context::{Context, SessionFn};
+use crate::request::admit;
 use crate::state::loading::UnderWay;
 use crate::state::registry::Row;
 
@@ -269,7 +270,7 @@ fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 /// Refuses all commands on data until the result is dropped, and waits for those that run. A write
 /// between the save and the load would be lost.
 fn stop_clients(cx: &mut Context<'_>) -> UnderWay<'static> {
-    cx.worker.runner.leave();
+    admit::step_aside(cx);
     let loading = cx.engine.loading.begin(cx.worker.now.unix_ms / 1000, 0);
     drop(cx.engine.shards.lock_all());
     loading

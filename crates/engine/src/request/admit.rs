@@ -215,8 +215,8 @@ pub(crate) fn put_back<T>(cx: &mut Context<'_>, refusal: Refusal, scope: Scope<'
 /// blocks. Returns whether the command can be tried again now.
 #[cold]
 pub(crate) fn wait(cx: &mut Context<'_>, need: Need, obstacle: Obstacle) -> bool {
-    cx.worker.runner.leave();
     if cx.worker.must_obey() {
+        cx.worker.runner.leave();
         cx.engine.shards.block(&mut cx.session.ticket, need, obstacle);
         return !cx.engine.is_stopping();
     }
@@ -224,8 +224,16 @@ pub(crate) fn wait(cx: &mut Context<'_>, need: Need, obstacle: Obstacle) -> bool
         cx.session.waiting_since_ns = cx.engine.host.ticks_ns();
     }
     cx.session.wait = Some(Wait::Turn);
-    enqueue(cx.engine, cx.session, need, obstacle);
+    let waker = waker(cx.engine, cx.session);
+    cx.worker.runner.wait(&mut cx.session.ticket, Request { need, obstacle, waker });
     false
+}
+
+/// Gives up the ticket and the admission, so that no other thread waits for this command. A handler
+/// calls this before it waits for another thread.
+pub(crate) fn step_aside(cx: &mut Context<'_>) {
+    end_wait(cx);
+    cx.worker.runner.leave();
 }
 
 /// Gives up the ticket of a command that has waited, and counts the wait.
@@ -247,15 +255,15 @@ pub(crate) fn await_barrier(engine: &'static Engine, session: &mut Session, vers
         None => (session.wait, session.ticket) = (None, None),
         Some(obstacle) => {
             session.wait = Some(Wait::Barrier(version));
-            enqueue(engine, session, Need::Nothing, obstacle);
+            let request = Request { need: Need::Nothing, obstacle, waker: waker(engine, session) };
+            engine.shards.wait(&mut session.ticket, request);
         }
     }
 }
 
-fn enqueue(engine: &'static Engine, session: &mut Session, need: Need, obstacle: Obstacle) {
+fn waker(engine: &'static Engine, session: &Session) -> Waker {
     let resume = Resume { engine, event_loop: session.info.event_loop, client: session.id() };
-    let waker = Waker::from(Arc::new(resume));
-    engine.shards.wait(&mut session.ticket, Request { need, obstacle, waker });
+    Waker::from(Arc::new(resume))
 }
 
 /// The waker of a client's ticket.

@@ -109,8 +109,9 @@ fn attempt<'a>(
 /// Handles a command that was put back. Returns false if its client waits now.
 #[cold]
 fn may_retry(cx: &mut Context<'_>, retries: &mut u32) -> bool {
-    // The command's line for monitors is all that can be pending.
+    // The command has had no effect: no monitor sees it, and it needs no barrier.
     cx.worker.work.pushes = None;
+    cx.worker.needs_barrier = false;
     *retries += 1;
     match cx.worker.put_back.take() {
         Some(PutBack { refusal: Refusal::Wait(obstacle), need }) => admit::wait(cx, need, obstacle),

@@ -20,9 +20,9 @@
 //! - When a run starts, the iteration's remaining work is in `Io`, never on the thread's stack.
 //! - Events for a connection on another thread wait for its return ([`super::connections`]).
 //!
-//! **Limits.** There are up to [`SPARES_MAX`] threads more than loops. When all of them are busy, a
-//! loop waits for its command. DEBUG SLEEP stops the whole server, as in Redis and Valkey, so that
-//! a failover can be tested; no hand-off happens meanwhile.
+//! **Limits.** There are threads for [`SLOW_MAX`] slow commands. Further scripts and slow commands
+//! take a ticket, so every loop keeps a thread. DEBUG SLEEP stops the whole server, as in Redis and
+//! Valkey, so that a failover can be tested; no hand-off happens meanwhile.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, AtomicUsize, Ordering};
@@ -36,6 +36,7 @@ use ochre_engine::engine::Engine;
 use ochre_engine::maintenance::own_keys::OwnKeys;
 use ochre_engine::state::mailbox::Message;
 use ochre_engine::worker::Worker;
+use ochre_keyspace::admission::SLOW_MAX;
 
 use super::connections::Away;
 use super::{EventLoop, Io, Ready, Shared};
@@ -43,8 +44,6 @@ use crate::connection::{Connection, Next, Traffic};
 use crate::instance;
 use crate::maintenance::Maintenance;
 
-/// Maximum number of threads beyond one per event loop.
-const SPARES_MAX: usize = 16;
 /// Idle spare threads kept for reuse.
 const SPARES_KEPT: usize = 3;
 /// The watchdog's polling interval.
@@ -264,7 +263,8 @@ impl EventLoop {
             self.watch()
         };
         let others = pool.spares.fetch_sub(1, Ordering::Relaxed) - 1;
-        let may_grow = pool.count.load(Ordering::Relaxed) < pool.loops.len() + SPARES_MAX;
+        // Each loop may begin one more slow command before admission sees the limit.
+        let may_grow = pool.count.load(Ordering::Relaxed) < 2 * pool.loops.len() + SLOW_MAX;
         if taken && others == 0 && may_grow {
             let seed = self.worker.work.rng.next_u64();
             let worker = Worker::new(self.engine, 0, self.worker.bin.clone(), seed);

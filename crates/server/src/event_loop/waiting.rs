@@ -44,6 +44,11 @@ impl EventLoop {
 
     /// Lets a client try again that is paused or holds a ticket.
     pub(super) fn resume(&mut self, index: usize) {
+        // A ticket may be woken twice. The second message must not touch the client's input.
+        let wait = self.io.connections.here(index).and_then(|it| it.session.wait.as_ref());
+        if matches!(wait, None | Some(Wait::Blocked(_))) {
+            return;
+        }
         self.with_connection(index, |connection, resources| {
             delivery::resume(resources.engine, &mut connection.session);
             go_on(connection, resources)

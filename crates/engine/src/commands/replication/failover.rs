@@ -9,6 +9,7 @@ use ochre_command::{ReplyError, Result};
 
 use crate::actions::failover;
 use crate::context::Context;
+use crate::request::admit;
 use crate::state::failover::FailoverRequest;
 use crate::state::primary_link::Primary;
 use crate::state::registry::Row;
@@ -22,7 +23,7 @@ pub(super) fn failover(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
         ));
     }
     drop(cx.held.take());
-    cx.worker.runner.leave();
+    admit::step_aside(cx);
     if let [_, word] = args
         && is(word, "abort")
     {

@@ -44,7 +44,7 @@ fn change_role(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
         _ => Some(primary(cx, args)?),
     };
     let engine = cx.engine;
-    cx.worker.runner.leave();
+    admit::step_aside(cx);
     let _role = engine.failover.change_role();
     let current = engine.primary_link.primary();
     if target.is_some() && target == current {

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Server};
+use ochre_testkit::{Client, Server, Value};
 
-use super::{Pause, clients, element, fill, load, pipeline, send_lines, server};
+use super::{
+    MOMENT, Pause, clients, element, fill, load, pipeline, replica_of, send_lines, server,
+};
 use crate::support::{await_blocked, reply_text, text_of};
 
 /// Lua code that reads the three large lists without declaring them.
@@ -177,4 +179,65 @@ fn slow_reads_do_not_stop_clients_of_other_keys() {
         }
     }
     panic!("MGET never ended while one of these commands ran: {unproven:?}");
+}
+
+/// Each endless script takes a thread, and the event loop must keep one.
+#[test]
+fn script_kill_is_answered_beside_many_endless_scripts() {
+    let server = server("1", &["--busy-reply-threshold", "500"]);
+    let [mut admin, mut scripts @ ..] = clients::<25>(&server);
+    for (number, client) in scripts.iter_mut().enumerate() {
+        client.send(&["EVAL", "while true do end", "1", &format!("k{number}")]);
+    }
+    let mut unanswered = Vec::from(scripts);
+    wait_until("all scripts are killed or refused", || {
+        admin.line("SCRIPT KILL");
+        unanswered.retain_mut(|client| client.reply_within(MOMENT).unwrap().is_none());
+        unanswered.is_empty().then_some(())
+    });
+}
+
+/// The link's thread yields to the ticket of REPLICAOF, and REPLICAOF waits for that thread.
+#[test]
+fn a_promotion_that_has_waited_twice_meets_a_transaction_of_the_primary() {
+    let primary = server("1", &[]);
+    let replica = replica_of(&primary, &[]);
+    let [mut first, mut second, mut admin] = clients(&replica);
+    for (client, key, ms) in [(&mut first, "a", 200), (&mut second, "b", 900)] {
+        let pause = Pause::of(ms);
+        client.send(&["EVAL", &pause.code, "1", key]);
+        pause.await_start(&replica);
+    }
+    send_lines(&mut admin, &["REPLICAOF NO ONE"]);
+    first.reply();
+    // This gives REPLICAOF the time to wait again.
+    assert_eq!(first.shown("PING"), "PONG");
+    pipeline(&mut primary.client(), &["MULTI", "INCR c", "INCR d", "EXEC"]);
+    assert_eq!(admin.reply(), Value::Status(b"OK".to_vec()));
+    assert_eq!(admin.shown("SET q 1"), "OK");
+}
+
+/// The barrier of a command that has to wait must not hold another client's reply back.
+#[test]
+fn a_waiting_promotion_stops_no_other_client() {
+    let replica = server("1", &["--replicaof", "127.0.0.1", "1"]);
+    let [mut slow, mut admin, mut other] = clients(&replica);
+    let pause = Pause::endless();
+    slow.send(&["EVAL", &pause.code, "1", "a"]);
+    pause.await_start(&replica);
+    send_lines(&mut admin, &["REPLICAOF NO ONE"]);
+    for _ in 0..20 {
+        assert_eq!(other.shown("PING"), "PONG");
+    }
+}
+
+/// REPLICAOF splits a transaction. A slow script in its second half must leave no mark behind.
+#[test]
+fn walks_go_on_after_a_slow_script_behind_a_promotion() {
+    let server = server("1", &[]);
+    let [mut client, mut other] = clients(&server);
+    pipeline(&mut client, &["MULTI", "REPLICAOF NO ONE"]);
+    client.cmd(&["EVAL", &Pause::of(100).code, "1", "a"]);
+    assert_eq!(client.line("EXEC").items().map(<[Value]>::len), Some(2));
+    assert!(other.line("SCAN 0").error().is_none());
 }
