@@ -132,15 +132,17 @@ fn refusals_and_cancellation() {
         client.shown("CLUSTER SYNCSLOTS ACK").contains("should only be used by slot migration")
     );
 
-    // The target stalls, so that the move cannot end.
+    // The source does not pause, so that the move cannot end.
     client.line("SET {hello}a 1");
-    let mut target = cluster.0[1].client();
-    target.send(&["DEBUG", "SLEEP", "1"]);
+    cluster.0[0].ok("DEBUG SLOTMIGRATION PREVENT-PAUSE 1");
     let command = format!("CLUSTER MIGRATESLOTS SLOTSRANGE 866 866 NODE {other}");
     assert_eq!(client.shown(&command), "OK");
     assert_eq!(client.shown(&command), "(err) ERR I am already migrating slot 866.");
+    eventually("the keys are sent", || newest(&cluster, 0).0 == "waiting-to-pause");
     assert_eq!(client.shown("CLUSTER CANCELSLOTMIGRATIONS"), "OK");
     eventually("it is cancelled", || newest(&cluster, 0).0 == "cancelled");
+    eventually("the target has given up", || newest(&cluster, 1).0 == "failed");
+    cluster.0[0].ok("DEBUG SLOTMIGRATION PREVENT-PAUSE 0");
     assert_eq!(client.shown("INCR {hello}a"), "(int) 2");
     eventually("nothing is left at the target", || {
         cluster.0[1].client().line("CLUSTER COUNTKEYSINSLOT 866") == Value::Integer(0)
