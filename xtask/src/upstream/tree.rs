@@ -18,8 +18,6 @@ use crate::{cargo, succeed};
 
 /// Time limit of a unit.
 const UNIT_TIME_MAX: Duration = Duration::from_secs(900);
-/// Seconds after which `test_helper.tcl` gives up on one test.
-const TEST_SECONDS_MAX: &str = "120";
 /// Ports that trees use. A cluster bus is 10,000 higher, and still below the ephemeral ports.
 const PORTS: std::ops::Range<u16> = 11_000..20_800;
 const PORTS_PER_TREE: u16 = 700;
@@ -106,7 +104,14 @@ impl<'p> Tree<'p> {
             tcl.arg(format!("tests/{directory}/run.tcl")).args(["--single", &format!("*{unit}*")]);
         } else {
             tcl.args(["tests/test_helper.tcl", "--single", unit, "--durable", "--tags", "-slow"]);
-            tcl.args(["--skipfile", "skip.txt", "--clients", "1", "--timeout", TEST_SECONDS_MAX]);
+            tcl.args([
+                "--skipfile",
+                "skip.txt",
+                "--clients",
+                "1",
+                "--timeout",
+                self.part.suite.timeout,
+            ]);
             // The suite itself listens on one of the 32 ports below its base port.
             tcl.args(["--baseport", &(self.port + 40).to_string(), "--portcount", "640"]);
         }
