@@ -1,6 +1,6 @@
 //! Delivery of published messages and keyspace notifications.
 //!
-//! A command collects its messages, and [`send`] delivers them when it commits. A message is encoded
+//! A command collects its messages, and `send` delivers them when it commits. A message is encoded
 //! once, as RESP2; delivery changes the type byte for RESP3 clients.
 
 use std::sync::Arc;

@@ -11,7 +11,7 @@
 //! error when their key or group is deleted.
 //!
 //! A waiter may write a second key (BLMOVE). The writer has locked it too: see
-//! [`crate::request::admit`]. A client that has closed its connection is never served, even if its
+//! `request::admit`. A client that has closed its connection is never served, even if its
 //! event loop has not noticed that yet.
 
 use std::sync::Arc;

@@ -5,8 +5,8 @@
 //!
 //! **Fairness.** A short command never looks at the queue. A slow one yields to every older ticket
 //! that needs one of its keys. A script, an exclusive command, or the next command of a client whose
-//! last one was slow may be either. They yield only to urgent tickets: those that had to wait a second time. So a ticket waits for the
-//! older ones, and for the slow commands that began before it was woken once.
+//! last one was slow may be either. They yield only to urgent tickets: those that had to wait a second
+//! time. So a ticket waits for the older ones, and for the slow commands that began before it was woken once.
 //!
 //! A ticket waits only for older tickets or for running commands, so there is no cycle.
 //!
