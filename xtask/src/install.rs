@@ -34,12 +34,14 @@ pub(crate) const TOOLS: &[&str] =
     &["server", "sentinel", "cli", "benchmark", "check-aof", "check-rdb"];
 
 /// Peers from conda-forge: the prefix of their links in `bin`, the family, and the version.
-const CONDA_PEERS: &[(&str, &str, &str)] = &[
-    ("valkey", "valkey", "9.1.0"),
-    ("redis62", "redis", "6.2.6"),
-    ("redis72", "redis", "7.2.11"),
-    ("redis88", "redis", "8.8.0"),
-];
+const CONDA_PEERS: &[(&str, &str, &str)] =
+    &[("redis62", "redis", "6.2.6"), ("redis72", "redis", "7.2.11"), ("redis88", "redis", "8.8.0")];
+
+/// Peers from Debian: the prefix of their links in `bin`, the family, and the release.
+///
+/// conda-forge lacks Redis 8.0. Its Valkey is 9.1.0, whose ACL replies differ from those of 9.1.2.
+const DEBIAN_PEERS: &[(&str, &str, &str)] =
+    &[("redis8", "redis", "trixie"), ("valkey", "valkey", "sid")];
 
 /// Installs what the first tier needs.
 pub(crate) fn first_tier() -> Result<()> {
@@ -61,7 +63,9 @@ pub(crate) fn both_tiers() -> Result<()> {
         conda_package(&format!("{family}-server={version}"), links)?;
     }
     conda_package("cargo-deny", [("cargo-deny".to_owned(), "cargo-deny".to_owned())])?;
-    redis_8_0()?;
+    for (prefix, family, release) in DEBIAN_PEERS {
+        debian_peer(prefix, family, release)?;
+    }
     let miri = ["component", "add", "--toolchain", "nightly", "miri", "rust-src"];
     output_of(Command::new("rustup").args(miri)).context("Miri needs a nightly toolchain")?;
     Ok(())
@@ -123,18 +127,19 @@ fn conda_package(package: &str, links: impl IntoIterator<Item = (String, String)
     Ok(())
 }
 
-/// Installs Redis 8.0 as `redis8-*`. conda-forge lacks it, so it comes from Debian 13, and runs
-/// with the C library of that release.
-fn redis_8_0() -> Result<()> {
+/// Unpacks a peer from another release of Debian. It runs with the C library of that release.
+fn debian_peer(prefix: &str, family: &str, release: &str) -> Result<()> {
     let bin = peers_bin()?;
-    if TOOLS.iter().all(|tool| bin.join(format!("redis8-{tool}")).exists()) {
+    if TOOLS.iter().all(|tool| bin.join(format!("{prefix}-{tool}")).exists()) {
         return Ok(());
     }
-    println!("installing Redis 8.0");
-    let tree = bin.with_file_name("redis-server-8.0");
+    println!("installing {family} from Debian {release}");
+    let tree = bin.with_file_name(format!("{family}-{release}"));
     let downloads = tree.join("apt");
-    let apt = Apt::new(&downloads, "deb", "trixie")?;
-    for file in apt.get(&["install", "-y", "--download-only", "redis-tools", "libc6"])? {
+    let apt = Apt::new(&downloads, "deb", release)?;
+    for file in
+        apt.get(&["install", "-y", "--download-only", &format!("{family}-tools"), "libc6"])?
+    {
         if file.extension().is_some_and(|extension| extension == "deb") {
             output_of(Command::new("dpkg").arg("-x").arg(file).arg(&tree))?;
         }
@@ -147,10 +152,10 @@ fn redis_8_0() -> Result<()> {
     for tool in TOOLS {
         // The server, the sentinel and the checking tools are one program with four names.
         let program = if matches!(*tool, "cli" | "benchmark") { tool } else { "check-rdb" };
-        let program = tree.join(format!("usr/bin/redis-{program}"));
+        let program = tree.join(format!("usr/bin/{family}-{program}"));
         let line =
-            format!("{loader:?} --library-path {libraries:?} --argv0 redis-{tool} {program:?}");
-        write_wrapper(&bin.join(format!("redis8-{tool}")), &format!("{line} \"$@\""))?;
+            format!("{loader:?} --library-path {libraries:?} --argv0 {family}-{tool} {program:?}");
+        write_wrapper(&bin.join(format!("{prefix}-{tool}")), &format!("{line} \"$@\""))?;
     }
     Ok(())
 }
