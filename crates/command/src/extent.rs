@@ -22,7 +22,7 @@ pub enum Extent {
     Whole,
     /// The range of ranks from argument 2 to argument 3.
     Ranks,
-    /// Those between two bounds, unless there is a LIMIT or a COUNT.
+    /// The elements between two bounds, unless there is a LIMIT or a COUNT.
     Bounds,
     /// As many as the argument at this index says, if it is present. A negative number asks for
     /// repetitions, whatever the size of the value.

@@ -1,7 +1,7 @@
 //! The queue of commands that wait. Each has a ticket, and waits for one [`Obstacle`] at a time.
 //!
 //! The thread that removes an obstacle wakes its tickets, oldest first. A woken command tries again.
-//! It keeps its ticket, and so its place, until it is admitted or gives up.
+//! The command keeps its ticket, and so its place, until it is admitted or gives up.
 //!
 //! **Fairness.** A short command never looks at the queue. A slow one yields to every older ticket
 //! that needs one of its keys. A script, an exclusive command, or the next command of a client whose
