@@ -27,6 +27,7 @@ use ochre_resp::{Output, Parser};
 use crate::actions::tracking;
 use crate::engine::Engine;
 use crate::request::batch::{Processed, process};
+use crate::request::delivery;
 use crate::request::obey::allow_all;
 use crate::session::Session;
 use crate::state::clients::{ClientInfo, FLAG_PRIMARY};
@@ -55,8 +56,9 @@ impl Applier {
     }
 
     /// Runs the complete commands at the start of `bytes`; the caller holds the batch lock
-    /// ([`crate::state::primary_link::PrimaryLink::begin_batch`]).
-    pub fn run(&mut self, bytes: &mut [u8], now: Now) -> Processed {
+    /// ([`crate::state::primary_link::PrimaryLink::begin_batch`]). Also returns whether a pause has
+    /// stopped a command, which must be passed again with the rest.
+    pub fn run(&mut self, bytes: &mut [u8], now: Now) -> (Processed, bool) {
         self.worker.begin_iteration(self.engine, now);
         let done = process(
             self.engine,
@@ -68,11 +70,11 @@ impl Applier {
         );
         // The primary gets no replies.
         self.out.retract(0);
-        done
+        let is_paused = self.session.is_waiting();
+        delivery::resume(self.engine, &mut self.session);
+        (done, is_paused)
     }
-}
 
-impl Applier {
     /// Whether the primary has asked for an acknowledgement since the previous call.
     pub fn was_asked(&mut self) -> bool {
         std::mem::take(&mut self.session.ack_wanted)

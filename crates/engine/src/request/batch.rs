@@ -286,9 +286,7 @@ fn run_all(
         cx.worker.catch_up(engine, start_ns);
         let step = execute(cx, &mut gate, command.row, args, keys);
         if obeys && step == Step::Wait {
-            // The server stops, and the command has not run.
-            cx.worker.work.discard();
-            cx.session.close_after_reply = true;
+            obey::put_back(cx, command.end - consumed);
         } else if obeys {
             obey::end(cx, reply_start);
         }

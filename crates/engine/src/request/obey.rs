@@ -1,8 +1,8 @@
 //! Commands that must be obeyed: those of the primary's stream and of files.
 //!
 //! Their effects belong to the data set already. So they bypass authentication, ACLs, size and
-//! memory limits, pauses, and the checks of role, replica count and disk errors. The gate refuses
-//! only commands that are invalid in a stream.
+//! memory limits, and the checks of role, replica count and disk errors. The gate refuses only
+//! commands that are invalid in a stream. A pause delays the primary's stream, but not a file.
 //!
 //! **Errors are never silent.** The first `ERRORS_SHOWN` errors are logged individually, and the
 //! rest are counted. A command that is invalid in a file (`stops`) ends its replay: the start fails
@@ -80,6 +80,19 @@ pub(crate) fn begin(cx: &mut Context<'_>, row: Option<&Row>, raw: &[u8]) {
             warn_of_disk(cx);
         }
         cx.worker.work.raw.extend_from_slice(raw);
+    }
+}
+
+/// Undoes [`begin`] for a command of `length` bytes that has not run: it is paused, or the server
+/// stops.
+#[cold]
+pub(crate) fn put_back(cx: &mut Context<'_>, length: usize) {
+    let work = &mut cx.worker.work;
+    if cx.session.is_waiting() {
+        work.raw.truncate(work.raw.len() - length);
+    } else {
+        work.discard();
+        cx.session.close_after_reply = true;
     }
 }
 

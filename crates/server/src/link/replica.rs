@@ -513,8 +513,7 @@ impl Conversation<'_> {
                 waits = true;
             }
             if waits && !self.is_paused() {
-                self.apply(&mut applier)?;
-                waits = false;
+                waits = self.apply(&mut applier)?;
             }
             fresh = if waits { self.take_in()? } else { self.read()? };
         }
@@ -549,19 +548,20 @@ impl Conversation<'_> {
         self.read()
     }
 
-    /// Applies all complete commands in the input buffer.
-    fn apply(&mut self, applier: &mut Applier) -> Result<(), Broken> {
+    /// Applies all complete commands in the input buffer. Returns true if a pause has stopped one.
+    fn apply(&mut self, applier: &mut Applier) -> Result<bool, Broken> {
         let engine = self.wire.engine;
         let now = self.wire.shared.clock.now();
-        {
+        let is_paused = {
             let _batch = engine.primary_link.begin_batch(self.version).ok_or(Broken::Void)?;
-            let done = applier.run(&mut self.input, now);
+            let (done, is_paused) = applier.run(&mut self.input, now);
             self.input.drain(..done.consumed);
             if done.broken {
                 return Err(Broken::Lost("protocol error in the replication stream".to_owned()));
             }
             self.input.reserve(done.wanted.saturating_sub(self.input.len()));
-        }
+            is_paused
+        };
         if self.input.is_empty() {
             self.input.shrink_to(ROOM);
         }
@@ -574,6 +574,6 @@ impl Conversation<'_> {
             self.link.acknowledge(offset, synced, now.unix_ms, &mut self.out);
             self.send()?;
         }
-        Ok(())
+        Ok(is_paused)
     }
 }

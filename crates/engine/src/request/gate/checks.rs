@@ -354,7 +354,8 @@ pub(super) fn migrating(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict 
 pub(super) fn paused(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let is_held = match cx.engine.pause(cx.worker.now.unix_ms) {
         Pause::Off => false,
-        Pause::Write => may_write(cx, request.row, request.args),
+        // Any command of the primary moves the replication offset.
+        Pause::Write => cx.worker.must_obey() || may_write(cx, request.row, request.args),
         Pause::All => true,
     };
     // A replica's acknowledgements must arrive, or it would time out during a long pause.

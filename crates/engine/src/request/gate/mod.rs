@@ -21,6 +21,7 @@ use crate::actions::acl;
 use crate::context::Context;
 use crate::state::pause::Pause;
 use crate::state::registry::Row;
+use crate::worker::Source;
 
 pub(crate) use self::checks::{disk_error, loading_error, may_write, says_it_writes, unknown};
 pub(crate) use self::script::ScriptState;
@@ -72,7 +73,7 @@ const RULES: &[Rule] = &[
     rule(checks::loading,           CLIENT,                 may_load),
     rule(checks::in_multi,          CLIENT | STREAM,        |cx| cx.session.multi.is_some()),
     rule(checks::migrating,         CLIENT,                 |cx| cx.engine.migrations.hold_any()),
-    rule(checks::paused,            CLIENT,                 is_paused),
+    rule(checks::paused,            CLIENT | STREAM,        is_paused),
 ];
 
 fn is_killed(cx: &Context<'_>) -> bool {
@@ -81,7 +82,7 @@ fn is_killed(cx: &Context<'_>) -> bool {
 }
 
 fn is_paused(cx: &Context<'_>) -> bool {
-    cx.engine.pause(cx.worker.now.unix_ms) != Pause::Off
+    cx.engine.pause(cx.worker.now.unix_ms) != Pause::Off && cx.worker.source != Source::File
 }
 
 /// Whether loading may be in progress during this batch. A replica can start to load at any time.

@@ -5,7 +5,10 @@ use std::time::{Duration, Instant};
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Folder, Server};
 
-use super::{MOMENT, NEVER_BUSY, Pause, clients, element, fill, replica_of, server, signal};
+use super::{
+    MOMENT, NEVER_BUSY, Pause, clients, element, fill, pipeline, replica_of, server, signal,
+    suspend,
+};
 use crate::support::text_of;
 
 fn offset(client: &mut Client, field: &str) -> u64 {
@@ -124,4 +127,34 @@ fn a_setting_applies_to_every_command_after_its_reply() {
         let [_, _, reply] = [(); 3].map(|()| text_of(&writer.reply()));
         assert!(reply.starts_with("NOREPLICAS"), "SET replied {reply}");
     }
+}
+
+/// R2.4, G5: CLIENT PAUSE on a replica stops the primary's stream between two commands of a batch.
+#[test]
+fn a_pause_stops_a_batch_of_the_primary() {
+    const WRITES: usize = 400;
+    let primary = server("1", &[]);
+    let [mut writer] = clients(&primary);
+    fill(&mut writer, "SADD large", 0..2000, element);
+    let replica = replica_of(&primary, &[]);
+    let [mut admin] = clients(&replica);
+    // The commands wait in the socket, so the replica reads them at once.
+    suspend(&replica);
+    let commands = ["MULTI", "SUNIONSTORE copy large", "INCR count", "EXEC", "INCR count"];
+    pipeline(&mut writer, &commands.repeat(WRITES / 2));
+    signal(&replica, "-CONT");
+    while admin.integer("EXISTS count") == 0 {}
+    assert_eq!(admin.shown("CLIENT PAUSE 600000 WRITE"), "OK");
+    let state = |admin: &mut Client| (admin.shown("GET count"), offset(admin, "slave_repl_offset"));
+    let paused = state(&mut admin);
+    std::thread::sleep(Duration::from_millis(100));
+    assert_eq!(state(&mut admin), paused);
+
+    assert_eq!(admin.shown("CLIENT UNPAUSE"), "OK");
+    assert_eq!(writer.integer("WAIT 1 0"), 1);
+    assert_eq!(admin.shown("GET count"), format!("\"{WRITES}\""));
+    wait_until("the offsets are equal", || {
+        let offsets = [&mut admin, &mut writer].map(|client| offset(client, "master_repl_offset"));
+        (offsets[0] == offsets[1]).then_some(())
+    });
 }
