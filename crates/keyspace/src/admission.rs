@@ -12,7 +12,8 @@
 //! **Exclusive mode** costs one flag and a look at each slot, however many shards there are. The
 //! runner sets the flag, and waits briefly until no other runner is shared. The others test the flag
 //! once they hold their locks, and step back. The exclusive runner then locks shards as it needs
-//! them, in any order. It never keeps the flag while it waits for a slow command.
+//! them, in any order. It never keeps the flag while it waits for a slow command. It does keep the
+//! flag for the next command of a batch, because passing it on costs more than a short script.
 //!
 //! **The version** counts changes that can alter the gate's verdict. A runner publishes the version
 //! under which its command passed the gate, and tests it again under its locks. So the barrier (G5)
@@ -327,6 +328,12 @@ impl<'k> Runner<'k> {
         }
     }
 
+    /// Whether the runner's last command was exclusive and not announced as slow. It keeps the mode
+    /// until it leaves or admits another kind of command, even if others wait.
+    pub fn is_exclusive(&self) -> bool {
+        self.mode() == EXCLUSIVE
+    }
+
     /// Admits a command on these keys, and locks their shards.
     #[inline]
     pub fn lock_keys(&self, keys: &[Key<'_>]) -> Result<Locked<'k>, Refusal> {
@@ -449,8 +456,7 @@ impl<'k> Runner<'k> {
     /// Takes the flag, and waits until no other runner is shared.
     fn become_exclusive(&self, blocking: u64) -> Result<(), Obstacle> {
         let flag = &self.shards.admission.exclusive.0;
-        // Consecutive commands keep the mode, unless others wait.
-        if self.mode() == EXCLUSIVE && flag.load(SeqCst) == HELD {
+        if self.is_exclusive() && flag.load(SeqCst) & CLOSED == 0 {
             return Ok(());
         }
         self.release();

@@ -61,14 +61,22 @@ impl<'a> Scope<'a> {
 /// Admits a client's command. Returns `None` if it was put back.
 #[inline(always)]
 pub(crate) fn command(cx: &mut Context<'_>, scope: Scope<'_>) -> Option<Locked<'static>> {
-    let turn = match scope {
-        Scope::Exclusive => cx.worker.runner.yield_to(cx.session.ticket.as_ref(), None, false),
-        _ => Ok(()),
-    };
+    let turn = if let Scope::Exclusive = scope { exclusive_turn(cx) } else { Ok(()) };
     match turn.map_err(Refusal::Wait).and_then(|()| try_lock(cx.engine, cx.worker, scope)) {
         Ok(locked) => Some(locked),
         Err(refusal) => put_back(cx, refusal, scope),
     }
+}
+
+/// Fails with what must go before an exclusive command. Short ones that follow each other in a batch
+/// share one turn.
+fn exclusive_turn(cx: &Context<'_>) -> Result<(), Obstacle> {
+    let runner = &cx.worker.runner;
+    if runner.is_exclusive() && !cx.session.was_slow {
+        return Ok(());
+    }
+    runner.release();
+    runner.yield_to(cx.session.ticket.as_ref(), None, false)
 }
 
 /// Admits a script or transaction, and gives it the precise time. Returns `None` if it was put back.
