@@ -7,9 +7,8 @@
 //! Cost: O(selectors * (keys * patterns)); callers skip the check for unrestricted users.
 
 use ochre_base::glob::{Case, matches};
-use ochre_command::args::is;
 use ochre_command::keys::each_key;
-use ochre_command::spec::{CommandSpec, Flags, KeyFlags};
+use ochre_command::spec::{Channels, CommandSpec, Databases, Flags, KeyFlags};
 
 use crate::commands::RowId;
 use crate::selector::{ON_DATABASE, Selector};
@@ -92,11 +91,9 @@ impl Selector {
 
     fn check_keys(&self, request: &Request<'_>) -> Result<(), Denied> {
         let mut refused = None;
-        let is_sort = matches!(request.spec.name, "sort" | "sort_ro");
         each_key(request.spec, request.args, |at, flags| {
-            // SORT's incomplete key specs match patterns, which have their own rule.
-            let is_pattern = is_sort && flags.contains(KeyFlags::INCOMPLETE);
-            let is_key = !is_pattern && !flags.contains(KeyFlags::NOT_KEY);
+            // Patterns have their own rule.
+            let is_key = !flags.intersects(KeyFlags::NOT_KEY | KeyFlags::PATTERN);
             if is_key && refused.is_none() && !self.allows_key(request.args[at], flags) {
                 refused = Some(at);
             }
@@ -121,15 +118,12 @@ impl Selector {
     }
 
     fn check_channels(&self, request: &Request<'_>) -> Result<(), Denied> {
-        if !request.spec.flags.contains(Flags::PUBSUB) {
-            return Ok(());
-        }
         let last = request.args.len();
-        let (places, literal) = match request.spec.name {
-            "publish" | "spublish" => (1..last.min(2), false),
-            "subscribe" | "ssubscribe" => (1..last, false),
-            "psubscribe" => (1..last, true),
-            _ => return Ok(()),
+        let (places, literal) = match request.spec.channels {
+            Channels::First => (1..last.min(2), false),
+            Channels::All => (1..last, false),
+            Channels::Patterns => (1..last, true),
+            Channels::None => return Ok(()),
         };
         for at in places {
             if !self.allows_channel(request.args[at], literal) {
@@ -162,23 +156,10 @@ fn check_databases(request: &Request<'_>, allowed: &[u32]) -> Result<(), Denied>
         }
     };
     let selected = if allowed.contains(&db) { Ok(()) } else { Err(Denied::Database(0)) };
-    match spec.name {
-        "select" => named(1),
-        "swapdb" => named(1).and(named(2)),
-        "flushall"
-        | "flushslot"
-        | "migrateslots"
-        | "cancelslotmigrations"
-        | "syncslots"
-        | "rebalance" => Err(Denied::Database(0)),
-        "move" => named(2).and(selected),
-        "copy" => {
-            let options = (3..args.len()).filter(|&at| is(args[at], "db"));
-            for at in options {
-                named(at + 1)?;
-            }
-            selected
-        }
+    spec.databases.positions(args).try_for_each(named)?;
+    match spec.databases {
+        Databases::All => Err(Denied::Database(0)),
+        Databases::Arguments => Ok(()),
         _ if acts_on_database(spec) => selected,
         _ => Ok(()),
     }

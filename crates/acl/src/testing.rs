@@ -1,6 +1,8 @@
 //! A small command table for tests.
 
-use ochre_command::spec::{Categories, CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{
+    Categories, Channels, CommandSpec, Databases, Flags, Group, KeyFlags, KeySpec,
+};
 use ochre_command::{Ctx, Result};
 
 use crate::commands::{Commands, RowId};
@@ -36,16 +38,27 @@ impl Table {
             (row("set", Flags::WRITE, Group::String).keys(ONE_W), "set"),
             (row("mget", read, Group::String).keys(ALL_R), "mget"),
             (row("strlen", read, Group::String).keys(ONE_RO), "strlen"),
-            (row("copy", Flags::WRITE, Group::Generic).keys(BOTH), "copy"),
-            (row("select", Flags::FAST, Group::Connection), "select"),
-            (row("publish", Flags::PUBSUB, Group::Pubsub), "publish"),
-            (row("psubscribe", Flags::PUBSUB, Group::Pubsub), "psubscribe"),
+            (
+                row("copy", Flags::WRITE, Group::Generic)
+                    .databases(Databases::AlsoOption(3))
+                    .keys(BOTH),
+                "copy",
+            ),
+            (
+                row("select", Flags::FAST, Group::Connection).databases(Databases::Arguments),
+                "select",
+            ),
+            (row("publish", Flags::PUBSUB, Group::Pubsub).channels(Channels::First), "publish"),
+            (
+                row("psubscribe", Flags::PUBSUB, Group::Pubsub).channels(Channels::Patterns),
+                "psubscribe",
+            ),
             (row("auth", Flags::NO_AUTH, Group::Connection), "auth"),
             (row("config", Flags::empty(), Group::Server), "config"),
             (row("get", Flags::ADMIN, Group::Server), "config|get"),
             (row("set", Flags::ADMIN, Group::Server), "config|set"),
-            (row("swapdb", Flags::WRITE, Group::Server), "swapdb"),
-            (row("flushall", Flags::WRITE, Group::Server), "flushall"),
+            (row("swapdb", Flags::WRITE, Group::Server).databases(Databases::Arguments), "swapdb"),
+            (row("flushall", Flags::WRITE, Group::Server).databases(Databases::All), "flushall"),
             (row("ping", Flags::FAST, Group::Connection), "ping"),
         ];
         let rows = all.map(|(spec, name)| {

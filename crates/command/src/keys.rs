@@ -1,6 +1,7 @@
 //! Finding a command's keys from its specifications: for locks, routing, ACL and COMMAND GETKEYS.
 
-use crate::spec::{Begin, CommandSpec, Find, Flags, KeyFlags, KeySpec};
+use crate::args::is;
+use crate::spec::{Begin, CommandSpec, Find, KeyFlags, KeySpec};
 use ochre_base::num::parse_i64;
 
 /// Calls `visit` with the position and the flags of each key, in order of the specifications.
@@ -12,66 +13,43 @@ pub fn each_key(
     args: &[&[u8]],
     mut visit: impl FnMut(usize, KeyFlags),
 ) -> bool {
-    if spec.flags.contains(Flags::MOVABLEKEYS) && spec.name == "migrate" {
-        return each_to_migrate(spec, args, &mut visit);
+    if let Some(find) = spec.find_keys
+        && spec.accepts(args.len())
+    {
+        let (indices, flags) = find(args);
+        indices.for_each(|at| visit(at, flags));
+        return true;
     }
     let mut sound = true;
     for keys in spec.keys {
-        let flags = match keys.flags.contains(KeyFlags::VARIABLE_FLAGS) {
-            true => flags_by_arguments(spec, args, keys.flags),
-            false => keys.flags,
-        };
-        sound &= each_of(keys, flags, args, &mut visit);
+        sound &= each_of(keys, args, &mut visit);
     }
     sound
 }
 
-/// Visits MIGRATE's keys: the third argument or, if that is empty, those after KEYS. A password
-/// spelled "KEYS" is not the keyword.
-#[cold]
-fn each_to_migrate(
-    spec: &CommandSpec,
-    args: &[&[u8]],
-    visit: &mut impl FnMut(usize, KeyFlags),
-) -> bool {
-    let flags = spec.keys.first().map_or(KeyFlags::RW, |keys| keys.flags);
-    let Some(first) = args.get(3) else { return false };
-    let mut at = 6;
-    while first.is_empty() && at < args.len() {
-        let is = |word: &[u8]| args[at].eq_ignore_ascii_case(word);
-        if is(b"keys") {
-            (at + 1..args.len()).for_each(|at| visit(at, flags));
-            return true;
+/// The patterns through which a command reads keys that it does not name, each with its option:
+/// SORT's `"BY"` and `"GET"`. A BY without `*` reads nothing, and is left out.
+pub fn patterns<'a>(spec: &CommandSpec, args: &[&'a [u8]]) -> Vec<(&'static str, &'a [u8])> {
+    let mut found = Vec::new();
+    if !spec.keys.iter().any(|keys| keys.flags.contains(KeyFlags::PATTERN)) {
+        return found;
+    }
+    let mut rest = args.get(2..).unwrap_or_default();
+    while let [word, operand, ..] = *rest {
+        if is(word, "by") && operand.contains(&b'*') {
+            found.push(("BY", operand));
+        } else if is(word, "get") {
+            found.push(("GET", operand));
         }
-        at += if is(b"auth2") { 3 } else { 1 + usize::from(is(b"auth")) };
+        let has_operand = is(word, "by") || is(word, "get") || is(word, "store");
+        let words = if is(word, "limit") { 3 } else { 1 + usize::from(has_operand) };
+        rest = rest.get(words..).unwrap_or_default();
     }
-    visit(3, flags);
-    true
-}
-
-/// The key flags of a command whose access depends on its arguments.
-#[cold]
-fn flags_by_arguments(spec: &CommandSpec, args: &[&[u8]], declared: KeyFlags) -> KeyFlags {
-    let has = |words: &[&str], from: usize| {
-        let word = |arg: &&[u8]| words.iter().any(|w| arg.eq_ignore_ascii_case(w.as_bytes()));
-        args.iter().skip(from).any(word)
-    };
-    match spec.name {
-        "set" if has(&["get"], 3) => KeyFlags::RW | KeyFlags::ACCESS | KeyFlags::UPDATE,
-        "set" => KeyFlags::OW | KeyFlags::UPDATE,
-        "bitfield" if !has(&["set", "incrby"], 2) => KeyFlags::RO | KeyFlags::ACCESS,
-        "bitfield" => KeyFlags::RW | KeyFlags::ACCESS | KeyFlags::UPDATE,
-        _ => declared,
-    }
+    found
 }
 
 #[inline]
-fn each_of(
-    keys: &KeySpec,
-    flags: KeyFlags,
-    args: &[&[u8]],
-    visit: &mut impl FnMut(usize, KeyFlags),
-) -> bool {
+fn each_of(keys: &KeySpec, args: &[&[u8]], visit: &mut impl FnMut(usize, KeyFlags)) -> bool {
     let count = args.len() as i64;
     let start = match keys.begin {
         Begin::Index(index) => i64::from(index),
@@ -120,7 +98,7 @@ fn each_of(
     }
     let mut at = first;
     while at <= last {
-        visit(at as usize, flags);
+        visit(at as usize, keys.flags);
         at += step;
     }
     true

@@ -10,6 +10,7 @@ pub mod args;
 pub mod ctx;
 pub mod data;
 mod extent;
+pub mod facts;
 pub mod keys;
 pub mod outcome;
 pub mod pending;

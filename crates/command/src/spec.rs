@@ -11,10 +11,13 @@
 //!
 //! Source of the vocabulary: COMMAND INFO and COMMAND DOCS of Redis 7.2.
 
+use std::ops::Range;
+
 use bitflags::bitflags;
 
 use crate::ctx::Ctx;
 pub use crate::extent::Extent;
+pub use crate::facts::{Channels, Databases, ScriptArgument};
 use crate::outcome::Result;
 
 bitflags! {
@@ -76,6 +79,36 @@ bitflags! {
         const RUNS_SCRIPT = 1 << 25;
         /// The command changes what others may do. It replies once all older commands have ended.
         const BARRIER = 1 << 26;
+        /// A session command that a primary's stream or an AOF may hold. Subcommands inherit it.
+        const IN_STREAM = 1 << 27;
+        /// Allowed for a RESP2 client that has subscriptions.
+        const ALLOW_SUBSCRIBED = 1 << 28;
+        /// Allowed during CLIENT PAUSE ALL.
+        const ALLOW_PAUSED = 1 << 29;
+        /// The command runs at once after MULTI.
+        const NOT_QUEUED = 1 << 30;
+        /// The command runs the queue of a transaction, so checks apply to the queued commands.
+        const RUNS_QUEUE = 1 << 31;
+        /// The command changes the selected database to its first argument.
+        const SELECTS = 1 << 32;
+        /// The command's output is for a replica, and is not dropped as a reply would be.
+        const SPEAKS_TO_REPLICA = 1 << 33;
+        /// The command's output is for the source of a slot migration, and is not dropped.
+        const SPEAKS_TO_SOURCE = 1 << 34;
+        /// The command sets ASKING for the next one.
+        const SETS_ASKING = 1 << 35;
+        /// The command sets CLIENT CACHING for the next one.
+        const SETS_CACHING = 1 << 36;
+        /// The command fails while writes are refused for a disk error, so that monitors notice.
+        const HEALTH_CHECK = 1 << 37;
+        /// The command replies with the time.
+        const SHOWS_TIME = 1 << 38;
+        /// The command runs on both ends of a migrating slot, whether or not its keys are there.
+        const MOVES_KEYS = 1 << 39;
+        /// The container counts as one command for ACL rules and statistics.
+        const ONE_COMMAND = 1 << 40;
+        /// The directive that enables this protected command is `enable-module-command`.
+        const MANAGES_MODULES = 1 << 41;
         /// The command's effects are not confined to the keys that it names.
         const BEYOND_KEYS = Self::ALL_KEYS.bits()
             | Self::WALKS_SHARDS.bits()
@@ -169,6 +202,8 @@ bitflags! {
         const INCOMPLETE = 1 << 9;
         /// The flags depend on the arguments.
         const VARIABLE_FLAGS = 1 << 10;
+        /// Not a key, but a pattern that expands to keys: see [`crate::keys::patterns`].
+        const PATTERN = 1 << 11;
     }
 }
 
@@ -302,6 +337,13 @@ impl KeySpec {
 /// A handler: reads its arguments, acts on the data, writes its reply.
 pub type Handler = fn(&mut Ctx<'_>) -> Result;
 
+/// Finds the keys of a command whose key specs are not exact: their indices and their flags. The
+/// arguments have the right arity.
+pub type FindKeys = fn(&[&[u8]]) -> (Range<usize>, KeyFlags);
+
+/// Replaces the secret arguments of a command by [`crate::facts::REDACTED`].
+pub type Redact = fn(&mut [&[u8]]);
+
 /// A command's metadata and handler.
 #[derive(Clone, Copy)]
 pub struct CommandSpec {
@@ -317,6 +359,19 @@ pub struct CommandSpec {
     pub extra: Categories,
     /// The positions and access modes of the command's keys.
     pub keys: &'static [KeySpec],
+    /// Finds the keys in place of `keys`, which then serve only COMMAND INFO.
+    pub find_keys: Option<FindKeys>,
+    /// The arguments that name channels.
+    pub channels: Channels,
+    /// The databases that the command acts on.
+    pub databases: Databases,
+    /// The meaning of the first argument, if the command runs a script.
+    pub script: Option<ScriptArgument>,
+    /// Hides secrets from logs and MONITOR, if the command can contain any.
+    pub redact: Option<Redact>,
+    /// The error in cluster mode. A command that names one other database gets it only if there
+    /// is no other.
+    pub cluster_error: Option<&'static str>,
     /// Index of the argument that names the field or member to prefetch; 0 for none.
     pub element: u8,
     /// The number of elements that the command visits.
@@ -361,6 +416,12 @@ impl CommandSpec {
             group,
             extra: Categories::empty(),
             keys: &[],
+            find_keys: None,
+            channels: Channels::None,
+            databases: Databases::Selected,
+            script: None,
+            redact: None,
+            cluster_error: None,
             element: 0,
             extent: Extent::Few,
             handler,
@@ -377,6 +438,48 @@ impl CommandSpec {
     /// Sets the key specs.
     pub const fn keys(mut self, keys: &'static [KeySpec]) -> Self {
         self.keys = keys;
+        self
+    }
+
+    /// Adds flags.
+    pub const fn with(mut self, flags: Flags) -> Self {
+        self.flags = self.flags.union(flags);
+        self
+    }
+
+    /// Sets the function that finds the keys.
+    pub const fn find_keys(mut self, find: FindKeys) -> Self {
+        self.find_keys = Some(find);
+        self
+    }
+
+    /// Sets the arguments that name channels.
+    pub const fn channels(mut self, channels: Channels) -> Self {
+        self.channels = channels;
+        self
+    }
+
+    /// Sets the databases that the command acts on.
+    pub const fn databases(mut self, databases: Databases) -> Self {
+        self.databases = databases;
+        self
+    }
+
+    /// Sets the meaning of the argument that names the script.
+    pub const fn script(mut self, script: ScriptArgument) -> Self {
+        self.script = Some(script);
+        self
+    }
+
+    /// Sets the function that hides secret arguments.
+    pub const fn redact(mut self, redact: Redact) -> Self {
+        self.redact = Some(redact);
+        self
+    }
+
+    /// Refuses the command in cluster mode with this error.
+    pub const fn cluster_error(mut self, text: &'static str) -> Self {
+        self.cluster_error = Some(text);
         self
     }
 

@@ -7,7 +7,7 @@ use ochre_base::clock::Millis;
 use ochre_command::args::{Cursor, int_within};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Databases, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Data, Key};
 use ochre_keyspace::db::{Detached, NewValue};
 use ochre_keyspace::shard::DbIndex;
@@ -81,6 +81,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[SOURCE, KeySpec::one(2, KeyFlags::OW.union(KeyFlags::INSERT))])
         .docs("1.0.0", "Gives a key another name if no key has it.", "O(1)", "key newkey"),
     CommandSpec::new("copy", -3, Flags::WRITE.union(Flags::DENYOOM), Group::Generic, copy)
+        .databases(Databases::AlsoOption(3))
         .keys(&[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS)), TARGET])
         .extent(Extent::Whole)
         .docs(
@@ -90,6 +91,8 @@ pub const COMMANDS: &[CommandSpec] = &[
             "source destination [DB destination-db] [REPLACE]",
         ),
     CommandSpec::new("move", 3, WRITE_FAST, Group::Generic, move_key)
+        .databases(Databases::AlsoAt(2))
+        .cluster_error("ERR MOVE is not allowed in cluster mode")
         .keys(&[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE))])
         .docs("1.0.0", "Moves a key to another database.", "O(1)", "key db"),
 ];

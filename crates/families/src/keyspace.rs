@@ -11,7 +11,7 @@ use ochre_base::slot_set::SlotSet;
 use ochre_command::args::{Cursor, int, is};
 use ochre_command::data::type_of;
 use ochre_command::outcome::{BAD_CURSOR, DB_OUT_OF_RANGE, NOT_INTEGER, SYNTAX};
-use ochre_command::spec::{Categories, CommandSpec, Extent, Flags, Group};
+use ochre_command::spec::{Categories, CommandSpec, Databases, Extent, Flags, Group};
 use ochre_command::{Ctx, ReplyError, Result};
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
@@ -59,6 +59,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         )
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"]),
     CommandSpec::new("flushall", -1, FLUSH, Group::Server, flushall)
+        .databases(Databases::All)
         .also(Categories::KEYSPACE.union(Categories::DANGEROUS))
         .docs(
             "1.0.0",
@@ -68,6 +69,8 @@ pub const COMMANDS: &[CommandSpec] = &[
         )
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"]),
     CommandSpec::new("swapdb", 3, FLUSH.union(Flags::FAST), Group::Server, swapdb)
+        .databases(Databases::Arguments)
+        .cluster_error("ERR SWAPDB is not allowed in cluster mode")
         .also(Categories::KEYSPACE.union(Categories::DANGEROUS))
         .docs(
             "4.0.0",

@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use ochre_acl::{Denied, Digest, Entry, Reason, Request, User, Users};
-use ochre_command::args::is;
+use ochre_command::keys::patterns;
 use ochre_command::{ReplyError, Result};
 use ochre_config::{Compat, Settings};
 use ochre_keyspace::shard::Waiter;
@@ -361,30 +361,14 @@ pub(crate) fn dry_run(cx: &Context<'_>, user: &User, row: &Row, args: &[&[u8]]) 
 /// Checks SORT's BY and GET. They read keys that no key spec names, so they need read access to all
 /// keys.
 fn check_sort(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> Result {
-    if !matches!(row.full_name.as_str(), "sort" | "sort_ro") {
+    let Some(&(option, _)) = patterns(&row.spec, args).first() else { return Ok(()) };
+    let user = cx.session.access.user();
+    if user.is_some_and(|user| user.reads_everything(&request(cx, row, args))) {
         return Ok(());
     }
-    let mut at = 2;
-    while let Some(word) = args.get(at) {
-        let pattern = args.get(at + 1);
-        let option = match pattern {
-            Some(pattern) if is(word, "by") && pattern.contains(&b'*') => "BY",
-            Some(_) if is(word, "get") => "GET",
-            _ => {
-                let one = is(word, "asc") || is(word, "desc") || is(word, "alpha");
-                at += if one { 1 } else { 2 + usize::from(is(word, "limit")) };
-                continue;
-            }
-        };
-        let user = cx.session.access.user();
-        if user.is_some_and(|user| user.reads_everything(&request(cx, row, args))) {
-            return Ok(());
-        }
-        return Err(ReplyError::new(format!(
-            "ERR {option} option of SORT denied due to insufficient ACL permissions."
-        )));
-    }
-    Ok(())
+    Err(ReplyError::new(format!(
+        "ERR {option} option of SORT denied due to insufficient ACL permissions."
+    )))
 }
 
 /// Kills clients, the calling one after its reply. After the barrier, none of the others runs

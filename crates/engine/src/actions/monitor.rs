@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::engine::Engine;
 use crate::session::Session;
 use crate::state::clients::FLAG_MONITOR;
-use crate::state::registry::{Row, Run};
+use crate::state::registry::Row;
 
 /// Whether any client is in MONITOR mode.
 #[inline]
@@ -36,7 +36,7 @@ pub(crate) fn stop(engine: &Engine, session: &mut Session) {
 
 /// Whether MONITOR shows a command after it has run: a transaction after its commands, SELECT with the new database.
 pub(crate) fn is_shown_late(row: &Row) -> bool {
-    matches!(row.run, Run::Server) && matches!(row.spec.name, "exec" | "select")
+    row.spec.flags.intersects(Flags::RUNS_QUEUE | Flags::SELECTS)
 }
 
 /// Sends a client's command to all monitors.

@@ -2,7 +2,6 @@
 
 use std::sync::PoisonError;
 
-use ochre_command::args::is;
 use ochre_command::spec::Flags;
 use ochre_config::snapshot::CommandLog as Rule;
 use ochre_observe::slowlog::CommandLog;
@@ -71,45 +70,11 @@ fn note(
     }
 }
 
-/// The placeholder for a secret.
-const REDACTED: &[u8] = b"(redacted)";
-
 /// Returns the arguments with secrets redacted, if the command can contain any.
 pub(crate) fn redacted<'a>(row: &Row, args: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
-    let mut shown = args.to_vec();
-    match row.full_name.as_str() {
-        "acl|setuser" | "acl|deluser" | "acl|getuser" => shown[2..].fill(REDACTED),
-        "config|set" => {
-            for pair in shown[2..].chunks_exact_mut(2) {
-                let directive = ochre_config::table::find(pair[0]);
-                if directive.is_some_and(|(_, id)| id.directive().sensitive) {
-                    pair[1] = REDACTED;
-                }
-            }
-        }
-        "auth" => shown[1..].fill(REDACTED),
-        "hello" => hide_behind(&mut shown, 2, &[("auth", 2)]),
-        "migrate" => hide_behind(&mut shown, 6, &[("auth", 1), ("auth2", 2)]),
-        _ => return None,
-    }
+    let (redact, mut shown) = (row.spec.redact?, args.to_vec());
+    redact(&mut shown);
     Some(shown)
-}
-
-/// Redacts the given number of arguments after each keyword, starting at argument `from`.
-fn hide_behind(args: &mut [&[u8]], from: usize, words: &[(&str, usize)]) {
-    let mut at = from;
-    while let Some(arg) = args.get(at) {
-        let count = words.iter().find(|(word, _)| is(arg, word)).map_or(0, |(_, count)| *count);
-        at += 1;
-        let end = args.len().min(at + count);
-        if at < end {
-            args[at..end].fill(REDACTED);
-            at = end;
-        }
-        if args.get(at).is_some_and(|arg| is(arg, "keys")) {
-            return;
-        }
-    }
 }
 
 /// Maximum bytes of a client's or user's name in a log that outlives the client.

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ochre_command::pending::Pushes;
+use ochre_command::spec::Flags;
 use ochre_keyspace::db::Key;
 use ochre_keyspace::lock::{Locked, ShardId};
 use ochre_keyspace::notify::{Interest, Reader};
@@ -113,7 +114,7 @@ pub(crate) fn after_command(cx: &mut Context<'_>, row: &Row) {
     if let Some(tracking) = &mut cx.session.tracking
         && tracking.caching.is_some()
         && cx.session.multi.is_none()
-        && row.full_name != "client|caching"
+        && !row.spec.flags.contains(Flags::SETS_CACHING)
     {
         tracking.caching = None;
     }

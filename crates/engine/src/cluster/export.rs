@@ -220,7 +220,7 @@ impl Exporter {
                 }
             });
             // MOVE names one key, but changes it in two databases.
-            let is_alone = places.len() == 1 && row.spec.name != "move";
+            let is_alone = places.len() == 1 && !row.spec.databases.may_cross();
             for name in places.iter().map(|at| args[*at]) {
                 let Some(sent) = followed.get_mut(name) else { continue };
                 if !is_alone {

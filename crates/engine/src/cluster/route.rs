@@ -24,7 +24,7 @@ use std::sync::Arc;
 use ochre_base::num::parse_i64;
 use ochre_base::slot::slot_of;
 use ochre_cluster::{Handle, View};
-use ochre_command::keys::each_key;
+use ochre_command::keys::{each_key, patterns};
 use ochre_command::spec::{Flags, Group, KeyFlags};
 use ochre_command::{Key, ReplyError};
 use ochre_config::Compat;
@@ -72,6 +72,8 @@ struct Keys<'a> {
     names: SmallVec<[(DbIndex, &'a [u8]); 4]>,
     /// A command writes one of the keys into another database.
     changes_database: bool,
+    /// The names are keys, and not only routed like them.
+    are_keys: bool,
     /// The names are shard channels.
     are_channels: bool,
 }
@@ -88,14 +90,12 @@ fn collect<'a>(
 ) -> Result<(), ReplyError> {
     let changes_database = changes_database(row, args, db);
     each_key(&row.spec, args, |at, flags| {
-        // A scan may start on any node.
-        let begins = row.spec.name == "clusterscan" && args[at] == b"0";
-        if is_pattern(row, flags) || begins {
+        if flags.contains(KeyFlags::PATTERN) {
             return;
         }
         let (name, slot) = ((db, args[at]), slot_of(args[at]));
-        let are_channels =
-            flags.contains(KeyFlags::NOT_KEY) && row.spec.flags.contains(Flags::PUBSUB);
+        let are_keys = !flags.contains(KeyFlags::NOT_KEY);
+        let are_channels = !are_keys && row.spec.flags.contains(Flags::PUBSUB);
         match found.iter_mut().find(|keys| keys.slot == slot) {
             Some(keys) => {
                 keys.changes_database |= changes_database;
@@ -105,38 +105,20 @@ fn collect<'a>(
                 }
             }
             None => {
-                found.push(Keys { slot, names: smallvec![name], changes_database, are_channels });
+                let names = smallvec![name];
+                found.push(Keys { slot, names, changes_database, are_keys, are_channels });
             }
         }
     });
     refused_pattern(row, args).map_or(Ok(()), Err)
 }
 
-/// Whether an argument is a SORT pattern, which is not a key but expands to keys.
-fn is_pattern(row: &Row, flags: KeyFlags) -> bool {
-    flags.contains(KeyFlags::INCOMPLETE) && matches!(row.spec.name, "sort" | "sort_ro")
-}
-
 /// The error for a SORT pattern whose keys may be in another slot than the sorted key.
 fn refused_pattern(row: &Row, args: &[&[u8]]) -> Option<ReplyError> {
-    if !matches!(row.spec.name, "sort" | "sort_ro") {
-        return None;
-    }
-    let (slot, mut rest) = (slot_of(args[1]), &args[2..]);
-    while let [word, pattern, ..] = rest {
-        let is = |name: &[u8]| word.eq_ignore_ascii_case(name);
-        // BY without `*` disables sorting. `#` means the element itself.
-        if is(b"by") && pattern.contains(&b'*') && !stays_in(slot, pattern) {
-            return Some(BY_ELSEWHERE);
-        }
-        if is(b"get") && *pattern != b"#" && !stays_in(slot, pattern) {
-            return Some(GET_ELSEWHERE);
-        }
-        let has_operand = is(b"by") || is(b"get") || is(b"store");
-        let words = if is(b"limit") { 3 } else { 1 + usize::from(has_operand) };
-        rest = rest.get(words..).unwrap_or_default();
-    }
-    None
+    // `#` means the element itself.
+    let leaves = |pattern: &[u8]| pattern != b"#" && !stays_in(slot_of(args[1]), pattern);
+    let (option, _) = patterns(&row.spec, args).into_iter().find(|(_, pattern)| leaves(pattern))?;
+    Some(if option == "BY" { BY_ELSEWHERE } else { GET_ELSEWHERE })
 }
 
 /// Whether a SORT pattern expands only to keys in `slot`. Its hash tag must end before the `*`.
@@ -166,7 +148,7 @@ pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option
     if let Some(text) = refused_in_cluster(cx, row, args) {
         return Some(ReplyError::fixed(text).into());
     }
-    let is_exec = row.spec.name == "exec";
+    let is_exec = row.spec.flags.contains(Flags::RUNS_QUEUE);
     // Commands on the whole keyspace need the map too, to skip other nodes' keys.
     let view = Arc::clone(cx.worker.cluster_view(handle));
     if !is_exec && row.spec.keys.is_empty() {
@@ -177,7 +159,7 @@ pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option
         (true, Some(multi)) => multi.queue.iter().try_for_each(|queued| {
             let args: SmallVec<[&[u8]; 8]> = queued.args.iter().map(Vec::as_slice).collect();
             let row = cx.engine.registry.row(queued.row);
-            if row.full_name == "select" {
+            if row.spec.flags.contains(Flags::SELECTS) {
                 let index = parse_i64(args[1]).and_then(|index| DbIndex::try_from(index).ok());
                 db = index.filter(|index| *index < cx.worker.runtime.databases).unwrap_or(db);
             }
@@ -210,20 +192,15 @@ pub(crate) fn awaits_role(cx: &mut Context<'_>) -> bool {
 
 /// The error text for a command that is unavailable in cluster mode.
 fn refused_in_cluster(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> Option<&'static str> {
+    let error = row.spec.cluster_error?;
     let has_one_database =
         cx.worker.runtime.databases == 1 && cx.worker.runtime.settings.compat != Compat::Valkey9;
-    match row.spec.name {
-        "select" if has_one_database && args.get(1).is_some_and(|db| *db != b"0") => {
-            Some("ERR SELECT is not allowed in cluster mode")
-        }
-        "move" if has_one_database => Some("ERR MOVE is not allowed in cluster mode"),
-        "replicaof" | "slaveof" => Some("ERR REPLICAOF not allowed in cluster mode."),
-        "failover" if row.parent.is_none() => {
-            Some("ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.")
-        }
-        "swapdb" => Some("ERR SWAPDB is not allowed in cluster mode"),
-        _ => None,
-    }
+    let is_refused = match () {
+        () if row.spec.flags.contains(Flags::SELECTS) => has_one_database && args[1] != b"0",
+        () if row.spec.databases.may_cross() => has_one_database,
+        () => true,
+    };
+    is_refused.then_some(error)
 }
 
 /// Routes a command by its keys in one slot. `is_only` means that it has no keys in other slots.
@@ -262,16 +239,16 @@ fn decide(
     let may_serve = !view.me().is_replica || may_read;
     let is_importing = may_serve && view.importing.contains_key(&slot);
     let is_migrating = may_serve && view.migrating.contains_key(&slot);
-    if row.spec.name == "migrate" && (is_importing || is_migrating) {
+    if row.spec.flags.contains(Flags::MOVES_KEYS) && (is_importing || is_migrating) {
         return Ok(());
     }
     // A manager moves one database after the other, and would miss a key that changes databases.
     if (is_importing || is_migrating) && keys.changes_database {
         return Err(TRY_AGAIN.into());
     }
-    let is_queueing = cx.session.multi.is_some() && row.spec.name != "exec";
+    let is_queueing = cx.session.multi.is_some() && !row.spec.flags.contains(Flags::RUNS_QUEUE);
     if view.is_mine(slot) || view.is_my_primarys(slot) && may_read {
-        if !is_migrating || keys.are_channels || is_queueing || row.spec.name == "clusterscan" {
+        if !is_migrating || !keys.are_keys || is_queueing {
             return Ok(());
         }
         return match missing(cx, &keys.names)? {
@@ -293,10 +270,9 @@ fn decide(
 
 /// Whether a command writes a key into another database than `db`.
 fn changes_database(row: &Row, args: &[&[u8]], db: DbIndex) -> bool {
-    let is_other = |pair: &[&[u8]]| {
-        pair[0].eq_ignore_ascii_case(b"db") && parse_i64(pair[1]) != Some(db.into())
-    };
-    row.spec.name == "move" || row.spec.name == "copy" && args[3..].windows(2).any(is_other)
+    let databases = row.spec.databases;
+    databases.may_cross()
+        && databases.positions(args).any(|at| parse_i64(args[at]) != Some(db.into()))
 }
 
 /// Counts the keys that are absent or expired. The command is put back if one of them is in use.
@@ -367,7 +343,7 @@ pub(crate) fn refusal_in_script(
     let mut is_local = true;
     let mut first = None;
     each_key(&row.spec, args, |at, flags| {
-        if is_pattern(row, flags) {
+        if flags.contains(KeyFlags::PATTERN) {
             return;
         }
         let slot = slot_of(args[at]);
@@ -401,8 +377,7 @@ pub(crate) fn refusal_in_script(
 /// Clears ASKING after a command, except inside a transaction.
 #[cold]
 pub(crate) fn end_asking(cx: &mut Context<'_>, row: &Row) {
-    let begins = row.spec.name == "asking" && row.spec.group == Group::Cluster;
-    if !begins && cx.session.multi.is_none() {
+    if !row.spec.flags.contains(Flags::SETS_ASKING) && cx.session.multi.is_none() {
         cx.session.asking = false;
     }
 }

@@ -5,6 +5,7 @@ use ochre_acl::file::is_valid_name;
 use ochre_acl::{Commands, Selector, User, Users, merged, password};
 use ochre_base::num::parse_i64;
 use ochre_command::args::is;
+use ochre_command::facts::REDACTED;
 use ochre_command::outcome::{NOT_INTEGER, wrong_arity};
 use ochre_command::spec::{Flags, Group};
 use ochre_command::{Reply, ReplyError, Result};
@@ -59,6 +60,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
                 "username [username ...]",
             ),
         )
+        .redact(|args| args[2..].fill(REDACTED))
         .tips(ALL_NODES),
         sub(
             "dryrun",
@@ -79,7 +81,8 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
             ADMIN,
             getuser,
             ("6.0.0", "Gives a user's rules.", "O(N) with N the number of rules", "username"),
-        ),
+        )
+        .redact(|args| args[2..].fill(REDACTED)),
         help::row("6.0.0", Group::Server),
         sub("list", 2, ADMIN, list, ("6.0.0", "Gives all users as lines of rules.", USERS, "")),
         sub("load", 2, CHANGES, load, ("6.0.0", "Reads the file of users again.", USERS, "")),
@@ -109,6 +112,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
                 "username [rule [rule ...]]",
             ),
         )
+        .redact(|args| args[2..].fill(REDACTED))
         .tips(ALL_NODES),
         sub("users", 2, ADMIN, users, ("6.0.0", "Gives the names of all users.", USERS, "")),
         sub("whoami", 2, BASIC, whoami, ("6.0.0", "Gives the connection's user.", "O(1)", "")),

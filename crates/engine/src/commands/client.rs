@@ -74,7 +74,8 @@ const SUBCOMMANDS: &[SessionRow] = &[
         ALWAYS,
         super::tracking::caching,
         ("6.0.0", "Says whether the next command's keys are tracked.", "YES | NO"),
-    ),
+    )
+    .with(Flags::SETS_CACHING),
     sub(
         "getredir",
         2,
@@ -161,7 +162,8 @@ const SUBCOMMANDS: &[SessionRow] = &[
         unblock,
         ("5.0.0", "Ends another client's wait.", "client-id [TIMEOUT | ERROR]"),
     ),
-    sub("unpause", 2, ADMIN, unpause, ("6.2.0", "Ends CLIENT PAUSE.", "")),
+    sub("unpause", 2, ADMIN, unpause, ("6.2.0", "Ends CLIENT PAUSE.", ""))
+        .with(Flags::ALLOW_PAUSED),
 ];
 
 fn capa(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {

@@ -18,7 +18,7 @@ use ochre_cluster::view::Listing;
 use ochre_cluster::{Answer, Order, View};
 use ochre_command::args::is;
 use ochre_command::outcome::{SYNTAX, wrong_arity};
-use ochre_command::spec::{Categories, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{Categories, Databases, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{ReplyError, Result};
 use ochre_config::Compat;
 use ochre_keyspace::db::Db;
@@ -86,7 +86,8 @@ pub const COMMANDS: &[SessionRow] = &[
         Flags::empty(),
         asking,
         "Lets the next command reach a slot that is being imported.",
-    ),
+    )
+    .with(Flags::SETS_ASKING),
     SessionRow::new(
         "clusterscan",
         -2,
@@ -94,6 +95,7 @@ pub const COMMANDS: &[SessionRow] = &[
         Group::Cluster,
         scan::clusterscan,
     )
+    .find_keys(cursor_as_key)
     .keys(&[KeySpec::one(1, KeyFlags::NOT_KEY)])
     .also(Categories::KEYSPACE)
     .tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"])
@@ -124,7 +126,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "9.0.0",
         "Cancels all atomic migrations from this node.",
         "",
-    ),
+    ).databases(Databases::All),
     sub("bumpepoch", 2, MANAGES, "3.0.0", "Raises the configuration epoch.", "").tips(CHANGES),
     sub(
         "count-failure-reports",
@@ -152,7 +154,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "3.0.0",
         "Makes this replica take its primary's place.",
         "[FORCE | TAKEOVER]",
-    ),
+    ).with(Flags::IN_STREAM),
     sub(
         "flushslot",
         -3,
@@ -160,7 +162,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "9.0.0",
         "Deletes all keys of a slot, in all databases.",
         "slot [ASYNC | SYNC]",
-    ),
+    ).databases(Databases::All).with(Flags::IN_STREAM),
     sub("flushslots", 2, MANAGES, "3.0.0", "Takes all slots from this node.", ""),
     sub("forget", 3, MANAGES, "3.0.0", "Strikes a node off the list.", "node-id"),
     sub("getkeysinslot", 4, COUNTS, "3.0.0", "Names some keys of a slot.", "slot count")
@@ -193,7 +195,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "9.0.0",
         "Moves slots to other nodes with all of their keys at once.",
         "SLOTSRANGE start-slot end-slot [start-slot end-slot ...] NODE node-id [SLOTSRANGE ...]",
-    ),
+    ).databases(Databases::All),
     sub("myid", 2, LOOKS, "3.0.0", "Tells this node's id.", ""),
     sub("myshardid", 2, LOOKS, "7.2.0", "Tells the id of this node's shard.", "").tips(CHANGES),
     sub("nodes", 2, LOOKS, "3.0.0", "Lists all nodes, as their files have them.", "").tips(CHANGES),
@@ -204,7 +206,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "",
         "Shows which slots have to move for equal shares of all primaries, and moves them with RUN.",
         "[BY <SLOTS | KEY-COUNT | MEMORY-BYTES | CPU-USEC | NETWORK-BYTES-IN | NETWORK-BYTES-OUT>] [TOLERANCE percent] [RUN]",
-    )
+    ).databases(Databases::All)
     .tips(CHANGES),
     sub(
         "replicas",
@@ -247,7 +249,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "3.0.0",
         "Sets a slot's state or owner.",
         "slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE> [TIMEOUT milliseconds]",
-    ),
+    ).with(Flags::IN_STREAM),
     sub("shards", 2, ANY_TIME, "7.0.0", "Lists the shards with their slots and nodes.", "")
         .tips(CHANGES),
     sub(
@@ -276,7 +278,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         "9.0.0",
         "What nodes tell each other in an atomic migration.",
         "subcommand [argument ...]",
-    ),
+    ).databases(Databases::All).with(Flags::IN_STREAM.union(Flags::SPEAKS_TO_SOURCE)),
     sub("slots", 2, ANY_TIME, "3.0.0", "Lists ranges of slots with their nodes.", "")
         .tips(CHANGES)
         .deprecated("7.0.0", "`CLUSTER SHARDS`"),
@@ -310,6 +312,11 @@ fn read_from_replica(cx: &mut Context<'_>, on: bool) -> Result {
     cx.session.info.set_flag(FLAG_READONLY, on);
     cx.reply().ok();
     Ok(())
+}
+
+/// CLUSTERSCAN is routed by its cursor. A scan may start on any node.
+fn cursor_as_key(args: &[&[u8]]) -> (std::ops::Range<usize>, KeyFlags) {
+    (1..1 + usize::from(args[1] != b"0"), KeyFlags::NOT_KEY)
 }
 
 /// Dispatches a CLUSTER subcommand.

@@ -395,12 +395,8 @@ fn find_keys(cx: &Context<'_>, args: &[&[u8]]) -> Result<Vec<(usize, KeyFlags)>>
         return Err(ReplyError::fixed("ERR Invalid number of arguments specified for command"));
     }
     let mut found = Vec::new();
-    // SORT's patterns are not keys.
-    let is_pattern = |flags: KeyFlags| {
-        matches!(row.spec.name, "sort" | "sort_ro") && flags.contains(KeyFlags::INCOMPLETE)
-    };
     let sound = each_key(&row.spec, args, |at, flags| {
-        if !flags.contains(KeyFlags::NOT_KEY) && !is_pattern(flags) {
+        if !flags.intersects(KeyFlags::NOT_KEY | KeyFlags::PATTERN) {
             found.push((at, flags));
         }
     });

@@ -2,6 +2,7 @@
 
 use std::sync::PoisonError;
 
+use ochre_command::facts::REDACTED;
 use ochre_command::outcome::{SYNTAX, wrong_arity};
 use ochre_command::spec::{Flags, Group};
 use ochre_command::{ReplyError, Result};
@@ -44,6 +45,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
             .docs("2.8.0", "Writes the values in force to the configuration file.", "O(1)", "")
             .tips(ALL_NODES),
         SessionRow::new("set", -4, FLAGS.union(Flags::BARRIER), Group::Server, set)
+            .redact(redact_values)
             .docs(
                 "2.0.0",
                 "Changes directives, all of them or none.",
@@ -66,6 +68,14 @@ fn get(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         reply.bulk(value);
     }
     Ok(())
+}
+
+fn redact_values(args: &mut [&[u8]]) {
+    for pair in args[2..].chunks_exact_mut(2) {
+        if ochre_config::table::find(pair[0]).is_some_and(|(_, id)| id.directive().sensitive) {
+            pair[1] = REDACTED;
+        }
+    }
 }
 
 fn set(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {

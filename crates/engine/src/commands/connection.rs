@@ -1,8 +1,9 @@
 //! PING, ECHO, AUTH, HELLO, SELECT, QUIT, RESET.
 
 use ochre_command::args::is;
+use ochre_command::facts::{REDACTED, redact_options};
 use ochre_command::outcome::{DB_OUT_OF_RANGE, SYNTAX};
-use ochre_command::spec::{Flags, Group};
+use ochre_command::spec::{Databases, Flags, Group};
 use ochre_command::{ReplyError, Result};
 use ochre_config::Compat;
 use ochre_pubsub::Kind;
@@ -42,8 +43,10 @@ pub const COMMANDS: &[SessionRow] = &[
         ping,
         ("1.0.0", "Answers, so that a client knows the server lives.", "O(1)", "[message]"),
     )
+    .with(Flags::IN_STREAM.union(Flags::ALLOW_SUBSCRIBED).union(Flags::HEALTH_CHECK))
     .tips(&["request_policy:all_shards", "response_policy:all_succeeded"]),
-    row("echo", 2, ANYWHERE, echo, ("1.0.0", "Gives its argument back.", "O(1)", "message")),
+    row("echo", 2, ANYWHERE, echo, ("1.0.0", "Gives its argument back.", "O(1)", "message"))
+        .with(Flags::IN_STREAM),
     row(
         "auth",
         -2,
@@ -55,7 +58,8 @@ pub const COMMANDS: &[SessionRow] = &[
             "O(N) with N the number of passwords of the user",
             "[username] password",
         ),
-    ),
+    )
+    .redact(|args| args[1..].fill(REDACTED)),
     row(
         "hello",
         -1,
@@ -67,28 +71,34 @@ pub const COMMANDS: &[SessionRow] = &[
             "O(1)",
             "[protover [AUTH username password] [SETNAME clientname]]",
         ),
-    ),
+    )
+    .redact(|args| redact_options(args, 2, &[("auth", 2)])),
     row(
         "select",
         2,
         ANYWHERE.union(Flags::ALLOW_BUSY),
         select,
         ("1.0.0", "Changes the database.", "O(1)", "index"),
-    ),
+    )
+    .with(Flags::SELECTS.union(Flags::IN_STREAM))
+    .databases(Databases::Arguments)
+    .cluster_error("ERR SELECT is not allowed in cluster mode"),
     row(
         "quit",
         -1,
         BEFORE_AUTH,
         quit,
         ("1.0.0", "Closes the connection once its replies are written.", "O(1)", ""),
-    ),
+    )
+    .with(Flags::NOT_QUEUED.union(Flags::ALLOW_SUBSCRIBED).union(Flags::ALLOW_PAUSED)),
     row(
         "reset",
         1,
         BEFORE_AUTH,
         reset,
         ("6.2.0", "Brings the connection back to its first state.", "O(1)", ""),
-    ),
+    )
+    .with(Flags::NOT_QUEUED.union(Flags::ALLOW_SUBSCRIBED)),
 ];
 
 fn ping(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {

@@ -220,7 +220,8 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
         sub("stringmatch-len", 4, NONE, stringmatch, "Matches a pattern.", "length pattern"),
         sub("structsize", 2, NONE, structsize, "Gives the sizes of internal structures.", ""),
     ],
-)];
+)
+.with(Flags::ONE_COMMAND)];
 
 /// Accepts and ignores a DEBUG subcommand for internals that Ochre does not have.
 fn accepted(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use ochre_base::glob;
 use ochre_command::args::is;
-use ochre_command::spec::{Categories, Flags, Group};
+use ochre_command::spec::{Categories, Flags, Group, ScriptArgument};
 use ochre_command::{ReplyError, Result};
 use ochre_script::proof;
 use ochre_script::store::{FunctionFacts, Libraries, Library};
@@ -28,25 +28,33 @@ const COST: &str = "Depends on the function that is executed.";
 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
-    SessionRow::new("fcall", -3, RUNS, Group::Scripting, fcall).keys(ANY_KEYS).docs(
-        "7.0.0",
-        "Calls a function.",
-        COST,
-        "function numkeys [key [key ...]] [arg [arg ...]]",
-    ),
-    SessionRow::new("fcall_ro", -3, RUNS_RO, Group::Scripting, fcall).keys(ANY_KEYS_RO).docs(
-        "7.0.0",
-        "Calls a function that only reads.",
-        COST,
-        "function numkeys [key [key ...]] [arg [arg ...]]",
-    ),
+    SessionRow::new("fcall", -3, RUNS, Group::Scripting, fcall)
+        .script(ScriptArgument::Function)
+        .with(Flags::IN_STREAM)
+        .keys(ANY_KEYS)
+        .docs(
+            "7.0.0",
+            "Calls a function.",
+            COST,
+            "function numkeys [key [key ...]] [arg [arg ...]]",
+        ),
+    SessionRow::new("fcall_ro", -3, RUNS_RO, Group::Scripting, fcall)
+        .script(ScriptArgument::Function)
+        .keys(ANY_KEYS_RO)
+        .docs(
+            "7.0.0",
+            "Calls a function that only reads.",
+            COST,
+            "function numkeys [key [key ...]] [arg [arg ...]]",
+        ),
     SessionRow::container(
         "function",
         Group::Scripting,
         "7.0.0",
         "Container of commands about functions.",
         FUNCTION,
-    ),
+    )
+    .with(Flags::IN_STREAM),
 ];
 
 const fn sub(

@@ -152,7 +152,7 @@ impl Moment {
 /// Records a finished command.
 #[cold]
 pub(crate) fn note(cx: &mut Context<'_>, row: &Row, args: &[&[u8]], time_ns: u64, replied: usize) {
-    if row.spec.name == "exec" || row.spec.group == Group::Scripting {
+    if row.spec.flags.contains(Flags::RUNS_QUEUE) || row.spec.group == Group::Scripting {
         return;
     }
     let hot = &cx.engine.hotkeys;

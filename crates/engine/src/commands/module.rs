@@ -14,7 +14,8 @@ use crate::context::{Context, SessionFn};
 use crate::state::registry::Row;
 
 const LISTS: Flags = Flags::ADMIN.union(Flags::NOSCRIPT);
-const LOADS: Flags = LISTS.union(Flags::NO_ASYNC_LOADING).union(Flags::PROTECTED);
+const LOADS: Flags =
+    LISTS.union(Flags::NO_ASYNC_LOADING).union(Flags::PROTECTED).union(Flags::MANAGES_MODULES);
 
 const fn sub(
     name: &'static str,

@@ -1,6 +1,6 @@
 //! SUBSCRIBE and similar, PUBLISH, SPUBLISH, PUBSUB.
 
-use ochre_command::spec::{Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{Channels, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{ReplyError, Result};
 use ochre_pubsub::Kind;
 
@@ -45,7 +45,9 @@ pub const COMMANDS: &[SessionRow] = &[
             "O(N) with N the number of channels",
             "channel [channel ...]",
         ),
-    ),
+    )
+    .with(Flags::ALLOW_SUBSCRIBED)
+    .channels(Channels::All),
     row(
         "unsubscribe",
         -1,
@@ -57,7 +59,8 @@ pub const COMMANDS: &[SessionRow] = &[
             "O(N) with N the number of channels",
             "[channel [channel ...]]",
         ),
-    ),
+    )
+    .with(Flags::ALLOW_SUBSCRIBED),
     row(
         "psubscribe",
         -2,
@@ -69,7 +72,9 @@ pub const COMMANDS: &[SessionRow] = &[
             "O(N) with N the number of patterns",
             "pattern [pattern ...]",
         ),
-    ),
+    )
+    .with(Flags::ALLOW_SUBSCRIBED)
+    .channels(Channels::Patterns),
     row(
         "punsubscribe",
         -1,
@@ -81,7 +86,8 @@ pub const COMMANDS: &[SessionRow] = &[
             "O(N) with N the number of patterns",
             "[pattern [pattern ...]]",
         ),
-    ),
+    )
+    .with(Flags::ALLOW_SUBSCRIBED),
     row(
         "ssubscribe",
         -2,
@@ -94,6 +100,8 @@ pub const COMMANDS: &[SessionRow] = &[
             "shardchannel [shardchannel ...]",
         ),
     )
+    .with(Flags::ALLOW_SUBSCRIBED)
+    .channels(Channels::All)
     .keys(SHARD_CHANNELS),
     row(
         "sunsubscribe",
@@ -107,6 +115,7 @@ pub const COMMANDS: &[SessionRow] = &[
             "[shardchannel [shardchannel ...]]",
         ),
     )
+    .with(Flags::ALLOW_SUBSCRIBED)
     .keys(SHARD_CHANNELS),
     row(
         "publish",
@@ -119,7 +128,9 @@ pub const COMMANDS: &[SessionRow] = &[
             "O(N+M) with N the subscribers of the channel and M the patterns of all clients",
             "channel message",
         ),
-    ),
+    )
+    .with(Flags::IN_STREAM)
+    .channels(Channels::First),
     row(
         "spublish",
         3,
@@ -132,6 +143,8 @@ pub const COMMANDS: &[SessionRow] = &[
             "shardchannel message",
         ),
     )
+    .with(Flags::IN_STREAM)
+    .channels(Channels::First)
     .keys(SHARD_CHANNEL),
     SessionRow::container("pubsub", Group::Pubsub, "2.8.0", "Tells of channels.", SUBCOMMANDS),
 ];

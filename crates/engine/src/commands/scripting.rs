@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use ochre_base::num::parse_i64;
 use ochre_command::args::is;
 use ochre_command::outcome::NOT_INTEGER;
-use ochre_command::spec::{Categories, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{Categories, Flags, Group, KeyFlags, KeySpec, ScriptArgument};
 use ochre_command::{ReplyError, Result};
 use ochre_script::store::Sha;
 
@@ -68,7 +68,9 @@ pub const COMMANDS: &[SessionRow] = &[
         "2.6.0",
         "Runs a Lua script.",
         "script numkeys [key [key ...]] [arg [arg ...]]",
-    ),
+    )
+    .script(ScriptArgument::Source)
+    .with(Flags::IN_STREAM),
     runner(
         "evalsha",
         evalsha,
@@ -76,7 +78,9 @@ pub const COMMANDS: &[SessionRow] = &[
         "2.6.0",
         "Runs a Lua script that is known by its SHA1.",
         "sha1 numkeys [key [key ...]] [arg [arg ...]]",
-    ),
+    )
+    .script(ScriptArgument::Sha)
+    .with(Flags::IN_STREAM),
     runner(
         "eval_ro",
         eval,
@@ -84,7 +88,8 @@ pub const COMMANDS: &[SessionRow] = &[
         "7.0.0",
         "Runs a Lua script that only reads.",
         "script numkeys [key [key ...]] [arg [arg ...]]",
-    ),
+    )
+    .script(ScriptArgument::Source),
     runner(
         "evalsha_ro",
         evalsha,
@@ -92,14 +97,16 @@ pub const COMMANDS: &[SessionRow] = &[
         "7.0.0",
         "Runs a Lua script that only reads and is known by its SHA1.",
         "sha1 numkeys [key [key ...]] [arg [arg ...]]",
-    ),
+    )
+    .script(ScriptArgument::Sha),
     SessionRow::container(
         "script",
         Group::Scripting,
         "2.6.0",
         "Container of commands about scripts.",
         SCRIPT,
-    ),
+    )
+    .with(Flags::IN_STREAM),
 ];
 
 const ASK: Flags = Flags::NOSCRIPT;

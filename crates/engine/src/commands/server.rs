@@ -21,6 +21,7 @@ const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).u
 pub const COMMANDS: &[SessionRow] =
     &[
         SessionRow::new("time", 1, ANYWHERE, Group::Server, time)
+            .with(Flags::SHOWS_TIME)
             .docs("2.6.0", "Gives the server's time.", "O(1)", "")
             .tips(&["nondeterministic_output"]),
         SessionRow::new("lolwut", -1, Flags::READONLY.union(Flags::FAST), Group::Server, lolwut)
@@ -38,6 +39,7 @@ pub const COMMANDS: &[SessionRow] =
             Group::Server,
             shutdown,
         )
+        .with(Flags::ALLOW_PAUSED)
         .docs(
             "1.0.0",
             "Stops the server.",

@@ -2,7 +2,10 @@
 
 use std::sync::LazyLock;
 
-use ochre_command::spec::{Categories, CommandSpec, Flags, Group, KeySpec};
+use ochre_command::spec::{
+    Categories, Channels, CommandSpec, Databases, FindKeys, Flags, Group, KeySpec, Redact,
+    ScriptArgument,
+};
 
 use super::TABLES;
 use crate::context::SessionFn;
@@ -17,6 +20,17 @@ pub struct SessionRow {
     pub run: SessionFn,
     /// The subcommands of a container command. `run` then handles only unknown ones.
     pub subcommands: &'static [SessionRow],
+}
+
+/// Defines methods of [`SessionRow`] that call those of its spec.
+macro_rules! forward {
+    ($($method:ident($($argument:ident: $type:ty),*);)*) => {$(
+        #[doc = concat!("See [`CommandSpec::", stringify!($method), "`].")]
+        pub const fn $method(mut self, $($argument: $type),*) -> Self {
+            self.spec = self.spec.$method($($argument),*);
+            self
+        }
+    )*};
 }
 
 impl SessionRow {
@@ -49,40 +63,19 @@ impl SessionRow {
         Self { spec, run: names_no_subcommand, subcommands }
     }
 
-    /// See [`CommandSpec::docs`].
-    pub const fn docs(
-        mut self,
-        since: &'static str,
-        summary: &'static str,
-        complexity: &'static str,
-        syntax: &'static str,
-    ) -> Self {
-        self.spec = self.spec.docs(since, summary, complexity, syntax);
-        self
-    }
-
-    /// See [`CommandSpec::keys`].
-    pub const fn keys(mut self, keys: &'static [KeySpec]) -> Self {
-        self.spec = self.spec.keys(keys);
-        self
-    }
-
-    /// See [`CommandSpec::also`].
-    pub const fn also(mut self, extra: Categories) -> Self {
-        self.spec = self.spec.also(extra);
-        self
-    }
-
-    /// See [`CommandSpec::tips`].
-    pub const fn tips(mut self, tips: &'static [&'static str]) -> Self {
-        self.spec = self.spec.tips(tips);
-        self
-    }
-
-    /// See [`CommandSpec::deprecated`].
-    pub const fn deprecated(mut self, since: &'static str, instead: &'static str) -> Self {
-        self.spec = self.spec.deprecated(since, instead);
-        self
+    forward! {
+        docs(since: &'static str, summary: &'static str, cost: &'static str, syntax: &'static str);
+        keys(keys: &'static [KeySpec]);
+        also(extra: Categories);
+        tips(tips: &'static [&'static str]);
+        deprecated(since: &'static str, instead: &'static str);
+        with(flags: Flags);
+        find_keys(find: FindKeys);
+        channels(channels: Channels);
+        databases(databases: Databases);
+        script(script: ScriptArgument);
+        redact(redact: Redact);
+        cluster_error(text: &'static str);
     }
 }
 

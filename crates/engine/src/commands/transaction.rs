@@ -35,25 +35,27 @@ const FAST: Flags = FLAGS.union(Flags::FAST);
 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[SessionRow] = &[
-    SessionRow::new("multi", 1, FAST, Group::Transactions, multi).docs(
-        "1.2.0",
-        "Begins a transaction: commands are queued until EXEC.",
-        "O(1)",
-        "",
-    ),
-    SessionRow::new("exec", 1, FLAGS.union(Flags::SKIP_SLOWLOG), Group::Transactions, exec).docs(
-        "1.2.0",
-        "Runs all commands of a transaction as one.",
-        "Depends on the commands in the transaction.",
-        "",
-    ),
-    SessionRow::new("discard", 1, FAST, Group::Transactions, discard).docs(
-        "2.0.0",
-        "Drops a transaction and its watches.",
-        "O(N) with N the number of queued commands",
-        "",
-    ),
+    SessionRow::new("multi", 1, FAST, Group::Transactions, multi)
+        .with(Flags::NOT_QUEUED.union(Flags::IN_STREAM))
+        .docs("1.2.0", "Begins a transaction: commands are queued until EXEC.", "O(1)", ""),
+    SessionRow::new("exec", 1, FLAGS.union(Flags::SKIP_SLOWLOG), Group::Transactions, exec)
+        .with(Flags::RUNS_QUEUE.union(Flags::NOT_QUEUED).union(Flags::IN_STREAM))
+        .docs(
+            "1.2.0",
+            "Runs all commands of a transaction as one.",
+            "Depends on the commands in the transaction.",
+            "",
+        ),
+    SessionRow::new("discard", 1, FAST, Group::Transactions, discard)
+        .with(Flags::NOT_QUEUED.union(Flags::IN_STREAM))
+        .docs(
+            "2.0.0",
+            "Drops a transaction and its watches.",
+            "O(N) with N the number of queued commands",
+            "",
+        ),
     SessionRow::new("watch", -2, FAST.union(Flags::NO_MULTI), Group::Transactions, watch)
+        .with(Flags::NOT_QUEUED)
         .keys(&[KeySpec::range(1, -1, 1, KeyFlags::RO)])
         .docs(
             "2.2.0",

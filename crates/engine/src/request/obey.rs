@@ -45,7 +45,7 @@ fn warn_of_disk(cx: &Context<'_>) {
 /// Whether an error aborts the replay of a file. No server writes a command that the gate refuses.
 /// After a failed SELECT, later commands would change the wrong database.
 fn stops(row: Option<&Row>, refused: bool) -> bool {
-    refused || row.is_some_and(|row| row.full_name == "select")
+    refused || row.is_some_and(|row| row.spec.flags.contains(Flags::SELECTS))
 }
 
 /// Records the error of an obeyed command. `refused`: the command did not run.

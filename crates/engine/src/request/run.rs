@@ -318,7 +318,7 @@ fn refuse(cx: &mut Context<'_>, row: Option<&Row>, error: &ReplyError) {
     if cx.worker.must_obey() {
         obey::note(cx, row, true, error);
     }
-    if row.is_some_and(|row| row.spec.name == "exec") {
+    if row.is_some_and(|row| row.spec.flags.contains(Flags::RUNS_QUEUE)) {
         if error.is_redirection() {
             // Clients look for the error code, and send the transaction to the other node.
             crate::commands::transaction::end(cx);
@@ -357,14 +357,14 @@ pub(crate) fn fail(cx: &mut Context<'_>, row: &Row, error: &ReplyError) {
 fn suppress_reply(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
     if cx.session.replica.is_some()
         && cx.out.buffer().len() > start
-        && !row.is_some_and(|row| matches!(row.spec.name, "sync" | "psync"))
+        && !row.is_some_and(|row| row.spec.flags.contains(Flags::SPEAKS_TO_REPLICA))
     {
         answered(cx, row.map_or("?", |row| &row.full_name), start);
         return;
     }
     if let Some(import) = cx.session.import.clone() {
         // SYNCSLOTS' output is kept: protocol commands, and the reply to the first one.
-        if row.is_none_or(|row| row.full_name != "cluster|syncslots") {
+        if row.is_none_or(|row| !row.spec.flags.contains(Flags::SPEAKS_TO_SOURCE)) {
             let reply = cx.out.buffer().get(start..).unwrap_or_default();
             if let Some((b'-', error)) = reply.split_first() {
                 let why = String::from_utf8_lossy(error).trim_end().to_owned();

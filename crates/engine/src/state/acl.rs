@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use ochre_acl::commands::RowId;
 use ochre_acl::file::LineError;
 use ochre_acl::{Commands, Context, Log, Reason, Users};
-use ochre_command::spec::Categories;
+use ochre_command::spec::{Categories, Flags};
 use ochre_config::{Compat, Settings};
 
 use crate::state::registry::{Registry, Row};
@@ -31,7 +31,7 @@ impl Commands for Registry {
 
     fn categories(&self, row: RowId) -> Categories {
         let row = self.row(row);
-        if row.full_name == ONE_COMMAND {
+        if is_one_command(row) {
             return Categories::ADMIN | Categories::DANGEROUS | Categories::SLOW;
         }
         // A container itself does nothing: its subcommands have the categories.
@@ -43,22 +43,18 @@ impl Commands for Registry {
 
     fn subcommands(&self, row: RowId) -> &[RowId] {
         let row = self.row(row);
-        if row.full_name == ONE_COMMAND { &[] } else { &row.subcommands }
+        if is_one_command(row) { &[] } else { &row.subcommands }
     }
 }
 
-/// The container that ACL rules treat as one command, as in Redis and Valkey. Its subcommands count
-/// as first arguments.
-const ONE_COMMAND: &str = "debug";
-
 /// Whether ACL rules treat this container's subcommands as first arguments.
 pub(crate) fn is_one_command(row: &Row) -> bool {
-    row.full_name == ONE_COMMAND
+    row.spec.flags.contains(Flags::ONE_COMMAND)
 }
 
 /// Whether a row is invisible to ACL rules.
 pub(crate) fn is_inner(registry: &Registry, row: &Row) -> bool {
-    row.parent.is_some_and(|parent| registry.row(parent).full_name == ONE_COMMAND)
+    row.parent.is_some_and(|parent| is_one_command(registry.row(parent)))
 }
 
 /// The row that represents `row` in ACL rules.

@@ -146,7 +146,7 @@ impl Registry {
             _ => false,
         };
         let counts_as = match parent {
-            Some(parent) if self.rows[usize::from(parent)].spec.name == "debug" => parent,
+            Some(parent) if self.row(parent).spec.flags.contains(Flags::ONE_COMMAND) => parent,
             _ => id,
         };
         let subcommands = Vec::new();

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ochre_command::ReplyError;
+use ochre_command::spec::{Flags, ScriptArgument};
 use ochre_script::shebang;
 use ochre_script::store::{Libraries, Scripts};
 
@@ -195,7 +196,7 @@ impl ScriptEngine {
 
     /// Whether a script may write, that is, does not declare `no-writes`.
     pub(crate) fn may_write(&self, row: &Row, script: &[u8]) -> bool {
-        let runs = matches!(row.spec.name, "eval" | "evalsha" | "fcall");
+        let runs = row.spec.script.is_some() && !row.spec.flags.contains(Flags::READONLY);
         runs && !self.flags(row, script).is_some_and(|flags| flags.has(shebang::Flags::NO_WRITES))
     }
 
@@ -204,22 +205,21 @@ impl ScriptEngine {
         self.flags(row, script).is_some_and(|flags| !flags.has(shebang::Flags::NO_WRITES))
     }
 
-    /// The flags of the script that a command would run, if it declares any.
+    /// The flags of the script that a command would run, if it declares any and the command may write.
     pub(crate) fn flags(&self, row: &Row, script: &[u8]) -> Option<shebang::Flags> {
-        match row.spec.name {
-            "eval" => shebang::script(script).ok().and_then(|(flags, _)| flags),
-            "evalsha" => {
+        match row.spec.script.filter(|_| !row.spec.flags.contains(Flags::READONLY))? {
+            ScriptArgument::Source => shebang::script(script).ok().and_then(|(flags, _)| flags),
+            ScriptArgument::Sha => {
                 let sha = script.try_into().map(|sha: [u8; 40]| sha.to_ascii_lowercase());
                 let sha = sha.ok().and_then(|sha| sha.try_into().ok());
                 sha.and_then(|sha| self.scripts().find(&sha)).and_then(|script| script.flags)
             }
-            "fcall" => {
+            ScriptArgument::Function => {
                 let libraries = self.libraries();
                 let mut functions = libraries.iter().flat_map(|library| &library.functions);
                 let named = |name: &str| name.as_bytes().eq_ignore_ascii_case(script);
                 functions.find(|function| named(&function.name)).map(|function| function.flags)
             }
-            _ => None,
         }
     }
 

@@ -19,6 +19,7 @@ const COST: &str = "O(1) for each operation";
 /// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("bitfield", -2, Flags::WRITE.union(Flags::DENYOOM), Group::Bitmap, bitfield)
+        .find_keys(key_of_bitfield)
         .keys(&[KeySpec::one(
             1,
             KeyFlags::RW
@@ -52,6 +53,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         "key [GET encoding offset [GET encoding offset ...]]",
     ),
 ];
+
+/// BITFIELD writes its key only with SET or INCRBY.
+fn key_of_bitfield(args: &[&[u8]]) -> (std::ops::Range<usize>, KeyFlags) {
+    let is_write =
+        |arg: &[u8]| arg.eq_ignore_ascii_case(b"set") || arg.eq_ignore_ascii_case(b"incrby");
+    let writes = args[2..].iter().copied().any(is_write);
+    (1..2, KeyFlags::ACCESS | if writes { KeyFlags::RW | KeyFlags::UPDATE } else { KeyFlags::RO })
+}
 
 /// The action of a BITFIELD operation.
 #[derive(Clone, Copy, Debug)]

@@ -41,8 +41,9 @@ const CATEGORIES: Categories =
     Categories::SET.union(Categories::SORTEDSET).union(Categories::DANGEROUS);
 const COST: &str = "O(N+M*log(M)) where N is the number of elements and M that of the returned \
                     ones; O(N) when they are not sorted.";
-const BY: KeySpec = behind("BY", READS.union(KeyFlags::INCOMPLETE));
-const GET: KeySpec = behind("GET", READS.union(KeyFlags::INCOMPLETE));
+const PATTERN: KeyFlags = READS.union(KeyFlags::INCOMPLETE).union(KeyFlags::PATTERN);
+const BY: KeySpec = behind("BY", PATTERN);
+const GET: KeySpec = behind("GET", PATTERN);
 
 /// A key spec for the argument after a keyword.
 const fn behind(word: &'static str, flags: KeyFlags) -> KeySpec {

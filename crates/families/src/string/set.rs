@@ -25,6 +25,7 @@ const EXCHANGES: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags:
 /// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("set", -3, WRITE, Group::String, set)
+        .find_keys(key_of_set)
         .keys(&[KeySpec::one(1, EXCHANGES.union(KeyFlags::VARIABLE_FLAGS))])
         .docs(
             "1.0.0",
@@ -71,6 +72,12 @@ pub const COMMANDS: &[CommandSpec] = &[
             "key [IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest]",
         ),
 ];
+
+/// SET reads its key only with the option GET.
+fn key_of_set(args: &[&[u8]]) -> (std::ops::Range<usize>, KeyFlags) {
+    let reads = args[3..].iter().any(|arg| arg.eq_ignore_ascii_case(b"get"));
+    (1..2, if reads { EXCHANGES } else { KeyFlags::OW | KeyFlags::UPDATE })
+}
 
 // HOT PATH: one lookup, one copy over the old value.
 fn set(ctx: &mut Ctx<'_>) -> Result {

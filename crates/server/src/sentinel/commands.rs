@@ -100,8 +100,7 @@ impl Driver {
             return Err(text.into_bytes());
         }
         let listening = client.is_listening() && client.protocol == Protocol::Resp2;
-        let allowed = row.spec.flags.contains(Flags::PUBSUB) && row.spec.name != "publish";
-        if listening && !allowed && !matches!(row.spec.name, "ping" | "quit") {
+        if listening && !row.spec.flags.contains(Flags::ALLOW_SUBSCRIBED) {
             let text = format!(
                 "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
                  are allowed in this context",

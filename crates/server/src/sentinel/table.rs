@@ -3,7 +3,7 @@
 //! Names, arity, flags and categories follow redis-sentinel 7.0.15, plus the newer names of
 //! valkey-sentinel 9.1.
 
-use ochre_command::spec::{Categories, CommandSpec, Flags, Group};
+use ochre_command::spec::{Categories, Channels, CommandSpec, Flags, Group};
 use ochre_engine::commands::table::runs_in_engine;
 
 const ALWAYS: Flags = Flags::LOADING.union(Flags::STALE).union(Flags::NOSCRIPT);
@@ -59,11 +59,17 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         ]),
     row("hello", -1, NO_AUTH, Group::Connection).also(Categories::CONNECTION),
     row("info", -1, Flags::LOADING.union(Flags::STALE), Group::Server).also(Categories::DANGEROUS),
-    row("ping", -1, Flags::FAST, Group::Connection).also(Categories::CONNECTION),
-    row("psubscribe", -2, LISTEN, Group::Pubsub),
-    row("publish", 3, LISTEN.union(Flags::FAST), Group::Pubsub),
-    row("punsubscribe", -1, LISTEN, Group::Pubsub),
-    row("quit", -1, NO_AUTH, Group::Connection).also(Categories::CONNECTION),
+    row("ping", -1, Flags::FAST, Group::Connection)
+        .with(Flags::ALLOW_SUBSCRIBED)
+        .also(Categories::CONNECTION),
+    row("psubscribe", -2, LISTEN, Group::Pubsub)
+        .with(Flags::ALLOW_SUBSCRIBED)
+        .channels(Channels::Patterns),
+    row("publish", 3, LISTEN.union(Flags::FAST), Group::Pubsub).channels(Channels::First),
+    row("punsubscribe", -1, LISTEN, Group::Pubsub).with(Flags::ALLOW_SUBSCRIBED),
+    row("quit", -1, NO_AUTH, Group::Connection)
+        .with(Flags::ALLOW_SUBSCRIBED)
+        .also(Categories::CONNECTION),
     row("role", 1, ALWAYS.union(Flags::FAST), Group::Server)
         .also(Categories::ADMIN.union(Categories::DANGEROUS)),
     row("sentinel", -2, Flags::ADMIN, Group::Server).subcommands(&[
@@ -94,6 +100,8 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         admin("slaves", 3),
     ]),
     row("shutdown", -1, ADMIN.union(Flags::NO_MULTI), Group::Server),
-    row("subscribe", -2, LISTEN, Group::Pubsub),
-    row("unsubscribe", -1, LISTEN, Group::Pubsub),
+    row("subscribe", -2, LISTEN, Group::Pubsub)
+        .with(Flags::ALLOW_SUBSCRIBED)
+        .channels(Channels::All),
+    row("unsubscribe", -1, LISTEN, Group::Pubsub).with(Flags::ALLOW_SUBSCRIBED),
 ];

@@ -74,7 +74,7 @@ pub(crate) fn touches(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> bool {
         true => names_held(&held, now_ms, row, args),
         false => names_granted(&held, row, args),
     };
-    if row.spec.name != "exec" {
+    if !row.spec.flags.contains(Flags::RUNS_QUEUE) {
         return waits(row, args);
     }
     let queue = cx.session.multi.iter().flat_map(|multi| &multi.queue);

@@ -33,6 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ochre_command::args::{Cursor, int};
+use ochre_command::facts::redact_options;
 use ochre_command::outcome::SYNTAX;
 use ochre_command::spec::{Begin, Categories, Find, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Key, ReplyError, Result};
@@ -69,6 +70,9 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::new(
     Group::Generic,
     migrate,
 )
+.with(Flags::MOVES_KEYS)
+.find_keys(keys_to_migrate)
+.redact(|args| redact_options(args, 6, &[("auth", 1), ("auth2", 2)]))
 .keys(&[
     KeySpec::one(3, MOVES),
     KeySpec {
@@ -86,6 +90,20 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::new(
     "host port <key | \"\"> destination-db timeout [COPY] [REPLACE] \
      [AUTH password | AUTH2 username password] [KEYS key [key ...]]",
 )];
+
+/// The keys are the third argument or, if that is empty, those after KEYS. A password spelled "KEYS"
+/// is not the keyword.
+fn keys_to_migrate(args: &[&[u8]]) -> (std::ops::Range<usize>, KeyFlags) {
+    let mut at = 6;
+    while args[3].is_empty() && at < args.len() {
+        let is = |word: &[u8]| args[at].eq_ignore_ascii_case(word);
+        if is(b"keys") {
+            return (at + 1..args.len(), MOVES);
+        }
+        at += if is(b"auth2") { 3 } else { 1 + usize::from(is(b"auth")) };
+    }
+    (3..4, MOVES)
+}
 
 /// The parsed arguments of MIGRATE.
 struct Request<'a> {

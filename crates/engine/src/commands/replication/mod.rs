@@ -53,21 +53,24 @@ pub const COMMANDS: &[SessionRow] = &[
         SYNCS,
         primary::sync,
         ("1.0.0", "Asks for a snapshot and then for every change, as a replica.", ""),
-    ),
+    )
+    .with(Flags::SPEAKS_TO_REPLICA),
     row(
         "psync",
         -3,
         SYNCS,
         primary::psync,
         ("2.8.0", "Goes on with a stream of changes, or begins one.", "replicationid offset"),
-    ),
+    )
+    .with(Flags::SPEAKS_TO_REPLICA),
     row(
         "replconf",
         -1,
         ADMIN.union(ANYWHERE).union(Flags::ALLOW_BUSY),
         primary::replconf,
         ("3.0.0", "Tells a primary about a replica.", ""),
-    ),
+    )
+    .with(Flags::IN_STREAM),
     waits(
         "wait",
         3,
@@ -96,7 +99,8 @@ pub const COMMANDS: &[SessionRow] = &[
         FOLLOWS,
         replica::replicaof,
         ("5.0.0", "Makes the server a replica of another, or a primary.", "host port | NO ONE"),
-    ),
+    )
+    .cluster_error("ERR REPLICAOF not allowed in cluster mode."),
     row(
         "slaveof",
         3,
@@ -104,6 +108,7 @@ pub const COMMANDS: &[SessionRow] = &[
         replica::replicaof,
         ("1.0.0", "Makes the server a replica of another, or a primary.", "host port | NO ONE"),
     )
+    .cluster_error("ERR REPLICAOF not allowed in cluster mode.")
     .deprecated("5.0.0", "`REPLICAOF`"),
     row(
         "failover",
@@ -115,6 +120,9 @@ pub const COMMANDS: &[SessionRow] = &[
             "Hands the part of the primary over to a replica.",
             "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]",
         ),
+    )
+    .cluster_error(
+        "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.",
     ),
     row(
         "role",

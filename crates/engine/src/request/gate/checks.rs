@@ -92,7 +92,11 @@ pub(super) fn arity(_: &mut Context<'_>, request: &Request<'_>) -> Verdict {
 
 pub(super) fn not_replicable(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let row = request.row;
-    if row.subcommands.is_empty() && may_stand_in_stream(row) {
+    let is_in_stream = |row: &Row| row.spec.flags.contains(Flags::IN_STREAM);
+    let container = row.parent.map(|id| cx.engine.registry.row(id));
+    let is_accepted =
+        matches!(row.run, Run::Data) || is_in_stream(row) || container.is_some_and(is_in_stream);
+    if row.subcommands.is_empty() && is_accepted {
         return Ok(());
     }
     let source = match cx.worker.source {
@@ -100,21 +104,6 @@ pub(super) fn not_replicable(cx: &mut Context<'_>, request: &Request<'_>) -> Ver
         _ => "in an append-only file",
     };
     refuse(format!("ERR '{}' is not accepted {source}", row.full_name))
-}
-
-/// Whether a command may appear in a replication stream or an append-only file.
-fn may_stand_in_stream(row: &Row) -> bool {
-    const ALONE: [&str; 9] =
-        ["multi", "exec", "discard", "select", "ping", "echo", "replconf", "publish", "spublish"];
-    const SCRIPTS: [&str; 5] = ["eval", "evalsha", "fcall", "script", "function"];
-    const CLUSTER: [&str; 4] = ["setslot", "syncslots", "flushslot", "failover"];
-    matches!(row.run, Run::Data)
-        || row.full_name.strip_prefix("cluster|").is_some_and(|name| CLUSTER.contains(&name))
-        || ALONE.contains(&row.spec.name)
-        || SCRIPTS.iter().any(|name| {
-            row.full_name == *name
-                || row.full_name.strip_prefix(name).is_some_and(|rest| rest.starts_with('|'))
-        })
 }
 
 pub(super) fn no_auth(_: &mut Context<'_>, request: &Request<'_>) -> Verdict {
@@ -143,7 +132,7 @@ pub(super) fn protected(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict 
 /// Applies `enable-debug-command` and `enable-module-command`.
 fn is_enabled(cx: &Context<'_>, row: &Row) -> Verdict {
     let settings = &cx.worker.runtime.settings;
-    let (name, option, guard) = match row.full_name.starts_with("module|") {
+    let (name, option, guard) = match row.spec.flags.contains(Flags::MANAGES_MODULES) {
         true => ("MODULE", "enable-module-command", settings.module_command),
         false => ("DEBUG", "enable-debug-command", settings.debug_command),
     };
@@ -205,9 +194,7 @@ pub(super) fn out_of_memory(cx: &mut Context<'_>, request: &Request<'_>) -> Verd
 /// Restricts the commands of a RESP2 subscriber, which cannot distinguish replies from messages.
 pub(super) fn subscribed(_: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let row = request.row;
-    let is_allowed =
-        row.spec.name.ends_with("subscribe") || matches!(row.spec.name, "ping" | "quit" | "reset");
-    if row.parent.is_none() && is_allowed {
+    if row.spec.flags.contains(Flags::ALLOW_SUBSCRIBED) {
         return Ok(());
     }
     refuse(format!(
@@ -231,9 +218,9 @@ pub(super) fn too_few_replicas(cx: &mut Context<'_>, request: &Request<'_>) -> V
 }
 
 pub(super) fn disk_failure(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
-    // PING fails too, so that monitoring and sentinels notice that the primary is unusable.
-    let is_probe =
-        request.row.spec.name == "ping" && request.script.is_none() && !cx.worker.follows;
+    let is_probe = request.row.spec.flags.contains(Flags::HEALTH_CHECK)
+        && request.script.is_none()
+        && !cx.worker.follows;
     if is_probe || starts_writing(cx, request) {
         disk_error(cx).map_or(Ok(()), Err)?;
     }
@@ -335,7 +322,7 @@ pub(crate) fn loading_error(compat: Compat) -> ReplyError {
 
 pub(super) fn in_multi(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let name = request.row.full_name.as_str();
-    if matches!(name, "exec" | "discard" | "multi" | "watch" | "quit" | "reset") {
+    if request.row.spec.flags.contains(Flags::NOT_QUEUED) {
         return Ok(());
     }
     if cx.worker.must_obey() || !request.row.spec.flags.contains(Flags::NO_MULTI) {
@@ -359,8 +346,8 @@ pub(super) fn paused(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
         Pause::All => true,
     };
     // A replica's acknowledgements must arrive, or it would time out during a long pause.
-    let is_exempt = cx.session.replica.is_some()
-        || matches!(request.row.full_name.as_str(), "client|unpause" | "quit" | "shutdown");
+    let is_exempt =
+        cx.session.replica.is_some() || request.row.spec.flags.contains(Flags::ALLOW_PAUSED);
     if is_held && !is_exempt { Err(Stop::Pause) } else { Ok(()) }
 }
 
@@ -406,7 +393,7 @@ fn any_command(
     let test = |row: &Row, first: Option<&[u8]>| {
         test(row, first.filter(|_| row.spec.group == Group::Scripting))
     };
-    if row.spec.name != "exec" {
+    if !row.spec.flags.contains(Flags::RUNS_QUEUE) {
         return test(row, args.get(1).copied());
     }
     let mut queue = cx.session.multi.iter().flat_map(|multi| &multi.queue);

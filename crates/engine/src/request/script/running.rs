@@ -59,7 +59,7 @@ pub(crate) fn admit(
     args: &[&[u8]],
     flags: Option<shebang::Flags>,
 ) -> Result<ScriptState> {
-    let by_ro_command = row.spec.name.ends_with("_ro");
+    let by_ro_command = row.spec.flags.contains(Flags::READONLY);
     let script = ScriptState { flags, by_ro_command, ..ScriptState::default() };
     let request = Request { row, args, script: Some(&script) };
     Gate::arm(cx, gate::SCRIPT_START).check_nested(cx, &request)?;
@@ -354,7 +354,9 @@ impl Running {
         // Time is frozen during a script, even across DEBUG SLEEP. In Redis 7.0, only TIME
         // advances.
         let now = self.worker.now;
-        if row.spec.name == "time" && self.worker.runtime.settings.compat == Compat::Redis70 {
+        if row.spec.flags.contains(Flags::SHOWS_TIME)
+            && self.worker.runtime.settings.compat == Compat::Redis70
+        {
             self.worker.now = self.engine.host.now();
         }
         let mut cx = Context {

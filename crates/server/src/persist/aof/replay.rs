@@ -297,7 +297,7 @@ impl<'scope, 'env> Router<'scope, 'env> {
         let Some(row) = found else { return Target::Alone };
         match row.run {
             _ if !row.spec.accepts(args.len()) => return Target::Alone,
-            Run::Server if row.full_name == "select" => return Target::Select,
+            Run::Server if row.spec.flags.contains(Flags::SELECTS) => return Target::Select,
             Run::Server => return Target::Alone,
             Run::Data if row.spec.flags.intersects(ALONE) => return Target::Alone,
             Run::Data => {}
