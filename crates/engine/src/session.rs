@@ -9,15 +9,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_acl::User;
 use ochre_base::clock::Millis;
-use ochre_cluster::setslot::SetSlot;
 use ochre_keyspace::admission::queue::Ticket;
 use ochre_keyspace::shard::{DbIndex, Peer, Waiter, WatchFlag};
 use ochre_pubsub::Kind;
 use ochre_resp::Protocol;
 
+use crate::context::Context;
+use crate::engine::Engine;
 use crate::state::clients::ClientInfo;
 use crate::state::mailbox::Push;
-use crate::state::registry::RowId;
+use crate::state::registry::{Row, RowId};
 use crate::state::replicas::{AckWait, Replica};
 use crate::state::slot_migration::Move;
 use crate::state::transfer::{SnapshotKind, StreamReader};
@@ -67,7 +68,7 @@ pub struct Blocked {
     /// The condition of WAIT or WAITAOF, which also determines the reply.
     pub acks: Option<AckWait>,
     /// The step of a slot migration that follows the acknowledgements, in place of a reply.
-    pub next_step: Option<MigrationStep>,
+    pub next_step: Option<Box<dyn NextStep>>,
     /// Start of the wait, in monotonic nanoseconds.
     pub since_ns: u64,
     /// Pushes that arrived after the wait was claimed. They follow the reply.
@@ -85,17 +86,13 @@ impl Blocked {
     }
 }
 
-/// A step of a slot migration that waits until the replicas have caught up.
-#[derive(Debug, Clone, Copy)]
-pub enum MigrationStep {
-    /// Runs a CLUSTER SETSLOT that was replicated.
-    SetSlot(SetSlot),
-    /// Replies to CLUSTER GETKEYSINSLOT that no key is left.
-    ReportEmpty,
-    /// Asks the source of an import to pause its writes.
-    RequestPause,
-    /// Asks the source of an import for the slots.
-    RequestFailover,
+/// The rest of a command that has waited for the replicas.
+pub trait NextStep: std::fmt::Debug + Send {
+    /// Continues the command. `acknowledged` is the error if the wait has failed.
+    fn resume(&self, cx: &mut Context<'_>, row: &Row, acknowledged: ochre_command::Result);
+
+    /// Undoes the command's beginning, because its client has gone.
+    fn abandon(&self, engine: &Engine);
 }
 
 /// A blocked command, kept for the command logs until it unblocks.

@@ -18,8 +18,8 @@ use ochre_keyspace::shard::DbIndex;
 use ochre_resp::request::ArgRange;
 
 use crate::engine::Engine;
-use crate::maintenance::own_keys::OwnKeys;
 use crate::state::config::RuntimeConfig;
+use crate::state::own_keys::OwnKeys;
 use crate::state::pause::Pause;
 use crate::state::registry::RowId;
 

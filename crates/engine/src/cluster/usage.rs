@@ -14,7 +14,7 @@
 use ochre_base::slot::slot_of;
 use ochre_command::keys::each_key;
 
-use crate::commands::hotkeys::request_bytes;
+use crate::actions::hotkeys::request_bytes;
 use crate::context::Context;
 use crate::state::registry::Row;
 use crate::state::slot_stats::Use;

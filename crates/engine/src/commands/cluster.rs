@@ -39,7 +39,7 @@ use crate::state::slot_migration::Side;
 
 mod moves;
 mod rebalance;
-pub(crate) mod replicate;
+mod replicate;
 mod scan;
 mod stats;
 

@@ -9,9 +9,9 @@ use ochre_config::Compat;
 use ochre_pubsub::Kind;
 use ochre_resp::Protocol;
 
-use crate::actions::acl;
+use crate::actions::{acl, transaction};
+use crate::commands::module;
 use crate::commands::table::SessionRow;
-use crate::commands::{module, transaction};
 use crate::context::{Context, SessionFn};
 use crate::session::ReplyMode;
 use crate::state::clients::{

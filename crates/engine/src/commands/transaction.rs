@@ -5,8 +5,7 @@
 //! effects as one record, and only then releases the locks, so no other client interleaves. A
 //! transaction with a script, or with a command that goes beyond its keys, runs in exclusive mode.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use ochre_command::spec::{Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{ReplyError, Result};
@@ -16,6 +15,7 @@ use ochre_keyspace::lock::Locked;
 use smallvec::SmallVec;
 
 use crate::actions::monitor;
+use crate::actions::transaction::{drop_watches, end, forget_watches, show_multi};
 use crate::commands::table::SessionRow;
 use crate::context::Context;
 use crate::request::admit::{self, Scope};
@@ -23,8 +23,8 @@ use crate::request::commit::commit;
 use crate::request::detach;
 use crate::request::gate::{self, Gate, Request};
 use crate::request::handler::{self, Call};
-use crate::request::run::{self, show_multi};
-use crate::session::{Multi, Session, Watch};
+use crate::request::run;
+use crate::session::{Multi, Watch};
 use crate::state::registry::{Row, Run};
 use crate::worker::Caller;
 
@@ -130,29 +130,6 @@ fn unwatch(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     drop_watches(cx.engine, cx.session);
     cx.reply().ok();
     Ok(())
-}
-
-/// Discards all watches of a session.
-pub fn drop_watches(engine: &crate::engine::Engine, session: &mut Session) {
-    for Watch { db, name, .. } in session.watches.drain(..) {
-        let flag = Arc::clone(&session.watch_flag);
-        engine.tidy_shard(Key::new(&name).hash, move |shard| shard.unwatch(db, &name, &flag));
-    }
-    forget_watches(session);
-}
-
-/// Clears the session's watch state after the shards have dropped its watches.
-fn forget_watches(session: &mut Session) {
-    session.info.watching.store(0, Ordering::Relaxed);
-    // Use a new flag, because another thread may be about to set the old one.
-    session.watch_flag = Arc::new(AtomicBool::new(false));
-}
-
-/// Ends a transaction without running it.
-pub(crate) fn end(cx: &mut Context<'_>) {
-    cx.session.multi = None;
-    show_multi(cx);
-    drop_watches(cx.engine, cx.session);
 }
 
 fn exec(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {

@@ -36,7 +36,7 @@ use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::commit;
 use crate::request::handler::{Call, call_handler};
-use crate::session::{Blocked, MigrationStep, Session, Wait};
+use crate::session::{Blocked, NextStep, Session, Wait};
 use crate::state::clients::FLAG_BLOCKED;
 use crate::state::mailbox::Message;
 use crate::state::registry::Row;
@@ -113,7 +113,7 @@ pub(crate) fn await_acks(
     row: &Row,
     wait: AckWait,
     deadline: Option<Millis>,
-    next_step: Option<MigrationStep>,
+    next_step: Option<Box<dyn NextStep>>,
 ) {
     let waiter = waiter(cx);
     cx.session.info.set_waiting(Some(Arc::clone(&waiter)));

@@ -1,18 +1,20 @@
 //! Events that reach a client between its commands: the end of a wait, and the disconnect.
 //!
-//! The event loop finds the client and calls these functions. The test bench does the same.
+//! The event loop finds the client and calls these functions.
 
 use std::sync::atomic::Ordering;
 
-use crate::actions::{inbox, monitor, pubsub, slowlog, tracking};
+use ochre_command::ReplyError;
+
+use crate::actions::{inbox, monitor, pubsub, slowlog, tracking, transaction};
 use crate::cluster::moves;
-use crate::commands::cluster::replicate;
-use crate::commands::transaction;
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::{admit, blocking};
-use crate::session::{MigrationStep, Session, Wait};
+use crate::session::{Session, Wait};
 use crate::state::clients::FLAG_CLOSING;
+
+const NO_REPLICAS: ReplyError = ReplyError::fixed("NOREPLICAS Not enough good replicas to write.");
 
 /// The result of a blocking command.
 #[derive(Debug, Clone, Copy)]
@@ -49,8 +51,13 @@ pub fn unblock(cx: &mut Context<'_>, result: Unblocked<'_>) -> bool {
     let start = cx.out.buffer().len();
     let mut served_ns = 0;
     match (result, blocked.acks) {
-        _ if let Some(step) = blocked.next_step => {
-            replicate::resume(cx, engine.registry.row(blocked.row), step, result);
+        _ if let Some(step) = &blocked.next_step => {
+            let acknowledged = match result {
+                Unblocked::Served { .. } => Ok(()),
+                Unblocked::TimedOut => Err(NO_REPLICAS),
+                Unblocked::Error(text) => Err(ReplyError::new(text.to_owned())),
+            };
+            step.resume(cx, engine.registry.row(blocked.row), acknowledged);
             if cx.session.blocked().is_some() {
                 return true;
             }
@@ -95,8 +102,8 @@ pub fn resume(engine: &'static Engine, session: &mut Session) {
 /// Removes a client from all shared state. Never waits for a shard. `now_s` is Unix time.
 pub fn disconnect(engine: &'static Engine, session: &mut Session, now_s: i64) {
     session.info.set_flag(FLAG_CLOSING, true);
-    if let Some(MigrationStep::SetSlot(step)) = session.blocked().and_then(|it| it.next_step) {
-        replicate::revoke(engine, step.slot);
+    if let Some(step) = session.blocked().and_then(|blocked| blocked.next_step.as_ref()) {
+        step.abandon(engine);
     }
     blocking::release(engine, session);
     if let Some(Wait::Paused) = session.wait.take() {

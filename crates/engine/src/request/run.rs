@@ -5,9 +5,8 @@ use ochre_command::{Key, ReplyError};
 use ochre_keyspace::admission::{Obstacle, Refusal};
 use ochre_keyspace::lock::Locked;
 
-use crate::actions::{inbox, monitor, output_limit, tracking};
+use crate::actions::{inbox, monitor, output_limit, tracking, transaction};
 use crate::cluster;
-use crate::commands::replication::answered;
 use crate::context::Context;
 use crate::request::admit::{self, Scope};
 use crate::request::commit::commit;
@@ -15,7 +14,7 @@ use crate::request::gate::{self, Gate, Request, Stop};
 use crate::request::handler::{self, Call};
 use crate::request::{blocking, detach, obey};
 use crate::session::{Queued, ReplyMode, Session, Wait};
-use crate::state::clients::FLAG_MULTI;
+use crate::state::mailbox::Message;
 use crate::state::registry::{Row, Run};
 use crate::worker::{Caller, PutBack, Worker};
 
@@ -321,13 +320,13 @@ fn refuse(cx: &mut Context<'_>, row: Option<&Row>, error: &ReplyError) {
     if row.is_some_and(|row| row.spec.flags.contains(Flags::RUNS_QUEUE)) {
         if error.is_redirection() {
             // Clients look for the error code, and send the transaction to the other node.
-            crate::commands::transaction::end(cx);
+            transaction::end(cx);
             cx.reply().error(error.0.as_bytes());
             cx.count_error(row, true, error);
             return;
         }
         // EXEC refused (out of memory, say) ends the transaction.
-        crate::commands::transaction::end(cx);
+        transaction::end(cx);
         let reason = error.0.strip_prefix("ERR ").unwrap_or(&error.0);
         let error =
             ReplyError::new(format!("EXECABORT Transaction discarded because of: {reason}"));
@@ -359,7 +358,7 @@ fn suppress_reply(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
         && cx.out.buffer().len() > start
         && !row.is_some_and(|row| row.spec.flags.contains(Flags::SPEAKS_TO_REPLICA))
     {
-        answered(cx, row.map_or("?", |row| &row.full_name), start);
+        drop_replica(cx, row.map_or("?", |row| &row.full_name), start);
         return;
     }
     if let Some(import) = cx.session.import.clone() {
@@ -393,15 +392,21 @@ fn suppress_reply(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
     }
 }
 
-/// Publishes the session's transaction state to other threads.
-pub(crate) fn show_multi(cx: &Context<'_>) {
-    let info = &cx.session.info;
-    let relaxed = std::sync::atomic::Ordering::Relaxed;
-    let (count, bytes) = match &cx.session.multi {
-        Some(multi) => (multi.queue.len() as u32 + 1, multi.bytes as u64),
-        None => (0, 0),
-    };
-    info.multi.store(count, relaxed);
-    info.multi_bytes.store(bytes, relaxed);
-    info.set_flag(FLAG_MULTI, cx.session.multi.is_some());
+/// Retracts a reply to a replica, which would corrupt its stream, and disconnects the replica.
+#[cold]
+fn drop_replica(cx: &mut Context<'_>, name: &str, start: usize) {
+    /// Characters of a reply that are shown in the log.
+    const SHOWN_MAX: usize = 200;
+    let host = &cx.engine.host;
+    let reply = String::from_utf8_lossy(cx.out.buffer().get(start..).unwrap_or_default());
+    let line: String = reply.lines().next().unwrap_or_default().chars().take(SHOWN_MAX).collect();
+    if let Some(error) = line.strip_prefix('-') {
+        host.log(&format!(
+            "== CRITICAL == This master is sending an error to its replica: '{error}' after \
+             processing the command '{name}'"
+        ));
+    }
+    host.log(&format!("Replica generated a reply to command '{name}', disconnecting it: {line}"));
+    cx.out.retract(start);
+    cx.engine.send_to(cx.worker.index, Message::Kill { client: cx.session.id() });
 }

@@ -13,6 +13,7 @@ pub mod loading;
 pub mod mailbox;
 pub mod migrate_round;
 pub mod migrations;
+pub mod own_keys;
 pub mod pause;
 pub mod primary_link;
 pub mod registry;

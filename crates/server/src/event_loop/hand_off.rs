@@ -33,8 +33,8 @@ use std::time::Duration;
 use ochre_base::hand_off::HandOffSlot;
 use ochre_engine::actions::inbox;
 use ochre_engine::engine::Engine;
-use ochre_engine::maintenance::own_keys::OwnKeys;
 use ochre_engine::state::mailbox::Message;
+use ochre_engine::state::own_keys::OwnKeys;
 use ochre_engine::worker::Worker;
 use ochre_keyspace::admission::SLOW_MAX;
 

@@ -25,17 +25,28 @@ use crate::cluster::moves::{abort, say};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::request::blocking;
-use crate::request::delivery::Unblocked;
-use crate::session::MigrationStep;
+use crate::session::NextStep;
 use crate::state::registry::Row;
 use crate::state::replicas::{AckWait, Required};
 use crate::worker::Source;
 
-const NO_REPLICAS: ReplyError = ReplyError::fixed("NOREPLICAS Not enough good replicas to write.");
 const REPLICAS_LAG: &str = "A replica of the target did not acknowledge the keys in time";
 
 /// Maximum time that an import stops reading while its source still accepts writes, in milliseconds.
 const SHORT_WAIT: Millis = 20;
+
+/// A step of a slot migration that waits until the replicas have caught up.
+#[derive(Debug, Clone, Copy)]
+enum MigrationStep {
+    /// Runs a CLUSTER SETSLOT that was replicated.
+    SetSlot(SetSlot),
+    /// Replies to CLUSTER GETKEYSINSLOT that no key is left.
+    ReportEmpty,
+    /// Asks the source of an import to pause its writes.
+    RequestPause,
+    /// Asks the source of an import for the slots.
+    RequestFailover,
+}
 
 fn with_code(text: impl std::fmt::Display) -> ReplyError {
     ReplyError::new(format!("ERR {text}"))
@@ -109,7 +120,7 @@ fn replicate(engine: &Engine, step: SetSlot) -> bool {
 }
 
 /// Undoes a replicated SETSLOT that this node will not run.
-pub(crate) fn revoke(engine: &Engine, slot: u16) {
+fn revoke(engine: &Engine, slot: u16) {
     let Some(view) = engine.cluster.handle().map(|handle| handle.view()) else { return };
     let open = view.open_slots().find(|step| step.slot == slot);
     replicate(engine, open.unwrap_or(SetSlot { slot, action: Action::Stable }));
@@ -154,40 +165,42 @@ fn await_replicas(
         return false;
     }
     let deadline = cx.worker.now.unix_ms.checked_add(timeout).filter(|_| timeout > 0);
-    blocking::await_acks(cx, row, wait, deadline, Some(next));
+    blocking::await_acks(cx, row, wait, deadline, Some(Box::new(next)));
     true
 }
 
-/// Continues a migration after its wait for the replicas has ended.
-pub(crate) fn resume(cx: &mut Context<'_>, row: &Row, next: MigrationStep, end: Unblocked<'_>) {
-    let acknowledged = match end {
-        Unblocked::Served { .. } => Ok(()),
-        Unblocked::TimedOut => Err(NO_REPLICAS),
-        Unblocked::Error(text) => Err(ReplyError::new(text.to_owned())),
-    };
-    match next {
-        MigrationStep::SetSlot(step) => {
-            // The cluster may have changed during the wait.
-            let checked = acknowledged.and_then(|()| check(cx, step));
-            if let Err(error) = checked.and_then(|()| run(cx, row, step)) {
-                revoke(cx.engine, step.slot);
-                cx.reply().error(error.0.as_bytes());
-            }
+impl NextStep for MigrationStep {
+    fn abandon(&self, engine: &Engine) {
+        if let Self::SetSlot(step) = self {
+            revoke(engine, step.slot);
         }
-        MigrationStep::ReportEmpty => match acknowledged {
-            Ok(()) => cx.reply().empty_array(),
-            Err(error) => cx.reply().error(error.0.as_bytes()),
-        },
-        MigrationStep::RequestPause => retry_pause(cx),
-        MigrationStep::RequestFailover if acknowledged.is_ok() => {
-            say(cx.out.buffer(), &["REQUEST-FAILOVER"]);
-        }
-        MigrationStep::RequestFailover => {
-            if let Some(import) = &cx.session.import {
-                abort(cx.engine, import, REPLICAS_LAG, cx.worker.now.unix_ms / 1000);
+    }
+
+    fn resume(&self, cx: &mut Context<'_>, row: &Row, acknowledged: Result) {
+        match *self {
+            MigrationStep::SetSlot(step) => {
+                // The cluster may have changed during the wait.
+                let checked = acknowledged.and_then(|()| check(cx, step));
+                if let Err(error) = checked.and_then(|()| run(cx, row, step)) {
+                    revoke(cx.engine, step.slot);
+                    cx.reply().error(error.0.as_bytes());
+                }
             }
-            cx.reply().error(with_code(REPLICAS_LAG).0.as_bytes());
-            cx.session.close_after_reply = true;
+            MigrationStep::ReportEmpty => match acknowledged {
+                Ok(()) => cx.reply().empty_array(),
+                Err(error) => cx.reply().error(error.0.as_bytes()),
+            },
+            MigrationStep::RequestPause => retry_pause(cx),
+            MigrationStep::RequestFailover if acknowledged.is_ok() => {
+                say(cx.out.buffer(), &["REQUEST-FAILOVER"]);
+            }
+            MigrationStep::RequestFailover => {
+                if let Some(import) = &cx.session.import {
+                    abort(cx.engine, import, REPLICAS_LAG, cx.worker.now.unix_ms / 1000);
+                }
+                cx.reply().error(with_code(REPLICAS_LAG).0.as_bytes());
+                cx.session.close_after_reply = true;
+            }
         }
     }
 }

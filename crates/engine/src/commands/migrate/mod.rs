@@ -8,7 +8,7 @@
 //! **No write is lost.** A key is deleted only if its watch shows no change since it was
 //! serialized. Two mechanisms handle concurrent writes:
 //!
-//! - The keys are *held* ([`hold`]) throughout all rounds. A command that may write one waits at
+//! - The keys are *held* (`request/gate/holds`) throughout all rounds. A command that may write one waits at
 //!   the gate and runs after the migration, matching the order in Redis and Valkey. Every script
 //!   that may write also waits, because it need not declare its keys. Reads continue and see the
 //!   key until it is deleted.
@@ -46,7 +46,6 @@ use crate::request::blocking;
 use crate::state::migrate_round::{Login, Migration, Pending, Round, Target};
 use crate::state::registry::Row;
 
-pub mod hold;
 pub mod round;
 
 pub use round::finish;

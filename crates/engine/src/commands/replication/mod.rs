@@ -11,8 +11,6 @@ mod failover;
 mod primary;
 mod replica;
 
-pub(crate) use primary::answered;
-
 use ochre_command::spec::{Categories, Flags, Group};
 
 use crate::commands::table::SessionRow;

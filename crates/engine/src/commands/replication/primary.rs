@@ -22,8 +22,6 @@ use crate::state::registry::Row;
 use crate::state::replicas::{AckWait, Replica, Required};
 use crate::state::transfer::{SnapshotContent, SyncRequest};
 
-/// Characters of a reply that are shown in the log.
-const SHOWN_MAX: usize = 200;
 /// First version of Valkey that reads its own format.
 const VALKEY_FORMAT_SINCE: u8 = 9;
 /// First version of Valkey whose replicas accept CLUSTER SETSLOT.
@@ -73,23 +71,6 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
         engine.replicas.refused.fetch_add(1, Ordering::Relaxed);
     }
     begin(cx, true)
-}
-
-/// Retracts a reply to a replica, which would corrupt its stream, and disconnects the replica.
-#[cold]
-pub(crate) fn answered(cx: &mut Context<'_>, name: &str, start: usize) {
-    let host = &cx.engine.host;
-    let reply = String::from_utf8_lossy(cx.out.buffer().get(start..).unwrap_or_default());
-    let line: String = reply.lines().next().unwrap_or_default().chars().take(SHOWN_MAX).collect();
-    if let Some(error) = line.strip_prefix('-') {
-        host.log(&format!(
-            "== CRITICAL == This master is sending an error to its replica: '{error}' after \
-             processing the command '{name}'"
-        ));
-    }
-    host.log(&format!("Replica generated a reply to command '{name}', disconnecting it: {line}"));
-    cx.out.retract(start);
-    cx.engine.send_to(cx.worker.index, Message::Kill { client: cx.session.id() });
 }
 
 /// Handles PSYNC FAILOVER: the primary asks this replica to take over.

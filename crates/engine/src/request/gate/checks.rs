@@ -9,10 +9,9 @@ use ochre_command::spec::{Flags, Group};
 use ochre_config::Compat;
 use ochre_script::wording;
 
-use super::{Request, Stop, Verdict};
+use super::{Request, Stop, Verdict, holds};
 use crate::actions::acl;
 use crate::cluster::route;
-use crate::commands::migrate;
 use crate::context::Context;
 use crate::maintenance::eviction::make_room;
 use crate::state::acl::is_one_command;
@@ -335,7 +334,7 @@ pub(super) fn in_multi(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
 }
 
 pub(super) fn migrating(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
-    if migrate::hold::touches(cx, request.row, request.args) { Err(Stop::Pause) } else { Ok(()) }
+    if holds::touches(cx, request.row, request.args) { Err(Stop::Pause) } else { Ok(()) }
 }
 
 pub(super) fn paused(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {

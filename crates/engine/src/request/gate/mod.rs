@@ -10,6 +10,7 @@
 //! To add a reason, add a row to [`RULES`] and its check to [`checks`] or [`script`].
 
 mod checks;
+mod holds;
 mod script;
 
 use std::sync::atomic::Ordering;
@@ -23,7 +24,7 @@ use crate::state::pause::Pause;
 use crate::state::registry::Row;
 use crate::worker::Source;
 
-pub(crate) use self::checks::{disk_error, loading_error, may_write, says_it_writes, unknown};
+pub(crate) use self::checks::{disk_error, loading_error, says_it_writes, unknown};
 pub(crate) use self::script::ScriptState;
 
 /// A set of the origins of a command, one bit each.

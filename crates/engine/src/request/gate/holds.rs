@@ -20,9 +20,9 @@ use ochre_base::slot::slot_of;
 use ochre_command::keys::each_key;
 use ochre_command::spec::{Flags, Group, KeyFlags};
 
+use super::checks::may_write;
 use crate::context::Context;
 use crate::engine::Engine;
-use crate::request::gate::may_write;
 use crate::state::mailbox::Message;
 use crate::state::migrations::Held;
 use crate::state::registry::Row;
@@ -64,7 +64,7 @@ impl Engine {
 
 /// Whether a command may write a held key or slot, and so must wait.
 #[cold]
-pub(crate) fn touches(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> bool {
+pub(super) fn touches(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> bool {
     let writes = may_write(cx, row, args);
     if !writes && !cx.engine.cluster.is_on() {
         return false;
