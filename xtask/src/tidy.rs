@@ -1,6 +1,7 @@
 //! `cargo xtask tidy`: checks the source tree against the layout rules.
 
 mod features;
+mod layers;
 
 use std::path::{Path, PathBuf};
 
@@ -71,14 +72,8 @@ const UNSAFE: &[&str] = &[
     "crates/types/src/bitmap/popcount.rs",
     "crates/types/src/table/bucket.rs",
     "crates/types/src/table/prefetch.rs",
-    "crates/server/src/allocator.rs",
+    "crates/server/src/process/allocator.rs",
     "crates/server/src/jemalloc.rs",
-];
-
-/// Directories of the engine, and the words that their code may not contain.
-const ENGINE_LAYERS: &[(&str, &[&str])] = &[
-    ("crates/engine/src/state/", &["Engine", "Session", "Worker"]),
-    ("crates/engine/src/actions/", &["request::", "maintenance::", "commands::"]),
 ];
 
 /// Maximum lines per file, excluding tests.
@@ -172,7 +167,9 @@ fn file(name: &str, text: &str) -> Vec<String> {
     if has_unsafe && !UNSAFE.contains(&name) && !name.starts_with("xtask/") {
         complaints.push(format!("{name}: unsafe code outside the allow-list"));
     }
-    complaints.extend(upward_reference(name, code));
+    if !is_test {
+        complaints.extend(layers::complaints(name, code));
+    }
     // The strings are split so that this file passes its own check.
     for place in [concat!("/ro", "ot/"), concat!("/wo", "rk/")] {
         if text.contains(place) {
@@ -180,22 +177,6 @@ fn file(name: &str, text: &str) -> Vec<String> {
         }
     }
     complaints
-}
-
-/// Finds a line in which a lower layer of the engine names a higher one.
-fn upward_reference(name: &str, code: &str) -> Option<String> {
-    let (layer, forbidden) = ENGINE_LAYERS.iter().find(|(layer, _)| name.starts_with(layer))?;
-    let mut lines = code.lines().map(str::trim).filter(|line| !line.starts_with("//"));
-    let line = lines.find(|line| {
-        let mut words = line.split(|c: char| !c.is_alphanumeric());
-        let leaves_state = layer.ends_with("/state/")
-            && (line.replace("crate::state", "").contains("crate::")
-                || line.contains("super::super"));
-        leaves_state
-            || words.any(|word| forbidden.contains(&word))
-            || forbidden.iter().any(|path| path.ends_with("::") && line.contains(path))
-    })?;
-    Some(format!("{name}: names a higher layer of the engine: {line}"))
 }
 
 #[cfg(test)]
@@ -209,18 +190,6 @@ mod tests {
         assert_eq!(file("crates/x/src/a.rs", "//! H.\nfn f() { unsafe { g() } }\n").len(), 1);
         let long = format!("//! H.\n{}", "fn f() {}\n".repeat(900));
         assert_eq!(file("crates/x/src/a.rs", &long).len(), 1);
-    }
-
-    #[test]
-    fn lower_layers_of_the_engine_may_not_name_higher_ones() {
-        let is_refused = |layer: &str, code| {
-            upward_reference(&format!("crates/engine/src/{layer}/a.rs"), code).is_some()
-        };
-        assert!(is_refused("state", "fn f(engine: &Engine) {}"));
-        assert!(is_refused("state", "use crate::actions::acl;"));
-        assert!(is_refused("actions", "use crate::request::run;"));
-        assert!(!is_refused("state", "use crate::state::scripts::ScriptEngine;"));
-        assert!(!is_refused("actions", "use crate::engine::Engine;"));
     }
 
     #[test]

@@ -1,46 +1,24 @@
 //! An in-memory data store that speaks the protocols of Redis, as a library: [`Ochre`] runs it in this process. The
 //! program `ochre-server` is the same server with a process of its own.
+//!
+//! The directories are layers. Each imports only those before it: `process`, `sockets`, `persist`,
+//! `link`, `cluster`, `sentinel`, `check`, `event_loop`, `start`.
 
-mod allocator;
-mod background;
-mod boot;
 mod check;
-mod clock;
 mod cluster;
-mod connection;
-mod crash;
-mod defrag;
-mod embedded;
 mod event_loop;
-mod fault;
-mod host;
-mod huge_pages;
-#[cfg(feature = "in-process")]
-mod in_process;
-mod instance;
 mod link;
-mod listening;
-mod log;
-mod maintenance;
-mod oom_score;
-mod open_files;
 mod persist;
-mod private_folder;
-mod running;
+mod process;
 mod sentinel;
-mod serve;
-mod signals;
-mod supervise;
-mod syslog;
+mod sockets;
+mod start;
 #[cfg(test)]
 mod testing;
-mod text_file;
-mod title;
-mod tls;
 
-pub use allocator::Allocator;
-pub use boot::run as run_program;
-pub use embedded::Ochre;
+pub use process::allocator::Allocator;
+pub use start::boot::run as run_program;
+pub use start::embedded::Ochre;
 
 /// Tests use the same counting allocator as the binary.
 #[cfg(test)]

@@ -1,6 +1,4 @@
 //! Operations on the shared state and on sessions that do not run a command.
-//!
-//! No file here imports `request`, `maintenance` or `commands`. `cargo xtask tidy` checks that.
 
 pub mod acl;
 pub(crate) mod client_filter;

@@ -19,8 +19,8 @@ use ochre_aof::manifest::Manifest;
 use ochre_aof::walk::{Step, Walk};
 
 use super::{Report, rdb};
-use crate::host::reason;
 use crate::persist::aof::load::begins_with_snapshot;
+use crate::process::reason;
 
 const USAGE: &str = "Usage: ochre-check-aof [--fix|--truncate-to-timestamp $timestamp] \
                      <file.manifest|file.aof>";

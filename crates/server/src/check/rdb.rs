@@ -12,8 +12,8 @@ use ochre_base::clock::has_expired;
 use ochre_rdb::{Item, LoadError, RdbReader, ReadOptions};
 
 use super::Report;
-use crate::clock::Clock;
-use crate::host::reason;
+use crate::process::clock::Clock;
+use crate::process::reason;
 
 const USAGE: &str = "Usage: ochre-check-rdb <rdb-file-name>";
 

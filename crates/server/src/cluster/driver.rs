@@ -23,10 +23,9 @@ use super::file::NodesFile;
 use super::link::Link;
 use super::names::Names;
 use super::settings;
-use crate::clock::Clock;
-use crate::host::reason;
-use crate::log;
-use crate::tls::Tls;
+use crate::process::clock::Clock;
+use crate::process::{log, reason};
+use crate::sockets::tls::Tls;
 
 const WAKER: Token = Token(usize::MAX);
 

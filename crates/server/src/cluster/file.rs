@@ -11,7 +11,7 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use crate::host::reason;
+use crate::process::reason;
 
 /// The nodes.conf file, locked for this process.
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use ochre_cluster::config::{Announced, Config, Endpoint};
 use ochre_config::Settings;
 use ochre_config::snapshot::EndpointType;
 
-use crate::log;
+use crate::process::log;
 
 /// Distance of the bus port from the client port, unless `cluster-port` is set.
 const BUS_OFFSET: u16 = 10_000;

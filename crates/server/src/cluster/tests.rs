@@ -9,9 +9,9 @@ use ochre_cluster::{Answer, Facts, Handle, Order};
 use ochre_config::{Config, Surroundings};
 
 use super::driver::{Driver, Parts};
-use crate::clock::Clock;
+use crate::process::clock::Clock;
+use crate::sockets::tls::Tls;
 use crate::testing::scratch_folder;
-use crate::tls::Tls;
 
 /// A server without data that reports its instructions.
 struct Empty(Sender<String>);

@@ -26,9 +26,9 @@ use ochre_net::socket::Socket;
 
 use super::hand_off::Returned;
 use super::{EventLoop, LoopWaker};
-use crate::connection::Connection;
-use crate::host::reason;
-use crate::tls::user_names;
+use crate::event_loop::connection::Connection;
+use crate::process::reason;
+use crate::sockets::tls::user_names;
 
 /// TLS handshake timeout in milliseconds. Allows for a distant client and a few retransmissions.
 const HANDSHAKE_MS: i64 = 10_000;
@@ -106,7 +106,9 @@ impl EventLoop {
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
                     let reason = reason(&error);
-                    crate::log::warning(&format!("Accepting client connection: accept: {reason}"));
+                    crate::process::log::warning(&format!(
+                        "Accepting client connection: accept: {reason}"
+                    ));
                     self.io.unaccepted.push((token, self.worker.now.unix_ms + REST_MS));
                     return;
                 }
@@ -134,7 +136,9 @@ impl EventLoop {
         for socket in sockets {
             if let Err(error) = self.admit(socket) {
                 intake.left();
-                crate::log::verbose(&format!("Dropped a client connection during setup: {error}"));
+                crate::process::log::verbose(&format!(
+                    "Dropped a client connection during setup: {error}"
+                ));
             }
         }
     }
@@ -191,7 +195,9 @@ impl EventLoop {
             }
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 // Probably a port probe, which does not deserve a warning.
-                crate::log::verbose(&format!("Dropped a client connection during setup: {error}"));
+                crate::process::log::verbose(&format!(
+                    "Dropped a client connection during setup: {error}"
+                ));
                 self.engine.stats(self.worker.index).tls_handshake_failures += 1;
                 self.close(index);
                 false
@@ -208,7 +214,7 @@ impl EventLoop {
         let Some(connection) = self.io.connections.here(index) else { return };
         let info = &connection.session.info;
         let (addr, laddr) = (&info.addr, &info.laddr);
-        crate::log::warning(&format!(
+        crate::process::log::warning(&format!(
             "Error accepting a client connection: {why} (addr={addr} laddr={laddr})"
         ));
         self.engine.stats(self.worker.index).tls_handshake_failures += 1;
@@ -242,8 +248,8 @@ impl EventLoop {
             &names,
             &self.worker,
         ) {
-            Some(_) => crate::log::verbose("TLS: the client's certificate names its user"),
-            None => crate::log::verbose("TLS: the client's certificate names no user"),
+            Some(_) => crate::process::log::verbose("TLS: the client's certificate names its user"),
+            None => crate::process::log::verbose("TLS: the client's certificate names no user"),
         }
     }
 

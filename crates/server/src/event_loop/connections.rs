@@ -12,7 +12,7 @@ use std::collections::{HashMap, VecDeque};
 use ochre_engine::state::mailbox::Message;
 use slab::Slab;
 
-use crate::connection::Connection;
+use crate::event_loop::connection::Connection;
 
 /// The events that have arrived for a connection while it is away.
 #[derive(Debug, Default)]

@@ -40,9 +40,9 @@ use ochre_keyspace::admission::SLOW_MAX;
 
 use super::connections::Away;
 use super::{EventLoop, Io, Ready, Shared};
-use crate::connection::{Connection, Next, Traffic};
-use crate::instance;
-use crate::maintenance::Maintenance;
+use crate::event_loop::connection::{Connection, Next, Traffic};
+use crate::event_loop::maintenance::Maintenance;
+use crate::process::instance;
 
 /// Idle spare threads kept for reuse.
 const SPARES_KEPT: usize = 3;
@@ -269,7 +269,7 @@ impl EventLoop {
             let seed = self.worker.work.rng.next_u64();
             let worker = Worker::new(self.engine, 0, self.worker.bin.clone(), seed);
             if let Err(error) = Self::spare(self.engine, self.shared, worker).start() {
-                crate::log::warning(&format!(
+                crate::process::log::warning(&format!(
                     "Failed to start a spare thread: {error}. Slow commands may delay other \
                      clients."
                 ));

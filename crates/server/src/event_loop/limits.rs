@@ -82,7 +82,7 @@ impl EventLoop {
         let over = is_over(limit, pending, &mut connection.over_soft_since, now);
         if over {
             self.engine.stats(self.worker.index).output_limit_disconnections += 1;
-            crate::log::warning(&format!(
+            crate::process::log::warning(&format!(
                 "Client {} closed for overcoming of output buffer limits.",
                 shown(&connection.session.info)
             ));
@@ -151,7 +151,7 @@ impl EventLoop {
             if info.is_killed.swap(true, Ordering::Relaxed) {
                 continue;
             }
-            crate::log::verbose(&format!("Evicting client: {}", shown(&info)));
+            crate::process::log::verbose(&format!("Evicting client: {}", shown(&info)));
             self.engine.stats(self.worker.index).evicted_clients += 1;
             if info.event_loop == self.worker.index {
                 if let Some(index) = self.io.connections.index_of(info.id) {
@@ -188,7 +188,7 @@ impl EventLoop {
             let idle = now - session.info.last_seen.load(Ordering::Relaxed);
             let waits = session.is_waiting() || session.monitor;
             if timeout > 0 && idle > timeout && !waits {
-                crate::log::verbose("Closing idle client");
+                crate::process::log::verbose("Closing idle client");
                 self.close(index);
                 continue;
             }

@@ -7,7 +7,7 @@ use ochre_engine::engine::Engine;
 use ochre_engine::worker::Worker;
 
 use super::{EventLoop, INSPECTION_MS, Shared, ThreadResources, replicas};
-use crate::maintenance::Maintenance;
+use crate::event_loop::maintenance::Maintenance;
 use crate::persist::save;
 
 /// Tracked keys evicted per step when the tracking tables are full.

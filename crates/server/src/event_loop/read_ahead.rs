@@ -7,7 +7,7 @@
 use ochre_engine::request::prefetch::{fetch_keys, first_key};
 
 use super::EventLoop;
-use crate::listening::FIRST_TOKEN;
+use crate::sockets::listening::FIRST_TOKEN;
 
 /// Connections read ahead: enough memory accesses in flight for one core.
 const AHEAD: usize = 16;

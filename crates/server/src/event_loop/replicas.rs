@@ -23,8 +23,8 @@ use ochre_engine::state::transfer::Taken;
 use ochre_engine::worker::Worker;
 
 use super::{EventLoop, Shared};
-use crate::connection::Connection;
-use crate::log;
+use crate::event_loop::connection::Connection;
+use crate::process::log;
 
 /// Target size of a replica's output buffer.
 const FILL: usize = 256 << 10;

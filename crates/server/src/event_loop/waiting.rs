@@ -13,7 +13,7 @@ use ochre_engine::state::clients::FLAG_CAPA_REDIRECT;
 use ochre_engine::state::pause::Pause;
 
 use super::{EventLoop, ThreadResources};
-use crate::connection::{Connection, Next};
+use crate::event_loop::connection::{Connection, Next};
 
 const DEMOTED: &str =
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";

@@ -20,9 +20,9 @@ use ochre_resp::parse::Value;
 
 use super::node::NodeClient;
 use super::replica::pseudo_client;
-use crate::clock::Clock;
-use crate::tls::Tls;
-use crate::{instance, log};
+use crate::process::clock::Clock;
+use crate::process::{instance, log};
+use crate::sockets::tls::Tls;
 
 /// Default lag threshold, in bytes, for pausing writes before the hand-over.
 const LAG: usize = 64 << 10;

@@ -15,7 +15,7 @@ use ochre_engine::engine::Engine;
 use ochre_engine::state::primary_link::Primary;
 use ochre_rdb::{Item, RdbReader, ReadOptions};
 
-use crate::log;
+use crate::process::log;
 
 /// Replication metadata of an RDB file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -27,9 +27,8 @@ use ochre_engine::state::migrate_round::{Broken, Login, Round, Target};
 use ochre_net::outgoing;
 
 use super::stream::Stream;
-use crate::host::reason;
-use crate::tls::Tls;
-use crate::{instance, log};
+use crate::process::{instance, log, reason};
+use crate::sockets::tls::Tls;
 
 /// Idle timeout of a cached connection.
 const IDLE: Duration = Duration::from_secs(10);

@@ -21,13 +21,23 @@ use std::io;
 use ochre_engine::engine::Engine;
 use ochre_keyspace::lazyfree::{self, LazyFree};
 
-use crate::event_loop::Shared;
-use crate::instance;
+use crate::persist::aof::Aof;
+use crate::process::clock::Clock;
+use crate::process::instance;
+use crate::sockets::listening::Listening;
+
+/// The parts of the server that the link to a primary uses.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Services {
+    pub(crate) clock: &'static Clock,
+    pub(crate) listening: &'static Listening,
+    pub(crate) aof: &'static Aof,
+}
 
 /// Spawns the replica link thread, which idles until a primary is set, and a thread that frees its
 /// discarded data.
-pub(crate) fn start(engine: &'static Engine, shared: &'static Shared) -> io::Result<()> {
+pub(crate) fn start(engine: &'static Engine, services: Services) -> io::Result<()> {
     let (bin, queue) = LazyFree::with_thread();
     instance::spawn("link-free", move || lazyfree::drain(&queue))?;
-    instance::spawn("replica-link", move || replica::Follower::new(engine, shared, bin).run())
+    instance::spawn("replica-link", move || replica::Follower::new(engine, services, bin).run())
 }

@@ -11,8 +11,8 @@ use ochre_resp::push_command;
 
 use super::migrate::dial;
 use super::stream::{Stream, is_silence};
-use crate::host::reason;
-use crate::tls::Tls;
+use crate::process::reason;
+use crate::sockets::tls::Tls;
 
 /// Timeout for reaching the node.
 const PATIENCE: Duration = Duration::from_secs(5);

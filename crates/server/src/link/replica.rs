@@ -44,10 +44,8 @@ use ochre_net::outgoing;
 use ochre_replication::link::{Event, Failure, Introduction, Link, Received};
 
 use super::stream::{Stream, is_silence};
-use super::transfer;
-use crate::event_loop::Shared;
-use crate::host::reason;
-use crate::log;
+use super::{Services, transfer};
+use crate::process::{log, reason};
 
 /// Read timeout, after which timers and requests are checked.
 const PATIENCE: Duration = Duration::from_millis(100);
@@ -71,7 +69,7 @@ const NO_LOOP: u16 = u16::MAX;
 /// Resources of the link thread.
 pub(super) struct Wire {
     pub(super) engine: &'static Engine,
-    pub(super) shared: &'static Shared,
+    pub(super) services: Services,
     pub(super) bin: LazyFree,
 }
 
@@ -121,8 +119,8 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) fn new(engine: &'static Engine, shared: &'static Shared, bin: LazyFree) -> Self {
-        Self { wire: Wire { engine, shared, bin }, version: 0, resumable: None }
+    pub(super) fn new(engine: &'static Engine, services: Services, bin: LazyFree) -> Self {
+        Self { wire: Wire { engine, services, bin }, version: 0, resumable: None }
     }
 
     /// Runs until the process ends.
@@ -142,16 +140,16 @@ impl Follower {
                     continue;
                 }
                 self.version = version;
-                down_since_ms = self.wire.shared.clock.now().unix_ms;
+                down_since_ms = self.wire.services.clock.now().unix_ms;
             }
             if engine.primary_link.is_halted() {
                 pause = HALT;
                 continue;
             }
-            let began_ms = self.wire.shared.clock.now().unix_ms;
+            let began_ms = self.wire.services.clock.now().unix_ms;
             let ended = self.attempt(&primary, down_since_ms);
             let was_linked = engine.primary_link.is_linked();
-            let lasted_ms = self.wire.shared.clock.now().unix_ms - began_ms;
+            let lasted_ms = self.wire.services.clock.now().unix_ms - began_ms;
             // Reconnect immediately after a link that worked.
             pause = if was_linked && lasted_ms >= SETTLED_MS { Duration::ZERO } else { RETRY };
             if let Err(Broken::Lost(why) | Broken::Refused(why)) = &ended {
@@ -162,7 +160,7 @@ impl Follower {
                 self.hand_over_refused(why);
             }
             if was_linked {
-                down_since_ms = self.wire.shared.clock.now().unix_ms;
+                down_since_ms = self.wire.services.clock.now().unix_ms;
             }
             self.show(down_since_ms);
         }
@@ -230,7 +228,7 @@ impl Follower {
             port: match replica.announce_port {
                 // Servers that use the announced address also connect with TLS.
                 0 if settings.tls.replication && settings.tls.port != 0 => settings.tls.port,
-                0 => wire.shared.listening.port(),
+                0 => wire.services.listening.port(),
                 port => port,
             },
             ip: Some(replica.announce_ip.clone()).filter(|ip| !ip.is_empty()),
@@ -244,7 +242,7 @@ impl Follower {
         log::notice("MASTER <-> REPLICA sync started");
         wire.engine.primary_link.show(self.version, |view| view.state = LinkState::Handshake);
         let mut out = Vec::new();
-        let now_ms = wire.shared.clock.now().unix_ms;
+        let now_ms = wire.services.clock.now().unix_ms;
         let link = Link::connected(who, now_ms, &mut out);
         let info = Arc::new(pseudo_client(wire.engine, stream.tcp(), now_ms / 1000));
         let mut talk = Conversation {
@@ -265,19 +263,19 @@ impl Follower {
 
     /// Wraps a connection in TLS if configured.
     fn over(&self, tcp: TcpStream, settings: &Settings) -> Result<Stream, Broken> {
-        let (engine, shared) = (self.wire.engine, self.wire.shared);
+        let (engine, services) = (self.wire.engine, self.wire.services);
         if !settings.tls.replication {
             return Ok(Stream::new(tcp, None)?);
         }
-        let connector = shared.listening.tls.connector()?;
+        let connector = services.listening.tls.connector()?;
         let mut stream = Stream::new(tcp, Some(&connector))?;
-        let end_ms = shared.clock.now().unix_ms.saturating_add(settings.repl_timeout_ms);
+        let end_ms = services.clock.now().unix_ms.saturating_add(settings.repl_timeout_ms);
         let shaken = stream.shake_hands(|| {
             let over = engine.stopping.load(Ordering::Relaxed);
             if over || engine.primary_link.version() != self.version {
                 return Err(Broken::Void);
             }
-            match shared.clock.now().unix_ms > end_ms {
+            match services.clock.now().unix_ms > end_ms {
                 true => Err(Broken::Lost("handshake timed out".to_owned())),
                 false => Ok(()),
             }
@@ -344,7 +342,7 @@ pub(super) struct Conversation<'w> {
 
 impl Conversation<'_> {
     fn now_ms(&self) -> i64 {
-        self.wire.shared.clock.now().unix_ms
+        self.wire.services.clock.now().unix_ms
     }
 
     /// Fails if the link has been asked to close.
@@ -364,7 +362,7 @@ impl Conversation<'_> {
     pub(super) fn pulse(&mut self) -> Result<(), Broken> {
         self.check()?;
         let engine = self.wire.engine;
-        let (offset, synced) = (engine.log.end(), self.wire.shared.aof.synced());
+        let (offset, synced) = (engine.log.end(), self.wire.services.aof.synced());
         let now_ms = self.now_ms();
         self.link.tick(offset, synced, now_ms, &mut self.out)?;
         self.send()
@@ -457,7 +455,7 @@ impl Conversation<'_> {
                     };
                     transfer::receive(self, (id, offset), total)?;
                     let now_ms = self.now_ms();
-                    let synced = self.wire.shared.aof.synced();
+                    let synced = self.wire.services.aof.synced();
                     self.link.loaded(offset, synced, now_ms, &mut self.out);
                     return self.send();
                 }
@@ -551,7 +549,7 @@ impl Conversation<'_> {
     /// Applies all complete commands in the input buffer. Returns true if a pause has stopped one.
     fn apply(&mut self, applier: &mut Applier) -> Result<bool, Broken> {
         let engine = self.wire.engine;
-        let now = self.wire.shared.clock.now();
+        let now = self.wire.services.clock.now();
         let is_paused = {
             let _batch = engine.primary_link.begin_batch(self.version).ok_or(Broken::Void)?;
             let (done, is_paused) = applier.run(&mut self.input, now);
@@ -570,7 +568,7 @@ impl Conversation<'_> {
         self.info.last_seen.store(now.unix_ms / 1000, Ordering::Relaxed);
         self.info.query_bytes.store(self.input.len() as u64, Ordering::Relaxed);
         if applier.was_asked() {
-            let (offset, synced) = (engine.log.end(), self.wire.shared.aof.synced());
+            let (offset, synced) = (engine.log.end(), self.wire.services.aof.synced());
             self.link.acknowledge(offset, synced, now.unix_ms, &mut self.out);
             self.send()?;
         }

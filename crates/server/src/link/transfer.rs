@@ -35,11 +35,10 @@ use ochre_keyspace::lock::ShardId;
 
 use super::history::Origin;
 use super::replica::{Broken, Conversation};
-use crate::host::reason;
-use crate::log;
 use crate::persist::aof::rewrite;
 use crate::persist::load::{self, Aside, Counts, How, Twice, load_functions};
 use crate::persist::received::Received;
+use crate::process::{log, reason};
 
 /// Size of the RDB prefix that is parsed for metadata.
 const HEADER: usize = 16 << 10;
@@ -110,7 +109,7 @@ fn adopt_open_slots(engine: &Engine, origin: Origin) {
 /// is only logged, because the data is in memory for the next save.
 fn keep(talk: &Conversation<'_>, received: Received) {
     const STEP: Duration = Duration::from_millis(2);
-    let (engine, clock) = (talk.wire.engine, &talk.wire.shared.clock);
+    let (engine, clock) = (talk.wire.engine, &talk.wire.services.clock);
     let settings = &engine.runtime().0.settings;
     let keeps_nothing = settings.save_points.is_empty() && !settings.append_only;
     if settings.rdb_del_sync_files && keeps_nothing {
@@ -125,7 +124,7 @@ fn keep(talk: &Conversation<'_>, received: Received) {
         std::thread::sleep(STEP);
     }
     let dirty = engine.counters().dirty;
-    let is_logged = talk.wire.shared.aof.is_on();
+    let is_logged = talk.wire.services.aof.is_on();
     let kept = received
         .place(&settings.dbfilename)
         .and_then(|()| File::open(&settings.dir).and_then(|folder| folder.sync_all()))
@@ -226,8 +225,8 @@ fn swap(
     size: Option<u64>,
     (id, offset, db): (String, u64, u16),
 ) -> Result<(), Broken> {
-    let (engine, shared, bin) = (talk.wire.engine, talk.wire.shared, talk.wire.bin.clone());
-    let now = shared.clock.now();
+    let (engine, services, bin) = (talk.wire.engine, talk.wire.services, talk.wire.bin.clone());
+    let now = services.clock.now();
     let lazy = engine.runtime().0.settings.replica.lazy_flush;
     let is_same = *talk.resumable && engine.replicas.history().id == id;
     let loading = match is_same {
@@ -275,7 +274,7 @@ fn give_up_data(talk: &Conversation<'_>) -> Result<(), Broken> {
         return Err(Broken::Void);
     }
     engine.loading.set_incomplete(true);
-    talk.wire.shared.aof.switch_off(engine);
+    talk.wire.services.aof.switch_off(engine);
     Ok(())
 }
 
@@ -297,8 +296,8 @@ fn replace(
     size: Option<u64>,
     (id, offset, db): (String, u64, u16),
 ) -> Result<(), Broken> {
-    let (engine, shared, bin) = (talk.wire.engine, talk.wire.shared, talk.wire.bin.clone());
-    let now = shared.clock.now();
+    let (engine, services, bin) = (talk.wire.engine, talk.wire.services, talk.wire.bin.clone());
+    let now = services.clock.now();
     let lazy = engine.runtime().0.settings.replica.lazy_flush;
     *talk.resumable = false;
     let loading = {

@@ -29,9 +29,8 @@ use ochre_engine::engine::Engine;
 use ochre_engine::state::snapshots::Backup;
 
 use super::save;
-use crate::clock::Clock;
-use crate::host::reason;
-use crate::{instance, log};
+use crate::process::clock::Clock;
+use crate::process::{instance, log, reason};
 
 /// Maximum interval between checks of the settings and the schedule.
 const LOOK: Duration = Duration::from_secs(1);

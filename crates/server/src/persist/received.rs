@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::fstatvfs;
 
-use crate::log;
+use crate::process::log;
 
 /// Bytes written between checks of the free space.
 const LOOK_EVERY: u64 = 16 << 20;

@@ -23,9 +23,8 @@ use ochre_config::Settings;
 use ochre_engine::engine::Engine;
 use ochre_rdb::LoadError;
 
-use crate::host::reason;
-use crate::log;
 use crate::persist::received::Received;
+use crate::process::{log, reason};
 
 /// Capacity of the write buffer.
 const BUFFER: usize = 256 << 10;

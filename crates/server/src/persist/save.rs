@@ -25,9 +25,8 @@ use ochre_rdb::{IoSink, RdbWriter};
 use super::capture::Records;
 use super::share::Share;
 use super::{Form, Reader, aof};
-use crate::clock::Clock;
-use crate::host::reason;
-use crate::{instance, log};
+use crate::process::clock::Clock;
+use crate::process::{instance, log, reason};
 
 /// Minimum memory limit for queued captures, in bytes.
 const QUEUE_MIN: usize = 64 << 20;

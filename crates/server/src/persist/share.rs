@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::clock::Clock;
+use crate::process::clock::Clock;
 
 /// Length of a work slice, in nanoseconds.
 const WORK_NS: u64 = 250_000;

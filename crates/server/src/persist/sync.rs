@@ -34,9 +34,8 @@ use ochre_engine::state::transfer::{SnapshotContent, SnapshotStream, SyncRequest
 use super::Reader;
 use super::capture::Records;
 use super::save::{self, Cut, Target};
-use crate::clock::Clock;
-use crate::host::reason;
-use crate::{instance, log};
+use crate::process::clock::Clock;
+use crate::process::{instance, log, reason};
 
 /// Polling interval while another snapshot runs.
 const STEP: Duration = Duration::from_millis(5);

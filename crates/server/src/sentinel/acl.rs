@@ -9,7 +9,7 @@ use ochre_resp::Reply;
 
 use super::driver::{Driver, context};
 use super::file;
-use crate::host::reason;
+use crate::process::reason;
 
 pub(super) const WRONG_PASSWORD: &str =
     "WRONGPASS invalid username-password pair or user is disabled.";
@@ -29,7 +29,7 @@ pub(super) fn load(
     match &settings.aclfile {
         Some(path) => {
             let shown = path.display().to_string();
-            let text = crate::text_file::read(path).map_err(|error| {
+            let text = crate::process::text_file::read(path).map_err(|error| {
                 format!("Error loading ACLs, opening file '{shown}': {}", reason(&error))
             })?;
             Users::parse_file(&text, &shown, &users, context)
@@ -232,7 +232,7 @@ impl Driver {
             return;
         }
         let context = context(&self.registry, &self.settings);
-        let read = crate::text_file::read(&path).map_err(|error| {
+        let read = crate::process::text_file::read(&path).map_err(|error| {
             format!("Error loading ACLs, opening file '{shown}': {}", reason(&error))
         });
         match read.and_then(|text| Users::parse_file(&text, &shown, &self.users, context)) {

@@ -17,7 +17,7 @@ use ochre_resp::{Protocol, Reply};
 use super::acl::WRONG_PASSWORD;
 use super::client::{Client, Silence};
 use super::driver::Driver;
-use crate::host::processor_time;
+use crate::process::usage::processor_time;
 
 /// Maximum channels and patterns of one client.
 const CHANNELS_MAX: usize = 10_000;
@@ -139,7 +139,7 @@ impl Driver {
             reply.error("ERR syntax error");
             return;
         }
-        crate::log::warning("User requested shutdown...");
+        crate::process::log::warning("User requested shutdown...");
         self.shut_down();
     }
 

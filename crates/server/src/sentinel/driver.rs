@@ -29,10 +29,10 @@ use super::client::{Client, Request};
 use super::link::{Link, News};
 use super::scripts::Scripts;
 use super::{acl, file, start, table};
-use crate::clock::Clock;
-use crate::host::reason;
-use crate::listening::{Early, FIRST_TOKEN, Listening};
-use crate::{log, open_files, tls};
+use crate::process::clock::Clock;
+use crate::process::{log, open_files, reason};
+use crate::sockets::listening::{Early, FIRST_TOKEN, Listening};
+use crate::sockets::tls;
 
 /// File descriptors reserved for outbound links.
 const LINKS: u32 = 1000;

@@ -31,7 +31,7 @@ impl Scripts {
                 Ok(pid)
             }
             Err(error) => {
-                crate::log::warning(&format!("Cannot run script '{path}': {error}"));
+                crate::process::log::warning(&format!("Cannot run script '{path}': {error}"));
                 Err(Ending::NotStarted)
             }
         }
@@ -43,7 +43,7 @@ impl Scripts {
             && let Some(pid) = i32::try_from(child.id()).ok().and_then(Pid::from_raw)
             && let Err(error) = kill_process_group(pid, Signal::KILL)
         {
-            crate::log::warning(&format!("Cannot kill a script: {error}"));
+            crate::process::log::warning(&format!("Cannot kill a script: {error}"));
         }
     }
 

@@ -15,14 +15,12 @@ use ochre_sentinel::addr::Host;
 use ochre_sentinel::config::{Globals, myid_of};
 
 use super::driver::Driver;
-use crate::background::{self, PidFile};
-use crate::boot::{Disk, REPORTED_AS, check_users, fatal, prepare};
-use crate::clock::Clock;
-use crate::host::reason;
-use crate::listening::Early;
-use crate::log;
-use crate::serve::show_logo;
-use crate::supervise::Manager;
+use crate::process::background::{self, PidFile};
+use crate::process::clock::Clock;
+use crate::process::configuration::{Disk, REPORTED_AS, check_users, fatal, prepare};
+use crate::process::supervise::Manager;
+use crate::process::{log, reason, show_logo};
+use crate::sockets::listening::Early;
 
 /// The default port of a sentinel.
 const PORT: i64 = 26379;
@@ -41,8 +39,8 @@ pub(crate) fn run(args: &[OsString]) -> ExitCode {
     let folder = std::env::current_dir().unwrap_or_default();
     match load(&args) {
         Ok((config, loaded)) => {
-            crate::title::take(&config, "[sentinel]", &folder);
-            crate::crash::install();
+            crate::process::title::take(&config, "[sentinel]", &folder);
+            crate::process::crash::install();
             match serve(config, &loaded) {
                 Ok(()) => ExitCode::SUCCESS,
                 Err(error) => {
@@ -76,7 +74,7 @@ fn load(args: &[OsString]) -> Result<(Config, Loaded), String> {
         format!("Fatal error, can't open config file '{shown}': {}", reason(&error))
     };
     let path = std::path::absolute(file).map_err(failed)?;
-    let text = crate::text_file::read(&path).map_err(failed)?;
+    let text = crate::process::text_file::read(&path).map_err(failed)?;
     std::fs::OpenOptions::new().append(true).open(&path).map_err(|error| {
         format!("Sentinel config file {shown} is not writable: {}. Exiting...", reason(&error))
     })?;

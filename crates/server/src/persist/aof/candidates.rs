@@ -18,7 +18,7 @@ use ochre_rdb::{Item, Piece, RdbReader, ReadOptions};
 
 use super::load::begins_with_snapshot;
 use super::recover::{Place, Until, date};
-use crate::host::reason;
+use crate::process::reason;
 
 /// Minimum key count for a deletion to be listed.
 const MANY_KEYS: usize = 100;

@@ -19,10 +19,9 @@ use ochre_engine::engine::Engine;
 use super::recover::{Place, Until};
 use super::replay::{Commands, End, replay, workers};
 use super::{Aof, PIN, State, create_increment, open_increment};
-use crate::host::reason;
-use crate::log;
 use crate::persist::load::{How, Twice, at_start, load_from, seconds_since, size_at_start};
 use crate::persist::save::write;
+use crate::process::{log, reason};
 
 impl Aof {
     /// Locates the AOF at startup and returns its total size in bytes.

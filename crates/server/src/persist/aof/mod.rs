@@ -42,8 +42,7 @@ use ochre_config::snapshot::AppendSync;
 use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
 
-use crate::host::reason;
-use crate::{fault, instance, log};
+use crate::process::{fault, instance, log, reason};
 
 /// The AOF's reader ID in the log. Replicas use their client IDs, which start at 1.
 const PIN: u64 = 0;

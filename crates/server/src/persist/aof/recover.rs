@@ -27,9 +27,8 @@ use ochre_engine::engine::Engine;
 use super::candidates::{self, Scan};
 use super::load::read_manifest;
 use super::{Aof, State, open_increment};
-use crate::host::reason;
-use crate::log;
 use crate::persist::save;
+use crate::process::{log, reason};
 
 /// The recovery target given by `--recover-until`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -28,8 +28,8 @@ use ochre_keyspace::db::Key;
 use ochre_keyspace::lazyfree::LazyFree;
 
 use super::lanes::{BATCH_BYTES, Lanes};
-use crate::host::reason;
 use crate::persist::load::Pace;
+use crate::process::reason;
 
 /// Maximum replay threads. With more, the reader is the bottleneck.
 const WORKERS_MAX: usize = 16;

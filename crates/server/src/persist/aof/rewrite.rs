@@ -17,9 +17,8 @@ use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
 
 use super::{Aof, PIN, State, create_increment, write_pending};
-use crate::host::reason;
 use crate::persist::save;
-use crate::{fault, log};
+use crate::process::{fault, log, reason};
 
 /// Temporary path of the base file being written.
 fn temporary(settings: &Settings) -> PathBuf {

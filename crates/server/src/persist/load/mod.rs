@@ -36,8 +36,7 @@ use ochre_types::limits::Limits;
 use ochre_types::table::Lines;
 
 use self::parallel::{Feeder, Load, with_workers};
-use crate::host::reason;
-use crate::log;
+use crate::process::{log, reason};
 
 pub(crate) use self::aside::Aside;
 pub(crate) use self::pace::Pace;

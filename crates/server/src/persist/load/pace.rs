@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ochre_engine::engine::Engine;
 
-use crate::log;
+use crate::process::log;
 
 /// Interval between progress messages, in nanoseconds.
 const SAY_EVERY_NS: u64 = 5_000_000_000;

@@ -18,7 +18,7 @@ use ochre_resp::{Output, Parser, push_command};
 use super::{Counts, How, Twice, load_from};
 use crate::persist::aof::Aof;
 use crate::persist::save;
-use crate::running::{Parts, assemble};
+use crate::start::running::{Parts, assemble};
 use crate::testing::scratch_folder;
 
 /// Number of mutations and truncations to try.
@@ -55,9 +55,9 @@ pub(crate) fn server() -> &'static Engine {
     // Silence the log messages about each file.
     config.replace(const { table::id("logfile") }, Value::Text(b"/dev/null".to_vec()));
     let settings = Settings::of(&config);
-    crate::log::configure(&settings);
+    crate::process::log::configure(&settings);
     let Parts { engine, .. } =
-        assemble(config, &settings, &crate::supervise::Manager::Nobody).unwrap();
+        assemble(config, &settings, &crate::process::supervise::Manager::Nobody).unwrap();
     engine
 }
 

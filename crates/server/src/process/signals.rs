@@ -16,7 +16,7 @@ use ochre_engine::state::shutdown::{LastSave, Order};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::clock::Clock;
+use crate::process::clock::Clock;
 
 /// Polling interval while periodic work is paused.
 const STEP: Duration = Duration::from_millis(10);
@@ -31,7 +31,7 @@ pub(crate) fn watch(engine: &'static Engine, clock: &'static Clock) -> io::Resul
             }
             let ends = engine.stopping.load(Ordering::Relaxed) || engine.shutdown.is_on();
             if signal == SIGINT && ends {
-                crate::log::warning("You insist... exiting now.");
+                crate::process::log::warning("You insist... exiting now.");
                 std::process::exit(1);
             }
             if shutdown::outlasts_pause(engine, || std::thread::sleep(STEP)) {
@@ -50,9 +50,9 @@ fn stop(engine: &'static Engine, clock: &Clock, interrupted: bool) {
         ("SIGTERM", runtime.settings.shutdown_on_sigterm)
     };
     if engine.loading.is_on() {
-        crate::log::warning("Received shutdown signal during loading, exiting now.");
+        crate::process::log::warning("Received shutdown signal during loading, exiting now.");
     } else {
-        crate::log::warning(&format!("Received {name} scheduling shutdown..."));
+        crate::process::log::warning(&format!("Received {name} scheduling shutdown..."));
     }
     let order =
         Order { save: last_save(flags), now: flags.now(), force: flags.force(), failover: false };

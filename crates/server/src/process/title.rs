@@ -117,7 +117,8 @@ mod tests {
         ] {
             let surroundings = Surroundings { cores: 1, folder: PathBuf::from("/") };
             let mut config = Config::new(&surroundings);
-            parse::load(&mut config, options.as_bytes(), &crate::boot::Disk).unwrap();
+            parse::load(&mut config, options.as_bytes(), &crate::process::configuration::Disk)
+                .unwrap();
             assert_eq!(title(&config, OsStr::new("/bin/x"), mode), expected);
         }
     }

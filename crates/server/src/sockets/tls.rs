@@ -20,7 +20,7 @@ use ochre_net::tls::{
     Acceptor, Connector, Options, SessionLimits, Stamp, TlsStream, Verify, subject,
 };
 
-use crate::{instance, log};
+use crate::process::{instance, log};
 
 /// Session cache size when no limit is configured. Its memory is bounded separately.
 const SESSIONS_MAX: usize = 1 << 20;

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use ochre_base::clock::Now;
 use ochre_cluster::NodeId;
+use ochre_config::snapshot::{OomMode, Supervised};
 use ochre_config::{Id, Settings, table};
 use ochre_engine::engine::Engine;
 use ochre_engine::host::{Facts, Host, MemoryFacts};
@@ -21,18 +22,19 @@ use ochre_engine::state::slot_migration::Move;
 use ochre_engine::state::transfer::SyncRequest;
 use ochre_resp::parse::Value;
 
-use crate::clock::Clock;
 use crate::event_loop::{Shared, ThreadPool};
 use crate::link::migrate::Movers;
-use crate::listening::Listening;
-use crate::oom_score::OomScore;
 use crate::persist::aof::Aof;
 use crate::persist::aof::rewrite::After;
 use crate::persist::sync::Syncs;
 use crate::persist::{load, save};
-use crate::supervise::Manager;
-use crate::tls::{self, Tls};
-use crate::{embedded, instance, log, open_files, text_file};
+use crate::process::clock::Clock;
+use crate::process::oom_score::OomScore;
+use crate::process::supervise::Manager;
+use crate::process::usage::{processor_time, system_memory};
+use crate::process::{enter_folder, instance, log, open_files, reason, text_file};
+use crate::sockets::listening::Listening;
+use crate::sockets::tls::{self, Tls};
 
 /// The server's implementation of the engine's `Host` interface.
 #[derive(Debug)]
@@ -65,12 +67,6 @@ pub(crate) struct Process {
 
 /// Error text for an OOM score that the kernel rejects.
 const OOM_FAILED: &str = "Failed to apply new oom_score_adj configuration, check server logs.";
-
-/// The OS error message without the error number, as Redis prints it.
-pub(crate) fn reason(error: &io::Error) -> String {
-    let text = error.to_string();
-    text.split(" (os error").next().unwrap_or(&text).to_owned()
-}
 
 impl Process {
     /// Collects the information that is constant for the life of the process.
@@ -190,43 +186,22 @@ impl Process {
     }
 }
 
-/// Validates a directory for `dir` and returns its absolute path. A standalone server also makes it
-/// the working directory, for core dumps and relative paths.
-pub(crate) fn enter_folder(folder: &Path) -> io::Result<PathBuf> {
-    if instance::owns_process() {
-        std::env::set_current_dir(folder)?;
-        // Fall back to the given path if the absolute one is unavailable.
-        return Ok(std::env::current_dir().unwrap_or_else(|_| folder.to_owned()));
-    }
-    let path = folder.canonicalize()?;
-    if !path.is_dir() {
-        return Err(io::ErrorKind::NotADirectory.into());
-    }
-    Ok(path)
-}
-
-fn system_memory() -> usize {
-    let info = rustix::system::sysinfo();
-    (info.totalram as usize).saturating_mul(info.mem_unit as usize)
-}
-
-/// Resident pages of this process, in bytes.
-pub(crate) fn resident() -> usize {
-    let text = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let pages = text.split(' ').nth(1).and_then(|word| word.parse::<usize>().ok()).unwrap_or(0);
-    pages * rustix::param::page_size()
-}
-
-/// CPU time in the kernel and in user mode, in seconds: fields 15 and 14 of /proc/self/stat.
-pub(crate) fn processor_time() -> (f64, f64) {
-    let text = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The name in parentheses may contain spaces; later fields do not.
-    let rest = text.rsplit_once(')').map_or("", |(_, rest)| rest);
-    let field = |at: usize| {
-        rest.split(' ').nth(at).and_then(|word| word.parse::<f64>().ok()).unwrap_or(0.0)
-    };
-    let ticks = rustix::param::clock_ticks_per_second() as f64;
-    (field(13) / ticks, field(12) / ticks)
+/// Finds a directive that an embedded server does not support, with the reason.
+pub(super) fn refused_if_embedded(settings: &Settings) -> Option<(Id, String)> {
+    const PROCESS: &str = "it affects the whole process, which an embedded server does not own";
+    const COUNTS: &str =
+        "memory is not counted unless the program's global allocator is ochre_server::Allocator";
+    let counts = ochre_base::memory::used() > 0;
+    [
+        (settings.daemonize, const { table::id("daemonize") }, PROCESS),
+        (settings.supervised != Supervised::No, const { table::id("supervised") }, PROCESS),
+        (settings.pidfile.is_some(), const { table::id("pidfile") }, PROCESS),
+        (settings.huge_pages, const { table::id("huge-pages") }, PROCESS),
+        (settings.oom_score.mode != OomMode::Left, const { table::id("oom-score-adj") }, PROCESS),
+        (settings.maxmemory > 0 && !counts, const { table::id("maxmemory") }, COUNTS),
+    ]
+    .into_iter()
+    .find_map(|(is_refused, id, why)| is_refused.then(|| (id, why.to_owned())))
 }
 
 impl Process {
@@ -234,7 +209,7 @@ impl Process {
     /// fails.
     fn apply_all(&self, settings: &Settings, changed: &[Id]) -> Result<(), (Id, String)> {
         if !instance::owns_process()
-            && let Some(refused) = embedded::refused(settings)
+            && let Some(refused) = refused_if_embedded(settings)
         {
             return Err(refused);
         }
@@ -308,9 +283,9 @@ impl Process {
         }
         let allocator_thread = const { table::id("jemalloc-bg-thread") };
         if changed.contains(&allocator_thread) && instance::owns_process() {
-            crate::allocator::run_in_background(settings.allocator_thread);
+            crate::process::allocator::run_in_background(settings.allocator_thread);
         }
-        crate::crash::configure(settings.crash_log);
+        crate::process::crash::configure(settings.crash_log);
         log::configure(settings);
         if changed.contains(&const { table::id("aof-disable-auto-gc") }) {
             self.aof.end_history(settings);
@@ -388,7 +363,7 @@ impl Host for Process {
     }
 
     fn memory_facts(&self) -> MemoryFacts {
-        crate::allocator::stats()
+        crate::process::allocator::stats()
     }
 
     fn save(&self, engine: &'static Engine) -> Result<(), String> {
@@ -483,7 +458,7 @@ impl Host for Process {
     }
 
     fn purge_memory(&self) {
-        crate::allocator::purge();
+        crate::process::allocator::purge();
     }
 
     fn allocator_report(&self) -> String {

@@ -7,18 +7,23 @@
 //! ([`hand_off`]).
 //!
 //! - [`accept`]: new connections, from the listening sockets to the loop that owns them;
+//! - [`connection`]: one client's socket and buffers;
 //! - [`connections`]: where each connection is;
 //! - [`replicas`]: the stream to replicas;
 //! - [`read_ahead`]: batched key prefetch across ready clients;
 //! - [`waiting`]: clients that wait;
 //! - [`hand_off`]: takeover by another thread during a slow command;
 //! - [`periodic`]: statistics, maintenance and saves;
+//! - [`maintenance`], [`defrag`]: expiry, rehashing and defragmentation;
 //! - [`limits`]: client memory limits and timeouts.
 
 mod accept;
+mod connection;
 mod connections;
+mod defrag;
 mod hand_off;
 mod limits;
+mod maintenance;
 mod periodic;
 mod read_ahead;
 mod replicas;
@@ -43,13 +48,13 @@ use ochre_net::input::SCRATCH;
 use ochre_resp::request::ArgRange;
 
 use self::connections::{Connections, Place};
-use crate::clock::Clock;
-use crate::connection::{Connection, Next, Traffic};
-use crate::instance;
-use crate::listening::{FIRST_TOKEN, Listening};
-use crate::maintenance::Maintenance;
-use crate::oom_score::OomScore;
+use crate::event_loop::connection::{Connection, Next, Traffic};
+use crate::event_loop::maintenance::Maintenance;
 use crate::persist::aof::{Aof, Durable};
+use crate::process::clock::Clock;
+use crate::process::instance;
+use crate::process::oom_score::OomScore;
+use crate::sockets::listening::{FIRST_TOKEN, Listening};
 
 pub(crate) use self::accept::Intake;
 pub(crate) use self::hand_off::ThreadPool;

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use ochre_config::snapshot::LogLevel;
 
-use crate::log::Stamp;
+use crate::process::log::Stamp;
 
 /// A non-blocking syslog client.
 #[derive(Debug)]

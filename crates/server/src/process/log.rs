@@ -3,7 +3,7 @@
 //! Logging is rare (never per command), so a mutex and one write per line suffice. The file is
 //! reopened for each line, so log rotation may move or remove it at any time.
 //!
-//! An embedded server has a log of its own ([`crate::instance`]), which is silent unless `logfile` or syslog is set.
+//! An embedded server has a log of its own ([`crate::process::instance`]), which is silent unless `logfile` or syslog is set.
 //!
 //! Timestamps are in local time (`TZ`, else /etc/localtime, read once at the start). Failure: a
 //! line that cannot be written is lost, since a full disk must not stop the server.
@@ -23,8 +23,8 @@ use ochre_config::Settings;
 use ochre_config::snapshot::{LogFormat, LogLevel, TimestampFormat};
 use ochre_engine::engine::Engine;
 
-use crate::instance::{self, owns_process};
-use crate::syslog::Syslog;
+use crate::process::instance::{self, owns_process};
+use crate::process::syslog::Syslog;
 
 #[derive(Debug)]
 struct Rules {

@@ -16,7 +16,7 @@ use std::sync::{Mutex, PoisonError};
 
 use ochre_config::snapshot::{OomMode, OomScore as Rule};
 
-use crate::log;
+use crate::process::log;
 
 const FILE: &str = "/proc/self/oom_score_adj";
 /// Lowest score, meaning "never kill". The kernel's range is -1000 to 1000.

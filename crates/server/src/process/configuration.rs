@@ -1,140 +1,16 @@
-//! Startup: parses the arguments, builds the configuration and starts the server.
-//!
-//! Failure: argument and configuration errors go to stderr in Redis' format; later errors go to the
-//! log. Both exit with code 1.
+//! Builds the configuration at the start, from the file, the standard input and the options.
 
 use std::ffi::OsString;
 use std::io;
 use std::path::Path;
-use std::process::ExitCode;
 
 use ochre_config::parse::{self, Files};
 use ochre_config::store::Notice;
 use ochre_config::{Config, Settings, Surroundings, Value, table};
-use ochre_engine::version::{OCHRE, REPORTED};
 
-use crate::host::{enter_folder, reason};
-use crate::huge_pages::HugePages;
-use crate::persist::aof::recover::{self, Until};
-use crate::{check, log, serve, text_file, title};
+use crate::process::{enter_folder, log, reason, text_file};
 
-const USAGE: &str = "\
-Usage: ochre-server [/path/to/redis.conf] [options] [-]
-       ochre-server - (reads configuration from the standard input)
-       ochre-server -v or --version
-       ochre-server -h or --help
-       ochre-server FILE --sentinel [options]
-       ochre-server --check-rdb FILE
-       ochre-server --check-aof [--fix | --truncate-to-timestamp SECONDS] FILE
-       ochre-server [/path/to/redis.conf] [options] --recover-list
-       ochre-server [/path/to/redis.conf] [options] --recover-until WHERE
-
---sentinel watches primaries and fails over, as under the name ochre-sentinel; FILE holds its state.
-Options are directives of the configuration file with two dashes, and come after the file:
-       ochre-server --port 7777 --maxmemory 2gb --save ''
-       ochre-server /etc/redis/6379.conf --loglevel verbose -
---recover-until loads the append-only file only up to WHERE, which is time:SECONDS (or a date as
-2026-11-22T16:00:00Z), offset:FILE:BYTES or before:'COMMAND [argument ...]', keeps the old files aside,
-and serves; name it for one start only. --recover-list shows what in the file removes much, and where, and
-with --recover-until what that would leave out; it changes nothing.
---check-rdb and --check-aof are what the program does under the names ochre-check-rdb and ochre-check-aof.
-";
-
-/// Runs `ochre-server` with the process arguments until shutdown. Takes over the process: changes
-/// the working directory, limits and signal handlers, and may exit or abort.
-pub fn run() -> ExitCode {
-    crate::instance::own_process();
-    let mut args = title::arguments();
-    // Run this before spawning threads, or their first allocations would get huge pages.
-    HugePages::begin();
-    if let Some(code) = check::dispatch(&args) {
-        return code;
-    }
-    let as_sentinel = crate::sentinel::is_asked_for(&args);
-    args.drain(..args.len().min(1));
-    match args.first().and_then(|arg| arg.to_str()) {
-        Some("-v" | "--version") => {
-            println!(
-                // Client libraries read the first dotted number as the Redis version.
-                "Ochre server v={REPORTED} malloc=jemalloc bits={} ochre={OCHRE}",
-                usize::BITS
-            );
-            return ExitCode::SUCCESS;
-        }
-        Some("-h" | "--help") => {
-            print!("{USAGE}");
-            return ExitCode::SUCCESS;
-        }
-        #[cfg(feature = "in-process")]
-        Some("--in-process") => return crate::in_process::run(&args[1..]),
-        _ => {}
-    }
-    if as_sentinel {
-        return crate::sentinel::run(&args);
-    }
-    let bare = args.is_empty();
-    // Loading the configuration changes the working directory.
-    let folder = std::env::current_dir().unwrap_or_default();
-    let started =
-        take_recovery(&mut args).and_then(|recovery| Ok((recovery, load(defaults()?, &args)?)));
-    match started {
-        Ok((Recovery { list: true, until }, (config, _))) => list(&Settings::of(&config), until),
-        Ok((Recovery { until, .. }, (config, notices))) => {
-            if until.is_some() && !Settings::of(&config).append_only {
-                eprintln!("--recover-until replays the AOF and requires 'appendonly yes'");
-                return ExitCode::FAILURE;
-            }
-            let mode = if Settings::of(&config).cluster.enabled { "[cluster]" } else { "" };
-            title::take(&config, mode, &folder);
-            crate::crash::install();
-            serve::serve(config, &notices, bare, until.as_ref())
-        }
-        Err(text) => {
-            eprintln!("{}", text.trim_end());
-            ExitCode::FAILURE
-        }
-    }
-}
-
-/// Command-line options for point-in-time recovery.
-#[derive(Debug, Default)]
-struct Recovery {
-    list: bool,
-    until: Option<Until>,
-}
-
-/// Removes the recovery options from `args`. They apply to this start only: as part of the
-/// configuration they could be written to a file and applied again.
-fn take_recovery(args: &mut Vec<OsString>) -> Result<Recovery, String> {
-    let mut recovery = Recovery::default();
-    if let Some(at) = args.iter().position(|arg| arg == "--recover-list") {
-        args.remove(at);
-        recovery.list = true;
-    }
-    if let Some(at) = args.iter().position(|arg| arg == "--recover-until") {
-        args.remove(at);
-        if at >= args.len() {
-            return Err("--recover-until requires a target (time:, offset: or before:)".to_owned());
-        }
-        recovery.until = Some(Until::parse(&args.remove(at).to_string_lossy())?);
-    }
-    Ok(recovery)
-}
-
-/// Lists the recovery points without changing any file.
-fn list(settings: &Settings, until: Option<Until>) -> ExitCode {
-    match recover::list(settings, until.as_ref()) {
-        Ok(text) => {
-            print!("{text}");
-            ExitCode::SUCCESS
-        }
-        Err(why) => {
-            eprintln!("{why}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
+/// The file system, for `include` directives.
 pub(crate) struct Disk;
 
 impl Files for Disk {
@@ -148,7 +24,7 @@ impl Files for Disk {
 }
 
 /// Builds the default configuration of `ochre-server`.
-fn defaults() -> Result<Config, String> {
+pub(crate) fn defaults() -> Result<Config, String> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let folder = std::env::current_dir().map_err(|error| reason(&error))?;
     Ok(Config::new(&Surroundings { cores, folder }))

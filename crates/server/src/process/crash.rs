@@ -23,9 +23,9 @@ pub(crate) fn install() {
         let what = info.to_string();
         if REPORTS.load(Ordering::Relaxed) {
             let trace = Backtrace::force_capture().to_string();
-            crate::log::last_words(&report(name, &what, &trace));
+            crate::process::log::last_words(&report(name, &what, &trace));
         } else {
-            crate::log::last_words(&format!("Thread '{name}' {what}"));
+            crate::process::log::last_words(&format!("Thread '{name}' {what}"));
         }
         std::process::abort();
     }));
@@ -53,7 +53,7 @@ mod tests {
     #[test]
     fn crashes_when_asked_to() {
         if let Ok(how) = std::env::var(CHILD) {
-            crate::instance::own_process();
+            crate::process::instance::own_process();
             configure(how == "full");
             install();
             panic!("as the test wants it");

@@ -18,8 +18,8 @@ use ochre_config::Settings;
 use ochre_net::listener::{BindAddr, Listener};
 use ochre_net::socket::Socket;
 
-use crate::host::reason;
-use crate::tls::Tls;
+use crate::process::reason;
+use crate::sockets::tls::Tls;
 
 /// The lowest poll token for listeners. Connections use much smaller tokens.
 pub(crate) const FIRST_TOKEN: usize = usize::MAX - 1024;
@@ -183,7 +183,7 @@ impl Listening {
             match self.open(&state, place, settings.tcp_backlog, &busy) {
                 Ok(open) => kept.push(open),
                 Err(error) => {
-                    crate::log::warning(&format!(
+                    crate::process::log::warning(&format!(
                         "Warning: Could not create server TCP listening socket {word}:{port}: bind: {}",
                         reason(&error)
                     ));
@@ -208,7 +208,7 @@ impl Listening {
             let busy: Vec<usize> = kept.iter().map(|open| open.token).collect();
             match self.open(&state, place, settings.tcp_backlog, &busy) {
                 Ok(open) => kept.push(open),
-                Err(error) => crate::log::warning(&format!(
+                Err(error) => crate::process::log::warning(&format!(
                     "Failed to restore a previous listening socket: {}. Check bind and port.",
                     reason(&error)
                 )),
@@ -327,7 +327,7 @@ fn wanted(settings: &Settings) -> Result<Vec<Wanted<'_>>, CannotListen> {
     for (port, place) in ports.filter(|(port, _)| *port != 0) {
         for word in &settings.bind {
             let Some(addr) = BindAddr::resolve(word) else {
-                crate::log::warning(&format!(
+                crate::process::log::warning(&format!(
                     "Warning: Could not create server TCP listening socket {word}:{port}: \
                      Name or service not known"
                 ));

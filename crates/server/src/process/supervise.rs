@@ -48,7 +48,7 @@ impl Manager {
             Supervised::Systemd => (systemd(), "systemd supervision requested, but NOTIFY_SOCKET"),
         };
         found.unwrap_or_else(|| {
-            crate::log::warning(&format!("{missing} not found"));
+            crate::process::log::warning(&format!("{missing} not found"));
             Self::Nobody
         })
     }
@@ -65,9 +65,11 @@ impl Manager {
     /// Signals readiness to Upstart by stopping the process. Called before startup.
     pub(crate) fn begin(&self) {
         if *self == Self::Upstart {
-            crate::log::notice("supervised by upstart, will stop to signal readiness");
+            crate::process::log::notice("supervised by upstart, will stop to signal readiness");
             if let Err(error) = kill_process(getpid(), Signal::STOP) {
-                crate::log::warning(&format!("Failed to signal readiness to upstart: {error}"));
+                crate::process::log::warning(&format!(
+                    "Failed to signal readiness to upstart: {error}"
+                ));
             }
         }
     }
@@ -95,7 +97,7 @@ impl Manager {
             }
         });
         if let Err(error) = &spawned {
-            crate::log::warning(&format!(
+            crate::process::log::warning(&format!(
                 "Cannot extend the systemd timeout: failed to start a thread: {error}"
             ));
         }
@@ -105,8 +107,10 @@ impl Manager {
     fn tell(&self, state: &str) {
         let Self::Systemd(address) = self else { return };
         if let Err(error) = notify(address, state) {
-            let reason = crate::host::reason(&error);
-            crate::log::warning(&format!("systemd supervision error: {address}: {reason}"));
+            let reason = crate::process::reason(&error);
+            crate::process::log::warning(&format!(
+                "systemd supervision error: {address}: {reason}"
+            ));
         }
     }
 }

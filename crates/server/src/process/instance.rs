@@ -1,7 +1,7 @@
 //! Associates threads with their server instance, and handles fatal errors.
 //!
 //! The program `ochre-server` owns its process: its log is the standard output, a fatal error
-//! exits, and a panic aborts ([`crate::crash`]). A server that is embedded in another program
+//! exits, and a panic aborts ([`crate::process::crash`]). A server that is embedded in another program
 //! ([`crate::Ochre`]) may do none of this, and several of them share one process. So each thread of
 //! an embedded server carries its [`Instance`]: the log, the threads to join at shutdown, and its
 //! first failure.
@@ -22,7 +22,7 @@ use std::time::Duration;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::mailbox::Message;
 
-use crate::log::{self, Log};
+use crate::process::log::{self, Log};
 
 /// Polling interval while waiting for threads to exit.
 const STEP: Duration = Duration::from_millis(1);

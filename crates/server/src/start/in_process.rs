@@ -27,9 +27,9 @@ use ochre_resp::{Output, Parser, push_command};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::event_loop::Shared;
-use crate::huge_pages::HugePages;
-use crate::running::{Parts, assemble};
-use crate::supervise::Manager;
+use crate::process::huge_pages::HugePages;
+use crate::process::supervise::Manager;
+use crate::start::running::{Parts, assemble};
 
 /// Number of distinct keys.
 const KEYS: u64 = 1_000_000;

@@ -31,8 +31,8 @@ impl PidFile {
         match written {
             Ok(path) => Some(Self { path }),
             Err(error) => {
-                let reason = crate::host::reason(&error);
-                crate::log::notice(&format!("Failed to write PID file: {reason}"));
+                let reason = crate::process::reason(&error);
+                crate::process::log::notice(&format!("Failed to write PID file: {reason}"));
                 None
             }
         }
@@ -42,7 +42,7 @@ impl PidFile {
     pub(crate) fn remove(self) {
         let number = format!("{}\n", std::process::id());
         if fs::read_to_string(&self.path).is_ok_and(|text| text == number) {
-            crate::log::notice("Removing the pid file.");
+            crate::process::log::notice("Removing the pid file.");
             // The file may already be gone, which is fine.
             drop(fs::remove_file(self.path));
         }

@@ -3,7 +3,7 @@
 //! Off unless `huge-pages yes`. The first access to a huge page stalls while the kernel finds and
 //! zeroes 2 MB, which causes latency spikes as the data grows.
 //!
-//! The allocator requests huge pages for all mappings ([`crate::allocator`]). Snapshots do not
+//! The allocator requests huge pages for all mappings ([`crate::process::allocator`]). Snapshots do not
 //! fork, so Redis' copy-on-write cost does not apply. However, after a mass deletion `khugepaged`
 //! collapses sparse ranges and RSS grows back. RSS is therefore compared with used memory several
 //! times a second. Huge pages are disabled for the process while RSS is much higher, or while the
@@ -43,11 +43,11 @@ impl HugePages {
 
 fn choose(wanted: bool) {
     // The setting is process-wide.
-    if !crate::instance::owns_process() {
+    if !crate::process::instance::owns_process() {
         return;
     }
     if disable_transparent_huge_pages(!wanted).is_err() {
-        crate::log::debug(
+        crate::process::log::debug(
             "Cannot apply huge-pages: the kernel does not support the per-process setting",
         );
     }

@@ -2,7 +2,7 @@
 //!
 //! An event loop checks for work `hz` times a second. Expiry runs in steps of [`STEP_NS`] and uses
 //! a bounded share of the loop's time. Sockets are polled between steps, so a client waits for at
-//! most one step. Loop 0 also runs the steps of [`crate::defrag`], which has its own share of time.
+//! most one step. Loop 0 also runs the steps of [`crate::event_loop::defrag`], which has its own share of time.
 
 use std::sync::atomic::Ordering;
 
@@ -10,10 +10,10 @@ use ochre_engine::engine::Engine;
 use ochre_engine::state::pause::Pause;
 use ochre_engine::worker::Worker;
 
-use crate::clock::Clock;
-use crate::defrag::Defragmenter;
-use crate::host::resident;
-use crate::huge_pages::HugePages;
+use crate::event_loop::defrag::Defragmenter;
+use crate::process::clock::Clock;
+use crate::process::huge_pages::HugePages;
+use crate::process::usage::resident;
 
 /// Maximum burst of work after idle time, in nanoseconds. Each `active-expire-effort` level above 1
 /// adds half.

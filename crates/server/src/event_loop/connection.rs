@@ -293,7 +293,7 @@ impl Connection {
             return false;
         }
         engine.stats(worker.index).query_limit_disconnections += 1;
-        crate::log::warning(&format!(
+        crate::process::log::warning(&format!(
             "Closing client that reached max query buffer length: {}",
             crate::event_loop::shown(&self.session.info)
         ));

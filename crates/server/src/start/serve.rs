@@ -1,7 +1,7 @@
 //! Runs the standalone server, from a parsed configuration to process exit.
 //!
 //! Order: daemonize and set up supervision while single-threaded, log the banner, set process
-//! limits, then run the server ([`crate::running`]). The PID and socket files are removed at
+//! limits, then run the server ([`crate::start::running`]). The PID and socket files are removed at
 //! shutdown.
 
 use std::process::ExitCode;
@@ -10,12 +10,12 @@ use ochre_config::store::Notice;
 use ochre_config::{Config, Settings, Value, table};
 use ochre_engine::version::{OCHRE, REPORTED};
 
-use crate::background::{self, PidFile};
-use crate::listening::Early;
 use crate::persist::aof::recover::Until;
-use crate::running::{self, Running};
-use crate::supervise::Manager;
-use crate::{log, open_files};
+use crate::process::background::{self, PidFile};
+use crate::process::supervise::Manager;
+use crate::process::{log, open_files};
+use crate::sockets::listening::Early;
+use crate::start::running::{self, Running};
 
 /// Serves until shutdown and returns the exit code. `bare` means that no arguments were given;
 /// `until` is the recovery target.
@@ -81,14 +81,6 @@ fn first_lines(bare: bool) {
     } else {
         log::notice("Configuration loaded");
     }
-}
-
-/// Logs the text of Redis' startup banner, which some launchers search for.
-pub(crate) fn show_logo(mode: &str, port: i64) {
-    log::notice(&format!(" Ochre {OCHRE} (redis {REPORTED}), {} bit", usize::BITS));
-    log::notice(&format!(" Running in {mode} mode"));
-    log::notice(&format!(" Port: {port}"));
-    log::notice(&format!(" PID: {}", std::process::id()));
 }
 
 /// Reduces `maxclients` to fit the open file limit.

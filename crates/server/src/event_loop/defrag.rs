@@ -18,8 +18,8 @@ use ochre_keyspace::lock::{ShardId, Shards};
 use ochre_keyspace::shard::DbIndex;
 use ochre_types::defrag::{Defrag, Heap};
 
-use crate::allocator::{self, Slabs};
-use crate::clock::Clock;
+use crate::process::allocator::{self, Slabs};
+use crate::process::clock::Clock;
 
 /// Time after which a step pauses. The unit of work that is in progress still completes.
 const STEP_NS: u64 = 30_000;
@@ -120,7 +120,7 @@ impl Defragmenter {
         let used = ochre_base::memory::used().max(survey.arenas);
         let mut waste = survey.waste;
         // The allocator's statistics are slow to refresh; resident memory bounds their result.
-        let most = || survey.waste + crate::host::resident().saturating_sub(used);
+        let most = || survey.waste + crate::process::usage::resident().saturating_sub(used);
         if self.slabs.is_some() && settings.effort(most(), used).is_some() {
             let stats = allocator::stats();
             waste += stats.active.saturating_sub(stats.allocated);

@@ -127,7 +127,7 @@ impl Slabs {
     /// owns the allocator.
     pub(crate) fn of_process() -> Option<Self> {
         without_thread_cache(|| drop(std::hint::black_box(Box::new(0_u8))));
-        if !crate::instance::owns_process() || !IS_GLOBAL.load(Ordering::Relaxed) {
+        if !crate::process::instance::owns_process() || !IS_GLOBAL.load(Ordering::Relaxed) {
             return None;
         }
         let mut query = [0; 3];
@@ -166,7 +166,7 @@ pub(crate) fn stats() -> MemoryFacts {
     let read =
         |value: tikv_jemalloc_ctl::Result<usize>| value.ok().filter(|_| is_fresh).unwrap_or(0);
     MemoryFacts {
-        resident: crate::host::resident(),
+        resident: crate::process::usage::resident(),
         allocated: read(stats::allocated::read()),
         active: read(stats::active::read()),
         allocator_resident: read(stats::resident::read()),
@@ -181,7 +181,7 @@ pub(crate) fn purge() {
     // unit type.
     let purged = unsafe { tikv_jemalloc_ctl::raw::write(PURGE_ALL, ()) };
     if purged.is_err() {
-        crate::log::debug(
+        crate::process::log::debug(
             "Failed to purge jemalloc arenas: dirty pages will be released by decay instead",
         );
     }
@@ -200,7 +200,9 @@ pub(crate) fn configure_decay() {
         // SAFETY: both controls take an `ssize_t`, which is `isize` on every platform with jemalloc.
         let set = unsafe { tikv_jemalloc_ctl::raw::write(name, DIRTY_DECAY_MS) };
         if set.is_err() {
-            crate::log::debug("Failed to set jemalloc's dirty page decay time: using its default");
+            crate::process::log::debug(
+                "Failed to set jemalloc's dirty page decay time: using its default",
+            );
         }
     }
 }
@@ -209,7 +211,9 @@ pub(crate) fn configure_decay() {
 /// even when the freeing thread is idle. Call it after any fork, which threads do not survive.
 pub(crate) fn run_in_background(on: bool) {
     if tikv_jemalloc_ctl::background_thread::write(on).is_err() {
-        crate::log::debug("Failed to apply jemalloc-bg-thread: background threads are unavailable");
+        crate::process::log::debug(
+            "Failed to apply jemalloc-bg-thread: background threads are unavailable",
+        );
     }
 }
 

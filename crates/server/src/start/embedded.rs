@@ -1,8 +1,8 @@
 //! A server in the process of another program.
 //!
-//! This is the normal server ([`crate::running`]) with different defaults: one event loop, a Unix
+//! This is the normal server ([`crate::start::running`]) with different defaults: one event loop, a Unix
 //! socket in a private directory, no save points and no log. Process-wide directives are rejected
-//! ([`refused`]).
+//! ([`refused_if_embedded`]).
 //!
 //! **Shutdown.** The server saves as it would on SIGTERM, joins its threads and frees its data. The
 //! command and directive tables and the empty shards stay allocated, because threads hold `'static`
@@ -16,19 +16,19 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::Duration;
 
 use ochre_config::get_set::SetContext;
-use ochre_config::snapshot::{OomMode, Supervised};
-use ochre_config::{Config, Id, Settings, Surroundings, parse, table};
+use ochre_config::{Config, Settings, Surroundings, parse};
 use ochre_engine::actions::shutdown;
 use ochre_engine::commands::config;
 use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::shutdown::{LastSave, Order};
 
-use crate::boot::{self, Disk, REPORTED_AS};
-use crate::instance::Instance;
-use crate::listening::Early;
-use crate::private_folder::PrivateFolder;
-use crate::running::{self, Running};
-use crate::supervise::Manager;
+use crate::process::configuration::{self, Disk, REPORTED_AS};
+use crate::process::instance::Instance;
+use crate::process::private_folder::PrivateFolder;
+use crate::process::supervise::Manager;
+use crate::sockets::listening::Early;
+use crate::start::host::refused_if_embedded;
+use crate::start::running::{self, Running};
 
 /// Interval for checking whether an unresponsive server has stopped.
 const STEP: Duration = Duration::from_millis(10);
@@ -175,31 +175,13 @@ fn start(folder: &Path, options: &[&str]) -> Result<Running, String> {
     parse::load(&mut config, &parse::options_text(&defaults), &Disk)
         .map_err(|error| error.report(REPORTED_AS))?;
     let options: Vec<OsString> = options.iter().map(OsString::from).collect();
-    let (config, _) = boot::load(config, &options)?;
+    let (config, _) = configuration::load(config, &options)?;
     let settings = Settings::of(&config);
-    if let Some((id, why)) = refused(&settings) {
+    if let Some((id, why)) = refused_if_embedded(&settings) {
         return Err(format!("{}: {why}", id.directive().name));
     }
     running::start(config, &settings, &Manager::Nobody, None, (Early::default(), || ()))
         .map_err(|error| error.to_string())
-}
-
-/// Finds a directive that an embedded server does not support, with the reason.
-pub(crate) fn refused(settings: &Settings) -> Option<(Id, String)> {
-    const PROCESS: &str = "it affects the whole process, which an embedded server does not own";
-    const COUNTS: &str =
-        "memory is not counted unless the program's global allocator is ochre_server::Allocator";
-    let counts = ochre_base::memory::used() > 0;
-    [
-        (settings.daemonize, const { table::id("daemonize") }, PROCESS),
-        (settings.supervised != Supervised::No, const { table::id("supervised") }, PROCESS),
-        (settings.pidfile.is_some(), const { table::id("pidfile") }, PROCESS),
-        (settings.huge_pages, const { table::id("huge-pages") }, PROCESS),
-        (settings.oom_score.mode != OomMode::Left, const { table::id("oom-score-adj") }, PROCESS),
-        (settings.maxmemory > 0 && !counts, const { table::id("maxmemory") }, COUNTS),
-    ]
-    .into_iter()
-    .find_map(|(is_refused, id, why)| is_refused.then(|| (id, why.to_owned())))
 }
 
 /// Builds the URL that clients connect to.

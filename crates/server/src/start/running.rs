@@ -18,20 +18,20 @@ use ochre_engine::state::mailbox::{Mailbox, Message};
 use ochre_engine::worker::Worker;
 use ochre_keyspace::lazyfree::{self, LazyFree};
 
-use crate::clock::Clock;
 use crate::cluster::driver::Driver;
 use crate::event_loop::{EventLoop, Intake, LoopPoll, Shared, ThreadPool};
-use crate::host::{Process, reason};
-use crate::listening::{Early, Listening};
-use crate::oom_score::OomScore;
 use crate::persist::aof::Aof;
 use crate::persist::aof::recover::Until;
 use crate::persist::backup::Backups;
 use crate::persist::{load, received, restore};
-use crate::serve::show_logo;
-use crate::supervise::Manager;
-use crate::tls::Tls;
-use crate::{allocator, cluster, instance, link, log, signals};
+use crate::process::clock::Clock;
+use crate::process::oom_score::OomScore;
+use crate::process::supervise::Manager;
+use crate::process::{allocator, instance, log, reason, show_logo, signals};
+use crate::sockets::listening::{Early, Listening};
+use crate::sockets::tls::Tls;
+use crate::start::host::Process;
+use crate::{cluster, link};
 
 /// A server that has no threads yet.
 pub(crate) struct Parts {
@@ -260,7 +260,8 @@ impl Running {
                 link::history::take_up(engine, &settings.dbfilename);
             }
             drop(loading);
-            link::start(engine, shared)?;
+            let Shared { clock, listening, aof, .. } = shared;
+            link::start(engine, link::Services { clock, listening, aof })?;
             if let Some((driver, data)) = node {
                 drop_foreign_keys(engine);
                 driver.start(Box::new(data))?;

@@ -1,0 +1,54 @@
+//! The server as a process of the operating system. Nothing here knows clients or files of data.
+
+pub(crate) mod allocator;
+pub(crate) mod background;
+pub(crate) mod clock;
+pub(crate) mod configuration;
+pub(crate) mod crash;
+pub(crate) mod fault;
+pub(crate) mod huge_pages;
+pub(crate) mod instance;
+pub(crate) mod log;
+pub(crate) mod oom_score;
+pub(crate) mod open_files;
+pub(crate) mod private_folder;
+pub(crate) mod signals;
+pub(crate) mod supervise;
+pub(crate) mod syslog;
+pub(crate) mod text_file;
+pub(crate) mod title;
+pub(crate) mod usage;
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use ochre_engine::version::{OCHRE, REPORTED};
+
+/// The OS error message without the error number, as Redis prints it.
+pub(crate) fn reason(error: &io::Error) -> String {
+    let text = error.to_string();
+    text.split(" (os error").next().unwrap_or(&text).to_owned()
+}
+
+/// Validates a directory for `dir` and returns its absolute path. A standalone server also makes it
+/// the working directory, for core dumps and relative paths.
+pub(crate) fn enter_folder(folder: &Path) -> io::Result<PathBuf> {
+    if instance::owns_process() {
+        std::env::set_current_dir(folder)?;
+        // Fall back to the given path if the absolute one is unavailable.
+        return Ok(std::env::current_dir().unwrap_or_else(|_| folder.to_owned()));
+    }
+    let path = folder.canonicalize()?;
+    if !path.is_dir() {
+        return Err(io::ErrorKind::NotADirectory.into());
+    }
+    Ok(path)
+}
+
+/// Logs the text of Redis' startup banner, which some launchers search for.
+pub(crate) fn show_logo(mode: &str, port: i64) {
+    log::notice(&format!(" Ochre {OCHRE} (redis {REPORTED}), {} bit", usize::BITS));
+    log::notice(&format!(" Running in {mode} mode"));
+    log::notice(&format!(" Port: {port}"));
+    log::notice(&format!(" PID: {}", std::process::id()));
+}

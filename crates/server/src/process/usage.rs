@@ -1,0 +1,26 @@
+//! The memory and processor time that the kernel reports.
+
+/// Memory of the machine, in bytes.
+pub(crate) fn system_memory() -> usize {
+    let info = rustix::system::sysinfo();
+    (info.totalram as usize).saturating_mul(info.mem_unit as usize)
+}
+
+/// Resident pages of this process, in bytes.
+pub(crate) fn resident() -> usize {
+    let text = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let pages = text.split(' ').nth(1).and_then(|word| word.parse::<usize>().ok()).unwrap_or(0);
+    pages * rustix::param::page_size()
+}
+
+/// CPU time in the kernel and in user mode, in seconds: fields 15 and 14 of /proc/self/stat.
+pub(crate) fn processor_time() -> (f64, f64) {
+    let text = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    // The name in parentheses may contain spaces; later fields do not.
+    let rest = text.rsplit_once(')').map_or("", |(_, rest)| rest);
+    let field = |at: usize| {
+        rest.split(' ').nth(at).and_then(|word| word.parse::<f64>().ok()).unwrap_or(0.0)
+    };
+    let ticks = rustix::param::clock_ticks_per_second() as f64;
+    (field(13) / ticks, field(12) / ticks)
+}

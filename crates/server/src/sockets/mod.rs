@@ -1,0 +1,4 @@
+//! The sockets that the server listens on, and its TLS settings.
+
+pub(crate) mod listening;
+pub(crate) mod tls;
