@@ -6,10 +6,11 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use ochre_base::clock::Millis;
+use parking_lot::Mutex;
 
 use crate::input::{Facts, Order, Replicated};
 use crate::output::{Answer, PubSub};
@@ -100,7 +101,7 @@ impl Handle {
 
     /// The latest view.
     pub fn view(&self) -> Arc<View> {
-        Arc::clone(&self.view.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.view.lock())
     }
 
     /// Whether the view is still valid at `now_ms` on the monotonic clock. Otherwise the cluster
@@ -119,7 +120,7 @@ impl Handle {
     /// Replaces the view. Only the bus thread calls this.
     pub fn publish_view(&self, view: Arc<View>) {
         let version = view.version;
-        *self.view.lock().unwrap_or_else(PoisonError::into_inner) = view;
+        *self.view.lock() = view;
         self.version.store(version, Ordering::Release);
     }
 
@@ -149,7 +150,7 @@ impl Handle {
     }
 
     fn push(&self, request: Request, bytes: usize) -> bool {
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.queue.lock();
         if bytes > 0 && queue.published_bytes + bytes > PUBLISHED_MAX {
             return false;
         }
@@ -165,7 +166,7 @@ impl Handle {
 
     /// Drains the request queue, oldest first. Only the bus thread calls this.
     pub fn take(&self) -> VecDeque<Request> {
-        std::mem::take(&mut *self.queue.lock().unwrap_or_else(PoisonError::into_inner)).requests
+        std::mem::take(&mut *self.queue.lock()).requests
     }
 }
 

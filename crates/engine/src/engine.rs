@@ -1,8 +1,8 @@
 //! The state shared by all event loops: shards, log, command table, clients, mailboxes,
 //! configuration, statistics.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ochre_config::{Compat, Config};
 use ochre_keyspace::lock::{ShardId, Shards};
@@ -13,6 +13,7 @@ use ochre_observe::latency::LatencyMonitor;
 use ochre_observe::slowlog::CommandLog;
 use ochre_observe::stats::LoopStats;
 use ochre_pubsub::Channels;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::host::Host;
 use crate::state::clients::Clients;
@@ -211,7 +212,7 @@ impl Engine {
 
     /// The configuration and its version.
     pub fn runtime(&self) -> (Arc<RuntimeConfig>, u64) {
-        let runtime = self.runtime.lock().unwrap_or_else(PoisonError::into_inner);
+        let runtime = self.runtime.lock();
         (Arc::clone(&runtime), self.runtime_version.load(Ordering::Acquire))
     }
 
@@ -223,7 +224,7 @@ impl Engine {
 
     /// Replaces the configuration; loops see it in their next iteration.
     pub fn set_runtime(&self, new: RuntimeConfig) {
-        let mut runtime = self.runtime.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut runtime = self.runtime.lock();
         self.log.set_unlinks(new.settings.compat == Compat::Valkey9);
         self.log.set_limit(usize::try_from(new.settings.backlog_bytes).unwrap_or(usize::MAX));
         let events = new.settings.notify_events.0;
@@ -244,17 +245,14 @@ impl Engine {
     /// Removes a spent waiter or watch from the shard of `hash`: now, or later if the shard is busy.
     pub(crate) fn tidy_shard(&self, hash: u64, remove: impl Fn(&mut Shard) + Send + 'static) {
         if self.shards.visit_soon(self.shards.of(hash), &remove).is_err() {
-            self.leftovers
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .push((hash, Box::new(remove)));
+            self.leftovers.lock().push((hash, Box::new(remove)));
         }
     }
 
     /// Catches up on work that had to skip busy shards. One event loop calls it a few times a second.
     pub fn revisit_shards(&self) {
         self.shards.wake_free_shards();
-        let mut leftovers = self.leftovers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leftovers = self.leftovers.lock();
         leftovers.retain(|(hash, remove)| {
             self.shards.try_lock_one(self.shards.of(*hash), remove).is_none()
         });
@@ -289,12 +287,12 @@ impl Engine {
         self.log.free();
         self.scripts.free();
         for stats in &self.stats {
-            *stats.lock().unwrap_or_else(PoisonError::into_inner) = LoopStats::default();
+            *stats.lock() = LoopStats::default();
         }
         for log in &self.logs {
-            *log.lock().unwrap_or_else(PoisonError::into_inner) = CommandLog::default();
+            *log.lock() = CommandLog::default();
         }
-        *self.latency.lock().unwrap_or_else(PoisonError::into_inner) = LatencyMonitor::default();
+        *self.latency.lock() = LatencyMonitor::default();
         for mailbox in &self.mailboxes {
             mailbox.clear();
         }
@@ -302,7 +300,7 @@ impl Engine {
 
     /// Locks and returns one event loop's statistics.
     pub fn stats(&self, event_loop: u16) -> MutexGuard<'_, LoopStats> {
-        self.stats[usize::from(event_loop)].lock().unwrap_or_else(PoisonError::into_inner)
+        self.stats[usize::from(event_loop)].lock()
     }
 
     /// The sum of all loops' statistics. Merging the histograms of the commands takes milliseconds.
@@ -318,7 +316,7 @@ impl Engine {
     fn sum_stats(&self, commands: usize) -> LoopStats {
         let mut sum = LoopStats::new(commands);
         for stats in &self.stats {
-            sum.merge(&stats.lock().unwrap_or_else(PoisonError::into_inner));
+            sum.merge(&stats.lock());
         }
         sum
     }
@@ -330,20 +328,20 @@ impl Engine {
 
     /// The rates as of the last [`Engine::measure`].
     pub fn rates(&self) -> Rates {
-        self.meter.lock().unwrap_or_else(PoisonError::into_inner).rates
+        self.meter.lock().rates
     }
 
     /// Recomputes the rates; one loop calls it about once a second.
     pub fn measure(&self, now_us: u64) {
         let mut totals = Rates::default();
         for stats in &self.stats {
-            let stats = stats.lock().unwrap_or_else(PoisonError::into_inner);
+            let stats = stats.lock();
             totals.commands += stats.total_commands;
             totals.net_in += stats.net_in;
             totals.net_out += stats.net_out;
             totals.cycles += stats.cycles;
         }
-        let mut meter = self.meter.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut meter = self.meter.lock();
         let us = now_us.saturating_sub(meter.at_us).max(1);
         let rate =
             |now: u64, before: u64| now.saturating_sub(before).saturating_mul(1_000_000) / us;
@@ -360,7 +358,7 @@ impl Engine {
     /// Sets all statistics back to zero.
     pub fn reset_stats(&self) {
         for stats in &self.stats {
-            stats.lock().unwrap_or_else(PoisonError::into_inner).reset();
+            stats.lock().reset();
         }
         let syncs = &self.replicas;
         for count in [&syncs.full, &syncs.partial, &syncs.refused] {

@@ -14,9 +14,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ochre_base::glob::{self, Case};
+use parking_lot::{Mutex, MutexGuard};
 
 /// The kind of subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,7 +93,7 @@ impl Publisher<'_> {
 
 impl Channels {
     fn tables(&self) -> MutexGuard<'_, [Table; 4]> {
-        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tables.lock()
     }
 
     /// Subscribes a client to a channel or pattern.

@@ -10,8 +10,8 @@
 //! Source: behaviour and texts of Redis 7.0, Redis 7.2 and Valkey 9.1, by `compat`.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use ochre_acl::{Denied, Digest, Entry, Reason, Request, User, Users};
 use ochre_command::keys::patterns;
@@ -414,7 +414,7 @@ pub(crate) fn close_listeners_of(cx: &mut Context<'_>, user: &User) {
 /// operator.
 pub fn load_at_start(engine: &Engine, settings: &Settings) -> std::result::Result<(), String> {
     let lines = {
-        let config = engine.config.lock().unwrap_or_else(PoisonError::into_inner);
+        let config = engine.config.lock();
         config.users().to_vec()
     };
     let context = context(engine.registry, settings);

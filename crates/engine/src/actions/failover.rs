@@ -18,7 +18,6 @@
 //! the answer, the target may have taken over: it is asked again, and a target that says that it is
 //! a primary is followed.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use ochre_config::{Value, table};
@@ -39,7 +38,7 @@ fn server_of(replica: &Replica) -> Primary {
 
 /// Updates the `replicaof` directive for CONFIG GET and CONFIG REWRITE.
 pub(crate) fn show_primary(engine: &Engine, primary: Option<&Primary>) {
-    let mut config = engine.config.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut config = engine.config.lock();
     let shown = primary.map(|primary| (primary.host.clone().into_bytes(), primary.port));
     config.replace(const { table::id("replicaof") }, Value::HostPort(shown));
 }

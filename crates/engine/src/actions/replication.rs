@@ -1,7 +1,7 @@
 //! Promotion to primary, and the clients that wait for replicas (WAIT, WAITAOF).
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use ochre_keyspace::shard::Waiter;
 use ochre_resp::{Protocol, Reply};
@@ -14,7 +14,7 @@ use crate::state::replicas::{AckWait, Replica, Required};
 /// holds no lock.
 pub fn promote(engine: &'static Engine) {
     engine.primary_link.interrupt();
-    let _batch = engine.primary_link.applying.lock().unwrap_or_else(PoisonError::into_inner);
+    let _batch = engine.primary_link.applying.lock();
     let _all = engine.shards.lock_all();
     if engine.log.follows() {
         engine.replicas.begin_history(engine.log.lead());
@@ -51,7 +51,7 @@ pub fn wake_loops(engine: &Engine, but: Option<u16>) {
 /// Registers a blocked client and asks the replicas for their offsets.
 pub(crate) fn wait(engine: &Engine, waiter: Arc<Waiter>, wait: AckWait) {
     {
-        let mut waiting = engine.replicas.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = engine.replicas.waiting.lock();
         waiting.retain(|(waiter, _)| !waiter.is_claimed());
         waiting.push((waiter, wait));
         engine.replicas.waiting_count.store(waiting.len(), Ordering::Release);
@@ -69,7 +69,7 @@ pub fn serve_waiting(engine: &Engine) {
     if engine.replicas.waiting_count.load(Ordering::Acquire) == 0 {
         return;
     }
-    let mut waiting = engine.replicas.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut waiting = engine.replicas.waiting.lock();
     waiting.retain(|(waiter, wait)| {
         if waiter.is_claimed() || !wait.is_met(engine) {
             return !waiter.is_claimed();

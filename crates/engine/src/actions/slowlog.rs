@@ -1,7 +1,5 @@
 //! Records commands in the slow log and the other command logs.
 
-use std::sync::PoisonError;
-
 use ochre_command::spec::Flags;
 use ochre_config::snapshot::CommandLog as Rule;
 use ochre_observe::slowlog::CommandLog;
@@ -98,6 +96,6 @@ fn push(cx: &Context<'_>, kind: LogKind, rule: &Rule, args: &[&[u8]], value: u64
 impl crate::engine::Engine {
     /// Calls `with` on a locked command log.
     pub fn command_log<R>(&self, kind: LogKind, with: impl FnOnce(&mut CommandLog) -> R) -> R {
-        with(&mut self.logs[kind as usize].lock().unwrap_or_else(PoisonError::into_inner))
+        with(&mut self.logs[kind as usize].lock())
     }
 }

@@ -1,7 +1,5 @@
 //! CONFIG GET, SET, REWRITE, RESETSTAT.
 
-use std::sync::PoisonError;
-
 use ochre_command::facts::REDACTED;
 use ochre_command::outcome::{SYNTAX, wrong_arity};
 use ochre_command::spec::{Flags, Group};
@@ -58,7 +56,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
 
 fn get(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let pairs = {
-        let config = cx.engine.config.lock().unwrap_or_else(PoisonError::into_inner);
+        let config = cx.engine.config.lock();
         config.get(&args[2..])
     };
     let mut reply = cx.reply();
@@ -95,7 +93,7 @@ fn set(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
 /// Applies name-value pairs atomically: first to the configuration, then to the process, with a
 /// rollback on failure. The configuration stays locked, so event loops see changes in order.
 pub fn change(engine: &'static Engine, pairs: &[&[u8]], context: SetContext) -> Result {
-    let mut config = engine.config.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut config = engine.config.lock();
     let folder = Settings::of(&config).dir;
     let change = config.set(pairs, context).map_err(|error| match error {
         SetError::Loading => loading_error(engine.runtime().0.settings.compat),
@@ -162,7 +160,7 @@ fn rewrite(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if args.len() != 2 {
         return Err(SYNTAX);
     }
-    let config = cx.engine.config.lock().unwrap_or_else(PoisonError::into_inner);
+    let config = cx.engine.config.lock();
     let Some(path) = config.file() else {
         return Err(ReplyError::fixed("ERR The server is running without a config file"));
     };

@@ -240,7 +240,7 @@ fn server(numbers: &Numbers<'_>, out: &mut String) {
     let (facts, cx) = (&numbers.facts, numbers.cx);
     let now_us = cx.worker.now.unix_us;
     let uptime = cx.worker.now.unix_ms / 1000 - facts.started_s;
-    let config = cx.engine.config.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let config = cx.engine.config.lock();
     let file = config.file().map(|p| p.display().to_string()).unwrap_or_default();
     drop(config);
     let compat = cx.runtime().settings.compat;
@@ -414,7 +414,7 @@ fn memory(numbers: &Numbers<'_>, out: &mut String) {
 }
 
 fn policy_name(cx: &Context<'_>) -> String {
-    let config = cx.engine.config.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let config = cx.engine.config.lock();
     let shown = config.show(ochre_config::table::id("maxmemory-policy"));
     String::from_utf8_lossy(&shown).into_owned()
 }

@@ -1,7 +1,5 @@
 //! LATENCY and its subcommands.
 
-use std::sync::PoisonError;
-
 use ochre_command::spec::{Flags, Group};
 use ochre_command::{ReplyError, Result};
 use ochre_config::Compat;
@@ -55,7 +53,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
 impl crate::engine::Engine {
     /// Calls `with` on the locked latency monitor.
     pub fn latency<R>(&self, with: impl FnOnce(&mut LatencyMonitor) -> R) -> R {
-        with(&mut self.latency.lock().unwrap_or_else(PoisonError::into_inner))
+        with(&mut self.latency.lock())
     }
 }
 

@@ -4,13 +4,13 @@
 //! the version. Each command compares that version with the one that its client has cached.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ochre_acl::commands::RowId;
 use ochre_acl::file::LineError;
 use ochre_acl::{Commands, Context, Log, Reason, Users};
 use ochre_command::spec::{Categories, Flags};
 use ochre_config::{Compat, Settings};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::state::registry::{Registry, Row};
 
@@ -91,7 +91,7 @@ impl Acl {
 
     /// Locks the users for reading.
     pub fn users(&self) -> MutexGuard<'_, Users> {
-        self.users.lock().unwrap_or_else(PoisonError::into_inner)
+        self.users.lock()
     }
 
     /// Changes users; sessions will see it with their next command.
@@ -120,7 +120,7 @@ impl Acl {
 
     /// The ACL log.
     pub(crate) fn log(&self) -> MutexGuard<'_, Log> {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+        self.log.lock()
     }
 
     /// Number of ACL denials for `reason` since startup.

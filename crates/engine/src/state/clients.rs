@@ -1,10 +1,11 @@
 //! All connected clients of all loops, by id: for CLIENT LIST, CLIENT KILL and INFO.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ochre_keyspace::shard::Waiter;
+use parking_lot::{Mutex, MutexGuard};
 
 /// All connected clients, by id. Its lock is held for an insertion, a removal or a copy of the list
 /// only.
@@ -34,7 +35,7 @@ impl Clients {
     }
 
     fn map(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<ClientInfo>>> {
-        self.by_id.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_id.lock()
     }
 
     /// Adds a client, unless there are `max` already.
@@ -248,7 +249,7 @@ impl ClientInfo {
 
     /// Returns a copy of the client's names.
     pub fn names(&self) -> Names {
-        self.names.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone()
+        self.names.lock().clone()
     }
 
     /// The user's name.
@@ -258,18 +259,18 @@ impl ClientInfo {
 
     /// Changes the client's names. Only the owner calls it.
     pub fn change_names(&self, change: impl FnOnce(&mut Names)) {
-        change(&mut self.names.lock().unwrap_or_else(std::sync::PoisonError::into_inner));
+        change(&mut self.names.lock());
     }
 
     /// Claims the client's wait: true for exactly one caller, which then ends it.
     pub fn claim_wait(&self) -> bool {
-        let waiting = self.waiting.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let waiting = self.waiting.lock();
         waiting.as_ref().is_some_and(|waiter| waiter.claim())
     }
 
     /// Sets the client's waiter. Only the owner calls it.
     pub(crate) fn set_waiting(&self, waiter: Option<Arc<Waiter>>) {
-        *self.waiting.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = waiter;
+        *self.waiting.lock() = waiter;
     }
 
     /// Sets or clears flag bits. Only the owner calls it.

@@ -3,12 +3,13 @@
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::channel;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ochre_base::clock::Millis;
 use ochre_cluster::view::Health;
 use ochre_cluster::{Handle, Order};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::state::slot_migration::{Move, Moves};
 use crate::state::slot_stats::Usage;
@@ -117,6 +118,6 @@ impl Cluster {
     }
 
     pub(crate) fn leaving(&self) -> MutexGuard<'_, VecDeque<u16>> {
-        self.leaving.lock().unwrap_or_else(PoisonError::into_inner)
+        self.leaving.lock()
     }
 }

@@ -1,7 +1,8 @@
 //! The progress of a FAILOVER.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::state::primary_link::Primary;
 
@@ -38,11 +39,11 @@ pub type RoleChange<'a> = MutexGuard<'a, ()>;
 impl Failover {
     /// Waits for any other role change to end. The caller must hold no shard lock.
     pub fn change_role(&self) -> RoleChange<'_> {
-        self.role.lock().unwrap_or_else(PoisonError::into_inner)
+        self.role.lock()
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Option<Stage>> {
-        self.stage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stage.lock()
     }
 
     /// Whether a failover is in progress. Cheap to call.

@@ -1,7 +1,8 @@
 //! The counters of HOTKEYS: one sketch per event loop and metric.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::state::top_keys::Top;
 
@@ -77,11 +78,11 @@ impl HotKeys {
     }
 
     pub(crate) fn tracking(&self) -> MutexGuard<'_, Option<Tracking>> {
-        self.tracking.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tracking.lock()
     }
 
     pub(crate) fn part(&self, index: usize) -> Option<MutexGuard<'_, Part>> {
-        Some(self.parts.get(index)?.lock().unwrap_or_else(PoisonError::into_inner))
+        Some(self.parts.get(index)?.lock())
     }
 
     pub(crate) fn clear(&self, wanted: Option<Wanted>) {

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ochre_base::slot_set::SlotSet;
+use parking_lot::{Mutex, MutexGuard};
 
 /// Maximum concurrent MIGRATE commands, which bounds their total payload memory.
 pub const AT_ONCE: usize = 64;
@@ -46,7 +46,7 @@ pub(crate) struct Hold(Vec<Box<[u8]>>);
 
 impl Migrations {
     pub(crate) fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.lock()
     }
 
     /// Whether any key or slot is held.

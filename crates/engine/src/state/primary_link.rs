@@ -14,8 +14,9 @@
 //! version are ignored.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// The address of the primary to replicate from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -105,7 +106,7 @@ pub struct PrimaryLink {
 
 impl PrimaryLink {
     fn lock_primary(&self) -> MutexGuard<'_, Option<Primary>> {
-        self.primary.lock().unwrap_or_else(PoisonError::into_inner)
+        self.primary.lock()
     }
 
     /// The role's version, cheap enough to poll each iteration.
@@ -142,7 +143,7 @@ impl PrimaryLink {
         self.linked.store(false, Ordering::Release);
         self.follows.store(primary.is_some(), Ordering::Release);
         *current = primary;
-        let mut view = self.view.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut view = self.view.lock();
         let is_unrelated =
             is_other_shard || current.is_some() && view.freshness == Freshness::Unrelated;
         let freshness = if is_unrelated { Freshness::Unrelated } else { Freshness::Unknown };
@@ -163,18 +164,15 @@ impl PrimaryLink {
 
     /// Records that the data was dropped.
     pub(crate) fn forget_data(&self) {
-        self.view.lock().unwrap_or_else(PoisonError::into_inner).freshness = Freshness::Unrelated;
+        self.view.lock().freshness = Freshness::Unrelated;
     }
 
     /// Waits up to `patience` for the version to differ from `known`. Returns the primary and the
     /// version.
     pub fn await_change(&self, known: u64, patience: Duration) -> (Option<Primary>, u64) {
-        let current = self.lock_primary();
-        let waited = self
-            .changed
-            .wait_timeout_while(current, patience, |_| self.version() == known)
-            .unwrap_or_else(PoisonError::into_inner);
-        (waited.0.clone(), self.version())
+        let mut current = self.lock_primary();
+        self.changed.wait_while_for(&mut current, |_| self.version() == known, patience);
+        (current.clone(), self.version())
     }
 
     /// Ends the link thread's connection or its wait, before a promotion or at shutdown.
@@ -186,7 +184,7 @@ impl PrimaryLink {
 
     /// Takes the lock for applying a batch; `None` if `version` is outdated.
     pub fn begin_batch(&self, version: u64) -> Option<MutexGuard<'_, ()>> {
-        let batch = self.applying.lock().unwrap_or_else(PoisonError::into_inner);
+        let batch = self.applying.lock();
         (self.version() == version).then_some(batch)
     }
 
@@ -205,7 +203,7 @@ impl PrimaryLink {
 
     /// The link's status.
     pub fn view(&self) -> LinkView {
-        *self.view.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.view.lock()
     }
 
     /// Updates the link's status, unless the primary has changed since `version`.
@@ -215,7 +213,7 @@ impl PrimaryLink {
         if self.version() != version {
             return;
         }
-        let mut view = self.view.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut view = self.view.lock();
         let was_linked = view.state == LinkState::Connected;
         change(&mut view);
         if view.state == LinkState::Connected {

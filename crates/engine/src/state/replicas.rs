@@ -20,12 +20,13 @@
 //! that only one thread ends a wait.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ochre_base::hash::hash;
 use ochre_base::rng::Rng;
 use ochre_keyspace::shard::Waiter;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The part of a replica's state that other threads may read.
 #[derive(Debug)]
@@ -166,7 +167,7 @@ impl Replicas {
     }
 
     fn lock_history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+        self.history.lock()
     }
 
     /// The replication IDs.
@@ -226,21 +227,21 @@ impl Replicas {
 
     /// Adds a replica.
     pub fn add(&self, replica: Arc<Replica>) {
-        let mut all = self.by_client.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.by_client.lock();
         all.insert(replica.client, replica);
         self.count.store(all.len(), Ordering::Relaxed);
     }
 
     /// Removes a disconnected replica.
     pub fn remove(&self, client: u64) {
-        let mut all = self.by_client.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.by_client.lock();
         all.remove(&client);
         self.count.store(all.len(), Ordering::Relaxed);
     }
 
     /// All replicas, ordered by client id.
     pub fn all(&self) -> Vec<Arc<Replica>> {
-        let all = self.by_client.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.by_client.lock();
         all.values().cloned().collect()
     }
 

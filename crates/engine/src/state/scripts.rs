@@ -1,13 +1,14 @@
 //! The script cache, the function libraries, and the list of scripts that exceed
 //! `busy-reply-threshold`.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ochre_command::ReplyError;
 use ochre_command::spec::{Flags, ScriptArgument};
 use ochre_script::shebang;
 use ochre_script::store::{Libraries, Scripts};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::state::registry::Row;
 
@@ -65,8 +66,8 @@ pub struct ScriptEngine {
 impl ScriptEngine {
     /// Frees all scripts and libraries after the server has stopped.
     pub(crate) fn free(&self) {
-        *self.scripts.lock().unwrap_or_else(PoisonError::into_inner) = Scripts::default();
-        *self.libraries.lock().unwrap_or_else(PoisonError::into_inner) = Libraries::default();
+        *self.scripts.lock() = Scripts::default();
+        *self.libraries.lock() = Libraries::default();
     }
 
     pub(crate) fn new(loops: usize) -> Self {
@@ -82,12 +83,12 @@ impl ScriptEngine {
     }
 
     pub(crate) fn scripts(&self) -> MutexGuard<'_, Scripts> {
-        self.scripts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.scripts.lock()
     }
 
     /// Locks the function libraries for reading.
     pub(crate) fn libraries(&self) -> MutexGuard<'_, Libraries> {
-        self.libraries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.libraries.lock()
     }
 
     /// Changes the libraries; loops will see it with their next call.
@@ -144,7 +145,7 @@ impl ScriptEngine {
 
     /// Locks the list of scripts that have exceeded `busy-reply-threshold`.
     pub(crate) fn slow(&self) -> MutexGuard<'_, Vec<Arc<Slow>>> {
-        self.slow.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slow.lock()
     }
 
     pub(crate) fn add_slow(&self, slow: Arc<Slow>) {

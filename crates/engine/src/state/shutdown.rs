@@ -1,9 +1,10 @@
 //! The progress of a shutdown.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ochre_keyspace::shard::Waiter;
+use parking_lot::{Mutex, MutexGuard};
 
 /// Whether shutdown saves a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,7 +54,7 @@ pub struct Shutdown {
 
 impl Shutdown {
     pub(crate) fn lock(&self) -> MutexGuard<'_, Option<Stage>> {
-        self.stage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stage.lock()
     }
 
     /// Whether a shutdown waits for replicas. Cheap to call.

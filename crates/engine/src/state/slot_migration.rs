@@ -1,13 +1,14 @@
 //! The progress of atomic slot migrations, on the source and on the target. `cluster::moves`
 //! describes the protocol.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ochre_base::slot::slot_of;
 use ochre_cluster::{NodeId, Order, SlotSet};
 use ochre_keyspace::lock::Shards;
 use ochre_resp::Reply;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::state::cluster::Cluster;
 
@@ -158,7 +159,7 @@ impl Move {
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.lock()
     }
 
     /// Builds an internal command for the bus thread, with the slot ranges as its arguments.
@@ -293,7 +294,7 @@ impl Moves {
 
 impl Cluster {
     fn moves(&self) -> MutexGuard<'_, Moves> {
-        let mut moves = self.moves.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut moves = self.moves.lock();
         moves.running.retain(|job| !job.is_over());
         self.may_have_moves.store(!moves.running.is_empty(), Ordering::Release);
         moves

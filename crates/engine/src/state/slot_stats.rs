@@ -1,10 +1,10 @@
 //! CPU time and traffic per cluster slot, for CLUSTER SLOT-STATS. Each event loop has its own counters.
 
 use std::ops::AddAssign;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ochre_base::slot::SLOTS;
 use ochre_base::slot_set::SlotSet;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The resource usage of one slot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(crate) struct Usage {
 }
 
 fn lock(part: &Mutex<Vec<Use>>) -> MutexGuard<'_, Vec<Use>> {
-    part.lock().unwrap_or_else(PoisonError::into_inner)
+    part.lock()
 }
 
 impl Usage {

@@ -3,7 +3,8 @@
 //! The host takes the snapshots. Commands, INFO and the gate read their status here.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// The persistence status, and the claim that allows one snapshot at a time.
 #[derive(Debug, Default)]
@@ -82,7 +83,7 @@ pub struct Backup {
 
 impl SnapshotStatus {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns a copy of the status.
@@ -173,12 +174,12 @@ impl SnapshotStatus {
         if !self.aof_failed.load(Ordering::Relaxed) {
             return None;
         }
-        self.aof_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.aof_error.lock().clone()
     }
 
     /// Records an AOF write error.
     pub fn aof_fails(&self, why: &str) {
-        *self.aof_error.lock().unwrap_or_else(PoisonError::into_inner) = Some(why.to_owned());
+        *self.aof_error.lock() = Some(why.to_owned());
         self.aof_failed.store(true, Ordering::Relaxed);
     }
 

@@ -14,8 +14,10 @@
 //! a partial transfer.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// Maximum bytes queued for the slowest reader.
 const QUEUE_BYTES: usize = 1 << 20;
@@ -111,7 +113,7 @@ pub struct Unwanted;
 
 impl SnapshotStream {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Adds a reader, before the first chunk.
@@ -133,8 +135,7 @@ impl SnapshotStream {
                 state.chunks.push_back(chunk);
                 return Ok(());
             }
-            let waited = self.taken.wait_timeout(state, LOOK);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            self.taken.wait_for(&mut state, LOOK);
         }
     }
 

@@ -11,8 +11,8 @@
 //! [`HANDSHAKE_MS`]; Redis and Valkey apply only `timeout`.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use mio::Token;
 use ochre_config::Settings;
@@ -23,6 +23,7 @@ use ochre_engine::state::clients::{ClientInfo, FLAG_TLS};
 use ochre_engine::state::mailbox::Wake;
 use ochre_engine::worker::Worker;
 use ochre_net::socket::Socket;
+use parking_lot::Mutex;
 
 use super::hand_off::Returned;
 use super::{EventLoop, LoopWaker};
@@ -59,19 +60,19 @@ impl Intake {
 
     fn hand_over(&self, socket: Socket) {
         self.load.fetch_add(1, Ordering::Relaxed);
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner).0.push(socket);
+        self.queue.lock().0.push(socket);
         self.waker.wake();
     }
 
     /// Returns the state that a thread held when its event loop was taken over.
     pub(super) fn give_back(&self, returned: Returned) {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner).1.push(returned);
+        self.queue.lock().1.push(returned);
         self.waker.wake();
     }
 
     /// Closes everything still queued, at shutdown.
     pub(crate) fn clear(&self) {
-        *self.queue.lock().unwrap_or_else(PoisonError::into_inner) = Default::default();
+        *self.queue.lock() = Default::default();
     }
 
     /// Decrements the connection count.
@@ -128,8 +129,7 @@ impl EventLoop {
 
     pub(super) fn take_intake(&mut self) {
         let intake = self.own_intake();
-        let (sockets, returned) =
-            std::mem::take(&mut *intake.queue.lock().unwrap_or_else(PoisonError::into_inner));
+        let (sockets, returned) = std::mem::take(&mut *intake.queue.lock());
         for returned in returned {
             self.take_back(returned);
         }

@@ -26,7 +26,6 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{JoinHandle, Thread};
 use std::time::Duration;
 
@@ -37,6 +36,7 @@ use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::own_keys::OwnKeys;
 use ochre_engine::worker::Worker;
 use ochre_keyspace::admission::SLOW_MAX;
+use parking_lot::Mutex;
 
 use super::connections::Away;
 use super::{EventLoop, Io, Ready, Shared};
@@ -59,10 +59,6 @@ const PATIENCE: u32 = 5;
 const QUIET: u32 = 25;
 /// Polling interval while DEBUG SLEEP suspends the server.
 const STANDSTILL: Duration = Duration::from_millis(1);
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// An event loop's hand-off slot and the flags shared with the watchdog.
 #[derive(Default)]
@@ -117,7 +113,7 @@ impl ThreadPool {
         self.wake_watchdog();
         loop {
             // A thread may start another one before it ends.
-            let Some(handle) = lock(&self.handles).pop() else { return };
+            let Some(handle) = self.handles.lock().pop() else { return };
             // A loop's panic has ended the process already, or is noted by the embedded server.
             drop(handle.join());
         }
@@ -125,12 +121,12 @@ impl ThreadPool {
 
     /// Takes the error that stopped an event loop unexpectedly, if any.
     pub(crate) fn take_failure(&self) -> Option<io::Error> {
-        lock(&self.failure).take()
+        self.failure.lock().take()
     }
 
     #[cold]
     fn wake_watchdog(&self) {
-        if let Some(thread) = &*lock(&self.watchdog) {
+        if let Some(thread) = &*self.watchdog.lock() {
             thread.unpark();
         }
     }
@@ -209,7 +205,7 @@ impl EventLoop {
         let thread = instance::spawn_joined(&name, move || self.work());
         match thread {
             Ok(handle) => {
-                let mut handles = lock(&pool.handles);
+                let mut handles = pool.handles.lock();
                 handles.retain(|handle| !handle.is_finished());
                 handles.push(handle);
                 Ok(())
@@ -227,7 +223,7 @@ impl EventLoop {
             if self.has_loop() {
                 self.loop_slot().thread.store(own_number(), Ordering::Relaxed);
                 if let Err(error) = self.run() {
-                    *lock(&pool.failure) = Some(error);
+                    *pool.failure.lock() = Some(error);
                     self.engine.stopping.store(true, Ordering::Relaxed);
                     self.engine.send_to_all(|| Message::Wake);
                 }
@@ -258,8 +254,8 @@ impl EventLoop {
             return false;
         }
         let taken = {
-            let _watch = lock(&pool.watch);
-            *lock(&pool.watchdog) = Some(std::thread::current());
+            let _watch = pool.watch.lock();
+            *pool.watchdog.lock() = Some(std::thread::current());
             self.watch()
         };
         let others = pool.spares.fetch_sub(1, Ordering::Relaxed) - 1;

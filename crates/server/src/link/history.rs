@@ -55,7 +55,7 @@ impl Origin {
 /// Sets the configured primary at startup, before data is loaded.
 pub(crate) fn take_primary(engine: &'static Engine) {
     let configured = {
-        let config = engine.config.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let config = engine.config.lock();
         config.value(const { table::id("replicaof") }).clone()
     };
     if let Value::HostPort(Some((host, port))) = configured {

@@ -17,14 +17,15 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ochre_engine::commands::migrate::finish;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::migrate_round::{Broken, Login, Round, Target};
 use ochre_net::outgoing;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::stream::Stream;
 use crate::process::{instance, log, reason};
@@ -48,7 +49,7 @@ pub(crate) struct Movers {
 
 impl Movers {
     fn queues(&self) -> MutexGuard<'_, BTreeMap<Address, Sender<Box<Round>>>> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queues.lock()
     }
 
     /// Stops all MIGRATE threads after their current rounds.

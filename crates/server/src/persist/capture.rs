@@ -10,7 +10,6 @@
 //! is also aborted if the requested format cannot represent a value.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ochre_families::dump::value_ref;
 use ochre_keyspace::db::Stored;
@@ -22,6 +21,7 @@ use ochre_keyspace::snapshot::{By, Capture, Ticket};
 use ochre_rdb::{KeyMeta, KeysEncoder, PartsEncoder, ValueRef, head_foreign_to};
 use ochre_types::arena::Page;
 use ochre_types::capture::Part;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Form;
 use super::copies::{Captured, Copies, Run, SharedValue};
@@ -107,7 +107,7 @@ impl Records {
     }
 
     fn parts(&self) -> MutexGuard<'_, Parts> {
-        self.parts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.parts.lock()
     }
 
     /// Encodes and returns the scan's new captures, plus writers' captures periodically or if
@@ -145,13 +145,13 @@ impl Records {
 
     /// The abort reason, if a value was not representable.
     pub(super) fn refusal(&self) -> Option<String> {
-        self.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.refusal.lock().clone()
     }
 
     /// Aborts the snapshot because the format cannot represent a key's type.
     fn refuse(&self, key: &[u8], format: &str, what: &str) {
         self.give_up();
-        let mut refusal = self.refusal.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refusal = self.refusal.lock();
         refusal.get_or_insert_with(|| {
             let key = String::from_utf8_lossy(&key[..key.len().min(KEY_SHOWN)]).into_owned();
             format!("save-format {format} cannot represent key '{key}' of type {what}")

@@ -21,8 +21,8 @@
 
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Write};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ochre_base::clock::Now;
@@ -30,6 +30,7 @@ use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::mailbox::{Form, Message, Snapshot};
 use ochre_engine::state::transfer::{SnapshotContent, SnapshotStream, SyncRequest};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::Reader;
 use super::capture::Records;
@@ -143,7 +144,7 @@ impl Rules {
 
 impl Syncs {
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     /// Queues a replica for a full sync.
@@ -192,7 +193,7 @@ impl Syncs {
                 }
                 Due::Later(ms) => {
                     let patience = Duration::from_millis(ms.clamp(1, LOOK_MS) as u64);
-                    drop(self.added.wait_timeout(queue, patience));
+                    self.added.wait_for(&mut queue, patience);
                 }
                 due => {
                     drop(queue);

@@ -15,12 +15,13 @@ use std::cell::RefCell;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
 use ochre_engine::engine::Engine;
 use ochre_engine::state::mailbox::Message;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::process::log::{self, Log};
 
@@ -102,7 +103,7 @@ pub(crate) struct Instance {
 
 impl Instance {
     fn threads(&self) -> MutexGuard<'_, Vec<JoinHandle<()>>> {
-        self.threads.lock().unwrap_or_else(PoisonError::into_inner)
+        self.threads.lock()
     }
 
     /// Registers the engine, so that a failure can stop it.
@@ -124,7 +125,7 @@ impl Instance {
     }
 
     fn fail(&self, why: &str) {
-        let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failure = self.failure.lock();
         failure.get_or_insert_with(|| why.to_owned());
         drop(failure);
         if let Some(engine) = self.engine.get() {
@@ -135,7 +136,7 @@ impl Instance {
 
     /// The error that stopped the server, if any.
     pub(crate) fn failure(&self) -> Option<String> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.failure.lock().clone()
     }
 
     /// Waits until all threads have ended. `Engine::stopping` is set, and no loop runs any more.

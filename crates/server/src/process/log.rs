@@ -14,7 +14,7 @@ use std::fmt::Write as _;
 use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, TryLockError};
+use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
@@ -22,6 +22,7 @@ use jiff::tz::TimeZone;
 use ochre_config::Settings;
 use ochre_config::snapshot::{LogFormat, LogLevel, TimestampFormat};
 use ochre_engine::engine::Engine;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::process::instance::{self, owns_process};
 use crate::process::syslog::Syslog;
@@ -59,7 +60,7 @@ impl Log {
     }
 
     fn rules(&self) -> MutexGuard<'_, Rules> {
-        self.rules.lock().unwrap_or_else(PoisonError::into_inner)
+        self.rules.lock()
     }
 }
 
@@ -161,11 +162,8 @@ pub(crate) fn warning(text: &str) {
 pub(crate) fn last_words(text: &str) {
     let writer = PROGRAM.writer.get();
     match PROGRAM.rules.try_lock() {
-        Ok(rules) => emit(&rules, writer, LogLevel::Warning, text),
-        Err(TryLockError::Poisoned(poisoned)) => {
-            emit(&poisoned.into_inner(), writer, LogLevel::Warning, text);
-        }
-        Err(TryLockError::WouldBlock) => eprintln!("{text}"),
+        Some(rules) => emit(&rules, writer, LogLevel::Warning, text),
+        None => eprintln!("{text}"),
     }
 }
 

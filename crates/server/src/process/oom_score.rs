@@ -12,9 +12,9 @@
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use ochre_config::snapshot::{OomMode, OomScore as Rule};
+use parking_lot::Mutex;
 
 use crate::process::log;
 
@@ -42,7 +42,7 @@ struct State {
 impl OomScore {
     /// Applies a rule and returns the previous one.
     pub(crate) fn change(&self, rule: Rule, is_replica: bool) -> io::Result<Option<Rule>> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.act(rule, is_replica)?;
         Ok(state.rule.replace(rule))
     }
@@ -57,7 +57,7 @@ impl OomScore {
 
     #[cold]
     fn change_role(&self, version: u64, is_replica: bool) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         self.role.store(version, Ordering::Relaxed);
         let Some(rule) = state.rule else { return };
         if let Err(error) = state.act(rule, is_replica) {

@@ -11,12 +11,12 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use mio::{Registry, Token};
 use ochre_config::Settings;
 use ochre_net::listener::{BindAddr, Listener};
 use ochre_net::socket::Socket;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::process::reason;
 use crate::sockets::tls::Tls;
@@ -149,11 +149,11 @@ impl Listening {
 
     /// Adopts pre-opened sockets, to be used when their addresses are requested.
     pub(crate) fn adopt(&self, early: Early) {
-        *self.early.lock().unwrap_or_else(PoisonError::into_inner) = early;
+        *self.early.lock() = early;
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Replaces the TCP and TLS listeners with the configured ones.
@@ -231,7 +231,7 @@ impl Listening {
     fn open(&self, state: &State, place: Place, backlog: u32, busy: &[usize]) -> io::Result<Open> {
         let ended = || io::Error::other("the server has stopped");
         let registry = state.registry.as_ref().ok_or_else(ended)?;
-        let early = self.early.lock().unwrap_or_else(PoisonError::into_inner).take(&place);
+        let early = self.early.lock().take(&place);
         let mut listener = match early {
             Some(listener) => listener,
             None => place.listen(backlog)?,

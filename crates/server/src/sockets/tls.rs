@@ -9,7 +9,7 @@
 //! files.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mio::net::TcpStream;
 use ochre_config::snapshot::{TlsClients, TlsSettings, TlsUser};
@@ -19,6 +19,7 @@ use ochre_net::tls::config::{ConfigError, Made};
 use ochre_net::tls::{
     Acceptor, Connector, Options, SessionLimits, Stamp, TlsStream, Verify, subject,
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::process::{instance, log};
 
@@ -157,7 +158,7 @@ pub(crate) fn user_names(user: TlsUser, certificate: &[u8]) -> Vec<Vec<u8>> {
 
 impl Tls {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Builds a TLS configuration without installing it.

@@ -12,7 +12,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use ochre_config::get_set::SetContext;
@@ -21,6 +21,7 @@ use ochre_engine::actions::shutdown;
 use ochre_engine::commands::config;
 use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::shutdown::{LastSave, Order};
+use parking_lot::Mutex;
 
 use crate::process::configuration::{self, Disk, REPORTED_AS};
 use crate::process::instance::Instance;
@@ -112,7 +113,7 @@ impl Ochre {
     /// gives the reason.
     pub fn port(&self) -> io::Result<u16> {
         let Some(running) = &self.running else { return Err(ended(None)) };
-        let _one = self.port.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one = self.port.lock();
         if running.engine.stopping.load(Ordering::Relaxed) {
             return Err(ended(self.instance.failure()));
         }

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use ochre_base::clock::Now;
 use ochre_cluster::NodeId;
@@ -21,6 +21,7 @@ use ochre_engine::state::shutdown::LastSave;
 use ochre_engine::state::slot_migration::Move;
 use ochre_engine::state::transfer::SyncRequest;
 use ochre_resp::parse::Value;
+use parking_lot::Mutex;
 
 use crate::event_loop::{Shared, ThreadPool};
 use crate::link::migrate::Movers;
@@ -121,7 +122,7 @@ impl Process {
     /// Changes to the configured directory and returns the previous one.
     fn change_folder(&self, settings: &Settings) -> io::Result<PathBuf> {
         enter_folder(&settings.dir)?;
-        let mut folder = self.folder.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut folder = self.folder.lock();
         Ok(std::mem::replace(&mut folder, settings.dir.clone()))
     }
 
@@ -181,7 +182,7 @@ impl Process {
     fn go_back(&self, before: PathBuf) {
         // If the old directory has just disappeared, the only option is to stay in the new one.
         if enter_folder(&before).is_ok() {
-            *self.folder.lock().unwrap_or_else(PoisonError::into_inner) = before;
+            *self.folder.lock() = before;
         }
     }
 }

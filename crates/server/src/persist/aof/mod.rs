@@ -31,8 +31,8 @@ pub(crate) mod rewrite;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ochre_aof::manifest::Manifest;
@@ -41,6 +41,7 @@ use ochre_config::Settings;
 use ochre_config::snapshot::AppendSync;
 use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::process::{fault, instance, log, reason};
 
@@ -148,7 +149,7 @@ fn create_increment(path: &Path) -> io::Result<Arc<File>> {
 
 impl Aof {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Whether the AOF is being appended to.

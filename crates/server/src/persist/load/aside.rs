@@ -4,11 +4,10 @@
 //! same number. Only loader threads take its locks. Function libraries are stored as source. Both
 //! data sets are in memory at once.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use ochre_keyspace::db::Db;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::Shard;
+use parking_lot::{Mutex, MutexGuard};
 
 /// A temporary keyspace for `repl-diskless-load swapdb`.
 #[derive(Debug)]
@@ -26,19 +25,18 @@ impl Aside {
 
     /// Locks a shard. Every shard ID of the live keyspace is valid.
     pub(super) fn shard(&self, id: ShardId) -> MutexGuard<'_, Shard> {
-        self.shards[usize::from(id)].lock().unwrap_or_else(PoisonError::into_inner)
+        self.shards[usize::from(id)].lock()
     }
 
     /// Stores the source of a function library.
     pub(super) fn keep_function(&self, source: Vec<u8>) {
-        self.functions.lock().unwrap_or_else(PoisonError::into_inner).push(source);
+        self.functions.lock().push(source);
     }
 
     /// The databases of each shard, and the libraries.
     pub(crate) fn into_parts(self) -> (Vec<Vec<Db>>, Vec<Vec<u8>>) {
-        let shard =
-            |shard: Mutex<Shard>| shard.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let shard = |shard: Mutex<Shard>| shard.into_inner();
         let dbs = self.shards.into_iter().map(|one| shard(one).into_dbs()).collect();
-        (dbs, self.functions.into_inner().unwrap_or_else(PoisonError::into_inner))
+        (dbs, self.functions.into_inner())
     }
 }

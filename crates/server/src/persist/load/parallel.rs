@@ -8,8 +8,9 @@
 //! gets the error at its next batch. The queue's mutex is a leaf lock, held only to push or pop.
 
 use std::collections::VecDeque;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::Scope;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// Maximum bytes queued for the workers.
 const QUEUE_BYTES: usize = 8 << 20;
@@ -42,7 +43,7 @@ impl<B: Load> Queue<B> {
     }
 
     fn lock(&self) -> MutexGuard<'_, State<B>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Enqueues a batch, blocking while the queue is full. Returns any recorded failure.
@@ -50,7 +51,7 @@ impl<B: Load> Queue<B> {
         let bytes = batch.bytes();
         let mut state = self.lock();
         while state.failure.is_none() && state.bytes > 0 && state.bytes + bytes > QUEUE_BYTES {
-            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait(&mut state);
         }
         if let Some(failure) = &state.failure {
             return Err(failure.clone());
@@ -78,7 +79,7 @@ impl<B: Load> Queue<B> {
             if state.over {
                 return None;
             }
-            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait(&mut state);
         }
     }
 
@@ -201,7 +202,7 @@ mod tests {
     fn one_worker_keeps_the_order() {
         let seen = Mutex::new(Vec::new());
         let take = |n: usize| {
-            seen.lock().unwrap().push(n);
+            seen.lock().push(n);
             Ok(())
         };
         with_workers(1, take, |mut feeder| {
@@ -209,7 +210,7 @@ mod tests {
             feeder.finish(50)
         })
         .unwrap();
-        assert!(seen.lock().unwrap().iter().copied().eq(0..51));
+        assert!(seen.lock().iter().copied().eq(0..51));
     }
 
     #[test]
