@@ -8,7 +8,7 @@
 //! | 4 | [`request`], [`maintenance`], [`cluster`] | the path of a command; eviction; routing and slot migration |
 //! | 5 | [`commands`] | handlers of commands that act on the session or the server |
 //!
-//! Handlers of commands on keys are in `ochre-families`. `testing` is the test bench.
+//! Handlers of commands on keys are in `ochre-families`. `testing` stands in for a server in the kit's tests.
 
 #![forbid(unsafe_code)]
 
@@ -23,7 +23,7 @@ pub mod maintenance;
 pub mod request;
 pub mod session;
 pub mod state;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(feature = "testing")]
 pub mod testing;
 pub mod version;
 pub mod worker;

@@ -1,5 +1,6 @@
 //! Helpers for this crate's unit tests.
 
+use std::cell::RefCell;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -15,4 +16,26 @@ pub(crate) fn scratch_folder(what: &str) -> PathBuf {
     }
     std::fs::create_dir_all(&path).unwrap();
     path
+}
+
+/// The place where a thread of the test bench stops.
+pub(crate) struct Stop {
+    /// Points to pass before the stop; `None` for no stop.
+    pub(crate) after: Option<u32>,
+    /// Blocks until the thread may go on. Returns the next value of `after`.
+    pub(crate) wait: Box<dyn Fn() -> Option<u32>>,
+}
+
+thread_local! {
+    pub(crate) static STOP: RefCell<Option<Stop>> = const { RefCell::new(None) };
+}
+
+/// A point at which a thread may lose its processor: each reading of the clock, and the end of the
+/// work for which an event loop was parked.
+pub(crate) fn preemption_point() {
+    STOP.with_borrow_mut(|stop| {
+        if let Some(stop) = stop {
+            stop.after = stop.after.and_then(|after| after.checked_sub(1).or_else(&stop.wait));
+        }
+    });
 }

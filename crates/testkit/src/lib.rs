@@ -6,7 +6,7 @@
 //! * [`folder`]: a directory for the files of one test, which outlives its servers;
 //! * [`raw`]: a client that shows every byte and every type of a reply;
 //! * [`line`](mod@line): words of a command line, as redis-cli reads them, and replies as short text;
-//! * [`scenario`]: scripts with expected replies, for a server or the engine's test bench;
+//! * [`scenario`]: scripts with expected replies, for a server or the test bench;
 //! * [`oracle`]: the same script against Ochre and a real server, compared reply by reply;
 //! * [`skip`]: the one way to leave a check out, so that it is counted.
 //!

@@ -1,6 +1,6 @@
 //! Scripts that state their expected replies, in the language of [`crate::oracle`].
 //!
-//! One script runs on the engine's test bench, on Ochre's binary and on redis-server. The run on
+//! One script runs on the test bench, on Ochre's binary and on redis-server. The run on
 //! redis-server proves that the expectations are right.
 //!
 //! ```text

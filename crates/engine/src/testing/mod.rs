@@ -1,11 +1,9 @@
-//! The test bench: an engine, several event loops, named clients and a clock that the test moves.
+//! A stand-in for a server, for the simulations of client libraries: an engine, named clients and a
+//! clock that the test moves.
 //!
-//! Everything runs on the test's thread, without sockets. After each step the bench delivers all
-//! messages and runs all pending input, so a test never sleeps and never races. Clients are
-//! assigned to the loops in turn. Keys expire only when a command looks them up.
-//!
-//! Most tests are scripts in `tests/scenarios` (`ochre_testkit::scenario`). The conformance
-//! tests run the same files against the real binary and against redis-server.
+//! Everything runs on the test's thread, without sockets. After each step all messages are delivered
+//! and all pending input runs. Keys expire only when a command looks them up. The server's own
+//! behaviour is tested on the real event loop, in `ochre-server`.
 
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 

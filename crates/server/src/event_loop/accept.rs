@@ -58,7 +58,7 @@ impl Intake {
         Self { queue: Mutex::default(), waker, load: AtomicU32::new(0) }
     }
 
-    fn hand_over(&self, socket: Socket) {
+    pub(super) fn hand_over(&self, socket: Socket) {
         self.load.fetch_add(1, Ordering::Relaxed);
         self.queue.lock().0.push(socket);
         self.waker.wake();

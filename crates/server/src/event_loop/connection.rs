@@ -60,6 +60,8 @@ pub(crate) struct Connection {
     pub(crate) is_listed_as_paused: bool,
     /// The peer has closed its side; read the socket to EOF.
     pub(crate) hung_up: bool,
+    /// A write has failed. The connection is closed once its input has run.
+    pub(crate) cannot_write: bool,
     /// TLS handshake deadline in Unix milliseconds; `None` once the handshake is done.
     pub(crate) handshake_until: Option<i64>,
     /// Unix second at which the output exceeded the soft limit.
@@ -113,6 +115,7 @@ impl Connection {
             unread: false,
             is_listed_as_paused: false,
             hung_up: false,
+            cannot_write: false,
             handshake_until: None,
             over_soft_since: None,
             counted: 0,
@@ -174,7 +177,11 @@ impl Connection {
             let bytes = match got {
                 Got::Nothing => {
                     self.unread = self.socket.may_hold_more(0, scratch.len());
-                    return Ok(Next::Stay);
+                    return Ok(if self.cannot_write && !self.unread {
+                        Next::Close
+                    } else {
+                        Next::Stay
+                    });
                 }
                 Got::Closed => return Ok(Next::Close),
                 Got::Bytes(bytes) => bytes,
@@ -315,10 +322,13 @@ impl Connection {
         }
         self.write_output(traffic).unwrap_or_else(|_| {
             (self.output, self.stuck) = (Output::default(), false);
-            // A command that waits for its turn still runs. The next read finds the error again.
-            self.unread = true;
-            let has_commands = matches!(self.session.wait, Some(Wait::Turn | Wait::Paused));
-            if has_commands { Next::Stay } else { Next::Close }
+            // The commands that have arrived still run, so the socket is read to its end.
+            (self.cannot_write, self.hung_up, self.unread) = (true, true, true);
+            let session = &self.session;
+            let has_ended = session.close_after_reply
+                || session.blocked().is_some()
+                || session.replica.is_some();
+            if has_ended { Next::Close } else { Next::Stay }
         })
     }
 

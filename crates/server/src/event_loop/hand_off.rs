@@ -139,6 +139,13 @@ impl ThreadPool {
         }
     }
 
+    /// The number of the run for which an event loop is parked, if it is.
+    #[cfg(test)]
+    pub(super) fn parked_run(&self, index: usize) -> Option<u64> {
+        let (run, is_parked) = self.loops[index].slot.look();
+        is_parked.then_some(run)
+    }
+
     /// Arranges for the next client command to wake the watchdog. Returns false if a command is
     /// running.
     fn may_rest(&self) -> bool {
@@ -324,7 +331,7 @@ impl EventLoop {
     }
 
     /// Takes over a parked event loop if `run` is still in progress.
-    fn take_over(&mut self, index: usize, run: u64) -> bool {
+    pub(super) fn take_over(&mut self, index: usize, run: u64) -> bool {
         let slot = &self.shared.pool.loops[index].slot;
         let Some(owner) = slot.take_over(&mut self.parked, run) else { return false };
         self.owner = owner;
@@ -357,6 +364,8 @@ impl EventLoop {
         }
         let Self { engine, shared, worker, scratch, traffic, .. } = self;
         let result = run(&mut ThreadResources { engine, shared, worker, scratch, traffic });
+        #[cfg(test)]
+        crate::testing::preemption_point();
         if !event_loop.slot.take_back(&mut self.parked, self.owner) {
             return Err(result);
         }

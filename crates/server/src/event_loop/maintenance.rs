@@ -177,7 +177,8 @@ impl Maintenance {
             (self.owner, self.loops),
             || clock.ticks_ns() - began_ns >= step_ns,
         );
-        let elapsed_ms = (clock.ticks_ns() - began_ns) / 1_000_000;
+        let elapsed_us = (clock.ticks_ns() - began_ns) / 1000;
+        let elapsed_ms = elapsed_us / 1000;
         let threshold_ms = worker.runtime.settings.latency_monitor_threshold_ms;
         if threshold_ms > 0 && elapsed_ms >= threshold_ms {
             let now_s = worker.now.unix_ms / 1000;
@@ -185,7 +186,7 @@ impl Maintenance {
         }
         self.more = done.out_of_time || fields_left;
         let mut stats = engine.stats(worker.index);
-        stats.expire_cycle_us += (clock.ticks_ns() - began_ns) / 1000;
+        stats.expire_cycle_us += elapsed_us;
         if done.out_of_time {
             stats.expire_time_cap_reached += 1;
         }

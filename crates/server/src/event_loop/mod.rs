@@ -27,6 +27,8 @@ mod maintenance;
 mod periodic;
 mod read_ahead;
 mod replicas;
+#[cfg(test)]
+mod tests;
 mod waiting;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -264,45 +266,17 @@ impl EventLoop {
 
     /// Runs until shutdown, or until another thread takes over the event loop.
     fn run(&mut self) -> io::Result<()> {
-        /// The phases of an iteration. Another thread may take over during any of them and resumes
-        /// from the state in `io`.
-        const PHASES: [fn(&mut EventLoop); 7] = [
-            // Messages sent before a client's next command must arrive before that command's reply.
-            EventLoop::take_messages,
-            EventLoop::handle,
-            EventLoop::accept_rest,
-            EventLoop::take_intake,
-            EventLoop::take_messages,
-            EventLoop::look_after,
-            EventLoop::run_timers,
-        ];
         let mut events = Events::with_capacity(EVENTS);
         while !self.engine.stopping.load(Ordering::Relaxed) {
             if self.engine.primary_link.is_halted() {
                 self.stand_still();
             }
-            let awake = !self.mailbox().may_sleep();
-            let timeout = if awake { Duration::ZERO } else { self.timeout() };
+            let timeout = self.prepare_to_sleep();
             match self.io.poll(&mut events, timeout) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 other => other?,
             }
-            let began = self.shared.clock.ticks_ns();
-            self.begin_iteration();
-            self.note(&events);
-            for phase in PHASES {
-                phase(self);
-                if !self.has_loop() {
-                    return Ok(());
-                }
-            }
-            self.pass_on(events.is_empty(), began);
-            self.worker.flush_counts(self.engine);
-            let primary_link = &self.engine.primary_link;
-            self.shared.oom_score.follow_role(primary_link.version(), || primary_link.is_on());
-            self.flush_all();
-            self.end_iteration(began);
-            self.work_on_data();
+            self.iterate(&events);
             if !self.has_loop() {
                 return Ok(());
             }
@@ -315,6 +289,43 @@ impl EventLoop {
             }
         }
         Ok(())
+    }
+
+    /// Asks other threads to wake the poll for new messages. Returns the poll's timeout.
+    fn prepare_to_sleep(&self) -> Duration {
+        if self.mailbox().may_sleep() { self.timeout() } else { Duration::ZERO }
+    }
+
+    /// Makes one iteration after the poll. Ends early if another thread takes over.
+    fn iterate(&mut self, events: &Events) {
+        /// The phases of an iteration. Another thread may take over during any of them and resumes
+        /// from the state in `io`.
+        const PHASES: [fn(&mut EventLoop); 7] = [
+            // Messages sent before a client's next command must arrive before that command's reply.
+            EventLoop::take_messages,
+            EventLoop::handle,
+            EventLoop::accept_rest,
+            EventLoop::take_intake,
+            EventLoop::take_messages,
+            EventLoop::look_after,
+            EventLoop::run_timers,
+        ];
+        let began = self.shared.clock.ticks_ns();
+        self.begin_iteration();
+        self.note(events);
+        for phase in PHASES {
+            phase(self);
+            if !self.has_loop() {
+                return;
+            }
+        }
+        self.pass_on(events.is_empty(), began);
+        self.worker.flush_counts(self.engine);
+        let primary_link = &self.engine.primary_link;
+        self.shared.oom_score.follow_role(primary_link.version(), || primary_link.is_on());
+        self.flush_all();
+        self.end_iteration(began);
+        self.work_on_data();
     }
 
     /// Queues undrained connections and new readiness events.
@@ -519,6 +530,9 @@ impl EventLoop {
         let Some(connection) = self.io.connections.here(index) else { return };
         connection.dirty = false;
         let next = connection.flush(durable, &mut self.traffic);
+        if connection.cannot_write && !connection.session.is_waiting() {
+            self.io.unread.push(index);
+        }
         let stuck = connection.stuck;
         if next == Next::Close || (stuck && self.is_over_output_limit(index)) {
             self.close(index);

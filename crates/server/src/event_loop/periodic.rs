@@ -30,9 +30,10 @@ impl EventLoop {
         }
         self.watch_memory();
         self.count_traffic();
+        let elapsed_us = (self.shared.clock.ticks_ns() - began_ns) / 1000;
         let mut stats = self.engine.stats(self.worker.index);
         stats.cycles += 1;
-        stats.cycle_us += (self.shared.clock.ticks_ns() - began_ns) / 1000;
+        stats.cycle_us += elapsed_us;
     }
 
     /// Runs keyspace maintenance if it is due.

@@ -15,6 +15,9 @@ pub(crate) struct Clock {
     base: u64,
     /// Offset from the system's wall clock, in microseconds; see [`Clock::advance`].
     ahead_us: AtomicU64,
+    /// The time in nanoseconds once a test has frozen the clock.
+    #[cfg(test)]
+    frozen_ns: std::sync::OnceLock<AtomicU64>,
 }
 
 impl Clock {
@@ -22,7 +25,13 @@ impl Clock {
     pub(crate) fn new() -> Self {
         let fast = quanta::Clock::new();
         let base = fast.raw();
-        Self { fast, base, ahead_us: AtomicU64::new(0) }
+        Self {
+            fast,
+            base,
+            ahead_us: AtomicU64::new(0),
+            #[cfg(test)]
+            frozen_ns: Default::default(),
+        }
     }
 
     /// Advances wall time. The monotonic clock is unaffected, so a running command does not appear
@@ -37,6 +46,13 @@ impl Clock {
     /// Nanoseconds since process start. Cheap to read.
     #[inline]
     pub(crate) fn ticks_ns(&self) -> u64 {
+        #[cfg(test)]
+        if let Some(ns) = self.frozen_ns.get() {
+            // The thread stops after it has read the time, which is old when it goes on.
+            let ns = ns.load(Ordering::Relaxed);
+            crate::testing::preemption_point();
+            return ns;
+        }
         self.fast.delta_as_nanos(self.base, self.fast.raw())
     }
 
@@ -46,7 +62,27 @@ impl Clock {
         let mono_us = self.ticks_ns() / 1000;
         #[expect(clippy::disallowed_methods, reason = "the data plane's only look at the date")]
         let date = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        #[cfg(test)]
+        let date =
+            self.frozen_ns.get().map_or(date, |_| Duration::from_micros(FROZEN_US + mono_us));
         let date = date + Duration::from_micros(self.ahead_us.load(Ordering::Acquire));
         Now { unix_ms: date.as_millis() as i64, unix_us: date.as_micros() as u64, mono_us }
+    }
+}
+
+/// The Unix time of a frozen clock before it is moved, in microseconds.
+#[cfg(test)]
+const FROZEN_US: u64 = 1_800_000_000_000_000;
+
+#[cfg(test)]
+impl Clock {
+    /// Stops both clocks, so that only [`Clock::pass`] moves them.
+    pub(crate) fn freeze(&self) {
+        self.frozen_ns.get_or_init(AtomicU64::default);
+    }
+
+    /// Moves a frozen clock.
+    pub(crate) fn pass(&self, time: Duration) {
+        self.frozen_ns.wait().fetch_add(time.as_nanos() as u64, Ordering::Relaxed);
     }
 }

@@ -1,10 +1,10 @@
-//! The scenarios of the engine's test bench, against the real binary and against redis-server.
+//! The scenarios of the server's test bench, against the real binary and against redis-server.
 
 use ochre_testkit::scenario::{self, Process};
 use ochre_testkit::{Program, Server};
 
 fn run_all(program: &Program) {
-    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../engine/tests/scenarios");
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../server/tests/scenarios");
     for file in std::fs::read_dir(directory).unwrap() {
         let script = std::fs::read_to_string(file.unwrap().path()).unwrap();
         scenario::run(&script, || Process::new(Server::start(program, &[])));
