@@ -11,6 +11,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["actions"],
             &["request", "maintenance", "cluster"],
             &["commands"],
+            &["testing"],
         ],
     ),
     (
