@@ -11,7 +11,7 @@ use std::time::Instant;
 /// Number of benchmark client connections.
 const CLIENTS: &str = "50";
 
-/// Number of requests in the calibration run.
+/// Number of requests in the calibration run. A slow workload gets a tenth of them.
 const CALIBRATION: u64 = 20_000;
 
 /// The pipelining and CPU placement of a run.
@@ -124,8 +124,10 @@ pub(crate) fn requests_for_at(
     regime: &Regime,
     seconds: f64,
 ) -> Result<u64> {
-    let requests = CALIBRATION * u64::from(regime.pipeline).min(10);
-    let first = run_at(target, workload, regime, requests)?;
+    let mut first = run_at(target, workload, regime, CALIBRATION / 10)?;
+    if first.rps > CALIBRATION as f64 {
+        first = run_at(target, workload, regime, CALIBRATION * u64::from(regime.pipeline).min(10))?;
+    }
     let count = (first.rps * seconds / 1000.0).ceil() as u64 * 1000;
     Ok(count.max(1000))
 }

@@ -1,15 +1,14 @@
-//! Two event loops against the peer's two I/O threads, and against its best setting.
+//! The default number of event loops beside one and sixteen, and beside the peer.
 //!
-//! Server and client share the same two CPUs, so that nothing is gained by spinning. Five servers
-//! take turns: Ochre with two loops and with one, the peer with `io-threads` 2 and 1, and the bare
-//! loop, which shows the limit imposed by the client.
+//! Server and client share the same two CPUs, so the default is two loops, and nothing is gained by
+//! spinning. The servers take turns. The bare loop shows the limit that the client imposes.
 
 use crate::chart::{self, Bar};
 use crate::driver::{self, Regime, Run};
 use crate::options::Options;
 use crate::report::{self, Table};
 use crate::stats::{Ratio, median};
-use crate::workload::{Data, WORKLOADS, prepare};
+use crate::workload::{Data, WHOLE_SERVER, prepare};
 use anyhow::Result;
 use ochre_testkit::Server;
 
@@ -18,93 +17,85 @@ const REGIMES: [Regime; 2] = [
     Regime { name: "P=16", pipeline: 16, server_cpus: "0,1", client_cpus: "0,1" },
 ];
 
-/// Workloads that are run.
-const NAMES: [&str; 2] = ["GET", "SET"];
+/// The servers, as indices.
+const A2: usize = 0;
+const A1: usize = 1;
+const A16: usize = 2;
+const B2: usize = 3;
+const B1: usize = 4;
+const FLOOR: usize = 5;
 
-const NOTES: &str = "A2, A1: Ochre with two loops and one; B2, B1: the peer with io-threads 2 and 1. \
-    All on the two processors that the client uses too. Best B: the faster of B2 and B1 in each \
-    round. Floor: a loop that answers OK to everything; no server with this client and these sockets does much \
-    more. Ratios are medians of pairwise ratios with their quartiles.\n";
+const NOTES: &str = "A2: Ochre with its default, which is two loops here. A1, A16: with one and with \
+    sixteen. B2, B1: the peer with io-threads 2 and 1. All run on the two processors that the client \
+    uses too. us: median CPU microseconds a request. Best B: the faster of B2 and B1 in each round. \
+    Floor: a loop that answers OK to everything. Ratios are medians of pairwise ratios with their \
+    quartiles.\n";
 
 /// Runs the comparison.
 pub(crate) fn run(options: &Options) -> Result<()> {
-    println!("\n## Two loops\n");
+    println!("\n## Event loops\n");
     let mut table = Table::new(&[
         "Workload",
         "Regime",
+        "A2 us",
+        "A1 us",
+        "A16 us",
+        "B2 us",
+        "B1 us",
+        "CPU A2/B1",
         "A2 req/s",
-        "A1 req/s",
-        "B2 req/s",
-        "B1 req/s",
         "Floor req/s",
-        "req/s A2/B2",
         "req/s A2/best B",
-        "req/s Floor/B2",
-        "CPU A2/B2",
-        "CPU A2/A1",
     ]);
     let mut bars = Vec::new();
     let pinned = ["taskset", "-c", REGIMES[0].server_cpus];
-    let start =
-        |program, threads| Server::start_behind(&pinned, program, &["--io-threads", threads]);
+    let start = |program, words: &[&str]| Server::start_behind(&pinned, program, words);
     let servers = [
-        start(&options.ochre, "2"),
-        start(&options.ochre, "1"),
-        start(&options.peer, "2"),
-        start(&options.peer, "1"),
-        Server::start_behind(&pinned, &options.floor, &[]),
+        start(&options.ochre, &[]),
+        start(&options.ochre, &["--io-threads", "1"]),
+        start(&options.ochre, &["--io-threads", "16"]),
+        start(&options.peer, &["--io-threads", "2"]),
+        start(&options.peer, &["--io-threads", "1"]),
+        start(&options.floor, &[]),
     ];
-    for server in &servers[..4] {
-        prepare(server, Data::Keys)?;
+    for server in &servers[..FLOOR] {
+        prepare(server, Data::Script)?;
     }
-    for workload in WORKLOADS.iter().filter(|w| NAMES.contains(&w.name) && options.wants(w.name)) {
+    for workload in WHOLE_SERVER.iter().filter(|workload| options.wants(workload.name)) {
         for regime in &REGIMES {
             let client = &options.client;
             let requests =
-                driver::requests_for(client, &servers[3], workload, regime, options.seconds)?;
-            let mut rounds: Vec<[Run; 5]> = Vec::new();
+                driver::requests_for(client, &servers[A2], workload, regime, options.seconds)?;
+            let mut runs: [Vec<Run>; 6] = Default::default();
             for round in 0..options.pairs {
                 // Rotate the order each round.
-                let mut runs = [None; 5];
-                for at in 0..5 {
-                    let at = (at + round) % 5;
-                    runs[at] = Some(driver::run(client, &servers[at], workload, regime, requests)?);
-                }
-                if let [Some(a2), Some(a1), Some(b2), Some(b1), Some(floor)] = runs {
-                    rounds.push([a2, a1, b2, b1, floor]);
+                for at in (0..servers.len()).map(|at| (at + round) % servers.len()) {
+                    runs[at].push(driver::run(client, &servers[at], workload, regime, requests)?);
                 }
             }
-            let rps = |at: usize| -> Vec<f64> { rounds.iter().map(|r| r[at].rps).collect() };
-            let pairs = |what: fn(&[Run; 5]) -> (f64, f64)| {
-                Ratio::of(&rounds.iter().map(what).collect::<Vec<_>>())
+            let middle =
+                |at: usize, of: fn(&Run) -> f64| median(&Vec::from_iter(runs[at].iter().map(of)));
+            let ratio = |pair: &dyn Fn(usize) -> (f64, f64)| {
+                Ratio::of(&Vec::from_iter((0..options.pairs).map(pair)))
             };
-            let against_two = pairs(|r| (r[0].rps, r[2].rps));
-            let against_best = pairs(|r| (r[0].rps, r[2].rps.max(r[3].rps)));
-            let number = |at: usize| format!("{:.0}", median(&rps(at)));
-            table.row(&[
-                workload.name.into(),
-                regime.name.into(),
-                number(0),
-                number(1),
-                number(2),
-                number(3),
-                number(4),
-                against_two.text(),
-                against_best.text(),
-                pairs(|r| (r[4].rps, r[2].rps)).text(),
-                pairs(|r| (r[0].cpu_us, r[2].cpu_us)).text(),
-                pairs(|r| (r[0].cpu_us, r[1].cpu_us)).text(),
-            ]);
-            for (what, ratio) in [("A2/B2", against_two), ("A2/best B", against_best)] {
-                bars.push(Bar {
-                    label: format!("{} {} {what}", workload.name, regime.name),
-                    value: ratio.median,
-                    quartiles: Some(ratio.quartiles),
-                    tick: None,
-                });
-            }
+            let cpu = ratio(&|at| (runs[A2][at].cpu_us, runs[B1][at].cpu_us));
+            let rate = ratio(&|at| (runs[A2][at].rps, runs[B2][at].rps.max(runs[B1][at].rps)));
+            let mut row = vec![workload.name.to_owned(), regime.name.to_owned()];
+            row.extend(
+                [A2, A1, A16, B2, B1].map(|at| format!("{:.2}", middle(at, |run| run.cpu_us))),
+            );
+            row.push(cpu.text());
+            row.extend([A2, FLOOR].map(|at| format!("{:.0}", middle(at, |run| run.rps))));
+            row.push(rate.text());
+            table.row(&row);
+            bars.push(Bar {
+                label: format!("{} {}", workload.name, regime.name),
+                value: cpu.median,
+                quartiles: Some(cpu.quartiles),
+                tick: None,
+            });
         }
     }
-    let chart = chart::svg("Two loops, requests/s, A / B", "higher is better", &bars);
-    report::write(options, "loops", "Two loops", &table, NOTES, &chart)
+    let chart = chart::svg("CPU time a request, A2 / B1", "lower is better", &bars);
+    report::write(options, "loops", "Event loops", &table, NOTES, &chart)
 }

@@ -8,7 +8,7 @@
 //! * `speed`: requests/s and CPU time per request for each workload, in two regimes ([`speed`]);
 //! * `families`: the same for streams, scripts, bitmaps, geo, sorting, publishing and GET under TLS
 //!   ([`tls`]);
-//! * `loops`: two event loops against the peer's `io-threads 2` and its best setting ([`loops`]);
+//! * `loops`: the default number of event loops beside one and sixteen, also for scripts, DBSIZE and INFO ([`loops`]);
 //! * `memory`: bytes for each shape of data ([`memory`]);
 //! * `engine`: the engine without sockets, one thread against two ([`engine`]);
 //! * `growth`: from nothing to 20 million keys, and back to a tenth of them ([`growth`]);

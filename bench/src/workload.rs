@@ -52,6 +52,7 @@ pub(crate) struct Workload {
 
 const R: [&str; 2] = ["-r", "1000000"];
 const KEY: &str = "key:__rand_int__";
+const COUNTER: &str = "counter:__rand_int__";
 
 /// The workloads of the basic data types.
 pub(crate) const WORKLOADS: &[Workload] = &[
@@ -182,13 +183,12 @@ const fn family(name: &'static str, data: Data, args: &'static [&'static str]) -
     Workload { name, data, args, first: &[], listeners: 0, at_p1: false, tls: false }
 }
 
+const EVALSHA: Workload =
+    family("EVALSHA", Data::Script, &[R[0], R[1], "EVALSHA", SCRIPT_SHA, "2", KEY, COUNTER, "xxx"]);
+
 /// Workloads of the families other than the five basic types.
 pub(crate) const FAMILIES: &[Workload] = &[
-    family(
-        "EVALSHA",
-        Data::Script,
-        &[R[0], R[1], "EVALSHA", SCRIPT_SHA, "2", KEY, "counter:__rand_int__", "xxx"],
-    ),
+    EVALSHA,
     Workload {
         first: &[&["DEL", "log"]],
         ..family("XADD", Data::Nothing, &["XADD", "log", "*", "field", "value"])
@@ -222,6 +222,28 @@ pub(crate) const FAMILIES: &[Workload] = &[
     },
 ];
 
+/// The same commands on keys that the script does not declare, as job queues write them.
+const ANY_KEY: &str = "redis.call('set', ARGV[1], ARGV[3]) redis.call('incr', ARGV[2]) return redis.call('get', ARGV[1])";
+const ANY_KEY_SHA: &str = "57780fbfaa966be2f082f4a7e0944365e49851f0";
+/// The same commands as the function `three`.
+const LIBRARY: &str = "#!lua name=bench\nredis.register_function('three', function(keys, args) \
+    redis.call('set', keys[1], args[1]) redis.call('incr', keys[2]) return redis.call('get', keys[1]) end)";
+
+/// Workloads whose cost can grow with the number of event loops.
+pub(crate) const WHOLE_SERVER: &[Workload] = &[
+    family("GET", Data::Keys, &[R[0], R[1], "-t", "get"]),
+    family("SET", Data::Keys, &[R[0], R[1], "-t", "set"]),
+    EVALSHA,
+    family(
+        "EVALSHA-UNDECLARED",
+        Data::Script,
+        &[R[0], R[1], "EVALSHA", ANY_KEY_SHA, "0", KEY, COUNTER, "xxx"],
+    ),
+    family("FCALL", Data::Script, &[R[0], R[1], "FCALL", "three", "2", KEY, COUNTER, "xxx"]),
+    family("DBSIZE", Data::Keys, &["DBSIZE"]),
+    family("INFO", Data::Keys, &["INFO"]),
+];
+
 /// Loads what a workload needs.
 pub(crate) fn prepare(server: &Server, data: Data) -> Result<()> {
     let word = |text: &str| text.to_owned();
@@ -247,7 +269,10 @@ pub(crate) fn prepare(server: &Server, data: Data) -> Result<()> {
         }),
         Data::List => load(server, 0, LIST, |_| vec![word("RPUSH"), word("biglist"), word("xxx")]),
         Data::Script => {
-            load(server, 0, 1, |_| vec![word("SCRIPT"), word("LOAD"), word(SCRIPT)])?;
+            for (command, code) in [("SCRIPT", SCRIPT), ("SCRIPT", ANY_KEY), ("FUNCTION", LIBRARY)]
+            {
+                load(server, 0, 1, |_| vec![word(command), word("LOAD"), word(code)])?;
+            }
             prepare(server, Data::Keys)?;
             prepare(server, Data::Counters)
         }
