@@ -138,8 +138,9 @@ impl TlsStream {
             bytes += self.round(&mut into[bytes..])?;
             rounds += 1;
         }
-        // Send protocol messages, such as tickets and key update replies.
-        self.send()?;
+        // Send protocol messages, such as tickets and key update replies. A failure must not cost the
+        // bytes that were read. The next write reports it.
+        drop(self.send());
         Ok(if bytes > 0 || self.closed { Some(bytes) } else { None })
     }
 
@@ -188,6 +189,11 @@ impl TlsStream {
                     return Ok(0);
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                // The plaintext before a reset is still delivered.
+                Err(error) if error.kind() == io::ErrorKind::ConnectionReset => {
+                    (self.drained, self.closed) = (true, true);
+                    return Ok(0);
+                }
                 Err(error) => return Err(error),
             }
         }

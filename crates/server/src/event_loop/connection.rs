@@ -361,7 +361,7 @@ impl Connection {
 
     /// Whether the connection has unsent output.
     pub(crate) fn has_output(&self) -> bool {
-        !self.output.is_empty() || self.socket.has_unsent()
+        !self.output.is_empty() || (self.socket.has_unsent() && !self.cannot_write)
     }
 
     /// Drops the written prefix of the output buffer. Otherwise a client that always lags slightly,

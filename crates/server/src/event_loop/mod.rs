@@ -268,13 +268,13 @@ impl EventLoop {
     fn run(&mut self) -> io::Result<()> {
         let mut events = Events::with_capacity(EVENTS);
         while !self.engine.stopping.load(Ordering::Relaxed) {
-            if self.engine.primary_link.is_halted() {
-                self.stand_still();
-            }
             let timeout = self.prepare_to_sleep();
             match self.io.poll(&mut events, timeout) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 other => other?,
+            }
+            if self.engine.primary_link.is_halted() {
+                self.stand_still();
             }
             self.iterate(&events);
             if !self.has_loop() {
@@ -467,7 +467,9 @@ impl EventLoop {
         let Some(connection) = self.io.connections.here(index) else { return };
         let (client, mut close) = (connection.session.id(), close);
         match &connection.session.wait {
-            None if connection.unread => self.io.unread.push(index),
+            None if connection.unread && !connection.session.close_after_reply => {
+                self.io.unread.push(index);
+            }
             Some(Wait::Blocked(_)) if connection.hung_up => close = true,
             Some(Wait::Blocked(blocked)) => {
                 self.io.timers.extend(blocked.deadline.map(|at| (at, client)));

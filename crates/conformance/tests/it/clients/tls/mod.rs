@@ -511,3 +511,27 @@ fn a_real_replica_follows_by_tls() {
     crate::replication::replica::same(&mut client, &mut [&mut theirs]);
     assert!(primary.plain.log().contains("target: replicas sockets"));
 }
+
+/// R2.4, G6: the commands of a client that has gone run, and its connection is then closed.
+#[test]
+fn commands_run_after_their_client_has_gone() {
+    let setup = Setup::new("gone");
+    let server = setup.server(&[]);
+    let mut admin = server.plain.client();
+    admin.line("SETRANGE large 1000000 x");
+    for (round, last) in [(1, "PING\r\n"), (2, "CLIENT REPLY OFF\r\nQUIT\r\n")] {
+        admin.line("CLIENT PAUSE 600000 WRITE");
+        let mut client = setup.client(&server, Some(&setup.issue("client")));
+        client.send(b"GET large\r\nINCR other\r\n");
+        wait_until("it is paused", || {
+            (admin.info("clients", "blocked_clients") == "1").then_some(())
+        });
+        client.send(("INCR n\r\n".repeat(1000) + last).as_bytes());
+        drop(client);
+        admin.line("CLIENT UNPAUSE");
+        wait_until("it is closed", || {
+            (admin.info("clients", "connected_clients") == "1").then_some(())
+        });
+        assert_eq!(admin.shown("GET n"), format!("\"{round}000\""));
+    }
+}
