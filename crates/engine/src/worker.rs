@@ -69,6 +69,8 @@ pub struct Worker {
     pub source: Source,
     /// The reason the current command was put back, if it was.
     pub(crate) put_back: Option<PutBack>,
+    /// The monotonic time at which the worker must give up exclusive mode, in microseconds.
+    pub(crate) turn_ends_us: u64,
     /// Whether DEBUG SLOW-COMMANDS makes every data command count as slow.
     pub(crate) all_are_slow: bool,
     /// This worker's cached view of the cluster.
@@ -161,6 +163,7 @@ impl Worker {
             own_keys: OwnKeys::default(),
             source: Source::Clients,
             put_back: None,
+            turn_ends_us: 0,
             all_are_slow: false,
             cluster_view: None,
             obeyed: Obeyed::default(),

@@ -216,7 +216,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
             "1: takes every command on data for a slow one, which changes its loop's thread.",
             "<0 | 1>",
         ),
-        sub("sleep", 3, NONE, sleep, "Holds the client's event loop back.", "seconds"),
+        sub("sleep", 3, NONE, sleep, "Stops the whole server for a while.", "seconds"),
         sub("stringmatch-len", 4, NONE, stringmatch, "Matches a pattern.", "length pattern"),
         sub("structsize", 2, NONE, structsize, "Gives the sizes of internal structures.", ""),
     ],

@@ -354,9 +354,7 @@ fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn kill(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    cx.engine.scripts.kill(Kind::Function)?;
-    cx.reply().ok();
-    Ok(())
+    super::scripting::kill_busy(cx, Kind::Function)
 }
 
 fn dump_all(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {

@@ -17,6 +17,7 @@ use ochre_script::store::Sha;
 use crate::commands::help;
 use crate::commands::table::SessionRow;
 use crate::context::{Context, SessionFn};
+use crate::request::admit::{self, Scope};
 use crate::request::script::local::{self, Chunk, Local};
 use crate::request::script::running::{self, Call};
 use crate::state::clients::FLAG_DEBUGS;
@@ -307,7 +308,16 @@ fn flush(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn kill(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    cx.engine.scripts.kill(Kind::Script)?;
+    kill_busy(cx, Kind::Script)
+}
+
+/// SCRIPT KILL and FUNCTION KILL. They wait until the running commands have ended or a script is busy.
+pub(super) fn kill_busy(cx: &mut Context<'_>, kind: Kind) -> Result {
+    let must_wait = cx.held.is_none() && !cx.engine.scripts.is_busy();
+    if must_wait && admit::command(cx, Scope::Exclusive).is_none() {
+        return Ok(());
+    }
+    cx.engine.scripts.kill(kind)?;
     cx.reply().ok();
     Ok(())
 }

@@ -24,6 +24,7 @@ use ochre_keyspace::lock::Locked;
 
 use crate::context::Context;
 use crate::engine::Engine;
+use crate::request::detach::SLOW_NS;
 use crate::session::{Session, Wait};
 use crate::state::mailbox::Message;
 use crate::worker::{PutBack, Worker};
@@ -68,15 +69,16 @@ pub(crate) fn command(cx: &mut Context<'_>, scope: Scope<'_>) -> Option<Locked<'
     }
 }
 
-/// Fails with what must go before an exclusive command. Short ones that follow each other in a batch
-/// share one turn.
-fn exclusive_turn(cx: &Context<'_>) -> Result<(), Obstacle> {
-    let runner = &cx.worker.runner;
-    if runner.is_exclusive() && !cx.session.was_slow {
+/// Fails with what must go before an exclusive command. Those that follow each other in a batch share
+/// one turn, for as long as a command may take without counting as slow.
+fn exclusive_turn(cx: &mut Context<'_>) -> Result<(), Obstacle> {
+    let worker = &mut **cx.worker;
+    if worker.runner.is_exclusive() && worker.now.mono_us < worker.turn_ends_us {
         return Ok(());
     }
-    runner.release();
-    runner.yield_to(cx.session.ticket.as_ref(), None, false)
+    worker.turn_ends_us = worker.now.mono_us + SLOW_NS / 1000;
+    worker.runner.release();
+    worker.runner.yield_to(cx.session.ticket.as_ref(), None, false)
 }
 
 /// Admits a script or transaction, and gives it the precise time. Returns `None` if it was put back.

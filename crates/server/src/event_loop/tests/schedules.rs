@@ -115,3 +115,52 @@ fn all_commands_of_a_client_that_has_gone_run() {
         report
     });
 }
+
+/// A client that has sent QUIT and more, and does not read, keeps no event loop awake.
+#[test]
+fn input_after_quit_is_not_polled() {
+    let mut bench = three_clients();
+    bench.pipeline("a", &["SETRANGE large 2000000 x"]);
+    bench.write_lines("b", &["GET large", "QUIT"]);
+    bench.settle();
+    bench.write_lines("b", &["PING"]);
+    bench.settle();
+}
+
+/// G3: a pipeline of exclusive scripts, each of them short, lets another client in.
+#[test]
+fn an_exclusive_turn_ends_after_a_millisecond() {
+    let mut bench = three_clients();
+    bench.write_lines("a", &[r#"EVAL "return redis.call('incr', 'k')" 0"#; 60]);
+    let scripts = bench.owner(0);
+    while bench.locks() == 0 {
+        bench.step(scripts, Some(0));
+    }
+    bench.write_lines("b", &["GET k"]);
+    let mut replies = Vec::new();
+    while replies.is_empty() {
+        bench.pass(std::time::Duration::from_micros(50));
+        bench.step(scripts, Some(0));
+        bench.step(bench.owner(1), None);
+        replies = bench.replies("b");
+    }
+    assert!(replies[0].trim_matches('"').parse::<u32>().unwrap() < 20, "{replies:?}");
+}
+
+/// SCRIPT KILL waits until a running script is busy or has ended, as it does in Redis.
+#[test]
+fn an_early_script_kill_ends_the_script() {
+    let mut bench = three_clients();
+    bench.write_lines("a", &[r#"EVAL "while true do end" 0"#]);
+    let script = bench.owner(0);
+    assert_eq!(bench.step(script, Some(100)), Report::Stopped);
+    bench.write_lines("b", &["SCRIPT KILL"]);
+    bench.settle_beside_stopped();
+    assert_eq!(bench.replies("b"), [""; 0]);
+    bench.pass(std::time::Duration::from_secs(6));
+    bench.step(script, Some(10));
+    bench.settle_beside_stopped();
+    assert_eq!(bench.replies("b"), ["OK"]);
+    bench.settle();
+    assert!(bench.replies("a")[0].contains("Script killed"));
+}
