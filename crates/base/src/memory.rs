@@ -8,6 +8,9 @@
 //! Each thread owns one padded counter (plain load and store, no locked instruction); threads past
 //! the last slot share one, with atomic adds. A block freed by a different thread can make
 //! individual counters negative; only the sum is meaningful.
+//!
+//! `maxmemory` limits [`counted`]: used memory without what eviction cannot free. The owner of such
+//! memory declares it with an [`Uncounted`], which lives as long as the memory.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
@@ -16,9 +19,13 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 const SLOTS: usize = 128;
 
 #[repr(align(128))]
-struct Slot(AtomicI64);
+struct Slot {
+    used: AtomicI64,
+    uncounted: AtomicI64,
+}
 
-static COUNTERS: [Slot; SLOTS] = [const { Slot(AtomicI64::new(0)) }; SLOTS];
+static COUNTERS: [Slot; SLOTS] =
+    [const { Slot { used: AtomicI64::new(0), uncounted: AtomicI64::new(0) } }; SLOTS];
 static NEXT: AtomicUsize = AtomicUsize::new(0);
 /// Peak memory use in bytes, as sampled by [`note_peak`].
 static PEAK: AtomicI64 = AtomicI64::new(0);
@@ -42,10 +49,10 @@ fn slot() -> usize {
     .unwrap_or(SLOTS - 1)
 }
 
-#[inline]
-fn change(delta: i64) {
+#[inline(always)]
+fn change(counter: fn(&Slot) -> &AtomicI64, delta: i64) {
     let index = slot();
-    let counter = &COUNTERS[index].0;
+    let counter = counter(&COUNTERS[index]);
     if index == SLOTS - 1 {
         counter.fetch_add(delta, Ordering::Relaxed);
     } else {
@@ -57,13 +64,13 @@ fn change(delta: i64) {
 /// Counts `bytes` as in use.
 #[inline]
 pub fn add(bytes: usize) {
-    change(bytes as i64);
+    change(|slot| &slot.used, bytes as i64);
 }
 
 /// Counts `bytes` as no longer in use.
 #[inline]
 pub fn sub(bytes: usize) {
-    change(-(bytes as i64));
+    change(|slot| &slot.used, -(bytes as i64));
 }
 
 /// The size class of `size`, to which a buffer grows. jemalloc has steps of 16 bytes up to 128, and
@@ -84,14 +91,70 @@ pub const fn occupied(size: usize) -> usize {
     if size > 32 << 10 { size.next_multiple_of(4096) } else { class(size) }
 }
 
+/// Bytes that eviction cannot free, such as a snapshot's copies or the replies of a client that does
+/// not read. They are part of [`used`], but not of [`counted`], until this value is dropped.
+#[derive(Debug, Default)]
+pub struct Uncounted(usize);
+
+impl Uncounted {
+    /// Declares `bytes` bytes.
+    pub fn new(bytes: usize) -> Self {
+        let mut uncounted = Self(0);
+        uncounted.set(bytes);
+        uncounted
+    }
+
+    /// The declared bytes.
+    pub fn bytes(&self) -> usize {
+        self.0
+    }
+
+    /// Replaces the declared bytes.
+    #[inline]
+    pub fn set(&mut self, bytes: usize) {
+        if bytes != self.0 {
+            change(|slot| &slot.uncounted, bytes as i64 - self.0 as i64);
+            self.0 = bytes;
+        }
+    }
+
+    /// Declares `bytes` more.
+    #[inline]
+    pub fn add(&mut self, bytes: usize) {
+        self.set(self.0 + bytes);
+    }
+
+    /// Declares `bytes` fewer.
+    pub fn sub(&mut self, bytes: usize) {
+        self.set(self.0.saturating_sub(bytes));
+    }
+}
+
+impl Drop for Uncounted {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+#[inline]
+fn sum(of: impl Fn(&Slot) -> i64) -> usize {
+    let taken = NEXT.load(Ordering::Relaxed).min(SLOTS - 1);
+    (COUNTERS[..taken].iter().map(&of).sum::<i64>() + of(&COUNTERS[SLOTS - 1])).max(0) as usize
+}
+
 /// Bytes in use, over all threads. O(slots).
 pub fn used() -> usize {
-    let taken = NEXT.load(Ordering::Relaxed).min(SLOTS - 1);
-    let mut sum = COUNTERS[SLOTS - 1].0.load(Ordering::Relaxed);
-    for slot in &COUNTERS[..taken] {
-        sum += slot.0.load(Ordering::Relaxed);
-    }
-    sum.max(0) as usize
+    sum(|slot| slot.used.load(Ordering::Relaxed))
+}
+
+/// Bytes of all [`Uncounted`] values. O(slots).
+pub fn uncounted() -> usize {
+    sum(|slot| slot.uncounted.load(Ordering::Relaxed))
+}
+
+/// Bytes in use that count against `maxmemory`. O(slots).
+pub fn counted() -> usize {
+    sum(|slot| slot.used.load(Ordering::Relaxed) - slot.uncounted.load(Ordering::Relaxed))
 }
 
 /// Samples the current memory use for [`peak`], and returns it in bytes.

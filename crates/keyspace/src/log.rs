@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ochre_base::memory::Uncounted;
 use ochre_base::num::{I64_TEXT_MAX, format_i64, push_header};
 
 use crate::shard::DbIndex;
@@ -109,6 +110,8 @@ struct Window {
     replica_only: VecDeque<Range<u64>>,
     /// The log mirrors a primary's stream.
     follows: bool,
+    /// The bytes beyond the limit, which readers have pinned.
+    pinned: Uncounted,
 }
 
 /// The replication log: a bounded backlog of write commands, read by the AOF and replicas.
@@ -144,6 +147,7 @@ impl ReplicationLog {
                 pins: BTreeMap::new(),
                 replica_only: VecDeque::new(),
                 follows: false,
+                pinned: Uncounted::default(),
             }),
         }
     }
@@ -195,6 +199,7 @@ impl ReplicationLog {
         self.turn_off();
         let mut window = lock(&self.window);
         (window.start, window.chunks) = (window.end, VecDeque::new());
+        window.pinned.set(0);
     }
 
     /// Switches to mirroring a primary's stream and returns the end offset. The caller holds all
@@ -221,6 +226,7 @@ impl ReplicationLog {
     pub fn restart_at(&self, offset: u64, selected: Option<DbIndex>) {
         let mut window = lock(&self.window);
         window.chunks.clear();
+        window.pinned.set(0);
         window.replica_only.clear();
         (window.start, window.end) = (offset, offset);
         window.selected = selected;
@@ -409,10 +415,14 @@ impl Window {
         Ok(offset + (max - left) as u64)
     }
 
+    fn chunk_size(&self) -> usize {
+        (self.limit / 4).clamp(CHUNK_MIN, CHUNK)
+    }
+
     fn write(&mut self, bytes: &[u8]) {
         self.end += bytes.len() as u64;
         // A chunk from before the limit was lowered is not filled up: only whole chunks are dropped.
-        let size = (self.limit / 4).clamp(CHUNK_MIN, CHUNK);
+        let size = self.chunk_size();
         if let Some(last) = self.chunks.back_mut()
             && last.len() + bytes.len() <= last.capacity().min(size)
         {
@@ -436,6 +446,9 @@ impl Window {
             let gone = self.replica_only.partition_point(|range| range.end <= next);
             self.replica_only.drain(..gone);
         }
+        // A record that does not fit leaves the rest of a chunk empty.
+        let held = ((self.end - self.start) as usize).max(self.chunks.len() * self.chunk_size());
+        self.pinned.set(held.saturating_sub(self.limit.saturating_add(2 * self.chunk_size())));
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ochre_base::clock::Millis;
+use ochre_base::memory::Uncounted;
 use ochre_base::slot::slot_of;
 use ochre_types::capture::{Remains, Step};
 use ochre_types::table::Stretch;
@@ -95,7 +96,7 @@ pub struct Shard {
     /// Databases from 1 up to the highest one used. An unused one costs only a pointer per shard.
     others: Vec<Option<Box<Db>>>,
     /// Flushed databases that a snapshot has still to capture.
-    orphans: Vec<Db>,
+    orphans: Vec<(Uncounted, Db)>,
     /// Values from flushed databases that a snapshot has partly captured.
     open_orphans: Vec<(Arc<Ticket>, Value)>,
     waiters: KeyMap<VecDeque<Arc<Waiter>>>,
@@ -165,7 +166,7 @@ impl Shard {
     }
 
     /// Removes a database for FLUSHDB and returns it with its key count. Data that a snapshot still
-    /// needs stays in the shard. O(1).
+    /// needs stays in the shard. O(1) without a snapshot.
     pub fn take_db(&mut self, index: DbIndex) -> (Db, usize) {
         let mut taken = match usize::from(index).checked_sub(1) {
             None => std::mem::take(&mut self.first),
@@ -174,7 +175,7 @@ impl Shard {
         let keys = taken.len();
         self.open_orphans.append(&mut taken.take_open_values());
         if taken.is_walked() {
-            self.orphans.push(taken);
+            self.orphans.push((Uncounted::new(taken.total_bytes()), taken));
             return (Db::default(), keys);
         }
         (taken, keys)
@@ -206,7 +207,7 @@ impl Shard {
     }
 
     /// Takes out a database that was flushed before the snapshot had captured all of it.
-    pub fn take_orphan(&mut self) -> Option<Db> {
+    pub fn take_orphan(&mut self) -> Option<(Uncounted, Db)> {
         self.orphans.pop()
     }
 

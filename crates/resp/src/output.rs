@@ -67,6 +67,11 @@ impl Output {
         self.buffer.capacity() + self.blob_bytes
     }
 
+    /// Heap bytes of the buffer, without the shared strings.
+    pub fn capacity(&self) -> usize {
+        self.buffer.capacity()
+    }
+
     /// The pending bytes as one slice; `None` if a blob is spliced in.
     #[inline]
     pub fn plain(&self) -> Option<&[u8]> {

@@ -29,6 +29,7 @@
 use std::sync::Arc;
 
 use ochre_base::hash::hash;
+use ochre_base::memory::Uncounted;
 use smallvec::SmallVec;
 
 use crate::arena::{Arena, Ref};
@@ -278,6 +279,7 @@ const PRESENT: u8 = 1;
 pub struct Kept {
     table: Table,
     arena: Arena,
+    size: Uncounted,
 }
 
 impl Kept {
@@ -315,6 +317,7 @@ impl Kept {
         }
         let arena = &self.arena;
         self.table.insert(hash, at.raw(), |value| self::hash(Self::name_of(arena, value)));
+        self.size.set(self.table.heap_bytes() + self.arena.live_bytes());
     }
 
     /// The saved elements that existed at the start of the capture.

@@ -398,7 +398,7 @@ fn memory(numbers: &Numbers<'_>, out: &mut String) {
         "rss_overhead_bytes": process.resident as i64 - process.allocator_resident as i64,
         "mem_fragmentation_ratio": format!("{:.2}", ratio(process.resident, used)),
         "mem_fragmentation_bytes": process.resident as i64 - used as i64,
-        "mem_not_counted_for_evict": 0,
+        "mem_not_counted_for_evict": ochre_base::memory::uncounted(),
         "mem_replication_backlog": buffers.backlog,
         "mem_total_replication_buffers": buffers.log,
         "mem_clients_slaves": buffers.replicas,

@@ -1,4 +1,6 @@
 //! Eviction of keys while memory is above `maxmemory`.
+//!
+//! Memory that eviction cannot free does not count: see [`ochre_base::memory::Uncounted`].
 
 use ochre_command::Key;
 use ochre_command::data::Class;
@@ -20,7 +22,7 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<bool, R
         // A replica leaves eviction to its primary.
         return Ok(true);
     }
-    if ochre_base::memory::used() <= limit || engine.pause(worker.now.unix_ms) != Pause::Off {
+    if ochre_base::memory::counted() <= limit || engine.pause(worker.now.unix_ms) != Pause::Off {
         // CLIENT PAUSE promises that the data stays as it is.
         return Ok(true);
     }
@@ -41,7 +43,7 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<bool, R
         let Victim { mut locked, db, name } =
             match worker.evictor.choose(&worker.runner, &order, &keeps) {
                 Ok(Some(victim)) => victim,
-                Ok(None) => break Ok(ochre_base::memory::used() <= limit),
+                Ok(None) => break Ok(ochre_base::memory::counted() <= limit),
                 Err(refusal) => break Err(refusal),
             };
         worker.with_data(engine, &mut locked, Caller::server(db), |data| {
@@ -49,7 +51,7 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<bool, R
         });
         commit(engine, worker, &mut locked, db);
         evicted += 1;
-        if ochre_base::memory::used() <= limit {
+        if ochre_base::memory::counted() <= limit {
             break Ok(true);
         }
         // Values queued for lazy freeing still count as used memory. After the time budget the

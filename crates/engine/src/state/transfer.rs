@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ochre_base::memory::Uncounted;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// Maximum bytes queued for the slowest reader.
@@ -76,8 +77,8 @@ struct State {
     chunks: VecDeque<Arc<[u8]>>,
     /// Sequence number of the oldest queued chunk.
     first: u64,
-    /// Total size of the queued chunks, in bytes.
-    bytes: usize,
+    /// Total size of the queued chunks.
+    size: Uncounted,
     /// The next chunk of each reader, by client id.
     readers: BTreeMap<u64, u64>,
     /// Set at the end: true if the snapshot is complete.
@@ -92,7 +93,7 @@ impl State {
         while self.first < needed
             && let Some(chunk) = self.chunks.pop_front()
         {
-            self.bytes -= chunk.len();
+            self.size.sub(chunk.len());
             self.first += 1;
         }
         self.first != before
@@ -130,8 +131,8 @@ impl SnapshotStream {
             if state.readers.is_empty() || !is_wanted() {
                 return Err(Unwanted);
             }
-            if state.bytes == 0 || state.bytes + chunk.len() <= QUEUE_BYTES {
-                state.bytes += chunk.len();
+            if state.chunks.is_empty() || state.size.bytes() + chunk.len() <= QUEUE_BYTES {
+                state.size.add(chunk.len());
                 state.chunks.push_back(chunk);
                 return Ok(());
             }
@@ -253,7 +254,7 @@ mod tests {
             }
         });
         assert!(got.iter().all(|bytes| *bytes == all));
-        assert_eq!(stream.lock().bytes, 0);
+        assert_eq!(stream.lock().size.bytes(), 0);
     }
 
     #[test]

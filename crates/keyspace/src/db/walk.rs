@@ -177,10 +177,17 @@ impl Db {
         let Some(mut opens) = self.opens.take() else { return Vec::new() };
         for object in opens.objects() {
             if let (Some(ticket), Some(value)) = (opens.remove(object), self.objects.take(object)) {
-                opens.taken.push((ticket, value));
+                opens.retain(ticket, value);
             }
         }
         opens.taken
+    }
+
+    /// The memory of all keys and values. O(values outside the arena).
+    pub(crate) fn total_bytes(&self) -> usize {
+        let values = (0..self.objects.end() as u32).filter_map(|index| self.objects.get(index));
+        let values: usize = values.map(|value| size_of::<Value>() + value.heap_bytes()).sum();
+        self.table.heap_bytes() + self.live_bytes() + values
     }
 
     pub(super) fn forget_opens(&mut self) {
@@ -196,7 +203,7 @@ impl Db {
         let Some(opens) = &mut self.opens else { return value };
         match (opens.remove(index), value) {
             (Some(ticket), Some(value)) => {
-                opens.taken.push((ticket, value));
+                opens.retain(ticket, value);
                 None
             }
             (_, value) => value,

@@ -18,10 +18,11 @@
 //! snapshot.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use ochre_base::clock::Millis;
+use ochre_base::memory::Uncounted;
 use ochre_types::capture::Head;
 use ochre_types::value::Value;
 
@@ -42,6 +43,8 @@ pub struct Ticket {
     pub head: Head,
     shared: Arc<Shared>,
     is_closed: AtomicBool,
+    /// The value's memory, once only the snapshot needs it.
+    retained: OnceLock<Uncounted>,
 }
 
 impl std::fmt::Debug for Ticket {
@@ -66,6 +69,7 @@ impl Ticket {
             head,
             shared: Arc::clone(shared),
             is_closed: AtomicBool::new(false),
+            retained: OnceLock::new(),
         })
     }
 
@@ -114,6 +118,13 @@ impl Opens {
 
     pub(crate) fn insert(&mut self, object: u32, ticket: Arc<Ticket>) {
         self.live.insert(object, ticket);
+    }
+
+    /// Keeps a deleted value for the snapshot thread.
+    pub(crate) fn retain(&mut self, ticket: Arc<Ticket>, value: Value) {
+        let bytes = value.heap_bytes() + size_of::<(Ticket, Value)>() + ticket.key.len();
+        ticket.retained.get_or_init(|| Uncounted::new(bytes));
+        self.taken.push((ticket, value));
     }
 
     /// Removes and returns the ticket of an object that is leaving, if it has one.

@@ -8,6 +8,7 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ochre_base::memory::Uncounted;
 use ochre_engine::engine::Engine;
 use ochre_engine::request::batch::{Processed, process};
 use ochre_engine::session::{Queued, Session, Wait, Watch};
@@ -68,6 +69,8 @@ pub(crate) struct Connection {
     pub(crate) over_soft_since: Option<i64>,
     /// This connection's share of the event loop's client memory total.
     pub(crate) counted: usize,
+    /// The output buffer, which eviction cannot free.
+    uncounted: Uncounted,
     /// Number of watched keys already accounted for, and their size in bytes.
     watched: (usize, usize),
 }
@@ -119,6 +122,7 @@ impl Connection {
             handshake_until: None,
             over_soft_since: None,
             counted: 0,
+            uncounted: Uncounted::default(),
             watched: (0, 0),
         }
     }
@@ -270,6 +274,7 @@ impl Connection {
                 return (at, done.wanted);
             }
             if self.output.pending() > WRITE_AT {
+                self.uncounted.set(self.output.capacity());
                 if !self.stuck {
                     // If the client has gone, the commands that it has sent still run.
                     self.flush(&shared.aof.secure(engine, &worker.runtime.settings), traffic);
@@ -380,6 +385,7 @@ impl Connection {
     /// Heap bytes that the connection and its session hold.
     // HOT PATH: a few loads; only new items are visited.
     pub(crate) fn memory(&mut self) -> usize {
+        self.uncounted.set(self.output.capacity());
         let session = &self.session;
         let watches = &session.watches;
         if watches.len() != self.watched.0 {

@@ -43,7 +43,7 @@ pub(crate) struct Maintenance {
 
 /// Whether eviction work remains that commands did not finish.
 fn over_maxmemory(worker: &Worker) -> bool {
-    worker.runtime.maxmemory > 0 && ochre_base::memory::used() > worker.runtime.maxmemory
+    worker.runtime.maxmemory > 0 && ochre_base::memory::counted() > worker.runtime.maxmemory
 }
 
 impl Maintenance {
@@ -115,6 +115,7 @@ impl Maintenance {
             defrag.step(engine, &worker.runtime.settings.defrag, clock);
         }
         // Data that is being loaded neither expires nor is evicted.
+        self.more &= !engine.loading.is_on();
         if engine.loading.is_on() || !self.is_look_due(worker, clock) {
             return;
         }

@@ -6,11 +6,13 @@
 //! instead.
 //!
 //! While a large key is captured in parts, its record stays open and writers' captures are queued.
-//! The queue is bounded: if the sink is too slow, the snapshot is aborted to protect the server. It
-//! is also aborted if the requested format cannot represent a value.
+//! The queue grows as a fork's copied pages would: each entry of the cut is captured at most once.
+//! It does not count against `maxmemory`. So fast writers and a slow sink never fail a snapshot. It
+//! is aborted only if the requested format cannot represent a value.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ochre_base::memory::Uncounted;
 use ochre_families::dump::value_ref;
 use ochre_keyspace::db::Stored;
 use ochre_keyspace::entry::Entry;
@@ -28,6 +30,8 @@ use super::copies::{Captured, Copies, Run, SharedValue};
 
 /// Scan steps between collections of writers' captures.
 const LOOK_EVERY: u32 = 16;
+/// Queued bytes from which the snapshot thread no longer rests.
+const PRESSING: usize = 16 << 20;
 /// Maximum bytes of a key name shown in an error message.
 const KEY_SHOWN: usize = 128;
 
@@ -52,7 +56,6 @@ pub(super) struct Records {
     clock: AccessClock,
     /// Whether access clocks are written: an eviction policy uses them.
     with_access: bool,
-    limit_bytes: usize,
     /// The snapshot is aborted; further captures are ignored.
     given_up: AtomicBool,
 }
@@ -83,12 +86,7 @@ impl Parts {
 }
 
 impl Records {
-    pub(super) fn new(
-        form: Form,
-        clock: AccessClock,
-        with_access: bool,
-        limit_bytes: usize,
-    ) -> Self {
+    pub(super) fn new(form: Form, clock: AccessClock, with_access: bool) -> Self {
         Self {
             copies: Copies::default(),
             parts: Mutex::new(Parts {
@@ -101,7 +99,6 @@ impl Records {
             refusal: Mutex::default(),
             clock,
             with_access,
-            limit_bytes,
             given_up: AtomicBool::new(false),
         }
     }
@@ -110,35 +107,46 @@ impl Records {
         self.parts.lock()
     }
 
-    /// Encodes and returns the scan's new captures, plus writers' captures periodically or if
-    /// `is_last`. While a key is open, returns only its record. Records are grouped by database,
-    /// `current` first. Snapshot thread only.
-    pub(super) fn drain(&self, is_last: bool, current: Option<DbIndex>) -> Vec<Encoded> {
+    /// Encodes the scan's new captures, plus writers' captures periodically or if `is_last`, and passes
+    /// them to `write` in small pieces. While a key is open, passes only its record. Records are
+    /// grouped by database, `current` first. Snapshot thread only.
+    pub(super) fn drain(
+        &self,
+        is_last: bool,
+        current: Option<DbIndex>,
+        mut write: impl FnMut(&Encoded),
+    ) {
+        let mut write = |encoded: Encoded| {
+            // The sink may block for long.
+            let _uncounted = Uncounted::new(encoded.bytes.capacity());
+            write(&encoded);
+        };
         let mut parts = self.parts();
-        let mut encoded = std::mem::take(&mut parts.encoded);
+        let current = parts.encoded.last().map(|last| last.db).or(current);
+        std::mem::take(&mut parts.encoded).into_iter().for_each(&mut write);
         if parts.open.is_some() {
-            return encoded;
+            return;
         }
         parts.steps += 1;
         let with_writers = is_last || parts.steps >= LOOK_EVERY;
         if with_writers {
             parts.steps = 0;
         }
-        self.copies.take(with_writers, |run| encoded.push(self.encode(run, &mut parts.whole)));
-        // Reordering is safe: only the first record can be partial, and it belongs to the current
-        // database.
-        encoded.sort_by_key(|run| (Some(run.db) != current, run.db));
-        encoded
+        self.copies.take(with_writers, current, |run| {
+            if self.is_wanted() {
+                write(self.encode(run, &mut parts.whole));
+            }
+        });
     }
 
     /// Whether writers have captured so much that writing it out is urgent.
     pub(super) fn is_pressed(&self) -> bool {
-        self.copies.bytes() > self.limit_bytes / 4
+        self.copies.bytes() > PRESSING
     }
 
     /// Discards all captures of an aborted snapshot.
     pub(super) fn discard(&self) {
-        self.copies.take(true, |_| ());
+        self.copies.take(true, None, |_| ());
         let mut parts = self.parts();
         drop((parts.open.take(), std::mem::take(&mut parts.encoded)));
     }
@@ -211,20 +219,12 @@ impl Capture for Records {
                 Some((kind, value)) => Captured::Packed(entry, kind, value),
                 None => {
                     let meta = self.meta(entry.expiry, entry.access);
-                    let value = value.duplicate();
-                    // The scan's shared values are written immediately. A writer's capture retains
-                    // the old value's memory.
-                    let held = if by == By::Change { value.heap_bytes() } else { 0 };
-                    Captured::Shared(SharedValue { key: entry.key.into(), meta, value }, held)
+                    let (key, value) = (entry.key.into(), value.duplicate());
+                    Captured::Shared(SharedValue { key, meta, value })
                 }
             },
         };
-        // A single value may exceed the limit, so check the size before adding it.
-        let before = self.copies.bytes();
         self.copies.push(db, captured, by);
-        if before > self.limit_bytes {
-            self.give_up();
-        }
     }
 
     fn take_page(&self, db: DbIndex, page: &Page<'_>) {

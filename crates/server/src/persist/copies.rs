@@ -18,6 +18,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use ochre_base::memory::{Uncounted, occupied};
 use ochre_base::word_lock::Mutex;
 use ochre_keyspace::entry::{Entry, Kind};
 use ochre_keyspace::shard::DbIndex;
@@ -47,12 +48,17 @@ pub(super) struct Run {
     paged: Vec<u8>,
     pages: Vec<CopiedPage>,
     pub(super) shared: Vec<SharedValue>,
+    /// Bytes of the shared values.
+    shared_bytes: usize,
+    /// Bytes of the shared values that writers have replaced.
+    retained: Uncounted,
+    buffers: Uncounted,
 }
 
 impl Run {
     /// Whether to start a new run instead of reallocating this one under a lock.
     fn is_full(&self) -> bool {
-        self.len() >= RUN_BYTES || self.shared.len() >= RUN_SHARED
+        self.len() + self.shared_bytes >= RUN_BYTES || self.shared.len() >= RUN_SHARED
     }
 
     /// Total size of the copied data, in bytes.
@@ -66,6 +72,15 @@ impl Run {
         self.paged.clear();
         self.pages.clear();
         self.shared.clear();
+        self.shared_bytes = 0;
+        self.retained.set(0);
+    }
+
+    fn count_buffers(&mut self) {
+        let lists = self.pages.capacity() * size_of::<CopiedPage>()
+            + self.shared.capacity() * size_of::<SharedValue>();
+        self.buffers
+            .set(occupied(self.entries.capacity()) + occupied(self.paged.capacity()) + lists);
     }
 
     /// Calls `each` for every copied entry.
@@ -108,8 +123,8 @@ pub(super) enum Captured<'a> {
     Page(&'a Page<'a>),
     /// A collection of one page, to be copied with the key.
     Packed(&'a Entry<'a>, Kind, &'a [u8]),
-    /// A shared value, and the bytes retained only for this capture.
-    Shared(SharedValue, usize),
+    /// A value that is shared with the keyspace until its key changes.
+    Shared(SharedValue),
 }
 
 /// The per-thread capture queues of one snapshot.
@@ -130,21 +145,21 @@ struct Lane(Mutex<Queue>);
 struct Queue {
     runs: Vec<Run>,
     /// This queue's bytes already included in [`Copies::bytes`].
-    counted: usize,
-    uncounted: usize,
+    reported: usize,
+    unreported: usize,
     /// Emptied runs, kept for their capacity.
     spare: Vec<Run>,
 }
 
 impl Queue {
     /// Appends a capture and returns its size in bytes.
-    fn push(&mut self, db: DbIndex, captured: Captured<'_>) -> usize {
+    fn push(&mut self, db: DbIndex, captured: Captured<'_>, by: By) -> usize {
         if self.runs.last().is_none_or(|run| run.db != db || run.is_full()) {
             let spare = self.spare.pop().unwrap_or_default();
             self.runs.push(Run { db, ..spare });
         }
         let Some(run) = self.runs.last_mut() else { return 0 };
-        let before = run.len();
+        let before = run.len() + run.retained.bytes();
         match captured {
             Captured::Entry(entry) => run.entries.extend_from_slice(entry.bytes),
             Captured::Packed(entry, kind, value) => {
@@ -155,12 +170,16 @@ impl Queue {
                 run.pages.push(CopiedPage { at, step: page.step, live: page.live });
                 run.paged.extend_from_slice(page.bytes);
             }
-            Captured::Shared(value, held) => {
-                run.shared.push(value);
-                return held;
+            Captured::Shared(shared) => {
+                let bytes = shared.value.heap_bytes();
+                run.shared_bytes += bytes;
+                run.retained
+                    .add(occupied(shared.key.len()) + if by == By::Change { bytes } else { 0 });
+                run.shared.push(shared);
             }
         }
-        run.len() - before
+        run.count_buffers();
+        run.len() + run.retained.bytes() - before
     }
 }
 
@@ -178,14 +197,14 @@ impl Copies {
     /// Adds an entry, under its shard's lock.
     pub(super) fn push(&self, db: DbIndex, captured: Captured<'_>, by: By) {
         if by == By::Walk {
-            self.walked.0.lock().push(db, captured);
+            self.walked.0.lock().push(db, captured, by);
             return;
         }
         let mut queue = self.lanes[lane()].0.lock();
-        queue.uncounted += queue.push(db, captured);
-        if queue.uncounted >= COUNTED {
-            self.bytes.fetch_add(queue.uncounted, Ordering::Relaxed);
-            queue.counted += std::mem::take(&mut queue.uncounted);
+        queue.unreported += queue.push(db, captured, by);
+        if queue.unreported >= COUNTED {
+            self.bytes.fetch_add(queue.unreported, Ordering::Relaxed);
+            queue.reported += std::mem::take(&mut queue.unreported);
         }
     }
 
@@ -194,24 +213,33 @@ impl Copies {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Drains the scan's captures, and the writers' if `with_lanes`. Snapshot thread only.
-    pub(super) fn take(&self, with_lanes: bool, mut each: impl FnMut(&Run)) {
+    /// Drains the scan's captures, and the writers' if `with_lanes`. The runs are sorted by database,
+    /// `first` before the others. Each is freed after `each`. Snapshot thread only.
+    pub(super) fn take(
+        &self,
+        with_lanes: bool,
+        first: Option<DbIndex>,
+        mut each: impl FnMut(&Run),
+    ) {
         let lanes = if with_lanes { &self.lanes[..] } else { &[] };
+        let mut runs = Vec::new();
         for lane in lanes.iter().chain([&self.walked]) {
-            let runs = {
+            let taken = {
                 let mut queue = lane.0.lock();
-                self.bytes.fetch_sub(std::mem::take(&mut queue.counted), Ordering::Relaxed);
-                queue.uncounted = 0;
+                self.bytes.fetch_sub(std::mem::take(&mut queue.reported), Ordering::Relaxed);
+                queue.unreported = 0;
                 std::mem::take(&mut queue.runs)
             };
-            if runs.is_empty() {
-                continue;
+            runs.extend(taken.into_iter().map(|run| (lane, run)));
+        }
+        runs.sort_by_key(|(_, run)| (Some(run.db) != first, run.db));
+        for (lane, mut run) in runs {
+            each(&run);
+            run.clear();
+            let mut queue = lane.0.lock();
+            if queue.spare.len() < SPARE {
+                queue.spare.push(run);
             }
-            runs.iter().for_each(&mut each);
-            let mut rooms: Vec<Run> = runs.into_iter().take(SPARE).collect();
-            rooms.iter_mut().for_each(Run::clear);
-            // Free the old buffers after releasing the lock.
-            drop(std::mem::replace(&mut lane.0.lock().spare, rooms));
         }
     }
 }
@@ -256,11 +284,11 @@ mod tests {
             for n in 0..EACH {
                 push(&copies, n, By::Walk);
                 if n % 64 == 0 {
-                    copies.take(n % 1024 == 0, |run| read(run, &mut seen));
+                    copies.take(n % 1024 == 0, None, |run| read(run, &mut seen));
                 }
             }
         });
-        copies.take(true, |run| read(run, &mut seen));
+        copies.take(true, None, |run| read(run, &mut seen));
         seen.sort_unstable();
         assert!(seen.into_iter().eq(0..(THREADS + 1) * EACH));
         assert_eq!(copies.bytes(), 0);

@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ochre_base::clock::Now;
+use ochre_base::memory::Uncounted;
 use ochre_cluster::setslot::{OPEN_SLOTS_FIELD, encode_open_slots};
 use ochre_config::Settings;
 use ochre_engine::engine::Engine;
@@ -22,16 +23,12 @@ use ochre_keyspace::shard::{DbIndex, Shard};
 use ochre_keyspace::snapshot::{self, Capture, Walker};
 use ochre_rdb::{IoSink, RdbWriter};
 
-use super::capture::Records;
+use super::capture::{Encoded, Records};
 use super::share::Share;
 use super::{Form, Reader, aof};
 use crate::process::clock::Clock;
 use crate::process::{instance, log, reason};
 
-/// Minimum memory limit for queued captures, in bytes.
-const QUEUE_MIN: usize = 64 << 20;
-/// Queued captures may use 1/`QUEUE_SHARE` of used memory.
-const QUEUE_SHARE: usize = 8;
 /// Bytes between incremental fsyncs, which keep the final one short.
 const SYNC_EVERY: u64 = 4 << 20;
 /// Polling interval while a cancelled snapshot finishes.
@@ -127,18 +124,11 @@ struct Sections {
 pub(super) trait Target: Write {
     /// Called periodically, so that written data does not accumulate in buffers.
     fn settle(&self) -> io::Result<()>;
-
-    /// The error message for when this destination is too slow.
-    fn too_slow(&self) -> &'static str;
 }
 
 impl Target for BufWriter<File> {
     fn settle(&self) -> io::Result<()> {
         self.get_ref().sync_data()
-    }
-
-    fn too_slow(&self) -> &'static str {
-        "the disk is too slow to keep up with client writes"
     }
 }
 
@@ -201,7 +191,6 @@ impl Cut {
             log_factor: settings.lfu_log_factor,
             decay_minutes: settings.lfu_decay_minutes,
         };
-        let limit = (ochre_base::memory::used() / QUEUE_SHARE).max(QUEUE_MIN);
         let with_access = settings.maxmemory > 0 && runtime.policy.uses_access();
         let sizes = sizes(engine);
         let timer = Clock::new();
@@ -210,7 +199,7 @@ impl Cut {
         let (walker, (records, form, origin, dirty)) = snapshot::cut(&engine.shards, |locked| {
             let mut dbs = locked.each().flat_map(Shard::dbs);
             let form = Form::of(settings, reader, dbs.any(|(_, db)| db.has_field_expiry()));
-            let records = Arc::new(Records::new(form, clock, with_access, limit));
+            let records = Arc::new(Records::new(form, clock, with_access));
             if engine.loading.is_incomplete() {
                 log::warning("No snapshot is taken before the full synchronization is complete");
                 engine.saves.cancel();
@@ -279,15 +268,11 @@ impl Cut {
         target: T,
         is_aof_base: bool,
     ) -> io::Result<T> {
+        let _buffer = Uncounted::new(BUFFER);
         let sink = IoSink(target);
         let mut writer = RdbWriter::new(sink, self.form.dialect, settings.rdb_checksum);
         self.walk(engine, settings, is_aof_base, &mut writer)?;
         Ok(writer.finish()?.0)
-    }
-
-    /// The capture buffer, which also reports whether the snapshot was aborted.
-    pub(super) fn records(&self) -> Arc<Records> {
-        Arc::clone(&self.records)
     }
 
     fn walk<T: Target>(
@@ -339,8 +324,7 @@ impl Cut {
         ));
         result?;
         if records.is_given_up() && records.refusal().is_none() {
-            let cancelled = engine.saves.is_cancelled();
-            let why = if cancelled { "cancelled" } else { writer.sink().0.too_slow() };
+            let why = if engine.saves.is_cancelled() { "cancelled" } else { "a value was lost" };
             return Err(io::Error::other(why));
         }
         wait_after(engine, drain(records, true, &self.sizes, &mut sections, writer)?);
@@ -431,8 +415,8 @@ fn drain(
     sections: &mut Sections,
     writer: &mut RdbWriter<IoSink<impl Write>>,
 ) -> io::Result<u64> {
-    let mut keys = 0;
-    for run in records.drain(is_last, sections.current) {
+    let (current, mut keys) = (sections.current, Ok(0));
+    let mut write = |run: &Encoded| {
         if sections.current != Some(run.db) {
             sections.current = Some(run.db);
             if sections.begun.insert(run.db) {
@@ -442,10 +426,14 @@ fn drain(
                 writer.select_again(u32::from(run.db))?;
             }
         }
-        writer.records(&run.bytes)?;
-        keys += run.keys;
-    }
-    Ok(keys)
+        writer.records(&run.bytes)
+    };
+    records.drain(is_last, current, |run| {
+        if let Ok(before) = keys {
+            keys = write(run).map(|()| before + run.keys).inspect_err(|_| records.give_up());
+        }
+    });
+    keys
 }
 
 /// Sleeps for `rdb-key-save-delay` per key, so that tests can act during a snapshot.

@@ -13,9 +13,8 @@
 //! resyncs. Each replica pins the log from the cut on. The sync thread runs only while replicas
 //! wait. The queue's mutex is a leaf lock.
 //!
-//! Failure: a snapshot is aborted if no replica remains or the replicas cannot keep up with writes.
-//! After any abort or error, its replicas are disconnected and reconnect. If they were too slow,
-//! the next sync is disk-based regardless of the directive.
+//! Failure: a snapshot is aborted if no replica remains. After any abort or error, its replicas are
+//! disconnected and reconnect.
 //!
 //! Source: behaviour of redis-server 7.0.15, and the published redis.conf.
 
@@ -33,7 +32,6 @@ use ochre_engine::state::transfer::{SnapshotContent, SnapshotStream, SyncRequest
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::Reader;
-use super::capture::Records;
 use super::save::{self, Cut, Target};
 use crate::process::clock::Clock;
 use crate::process::{instance, log, reason};
@@ -57,8 +55,6 @@ struct Queue {
     waiting: Vec<Waiting>,
     /// The sync thread is running.
     attended: bool,
-    /// The replicas were too slow for the last diskless sync.
-    were_slow: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -184,8 +180,7 @@ impl Syncs {
             self.forget_the_gone(engine);
             let now = clock.now();
             let mut queue = self.lock();
-            let mut rules = Rules::of(engine);
-            rules.is_diskless &= !queue.were_slow;
+            let rules = Rules::of(engine);
             match rules.due(&queue.waiting, now.unix_ms) {
                 Due::Nothing => {
                     queue.attended = false;
@@ -231,15 +226,11 @@ impl Syncs {
             Due::Nothing | Due::Later(_) => Ok(()),
             Due::File(clients) => {
                 log::notice("Starting BGSAVE for SYNC with target: disk");
-                self.lock().were_slow = false;
                 send_file(engine, clock.now(), &self.take(&clients))
             }
             Due::Stream(clients) => {
                 log::notice("Starting BGSAVE for SYNC with target: replicas sockets");
-                let were_slow = &mut false;
-                let sent = send_stream(engine, clock.now(), &self.take(&clients), were_slow);
-                self.lock().were_slow = *were_slow;
-                sent
+                send_stream(engine, clock.now(), &self.take(&clients))
             }
         };
         match result {
@@ -347,27 +338,23 @@ fn send_file(engine: &'static Engine, now: Now, requests: &[SyncRequest]) -> io:
 struct ToReplicas {
     engine: &'static Engine,
     stream: Arc<SnapshotStream>,
-    records: Arc<Records>,
     chunk: Vec<u8>,
 }
 
 impl ToReplicas {
     fn hand_over(&mut self) -> io::Result<()> {
         let engine = self.engine;
-        let is_wanted = || {
-            let over = engine.stopping.load(Ordering::Relaxed) || engine.saves.is_cancelled();
-            !over && !self.records.is_given_up()
-        };
+        let is_wanted = || !engine.is_stopping() && !engine.saves.is_cancelled();
         let pushed = self.stream.push(&self.chunk, &is_wanted);
         self.chunk.clear();
         replication::wake_loops(engine, None);
         pushed.map_err(|_| {
-            let why = match (self.stream.readers(), self.records.is_given_up()) {
-                (0, _) => "all replicas have disconnected",
-                (_, true) => self.too_slow(),
-                (_, false) => "cancelled",
-            };
-            io::Error::other(why)
+            let has_readers = self.stream.readers() > 0;
+            io::Error::other(if has_readers {
+                "cancelled"
+            } else {
+                "all replicas have disconnected"
+            })
         })
     }
 }
@@ -391,10 +378,6 @@ impl Target for ToReplicas {
     fn settle(&self) -> io::Result<()> {
         Ok(())
     }
-
-    fn too_slow(&self) -> &'static str {
-        "the replicas are too slow to keep up with client writes"
-    }
 }
 
 /// Generates the random 40-digit EOF marker of a diskless transfer.
@@ -405,13 +388,8 @@ fn new_mark() -> io::Result<String> {
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// Runs a diskless sync. Sets `were_slow` if it was aborted because the replicas could not keep up.
-fn send_stream(
-    engine: &'static Engine,
-    now: Now,
-    requests: &[SyncRequest],
-    were_slow: &mut bool,
-) -> io::Result<()> {
+/// Runs a diskless sync.
+fn send_stream(engine: &'static Engine, now: Now, requests: &[SyncRequest]) -> io::Result<()> {
     let mark = new_mark().inspect_err(|_| refuse(engine, requests))?;
     let stream = Arc::new(SnapshotStream::default());
     let readers: Vec<_> = requests.iter().map(|request| stream.reader(request.client)).collect();
@@ -420,20 +398,13 @@ fn send_stream(
     for (request, reader) in requests.iter().zip(readers) {
         start.post(engine, request, Form::Stream { reader, mark: mark.clone() });
     }
-    let target = ToReplicas {
-        engine,
-        stream: Arc::clone(&stream),
-        records: cut.records(),
-        chunk: Vec::with_capacity(CHUNK),
-    };
+    let target =
+        ToReplicas { engine, stream: Arc::clone(&stream), chunk: Vec::with_capacity(CHUNK) };
     let settings = &engine.runtime().0.settings;
     let sent = cut.write_to(engine, settings, target, false).and_then(|mut target| {
         target.write_all(mark.as_bytes())?;
         target.flush()
     });
-    // Slow replicas are the only other cause of failure while the snapshot is still wanted.
-    let is_wanted = !engine.saves.is_cancelled() && !engine.stopping.load(Ordering::Relaxed);
-    *were_slow = sent.is_err() && is_wanted && stream.readers() > 0;
     stream.end(sent.is_ok());
     replication::wake_loops(engine, None);
     sent

@@ -19,6 +19,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use ochre_base::memory::Uncounted;
+
 use super::End;
 use super::node::Node;
 use crate::capture::{Capture, Head, Part, Remains, STEP_BYTES, Step};
@@ -42,13 +44,19 @@ struct Run {
 #[derive(Debug)]
 struct Numbered {
     runs: Vec<Run>,
-    early: BTreeMap<usize, Vec<u8>>,
+    early: BTreeMap<usize, (Vec<u8>, Uncounted)>,
     /// Original index of the next page to emit.
     next: usize,
     total: usize,
 }
 
 impl Numbered {
+    /// Keeps an original page until the scan reaches it.
+    fn keep(&mut self, was: usize, page: Vec<u8>) {
+        let size = Uncounted::new(page.capacity());
+        self.early.insert(was, (page, size));
+    }
+
     /// Removes current page `at` from its run. Returns its original index, unless it was already
     /// emitted.
     fn take_out(&mut self, at: usize) -> Option<usize> {
@@ -157,7 +165,7 @@ impl Pages {
     fn keep(&mut self, at: usize) {
         let Some(capture) = &mut self.capture.0 else { return };
         if let Some(was) = capture.take_out(at) {
-            capture.early.insert(was, self.pages[at].bytes().to_vec());
+            capture.keep(was, self.pages[at].bytes().to_vec());
         }
     }
 
@@ -186,7 +194,7 @@ impl Pages {
         capture.removed(&[at]);
         match was {
             Some(was) => {
-                capture.early.insert(was, node.into_packed());
+                capture.keep(was, node.into_packed());
                 None
             }
             None => Some(node),
@@ -244,10 +252,11 @@ impl Pages {
         let (mut given, mut bytes) = (Vec::new(), 0);
         if let Some(capture) = &mut self.capture.0 {
             while capture.next < capture.total && bytes < STEP_BYTES {
-                let page = capture.early.remove(&capture.next).or_else(|| {
-                    let page = self.pages.get(capture.place_of(capture.next)?)?;
-                    Some(page.bytes().to_vec())
-                });
+                let page =
+                    capture.early.remove(&capture.next).map(|(page, _)| page).or_else(|| {
+                        let page = self.pages.get(capture.place_of(capture.next)?)?;
+                        Some(page.bytes().to_vec())
+                    });
                 debug_assert!(page.is_some(), "a page is in a run or in early");
                 bytes += page.as_ref().map_or(0, Vec::len);
                 given.extend(page);

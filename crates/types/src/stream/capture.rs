@@ -10,6 +10,8 @@
 
 use std::collections::BTreeMap;
 
+use ochre_base::memory::Uncounted;
+
 use super::group::Group;
 use super::id::StreamId;
 use super::{Block, Stream};
@@ -25,6 +27,7 @@ pub(super) struct ById {
     /// Blocks that start above this ID are newer than the capture.
     last: StreamId,
     early: BTreeMap<StreamId, Block>,
+    early_size: Uncounted,
     /// Names of the groups still to emit, in reverse order.
     groups: Vec<Box<[u8]>>,
     /// The next group's header was emitted; its pending entries remain.
@@ -43,7 +46,7 @@ impl ById {
     #[cold]
     pub(super) fn keep(&mut self, block: &Block) {
         if self.is_to_keep(block.master()) {
-            self.early.insert(block.master(), block.clone());
+            self.take(block.clone());
         }
     }
 
@@ -51,8 +54,13 @@ impl ById {
     #[cold]
     pub(super) fn take(&mut self, block: Block) {
         if self.is_to_keep(block.master()) {
+            self.early_size.add(block.heap_bytes());
             self.early.insert(block.master(), block);
         }
+    }
+
+    fn pop_early(&mut self) -> Option<(StreamId, Block)> {
+        self.early.pop_first().inspect(|(_, block)| self.early_size.sub(block.heap_bytes()))
     }
 
     /// Excludes a new block from the capture. Live blocks all have lower IDs, but removed ones may
@@ -80,9 +88,9 @@ impl ById {
             let early = self.early.first_key_value().map(|(master, _)| *master);
             let block = match (unchanged, early) {
                 // A changed block is in both maps.
-                (Some((master, _)), Some(early)) if early <= *master => self.early.pop_first(),
+                (Some((master, _)), Some(early)) if early <= *master => self.pop_early(),
                 (Some((master, block)), _) => Some((*master, block.clone())),
-                (None, Some(_)) => self.early.pop_first(),
+                (None, Some(_)) => self.pop_early(),
                 (None, None) => None,
             };
             self.next = block.as_ref().and_then(|(master, _)| master.next());
@@ -193,6 +201,7 @@ impl Stream {
         let capture = ById {
             next: last.map(|_| StreamId::MIN),
             last: last.unwrap_or(StreamId::MIN),
+            early_size: Uncounted::default(),
             early: BTreeMap::new(),
             groups: self.groups.keys().rev().cloned().collect(),
             is_in_group: false,

@@ -6,6 +6,7 @@ mod buckets;
 mod check_tools;
 mod crash;
 mod disk_full;
+mod full_cache;
 mod loading;
 mod recovery;
 mod restart;

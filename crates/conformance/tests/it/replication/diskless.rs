@@ -232,27 +232,6 @@ fn one_that_stalls_is_dropped_and_the_others_get_theirs() {
 }
 
 #[test]
-fn when_replicas_are_too_slow_for_the_writes_the_next_snapshot_goes_by_a_file() {
-    let primary = primary("3600", &["--repl-diskless-sync-max-replicas", "2"]);
-    let mut client = primary.client();
-    fill(&mut client, 80_000);
-    let _stalled = bare(&primary, &["eof", "psync2"]);
-    let server = replica(&Program::Ochre, &[]);
-    let mut theirs = server.client();
-    follow(&mut theirs, &primary);
-    wait_until("a snapshot is under way", || {
-        (client.info("persistence", "rdb_bgsave_in_progress") == "1").then_some(())
-    });
-    // The snapshot captures each changed key's old value, up to a memory limit.
-    fill(&mut client, 80_000);
-    wait_until("it is given up", || {
-        primary.log().contains("the replicas are too slow").then_some(())
-    });
-    same(&mut client, &mut [&mut theirs]);
-    assert!(primary.log().contains("target: disk"));
-}
-
-#[test]
 fn a_client_that_wants_no_stream_is_closed_after_its_snapshot() {
     let primary = primary("0", &[]);
     fill(&mut primary.client(), 50);

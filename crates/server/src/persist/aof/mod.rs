@@ -37,6 +37,7 @@ use std::time::Duration;
 
 use ochre_aof::manifest::Manifest;
 use ochre_aof::notes;
+use ochre_base::memory::Uncounted;
 use ochre_config::Settings;
 use ochre_config::snapshot::AppendSync;
 use ochre_engine::actions::replication;
@@ -309,6 +310,7 @@ fn write_pending(state: &mut State, engine: &Engine, settings: &Settings) -> io:
     scratch.extend_from_slice(&state.head);
     let head = scratch.len();
     let read = engine.log.read_for_aof(state.written, &mut scratch);
+    let _uncounted = Uncounted::new(scratch.capacity());
     let end =
         read.map_err(|_| io::Error::other("unwritten data is missing from the replication log"))?;
     // The clock is read after the log, so that no command is dated before it ran. Recovery to a

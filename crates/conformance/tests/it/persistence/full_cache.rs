@@ -1,0 +1,176 @@
+//! Background work beside a full cache costs no keys and refuses no writes: R3.3, R4.1.
+
+use ochre_base::rng::Rng;
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Server};
+
+const VALUE_BYTES: usize = 3000;
+
+/// A cache of 30 MB that has evicted for a while. Each snapshot stands still until [`let_go`].
+struct Cache {
+    server: Server,
+    client: Client,
+    rng: Rng,
+    written: usize,
+    /// The command that writes one key, with `{}` for the value.
+    write: &'static [&'static str],
+}
+
+impl Cache {
+    fn new(policy: &str, write: &'static [&'static str]) -> Self {
+        let server = Server::ochre(&[
+            "--maxmemory",
+            "30mb",
+            "--maxmemory-policy",
+            policy,
+            "--save",
+            "3600 1",
+            "--repl-diskless-sync-delay",
+            "0",
+            "--repl-backlog-size",
+            "64kb",
+            "--appendonly",
+            "yes",
+            "--auto-aof-rewrite-percentage",
+            "0",
+        ]);
+        let client = server.client();
+        Self { server, client, rng: Rng::new(1), written: 0, write }
+    }
+
+    fn full(write: &'static [&'static str]) -> Self {
+        let mut cache = Self::new("allkeys-lru", write);
+        while cache.number("stats", "evicted_keys") < 500 {
+            cache.add(500);
+        }
+        cache
+    }
+
+    fn number(&mut self, section: &str, field: &str) -> usize {
+        self.client.info(section, field).parse().unwrap()
+    }
+
+    /// Writes these keys with values that do not compress. No write may fail.
+    fn write(&mut self, keys: std::ops::Range<usize>) {
+        for batch in Vec::from_iter(keys).chunks(20) {
+            for key in batch {
+                let mut command = vec![self.write[0].into(), format!("key:{key}").into_bytes()];
+                command.extend(self.write[1..].iter().map(|word| match *word {
+                    "{}" => Vec::from_iter(
+                        (0..VALUE_BYTES / 8).flat_map(|_| self.rng.next_u64().to_le_bytes()),
+                    ),
+                    word => word.into(),
+                }));
+                self.client.send(&command);
+            }
+            batch.iter().for_each(|_| assert_eq!(self.client.reply().error(), None));
+        }
+    }
+
+    fn add(&mut self, count: usize) {
+        self.written += count;
+        self.write(self.written - count..self.written);
+    }
+
+    /// Starts a snapshot that stands still after its first key.
+    fn start_slow(&mut self, command: &str) {
+        assert_eq!(self.client.shown("CONFIG SET rdb-key-save-delay 200000"), "OK");
+        assert_eq!(self.client.line(command).error(), None);
+    }
+
+    /// Connects a replica that never reads.
+    fn stalled_replica(&mut self) -> Client {
+        let mut link = self.server.client();
+        link.cmd(&["REPLCONF", "capa", "eof", "capa", "psync2"]);
+        link.send(&["PSYNC", "?", "-1"]);
+        wait_until("the snapshot runs", || {
+            (self.number("persistence", "rdb_bgsave_in_progress") == 1).then_some(())
+        });
+        link
+    }
+
+    /// Lets the snapshot finish, and checks that it has succeeded.
+    fn let_go(&mut self) {
+        assert_eq!(self.client.shown("CONFIG SET rdb-key-save-delay 0"), "OK");
+        for field in ["rdb_bgsave_in_progress", "aof_rewrite_in_progress"] {
+            wait_until("the snapshot has ended", || {
+                (self.number("persistence", field) == 0).then_some(())
+            });
+        }
+        for field in ["rdb_last_bgsave_status", "aof_last_bgrewrite_status"] {
+            assert_eq!(self.client.info("persistence", field), "ok");
+        }
+        wait_until("its memory is free", || {
+            (self.number("memory", "mem_not_counted_for_evict") < 1 << 20).then_some(())
+        });
+    }
+
+    /// Replaces all keys twice, and checks that the cache holds as many as before.
+    fn keeps_its_size(&mut self) {
+        let before = self.client.integer("DBSIZE");
+        for _ in 0..4 {
+            self.add(before as usize / 2);
+            let now = self.client.integer("DBSIZE");
+            assert!((now - before).abs() < before / 25, "{before} keys have become {now}");
+        }
+        assert!(self.number("memory", "mem_not_counted_for_evict") > 10 << 20);
+    }
+}
+
+const STRING: &[&str] = &["SET", "{}"];
+
+#[test]
+fn a_slow_save_or_rewrite_costs_no_keys() {
+    let hash = &["HSET", "a", "{}", "b", "{}", "c", "{}", "d", "{}", "e", "{}", "f", "{}"];
+    let list = &["RPUSH", "{}", "{}", "{}", "{}", "{}", "{}"];
+    for (command, write) in
+        [("BGSAVE", STRING), ("BGREWRITEAOF", STRING), ("BGSAVE", hash), ("BGSAVE", list)]
+    {
+        let mut cache = Cache::full(write);
+        cache.start_slow(command);
+        cache.keeps_its_size();
+        cache.let_go();
+    }
+}
+
+#[test]
+fn a_replica_that_does_not_read_costs_no_keys() {
+    let mut cache = Cache::full(STRING);
+    let _replica = cache.stalled_replica();
+    cache.keeps_its_size();
+    assert_eq!(cache.number("persistence", "rdb_bgsave_in_progress"), 1);
+}
+
+#[test]
+fn a_flushed_database_that_a_snapshot_needs_costs_no_keys() {
+    let mut cache = Cache::full(STRING);
+    let before = cache.client.integer("DBSIZE");
+    cache.start_slow("BGSAVE");
+    assert_eq!(cache.client.shown("FLUSHDB ASYNC"), "OK");
+    cache.add(before as usize);
+    assert!(cache.client.integer("DBSIZE") > before * 24 / 25);
+    cache.let_go();
+}
+
+/// The snapshot keeps more than 64 MB, and the old values are more than `maxmemory` has room for.
+#[test]
+fn overwrites_beside_a_slow_save_neither_fail_nor_fail_it() {
+    let mut cache = Cache::new("noeviction", STRING);
+    assert_eq!(cache.client.shown("CONFIG SET maxmemory 100mb"), "OK");
+    cache.add(27_000);
+    cache.start_slow("BGSAVE");
+    cache.write(0..27_000);
+    cache.let_go();
+}
+
+#[test]
+fn clients_that_do_not_read_cost_no_keys() {
+    let mut cache = Cache::full(STRING);
+    let mut subscribers = [(); 20].map(|()| cache.server.client());
+    subscribers.iter_mut().for_each(|subscriber| drop(subscriber.line("SUBSCRIBE news")));
+    let (before, message) = (cache.client.integer("DBSIZE"), "x".repeat(1000));
+    while cache.number("memory", "used_memory") < 60 << 20 {
+        (0..100).for_each(|_| drop(cache.client.cmd(&["PUBLISH", "news", &message])));
+        assert!(cache.client.integer("DBSIZE") > before * 9 / 10);
+    }
+}
