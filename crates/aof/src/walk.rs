@@ -2,7 +2,8 @@
 //!
 //! A run is all complete commands in the buffer up to the next annotation, so that they can execute
 //! as a batch. The parser tracks transactions: [`Walk::good`] is always a record boundary outside
-//! any transaction. A file that ends elsewhere is truncated ([`Step::Cut`]).
+//! any transaction. A file that ends elsewhere is truncated ([`Step::Cut`]). So is one that ends
+//! in zeros: after a power cut, a file can be longer than the data that had reached the disk.
 //!
 //! Memory: a block of 1 MB, and the largest command. O(bytes).
 
@@ -162,6 +163,7 @@ impl<R: Read> Walk<R> {
                     self.take(length, 1);
                     return Ok(Step::Note(time));
                 }
+                Record::Broken(_) if self.is_torn_before_zeros()? => return Ok(Step::Cut),
                 Record::Broken(why) => return Ok(Step::Broken(why)),
                 Record::Incomplete => {
                     if !self.refill()? {
@@ -195,6 +197,22 @@ impl<R: Read> Walk<R> {
             return Some("EXEC without MULTI");
         }
         None
+    }
+
+    /// Whether the rest of the file is at most the start of a record, followed by zeros.
+    fn is_torn_before_zeros(&mut self) -> io::Result<bool> {
+        let rest = &self.bytes[self.to..];
+        let data = &rest[..rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)];
+        if !matches!(record(data, &mut self.args), Record::Incomplete) {
+            return Ok(false);
+        }
+        let mut block = Vec::new();
+        while self.read.by_ref().take(BLOCK as u64).read_to_end(&mut block)? > 0 {
+            if block.drain(..).any(|byte| byte != 0) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Reads more input into the buffer. Returns false at the end of the file.
@@ -281,6 +299,22 @@ mod tests {
             if (multi..exec).contains(&end) {
                 assert_eq!(good, multi, "cut at {end}");
             }
+        }
+    }
+
+    #[test]
+    fn zeros_are_a_torn_tail_only_at_the_end() {
+        for end in 0..=FILE.len() {
+            let mut file = [&FILE[..end], &[0; 40]].concat();
+            let (found, good) = steps(&file, usize::MAX);
+            assert_eq!((found.last(), good), (Some(&Step::Cut), steps(&FILE[..end], 9).1), "{end}");
+            file.extend_from_slice(b"\r\n*1\r\n$4\r\nPING\r\n");
+            let is_in_note =
+                FILE[..end].split(|byte| *byte == b'\n').next_back().unwrap().starts_with(b"#");
+            assert!(
+                is_in_note || matches!(steps(&file, 9).0.last(), Some(Step::Broken(_))),
+                "{end}"
+            );
         }
     }
 

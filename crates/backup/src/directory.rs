@@ -97,9 +97,19 @@ impl Directory<'_> {
         }
         self.step("ending", path, || {
             fs::rename(temporary, path)?;
-            File::open(&self.path)?.sync_all()
+            sync_directory(&self.path)
         })?;
         Ok(Sent { bytes, sum: sum.sum() })
+    }
+}
+
+/// Makes the names in a directory durable. Some network volumes cannot, and answer EINVAL or ENOTSUP.
+/// That is no error: they store each change of a name at once.
+pub fn sync_directory(path: &Path) -> io::Result<()> {
+    use io::ErrorKind::{InvalidInput, Unsupported};
+    match File::open(path)?.sync_all() {
+        Err(error) if matches!(error.kind(), InvalidInput | Unsupported) => Ok(()),
+        result => result,
     }
 }
 
@@ -107,7 +117,7 @@ impl Directory<'_> {
 fn create_directory(path: &Path) -> io::Result<()> {
     let missing = path.ancestors().take_while(|path| !path.exists()).count();
     fs::create_dir_all(path)?;
-    path.ancestors().skip(1).take(missing).try_for_each(|parent| File::open(parent)?.sync_all())
+    path.ancestors().skip(1).take(missing).try_for_each(sync_directory)
 }
 
 impl Store for Directory<'_> {

@@ -20,6 +20,7 @@ pub mod retention;
 pub mod schedule;
 
 pub use destination::{Destination, Error, Found, Object, Sent};
+pub use directory::sync_directory;
 pub use inspect::{Inspected, Tee, inspect};
 pub use retention::{Keep, surplus};
 pub use schedule::{Schedule, retry_after_s};

@@ -15,9 +15,13 @@
 //! Backtracking retries only the most recent star, because extending an earlier one cannot help.
 //! This needs two saved positions and no recursion. Literals after a star are searched for: the
 //! first with `memchr`, a long run of them as a whole, in linear time. Cost: O(text * pattern) at
-//! worst, and only where a long part of the pattern has `?` or classes.
+//! worst, and only where a long part of the pattern has `?` or classes. A long class is
+//! parsed once for each byte value, because the thread remembers the verdicts.
 //!
 //! Source: behaviour of redis-server 7.0.15 (7.2 is the same).
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 /// ASCII case sensitivity of a match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +35,19 @@ pub enum Case {
 /// Literal runs after a star that are longer than this use a substring search. Building a searcher
 /// costs more than it saves for shorter runs.
 const LONG: usize = 64;
+
+/// Length from which the verdicts of a class are remembered, in bytes.
+const LONG_CLASS: usize = 256;
+/// Most verdicts that a thread remembers.
+const VERDICTS_MAX: usize = 4096;
+
+/// A question to a class: the pattern's hash, the class' index, the byte, and whether case counts.
+type Question = (u64, usize, u8, bool);
+
+thread_local! {
+    /// Results of [`class`] for long classes.
+    static VERDICTS: RefCell<BTreeMap<Question, (bool, usize)>> = const { RefCell::new(BTreeMap::new()) };
+}
 
 /// Backtracking state for the most recent `*` in the pattern.
 #[derive(Clone, Copy)]
@@ -50,6 +67,7 @@ pub fn matches(pattern: &[u8], text: &[u8], case: Case) -> bool {
     }
     let (mut p, mut t) = (0, 0);
     let mut star: Option<Star> = None;
+    let mut hash = None;
     loop {
         if pattern.get(p) == Some(&b'*') {
             // `*?` equals `?*`, so these question marks need not be retried.
@@ -74,7 +92,7 @@ pub fn matches(pattern: &[u8], text: &[u8], case: Case) -> bool {
             // Trailing stars were already skipped above.
             None => return p == pattern.len(),
             Some(&byte) => {
-                if let Some(next) = step(pattern, p, byte, case) {
+                if let Some(next) = step((pattern, &mut hash), p, byte, case) {
                     p = next;
                     t += 1;
                     continue;
@@ -128,12 +146,20 @@ fn next_candidate(first: u8, text: &[u8], from: usize, case: Case) -> Option<usi
 }
 
 /// Matches one byte against the pattern element at `p`, which is not a star. Returns the index
-/// after the element.
-fn step(pattern: &[u8], p: usize, byte: u8, case: Case) -> Option<usize> {
+/// after the element. `hash` caches the pattern's hash.
+fn step(
+    (pattern, hash): (&[u8], &mut Option<u64>),
+    p: usize,
+    byte: u8,
+    case: Case,
+) -> Option<usize> {
     match *pattern.get(p)? {
         b'?' => Some(p + 1),
         b'[' => {
-            let (inside, next) = class(pattern, p + 1, byte, case);
+            let (inside, next) = match pattern.len() - p > LONG_CLASS {
+                true => long_class((pattern, hash), p + 1, byte, case),
+                false => class(pattern, p + 1, byte, case),
+            };
             inside.then_some(next)
         }
         b'\\' if p + 1 < pattern.len() => same(pattern[p + 1], byte, case).then_some(p + 2),
@@ -150,6 +176,29 @@ fn fold(byte: u8, case: Case) -> u8 {
         Case::Sensitive => byte,
         Case::Ignored => byte.to_ascii_lowercase(),
     }
+}
+
+/// Like [`class`], for a class that may be long.
+#[cold]
+fn long_class(
+    (pattern, hash): (&[u8], &mut Option<u64>),
+    p: usize,
+    byte: u8,
+    case: Case,
+) -> (bool, usize) {
+    let short = class(&pattern[..p + LONG_CLASS], p, byte, case);
+    // An element has at most three bytes, so the cut has not changed an earlier end.
+    if short.1 + 3 < p + LONG_CLASS {
+        return short;
+    }
+    let hash = *hash.get_or_insert_with(|| crate::hash::hash(pattern));
+    VERDICTS.with_borrow_mut(|verdicts| {
+        if verdicts.len() >= VERDICTS_MAX {
+            verdicts.clear();
+        }
+        let question = (hash, p, byte, case == Case::Sensitive);
+        *verdicts.entry(question).or_insert_with(|| class(pattern, p, byte, case))
+    })
 }
 
 /// Parses the class at `p`. Returns whether it contains `byte`, and the index after it.
@@ -182,6 +231,18 @@ fn class(pattern: &[u8], mut p: usize, byte: u8, case: Case) -> (bool, usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Without the remembered verdicts this takes 30 billion steps.
+    #[test]
+    fn a_long_class_is_not_parsed_for_each_byte() {
+        let pattern = [b"*[", &b"bcd".repeat(10_000)[..], b"x-z]!"].concat();
+        let mut text = vec![b'a'; 1_000_000];
+        assert!(!matches(&pattern, &text, Case::Sensitive));
+        text.extend_from_slice(b"Y!");
+        assert!(
+            matches(&pattern, &text, Case::Ignored) && !matches(&pattern, &text, Case::Sensitive)
+        );
+    }
     use proptest::prelude::*;
 
     /// Each case-sensitive pair was tried on redis-server 7.0.15 with KEYS and SCAN over one key
@@ -280,7 +341,7 @@ mod tests {
             None => text.is_empty(),
             Some(b'*') => (0..=text.len()).any(|skip| model(&pattern[1..], &text[skip..])),
             Some(_) => text.split_first().is_some_and(|(&byte, rest)| {
-                step(pattern, 0, byte, Case::Sensitive)
+                step((pattern, &mut None), 0, byte, Case::Sensitive)
                     .is_some_and(|next| model(&pattern[next..], rest))
             }),
         }

@@ -102,6 +102,8 @@ pub struct Engine {
     pub blocked: AtomicU32,
     /// Whether DEBUG SLOW-COMMANDS makes all commands count as slow.
     pub(crate) all_are_slow: AtomicBool,
+    /// The most memory that the process can get, in bytes.
+    memory_max: usize,
     /// Number of times that a watchdog took over an event loop during a slow command.
     pub handovers: AtomicU64,
     /// The process is shutting down: no new commands.
@@ -170,6 +172,7 @@ impl Engine {
         Self {
             acl: crate::state::acl::Acl::new(registry, &runtime.settings),
             shards: Shards::for_loops(loops),
+            memory_max: host.facts().memory_max.unwrap_or(usize::MAX),
             log,
             clients: Clients::default(),
             stats: (0..loops).map(|_| Mutex::new(LoopStats::new(registry.rows().len()))).collect(),
@@ -256,6 +259,15 @@ impl Engine {
         leftovers.retain(|(hash, remove)| {
             self.shards.try_lock_one(self.shards.of(*hash), remove).is_none()
         });
+    }
+
+    /// The memory that one script may use, in bytes. A refused allocation would end the process, so
+    /// there is a limit even without `script-memory-limit`.
+    pub(crate) fn script_memory_max(&self, settings: &ochre_config::Settings) -> usize {
+        match settings.script_memory_limit {
+            0 => self.memory_max / 4,
+            limit => usize::try_from(limit).unwrap_or(usize::MAX),
+        }
     }
 
     /// Whether the server is shutting down.

@@ -135,6 +135,8 @@ pub struct Facts {
     pub supervised: String,
     /// Memory of the machine in bytes.
     pub system_memory: usize,
+    /// The most memory that the machine, the control group and the resource limits allow, in bytes.
+    pub memory_max: Option<usize>,
     /// Memory in use just after startup, in bytes.
     pub startup_memory: usize,
     /// CPU time of the process in the kernel and in user mode, in seconds.

@@ -11,6 +11,7 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use crate::process::files;
 use crate::process::reason;
 
 /// The nodes.conf file, locked for this process.
@@ -89,8 +90,7 @@ impl NodesFile {
             }
             file.sync_all()?;
             fs::rename(&temporary, &self.path)?;
-            let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty());
-            File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+            files::sync_name(&self.path)
         };
         let result = write();
         if result.is_err() {

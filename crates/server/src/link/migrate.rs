@@ -12,7 +12,8 @@
 //! not reused.
 //!
 //! Failure: errors are recorded in the round ([`Broken`]) along with earlier replies. The command's
-//! timeout applies to each connect, write and read.
+//! timeout applies to each connect, write and read. A silent target is given up sooner if the command's
+//! client has gone.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -27,12 +28,14 @@ use ochre_engine::state::migrate_round::{Broken, Login, Round, Target};
 use ochre_net::outgoing;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::stream::Stream;
+use super::stream::{Stream, is_silence};
 use crate::process::{instance, log, reason};
 use crate::sockets::tls::Tls;
 
 /// Idle timeout of a cached connection.
 const IDLE: Duration = Duration::from_secs(10);
+/// Silence after which the thread looks whether the command's client is still there.
+const LOOK: Duration = Duration::from_millis(500);
 /// Maximum number of concurrent targets.
 const TARGETS: usize = 64;
 /// Maximum length of a reply line.
@@ -179,11 +182,14 @@ impl Mover {
             }
         };
         wire.wait_at_most(target.timeout)?;
+        let (engine, client) = (self.engine, round.client());
+        let is_awaited =
+            |silence| silence < target.timeout && engine.clients.by_id(client).is_some();
         // The target's password may have changed since the last round.
         let (greeting, count) = round.greeting(wire.db != Some(target.db));
         wire.say(&greeting)?;
         for _ in 0..count {
-            if let Err(refused) = wire.hear()? {
+            if let Err(refused) = wire.hear(&is_awaited)? {
                 round.refused = Some(refused);
                 return Ok(());
             }
@@ -191,7 +197,7 @@ impl Mover {
         wire.db = Some(target.db);
         wire.say(&round.commands())?;
         for _ in 0..round.len() {
-            let answer = wire.hear()?;
+            let answer = wire.hear(&is_awaited)?;
             round.answers.push(answer);
         }
         Ok(())
@@ -262,7 +268,7 @@ impl Wire {
     fn wait_at_most(&self, timeout: Duration) -> Result<(), Broken> {
         let stream = self.stream.get_ref().tcp();
         stream.set_write_timeout(Some(timeout)).map_err(|_| Broken::Writing)?;
-        stream.set_read_timeout(Some(timeout)).map_err(|_| Broken::Reading)
+        stream.set_read_timeout(Some(timeout.min(LOOK))).map_err(|_| Broken::Reading)
     }
 
     fn say(&mut self, bytes: &[u8]) -> Result<(), Broken> {
@@ -270,10 +276,20 @@ impl Wire {
     }
 
     /// Reads one reply line. An error reply becomes the inner `Err`, without its `-` prefix.
-    fn hear(&mut self) -> Result<Result<(), String>, Broken> {
+    /// `is_awaited` says whether to go on waiting after so much silence.
+    fn hear(
+        &mut self,
+        is_awaited: &dyn Fn(Duration) -> bool,
+    ) -> Result<Result<(), String>, Broken> {
         let mut line = Vec::new();
         let mut limited = self.stream.by_ref().take(LINE_MAX);
-        limited.read_until(b'\n', &mut line).map_err(|_| Broken::Reading)?;
+        let mut silence = Duration::ZERO;
+        while let Err(error) = limited.read_until(b'\n', &mut line) {
+            silence += LOOK;
+            if !is_silence(&error) || !is_awaited(silence) {
+                return Err(Broken::Reading);
+            }
+        }
         let Some(line) = line.strip_suffix(b"\r\n") else { return Err(Broken::Reading) };
         match line.split_first() {
             Some((b'-', text)) => Ok(Err(String::from_utf8_lossy(text).into_owned())),

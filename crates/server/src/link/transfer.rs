@@ -32,18 +32,22 @@ use ochre_engine::engine::Engine;
 use ochre_engine::request::apply;
 use ochre_engine::state::primary_link::Incoming;
 use ochre_keyspace::lock::ShardId;
+use ochre_rdb::{Item, LoadError, RdbReader, ReadOptions};
 
 use super::history::Origin;
 use super::replica::{Broken, Conversation};
 use crate::persist::aof::rewrite;
 use crate::persist::load::{self, Aside, Counts, How, Twice, load_functions};
 use crate::persist::received::Received;
-use crate::process::{log, reason};
+use crate::process::{files, log, reason};
 
 /// Size of the RDB prefix that is parsed for metadata.
 const HEADER: usize = 16 << 10;
 /// The same, if the metadata lists open slots. It has room for all slots.
 const LONG_HEADER: usize = 1 << 20;
+
+/// Bytes of an RDB that are parsed before any is written to disk.
+const CHECKED: usize = 256 << 10;
 
 /// Receives and loads the announced RDB, which corresponds to replication ID `id` at `offset`.
 pub(super) fn receive(
@@ -127,7 +131,7 @@ fn keep(talk: &Conversation<'_>, received: Received) {
     let is_logged = talk.wire.services.aof.is_on();
     let kept = received
         .place(&settings.dbfilename)
-        .and_then(|()| File::open(&settings.dir).and_then(|folder| folder.sync_all()))
+        .and_then(|()| files::sync_name(&settings.dbfilename))
         // The AOF holds the old data until it is restarted.
         .and_then(|()| if is_logged { Ok(()) } else { rewrite::outdate(settings) });
     if let Err(error) = &kept {
@@ -147,14 +151,33 @@ fn is_empty(engine: &Engine) -> bool {
 }
 
 fn to_file(talk: &mut Conversation<'_>, file: &mut Received) -> Result<(), Broken> {
-    let mut part = Vec::new();
-    loop {
+    let (mut part, mut over) = (Vec::new(), false);
+    while !over && part.len() < CHECKED {
+        over = talk.pull(&mut part)?;
+    }
+    check_start(&part)?;
+    file.write_all(&part)?;
+    while !over {
         part.clear();
-        let over = talk.pull(&mut part)?;
+        over = talk.pull(&mut part)?;
         file.write_all(&part)?;
-        if over {
-            return Ok(file.sync()?);
-        }
+    }
+    Ok(file.sync()?)
+}
+
+/// Fails if these bytes cannot be the start of an RDB.
+fn check_start(start: &[u8]) -> Result<(), Broken> {
+    let parse = || {
+        let mut reader = RdbReader::new(start, ReadOptions::default())?;
+        while !matches!(reader.next_item()?, Item::End) {}
+        Ok(())
+    };
+    match parse() {
+        Err(
+            error @ (LoadError::Signature | LoadError::Version { .. } | LoadError::UnknownType(_)),
+        ) => Err(Broken::Lost(format!("the primary's snapshot cannot be loaded: {error}"))),
+        // The load reports any other error.
+        _ => Ok(()),
     }
 }
 

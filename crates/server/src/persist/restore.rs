@@ -24,7 +24,7 @@ use ochre_engine::engine::Engine;
 use ochre_rdb::LoadError;
 
 use crate::persist::received::Received;
-use crate::process::{log, reason};
+use crate::process::{files, log, reason};
 
 /// Capacity of the write buffer.
 const BUFFER: usize = 256 << 10;
@@ -56,8 +56,7 @@ fn data_file(settings: &Settings) -> Option<PathBuf> {
     let manifest = settings.append_folder.join(format!("{}.manifest", settings.append_name));
     [settings.dbfilename.clone(), manifest, settings.dir.join(&settings.append_name)]
         .into_iter()
-        // Assume that an inaccessible file exists.
-        .find(|path| path.try_exists().unwrap_or(true))
+        .find(|path| files::may_exist(path))
 }
 
 fn restore(engine: &'static Engine, settings: &Settings, url: &str) -> Result<(), String> {
@@ -113,20 +112,20 @@ fn copy(object: Object<'_>, folder: &Path) -> Result<(Received, Inspected), Load
 fn place(settings: &Settings, file: Received) -> std::io::Result<()> {
     if !settings.append_only {
         file.place(&settings.dbfilename)?;
-        return File::open(&settings.dir)?.sync_all();
+        return files::sync_directory(&settings.dir);
     }
     let folder = &settings.append_folder;
     std::fs::create_dir_all(folder)?;
     let base = Manifest::default().next_base(&settings.append_name);
     file.place(&folder.join(&base.name))?;
     // Make the base file's name durable before the manifest refers to it.
-    File::open(folder)?.sync_all()?;
+    files::sync_directory(folder)?;
     let manifest = Manifest { base: Some(base), ..Manifest::default() };
     let temporary = folder.join(format!("temp_{}.manifest", settings.append_name));
     let mut written = File::create(&temporary)?;
     written.write_all(manifest.to_string().as_bytes())?;
     written.sync_all()?;
     std::fs::rename(&temporary, folder.join(format!("{}.manifest", settings.append_name)))?;
-    File::open(folder)?.sync_all()?;
-    File::open(&settings.dir)?.sync_all()
+    files::sync_directory(folder)?;
+    files::sync_directory(&settings.dir)
 }

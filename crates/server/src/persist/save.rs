@@ -27,7 +27,7 @@ use super::capture::{Encoded, Records};
 use super::share::Share;
 use super::{Form, Reader, aof};
 use crate::process::clock::Clock;
-use crate::process::{instance, log, reason};
+use crate::process::{files, instance, log, reason};
 
 /// Bytes between incremental fsyncs, which keep the final one short.
 const SYNC_EVERY: u64 = 4 << 20;
@@ -62,7 +62,7 @@ fn save_cut(
     let is_newer_than_aof = cut.is_newer_than_aof;
     let result = cut.write(engine, settings, &temporary, false).and_then(|saved| {
         std::fs::rename(&temporary, path)?;
-        File::open(&settings.dir)?.sync_all()?;
+        files::sync_name(path)?;
         if is_newer_than_aof {
             aof::rewrite::outdate(settings)?;
         }

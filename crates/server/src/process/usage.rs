@@ -1,5 +1,7 @@
 //! The memory and processor time that the kernel reports.
 
+use rustix::process::{Resource, getrlimit};
+
 /// Memory of the machine, in bytes.
 pub(crate) fn system_memory() -> usize {
     let info = rustix::system::sysinfo();
@@ -23,4 +25,12 @@ pub(crate) fn processor_time() -> (f64, f64) {
     };
     let ticks = rustix::param::clock_ticks_per_second() as f64;
     (field(13) / ticks, field(12) / ticks)
+}
+
+/// The most memory that this process can get, in bytes.
+pub(crate) fn memory_max() -> usize {
+    let limits = [Resource::As, Resource::Data].map(|resource| getrlimit(resource).current);
+    let of_group = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"]
+        .map(|path| std::fs::read_to_string(path).ok()?.trim().parse().ok());
+    limits.into_iter().chain(of_group).flatten().fold(system_memory() as u64, u64::min) as usize
 }

@@ -8,7 +8,6 @@ use ochre_config::Settings;
 use ochre_resp::Reply;
 
 use super::driver::{Driver, context};
-use super::file;
 use crate::process::reason;
 
 pub(super) const WRONG_PASSWORD: &str =
@@ -222,7 +221,7 @@ impl Driver {
         let shown = path.display().to_string();
         if save {
             let text = self.users.file_text(self.settings.compat);
-            match file::replace(&path, &text) {
+            match crate::process::files::replace(&path, &text) {
                 Ok(()) => reply.ok(),
                 Err(error) => reply.error(format!(
                     "ERR There was an error trying to save the ACLs: {}",

@@ -5,14 +5,15 @@
 //! or the new file. Failure: the old file stays, the error is logged, and the next change tries
 //! again.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
 use std::path::Path;
+use std::{fs, io};
 
 use ochre_config::parse::words_of;
 use ochre_config::rewrite::quote_user_line;
 use ochre_config::value::word;
 use ochre_sentinel::{Sentinel, rewrite};
+
+use crate::process::files;
 
 /// Saves the state. `users` and `level` replace the `user` and `loglevel` lines if given.
 pub(super) fn save(
@@ -30,7 +31,7 @@ pub(super) fn save(
         text = with_lines(&text, b"loglevel", &[format!("loglevel {level}").into_bytes()]);
     }
     let text = rewrite::rewritten(&text, &machine.lines(), words_of, quote);
-    replace(path, &text)
+    files::replace(path, &text)
 }
 
 fn quote(text: &str) -> String {
@@ -49,29 +50,6 @@ fn with_lines(text: &[u8], name: &[u8], new: &[Vec<u8>]) -> Vec<u8> {
     let mut text = lines.join(&b'\n');
     text.push(b'\n');
     text
-}
-
-/// Replaces a file atomically and durably.
-pub(super) fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
-    let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-    let temporary = path.with_file_name(format!("{name}-{}.tmp", std::process::id()));
-    let write = || {
-        let mut file = File::create(&temporary)?;
-        file.write_all(text)?;
-        if let Ok(meta) = fs::metadata(path) {
-            file.set_permissions(meta.permissions())?;
-        }
-        file.sync_all()?;
-        fs::rename(&temporary, path)?;
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-        File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
-    };
-    let result = write();
-    if result.is_err() {
-        // Best-effort cleanup; the original error is reported.
-        drop(fs::remove_file(&temporary));
-    }
-    result
 }
 
 #[cfg(test)]

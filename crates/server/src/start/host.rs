@@ -4,8 +4,7 @@
 //! CONFIG SET is atomic. Fallible steps (open file limit, `dir`, listeners) run first, in an order
 //! that allows rollback. Logging and other settings change afterwards.
 
-use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -32,8 +31,8 @@ use crate::persist::{load, save};
 use crate::process::clock::Clock;
 use crate::process::oom_score::OomScore;
 use crate::process::supervise::Manager;
-use crate::process::usage::{processor_time, system_memory};
-use crate::process::{enter_folder, instance, log, open_files, reason, text_file};
+use crate::process::usage::{memory_max, processor_time, system_memory};
+use crate::process::{enter_folder, files, instance, log, open_files, reason, text_file};
 use crate::sockets::listening::Listening;
 use crate::sockets::tls::{self, Tls};
 
@@ -94,6 +93,7 @@ impl Process {
             started_s: shared.clock.now().unix_ms / 1000,
             supervised: manager.name().to_owned(),
             system_memory: system_memory(),
+            memory_max: Some(memory_max()),
             ..Facts::default()
         };
         Self {
@@ -323,26 +323,7 @@ impl Host for Process {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             other => other?,
         };
-        let new = rewrite(&old);
-        let name = path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
-        let temporary = path.with_file_name(format!("{name}-{}.tmp", std::process::id()));
-        let write = || {
-            let mut file = File::create(&temporary)?;
-            file.write_all(&new)?;
-            if let Ok(meta) = std::fs::metadata(path) {
-                file.set_permissions(meta.permissions())?;
-            }
-            file.sync_all()?;
-            std::fs::rename(&temporary, path)?;
-            let folder = path.parent().filter(|p| !p.as_os_str().is_empty());
-            File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
-        };
-        let result = write();
-        if result.is_err() {
-            // Best-effort cleanup; the original error is reported.
-            drop(std::fs::remove_file(&temporary));
-        }
-        result
+        files::replace(path, &rewrite(&old))
     }
 
     fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {

@@ -371,3 +371,17 @@ fn migrate_logs_in_each_time_and_keeps_passwords_to_itself() {
         assert!(!shown.contains("first") && !shown.contains("second"), "{shown}");
     }
 }
+
+#[test]
+fn a_silent_target_is_given_up_when_the_client_has_gone() {
+    let server = ochre_testkit::Server::ochre(&[]);
+    let target = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let (mut client, port) = (server.client(), target.local_addr().unwrap().port().to_string());
+    client.line("SET k v");
+    client.send(&["MIGRATE", "127.0.0.1", &port, "k", "0", "100000000"]);
+    let (mut link, _) = target.accept().unwrap();
+    drop(client);
+    link.set_read_timeout(Some(std::time::Duration::from_secs(30))).unwrap();
+    std::io::Read::read_to_end(&mut link, &mut Vec::new()).expect("the server closes the link");
+    assert_eq!(server.client().shown("APPEND k w"), "(int) 2");
+}

@@ -5,6 +5,7 @@ mod backups;
 mod buckets;
 mod check_tools;
 mod crash;
+mod disk_faults;
 mod disk_full;
 mod full_cache;
 mod loading;

@@ -9,9 +9,14 @@ use ochre_testkit::{Folder, Server};
 
 /// Bytes of a snapshot that are sent before the connection stalls.
 const SENT_BYTES: usize = 1 << 20;
+/// The announcement of a snapshot of unknown size.
+const STREAM: &str = "EOF:aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
+/// The start of a snapshot whose first value has 16 MB.
+const LONG_STRING: &[u8] = b"REDIS0009\x00\x01k\x80\x01\x00\x00\x00";
 
-/// Answers the handshake of each replica that connects, and then sends `announced` and some bytes.
-fn start(announced: &'static str) -> u16 {
+/// Answers the handshake of each replica that connects, and then sends `announced`, the start of a
+/// snapshot, and letters.
+fn start(announced: &'static str, head: &'static [u8]) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::Builder::new()
@@ -22,7 +27,7 @@ fn start(announced: &'static str) -> u16 {
             for stream in listener.incoming() {
                 let mut stream = stream.unwrap();
                 // A replica that aborts will reconnect.
-                if converse(&mut stream, announced).is_ok() {
+                if converse(&mut stream, announced, head).is_ok() {
                     open.push(stream);
                 }
             }
@@ -31,7 +36,7 @@ fn start(announced: &'static str) -> u16 {
     port
 }
 
-fn converse(stream: &mut TcpStream, announced: &str) -> std::io::Result<()> {
+fn converse(stream: &mut TcpStream, announced: &str, head: &[u8]) -> std::io::Result<()> {
     let (mut heard, mut answered) = (Vec::new(), 0);
     loop {
         let mut block = [0; 1024];
@@ -43,6 +48,7 @@ fn converse(stream: &mut TcpStream, announced: &str) -> std::io::Result<()> {
         let text = String::from_utf8_lossy(&heard);
         if text.contains("PSYNC") {
             write!(stream, "+FULLRESYNC {} 1\r\n${announced}\r\n", "a".repeat(40))?;
+            stream.write_all(head)?;
             return stream.write_all(&vec![b'x'; SENT_BYTES]);
         }
         // Each command begins with the number of its arguments.
@@ -69,7 +75,7 @@ fn follow(server: &Server, port: u16) {
 fn an_absurd_size_is_refused_at_once() {
     let folder = Folder::new("absurd");
     let server = folder.server(&[]);
-    follow(&server, start("9999999999999999"));
+    follow(&server, start("9999999999999999", LONG_STRING));
     wait_until("it is refused", || {
         let log = server.log();
         (log.contains("does not fit on the disk") && log.contains("have to stay free"))
@@ -84,7 +90,7 @@ fn an_absurd_size_is_refused_at_once() {
 fn a_file_that_was_not_received_whole_goes_at_the_next_start() {
     let folder = Folder::new("endless");
     let mut server = folder.server(&[]);
-    follow(&server, start("EOF:aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"));
+    follow(&server, start(STREAM, LONG_STRING));
     wait_until("some has arrived", || (received(&folder) == 1).then_some(()));
     assert_eq!(server.client().shown("GET k"), "\"v\"");
     server.kill();
@@ -92,4 +98,14 @@ fn a_file_that_was_not_received_whole_goes_at_the_next_start() {
     let server = folder.server(&[]);
     assert_eq!(received(&folder), 0);
     assert!(server.log().contains("from an incomplete transfer"), "{}", server.log());
+}
+
+#[test]
+fn bytes_that_are_no_snapshot_are_not_written() {
+    for head in [&b""[..], b"REDIS0009"] {
+        let server = Server::ochre(&[]);
+        follow(&server, start(STREAM, head));
+        wait_until("it is refused", || server.log().contains("cannot be loaded").then_some(()));
+        assert_eq!(server.client().shown("GET k"), "\"v\"");
+    }
 }

@@ -106,3 +106,19 @@ fn budgets() {
     fails("return string.rep('x', 100000000)", b"ERR not enough memory");
     fails("while true do end", b"ERR Script used more than script-instruction-limit");
 }
+
+/// The allocator would refuse these scripts, which would end the process.
+#[test]
+fn a_script_gets_an_error_before_the_address_space_ends() {
+    let limited = ["prlimit", "--as=2000000000"];
+    let server = ochre_testkit::Server::start_behind(&limited, &ochre_testkit::Program::Ochre, &[]);
+    let mut client = server.client();
+    for script in [
+        "local t = {} for i = 1, 100 do t[i] = string.rep('x', 1e8) .. i end",
+        "return #string.rep('x', 1e9)",
+    ] {
+        let reply = ochre_testkit::line::show(&client.cmd(&["EVAL", script, "0"]));
+        assert!(reply.contains("not enough memory"), "{reply}");
+    }
+    assert_eq!(client.shown("PING"), "PONG");
+}

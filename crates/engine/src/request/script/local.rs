@@ -126,7 +126,7 @@ impl Local {
 
     fn set_limits(&mut self, cx: &Context<'_>) {
         let settings = &cx.runtime().settings;
-        let memory = usize::try_from(settings.script_memory_limit).unwrap_or(usize::MAX);
+        let memory = cx.engine.script_memory_max(settings);
         let limits = Limits { memory, instructions: settings.script_instruction_limit };
         if limits != self.limits {
             self.limits = limits;

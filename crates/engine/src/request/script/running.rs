@@ -293,10 +293,7 @@ impl Running {
     /// The memory that a command's reply, or all pending pushes, may take. They are built outside
     /// the interpreter, where its own limit does not see them.
     fn memory_max(&self) -> usize {
-        match self.worker.runtime.settings.script_memory_limit {
-            0 => usize::MAX,
-            limit => usize::try_from(limit).unwrap_or(usize::MAX),
-        }
+        self.engine.script_memory_max(&self.worker.runtime.settings)
     }
 
     fn has_room_for_pushes(&self) -> bool {

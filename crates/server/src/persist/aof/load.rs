@@ -21,7 +21,7 @@ use super::replay::{Commands, End, replay, workers};
 use super::{Aof, PIN, State, create_increment, open_increment};
 use crate::persist::load::{How, Twice, at_start, load_from, seconds_since, size_at_start};
 use crate::persist::save::write;
-use crate::process::{log, reason};
+use crate::process::{files, log, reason};
 
 impl Aof {
     /// Locates the AOF at startup and returns its total size in bytes.
@@ -204,13 +204,13 @@ fn open(state: &mut State, engine: &'static Engine, now: Now) -> std::io::Result
 /// Reads the manifest or migrates a legacy single-file AOF. Returns false if neither exists.
 fn find_manifest(state: &mut State) -> Result<bool, String> {
     let path = state.manifest_path();
-    if path.exists() {
+    if files::may_exist(&path) {
         state.manifest = read_manifest(&path)?;
         finish_take_over(state)?;
         return Ok(true);
     }
     let old = state.old_file();
-    if !old.is_file() {
+    if !files::may_exist(&old) || old.is_dir() {
         return Ok(false);
     }
     let seq = 1;
@@ -218,6 +218,7 @@ fn find_manifest(state: &mut State) -> Result<bool, String> {
     let base = Entry { name, seq, part: Part::Base };
     state.manifest = Manifest { base: Some(base), ..Manifest::default() };
     let take_over = || {
+        old.metadata()?;
         state.write_manifest()?;
         std::fs::rename(&old, state.folder.join(&state.stem))
     };
@@ -232,7 +233,7 @@ fn find_manifest(state: &mut State) -> Result<bool, String> {
 fn finish_take_over(state: &State) -> Result<(), String> {
     let (old, moved) = (state.old_file(), state.folder.join(&state.stem));
     let named = state.manifest.base.as_ref().is_some_and(|base| base.name == state.stem);
-    if !named || moved.exists() || !old.is_file() {
+    if !named || files::may_exist(&moved) || !files::may_exist(&old) {
         return Ok(());
     }
     std::fs::rename(old, moved)

@@ -44,7 +44,7 @@ use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::process::{fault, instance, log, reason};
+use crate::process::{fault, files, instance, log, reason};
 
 /// The AOF's reader ID in the log. Replicas use their client IDs, which start at 1.
 const PIN: u64 = 0;
@@ -123,7 +123,7 @@ impl State {
     /// Fsyncs the AOF directory.
     fn sync_folder(&self) -> io::Result<()> {
         fault::point();
-        File::open(&self.folder)?.sync_all()?;
+        files::sync_directory(&self.folder)?;
         fault::point();
         Ok(())
     }
@@ -140,7 +140,7 @@ fn open_increment(path: &Path) -> io::Result<Arc<File>> {
 /// Opens an incremental file that the manifest does not list yet. A crash during the first rewrite
 /// leaves such a file behind, and its commands must not be replayed.
 fn create_increment(path: &Path) -> io::Result<Arc<File>> {
-    if std::fs::metadata(path).is_ok_and(|file| file.is_file() && file.len() > 0) {
+    if files::may_exist(path) && path.metadata().map(|file| file.is_file() && file.len() > 0)? {
         let aside = path.with_extension("unlisted");
         std::fs::rename(path, &aside)?;
         log::warning(&format!("Moved an AOF file that no manifest lists to {}", aside.display()));

@@ -28,7 +28,7 @@ use super::candidates::{self, Scan};
 use super::load::read_manifest;
 use super::{Aof, State, open_increment};
 use crate::persist::save;
-use crate::process::{log, reason};
+use crate::process::{files, log, reason};
 
 /// The recovery target given by `--recover-until`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -236,8 +236,8 @@ fn put_aside(folder: &Path, aside: &Path, stem: &str, manifest: &Manifest) -> io
     let path = aside.join(format!("{stem}.manifest"));
     std::fs::write(&path, kept.to_string())?;
     File::open(&path)?.sync_all()?;
-    File::open(aside)?.sync_all()?;
-    File::open(folder)?.sync_all()
+    files::sync_directory(aside)?;
+    files::sync_directory(folder)
 }
 
 /// Unlinks the old files, which are preserved in another directory.

@@ -18,7 +18,7 @@ use ochre_engine::engine::Engine;
 
 use super::{Aof, PIN, State, create_increment, write_pending};
 use crate::persist::save;
-use crate::process::{fault, log, reason};
+use crate::process::{fault, files, log, reason};
 
 /// Temporary path of the base file being written.
 fn temporary(settings: &Settings) -> PathBuf {
@@ -62,8 +62,10 @@ pub(crate) fn outdate(settings: &Settings) -> io::Result<()> {
     let mut state = State::default();
     state.folder.clone_from(&settings.append_folder);
     state.stem.clone_from(&settings.append_name);
-    let Ok(text) = std::fs::read_to_string(state.manifest_path()) else { return Ok(()) };
-    match Manifest::parse(&text) {
+    if !files::may_exist(&state.manifest_path()) {
+        return Ok(());
+    }
+    match Manifest::parse(&String::from_utf8_lossy(&std::fs::read(state.manifest_path())?)) {
         Ok(manifest) if !manifest.is_outdated => {
             state.manifest = Manifest { is_outdated: true, ..manifest };
             state.write_manifest()

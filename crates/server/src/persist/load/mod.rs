@@ -36,7 +36,7 @@ use ochre_types::limits::Limits;
 use ochre_types::table::Lines;
 
 use self::parallel::{Feeder, Load, with_workers};
-use crate::process::{log, reason};
+use crate::process::{files, log, reason};
 
 pub(crate) use self::aside::Aside;
 pub(crate) use self::pace::Pace;
@@ -95,7 +95,11 @@ impl How {
 pub(crate) fn size_at_start(engine: &Engine) -> u64 {
     let path = &engine.runtime().0.settings.dbfilename;
     // If stat fails, attempt the load anyway so that it reports the error.
-    if path.exists() { std::fs::metadata(path).map_or(1, |meta| meta.len().max(1)) } else { 0 }
+    if files::may_exist(path) {
+        std::fs::metadata(path).map_or(1, |meta| meta.len().max(1))
+    } else {
+        0
+    }
 }
 
 /// Loads the configured file if there is one.
@@ -105,7 +109,7 @@ pub(crate) fn at_start(
     took: &dyn Fn() -> Now,
 ) -> anyhow::Result<()> {
     let path = engine.runtime().0.settings.dbfilename.clone();
-    if !path.exists() {
+    if !files::may_exist(&path) {
         return Ok(());
     }
     let counts = load(engine, &path, now, Twice::Refused).map_err(|why| {

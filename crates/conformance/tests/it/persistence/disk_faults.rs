@@ -1,0 +1,40 @@
+//! Files that a power cut or a broken volume has left behind: R4.1, R4.3.
+
+use std::io::Write;
+
+use ochre_testkit::Folder;
+
+#[test]
+fn an_aof_that_ends_in_zeros_has_a_torn_tail() {
+    for torn in ["", "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\nne", "*1\r\n$5\r\nMULTI\r\n"] {
+        let folder = Folder::new("zeros");
+        let mut server = folder.server(&["--appendonly", "yes"]);
+        assert_eq!(server.client().shown("SET k old"), "OK");
+        server.kill();
+        let path = folder.join("appendonlydir/appendonly.aof.1.incr.aof");
+        let length = path.metadata().unwrap().len();
+        let mut file = std::fs::OpenOptions::new().append(true).open(&path).unwrap();
+        file.write_all(&[torn.as_bytes(), &[0; 3 << 20]].concat()).unwrap();
+        let server = folder.server(&["--appendonly", "yes"]);
+        assert_eq!(server.client().shown("GET k"), "\"old\"");
+        assert_eq!(path.metadata().unwrap().len(), length);
+    }
+}
+
+/// A link to itself cannot be looked up, even by root.
+#[test]
+fn a_data_file_that_cannot_be_looked_up_stops_the_start() {
+    for (name, append_only) in [
+        ("dump.rdb", "no"),
+        ("dump.rdb", "yes"),
+        ("appendonly.aof", "yes"),
+        ("appendonlydir/appendonly.aof.manifest", "yes"),
+    ] {
+        let folder = Folder::new("loop");
+        std::fs::create_dir(folder.join("appendonlydir")).unwrap();
+        std::os::unix::fs::symlink(folder.join(name), folder.join(name)).unwrap();
+        let mut server = folder.start(&["--appendonly", append_only]);
+        assert_eq!(server.await_exit(), Some(1), "{name}");
+        assert!(server.log().contains("Too many levels of symbolic links"), "{}", server.log());
+    }
+}
