@@ -14,11 +14,19 @@ pub struct Now {
     pub unix_ms: Millis,
     /// Wall clock in microseconds since the Unix epoch.
     pub unix_us: u64,
+    /// Steady time in milliseconds: the date at the server's start, plus the time since. A step of the
+    /// wall clock does not move it. All timeouts use it; only TTLs and dates use the wall clock.
+    pub steady_ms: Millis,
     /// Monotonic clock in microseconds; only differences mean something.
     pub mono_us: Micros,
 }
 
 impl Now {
+    /// The date of a steady time, both in seconds.
+    pub fn date_s(&self, steady_s: i64) -> i64 {
+        steady_s + (self.unix_ms - self.steady_ms + 500).div_euclid(1000)
+    }
+
     /// The reading of the monotonic clock, in nanoseconds, at which `unix_ms` stops being right.
     pub fn stale_at_ns(&self) -> u64 {
         (self.mono_us + 1000 - self.unix_us % 1000) * 1000

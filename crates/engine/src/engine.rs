@@ -387,7 +387,7 @@ impl Engine {
         (self.pauses.until_ms() - now_ms).clamp(0, MOST) as u64
     }
 
-    /// The commands that are paused at `now_ms`, in Unix milliseconds.
+    /// The commands that are paused at `now_ms`, in steady milliseconds.
     #[inline]
     pub fn pause(&self, now_ms: i64) -> Pause {
         self.pauses.at(now_ms)

@@ -125,7 +125,7 @@ pub struct Facts {
     pub os: String,
     /// Path of the executable.
     pub executable: String,
-    /// Start of the process in Unix seconds.
+    /// Start of the process in steady seconds.
     pub started_s: i64,
     /// TCP port.
     pub port: u16,

@@ -61,7 +61,7 @@ pub enum Wait {
 pub struct Blocked {
     /// The client's place in the keys' queues; `None` if it has none.
     pub waiter: Option<Arc<Waiter>>,
-    /// The deadline, in Unix milliseconds.
+    /// The deadline, in steady milliseconds.
     pub deadline: Option<Millis>,
     /// The reply on timeout.
     pub on_timeout: ochre_command::ctx::OnTimeout,
@@ -161,7 +161,7 @@ pub struct ReplicaState {
     pub epoch: u64,
     /// The data to send next.
     pub supply: Supply,
-    /// Time of the last progress of the RDB transfer, in Unix milliseconds.
+    /// Time of the last progress of the RDB transfer, in steady milliseconds.
     pub took_ms: i64,
     /// Disconnect after the RDB transfer.
     pub rdb_only: bool,

@@ -260,7 +260,7 @@ impl Worker {
     pub fn keeps_expired(&self, engine: &Engine) -> bool {
         self.follows
             || self.runtime.settings.import_mode
-            || engine.pause(self.now.unix_ms) != Pause::Off
+            || engine.pause(self.now.steady_ms) != Pause::Off
     }
 
     /// Flushes buffered counts to the event loop's shared statistics.

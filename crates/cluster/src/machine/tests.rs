@@ -49,7 +49,7 @@ enum Event {
 
 fn time(now: Millis) -> Now {
     let ms = now + 1_000_000;
-    Now { unix_ms: 1_797_000_000_000 + now, unix_us: 0, mono_us: ms as u64 * 1000 }
+    Now { unix_ms: 1_797_000_000_000 + now, steady_ms: 1_797_000_000_000 + now, unix_us: 0, mono_us: ms as u64 * 1000 }
 }
 
 fn config() -> Config {

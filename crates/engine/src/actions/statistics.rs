@@ -87,7 +87,7 @@ impl Context<'_> {
         let (info, calls) = (&self.session.info, &worker.calls[worker.calls_attributed..]);
         if let Some((row, _)) = calls.last() {
             info.last_row.store(row + 1, Ordering::Relaxed);
-            info.last_seen.store(worker.now.unix_ms / 1000, Ordering::Relaxed);
+            info.last_seen.store(worker.now.steady_ms / 1000, Ordering::Relaxed);
             ClientInfo::add(&info.commands, calls.len() as u64);
         }
         worker.calls_attributed = worker.calls.len();

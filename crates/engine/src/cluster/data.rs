@@ -126,7 +126,7 @@ impl Server for NodeData {
         if !primary_link.is_on() {
             return Facts { offset: self.engine.log.end(), ..Facts::default() };
         }
-        let (view, now) = (primary_link.view(), (self.clock)().unix_ms);
+        let (view, now) = (primary_link.view(), (self.clock)().steady_ms);
         let link_is_up = primary_link.is_linked();
         // During a full synchronization there is no data, so clients must not be sent here.
         let has_data = view.state != LinkState::Sync && view.freshness != Freshness::Unrelated;

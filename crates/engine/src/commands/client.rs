@@ -227,7 +227,7 @@ fn setinfo(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 fn refresh(cx: &mut Context<'_>, row: &Row) {
     let info = &cx.session.info;
     info.last_row.store(row.id + 1, Ordering::Relaxed);
-    info.last_seen.store(cx.worker.now.unix_ms / 1000, Ordering::Relaxed);
+    info.last_seen.store(cx.worker.now.steady_ms / 1000, Ordering::Relaxed);
     info.output_bytes.store(cx.out.pending() as u64, Ordering::Relaxed);
     if cx.worker.runtime.settings.compat == Compat::Valkey9 {
         // Valkey takes a command out of the buffer before it runs.
@@ -238,7 +238,7 @@ fn refresh(cx: &mut Context<'_>, row: &Row) {
 fn info(cx: &mut Context<'_>, _args: &[&[u8]], row: &Row) -> Result {
     refresh(cx, row);
     let mut text = String::new();
-    describe(cx.engine, &cx.session.info, cx.worker.now.unix_ms / 1000, &mut text);
+    describe(cx.engine, &cx.session.info, cx.worker.now.steady_ms / 1000, &mut text);
     cx.reply().verbatim(*b"txt", text);
     Ok(())
 }
@@ -247,7 +247,7 @@ fn list(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     refresh(cx, row);
     let (me, compat) = (cx.session.id(), cx.runtime().settings.compat);
     let filter = Filter::parse(&args[2..], me, compat, &|name| is_user(cx, name))?;
-    let now = cx.worker.now.unix_ms / 1000;
+    let now = cx.worker.now.steady_ms / 1000;
     let mut text = String::new();
     for info in cx.engine.clients.all() {
         if filter.accepts(&info, now) {
@@ -271,7 +271,7 @@ fn kill(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     } else {
         Filter::parse_kill(&args[2..], me, compat, &|name| is_user(cx, name))?
     };
-    let now = cx.worker.now.unix_ms / 1000;
+    let now = cx.worker.now.steady_ms / 1000;
     let victims: Vec<Arc<ClientInfo>> =
         cx.engine.clients.all().into_iter().filter(|info| filter.accepts(info, now)).collect();
     let count = victims.len();
@@ -349,7 +349,7 @@ fn pause(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     if ms < 0 {
         return Err(ReplyError::fixed("ERR timeout is negative"));
     }
-    let now = cx.worker.now.unix_ms;
+    let now = cx.worker.now.steady_ms;
     let until = now.checked_add(ms).ok_or(ReplyError::fixed("ERR timeout is out of range"))?;
     // A new pause never weakens the current one: keep the later deadline and the stricter mode.
     let stricter = if cx.engine.pause(now) == Pause::All { Pause::All } else { mode };

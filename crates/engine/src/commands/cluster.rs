@@ -410,7 +410,7 @@ fn flush_slot(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
         return Err(SYNTAX);
     }
     for import in cx.engine.cluster.running(Side::Import).iter().filter(|job| job.has(slot)) {
-        abort(cx.engine, import, FLUSHED, cx.worker.now.unix_ms / 1000);
+        abort(cx.engine, import, FLUSHED, cx.worker.now.steady_ms / 1000);
     }
     purge(cx, slot);
     cx.reply().ok();

@@ -252,7 +252,7 @@ fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let engine = cx.engine;
     let _loading = stop_clients(cx);
     if save {
-        if !engine.saves.begin(cx.worker.now.unix_ms / 1000) {
+        if !engine.saves.begin(cx.worker.now.steady_ms / 1000) {
             return Err(ReplyError::fixed("ERR Background save already in progress"));
         }
         engine.host.save(engine).map_err(|_| ReplyError::fixed("ERR"))?;
@@ -272,7 +272,7 @@ fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 /// between the save and the load would be lost.
 fn stop_clients(cx: &mut Context<'_>) -> UnderWay<'static> {
     admit::step_aside(cx);
-    let loading = cx.engine.loading.begin(cx.worker.now.unix_ms / 1000, 0);
+    let loading = cx.engine.loading.begin(cx.worker.now.steady_ms / 1000, 0);
     drop(cx.engine.shards.lock_all());
     loading
 }
@@ -317,7 +317,7 @@ fn loadaof(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     }
     let _loading = stop_clients(cx);
     // A rewrite that has just begun ends soon; this command is for tests.
-    let now_s = cx.worker.now.unix_ms / 1000;
+    let now_s = cx.worker.now.steady_ms / 1000;
     if !(0..LOADAOF_TRIES).any(|_| {
         let begun = cx.engine.saves.begin(now_s);
         if !begun {

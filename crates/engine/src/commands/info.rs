@@ -239,7 +239,7 @@ fn modules(out: &mut String) {
 fn server(numbers: &Numbers<'_>, out: &mut String) {
     let (facts, cx) = (&numbers.facts, numbers.cx);
     let now_us = cx.worker.now.unix_us;
-    let uptime = cx.worker.now.unix_ms / 1000 - facts.started_s;
+    let uptime = cx.worker.now.steady_ms / 1000 - facts.started_s;
     let config = cx.engine.config.lock();
     let file = config.file().map(|p| p.display().to_string()).unwrap_or_default();
     drop(config);
@@ -283,7 +283,7 @@ fn server(numbers: &Numbers<'_>, out: &mut String) {
         "config_file": file,
         "io_threads_active": u8::from(cx.engine.mailboxes.len() > 1),
     );
-    if let Some(left_ms) = cx.engine.shutdown.left_ms(cx.worker.now.unix_ms) {
+    if let Some(left_ms) = cx.engine.shutdown.left_ms(cx.worker.now.steady_ms) {
         fields!(out, "shutdown_in_milliseconds": left_ms,);
     }
     for (at, listener) in facts.listeners.iter().enumerate() {
@@ -300,7 +300,7 @@ fn clients(numbers: &Numbers<'_>, out: &mut String) {
     let watching = all.iter().filter(|info| info.watching.load(Ordering::Relaxed) > 0).count();
     let timed =
         all.iter().filter(|info| info.has_flag(crate::state::clients::FLAG_BLOCKED)).count();
-    let now = numbers.cx.worker.now.unix_ms;
+    let now = numbers.cx.worker.now.steady_ms;
     let (kind, reason) = match engine.pause(now) {
         Pause::Off if engine.migrations.hold_slots() => ("write", "slot_migration_in_progress"),
         Pause::Off => ("none", "none"),

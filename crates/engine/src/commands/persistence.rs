@@ -48,7 +48,7 @@ pub const COMMANDS: &[SessionRow] = &[
 const UNDER_WAY: ReplyError = ReplyError::fixed("ERR Background save already in progress");
 
 fn save(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    if !cx.engine.saves.begin(cx.worker.now.unix_ms / 1000) {
+    if !cx.engine.saves.begin(cx.worker.now.steady_ms / 1000) {
         return Err(UNDER_WAY);
     }
     // The cause of a failure is only logged, as in Redis and Valkey.
@@ -80,7 +80,7 @@ fn bgsave(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         }
         _ => return Err(SYNTAX),
     }
-    if !saves.begin(cx.worker.now.unix_ms / 1000) {
+    if !saves.begin(cx.worker.now.steady_ms / 1000) {
         if !schedule {
             return Err(UNDER_WAY);
         }
@@ -101,7 +101,7 @@ fn bgrewriteaof(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     // Inside a transaction the save is deferred, as in Redis and Valkey, so that it includes the
     // whole transaction.
     let in_transaction = cx.held.is_some();
-    if !in_transaction && saves.begin_rewrite(cx.worker.now.unix_ms / 1000) {
+    if !in_transaction && saves.begin_rewrite(cx.worker.now.steady_ms / 1000) {
         if cx.engine.host.rewrite_aof(cx.engine).is_err() {
             return Err(ReplyError::fixed(
                 "ERR Can't execute an AOF background rewriting. Please check the server logs for \
@@ -121,7 +121,7 @@ fn bgrewriteaof(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 }
 
 fn lastsave(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
-    let at = cx.engine.saves.state().last_s;
+    let at = cx.worker.now.date_s(cx.engine.saves.state().last_s);
     cx.reply().integer(at);
     Ok(())
 }

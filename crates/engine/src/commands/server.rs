@@ -142,7 +142,7 @@ fn shutdown(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         // The shutdown waits for all running commands, and must not count itself.
         cx.worker.runner.leave();
     }
-    match shutdown::begin(cx.engine, order, cx.worker.now.unix_ms) {
+    match shutdown::begin(cx.engine, order, cx.worker.now.steady_ms) {
         Begun::Ends => cx.session.close_after_reply = true,
         Begun::Failed => return Err(shutdown::FAILED),
         Begun::Waits => return wait_for_end(cx, row),

@@ -22,7 +22,7 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<bool, R
         // A replica leaves eviction to its primary.
         return Ok(true);
     }
-    if ochre_base::memory::counted() <= limit || engine.pause(worker.now.unix_ms) != Pause::Off {
+    if ochre_base::memory::counted() <= limit || engine.pause(worker.now.steady_ms) != Pause::Off {
         // CLIENT PAUSE promises that the data stays as it is.
         return Ok(true);
     }

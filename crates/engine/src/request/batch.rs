@@ -339,7 +339,7 @@ fn save_flushed(cx: &mut Context<'_>) {
     }
     cx.flush_counts();
     cx.worker.runner.release();
-    if engine.saves.begin(cx.worker.now.unix_ms / 1000) {
+    if engine.saves.begin(cx.worker.now.steady_ms / 1000) {
         engine.saves.change(|state| state.scheduled = false);
         // A failure is logged and shown in INFO; the changes remain unsaved.
         drop(engine.host.save(engine));

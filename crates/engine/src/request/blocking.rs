@@ -107,7 +107,7 @@ pub(crate) fn begin(cx: &mut Context<'_>, row: &Row, waiter: Option<Arc<Waiter>>
     cx.engine.blocked.fetch_add(1, Ordering::Relaxed);
 }
 
-/// Blocks the client until `wait` is met, or until `deadline` in Unix milliseconds.
+/// Blocks the client until `wait` is met, or until `deadline` in steady milliseconds.
 pub(crate) fn await_acks(
     cx: &mut Context<'_>,
     row: &Row,

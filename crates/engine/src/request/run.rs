@@ -367,7 +367,7 @@ fn suppress_reply(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
             let reply = cx.out.buffer().get(start..).unwrap_or_default();
             if let Some((b'-', error)) = reply.split_first() {
                 let why = String::from_utf8_lossy(error).trim_end().to_owned();
-                import.fail(&why, cx.worker.now.unix_ms / 1000);
+                import.fail(&why, cx.worker.now.steady_ms / 1000);
                 cx.engine.host.log(&format!("Slot migration {} failed: {why}", import.name));
                 cx.engine.cluster.leaving().extend(import.slots());
                 cx.session.close_after_reply = true;

@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 #[derive(Debug, Default)]
 pub struct Clients {
     last_id: AtomicU64,
-    /// Time of the last warning about an HTTP request, in Unix seconds.
+    /// Time of the last warning about an HTTP request, in steady seconds.
     http_warned_s: AtomicI64,
     by_id: Mutex<BTreeMap<u64, Arc<ClientInfo>>>,
 }
@@ -89,9 +89,9 @@ pub struct ClientInfo {
     pub fd: i32,
     /// The client uses the Unix socket.
     pub is_unix: bool,
-    /// Connection time, in Unix seconds.
+    /// Connection time, in steady seconds.
     pub created: i64,
-    /// Time of the last input, in Unix seconds.
+    /// Time of the last input, in steady seconds.
     pub last_seen: AtomicI64,
     /// Selected database.
     pub db: AtomicU16,

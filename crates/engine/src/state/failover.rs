@@ -13,7 +13,7 @@ pub(crate) struct FailoverRequest {
     pub(crate) target: Option<Primary>,
     /// The target takes over at the timeout even if it lags.
     pub(crate) force: bool,
-    /// The deadline, in Unix milliseconds.
+    /// The deadline, in steady milliseconds.
     pub(crate) deadline_ms: Option<i64>,
 }
 

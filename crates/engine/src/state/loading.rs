@@ -14,7 +14,7 @@ pub struct Loading {
     aside: AtomicBool,
     /// See [`Loading::is_incomplete`].
     incomplete: AtomicBool,
-    /// Start time, in Unix seconds.
+    /// Start time, in steady seconds.
     began_s: AtomicI64,
     /// Total bytes to load; 0 if unknown.
     total_bytes: AtomicU64,
@@ -27,7 +27,7 @@ pub struct Loading {
 /// The progress of loading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
-    /// Start time, in Unix seconds.
+    /// Start time, in steady seconds.
     pub began_s: i64,
     /// Total bytes to load; 0 if unknown.
     pub total_bytes: u64,

@@ -27,7 +27,7 @@ pub(crate) struct Held {
 pub(crate) struct HeldKey {
     /// Number of migrations that hold the key.
     pub(crate) count: usize,
-    /// End of the hold, in Unix milliseconds.
+    /// End of the hold, in steady milliseconds.
     pub(crate) until_ms: i64,
 }
 

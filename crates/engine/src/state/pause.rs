@@ -35,7 +35,7 @@ pub struct Pauses {
 }
 
 impl Pauses {
-    /// The commands that wait at `now_ms`, in Unix milliseconds.
+    /// The commands that wait at `now_ms`, in steady milliseconds.
     #[inline]
     pub fn at(&self, now_ms: i64) -> Pause {
         let mut bits = self.bits.load(Ordering::Acquire);
@@ -54,7 +54,7 @@ impl Pauses {
         self.bits.load(Ordering::Acquire) & !BY_CLIENT != 0
     }
 
-    /// End of CLIENT PAUSE, in Unix milliseconds.
+    /// End of CLIENT PAUSE, in steady milliseconds.
     #[inline]
     pub fn until_ms(&self) -> i64 {
         self.until_ms.load(Ordering::Relaxed)

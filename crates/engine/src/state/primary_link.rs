@@ -67,7 +67,7 @@ pub enum Freshness {
     Unknown,
     /// The data was dropped, or belongs to another shard. Its replication offset means nothing.
     Unrelated,
-    /// The data was current at this time, in Unix milliseconds.
+    /// The data was current at this time, in steady milliseconds.
     At(i64),
 }
 
@@ -76,9 +76,9 @@ pub enum Freshness {
 pub struct LinkView {
     /// The link's state.
     pub state: LinkState,
-    /// Time of the last data from the primary, in Unix milliseconds.
+    /// Time of the last data from the primary, in steady milliseconds.
     pub last_io_ms: i64,
-    /// Time at which the link went down, in Unix milliseconds.
+    /// Time at which the link went down, in steady milliseconds.
     pub down_since_ms: i64,
     /// Offset up to which the stream was received.
     pub received: u64,

@@ -47,7 +47,7 @@ pub struct Replica {
     pub acknowledged: AtomicU64,
     /// The offset that the replica has acknowledged as synced to disk.
     pub synced: AtomicU64,
-    /// Time of the last acknowledgement, in Unix milliseconds.
+    /// Time of the last acknowledgement, in steady milliseconds.
     pub acknowledged_ms: AtomicI64,
     /// The replica used PSYNC, so it sends acknowledgements.
     pub acknowledges: bool,
@@ -64,7 +64,7 @@ impl Replica {
         if self.in_bulk.load(Ordering::Relaxed) { "send_bulk" } else { "wait_bgsave" }
     }
 
-    /// Whether the replica is online and has acknowledged since `since`, in Unix milliseconds.
+    /// Whether the replica is online and has acknowledged since `since`, in steady milliseconds.
     pub fn is_good(&self, since: i64) -> bool {
         let online = self.online.load(Ordering::Relaxed);
         online && self.acknowledged_ms.load(Ordering::Relaxed) >= since
@@ -121,7 +121,7 @@ pub struct Replicas {
     pub(crate) waiting_count: AtomicUsize,
     /// The replication offset after the most recent REPLCONF GETACK.
     pub(crate) asked_at: AtomicU64,
-    /// Time since which there has been no replica, in Unix milliseconds.
+    /// Time since which there has been no replica, in steady milliseconds.
     alone_since_ms: AtomicI64,
     /// A replica that accepts CLUSTER SETSLOT from its primary has connected. Redis does not accept it.
     pub(crate) accept_setslot: AtomicBool,

@@ -33,7 +33,7 @@ pub struct Order {
 #[derive(Debug)]
 pub(crate) struct Stage {
     pub(crate) order: Order,
-    /// End of the wait for replicas, in Unix milliseconds.
+    /// End of the wait for replicas, in steady milliseconds.
     pub(crate) deadline_ms: i64,
     /// The version of the barrier after which no write runs.
     pub(crate) barrier: u64,

@@ -146,7 +146,7 @@ impl Move {
         self.progress().state
     }
 
-    /// Start of the current step, in Unix seconds.
+    /// Start of the current step, in steady seconds.
     pub(crate) fn changed_s(&self) -> i64 {
         self.progress().changed_s
     }
@@ -216,7 +216,7 @@ impl Move {
     }
 
     /// Writes the migration's entry of CLUSTER GETSLOTMIGRATIONS.
-    pub(crate) fn write(&self, reply: &mut Reply<'_>) {
+    pub(crate) fn write(&self, now: ochre_base::clock::Now, reply: &mut Reply<'_>) {
         let progress = self.progress().clone();
         let ranges: Vec<String> =
             self.ranges.iter().map(|(first, last)| format!("{first}-{last}")).collect();
@@ -240,7 +240,7 @@ impl Move {
         }
         for (name, time) in times {
             reply.bulk(name);
-            reply.integer(time);
+            reply.integer(now.date_s(time));
         }
         for (name, text) in [("state", progress.state.name()), ("message", &progress.message)] {
             reply.bulk(name);

@@ -19,18 +19,18 @@ pub struct SnapshotStatus {
     /// The reason the append-only file cannot be written.
     aof_error: Mutex<Option<String>>,
     aof_failed: AtomicBool,
-    /// Time of a replica's last warning about disk errors, in Unix milliseconds.
+    /// Time of a replica's last warning about disk errors, in steady milliseconds.
     complained_ms: AtomicI64,
 }
 
 /// The status of saves, AOF rewrites and backups. Returned by [`SnapshotStatus::state`].
 #[derive(Debug, Clone, Default)]
 pub struct State {
-    /// End of the last successful save, in Unix seconds.
+    /// End of the last successful save, in steady seconds.
     pub last_s: i64,
     /// Duration of the last background save, if any, in seconds.
     pub took_s: Option<i64>,
-    /// Start of the running snapshot, in Unix seconds.
+    /// Start of the running snapshot, in steady seconds.
     pub began_s: i64,
     /// The change counter at the cut of the last successful save.
     pub dirty: u64,
@@ -40,7 +40,7 @@ pub struct State {
     pub is_background: bool,
     /// A save is scheduled to start as soon as possible.
     pub scheduled: bool,
-    /// Time of the last attempt, in Unix seconds.
+    /// Time of the last attempt, in steady seconds.
     pub tried_s: i64,
     /// Keys loaded at startup.
     pub loaded_keys: u64,

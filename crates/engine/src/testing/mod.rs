@@ -100,7 +100,7 @@ impl Bench {
     /// Moves the clock forward, and ends the waits and pauses that time out.
     pub fn advance(&mut self, time: Duration) {
         self.host.advance(time);
-        let now_ms = self.host.now().unix_ms;
+        let now_ms = self.host.now().steady_ms;
         for id in self.clients.keys().copied().collect::<Vec<_>>() {
             self.with(id, |cx| {
                 let deadline = cx.session.blocked().and_then(|blocked| blocked.deadline);
@@ -201,7 +201,7 @@ impl Bench {
 
     fn disconnect(&mut self, id: u64) {
         self.with(id, |cx| {
-            delivery::disconnect(cx.engine, cx.session, cx.worker.now.unix_ms / 1000);
+            delivery::disconnect(cx.engine, cx.session, cx.worker.now.steady_ms / 1000);
         });
         self.clients.get_mut(&id).unwrap().is_closed = true;
     }

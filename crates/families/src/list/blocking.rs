@@ -124,7 +124,7 @@ fn brpop(ctx: &mut Ctx<'_>) -> Result {
 fn pop(ctx: &mut Ctx<'_>, end: End, name: &[u8]) -> Result {
     // The arity check guarantees a key and a timeout.
     let last = ctx.args.len() - 1;
-    let deadline = args::deadline(ctx.arg(last), ctx.now().unix_ms)?;
+    let deadline = args::deadline(ctx.arg(last), ctx.now().steady_ms)?;
     let keys = &ctx.args[1..last];
     for &key in keys {
         let start = ctx.reply.len();
@@ -153,7 +153,7 @@ fn pop(ctx: &mut Ctx<'_>, end: End, name: &[u8]) -> Result {
 
 fn blmpop(ctx: &mut Ctx<'_>) -> Result {
     let pop = MultiPop::parse(ctx.args, 2)?;
-    let deadline = args::deadline(ctx.arg(1), ctx.now().unix_ms)?;
+    let deadline = args::deadline(ctx.arg(1), ctx.now().steady_ms)?;
     if pop.run(ctx)? {
         return Ok(());
     }
@@ -174,7 +174,7 @@ fn blmpop(ctx: &mut Ctx<'_>) -> Result {
 
 fn blmove(ctx: &mut Ctx<'_>) -> Result {
     let (from, to) = (end(ctx.arg(3))?, end(ctx.arg(4))?);
-    let deadline = args::deadline(ctx.arg(5), ctx.now().unix_ms)?;
+    let deadline = args::deadline(ctx.arg(5), ctx.now().steady_ms)?;
     let (source, target) = (ctx.arg(1), ctx.arg(2));
     let (from_word, to_word) = (end_word(from), end_word(to));
     if move_element(ctx, from, to)? {
@@ -197,7 +197,7 @@ fn blmove(ctx: &mut Ctx<'_>) -> Result {
 
 fn blmovem(ctx: &mut Ctx<'_>) -> Result {
     let several = Several::parse(ctx.args, 6)?;
-    let deadline = args::deadline(ctx.arg(5), ctx.now().unix_ms)?;
+    let deadline = args::deadline(ctx.arg(5), ctx.now().steady_ms)?;
     if move_several(ctx, several)? {
         return Ok(());
     }
@@ -232,7 +232,7 @@ pub fn is_enough(data: &mut Data<'_>, key: Key<'_>, args: &[Vec<u8>]) -> bool {
 }
 
 fn brpoplpush(ctx: &mut Ctx<'_>) -> Result {
-    let deadline = args::deadline(ctx.arg(3), ctx.now().unix_ms)?;
+    let deadline = args::deadline(ctx.arg(3), ctx.now().steady_ms)?;
     let (source, target) = (ctx.arg(1), ctx.arg(2));
     if move_element(ctx, End::Back, End::Front)? {
         ctx.data.effect([b"RPOPLPUSH", source, target].iter());

@@ -205,7 +205,7 @@ fn wait(ctx: &mut Ctx<'_>, request: &Request<'_>, from: &[From]) -> Result {
     };
     let deadline = match ms {
         0 => None,
-        ms => Some(ctx.now().unix_ms.checked_add(ms).ok_or(TIMEOUT_RANGE)?),
+        ms => Some(ctx.now().steady_ms.checked_add(ms).ok_or(TIMEOUT_RANGE)?),
     };
     let serve = request.serve(from);
     ctx.block = Some(Box::new(Block {

@@ -216,7 +216,7 @@ fn bzpopmax(ctx: &mut Ctx<'_>) -> Result {
 
 fn bzpop(ctx: &mut Ctx<'_>, end: End) -> Result {
     let last = ctx.args.len() - 1;
-    let deadline = deadline(ctx.args[last], ctx.now().unix_ms)?;
+    let deadline = deadline(ctx.args[last], ctx.now().steady_ms)?;
     let names = &ctx.args[1..last];
     let Some((key, _)) = first_set(ctx, names)? else {
         let serve = vec![ctx.args[0].to_vec(), Vec::new(), b"0".to_vec()];
@@ -280,7 +280,7 @@ fn zmpop(ctx: &mut Ctx<'_>) -> Result {
 
 fn bzmpop(ctx: &mut Ctx<'_>) -> Result {
     let request = Request::parse(ctx.args, 2)?;
-    let deadline = deadline(ctx.args[1], ctx.now().unix_ms)?;
+    let deadline = deadline(ctx.args[1], ctx.now().steady_ms)?;
     if mpop(ctx, &request)? {
         return Ok(());
     }

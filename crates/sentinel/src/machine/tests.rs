@@ -15,7 +15,7 @@ const FILE: &str = "monitor m 10.0.0.1 6379 2\ndown-after-milliseconds m 1000\n\
 
 fn now(ms: u64) -> Now {
     let ms = 1_000_000 + ms;
-    Now { unix_ms: ms as i64, unix_us: ms * 1000, mono_us: ms * 1000 }
+    Now { unix_ms: ms as i64, steady_ms: ms as i64, unix_us: ms * 1000, mono_us: ms * 1000 }
 }
 
 /// Creates a configured sentinel with all links open.

@@ -110,17 +110,17 @@ impl EventLoop {
                     crate::process::log::warning(&format!(
                         "Accepting client connection: accept: {reason}"
                     ));
-                    self.io.unaccepted.push((token, self.worker.now.unix_ms + REST_MS));
+                    self.io.unaccepted.push((token, self.worker.now.steady_ms + REST_MS));
                     return;
                 }
             }
         }
-        self.io.unaccepted.push((token, self.worker.now.unix_ms));
+        self.io.unaccepted.push((token, self.worker.now.steady_ms));
     }
 
     /// Resumes accepting on listeners that earlier iterations did not drain.
     pub(super) fn accept_rest(&mut self) {
-        let now = self.worker.now.unix_ms;
+        let now = self.worker.now.steady_ms;
         let due = self.io.unaccepted.iter().filter(|(_, at)| *at <= now).map(|(token, _)| *token);
         for token in due.collect::<Vec<_>>() {
             self.accept(token);
@@ -164,7 +164,7 @@ impl EventLoop {
         }
         let mut connection = Box::new(Connection::new(socket, session));
         if is_tls {
-            let until = self.worker.now.unix_ms + HANDSHAKE_MS;
+            let until = self.worker.now.steady_ms + HANDSHAKE_MS;
             connection.handshake_until = Some(until);
             self.io.timers.insert((until, connection.session.id()));
         }
@@ -282,7 +282,7 @@ fn client_info(
     addr: String,
     laddr: String,
 ) -> ClientInfo {
-    let now = worker.now.unix_ms / 1000;
+    let now = worker.now.steady_ms / 1000;
     ClientInfo {
         id: engine.clients.next_id(),
         event_loop: worker.index,

@@ -63,9 +63,9 @@ pub(crate) struct Connection {
     pub(crate) hung_up: bool,
     /// A write has failed. The connection is closed once its input has run.
     pub(crate) cannot_write: bool,
-    /// TLS handshake deadline in Unix milliseconds; `None` once the handshake is done.
+    /// TLS handshake deadline in steady milliseconds; `None` once the handshake is done.
     pub(crate) handshake_until: Option<i64>,
-    /// Unix second at which the output exceeded the soft limit.
+    /// Steady second at which the output exceeded the soft limit.
     pub(crate) over_soft_since: Option<i64>,
     /// This connection's share of the event loop's client memory total.
     pub(crate) counted: usize,
@@ -196,10 +196,10 @@ impl Connection {
             traffic.net_in += bytes as u64;
             let info = &self.session.info;
             ClientInfo::add(&info.net_in, bytes as u64);
-            info.last_seen.store(worker.now.unix_ms / 1000, Ordering::Relaxed);
+            info.last_seen.store(worker.now.steady_ms / 1000, Ordering::Relaxed);
             if let Some(state) = &self.session.replica {
                 // A replica that is loading an RDB sends only newlines.
-                state.replica.acknowledged_ms.store(worker.now.unix_ms, Ordering::Relaxed);
+                state.replica.acknowledged_ms.store(worker.now.steady_ms, Ordering::Relaxed);
             }
             // A command completed by this read may also exceed the limit.
             if !was_empty && self.over_query_limit(engine, worker) {

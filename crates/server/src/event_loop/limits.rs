@@ -78,7 +78,7 @@ impl EventLoop {
         let limit = &self.worker.runtime.settings.output_limits[class];
         let pending = connection.output.pending() as u64;
         connection.session.info.output_bytes.store(pending, Ordering::Relaxed);
-        let now = self.worker.now.unix_ms / 1000;
+        let now = self.worker.now.steady_ms / 1000;
         let over = is_over(limit, pending, &mut connection.over_soft_since, now);
         if over {
             self.engine.stats(self.worker.index).output_limit_disconnections += 1;
@@ -110,7 +110,7 @@ impl EventLoop {
         let sum = self.io.memory.sum;
         sums[usize::from(self.worker.index)].store(sum, Ordering::Relaxed);
         let Some(limit) = self.worker.runtime.client_memory_max else { return };
-        let now = self.worker.now.unix_ms;
+        let now = self.worker.now.steady_ms;
         self.io.memory.looked_at = self.io.memory.looked_at.min(sum);
         let grown = sum - self.io.memory.looked_at > GROWTH;
         if !grown && now - self.io.memory.looked_ms < LOOK_MS {
@@ -166,7 +166,7 @@ impl EventLoop {
     /// Once a second: closes clients that have been idle for too long or do not read, frees the
     /// spare buffers of idle ones, and brings sizes up to date for CLIENT LIST.
     pub(super) fn inspect_clients(&mut self) {
-        let now = self.worker.now.unix_ms / 1000;
+        let now = self.worker.now.steady_ms / 1000;
         let timeout = self.worker.runtime.settings.timeout_s as i64;
         for index in self.io.connections.indices() {
             let Some(connection) = self.io.connections.here(index) else { continue };

@@ -138,7 +138,7 @@ impl Maintenance {
             self.huge_pages.look(worker.runtime.settings.huge_pages, used, resident);
         }
         // A replica leaves expiry to its primary, and the log must not grow during a failover.
-        let paused = engine.pause(worker.now.unix_ms) != Pause::Off;
+        let paused = engine.pause(worker.now.steady_ms) != Pause::Off;
         let rests = worker.follows
             || engine.failover.is_on()
             || paused

@@ -182,11 +182,11 @@ struct Io {
     outdated: Vec<u64>,
     /// Keyspace maintenance state; `None` while another thread holds it.
     maintenance: Option<Box<Maintenance>>,
-    /// Time of the last client inspection, in Unix milliseconds.
+    /// Time of the last client inspection, in steady milliseconds.
     inspected_ms: i64,
-    /// Listeners that may have more connections, and when to retry, in Unix milliseconds.
+    /// Listeners that may have more connections, and when to retry, in steady milliseconds.
     unaccepted: Vec<(usize, i64)>,
-    /// Timeouts of blocked clients: deadline in Unix milliseconds and client ID.
+    /// Timeouts of blocked clients: deadline in steady milliseconds and client ID.
     timers: BTreeSet<(i64, u64)>,
     /// Clients held back by a pause.
     paused: VecDeque<u64>,
@@ -199,7 +199,7 @@ struct Io {
     gathering: bool,
     /// Log end offset and time in ticks when replicas, of this and other loops, were last fed.
     fed: (u64, u64),
-    /// Time of the last PING to replicas, in Unix milliseconds.
+    /// Time of the last PING to replicas, in steady milliseconds.
     pinged_ms: i64,
     /// The role version last applied to blocked clients.
     role_version: u64,
@@ -443,7 +443,7 @@ impl EventLoop {
         let maintenance = self.io.maintenance.as_ref();
         let mut ms =
             maintenance.map_or(AWAY_MS, |work| work.wait_ms(&self.worker, &self.shared.clock));
-        let now = self.worker.now.unix_ms;
+        let now = self.worker.now.steady_ms;
         if let Some((at, _)) = self.io.timers.first() {
             ms = ms.min((at - now).max(0) as u64);
         }
@@ -517,7 +517,7 @@ impl EventLoop {
             self.readable(index);
         } else if connection.stuck || connection.socket.has_unsent() {
             connection.stuck = false;
-            let now = self.worker.now.unix_ms / 1000;
+            let now = self.worker.now.steady_ms / 1000;
             connection.session.info.last_seen.store(now, Ordering::Relaxed);
             self.flush(index);
         }
@@ -559,7 +559,7 @@ impl EventLoop {
         if let Some(at) = connection.handshake_until.or_else(|| session.blocked()?.deadline) {
             self.io.timers.remove(&(at, session.id()));
         }
-        delivery::disconnect(self.engine, session, self.worker.now.unix_ms / 1000);
+        delivery::disconnect(self.engine, session, self.worker.now.steady_ms / 1000);
         self.own_intake().left();
     }
 

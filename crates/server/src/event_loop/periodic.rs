@@ -15,7 +15,7 @@ const TRACKED_KEYS: usize = 10_000;
 
 impl EventLoop {
     pub(super) fn end_iteration(&mut self, began_ns: u64) {
-        let now_ms = self.worker.now.unix_ms;
+        let now_ms = self.worker.now.steady_ms;
         let rests = self.engine.cron_paused.load(Ordering::Relaxed);
         if !rests && now_ms - self.io.inspected_ms >= INSPECTION_MS {
             self.io.inspected_ms = now_ms;
@@ -64,7 +64,7 @@ fn keep_data(maintenance: &mut Maintenance, resources: &mut ThreadResources<'_>)
     maintenance.run(engine, worker, &shared.clock);
     worker.runner.leave();
     worker.flush_counts(engine);
-    let now_ms = worker.now.unix_ms;
+    let now_ms = worker.now.steady_ms;
     if worker.index != 0 {
         return;
     }
@@ -103,7 +103,7 @@ fn keep_aof(engine: &'static Engine, shared: &Shared, worker: &Worker) {
     let wanted = (settings.append_only && !aof.is_on())
         || engine.saves.state().rewrite_scheduled
         || aof.is_rewrite_due(settings);
-    if wanted && engine.saves.begin_rewrite(worker.now.unix_ms / 1000) {
+    if wanted && engine.saves.begin_rewrite(worker.now.steady_ms / 1000) {
         // A failure is logged, shown in INFO and retried later.
         drop(engine.host.rewrite_aof(engine));
     }

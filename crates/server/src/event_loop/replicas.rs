@@ -60,7 +60,7 @@ impl EventLoop {
             let line = format!("+FULLRESYNC {} {}\r\n", snapshot.history, snapshot.offset);
             out.extend_from_slice(line.as_bytes());
         }
-        state.took_ms = self.worker.now.unix_ms;
+        state.took_ms = self.worker.now.steady_ms;
         state.supply = match snapshot.form {
             Form::File { file, bytes } => {
                 out.extend_from_slice(format!("${bytes}\r\n").as_bytes());
@@ -120,7 +120,7 @@ impl EventLoop {
             bytes => bytes.max(settings.backlog_bytes),
         };
         let epoch = self.engine.replicas.epoch();
-        let now_ms = self.worker.now.unix_ms;
+        let now_ms = self.worker.now.steady_ms;
         for _ in 0..ROUNDS {
             let Some(connection) = self.io.connections.here(index) else { return false };
             if connection.session.replica.as_ref().is_some_and(|state| state.epoch != epoch) {
@@ -197,7 +197,7 @@ impl EventLoop {
     /// Once a second: disconnects replicas silent for `repl-timeout`, and sends keepalives to those
     /// awaiting a snapshot.
     pub(super) fn tend_replicas(&mut self) {
-        let now_ms = self.worker.now.unix_ms;
+        let now_ms = self.worker.now.steady_ms;
         let timeout_ms = self.worker.runtime.settings.repl_timeout_ms;
         for client in self.io.replicas.clone() {
             let Some(index) = self.io.connections.index_of(client) else { continue };
@@ -230,7 +230,7 @@ impl EventLoop {
 
     /// Appends a periodic PING to the replication stream as a heartbeat.
     pub(super) fn ping_replicas(&mut self) {
-        let now_ms = self.worker.now.unix_ms;
+        let now_ms = self.worker.now.steady_ms;
         let period_ms = self.worker.runtime.settings.replica_ping_ms;
         let rests = self.engine.failover.is_on() || self.engine.pauses.holds_writes();
         if self.engine.replicas.count() == 0 || self.worker.follows || rests {
@@ -250,7 +250,7 @@ impl EventLoop {
 /// Disables the replication log after `repl-backlog-ttl` without replicas, unless another reader
 /// needs it. Called about once a second.
 pub(super) fn keep_log(engine: &Engine, shared: &Shared, worker: &Worker) {
-    let alone_ms = engine.replicas.alone_for(worker.now.unix_ms);
+    let alone_ms = engine.replicas.alone_for(worker.now.steady_ms);
     let ttl_ms = worker.runtime.settings.backlog_ttl_ms;
     let exports = || !engine.cluster.running(Side::Export).is_empty();
     let wanted = ttl_ms == 0 || alone_ms <= ttl_ms || worker.follows || exports();

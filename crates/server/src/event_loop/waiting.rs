@@ -71,7 +71,7 @@ impl EventLoop {
     /// Ends the waits and handshakes whose time is over.
     pub(super) fn run_timers(&mut self) {
         while let Some(&(at, client)) = self.io.timers.first()
-            && at <= self.worker.now.unix_ms
+            && at <= self.worker.now.steady_ms
         {
             self.io.timers.pop_first();
             let Some(index) = self.io.connections.index_of(client) else { continue };
@@ -110,7 +110,7 @@ impl EventLoop {
                 self.end_what_has_moved(index);
             }
         }
-        if !self.io.paused.is_empty() && self.engine.pause(self.worker.now.unix_ms) == Pause::Off {
+        if !self.io.paused.is_empty() && self.engine.pause(self.worker.now.steady_ms) == Pause::Off {
             self.resume_paused();
         }
     }

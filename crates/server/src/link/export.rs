@@ -46,7 +46,7 @@ pub(crate) fn start(
         }
         let result = Export::begin(engine, tls, clock, &job).and_then(Export::carry_out);
         engine.cluster.unreserve(&job);
-        let now_s = clock.now().unix_ms / 1000;
+        let now_s = clock.now().steady_ms / 1000;
         match result {
             Ok(()) => {
                 job.set(State::Success, now_s);
@@ -94,7 +94,7 @@ impl Export {
     ) -> Result<Self, String> {
         engine.cluster.announce_export(job);
         let target = NodeClient::connect(engine, tls, &job.target)?;
-        let info = Arc::new(pseudo_client(engine, target.stream.tcp(), clock.now().unix_ms / 1000));
+        let info = Arc::new(pseudo_client(engine, target.stream.tcp(), clock.now().steady_ms / 1000));
         info.set_flag(FLAG_SLOT_EXPORT, true);
         engine.clients.add(Arc::clone(&info), usize::MAX);
         let mut export = Self {
@@ -135,7 +135,7 @@ impl Export {
     }
 
     fn set(&self, state: State) {
-        self.job.set(state, self.clock.now().unix_ms / 1000);
+        self.job.set(state, self.clock.now().steady_ms / 1000);
     }
 
     fn send(&mut self, bytes: &[u8]) -> Result<(), String> {
@@ -170,7 +170,7 @@ impl Export {
     fn listen(&mut self) -> Result<(), String> {
         while let Some(message) = self.target.hear(POLL)? {
             self.heard_ms = self.now_ms();
-            self.job.hear(self.clock.now().unix_ms / 1000);
+            self.job.hear(self.clock.now().steady_ms / 1000);
             if let Value::Error(text) = &message {
                 return Err(format!(
                     "The target rejected the migration: {}",

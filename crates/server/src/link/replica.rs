@@ -140,16 +140,16 @@ impl Follower {
                     continue;
                 }
                 self.version = version;
-                down_since_ms = self.wire.services.clock.now().unix_ms;
+                down_since_ms = self.wire.services.clock.now().steady_ms;
             }
             if engine.primary_link.is_halted() {
                 pause = HALT;
                 continue;
             }
-            let began_ms = self.wire.services.clock.now().unix_ms;
+            let began_ms = self.wire.services.clock.now().steady_ms;
             let ended = self.attempt(&primary, down_since_ms);
             let was_linked = engine.primary_link.is_linked();
-            let lasted_ms = self.wire.services.clock.now().unix_ms - began_ms;
+            let lasted_ms = self.wire.services.clock.now().steady_ms - began_ms;
             // Reconnect immediately after a link that worked.
             pause = if was_linked && lasted_ms >= SETTLED_MS { Duration::ZERO } else { RETRY };
             if let Err(Broken::Lost(why) | Broken::Refused(why)) = &ended {
@@ -160,7 +160,7 @@ impl Follower {
                 self.hand_over_refused(why);
             }
             if was_linked {
-                down_since_ms = self.wire.services.clock.now().unix_ms;
+                down_since_ms = self.wire.services.clock.now().steady_ms;
             }
             self.show(down_since_ms);
         }
@@ -242,7 +242,7 @@ impl Follower {
         log::notice("MASTER <-> REPLICA sync started");
         wire.engine.primary_link.show(self.version, |view| view.state = LinkState::Handshake);
         let mut out = Vec::new();
-        let now_ms = wire.services.clock.now().unix_ms;
+        let now_ms = wire.services.clock.now().steady_ms;
         let link = Link::connected(who, now_ms, &mut out);
         let info = Arc::new(pseudo_client(wire.engine, stream.tcp(), now_ms / 1000));
         let mut talk = Conversation {
@@ -269,13 +269,13 @@ impl Follower {
         }
         let connector = services.listening.tls.connector()?;
         let mut stream = Stream::new(tcp, Some(&connector))?;
-        let end_ms = services.clock.now().unix_ms.saturating_add(settings.repl_timeout_ms);
+        let end_ms = services.clock.now().steady_ms.saturating_add(settings.repl_timeout_ms);
         let shaken = stream.shake_hands(|| {
             let over = engine.stopping.load(Ordering::Relaxed);
             if over || engine.primary_link.version() != self.version {
                 return Err(Broken::Void);
             }
-            match services.clock.now().unix_ms > end_ms {
+            match services.clock.now().steady_ms > end_ms {
                 true => Err(Broken::Lost("handshake timed out".to_owned())),
                 false => Ok(()),
             }
@@ -342,7 +342,7 @@ pub(super) struct Conversation<'w> {
 
 impl Conversation<'_> {
     fn now_ms(&self) -> i64 {
-        self.wire.services.clock.now().unix_ms
+        self.wire.services.clock.now().steady_ms
     }
 
     /// Fails if the link has been asked to close.
@@ -565,11 +565,11 @@ impl Conversation<'_> {
         }
         engine.host.write_log(engine, &engine.runtime().0.settings);
         replication::wake_loops(engine, None);
-        self.info.last_seen.store(now.unix_ms / 1000, Ordering::Relaxed);
+        self.info.last_seen.store(now.steady_ms / 1000, Ordering::Relaxed);
         self.info.query_bytes.store(self.input.len() as u64, Ordering::Relaxed);
         if applier.was_asked() {
             let (offset, synced) = (engine.log.end(), self.wire.services.aof.synced());
-            self.link.acknowledge(offset, synced, now.unix_ms, &mut self.out);
+            self.link.acknowledge(offset, synced, now.steady_ms, &mut self.out);
             self.send()?;
         }
         Ok(is_paused)

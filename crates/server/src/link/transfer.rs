@@ -121,7 +121,7 @@ fn keep(talk: &Conversation<'_>, received: Received) {
         return;
     }
     // A running save holds the old data and must not overwrite this file.
-    while !engine.saves.begin(clock.now().unix_ms / 1000) {
+    while !engine.saves.begin(clock.now().steady_ms / 1000) {
         if !engine.shutdown.is_final() {
             engine.saves.cancel();
         }
@@ -141,7 +141,7 @@ fn keep(talk: &Conversation<'_>, received: Received) {
             reason(error)
         ));
     }
-    engine.saves.end(clock.now().unix_ms / 1000, kept.is_ok().then_some(dirty), false);
+    engine.saves.end(clock.now().steady_ms / 1000, kept.is_ok().then_some(dirty), false);
 }
 
 fn is_empty(engine: &Engine) -> bool {
@@ -254,7 +254,7 @@ fn swap(
     let is_same = *talk.resumable && engine.replicas.history().id == id;
     let loading = match is_same {
         true => engine.loading.begin_aside(),
-        false => engine.loading.begin(now.unix_ms / 1000, size.unwrap_or(0)),
+        false => engine.loading.begin(now.steady_ms / 1000, size.unwrap_or(0)),
     };
     log::notice("MASTER <-> REPLICA sync: Loading DB in memory");
     let aside = Aside::new(engine.shards.count());
@@ -327,7 +327,7 @@ fn replace(
         let _role = engine.failover.change_role();
         let _batch = engine.primary_link.begin_batch(talk.version).ok_or(Broken::Void)?;
         give_up_data(talk)?;
-        let loading = engine.loading.begin(now.unix_ms / 1000, size.unwrap_or(0));
+        let loading = engine.loading.begin(now.steady_ms / 1000, size.unwrap_or(0));
         log::notice("MASTER <-> REPLICA sync: Flushing old data");
         apply::empty(engine, &bin, now, lazy);
         loading

@@ -228,13 +228,13 @@ impl BackupTask {
             if self.is_stopping() {
                 break Err("stopped".to_owned());
             }
-            if engine.loading.is_on() || !engine.saves.begin_beside(self.now_s()) {
+            if engine.loading.is_on() || !engine.saves.begin_beside(self.clock.now().steady_ms / 1000) {
                 std::thread::sleep(STEP);
                 continue;
             }
             let now = self.clock.now();
             let mut written = save::write_aside(engine, file, now).map_err(|error| reason(&error));
-            engine.saves.end(self.now_s(), None, false);
+            engine.saves.end(self.clock.now().steady_ms / 1000, None, false);
             if engine.loading.is_on() {
                 written = Err("the data set was reloaded during the snapshot".to_owned());
             }

@@ -68,7 +68,7 @@ fn save_cut(
         }
         Ok(saved)
     });
-    let ended_s = now().unix_ms / 1000;
+    let ended_s = now().steady_ms / 1000;
     match result {
         Ok(dirty) => {
             log::notice("DB saved on disk");
@@ -463,7 +463,7 @@ pub(crate) fn in_background(
     now: impl Fn() -> Now + Send + 'static,
     holds_locks: bool,
 ) -> io::Result<()> {
-    let began_s = now().unix_ms / 1000;
+    let began_s = now().steady_ms / 1000;
     engine.saves.change(|state| state.is_background = true);
     let cut = (!holds_locks).then(|| Cut::take(Reader::File, engine, now(), || ()));
     // A failed spawn drops the closure, so keep what is needed to finish the scan here.
@@ -506,7 +506,7 @@ pub(crate) fn before_end(engine: &'static Engine, now: &dyn Fn() -> Now, how: La
     if how == LastSave::Never || (how == LastSave::AsConfigured && !configured) {
         return true;
     }
-    while !engine.saves.begin(now().unix_ms / 1000) {
+    while !engine.saves.begin(now().steady_ms / 1000) {
         engine.saves.cancel();
         std::thread::sleep(CANCEL_STEP);
     }

@@ -60,7 +60,7 @@ struct Queue {
 #[derive(Debug, Clone)]
 struct Waiting {
     request: SyncRequest,
-    /// Start of the wait, in Unix milliseconds.
+    /// Start of the wait, in steady milliseconds.
     since_ms: i64,
 }
 
@@ -156,7 +156,7 @@ impl Syncs {
         }
         let client = request.client;
         let mut queue = self.lock();
-        queue.waiting.push(Waiting { request, since_ms: clock.now().unix_ms });
+        queue.waiting.push(Waiting { request, since_ms: clock.now().steady_ms });
         if queue.attended {
             drop(queue);
             self.added.notify_all();
@@ -181,7 +181,7 @@ impl Syncs {
             let now = clock.now();
             let mut queue = self.lock();
             let rules = Rules::of(engine);
-            match rules.due(&queue.waiting, now.unix_ms) {
+            match rules.due(&queue.waiting, now.steady_ms) {
                 Due::Nothing => {
                     queue.attended = false;
                     return;
@@ -192,12 +192,12 @@ impl Syncs {
                 }
                 due => {
                     drop(queue);
-                    if !engine.saves.begin_transfer(now.unix_ms / 1000) {
+                    if !engine.saves.begin_transfer(now.steady_ms / 1000) {
                         std::thread::sleep(STEP);
                         continue;
                     }
                     self.serve(engine, clock, due);
-                    engine.saves.end(clock.now().unix_ms / 1000, None, false);
+                    engine.saves.end(clock.now().steady_ms / 1000, None, false);
                 }
             }
         }

@@ -13,11 +13,16 @@ const AHEAD_US_MAX: u64 = 1_000_000_000_000_000_000;
 pub(crate) struct Clock {
     fast: quanta::Clock,
     base: u64,
+    /// The date at which the monotonic clock was zero.
+    started: Duration,
     /// Offset from the system's wall clock, in microseconds; see [`Clock::advance`].
     ahead_us: AtomicU64,
     /// The time in nanoseconds once a test has frozen the clock.
     #[cfg(test)]
     frozen_ns: std::sync::OnceLock<AtomicU64>,
+    /// The step of a frozen wall clock, in microseconds.
+    #[cfg(test)]
+    pub(crate) step_us: std::sync::atomic::AtomicI64,
 }
 
 impl Clock {
@@ -28,13 +33,16 @@ impl Clock {
         Self {
             fast,
             base,
+            started: date(),
             ahead_us: AtomicU64::new(0),
             #[cfg(test)]
             frozen_ns: Default::default(),
+ #[cfg(test)]
+ step_us: Default::default(),
         }
     }
 
-    /// Advances wall time. The monotonic clock is unaffected, so a running command does not appear
+    /// Advances wall time and steady time. The monotonic clock is unaffected, so a running command does not appear
     /// slow.
     pub(crate) fn advance(&self, time: Duration) {
         let us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
@@ -60,14 +68,22 @@ impl Clock {
     pub(crate) fn now(&self) -> Now {
         // If the thread is preempted between the two readings, the date counts as older than it is.
         let mono_us = self.ticks_ns() / 1000;
-        #[expect(clippy::disallowed_methods, reason = "the data plane's only look at the date")]
-        let date = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let (date, steady) = (date(), self.started + Duration::from_micros(mono_us));
         #[cfg(test)]
-        let date =
-            self.frozen_ns.get().map_or(date, |_| Duration::from_micros(FROZEN_US + mono_us));
-        let date = date + Duration::from_micros(self.ahead_us.load(Ordering::Acquire));
-        Now { unix_ms: date.as_millis() as i64, unix_us: date.as_micros() as u64, mono_us }
+        let (date, steady) = self.frozen_ns.get().map_or((date, steady), |_| {
+            let steady = FROZEN_US + mono_us;
+            let date = steady.saturating_add_signed(self.step_us.load(Ordering::Relaxed));
+            (Duration::from_micros(date), Duration::from_micros(steady))
+        });
+        let ahead = Duration::from_micros(self.ahead_us.load(Ordering::Acquire));
+        let (date, steady_ms) = (date + ahead, (steady + ahead).as_millis() as i64);
+        Now { unix_ms: date.as_millis() as i64, unix_us: date.as_micros() as u64, steady_ms, mono_us }
     }
+}
+
+#[expect(clippy::disallowed_methods, reason = "the data plane's only look at the date")]
+fn date() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 /// The Unix time of a frozen clock before it is moved, in microseconds.

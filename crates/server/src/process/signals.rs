@@ -57,7 +57,7 @@ fn stop(engine: &'static Engine, clock: &Clock, interrupted: bool) {
     let order =
         Order { save: last_save(flags), now: flags.now(), force: flags.force(), failover: false };
     // The outcome of the shutdown request is logged.
-    shutdown::begin(engine, order, clock.now().unix_ms);
+    shutdown::begin(engine, order, clock.now().steady_ms);
 }
 
 fn last_save(flags: ShutdownFlags) -> LastSave {

@@ -178,8 +178,8 @@ impl Driver {
                 self.accept_all();
                 self.close_idle();
                 self.close_overdue();
-                let unix_ms = self.now().unix_ms;
-                self.listening.tls.reload_when_due(&self.settings.tls, unix_ms);
+                let steady_ms = self.now().steady_ms;
+                self.listening.tls.reload_when_due(&self.settings.tls, steady_ms);
             }
             self.flush_clients();
         }

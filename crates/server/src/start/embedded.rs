@@ -233,7 +233,7 @@ fn stop(running: Running, instance: &Instance) {
     if !engine.stopping.load(Ordering::Relaxed) {
         let order =
             Order { save: LastSave::AsConfigured, now: false, force: true, failover: false };
-        shutdown::begin(engine, order, shared.clock.now().unix_ms);
+        shutdown::begin(engine, order, shared.clock.now().steady_ms);
     }
     // There is no caller to report a failure to. The files stay as they are.
     drop(running.wait());

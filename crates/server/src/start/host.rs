@@ -90,7 +90,7 @@ impl Process {
             run_id,
             os,
             executable: executable.unwrap_or_default(),
-            started_s: shared.clock.now().unix_ms / 1000,
+            started_s: shared.clock.now().steady_ms / 1000,
             supervised: manager.name().to_owned(),
             system_memory: system_memory(),
             memory_max: Some(memory_max()),
@@ -141,7 +141,7 @@ impl Process {
 
     /// Starts or stops the AOF. If a snapshot is in progress, the AOF starts after it.
     fn switch_aof(&self, engine: &'static Engine, on: bool) {
-        let now_s = self.clock.now().unix_ms / 1000;
+        let now_s = self.clock.now().steady_ms / 1000;
         if !on {
             self.aof.switch_off(engine);
         } else if !self.aof.is_on() && engine.saves.begin_rewrite(now_s) {
@@ -160,7 +160,7 @@ impl Process {
         }
         // The AOF is off for up to a second after a full synchronization.
         if !self.aof.is_on() || engine.saves.state().rewrite_scheduled {
-            while !engine.saves.begin_rewrite(self.now().unix_ms / 1000) {
+            while !engine.saves.begin_rewrite(self.now().steady_ms / 1000) {
                 engine.saves.cancel();
                 std::thread::sleep(save::CANCEL_STEP);
             }
@@ -174,7 +174,7 @@ impl Process {
         let rewrite = move || aof.rewrite(engine, after, &|| clock.now());
         let result = instance::spawn("aof-rewrite", rewrite);
         if result.is_err() {
-            engine.saves.rewrite_ended(clock.now().unix_ms / 1000, false);
+            engine.saves.rewrite_ended(clock.now().steady_ms / 1000, false);
         }
         result
     }
@@ -384,7 +384,7 @@ impl Host for Process {
         let path = engine.runtime().0.settings.dbfilename.clone();
         let now = self.clock.now();
         let size = load::size_at_start(engine);
-        let _loading = engine.loading.begin(now.unix_ms / 1000, size);
+        let _loading = engine.loading.begin(now.steady_ms / 1000, size);
         load::load(engine, &path, now, load::Twice::Replaced).map(drop).inspect_err(|why| {
             log::warning(&format!("Error loading the DB: {why}"));
         })

@@ -221,18 +221,18 @@ impl Running {
         }
         log::notice("Server initialized");
         let began = shared.clock.now();
-        engine.saves.change(|state| state.last_s = began.unix_ms / 1000);
+        engine.saves.change(|state| state.last_s = began.steady_ms / 1000);
         if let Err(error) = received::remove_left(&settings.dir) {
             log::warning(&format!("Failed to remove old temporary files: {}", reason(&error)));
         }
-        restore::at_start(engine, began.unix_ms / 1000)?;
+        restore::at_start(engine, began.steady_ms / 1000)?;
         link::history::take_primary(engine);
         let bytes = match settings.append_only {
             true => shared.aof.find(engine)?,
             false => load::size_at_start(engine),
         };
         // Event loops reply -LOADING if there is data to load.
-        let loading = (bytes > 0).then(|| engine.loading.begin(began.unix_ms / 1000, bytes));
+        let loading = (bytes > 0).then(|| engine.loading.begin(began.steady_ms / 1000, bytes));
         if loading.is_some() {
             self.start_loops(std::mem::take(&mut polls), seed)?;
         }

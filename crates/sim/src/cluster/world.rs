@@ -100,7 +100,7 @@ fn now_ms(time: Time) -> Time {
 
 pub(super) fn now_of(time: Time) -> Now {
     let ms = now_ms(time);
-    Now { unix_ms: ms, unix_us: ms as u64 * 1000, mono_us: ms as u64 * 1000 }
+    Now { unix_ms: ms, steady_ms: ms, unix_us: ms as u64 * 1000, mono_us: ms as u64 * 1000 }
 }
 
 /// Address of node 0, as a number.

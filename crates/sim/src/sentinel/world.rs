@@ -97,7 +97,7 @@ pub(super) struct World {
 
 fn now_of(time: Time) -> Now {
     let ms = 1_000_000 + time;
-    Now { unix_ms: ms, unix_us: ms as u64 * 1000, mono_us: ms as u64 * 1000 }
+    Now { unix_ms: ms, steady_ms: ms, unix_us: ms as u64 * 1000, mono_us: ms as u64 * 1000 }
 }
 
 fn sentinel_ip(index: usize) -> String {

@@ -127,7 +127,7 @@ pub(super) fn migrate(cx: &mut Context<'_>, args: &[&[u8]], view: &View) -> Resu
         jobs.push((ranges, target));
         rest = after;
     }
-    let (engine, now_s) = (cx.engine, cx.worker.now.unix_ms / 1000);
+    let (engine, now_s) = (cx.engine, cx.worker.now.steady_ms / 1000);
     let remembered = cx.worker.runtime.settings.cluster.moves_remembered;
     let flushes = count_flushes(cx);
     let new = |(ranges, target)| {
@@ -158,21 +158,21 @@ pub(super) fn cancel(cx: &mut Context<'_>) -> Result {
     if running.is_empty() {
         return Err(ReplyError::fixed("ERR No migrations ongoing"));
     }
-    running.iter().for_each(|job| job.cancel(cx.worker.now.unix_ms / 1000));
+    running.iter().for_each(|job| job.cancel(cx.worker.now.steady_ms / 1000));
     cx.reply().ok();
     Ok(())
 }
 
 pub(super) fn list(cx: &mut Context<'_>) {
     let moves = cx.engine.cluster.known_moves(cx.worker.runtime.settings.cluster.moves_remembered);
-    let mut reply = cx.reply();
+    let (now, mut reply) = (cx.worker.now, cx.reply());
     reply.array(moves.len());
-    moves.iter().rev().for_each(|job| job.write(&mut reply));
+    moves.iter().rev().for_each(|job| job.write(now, &mut reply));
 }
 
 /// Handles SYNCSLOTS from the source of an import.
 pub(super) fn sync(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, view: &View) -> Result {
-    let now_s = cx.worker.now.unix_ms / 1000;
+    let now_s = cx.worker.now.steady_ms / 1000;
     let word = String::from_utf8_lossy(args[2]).to_ascii_uppercase();
     let Some(import) = cx.session.import.clone() else {
         return match word.as_str() {
@@ -200,7 +200,7 @@ fn advance(
     word: &str,
     view: &View,
 ) -> std::result::Result<(), &'static str> {
-    let (state, now_s) = (import.state(), cx.worker.now.unix_ms / 1000);
+    let (state, now_s) = (import.state(), cx.worker.now.steady_ms / 1000);
     if matches!(state, State::Claiming | State::Success) {
         return Ok(());
     }
@@ -248,7 +248,7 @@ fn advance(
 fn take_slots(cx: &Context<'_>, import: &Arc<Move>) {
     let Some(handle) = cx.engine.cluster.handle() else { return };
     let order = import.order("TAKESLOTS");
-    let (engine, import, now_s) = (cx.engine, Arc::clone(import), cx.worker.now.unix_ms / 1000);
+    let (engine, import, now_s) = (cx.engine, Arc::clone(import), cx.worker.now.steady_ms / 1000);
     let answer = move |answers: Vec<ochre_cluster::Answer>| match answers.first() {
         Some(ochre_cluster::Answer::Ok) => {
             engine.host.log(&format!(
@@ -296,7 +296,7 @@ fn establish(cx: &mut Context<'_>, words: &[&[u8]], view: &View) -> Result {
             "ERR Target node does not agree about current slot ownership",
         ));
     }
-    let (engine, now_s) = (cx.engine, cx.worker.now.unix_ms / 1000);
+    let (engine, now_s) = (cx.engine, cx.worker.now.steady_ms / 1000);
     let job =
         Arc::new(Move::new(count_flushes(cx), name, Side::Import, ranges, (source, me.id), now_s));
     let remembered = cx.worker.runtime.settings.cluster.moves_remembered;

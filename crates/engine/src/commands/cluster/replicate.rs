@@ -164,7 +164,7 @@ fn await_replicas(
     if wait.is_met(cx.engine) {
         return false;
     }
-    let deadline = cx.worker.now.unix_ms.checked_add(timeout).filter(|_| timeout > 0);
+    let deadline = cx.worker.now.steady_ms.checked_add(timeout).filter(|_| timeout > 0);
     blocking::await_acks(cx, row, wait, deadline, Some(Box::new(next)));
     true
 }
@@ -196,7 +196,7 @@ impl NextStep for MigrationStep {
             }
             MigrationStep::RequestFailover => {
                 if let Some(import) = &cx.session.import {
-                    abort(cx.engine, import, REPLICAS_LAG, cx.worker.now.unix_ms / 1000);
+                    abort(cx.engine, import, REPLICAS_LAG, cx.worker.now.steady_ms / 1000);
                 }
                 cx.reply().error(with_code(REPLICAS_LAG).0.as_bytes());
                 cx.session.close_after_reply = true;

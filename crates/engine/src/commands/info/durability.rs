@@ -12,7 +12,7 @@ use crate::state::primary_link::{Freshness, LinkState, Primary};
 pub(super) fn persistence(numbers: &Numbers<'_>, out: &mut String) {
     let engine = numbers.cx.engine;
     let (saves, under_way) = (engine.saves.state(), engine.saves.is_under_way());
-    let now_s = numbers.cx.worker.now.unix_ms / 1000;
+    let now_s = numbers.cx.worker.now.steady_ms / 1000;
     let (aof_on, aof_bytes, aof_base_bytes) = engine.host.aof_facts();
     let under_way = under_way && !saves.is_rewrite;
     out.push_str("# Persistence\r\n");
@@ -27,7 +27,7 @@ pub(super) fn persistence(numbers: &Numbers<'_>, out: &mut String) {
         "current_save_keys_total": 0,
         "rdb_changes_since_last_save": engine.unsaved_changes(),
         "rdb_bgsave_in_progress": u8::from(under_way),
-        "rdb_last_save_time": saves.last_s,
+        "rdb_last_save_time": numbers.cx.worker.now.date_s(saves.last_s),
         "rdb_last_bgsave_status": if engine.saves.has_failed() { "err" } else { "ok" },
         "rdb_last_bgsave_time_sec": saves.took_s.unwrap_or(-1),
         "rdb_current_bgsave_time_sec": if under_way { now_s - saves.began_s } else { -1 },
@@ -71,7 +71,7 @@ pub(super) fn persistence(numbers: &Numbers<'_>, out: &mut String) {
     }
     if let Some(progress) = engine.loading.progress() {
         fields!(out,
-            "loading_start_time": progress.began_s,
+            "loading_start_time": numbers.cx.worker.now.date_s(progress.began_s),
             "loading_total_bytes": progress.total_bytes,
             "loading_rdb_used_mem": progress.used_memory,
             "loading_loaded_bytes": progress.loaded_bytes,
@@ -85,7 +85,7 @@ pub(super) fn replication(numbers: &Numbers<'_>, out: &mut String) {
     let engine = numbers.cx.engine;
     let replicas = engine.replicas.all();
     let (start, end) = (engine.log.start(), engine.log.end());
-    let now_ms = numbers.cx.worker.now.unix_ms;
+    let now_ms = numbers.cx.worker.now.steady_ms;
     out.push_str("# Replication\r\n");
     match engine.primary_link.primary() {
         Some(primary) => primary_link(numbers, &primary, out),
@@ -137,7 +137,7 @@ pub(super) fn replication(numbers: &Numbers<'_>, out: &mut String) {
 /// Writes the INFO fields that describe the link to the primary.
 fn primary_link(numbers: &Numbers<'_>, primary: &Primary, out: &mut String) {
     let engine = numbers.cx.engine;
-    let now_ms = numbers.cx.worker.now.unix_ms;
+    let now_ms = numbers.cx.worker.now.steady_ms;
     let (view, replica) = (engine.primary_link.view(), &numbers.cx.runtime().settings.replica);
     let up = view.state == LinkState::Connected;
     // Sentinels promote the replica with the highest offset, which must not be an emptied one.

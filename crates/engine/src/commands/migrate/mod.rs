@@ -177,7 +177,7 @@ fn migrate(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         true => Vec::new(),
         false => left.iter().map(|pending| pending.name.clone().into_boxed_slice()).collect(),
     };
-    let Some(hold) = engine.migrations.begin(held, cx.worker.now.unix_ms) else {
+    let Some(hold) = engine.migrations.begin(held, cx.worker.now.steady_ms) else {
         return Err(ReplyError::fixed("TRYAGAIN Too many MIGRATE commands are under way"));
     };
     // Writers that have already passed the gate must pass it again.

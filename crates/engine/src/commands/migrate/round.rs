@@ -169,7 +169,7 @@ fn settle(
     answers: Vec<Result<(), String>>,
 ) {
     let keys: Vec<Key<'_>> = items.iter().map(|item| Key::new(&item.name)).collect();
-    let is_unpaused = |worker: &Worker| engine.pause(worker.now.unix_ms) == Pause::Off;
+    let is_unpaused = |worker: &Worker| engine.pause(worker.now.steady_ms) == Pause::Off;
     let mut locked = loop {
         match admit::blocking(engine, worker, Scope::Read(&keys), is_unpaused) {
             Some(locked) => break locked,

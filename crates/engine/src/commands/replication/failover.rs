@@ -77,7 +77,7 @@ fn parse(cx: &Context<'_>, args: &[&[u8]]) -> Result<FailoverRequest> {
             if ms <= 0 {
                 return Err(ReplyError::fixed("ERR FAILOVER timeout must be greater than 0"));
             }
-            wish.deadline_ms = Some(cx.worker.now.unix_ms.saturating_add(ms));
+            wish.deadline_ms = Some(cx.worker.now.steady_ms.saturating_add(ms));
             at += 2;
         } else if is(word, "to") && wish.target.is_none() && at + 2 < args.len() {
             let port = parse_i64(args[at + 2]).and_then(|port| u16::try_from(port).ok());

@@ -146,7 +146,7 @@ fn become_replica(
         in_bulk: false.into(),
         acknowledged: offset.into(),
         synced: 0.into(),
-        acknowledged_ms: cx.worker.now.unix_ms.into(),
+        acknowledged_ms: cx.worker.now.steady_ms.into(),
         acknowledges,
         has_loaded: from.is_some().into(),
     });
@@ -154,7 +154,7 @@ fn become_replica(
     let supply = if from.is_some() { Supply::Log } else { Supply::Nothing };
     info.set_flag(FLAG_REPLICA, true);
     cx.engine.replicas.add(Arc::clone(&replica));
-    let took_ms = cx.worker.now.unix_ms;
+    let took_ms = cx.worker.now.steady_ms;
     let state = ReplicaState { replica, offset, epoch, supply, took_ms, rdb_only };
     cx.session.replica = Some(Box::new(state));
     Ok(())
@@ -238,7 +238,7 @@ fn acknowledge(cx: &mut Context<'_>, offset: Option<u64>, synced: Option<u64>) {
     if let Some(synced) = synced {
         state.replica.synced.fetch_max(synced, Ordering::Relaxed);
     }
-    state.replica.acknowledged_ms.store(cx.worker.now.unix_ms, Ordering::Relaxed);
+    state.replica.acknowledged_ms.store(cx.worker.now.steady_ms, Ordering::Relaxed);
     replication::serve_waiting(cx.engine);
 }
 
@@ -292,7 +292,7 @@ fn wait_for(
     if ms < 0 {
         return Err(TIMEOUT_NEGATIVE);
     }
-    let now_ms = cx.worker.now.unix_ms;
+    let now_ms = cx.worker.now.steady_ms;
     let deadline = match ms {
         0 => None,
         ms => Some(now_ms.checked_add(ms).ok_or(TIMEOUT_RANGE)?),

@@ -42,7 +42,7 @@ pub(crate) fn unknown(cx: &Context<'_>, args: &[&[u8]]) -> Stop {
     // A web page can make a browser send an HTTP request here. Its body must not run as commands.
     let is_http = args[0].eq_ignore_ascii_case(b"post") || args[0].eq_ignore_ascii_case(b"host:");
     if is_http && !cx.worker.must_obey() {
-        if cx.engine.clients.is_time_for_http_warning(cx.worker.now.unix_ms / 1000) {
+        if cx.engine.clients.is_time_for_http_warning(cx.worker.now.steady_ms / 1000) {
             cx.engine.host.log(&format!(
                 "Possible SECURITY ATTACK detected: a client at {} sent an HTTP request. The \
                  connection was closed. Further ones are not logged for a minute.",
@@ -208,7 +208,7 @@ pub(super) fn too_few_replicas(cx: &mut Context<'_>, request: &Request<'_>) -> V
         return Ok(());
     }
     let settings = &cx.worker.runtime.settings;
-    let since = cx.worker.now.unix_ms - settings.min_replicas_lag_ms;
+    let since = cx.worker.now.steady_ms - settings.min_replicas_lag_ms;
     let good = cx.engine.replicas.all().iter().filter(|replica| replica.is_good(since)).count();
     refuse_if(
         (good as u64) < settings.min_replicas,
@@ -338,7 +338,7 @@ pub(super) fn migrating(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict 
 }
 
 pub(super) fn paused(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
-    let is_held = match cx.engine.pause(cx.worker.now.unix_ms) {
+    let is_held = match cx.engine.pause(cx.worker.now.steady_ms) {
         Pause::Off => false,
         // Any command of the primary moves the replication offset.
         Pause::Write => cx.worker.must_obey() || may_write(cx, request.row, request.args),

@@ -69,7 +69,7 @@ pub(super) fn touches(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> bool {
     if !writes && !cx.engine.cluster.is_on() {
         return false;
     }
-    let (held, now_ms) = (cx.engine.migrations.held(), cx.worker.now.unix_ms);
+    let (held, now_ms) = (cx.engine.migrations.held(), cx.worker.now.steady_ms);
     let waits = |row: &Row, args: &[&[u8]]| match writes {
         true => names_held(&held, now_ms, row, args),
         false => names_granted(&held, row, args),

@@ -242,6 +242,12 @@ impl Bench {
         self.shared.clock.pass(time);
     }
 
+    /// Steps the wall clock, as an operator or NTP may.
+    pub(super) fn step_date(&mut self, seconds: i64) {
+        self.shared.clock.step_us.fetch_add(seconds * 1_000_000, Ordering::Relaxed);
+        self.advance(Duration::from_millis(1100));
+    }
+
     /// Connects a client to an event loop, in place of any other with this name.
     pub(super) fn connect(&mut self, name: &str, event_loop: usize) {
         let (socket, theirs) = UnixStream::pair().unwrap();

@@ -130,3 +130,27 @@ fn quoted_data_of_an_inline_command_survives_a_wait() {
     bench.advance(Duration::from_secs(2));
     assert_eq!(bench.pipeline("b", &["EXISTS victim", "STRLEN k"]), ["(int) 1", "(int) 13"]);
 }
+
+#[test]
+fn a_step_of_the_wall_clock_moves_ttls_and_dates_but_no_timeout() {
+    for step_s in [86_400, -86_400] {
+        let mut bench = Bench::new(2);
+        bench.pipeline("admin", &["CONFIG SET timeout 20", "SET k v EX 1000"]);
+        let saved = |bench: &mut Bench| bench.pipeline("admin", &["LASTSAVE"])[0][6..].parse::<i64>().unwrap();
+        let before = saved(&mut bench);
+        bench.pipeline("idle", &["PING"]);
+        bench.pipeline("blocked", &["BLPOP l 10"]);
+        bench.pipeline("admin", &["CLIENT PAUSE 10000 WRITE"]);
+        bench.pipeline("paused", &["SET other v"]);
+        bench.step_date(step_s);
+        assert_eq!(saved(&mut bench), before + step_s);
+        assert_eq!(bench.pipeline("admin", &["EXISTS k"]), [format!("(int) {}", i64::from(step_s < 0))]);
+        for name in ["idle", "blocked", "paused"] {
+            assert_eq!(bench.receive(name), Err(ErrorKind::WouldBlock), "{name}");
+        }
+        bench.advance(Duration::from_secs(10));
+        assert_eq!([bench.replies("blocked"), bench.replies("paused")], [["(nil)"], ["OK"]]);
+        bench.advance(Duration::from_secs(12));
+        assert_eq!(bench.receive("idle"), Err(ErrorKind::UnexpectedEof));
+    }
+}

@@ -91,7 +91,7 @@ impl Aof {
         let file = settings.shown(&settings.dbfilename);
         log::warning(&format!("{why}. Creating the AOF from the data in {file}"));
         at_start(engine, now(), now)?;
-        anyhow::ensure!(engine.saves.begin_rewrite(now().unix_ms / 1000), "a save is in progress");
+        anyhow::ensure!(engine.saves.begin_rewrite(now().steady_ms / 1000), "a save is in progress");
         let (base, path) = {
             let state = self.state();
             let base = state.manifest.next_base(&state.stem);
@@ -100,7 +100,7 @@ impl Aof {
         };
         // Until the manifest lists the file, a restart repeats this step.
         let written = write(engine, settings, &path, now(), true, || ());
-        engine.saves.rewrite_ended(now().unix_ms / 1000, written.is_ok());
+        engine.saves.rewrite_ended(now().steady_ms / 1000, written.is_ok());
         written.map_err(|error| {
             anyhow::anyhow!("Can't write the append-only file: {}", reason(&error))
         })?;
@@ -159,7 +159,7 @@ impl Aof {
             (state.folder.clone(), state.manifest.clone())
         };
         let bytes = sizes(&folder, &manifest).iter().sum();
-        let loading = engine.loading.begin(now().unix_ms / 1000, bytes);
+        let loading = engine.loading.begin(now().steady_ms / 1000, bytes);
         let result = read_all(engine, &folder, &manifest, settings, now, None);
         if was_on {
             self.begin(engine);

@@ -194,7 +194,7 @@ impl Aof {
                  Exiting..."
             ));
         }
-        let now_s = engine.host.now().unix_ms / 1000;
+        let now_s = engine.host.now().steady_ms / 1000;
         if now_s - state.complained_s >= COMPLAIN_EVERY_S {
             state.complained_s = now_s;
             log::warning(&format!("Error writing to the AOF file: {reason}"));

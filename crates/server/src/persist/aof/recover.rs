@@ -175,12 +175,12 @@ impl Aof {
         engine: &'static Engine,
         now: &dyn Fn() -> Now,
     ) -> Result<(), String> {
-        let now_s = now().unix_ms / 1000;
+        let now_s = now().steady_ms / 1000;
         if !engine.saves.begin_rewrite(now_s) {
             return Err("Cannot recover: a snapshot is in progress".to_owned());
         }
         let result = self.write_recovered(engine, now());
-        engine.saves.rewrite_ended(now().unix_ms / 1000, result.is_ok());
+        engine.saves.rewrite_ended(now().steady_ms / 1000, result.is_ok());
         let aside = result.map_err(|error| {
             format!(
                 "Cannot save the recovered data; the old files are untouched: {}",

@@ -98,7 +98,7 @@ impl Aof {
             (false, After::Off) => self.write_base(engine, now()),
             _ => self.try_rewrite(engine, now()),
         };
-        let ended_s = now().unix_ms / 1000;
+        let ended_s = now().steady_ms / 1000;
         engine.saves.rewrite_ended(ended_s, result.is_ok());
         match result {
             Ok(()) => log::notice("Background AOF rewrite finished successfully"),
