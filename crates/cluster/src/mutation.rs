@@ -28,4 +28,6 @@ pub enum Mutation {
     ForgetOpenSlots,
     /// Gives an imported slot back to a source that has raised its epoch.
     YieldImportedSlots,
+    /// A primary that has restarted empty serves without hearing from its replicas.
+    TrustEmptyStart,
 }

@@ -417,6 +417,8 @@ pub struct Settings {
     pub rdb_compression: bool,
     /// Whether RDB files use a checksum (`rdbchecksum`).
     pub rdb_checksum: bool,
+    /// Whether replicas keep their data from a primary that has lost it (`restart-protection`).
+    pub restart_protection: bool,
     /// Whether to delete RDB files that serve only replication (`rdb-del-sync-files`).
     pub rdb_del_sync_files: bool,
     /// Whether to try loading unknown RDB versions (`rdb-version-check relaxed`).

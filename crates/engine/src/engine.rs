@@ -270,6 +270,11 @@ impl Engine {
         }
     }
 
+    /// Whether a sentinel has subscribed to its hello channel here.
+    pub fn is_watched_by_sentinels(&self) -> bool {
+        self.channels.subscribers(ochre_pubsub::Kind::Channel, b"__sentinel__:hello") > 0
+    }
+
     /// Whether the server is shutting down.
     #[inline]
     pub fn is_stopping(&self) -> bool {

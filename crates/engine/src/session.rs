@@ -126,6 +126,8 @@ pub struct ReplicaSays {
     pub psync2: bool,
     /// The replica accepts a snapshot of unknown size.
     pub eof: bool,
+    /// The replica has followed this server before, and keeps its data if the server has lost it.
+    pub keeps_history: bool,
     /// The replica wants only the snapshot.
     pub rdb_only: bool,
     /// The requested snapshot's format and content.

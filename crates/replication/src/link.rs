@@ -52,6 +52,8 @@ pub struct Introduction {
     pub timeout_ms: i64,
     /// Send PSYNC FAILOVER, asking the target replica to promote itself.
     pub takes_over: bool,
+    /// Asks an Ochre primary to refuse the synchronization if it has lost this replica's history.
+    pub keeps_history: bool,
     /// Replication ID and offset for a partial resync.
     pub resume: Option<(String, u64)>,
 }
@@ -65,6 +67,8 @@ pub enum Event {
         id: String,
         /// The offset at the snapshot.
         offset: u64,
+        /// The primary has understood [`Introduction::keeps_history`], and has lost nothing.
+        is_checked: bool,
     },
     /// +CONTINUE: the stream resumes at the requested offset.
     Continue {
@@ -90,6 +94,9 @@ pub enum Event {
 /// The reason a link failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
+    /// The primary has restarted without the history that the replica has.
+    #[error("the primary has lost its history")]
+    NoHistory,
     /// The primary was silent for too long.
     TimedOut(
         /// The phase that timed out.
@@ -332,7 +339,11 @@ impl Link {
         if let Some(ip) = &self.who.ip {
             request(out, &[b"REPLCONF", b"ip-address", ip.as_bytes()]);
         }
-        request(out, &[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]);
+        let mut capabilities: Vec<&[u8]> = vec![b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"];
+        if self.who.keeps_history {
+            capabilities.extend([&b"capa"[..], b"keep-history"]);
+        }
+        request(out, &capabilities);
         // Send this option separately: a primary that does not know it rejects the whole command.
         request(out, &[b"REPLCONF", b"version", self.who.version.as_bytes()]);
         self.phase = Phase::Greeting(Step::Port);
@@ -349,8 +360,9 @@ impl Link {
                     return Err(Failure::Nonsense(text));
                 };
                 self.phase = Phase::Announced;
-                Ok(Event::FullSync { id: id.to_owned(), offset })
+                Ok(Event::FullSync { id: id.to_owned(), offset, is_checked: words.next() == Some("checked") })
             }
+            Some("-NOHISTORY") => Err(Failure::NoHistory),
             Some("+CONTINUE") => {
                 let Some((known, _)) = &self.who.resume else {
                     return Err(Failure::Nonsense(text));

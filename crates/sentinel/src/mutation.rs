@@ -28,4 +28,6 @@ pub enum Mutation {
     StaleOffsets,
     /// Ignores that another leader has already promoted a replica.
     IgnorePromoted,
+    /// Keeps a primary that has restarted without its data.
+    TrustEmptyStart,
 }

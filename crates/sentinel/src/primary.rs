@@ -8,6 +8,15 @@ use ochre_base::clock::Millis;
 use crate::addr::Addr;
 use crate::link::LinkId;
 
+/// An Ochre replica's report that its primary has restarted without their common history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LostHistory {
+    /// The primary has said so.
+    Yes,
+    /// The primary is no Ochre server, and may have loaded all data from an AOF.
+    Maybe,
+}
+
 /// The role that a server reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
@@ -42,6 +51,10 @@ pub struct Node {
     pub sdown_since: Option<Millis>,
     /// Start of the most recent SDOWN, even if it has ended.
     pub went_down_at: Option<Millis>,
+    /// The last time at which the link was found closed, after the server had answered.
+    pub closed_at: Option<Millis>,
+    /// In a primary: the time at which a restart was noticed, and whether the AOF was on then.
+    pub restart: Option<(Millis, bool)>,
     /// Time of the last hello sent to the instance.
     pub hello_sent_at: Millis,
     /// The last INFO reply, for INFO-CACHE.
@@ -67,6 +80,8 @@ impl Node {
             subscription: None,
             sdown_since: None,
             went_down_at: None,
+ closed_at: None,
+ restart: None,
             hello_sent_at: now,
             info_text: String::new(),
             info_at: None,
@@ -115,6 +130,8 @@ pub struct Replica {
     pub link_up: bool,
     /// Downtime of the replication link, in milliseconds.
     pub link_down_ms: Millis,
+    /// Set while the replica keeps its data from a primary that has restarted.
+    pub lost_history: Option<LostHistory>,
     /// The replica was selected for promotion.
     pub promoted: bool,
     /// The reconfiguration progress.
@@ -134,6 +151,7 @@ impl Replica {
             follows_at: now,
             link_up: false,
             link_down_ms: 0,
+            lost_history: None,
             promoted: false,
             reconf: Reconf::None,
             reconf_at: now,

@@ -22,14 +22,21 @@ enum Part {
 
 /// The shorter INFO interval used during failures and failovers, in milliseconds.
 const INFO_PERIOD_BUSY: Millis = 1000;
+/// Time for which that interval applies after the link to a primary was closed, in milliseconds.
+const AFTER_CLOSE: Millis = 10_000;
 
 /// Runs the periodic work for one primary and its instances.
 pub(crate) fn run(core: &mut Core, primary: &mut Primary) {
     let addr = primary.current_addr().clone();
     let hello = hello::Text { primary: &primary.name, addr: &addr, epoch: primary.config_epoch };
-    let busy = primary.node.is_down() || primary.odown_since.is_some() || primary.is_failing_over();
+    if !core.is_open(primary.node.link) && primary.node.info_at.is_some() {
+        primary.node.closed_at = Some(core.now);
+    }
+    // The primary may have restarted without its data.
+    let is_suspect = primary.node.closed_at.is_some_and(|at| core.now - at < AFTER_CLOSE);
+    let busy = is_suspect || primary.node.is_down() || primary.odown_since.is_some() || primary.is_failing_over();
     let rounds = Round { options: &primary.options, hello, busy };
-    rounds.node(core, &mut primary.node, Part::Primary, false);
+    rounds.node(core, &mut primary.node, Part::Primary, is_suspect);
     for replica in primary.replicas.values_mut() {
         let lags = replica.node.info_at.is_some() && !replica.link_up;
         rounds.node(core, &mut replica.node, Part::Replica, lags);
@@ -58,7 +65,7 @@ impl Round<'_> {
             return;
         }
         if part != Part::Sentinel {
-            self.ask_info(core, node, part == Part::Replica && (self.busy || lags));
+            self.ask_info(core, node, lags || part == Part::Replica && self.busy);
         }
         ping(core, node.link, self.options);
         // A FAILOVER pauses PUBLISH, and with it all later commands on the link.

@@ -98,6 +98,7 @@ fn planted_bugs_are_found() {
         (Mutation::ServeInMinority, &["C5"], 221),
         (Mutation::TrustOldClaims, &["C2", "C6", "C7", "C8"], 1),
         (Mutation::YieldImportedSlots, &["C6", "C7"], 657),
+        (Mutation::TrustEmptyStart, &["C6"], 9),
         (Mutation::ForgetOpenSlots, &["C6", "C7", "C8"], 75),
     ] {
         let (found, totals) = histories(from..from + 1000, Some(mutation));

@@ -89,6 +89,7 @@ fn planted_bugs_are_found() {
         (Mutation::UnsyncedVote, &["V1", "V2"]),
         (Mutation::StaleOffsets, &["V9"]),
         (Mutation::IgnorePromoted, &["V9"]),
+        (Mutation::TrustEmptyStart, &["V9"]),
     ] {
         let (found, ran, _) =
             histories(0..4000, Some(mutation), |outcome| outcome.violation.is_some());

@@ -225,6 +225,7 @@ impl Machine {
     fn is_rejoining(&self) -> bool {
         let delay = self.config.node_timeout.clamp(REJOIN_MIN, REJOIN_MAX);
         self.now - self.started_at < WARM_UP
+            || self.recovery.is_some()
             || self.minority_at.is_some_and(|at| self.now - at < delay)
     }
 

@@ -21,6 +21,7 @@ impl Machine {
         let now = self.now;
         self.forgotten.retain(|_, until| *until > now);
         self.tick_manual();
+        self.tick_recovery();
         self.expire_acquired();
         self.cut_strangers();
         for key in self.nodes.keys() {

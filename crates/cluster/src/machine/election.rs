@@ -264,6 +264,7 @@ impl Machine {
         } else {
             match primary {
                 None => Some("it is a primary, or its primary is not known".into()),
+                Some(key) if key == self.me && self.recovery.is_some() => None,
                 Some(key) if !is_forced && !self.nodes[key].is_failed() => {
                     Some("its primary is up".into())
                 }

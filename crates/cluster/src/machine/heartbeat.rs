@@ -30,13 +30,15 @@ impl Machine {
         if me.is_replica && primary.is_failed() {
             node_flags |= flags::PRIMARY_FAILED;
         }
+        // This replica holds no election, so no node should wait for it.
+        let has_old_data = me.is_replica && self.facts.data_age.is_none() && self.config.validity_factor != 0;
         Header {
             port,
             other_port,
             bus_port: me.bus_port,
             current_epoch: self.current_epoch,
             config_epoch: primary.facts.config_epoch,
-            offset: self.facts.offset,
+            offset: if has_old_data { 0 } else { self.facts.offset },
             sender: me.id,
             slots: primary.slots.clone(),
             primary: me.primary.filter(|_| me.is_replica),

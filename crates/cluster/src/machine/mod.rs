@@ -6,6 +6,7 @@
 //! - `roles`, `claims`: node roles and slot ownership; `epochs`; `gossip`, `failure`: the health of
 //!   other nodes;
 //! - `election`, `manual`, `migration`: a replica takes over, or moves to another primary;
+//! - `recovery`: a restarted primary hears from its replicas;
 //! - `setslot`, `acquire`: slots that move;
 //! - `commands`: CLUSTER subcommands that modify state; `publish`: the view and the file.
 //!
@@ -34,6 +35,7 @@ mod migration;
 mod nodes;
 mod publish;
 mod receive;
+mod recovery;
 mod roles;
 mod setslot;
 
@@ -107,6 +109,7 @@ pub struct Machine {
     random_ping_at: Millis,
     election: Election,
     manual: Option<Manual>,
+    recovery: Option<recovery::Recovery>,
     faults: faults::Faults,
     /// Whether this node's address was learned since the start. The one in nodes.conf may be stale.
     knows_address: bool,
@@ -188,6 +191,7 @@ impl Machine {
             random_ping_at: now_ms,
             election: Election::default(),
             manual: None,
+ recovery: None,
             faults: faults::Faults::default(),
             knows_address: false,
             resumes_writes: false,
@@ -202,6 +206,7 @@ impl Machine {
         };
         if let Some(saved) = saved {
             machine.restore(saved);
+            machine.recovery = machine.has_heirs().then_some(recovery::Recovery::Listening);
         }
         machine.describe_myself();
         machine.publish();

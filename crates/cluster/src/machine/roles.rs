@@ -127,6 +127,7 @@ impl Machine {
             self.disown(self.me);
         }
         self.end_manual_failover();
+        self.end_recovery();
         self.election.give_up();
         // `assign_role` must notify the server even if the new primary has the same address.
         let shard = self.my().facts.shard;

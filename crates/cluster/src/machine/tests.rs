@@ -160,7 +160,7 @@ impl Net {
         while self.now < end {
             self.now += 100;
             for at in 0..self.hosts.len() {
-                let facts = Facts { offset: 100, link_is_up: true, data_age: Some(0) };
+                let facts = Facts { offset: 100, link_is_up: true, data_age: Some(0), loaded_up_to: None };
                 self.handle(at, Input::Facts(facts));
                 self.handle(at, Input::Tick);
                 self.deliver();

@@ -185,6 +185,8 @@ pub struct View {
     pub myself: NodeIndex,
     /// Whether the cluster serves requests (`cluster_state:ok`).
     pub is_ok: bool,
+    /// This primary has restarted, and its replicas may have more data. It serves neither clients nor them.
+    pub is_recovering: bool,
     /// All known nodes, in the order of their identifiers.
     pub nodes: Vec<Node>,
     /// Owner of each slot, or [`NO_OWNER`].

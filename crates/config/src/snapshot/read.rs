@@ -101,6 +101,7 @@ impl Settings {
             save_points: config.save_points(const { id("save") }),
             rdb_compression: config.boolean(const { id("rdbcompression") }),
             rdb_checksum: config.boolean(const { id("rdbchecksum") }),
+            restart_protection: config.boolean(const { id("restart-protection") }),
             rdb_del_sync_files: config.boolean(const { id("rdb-del-sync-files") }),
             rdb_relaxed: config.int(const { id("rdb-version-check") }) == 1,
             rdb_incremental_fsync: config.boolean(const { id("rdb-save-incremental-fsync") }),

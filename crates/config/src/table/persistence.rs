@@ -23,6 +23,12 @@ pub(super) const ROWS: &[Directive] = &[
     row("rdbchecksum", Kind::Bool, "yes", "Write and check a checksum behind the snapshot.")
         .immutable(),
     row(
+        "restart-protection",
+        Kind::Bool,
+        "yes",
+        "Keep a primary that restarts with less data from wiping its replicas.",
+    ),
+    row(
         "rdb-del-sync-files",
         Kind::Bool,
         "no",

@@ -124,7 +124,9 @@ impl Server for NodeData {
             return Facts::default();
         }
         if !primary_link.is_on() {
-            return Facts { offset: self.engine.log.end(), ..Facts::default() };
+            let is_protected = |_: &u64| self.engine.runtime().0.settings.restart_protection;
+            let loaded_up_to = self.engine.replicas.loaded_up_to().filter(is_protected);
+            return Facts { offset: self.engine.log.end(), loaded_up_to, ..Facts::default() };
         }
         let (view, now) = (primary_link.view(), (self.clock)().steady_ms);
         let link_is_up = primary_link.is_linked();
@@ -133,6 +135,7 @@ impl Server for NodeData {
         Facts {
             offset: if has_data { self.engine.log.end() } else { 0 },
             link_is_up,
+            loaded_up_to: None,
             data_age: match view.freshness {
                 Freshness::At(since) => Some((now - since).max(0)),
                 Freshness::Unknown | Freshness::Unrelated => None,

@@ -228,7 +228,7 @@ fn decide(
             true => settings.shard_channels_when_down,
             false => settings.reads_when_down,
         };
-        if !is_served {
+        if !is_served || view.is_recovering {
             return Err(DOWN.into());
         }
         if !keys.are_channels && writes() {

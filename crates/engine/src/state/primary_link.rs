@@ -71,6 +71,15 @@ pub enum Freshness {
     At(i64),
 }
 
+/// The replica's knowledge that its primary has restarted without their common history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LostHistory {
+    /// The primary has said so.
+    Yes,
+    /// The primary has a new ID and a lower offset. It may have loaded all data from an AOF.
+    Maybe,
+}
+
 /// The link's status for INFO and ROLE.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LinkView {
@@ -86,6 +95,8 @@ pub struct LinkView {
     pub incoming: Option<Incoming>,
     /// The age of the data.
     pub freshness: Freshness,
+    /// Set while the replica keeps its data from a restarted primary.
+    pub lost_history: Option<LostHistory>,
 }
 
 /// The configured primary and the state of the link.

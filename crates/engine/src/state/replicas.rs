@@ -20,7 +20,7 @@
 //! that only one thread ends a wait.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 
 use ochre_base::hash::hash;
@@ -80,6 +80,15 @@ pub struct History {
     pub before: Option<(String, u64)>,
 }
 
+/// A start without an AOF. The server may have had more data before.
+#[derive(Debug)]
+struct DoubtfulStart {
+    /// The replication ID at the start.
+    id: String,
+    /// The ID and offset of the loaded snapshot, if it names them.
+    snapshot: Option<(String, u64)>,
+}
+
 impl History {
     /// Whether the replication log continues history `id` from `offset`.
     pub fn continues(&self, id: &[u8], offset: u64) -> bool {
@@ -114,6 +123,8 @@ pub enum Required {
 #[derive(Debug)]
 pub struct Replicas {
     history: Mutex<History>,
+    /// Set if the data at the start may have lacked writes.
+    doubtful_start: OnceLock<DoubtfulStart>,
     epoch: AtomicU64,
     count: AtomicUsize,
     by_client: Mutex<BTreeMap<u64, Arc<Replica>>>,
@@ -150,6 +161,7 @@ impl Replicas {
     /// Creates an empty set with this replication ID.
     pub fn new(id: String) -> Self {
         Self {
+            doubtful_start: OnceLock::new(),
             history: Mutex::new(History { id, before: None }),
             epoch: AtomicU64::new(0),
             count: AtomicUsize::new(0),
@@ -217,6 +229,30 @@ impl Replicas {
     /// Records at startup that the data equals history `id` up to `offset`.
     pub fn descend_from(&self, id: String, offset: u64) {
         self.change(|history| history.before = Some((id, offset)));
+    }
+
+    /// Records that the data comes from no AOF, but from a snapshot with this ID and offset, or from none.
+    pub fn doubt_start(&self, snapshot: Option<(String, u64)>) {
+        self.doubtful_start.get_or_init(|| DoubtfulStart { id: self.history().id, snapshot });
+    }
+
+    /// The doubtful start, while its history lasts.
+    fn doubt(&self) -> Option<&DoubtfulStart> {
+        self.doubtful_start.get().filter(|start| start.id == self.lock_history().id)
+    }
+
+    /// The offset of the data that was loaded at a doubtful start.
+    pub(crate) fn loaded_up_to(&self) -> Option<u64> {
+        Some(self.doubt()?.snapshot.as_ref().map_or(0, |(_, offset)| *offset))
+    }
+
+    /// Whether the start has lost writes of a replica that had followed this server up to `offset` of
+    /// the history `id`.
+    pub(crate) fn has_lost(&self, id: &[u8], offset: u64) -> bool {
+        self.doubt().is_some_and(|DoubtfulStart { id: own, snapshot }| {
+            let is_loaded = |(name, end): &(String, u64)| name.as_bytes() == id && offset <= *end;
+            own.as_bytes() != id && !snapshot.as_ref().is_some_and(is_loaded)
+        })
     }
 
     /// Number of replicas.

@@ -69,7 +69,7 @@ fn a_full_synchronisation_by_file() {
         id('a')
     );
     let outcome = everywhere(&someone(), answers.as_bytes());
-    let full = Event::FullSync { id: id('a'), offset: 42 };
+    let full = Event::FullSync { id: id('a'), offset: 42, is_checked: false };
     assert_eq!(outcome.events, [full, Event::PayloadBegins { total: Some(9) }]);
     assert_eq!(outcome.payload, b"REDIS0011");
     assert_eq!(outcome.stream, b"*1\r\n$4\r\nPING\r\n");

@@ -57,7 +57,8 @@ impl EventLoop {
         self.engine.log.pin(client, snapshot.offset);
         let out = output.buffer();
         if snapshot.announces {
-            let line = format!("+FULLRESYNC {} {}\r\n", snapshot.history, snapshot.offset);
+            let checked = if session.replica_says.keeps_history { " checked" } else { "" };
+            let line = format!("+FULLRESYNC {} {}{checked}\r\n", snapshot.history, snapshot.offset);
             out.extend_from_slice(line.as_bytes());
         }
         state.took_ms = self.worker.now.steady_ms;

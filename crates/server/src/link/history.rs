@@ -73,6 +73,12 @@ pub(crate) fn take_primary(engine: &'static Engine) {
     }
 }
 
+/// The replication ID and offset of a snapshot, if it exists and names them.
+pub(crate) fn of_file(path: &Path) -> Option<(String, u64)> {
+    let origin = Origin::read(File::open(path).ok()?);
+    origin.id.zip(origin.offset)
+}
+
 /// Adopts a file's replication ID and offset at startup, after loading and before any write.
 pub(crate) fn take_up(engine: &'static Engine, path: &Path) {
     let Ok(file) = File::open(path) else { return };

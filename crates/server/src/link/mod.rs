@@ -1,6 +1,7 @@
 //! Links to other servers, each driven by a thread of its own.
 //!
 //! - [`replica`]: to the primary that this server follows;
+//! - [`restart`]: keeps the data from a primary that has lost it;
 //! - [`transfer`]: loads the RDB that a primary sends;
 //! - [`migrate`]: to targets of MIGRATE;
 //! - [`export`]: to the target of a slot migration;
@@ -13,6 +14,7 @@ pub(crate) mod history;
 pub(crate) mod migrate;
 pub(crate) mod node;
 mod replica;
+mod restart;
 mod stream;
 mod transfer;
 

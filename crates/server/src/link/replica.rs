@@ -38,11 +38,12 @@ use ochre_engine::request::apply::Applier;
 use ochre_engine::state::clients::ClientInfo;
 use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::pause::Pause;
-use ochre_engine::state::primary_link::{Incoming, LinkState, Primary};
+use ochre_engine::state::primary_link::{Incoming, LinkState, LostHistory, Primary};
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_net::outgoing;
 use ochre_replication::link::{Event, Failure, Introduction, Link, Received};
 
+use super::restart::Guard;
 use super::stream::{Stream, is_silence};
 use super::{Services, transfer};
 use crate::process::{log, reason};
@@ -82,12 +83,15 @@ pub(super) enum Broken {
     Lost(String),
     /// The primary rejected the replica.
     Refused(String),
+    /// The primary has restarted without this replica's data.
+    NoHistory(LostHistory),
 }
 
 impl std::fmt::Display for Broken {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Broken::Void => f.write_str("the primary changed or the server is shutting down"),
+            Broken::NoHistory(_) => Failure::NoHistory.fmt(f),
             Broken::Lost(why) | Broken::Refused(why) => f.write_str(why),
         }
     }
@@ -103,6 +107,7 @@ impl From<Failure> for Broken {
     fn from(failure: Failure) -> Self {
         match failure {
             Failure::Refused(why) => Broken::Refused(why),
+            Failure::NoHistory => Broken::NoHistory(LostHistory::Yes),
             other => Broken::Lost(other.to_string()),
         }
     }
@@ -116,11 +121,12 @@ pub(super) struct Follower {
     /// Whether the data matches the log's end offset, allowing a partial resync; `None` if not yet
     /// determined.
     resumable: Option<bool>,
+    guard: Guard,
 }
 
 impl Follower {
     pub(super) fn new(engine: &'static Engine, services: Services, bin: LazyFree) -> Self {
-        Self { wire: Wire { engine, services, bin }, version: 0, resumable: None }
+        Self { wire: Wire { engine, services, bin }, version: 0, resumable: None, guard: Guard::Armed }
     }
 
     /// Runs until the process ends.
@@ -139,11 +145,14 @@ impl Follower {
                 if !self.step_down(version) {
                     continue;
                 }
-                self.version = version;
+                (self.version, self.guard) = (version, Guard::Armed);
                 down_since_ms = self.wire.services.clock.now().steady_ms;
             }
             if engine.primary_link.is_halted() {
                 pause = HALT;
+                continue;
+            }
+            if !self.guard.may_connect(engine, version) {
                 continue;
             }
             let began_ms = self.wire.services.clock.now().steady_ms;
@@ -159,7 +168,12 @@ impl Follower {
             if let Err(Broken::Refused(why)) = &ended {
                 self.hand_over_refused(why);
             }
+            if let Err(Broken::NoHistory(lost)) = ended {
+                self.guard.on_loss(engine, version, lost);
+                pause = Duration::ZERO;
+            }
             if was_linked {
+                self.guard = Guard::Armed;
                 down_since_ms = self.wire.services.clock.now().steady_ms;
             }
             self.show(down_since_ms);
@@ -222,6 +236,7 @@ impl Follower {
         let history = wire.engine.replicas.history();
         let resumable = self.resumable.get_or_insert(false);
         let resume = resumable.then(|| (history.id, wire.engine.log.end()));
+        let keeps_history = resume.is_some() && self.guard.protects(wire.engine);
         let replica = &settings.replica;
         let given = |text: &[u8]| Some(text.to_vec()).filter(|text| !text.is_empty());
         let who = Introduction {
@@ -237,6 +252,7 @@ impl Follower {
             version: ochre_config::VALKEY,
             timeout_ms: settings.repl_timeout_ms,
             takes_over: wire.engine.failover.is_in_progress(),
+            keeps_history,
             resume,
         };
         log::notice("MASTER <-> REPLICA sync started");
@@ -256,7 +272,7 @@ impl Follower {
             block: vec![0; BLOCK].into_boxed_slice(),
             info: Arc::clone(&info),
         };
-        let ended = talk.synchronise().and_then(|()| talk.follow());
+        let ended = talk.synchronise(keeps_history).and_then(|()| talk.follow());
         wire.engine.clients.remove(info.id);
         ended
     }
@@ -434,7 +450,7 @@ impl Conversation<'_> {
     }
 
     /// Runs the handshake and synchronization, up to the start of the command stream.
-    fn synchronise(&mut self) -> Result<(), Broken> {
+    fn synchronise(&mut self, keeps_history: bool) -> Result<(), Broken> {
         let mut announced = None;
         loop {
             let (event, consumed) = self.next()?;
@@ -442,7 +458,12 @@ impl Conversation<'_> {
                 self.input.drain(..consumed);
             }
             match event {
-                Event::FullSync { id, offset } => {
+                Event::FullSync { id, offset, is_checked } => {
+                    let engine = self.wire.engine;
+                    let is_older = id != engine.replicas.history().id && offset < engine.log.end();
+                    if keeps_history && is_older && !is_checked {
+                        return Err(Broken::NoHistory(LostHistory::Maybe));
+                    }
                     failover::complete(self.wire.engine, self.version);
                     log::notice(&format!("Full resync from master: {id}:{offset}"));
                     announced = Some((id, offset));

@@ -144,7 +144,8 @@ fn keep(talk: &Conversation<'_>, received: Received) {
     engine.saves.end(clock.now().steady_ms / 1000, kept.is_ok().then_some(dirty), false);
 }
 
-fn is_empty(engine: &Engine) -> bool {
+/// Whether no database has a key.
+pub(super) fn is_empty(engine: &Engine) -> bool {
     (0..engine.shards.count()).all(|id| {
         engine.shards.visit(id as ShardId, |shard| shard.dbs().all(|(_, db)| db.is_empty()))
     })

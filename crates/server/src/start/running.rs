@@ -20,7 +20,7 @@ use ochre_keyspace::lazyfree::{self, LazyFree};
 
 use crate::cluster::driver::Driver;
 use crate::event_loop::{EventLoop, Intake, LoopPoll, Shared, ThreadPool};
-use crate::persist::aof::Aof;
+use crate::persist::aof::{self, Aof};
 use crate::persist::aof::recover::Until;
 use crate::persist::backup::Backups;
 use crate::persist::{load, received, restore};
@@ -225,6 +225,7 @@ impl Running {
         if let Err(error) = received::remove_left(&settings.dir) {
             log::warning(&format!("Failed to remove old temporary files: {}", reason(&error)));
         }
+        let has_aof = settings.append_only && aof::exists(settings);
         restore::at_start(engine, began.steady_ms / 1000)?;
         link::history::take_primary(engine);
         let bytes = match settings.append_only {
@@ -252,14 +253,20 @@ impl Running {
         }
         self.host.has_loaded.store(loaded.is_ok(), Ordering::Release);
         instance::spawn("aof-sync", move || shared.aof.sync_forever(engine))?;
-        if loading.is_none() {
-            self.start_loops(polls, seed)?;
-        }
+        let has_loops = loading.is_some();
         if loaded.is_ok() {
             if !settings.append_only {
                 link::history::take_up(engine, &settings.dbfilename);
             }
+            if !has_aof {
+                engine.replicas.doubt_start(link::history::of_file(&settings.dbfilename));
+            }
             drop(loading);
+        }
+        if !has_loops {
+            self.start_loops(polls, seed)?;
+        }
+        if loaded.is_ok() {
             let Shared { clock, listening, aof, .. } = shared;
             link::start(engine, link::Services { clock, listening, aof })?;
             if let Some((driver, data)) = node {

@@ -11,6 +11,7 @@
 //!
 //! At the end, some time after the last fault:
 //! - C6 A write that all replicas had while their primary served is not lost, unless operators force failovers.
+//!   That holds if a primary restarts empty, too.
 //! - C7 All nodes agree on owners and roles and serve, no replica follows a replica, epochs of primaries differ, and all
 //!   slots have an owner.
 //! - C8 Only the owner of a slot and its replicas hold keys of it. Slots that operators moved are

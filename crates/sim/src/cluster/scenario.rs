@@ -22,6 +22,8 @@ pub(super) struct Scenario {
     /// Operators use FAILOVER FORCE and TAKEOVER. The first loses writes that the old primary still accepts; the second may
     /// give two nodes the same slots in the same epoch.
     pub(super) forces: bool,
+    /// The only faults are nodes that restart without their data, one at a time.
+    pub(super) restarts_empty: bool,
     /// The inverse probability of a crash between two outputs of a machine; 0 disables it.
     pub(super) crash_one_in: u64,
     /// The faults with their times.
@@ -48,7 +50,14 @@ impl Scenario {
             nodes,
             forces: rng.below(5) == 0,
             crash_one_in: if rng.below(3) == 0 { 500 } else { 0 },
+            restarts_empty: false,
             faults,
         }
+    }
+
+    /// The same nodes, of which two restart empty.
+    pub(super) fn with_empty_restarts(self, rng: &mut Rng) -> Self {
+        let faults = [FAULTS.0, FAULTS.1].map(|at| (at, Fault::Special(rng.next_u64()))).into();
+        Self { forces: false, crash_one_in: 0, restarts_empty: true, faults, ..self }
     }
 }

@@ -125,7 +125,10 @@ fn config() -> Config {
 impl World {
     pub(super) fn new(seed: u64, mutation: Option<Mutation>, trace: bool) -> Self {
         let mut rng = Rng::new(seed);
-        let scenario = Scenario::draw(&mut rng);
+        let mut scenario = Scenario::draw(&mut rng);
+        if seed % 10 == 9 {
+ scenario = scenario.with_empty_restarts(&mut rng);
+}
         let mut world = Self {
             queue: Queue::default(),
             net: Net::new(scenario.nodes),

@@ -9,7 +9,8 @@
 //!   was none;
 //! - V7 when the faults are over, all agree: one primary, followed by all other servers, and it stays so;
 //! - V8 the chosen replica is eligible and ranks first by priority, then offset, then run ID;
-//! - V9 a write that a replica confirmed is not lost, where the scenario promises it.
+//! - V9 a write that a replica confirmed is not lost, where the scenario promises it: primaries are
+//!   isolated, or restart empty.
 //!
 //! V3 and V4 do not apply to forced failovers, which have no election. V7 covers the resolution of
 //! any resulting conflict. The `world` module checks V7, V8 and V9.

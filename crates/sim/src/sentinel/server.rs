@@ -63,6 +63,10 @@ pub struct Server {
     pub link_up: bool,
     /// Time at which the replication link went down.
     pub link_down_at: Time,
+    /// The server has restarted without its data, and has kept its role since.
+    pub has_lost_data: bool,
+    /// Time until which a replica keeps its data from such a primary.
+    pub holds_until: Option<Time>,
     /// Connections that listen to hello messages.
     pub listeners: BTreeSet<ConnId>,
     /// Requests between MULTI and EXEC, by connection.
@@ -95,6 +99,8 @@ impl Server {
             handover: None,
             link_up: false,
             link_down_at: 0,
+ has_lost_data: false,
+ holds_until: None,
             listeners: BTreeSet::new(),
             queued: BTreeMap::new(),
         };
@@ -112,6 +118,11 @@ impl Server {
         self.link_down_at = now;
         self.listeners.clear();
         self.queued.clear();
+    }
+
+    /// Drops all data, as a crash without persistence does.
+    pub fn lose_data(&mut self) {
+        (self.history, self.term, self.has_lost_data) = (Vec::new(), None, true);
     }
 
     /// Discards the state of a closed connection.
@@ -151,6 +162,7 @@ impl Server {
     pub fn turn(&mut self, follows: Follows, now: Time) {
         self.term = None;
         if follows != self.follows {
+ (self.has_lost_data, self.holds_until) = (false, None);
             self.follows = follows;
             self.link_up = false;
             self.link_down_at = now;
@@ -289,6 +301,9 @@ impl Server {
                     self.offset(),
                     self.priority
                 ));
+                if self.holds_until.is_some_and(|until| now < until) {
+                    text.push_str("master_lost_history:yes\r\n");
+                }
             }
         }
         text

@@ -12,7 +12,7 @@ mod import;
 mod load;
 mod manager;
 mod mixed;
-mod nodes;
+pub(crate) mod nodes;
 mod own;
 mod replicas;
 mod router;

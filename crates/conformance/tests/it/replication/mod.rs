@@ -8,6 +8,7 @@ mod link_cuts;
 mod primary;
 mod propagation;
 pub(crate) mod replica;
+mod restart;
 mod roles;
 mod shutdown;
 mod stalls;

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use ochre_config::Compat;
 
+use crate::state::primary_link::LostHistory;
 use super::{Numbers, fields};
 use crate::request::gate;
 use crate::state::primary_link::{Freshness, LinkState, Primary};
@@ -167,6 +168,9 @@ fn primary_link(numbers: &Numbers<'_>, primary: &Primary, out: &mut String) {
     if !up {
         let since = if view.down_since_ms > 0 { (now_ms - view.down_since_ms) / 1000 } else { -1 };
         fields!(out, "master_link_down_since_seconds": since,);
+    }
+    if let Some(lost) = view.lost_history {
+        fields!(out, "master_lost_history": if lost == LostHistory::Yes { "yes" } else { "maybe" },);
     }
     if gate::disk_error(numbers.cx).is_some() {
         // Unlike a primary, a replica keeps applying writes, so its copy on disk becomes stale.

@@ -11,6 +11,7 @@ use ochre_command::args::is;
 use ochre_command::outcome::{NOT_INTEGER, SYNTAX, TIMEOUT_NEGATIVE, TIMEOUT_RANGE};
 use ochre_command::{ReplyError, Result};
 
+use crate::engine::Engine;
 use crate::actions::failover::show_primary;
 use crate::actions::replication;
 use crate::context::Context;
@@ -56,6 +57,12 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
         return Err(NOT_INTEGER);
     };
     let from = asked.checked_sub(1).and_then(|from| u64::try_from(from).ok());
+    if cx.session.replica_says.keeps_history
+        && cx.worker.runtime.settings.restart_protection
+        && from.is_some_and(|from| engine.replicas.has_lost(args[1], from))
+    {
+        return Err(ReplyError::fixed("NOHISTORY This server has restarted without the replica's data"));
+    }
     let from = from.filter(|from| history.continues(args[1], *from) && engine.log.is_kept());
     if let Some(from) = from.filter(|from| engine.log.pin_if_held(cx.session.id(), *from)) {
         engine.replicas.partial.fetch_add(1, Ordering::Relaxed);
@@ -91,9 +98,12 @@ fn take_over(cx: &mut Context<'_>, id: &[u8]) -> Result {
     Ok(())
 }
 
-/// Whether this server is a replica whose link to the primary is down.
+/// Whether this server is a replica whose link to the primary is down, or a cluster node that has
+/// yet to hear whether its replicas have more data.
 fn is_cut_off(cx: &Context<'_>) -> bool {
-    cx.engine.primary_link.is_on() && !cx.engine.primary_link.is_linked()
+    let Engine { primary_link, cluster, .. } = cx.engine;
+    primary_link.is_on() && !primary_link.is_linked()
+        || cluster.handle().is_some_and(|handle| handle.view().is_recovering)
 }
 
 /// Starts a full synchronization. With `announces`, the replication ID and offset are sent first.
@@ -177,6 +187,7 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
         } else if is(word, "capa") {
             says.psync2 |= is(value, "psync2");
             says.eof |= is(value, "eof");
+            says.keeps_history |= is(value, "keep-history");
         } else if is(word, "ack") {
             // Not a request: it gets no reply.
             (is_silent, acknowledged) = (true, number);

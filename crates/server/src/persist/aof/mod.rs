@@ -133,6 +133,12 @@ impl State {
     }
 }
 
+/// Whether there is an AOF, in either layout.
+pub(crate) fn exists(settings: &Settings) -> bool {
+    let manifest = settings.append_folder.join(format!("{}.manifest", settings.append_name));
+    files::may_exist(&manifest) || files::may_exist(&settings.dir.join(&settings.append_name))
+}
+
 fn open_increment(path: &Path) -> io::Result<Arc<File>> {
     Ok(Arc::new(OpenOptions::new().create(true).append(true).open(path)?))
 }

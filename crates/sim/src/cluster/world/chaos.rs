@@ -131,6 +131,11 @@ impl World {
             Fault::Cut(node) => {
                 self.net.of(node).into_iter().for_each(|conn| self.close(conn, None));
             }
+            Fault::Special(number) if self.scenario.restarts_empty => {
+                let node = (number % self.nodes.len() as u64) as NodeId;
+                self.crash(node, 20 + (number % 701) as Time);
+                self.nodes[node].data.lose();
+            }
             Fault::Special(number) => self.operate(number),
         }
     }

@@ -29,6 +29,8 @@ pub(super) struct Data {
     /// Time at which the primary was last reached; `None` if its data was never copied.
     synced_at: Option<Time>,
     is_linked: bool,
+    /// The server has restarted without its data.
+    has_lost_data: bool,
     /// Time until which writes wait for a manual failover.
     pub(super) held_until: Time,
 }
@@ -39,7 +41,13 @@ impl Data {
         (self.follows, self.synced_at, self.held_until) = (None, None, 0);
     }
 
+    /// Drops all data, as a crash without persistence does.
+    pub(super) fn lose(&mut self) {
+        *self = Self { has_lost_data: true, ..Self::default() };
+    }
+
     pub(super) fn follow(&mut self, primary: NodeId, is_same_shard: bool) {
+        self.has_lost_data = false;
         self.synced_at = None;
         if !is_same_shard {
             self.offset = 0;
@@ -64,6 +72,7 @@ impl Data {
             offset: self.offset + 1,
             link_is_up: self.is_linked && self.synced_at.is_some(),
             data_age: self.synced_at.map(|at| now - at),
+ loaded_up_to: self.has_lost_data.then_some(0),
         }
     }
 }
@@ -172,7 +181,8 @@ impl World {
             let is_reached = self.is_awake(node)
                 && self.is_awake(primary)
                 && self.net.reaches(node, primary)
-                && self.nodes[primary].data.follows.is_none();
+                && self.nodes[primary].data.follows.is_none()
+ && self.nodes[primary].machine.as_ref().is_some_and(|it| !it.view().is_recovering);
             self.nodes[node].data.is_linked = is_reached;
             if is_reached && self.rng.below(4) > 0 {
                 self.copy(node, primary);

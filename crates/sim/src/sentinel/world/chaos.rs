@@ -32,8 +32,18 @@ impl World {
                 self.queue.after(for_ms, Event::Calm(self.storm));
             }
             Fault::Cut(node) => self.net.of(node).into_iter().for_each(|id| self.close(id)),
+            Fault::Special(number) if self.scenario.promises && number % 4 == 0 => self.restart_empty(number),
             Fault::Special(number) if self.scenario.promises => self.isolate(number),
             Fault::Special(number) => self.operate(number),
+        }
+    }
+
+    /// Kills the primary, which comes back without its data before any sentinel finds it down.
+    fn restart_empty(&mut self, number: u64) {
+        let has_all = |index: &usize| self.followers(*index).len() == self.servers.len() - 1;
+        if let Some(primary) = (0..self.servers.len()).find(has_all) {
+            self.crash(primary, 20 + (number % 300) as Time);
+            self.servers[primary].lose_data();
         }
     }
 

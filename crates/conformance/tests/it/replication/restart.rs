@@ -1,0 +1,132 @@
+//! A primary that restarts with less data does not wipe its replicas: R5.1, R6.1, R7.2.
+
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Folder, NO_PASSWORD, Program, Server, free_port};
+
+use super::replica::{await_link, follow};
+use crate::cluster::nodes::Cluster;
+use crate::sentinel::settled;
+use crate::sentinel::watch::{Kind, Watcher, eventually};
+
+const FAST: [&str; 4] = ["--repl-diskless-sync-delay", "0", "--save", ""];
+
+/// A primary that keeps its port and its directory across restarts.
+struct Primary {
+    folder: Folder,
+    program: Program,
+    options: Vec<String>,
+    server: Server,
+}
+
+impl Primary {
+    fn start(program: Program, more: &[&str]) -> Self {
+        let (folder, port) = (Folder::new("restart"), free_port().unwrap().to_string());
+        let options = [&FAST[..], &NO_PASSWORD, &["--port", &port], more].concat();
+        let server = folder.run(&program, &options);
+        Self { folder, program, options: options.into_iter().map(String::from).collect(), server }
+    }
+
+    fn restart(&mut self) {
+        self.server.kill();
+        let options = Vec::from_iter(self.options.iter().map(String::as_str));
+        self.server = self.folder.run(&self.program, &options);
+    }
+
+    fn replica(&self, more: &[&str]) -> Server {
+        let replica = Server::ochre(&[&FAST[..], &NO_PASSWORD, more].concat());
+        follow(&mut replica.client(), &self.server);
+        await_link(&mut replica.client());
+        replica
+    }
+
+    fn write(&self, key: &str, replicas: i64) {
+        confirm(&mut self.server.client(), key, replicas);
+    }
+}
+
+/// Writes a key, and waits until the replicas have it.
+fn confirm(client: &mut Client, key: &str, replicas: i64) {
+    assert_eq!(client.shown(&format!("SET {key} v")), "OK");
+    wait_until("the replicas have it", || (client.integer("WAIT 1 100") >= replicas).then_some(()));
+}
+
+fn await_keys(server: &Server, count: i64) {
+    let mut client = server.client();
+    wait_until("the replica has synchronized", || {
+        let is_up = client.info("replication", "master_link_status") == "up";
+        (is_up && client.line("DBSIZE").integer() == Some(count)).then_some(())
+    });
+}
+
+#[test]
+fn sentinels_fail_over_a_primary_that_comes_back_empty() {
+    for program in [Program::Ochre, Program::Redis7] {
+        let mut primary = Primary::start(program, &[]);
+        let replicas = [primary.replica(&[]), primary.replica(&[])];
+        let patient = ["sentinel down-after-milliseconds m 30000"];
+        let port = primary.server.port();
+        let watchers = [(); 3].map(|()| Watcher::new(Kind::Ochre, port, 2, &patient));
+        settled(&watchers);
+        primary.write("precious", 2);
+        primary.restart();
+        eventually("they have failed over", || watchers.iter().all(|it| it.primary_port() != port));
+        for replica in &replicas {
+            assert_eq!(replica.client().shown("GET precious"), "\"v\"");
+        }
+    }
+}
+
+#[test]
+fn without_sentinels_the_replica_keeps_its_data_in_a_file() {
+    let mut primary = Primary::start(Program::Ochre, &[]);
+    let replica = primary.replica(&[]);
+    primary.write("saved", 1);
+    assert_eq!(primary.server.client().shown("SAVE"), "OK");
+    primary.write("precious", 1);
+    primary.restart();
+    await_keys(&replica, 1);
+    assert!(replica.log().contains("The old data is in dump.rdb.before-resync"), "{}", replica.log());
+    let folder = Folder::new("kept");
+    std::fs::copy(replica.dir().join("dump.rdb.before-resync"), folder.join("dump.rdb")).unwrap();
+    assert_eq!(folder.server(&[]).client().shown("GET precious"), "\"v\"");
+}
+
+#[test]
+fn a_primary_that_has_lost_nothing_is_followed_at_once() {
+    for (options, before_restart) in [
+        (&["--appendonly", "yes"][..], "PING"),
+        (&[], "SAVE"),
+        (&["--restart-protection", "no"], "PING"),
+    ] {
+        let mut primary = Primary::start(Program::Ochre, options);
+        let replica = primary.replica(&[]);
+        let mut sentinel = replica.client();
+        sentinel.line("SUBSCRIBE __sentinel__:hello");
+        let mut client = primary.server.client();
+        client.line("CONFIG SET repl-ping-replica-period 3600");
+        primary.write("k", 1);
+        client.line(before_restart);
+        primary.restart();
+        primary.server.client().line("MSET k v a v b v");
+        await_keys(&replica, 3);
+        assert!(!replica.log().contains("restarted without"), "{options:?}: {}", replica.log());
+    }
+}
+
+#[test]
+fn in_a_cluster_a_replica_takes_over_from_a_primary_that_comes_back_empty() {
+    let (ochre, redis) = (&Program::Ochre, &Program::Redis7);
+    for programs in [&[ochre, ochre][..], &[ochre, ochre, ochre, redis]] {
+        let (primaries, last) = (programs.len() - 1, programs.len() - 1);
+        let mut cluster = Cluster::start_with(programs, primaries, "cluster-node-timeout 15000");
+        let ids = cluster.ids();
+        // The slot of this key is 3300.
+        confirm(&mut cluster.0[0].client(), "b", 1);
+        cluster.0[0].restart();
+        assert!(cluster.0[0].client().line("GET b").error().is_some());
+        cluster.taken_over(&ids[0], &ids[last]);
+        cluster.settle();
+        assert_eq!(cluster.0[last].client().shown("GET b"), "\"v\"");
+        assert_eq!(cluster.0[0].client().integer("DBSIZE"), 1);
+    }
+}
