@@ -64,7 +64,7 @@ mod tests {
     fn a_panic_is_reported_and_ends_the_process() {
         for (how, reported) in [("full", true), ("short", false)] {
             let child = Command::new(std::env::current_exe().unwrap())
-                .args(["--exact", "crash::tests::crashes_when_asked_to", "--nocapture"])
+                .args(["--exact", "process::crash::tests::crashes_when_asked_to", "--nocapture"])
                 .env(CHILD, how)
                 .output()
                 .unwrap();
