@@ -15,7 +15,12 @@ pub fn check(data: &[u8]) {
     if let Ok(message) = Message::parse(data) {
         assert_eq!(Message::parse(&message.encode()).as_ref(), Ok(&message));
     }
-    let now = Now { unix_ms: 1_797_000_000_000, steady_ms: 1_797_000_000_000, unix_us: 0, mono_us: 9_000_000 };
+    let now = Now {
+        unix_ms: 1_797_000_000_000,
+        steady_ms: 1_797_000_000_000,
+        unix_us: 0,
+        mono_us: 9_000_000,
+    };
     let mut machine = Machine::new(Config::default(), Some(FILE), 1, now).expect("a valid file");
     let ip = [10, 0, 0, 7].into();
     machine.handle(now, Input::Opened { link: 2, local: ip, peer: ip });

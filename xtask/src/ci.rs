@@ -43,6 +43,7 @@ const SECOND_TIER: &[Stage] = &[
     stage("dependencies", "licences and sources, by cargo-deny", dependencies),
     stage("no-default-user", "files and links with the default user off", no_default_user),
     stage("buckets", "backups in S3, on a server with `object-stores`", buckets),
+    stage("bad-day", "ten minutes of saves, restarts and moves in a full cache", bad_day),
     stage("databases", "the kit with SQLite, PostgreSQL and axum", databases),
     stage("miri", "the unsafe code under Miri", |tally| miri(UNSAFE_PARTS, tally)),
     stage("interleavings", "locks and queues under shuttle", interleavings),
@@ -172,9 +173,10 @@ fn server(tally: &mut Tally) -> Result<()> {
     count_tests(integration_tests().env("OCHRE_TIER", "first"), tally)
 }
 
-/// The bucket tests need another server, and have a stage of their own.
+/// The bucket tests and the bad day have stages of their own.
 fn peers(tally: &mut Tally) -> Result<()> {
-    count_tests(integration_tests().args(["--skip", BUCKETS]).env("OCHRE_TIER", "full"), tally)
+    let mut tests = integration_tests();
+    count_tests(tests.args(["--skip", BUCKETS, "--skip", BAD_DAY]).env("OCHRE_TIER", "full"), tally)
 }
 
 fn integration_tests() -> Command {
@@ -215,6 +217,13 @@ fn buckets(tally: &mut Tally) -> Result<()> {
     let mut tests = conformance(&[BUCKETS])?;
     tests.env("OCHRE_SERVER", server).env("OCHRE_TEST_BUCKETS", "1");
     count_tests(tests.env("OCHRE_TIER", "full"), tally)
+}
+
+const BAD_DAY: &str = "cluster::bad_day::";
+
+fn bad_day(tally: &mut Tally) -> Result<()> {
+    let mut tests = conformance(&[BAD_DAY])?;
+    count_tests(tests.env("OCHRE_BAD_DAY_SECONDS", "600").env("OCHRE_TIER", "full"), tally)
 }
 
 fn databases(tally: &mut Tally) -> Result<()> {

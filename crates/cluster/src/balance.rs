@@ -1,8 +1,10 @@
 //! Plans slot moves that balance slots, keys, bytes or CPU time across primaries.
 //!
-//! [`plan`] repeatedly moves a slot from the heaviest primary to the lightest. It picks the largest
+//! [`plan`] repeatedly moves a slot from the heaviest primary to the lightest, each measured against the
+//! share that is due to it. It picks the largest
 //! slot weighing at most half their difference, or else the next larger slot that still reduces the
-//! difference. A primary without such a slot is skipped, so an oversized slot never moves.
+//! difference. A primary without such a slot is skipped, so an oversized slot never moves. Only a
+//! primary to which nothing is due gives all its slots away.
 //!
 //! Costs: O(moves × (primaries + log slots)). Each move reduces the sum of the squared shares, so
 //! the algorithm terminates.
@@ -24,10 +26,14 @@ pub struct Transfer {
     pub weight: u64,
 }
 
-/// A primary's planned share: slots by weight, and the sum of the weights.
+/// A primary's planned share.
 struct Share {
+    /// The slots, by weight.
     slots: BTreeSet<(u64, u16)>,
-    sum: u64,
+    /// The sum of the weights that is due to the primary.
+    due: u64,
+    /// The sum of the slots' weights, minus `due`.
+    excess: i128,
 }
 
 impl Share {
@@ -39,35 +45,54 @@ impl Share {
     }
 }
 
-/// Plans transfers between primaries. `owned` lists each primary's slots with their weights. Shares
-/// may differ from the mean by `tolerance` percent.
-pub fn plan(owned: &[Vec<(u16, u64)>], tolerance: u64) -> Vec<Transfer> {
-    let mut shares: Vec<Share> = owned
-        .iter()
-        .map(|slots| Share {
-            slots: slots.iter().map(|(slot, weight)| (*weight, *slot)).collect(),
-            sum: slots.iter().map(|(_, weight)| weight).sum(),
-        })
-        .collect();
-    let mean = shares.iter().map(|share| share.sum).sum::<u64>() / owned.len().max(1) as u64;
-    let slack = mean * tolerance.min(100) / 100;
-    let mut givers: Vec<usize> = (0..owned.len()).collect();
-    while let Some(&heavy) = givers.iter().max_by_key(|index| shares[**index].sum) {
-        let Some(light) = (0..owned.len()).min_by_key(|index| shares[*index].sum) else { break };
-        let (most, least) = (shares[heavy].sum, shares[light].sum);
-        if most <= least || most <= mean + slack && least + slack >= mean {
+/// Plans transfers between primaries. `owned` lists each primary's slots with their weights. The
+/// primaries' shares are in the proportion of `parts`, whose sum is not 0, within `tolerance` percent.
+pub fn plan(owned: &[Vec<(u16, u64)>], parts: &[u32], tolerance: u64) -> Vec<Transfer> {
+    let sum =
+        |slots: &Vec<(u16, u64)>| slots.iter().map(|(_, weight)| u128::from(*weight)).sum::<u128>();
+    let (total, all_parts): (u128, u128) =
+        (owned.iter().map(sum).sum(), parts.iter().copied().map(u128::from).sum());
+    let mut shares = Vec::from_iter(owned.iter().zip(parts).map(|(slots, part)| {
+        let due = (total * u128::from(*part) / all_parts.max(1)) as u64;
+        let excess = sum(slots) as i128 - i128::from(due);
+        Share { slots: slots.iter().map(|(slot, weight)| (*weight, *slot)).collect(), due, excess }
+    }));
+    let (mut givers, drained): (Vec<usize>, Vec<usize>) =
+        (0..owned.len()).partition(|index| parts[*index] > 0);
+    let takers = givers.clone();
+    let lightest = |shares: &[Share]| {
+        takers
+            .iter()
+            .copied()
+            .min_by_key(|index| (shares[*index].excess, shares[*index].slots.len()))
+    };
+    for from in drained {
+        while let (Some(&slot), Some(light)) = (shares[from].slots.last(), lightest(&shares)) {
+            move_slot(&mut shares, slot, from, light);
+        }
+    }
+    let is_near = |share: &Share| {
+        share.excess.unsigned_abs() <= u128::from(share.due) * u128::from(tolerance.min(100)) / 100
+    };
+    while let Some(&heavy) = givers.iter().max_by_key(|index| shares[**index].excess) {
+        let Some(light) = lightest(&shares) else { break };
+        let gap = (shares[heavy].excess - shares[light].excess) as u64;
+        if gap == 0 || is_near(&shares[heavy]) && is_near(&shares[light]) {
             break;
         }
-        let Some((weight, slot)) = shares[heavy].best(most - least) else {
-            givers.retain(|index| *index != heavy);
-            continue;
-        };
-        shares[heavy].slots.remove(&(weight, slot));
-        shares[heavy].sum -= weight;
-        shares[light].slots.insert((weight, slot));
-        shares[light].sum += weight;
+        match shares[heavy].best(gap) {
+            Some(slot) => move_slot(&mut shares, slot, heavy, light),
+            None => givers.retain(|index| *index != heavy),
+        }
     }
     transfers(owned, &shares)
+}
+
+fn move_slot(shares: &mut [Share], (weight, slot): (u64, u16), from: usize, to: usize) {
+    shares[from].slots.remove(&(weight, slot));
+    shares[from].excess -= i128::from(weight);
+    shares[to].slots.insert((weight, slot));
+    shares[to].excess += i128::from(weight);
 }
 
 /// Computes the transfers that turn the current ownership into the planned shares.
@@ -115,7 +140,7 @@ mod tests {
     fn a_new_primary_gets_an_equal_share_of_the_slots() {
         let half = |first: u16| (first..first + 8192).map(|slot| (slot, 1)).collect();
         let owned = [half(0), half(8192), Vec::new()];
-        let transfers = plan(&owned, 0);
+        let transfers = plan(&owned, &[1; 3], 0);
         assert_eq!(transfers.len(), 2, "each of the others gives once");
         let ranges: usize = transfers.iter().map(|transfer| transfer.slots.ranges().len()).sum();
         assert_eq!(ranges, 2, "neighbours move together");
@@ -125,10 +150,21 @@ mod tests {
     #[test]
     fn a_slot_too_large_for_a_balance_stays() {
         let owned = [vec![(0, 1000), (1, 1)], vec![(2, 10), (3, 10), (4, 10)], Vec::new()];
-        let transfers = plan(&owned, 2);
+        let transfers = plan(&owned, &[1; 3], 2);
         assert!(transfers.iter().all(|transfer| !transfer.slots.contains(0)));
         assert_eq!(after(&owned, &transfers).iter().max(), Some(&1000));
         assert!(after(&owned, &transfers)[2] >= 10);
+    }
+
+    #[test]
+    fn shares_follow_the_parts_and_a_drained_primary_keeps_nothing() {
+        let third =
+            |first: u16| (first..first + 4000).map(|slot| (slot, u64::from(slot % 2))).collect();
+        let owned = [third(0), third(4000), third(8000)];
+        let transfers = plan(&owned, &[0, 3, 1], 0);
+        assert_eq!(after(&owned, &transfers), [0, 4500, 1500]);
+        let drained = transfers.iter().filter(|transfer| transfer.from == 0);
+        assert_eq!(drained.map(|transfer| transfer.slots.len()).sum::<usize>(), 4000);
     }
 
     proptest! {
@@ -141,7 +177,7 @@ mod tests {
             for (slot, (owner, weight)) in weights.iter().enumerate() {
                 owned[*owner].push((slot as u16, *weight));
             }
-            let transfers = plan(&owned, tolerance);
+            let transfers = plan(&owned, &[1; 5], tolerance);
             let before = after(&owned, &[]);
             let after = after(&owned, &transfers);
             let gap = |sums: &[u64]| sums.iter().max().unwrap() - sums.iter().min().unwrap();

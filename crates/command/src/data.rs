@@ -177,13 +177,21 @@ impl<'a> Data<'a> {
     /// Deletes a key for a reason of the server's own, such as eviction, and logs the deletion.
     /// Returns false if the key does not exist.
     pub fn remove(&mut self, key: Key<'_>, class: Class, event: &'static str) -> bool {
+        let exists = self.remove_unannounced(key);
+        if exists {
+            self.announce(key, class, event);
+        }
+        exists
+    }
+
+    /// Like [`Data::remove`], but without a keyspace event.
+    pub fn remove_unannounced(&mut self, key: Key<'_>) -> bool {
         let (env, db) = (self.env, self.locked.db_mut(self.db, key));
         let Some(entry_ref) = db.find(key) else { return false };
         env.bin.free(db.remove(entry_ref));
         if env.log.is_on() {
             self.work.effects.push_expired(env.log, self.db, key.name);
         }
-        self.announce(key, class, event);
         if env.interest.has_prefixes() {
             self.work.pushes().removed_keys.push(key.name.to_vec());
         }

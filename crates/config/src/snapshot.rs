@@ -214,6 +214,16 @@ impl ShutdownFlags {
     pub fn force(self) -> bool {
         self.0 & 8 != 0
     }
+
+    /// Whether a cluster primary with slots refuses to exit.
+    pub fn safe(self) -> bool {
+        self.0 & 16 != 0
+    }
+
+    /// Whether a cluster primary asks a replica to take over.
+    pub fn failover(self) -> bool {
+        self.0 & 32 != 0
+    }
 }
 
 /// Size thresholds of the compact encodings.

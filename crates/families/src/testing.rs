@@ -81,7 +81,12 @@ impl Bench {
             return format!("-{error}\r\n").into_bytes();
         }
         let bin = LazyFree::inline();
-        let now = Now { unix_ms: self.now_ms, steady_ms: self.now_ms, unix_us: self.now_ms as u64 * 1000, mono_us: 0 };
+        let now = Now {
+            unix_ms: self.now_ms,
+            steady_ms: self.now_ms,
+            unix_us: self.now_ms as u64 * 1000,
+            mono_us: 0,
+        };
         let env = Env {
             shards: self.shards,
             log: &self.log,

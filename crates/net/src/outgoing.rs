@@ -25,6 +25,22 @@ pub fn connect(
     }
 }
 
+/// Like [`connect`], but does not block: the socket becomes writable when the attempt has ended.
+pub fn begin(address: SocketAddr, source: Option<&str>) -> io::Result<mio::net::TcpStream> {
+    let Some(socket) = source.and_then(|source| bound(&address, source)) else {
+        return mio::net::TcpStream::connect(address);
+    };
+    socket.set_nonblocking(true)?;
+    match socket.connect(&address.into()) {
+        Err(error)
+            if error.raw_os_error() != Some(rustix::io::Errno::INPROGRESS.raw_os_error()) =>
+        {
+            Err(error)
+        }
+        _ => Ok(mio::net::TcpStream::from_std(socket.into())),
+    }
+}
+
 /// Creates a socket bound to the first usable address of `source` in the right family.
 fn bound(address: &SocketAddr, source: &str) -> Option<Socket> {
     let candidates = (source, 0).to_socket_addrs().ok()?;

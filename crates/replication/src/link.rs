@@ -95,7 +95,6 @@ pub enum Event {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
     /// The primary has restarted without the history that the replica has.
-    #[error("the primary has lost its history")]
     NoHistory,
     /// The primary was silent for too long.
     TimedOut(
@@ -130,6 +129,7 @@ impl std::fmt::Display for Failure {
             Failure::TimedOut(Wait::Stream) => {
                 f.write_str("MASTER timeout: no data nor PING received...")
             }
+            Failure::NoHistory => f.write_str("the primary has lost its history"),
             Failure::NotReady(words) => write!(f, "MASTER is not ready: {words}"),
             Failure::Refused(words) => f.write_str(words),
             Failure::Nonsense(words) => write!(f, "unexpected reply from the primary: {words}"),
@@ -360,7 +360,11 @@ impl Link {
                     return Err(Failure::Nonsense(text));
                 };
                 self.phase = Phase::Announced;
-                Ok(Event::FullSync { id: id.to_owned(), offset, is_checked: words.next() == Some("checked") })
+                Ok(Event::FullSync {
+                    id: id.to_owned(),
+                    offset,
+                    is_checked: words.next() == Some("checked"),
+                })
             }
             Some("-NOHISTORY") => Err(Failure::NoHistory),
             Some("+CONTINUE") => {

@@ -37,7 +37,10 @@ pub(crate) fn check(core: &mut Core, primary: &mut Primary) {
         core.now - at > primary.options.reboot_down_after && primary.options.reboot_down_after > 0
     });
     let after = primary.options.down_after;
-    let down = is_silent(core, primary.node.link, after) || wrong_role || rebooting || has_lost_data(core, primary);
+    let down = is_silent(core, primary.node.link, after)
+        || wrong_role
+        || rebooting
+        || has_lost_data(core, primary);
     if turn(core, &mut primary.node, down) {
         told.push((down, Who::Primary));
     }
@@ -69,7 +72,7 @@ pub(crate) fn check(core: &mut Core, primary: &mut Primary) {
 const RESTART_WINDOW: Millis = 60_000;
 
 /// Whether the primary has just restarted without data that a replica keeps for a failover.
-fn has_lost_data(core: &Core, primary: &Primary) -> bool {
+fn has_lost_data(core: &mut Core, primary: &Primary) -> bool {
     let restart = primary.node.restart.filter(|(at, _)| core.now - at < RESTART_WINDOW);
     let Some((_, has_aof)) = restart.filter(|_| !core.has(Mutation::TrustEmptyStart)) else {
         return false;

@@ -80,8 +80,8 @@ impl Node {
             subscription: None,
             sdown_since: None,
             went_down_at: None,
- closed_at: None,
- restart: None,
+            closed_at: None,
+            restart: None,
             hello_sent_at: now,
             info_text: String::new(),
             info_at: None,
@@ -131,7 +131,7 @@ pub struct Replica {
     /// Downtime of the replication link, in milliseconds.
     pub link_down_ms: Millis,
     /// Set while the replica keeps its data from a primary that has restarted.
-    pub lost_history: Option<LostHistory>,
+    pub(crate) lost_history: Option<LostHistory>,
     /// The replica was selected for promotion.
     pub promoted: bool,
     /// The reconfiguration progress.

@@ -34,7 +34,10 @@ pub(crate) fn run(core: &mut Core, primary: &mut Primary) {
     }
     // The primary may have restarted without its data.
     let is_suspect = primary.node.closed_at.is_some_and(|at| core.now - at < AFTER_CLOSE);
-    let busy = is_suspect || primary.node.is_down() || primary.odown_since.is_some() || primary.is_failing_over();
+    let busy = is_suspect
+        || primary.node.is_down()
+        || primary.odown_since.is_some()
+        || primary.is_failing_over();
     let rounds = Round { options: &primary.options, hello, busy };
     rounds.node(core, &mut primary.node, Part::Primary, is_suspect);
     for replica in primary.replicas.values_mut() {

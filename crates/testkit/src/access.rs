@@ -68,6 +68,11 @@ pub fn login_options() -> &'static [&'static str] {
     of(&[]).1
 }
 
+/// Says whether clients log in at a manually started server, which has the [`login_options`].
+pub fn set_login(port: u16, is_required: bool) {
+    if is_required { note(port, of(&[]).0) } else { forget(port) }
+}
+
 /// Registers the connection settings of a starting server.
 pub(crate) fn note(port: u16, access: Access) {
     servers().insert(port, access);

@@ -29,7 +29,7 @@ pub mod scenario;
 pub mod server;
 pub mod skip;
 
-pub use access::{NO_PASSWORD, login, login_options};
+pub use access::{NO_PASSWORD, login, login_options, set_login};
 pub use folder::Folder;
 pub use ochre_resp::parse::Value;
 pub use ochre_resp::push_command;

@@ -7,7 +7,7 @@ use crate::id::NodeId;
 use crate::mutation::Mutation;
 use crate::output::{Level, Output};
 use crate::setslot::Action;
-use crate::wire::{Body, Header};
+use crate::wire::{Body, Header, flags};
 use crate::{SLOTS, SlotSet};
 
 /// Bounds of the delay before a primary serves again after a minority partition, in milliseconds.
@@ -26,6 +26,7 @@ impl Machine {
         };
         if header.primary.is_none() {
             self.review_acquired(sender, &header.slots);
+            self.drop_confirmed(sender, &header.slots);
         }
         if header.slots == self.nodes[claimant].slots
             && !header.slots.intersects(&self.nodes.unclaimed)
@@ -36,6 +37,41 @@ impl Machine {
             self.take_claims(sender, header.config_epoch, &header.slots);
         }
         self.correct(sender, header);
+    }
+
+    /// After a promotion, asks the other primaries for their claims. This node may hold hidden keys of
+    /// an interrupted migration. They are the only copy if `old` took their slots just before it failed,
+    /// so they stay until another node confirms that it owns them.
+    pub(super) fn ask_for_claims(&mut self, old: Key) {
+        // Redis does not replicate SETSLOT, so its replica cannot tell imported keys from leftovers.
+        if self.nodes[old].capabilities & flags::LIGHT_PUBLISH == 0 {
+            return;
+        }
+        self.unconfirmed =
+            (0..SLOTS as u16).filter(|slot| !self.my().slots.contains(*slot)).collect();
+        for key in self.nodes.keys() {
+            if key != self.me && self.nodes[key].votes() {
+                self.ping(key);
+            }
+        }
+    }
+
+    fn drop_confirmed(&mut self, owner: Key, claims: &SlotSet) {
+        if self.my().facts.is_replica || !self.unconfirmed.intersects(claims) {
+            return;
+        }
+        let mut foreign = SlotSet::default();
+        for slot in claims.iter().filter(|slot| self.nodes.owner(*slot) == Some(owner)) {
+            if self.unconfirmed.contains(slot)
+                && !self.importing.contains_key(&slot)
+                && !self.deferred_steps.contains_key(&slot)
+            {
+                foreign.insert(slot);
+            }
+            self.unconfirmed.remove(slot);
+        }
+        self.out.push(Output::DropSlots(foreign.ranges()));
+        self.is_view_stale = true;
     }
 
     /// Sends an UPDATE if the sender claims a slot that has a newer claim.
@@ -180,6 +216,11 @@ impl Machine {
             self.acquired.clear();
         }
         let is_empty = self.nodes[my_primary].slots.is_empty();
+        // The last slot may have gone from a successor to another shard.
+        let shard = self.my().facts.shard;
+        let heir = self.nodes.iter().find(|(_, node)| node.votes() && node.facts.shard == shard);
+        let successor = heir.map(|(key, _)| key).filter(|_| is_empty && !is_same_shard);
+        let (to, is_same_shard) = successor.map_or((to, is_same_shard), |key| (key, true));
         if is_empty && to != self.me && (self.config.allow_replica_migration || is_same_shard) {
             let text = format!(
                 "Configuration change detected. Reconfiguring myself as a replica of node {}",

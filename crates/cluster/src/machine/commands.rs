@@ -247,6 +247,7 @@ impl Machine {
     fn replicate_no_one(&mut self) -> Outcome {
         if self.my().facts.is_replica {
             self.leave_primary();
+            self.announce();
         }
         Ok(Answer::Ok)
     }

@@ -248,6 +248,7 @@ impl Machine {
         // Switch the server's role before announcing the promotion.
         self.settle(Unsaved::Facts);
         self.announce();
+        self.ask_for_claims(old);
     }
 
     /// Handles a replica's vote request.

@@ -31,7 +31,8 @@ impl Machine {
             node_flags |= flags::PRIMARY_FAILED;
         }
         // This replica holds no election, so no node should wait for it.
-        let has_old_data = me.is_replica && self.facts.data_age.is_none() && self.config.validity_factor != 0;
+        let has_old_data =
+            me.is_replica && self.facts.data_age.is_none() && self.config.validity_factor != 0;
         Header {
             port,
             other_port,

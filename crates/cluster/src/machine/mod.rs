@@ -90,6 +90,8 @@ pub struct Machine {
     importing: BTreeMap<u16, Key>,
     /// Imported slots that their source may still claim.
     acquired: BTreeMap<u16, acquire::Acquired>,
+    /// After a promotion: slots of other shards whose keys go once their owner has confirmed its claim.
+    unconfirmed: crate::SlotSet,
     /// In a replica: SETSLOT steps of its primary that cannot be applied yet, with their time of arrival.
     deferred_steps: BTreeMap<u16, (Action, Millis)>,
     links: BTreeMap<LinkId, Link>,
@@ -177,6 +179,7 @@ impl Machine {
             migrating: BTreeMap::new(),
             importing: BTreeMap::new(),
             acquired: BTreeMap::new(),
+            unconfirmed: crate::SlotSet::default(),
             deferred_steps: BTreeMap::new(),
             links: BTreeMap::new(),
             next_link: 1,
@@ -191,7 +194,7 @@ impl Machine {
             random_ping_at: now_ms,
             election: Election::default(),
             manual: None,
- recovery: None,
+            recovery: None,
             faults: faults::Faults::default(),
             knows_address: false,
             resumes_writes: false,

@@ -107,7 +107,9 @@ impl Machine {
         }
         if kind != Heartbeat::Pong {
             self.learn_own_address(link, kind, known.is_some());
-            if kind == Heartbeat::Meet {
+            // A forgotten node that still knows the cluster invites itself. One that was reset does not.
+            let is_banned = self.forgotten.contains_key(&header.sender) && !gossip.is_empty();
+            if kind == Heartbeat::Meet && !is_banned {
                 self.invited(link, known, header);
             }
             self.heartbeat(Heartbeat::Pong, link, known);

@@ -44,7 +44,8 @@ impl Machine {
             return self.end_recovery();
         };
         let replicas = self.nodes.replicas(&self.my().facts.id);
-        let heard = replicas.iter().map(|key| &self.nodes[*key]).filter(|node| node.heard_at.is_some());
+        let heard =
+            replicas.iter().map(|key| &self.nodes[*key]).filter(|node| node.heard_at.is_some());
         let has_heard_all = heard.clone().count() == replicas.len();
         let best = heard.filter(|node| !node.facts.no_failover).map(|node| node.facts.offset).max();
         let (age, timeout) = (self.now - self.started_at, self.config.node_timeout);
@@ -59,14 +60,19 @@ impl Machine {
                 self.log(Level::Warning, text);
                 self.report_own_failure(self.now + (2 * timeout).max(ELECTION_MIN));
             }
-            Recovery::Listening if has_heard_all || age > timeout.max(WARM_UP) => self.end_recovery(),
+            Recovery::Listening if has_heard_all || age > timeout.max(WARM_UP) => {
+                self.end_recovery();
+            }
             Recovery::Listening => {}
             Recovery::Yielding { until, .. } if self.now > until => {
-                let text = "No replica has taken over. This node serves the data that it has loaded.";
+                let text =
+                    "No replica has taken over. This node serves the data that it has loaded.";
                 self.log(Level::Warning, text.into());
                 self.end_recovery();
             }
-            Recovery::Yielding { until, reported_at } if self.now - reported_at >= REPORT_PERIOD => {
+            Recovery::Yielding { until, reported_at }
+                if self.now - reported_at >= REPORT_PERIOD =>
+            {
                 self.report_own_failure(until);
             }
             Recovery::Yielding { .. } => {}

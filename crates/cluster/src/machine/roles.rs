@@ -138,5 +138,6 @@ impl Machine {
             self.leaves_shard = true;
             self.close_all_slots();
         }
+        self.announce();
     }
 }

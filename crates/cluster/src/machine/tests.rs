@@ -49,7 +49,12 @@ enum Event {
 
 fn time(now: Millis) -> Now {
     let ms = now + 1_000_000;
-    Now { unix_ms: 1_797_000_000_000 + now, steady_ms: 1_797_000_000_000 + now, unix_us: 0, mono_us: ms as u64 * 1000 }
+    Now {
+        unix_ms: 1_797_000_000_000 + now,
+        steady_ms: 1_797_000_000_000 + now,
+        unix_us: 0,
+        mono_us: ms as u64 * 1000,
+    }
 }
 
 fn config() -> Config {
@@ -160,7 +165,8 @@ impl Net {
         while self.now < end {
             self.now += 100;
             for at in 0..self.hosts.len() {
-                let facts = Facts { offset: 100, link_is_up: true, data_age: Some(0), loaded_up_to: None };
+                let facts =
+                    Facts { offset: 100, link_is_up: true, data_age: Some(0), loaded_up_to: None };
                 self.handle(at, Input::Facts(facts));
                 self.handle(at, Input::Tick);
                 self.deliver();

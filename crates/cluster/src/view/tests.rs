@@ -41,6 +41,7 @@ pub(crate) fn sample() -> View {
         ..node("b48564d7fe3a9d85fbade03cdeb077a8ce71ada4", 22_002)
     };
     View {
+        is_recovering: false,
         version: 1,
         myself: 1,
         is_ok: false,

@@ -3,8 +3,15 @@
 use super::{INT_MAX, bytes, count, number};
 use crate::directive::{Directive, Kind, row};
 
-const SHUTDOWN: Kind =
-    Kind::Bits(&[("default", 0), ("save", 1), ("nosave", 2), ("now", 4), ("force", 8)]);
+const SHUTDOWN: Kind = Kind::Bits(&[
+    ("default", 0),
+    ("save", 1),
+    ("nosave", 2),
+    ("now", 4),
+    ("force", 8),
+    ("safe", 16),
+    ("failover", 32),
+]);
 const GUARD: Kind = Kind::Choice(&[("no", 0), ("yes", 1), ("local", 2)]);
 const NO_PINNING: &str = "threads are not pinned to cores";
 const DEVELOPMENT: &str = "it serves the peers' own tests only";

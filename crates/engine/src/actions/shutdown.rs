@@ -80,6 +80,10 @@ fn finish(engine: &'static Engine, order: Order) -> bool {
 
 /// Shuts down, or starts to wait for replicas. Joins a shutdown that is in progress.
 pub fn begin(engine: &'static Engine, order: Order, now_ms: i64) -> Begun {
+    if order.safe && !order.force && engine.cluster.owns_slots() {
+        engine.host.log("SHUTDOWN SAFE refused: this node owns slots. Fail over first.");
+        return Begun::Failed;
+    }
     let mut stage = engine.shutdown.lock();
     if let Some(Stage { is_final, .. }) = *stage {
         drop(stage);

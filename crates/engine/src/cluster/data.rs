@@ -16,7 +16,6 @@ use ochre_cluster::{Facts, Handle, Server, View};
 use ochre_command::Key;
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::lock::Locked;
-use ochre_keyspace::notify::Class;
 use ochre_keyspace::shard::Shard;
 use ochre_pubsub::Kind;
 
@@ -97,7 +96,6 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
                 if engine.primary_link.is_on() {
                     replication::promote(engine);
                     engine.send_to_all(|| Message::Wake);
-                    report_foreign_keys(engine);
                 }
             }
             Job::DropAll(now) => apply::empty(engine, &LazyFree::inline(), now, false),
@@ -205,22 +203,6 @@ pub fn drop_foreign_keys(engine: &Engine) {
     }
 }
 
-/// Logs the hidden keys that a promoted replica holds. They are not deleted: if the former primary
-/// claimed their slots just before it failed, they are the only copy.
-fn report_foreign_keys(engine: &Engine) {
-    let slots = foreign_slots(engine);
-    let runs = slots.chunk_by(|slot, next| slot + 1 == *next);
-    let ranges: Vec<String> =
-        runs.map(|run| format!("{}-{}", run[0], run[run.len() - 1])).collect();
-    if !ranges.is_empty() {
-        engine.host.log(&format!(
-            "This node holds hidden keys, probably from an interrupted migration. Delete them with \
-             CLUSTER FLUSHSLOT if another node serves their slots: {}",
-            ranges.join(" ")
-        ));
-    }
-}
-
 /// The slots of other shards in which this primary has keys, ascending.
 fn foreign_slots(engine: &Engine) -> Vec<u16> {
     let view = engine.cluster.handle().map(|handle| handle.view());
@@ -234,10 +216,23 @@ fn foreign_slots(engine: &Engine) -> Vec<u16> {
 
 /// Deletes some keys of slots that other nodes own now; true if more are left. Called by event loop 0.
 pub fn drop_some(engine: &'static Engine, worker: &mut Worker) -> bool {
-    let Some(handle) = engine.cluster.handle() else { return false };
-    let Some(slot) = engine.cluster.leaving().front().copied() else { return false };
+    // Most slots are empty after a promotion.
+    let front = || engine.cluster.leaving().front().copied();
+    for _ in 0..STEP {
+        let Some(slot) = front() else { return false };
+        drop_of_slot(engine, worker, slot);
+        if front() == Some(slot) {
+            break;
+        }
+    }
+    front().is_some()
+}
+
+/// Deletes some keys of the first slot in the queue, and removes it from there once it is done.
+fn drop_of_slot(engine: &'static Engine, worker: &mut Worker, slot: u16) {
+    let Some(handle) = engine.cluster.handle() else { return };
     let id = stretch(slot).map_or(0, |at| engine.shards.of(at.hash));
-    let Ok(mut locked) = worker.runner.lock_shards(id..id + 1) else { return true };
+    let Ok(mut locked) = worker.runner.lock_shards(id..id + 1) else { return };
     // This node may own the slot again, and a replica receives deletions from its primary. An import
     // ends after its view is published, so the view is read second.
     let is_over = worker.follows
@@ -254,7 +249,6 @@ pub fn drop_some(engine: &'static Engine, worker: &mut Worker) -> bool {
     if is_over && leaving.front() == Some(&slot) {
         leaving.pop_front();
     }
-    !leaving.is_empty()
 }
 
 /// Deletes all keys of a slot now. The command is exclusive.
@@ -287,7 +281,8 @@ fn delete_some(
         let names: Vec<Vec<u8>> = entries.take(left).map(|e| e.key.to_vec()).collect();
         left -= names.len();
         worker.with_data(engine, locked, Caller::server(index), |data| {
-            names.iter().for_each(|name| _ = data.remove(Key::new(name), Class::Generic, "del"));
+            // The keys live on elsewhere, so no keyspace event tells of their deletion.
+            names.iter().for_each(|name| _ = data.remove_unannounced(Key::new(name)));
         });
     }
     left > 0

@@ -21,14 +21,17 @@
 //! imported keys do not expire and are not evicted, because later commands may change them.
 //!
 //! Failure: any error before the target takes the slots ends the migration, and the target deletes
-//! the received keys.
+//! the received keys. The target gives its reason as an error reply. The source gives its own as
+//! `SYNCSLOTS CAPA FAILED reason`, which Valkey ignores.
 //!
 //! Source of the protocol: behaviour of valkey-server 9.1.2.
 
+use ochre_cluster::view::Health;
 use ochre_resp::push_command;
 
+use crate::context::Context;
 use crate::engine::Engine;
-use crate::state::slot_migration::{Move, State, is_end};
+use crate::state::slot_migration::{Move, Side, State, is_end};
 
 /// Failure message of a migration whose other end is silent for `repl-timeout`.
 pub const SILENT: &str = "Timed out after too long with no interaction";
@@ -48,6 +51,25 @@ pub fn abort(engine: &Engine, import: &Move, why: &str, now_s: i64) {
         engine.host.log(&format!("Slot migration {} failed: {why}", import.name));
         engine.cluster.leaving().extend(import.slots());
     }
+}
+
+/// The reason why a migration cannot go on with its other node, if there is one.
+pub fn lost_partner(engine: &Engine, job: &Move) -> Option<&'static str> {
+    let view = engine.cluster.handle()?.view();
+    let (id, why) = match job.side {
+        Side::Export => (&job.target, "The target has failed or was replaced"),
+        Side::Import => (&job.source, "The source has failed or was replaced"),
+    };
+    let is_well =
+        view.node(id).is_some_and(|node| !node.is_replica && node.health != Health::Failed);
+    (!is_well).then_some(why)
+}
+
+/// Aborts an import, and tells the source the reason. The caller closes the connection afterwards.
+pub(crate) fn refuse(cx: &mut Context<'_>, import: &Move, why: &str) {
+    abort(cx.engine, import, why, cx.worker.now.steady_ms / 1000);
+    cx.reply().error(format!("ERR {why}"));
+    cx.session.close_after_reply = true;
 }
 
 /// Appends a CLUSTER SYNCSLOTS message. Both source and target use this.

@@ -205,7 +205,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
         MOVES.union(Flags::NO_MULTI).union(Flags::NOSCRIPT),
         "",
         "Shows which slots have to move for equal shares of all primaries, and moves them with RUN.",
-        "[BY <SLOTS | KEY-COUNT | MEMORY-BYTES | CPU-USEC | NETWORK-BYTES-IN | NETWORK-BYTES-OUT>] [TOLERANCE percent] [RUN]",
+        "[BY <SLOTS | KEY-COUNT | MEMORY-BYTES | CPU-USEC | NETWORK-BYTES-IN | NETWORK-BYTES-OUT>] [WEIGHT node-id weight [WEIGHT node-id weight ...]] [TOLERANCE percent] [RUN]",
     ).databases(Databases::All)
     .tips(CHANGES),
     sub(

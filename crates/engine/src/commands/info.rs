@@ -71,6 +71,8 @@ struct Numbers<'a> {
     overhead: usize,
     /// Free bytes in the arenas of the databases.
     arena_free: usize,
+    /// Keys of slots that other shards own.
+    hidden_keys: usize,
     used: usize,
     sizes: KeySizes,
 }
@@ -118,7 +120,8 @@ fn render(cx: &mut Context<'_>, wanted: &[&str]) -> String {
     let now = cx.worker.now.unix_ms;
     let (mut dbs, mut overhead, mut arena_free) = (Vec::new(), 0, 0);
     let (mut tracked, mut awaited) = ((0, 0), (0, 0));
-    if has_keyspace || has_memory || has_tracked || has_awaited {
+    let (has_hidden, mut hidden_keys) = (wants(&["cluster"]) && cx.engine.cluster.is_on(), 0);
+    if has_keyspace || has_memory || has_tracked || has_awaited || has_hidden {
         let hidden = cx.worker.hidden_slots(cx.engine);
         cx.each_shard(|shard| {
             if has_tracked {
@@ -132,6 +135,9 @@ fn render(cx: &mut Context<'_>, wanted: &[&str]) -> String {
                 if has_memory {
                     overhead += db.table().heap_bytes();
                     arena_free += db.free_bytes();
+                }
+                if has_hidden {
+                    hidden_keys += db.len() - db.len_without(hidden.as_ref());
                 }
                 if has_keyspace && !db.is_empty() {
                     let index = usize::from(index);
@@ -164,6 +170,7 @@ fn render(cx: &mut Context<'_>, wanted: &[&str]) -> String {
         facts: if has_facts { cx.engine.host.facts() } else { Facts::default() },
         stats,
         arena_free,
+        hidden_keys,
         cx,
         dbs,
         overhead,
@@ -219,6 +226,9 @@ fn section(numbers: &Numbers<'_>, name: &str, out: &mut String) {
         "cluster" => {
             let is_on = u8::from(numbers.cx.engine.cluster.is_on());
             let _ = write!(out, "# Cluster\r\ncluster_enabled:{is_on}\r\n");
+            if is_on == 1 {
+                fields!(out, "cluster_hidden_keys": numbers.hidden_keys,);
+            }
         }
         "keysizes" => numbers.sizes.write(out),
         _ => keyspace(numbers, out),

@@ -128,16 +128,12 @@ fn shutdown(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         return Ok(());
     }
     cx.engine.host.log("User requested shutdown...");
-    if safe && !force && cx.engine.cluster.owns_slots() {
-        cx.engine.host.log("SHUTDOWN SAFE refused: this node owns slots. Fail over first.");
-        return Err(shutdown::FAILED);
-    }
     let save = match (save, nosave) {
         (true, _) => LastSave::Always,
         (_, true) => LastSave::Never,
         _ => LastSave::AsConfigured,
     };
-    let order = Order { save, now, force, failover };
+    let order = Order { save, now, force, safe, failover };
     if cx.held.is_none() {
         // The shutdown waits for all running commands, and must not count itself.
         cx.worker.runner.leave();

@@ -365,14 +365,13 @@ fn suppress_reply(cx: &mut Context<'_>, row: Option<&Row>, start: usize) {
         // SYNCSLOTS' output is kept: protocol commands, and the reply to the first one.
         if row.is_none_or(|row| !row.spec.flags.contains(Flags::SPEAKS_TO_SOURCE)) {
             let reply = cx.out.buffer().get(start..).unwrap_or_default();
-            if let Some((b'-', error)) = reply.split_first() {
-                let why = String::from_utf8_lossy(error).trim_end().to_owned();
-                import.fail(&why, cx.worker.now.steady_ms / 1000);
-                cx.engine.host.log(&format!("Slot migration {} failed: {why}", import.name));
-                cx.engine.cluster.leaving().extend(import.slots());
-                cx.session.close_after_reply = true;
-            }
+            let why = reply
+                .strip_prefix(b"-")
+                .map(|error| String::from_utf8_lossy(error).trim_end().to_owned());
             cx.out.retract(start);
+            if let Some(why) = why {
+                cluster::moves::refuse(cx, &import, &why);
+            }
         }
         return;
     }

@@ -20,8 +20,8 @@
 //! that only one thread ends a wait.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use ochre_base::hash::hash;
 use ochre_base::rng::Rng;

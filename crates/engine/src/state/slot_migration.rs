@@ -142,7 +142,7 @@ impl Move {
     }
 
     /// The migration's current state.
-    pub(crate) fn state(&self) -> State {
+    pub fn state(&self) -> State {
         self.progress().state
     }
 

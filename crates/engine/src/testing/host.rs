@@ -47,7 +47,12 @@ impl Host for NoProcess {
 
     fn now(&self) -> Now {
         let unix_us = self.unix_us.load(Ordering::Relaxed);
-        Now { unix_ms: (unix_us / 1000) as i64, steady_ms: (unix_us / 1000) as i64, unix_us, mono_us: unix_us }
+        Now {
+            unix_ms: (unix_us / 1000) as i64,
+            steady_ms: (unix_us / 1000) as i64,
+            unix_us,
+            mono_us: unix_us,
+        }
     }
 
     fn apply(&self, _: &Settings, _: &[Id]) -> Result<(), (Id, String)> {

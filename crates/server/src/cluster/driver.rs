@@ -286,7 +286,15 @@ impl Driver {
         };
         let now_ms = self.now_ms();
         let link = connector
-            .and_then(|connector| Link::connect(ip, port, connector.as_ref(), now_ms))
+            .and_then(|connector| {
+                Link::connect(
+                    ip,
+                    port,
+                    self.settings.bind_source.as_deref(),
+                    connector.as_ref(),
+                    now_ms,
+                )
+            })
             .and_then(|mut link| {
                 link.register(self.poll.registry(), Token(id as usize))?;
                 Ok(link)

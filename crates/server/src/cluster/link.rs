@@ -60,11 +60,12 @@ impl Link {
     pub(super) fn connect(
         ip: &str,
         port: u16,
+        source: Option<&str>,
         connector: Option<&Connector>,
         now_ms: i64,
     ) -> io::Result<Self> {
         let ip: IpAddr = ip.parse().map_err(io::Error::other)?;
-        let stream = mio::net::TcpStream::connect(SocketAddr::new(ip, port))?;
+        let stream = ochre_net::outgoing::begin(SocketAddr::new(ip, port), source)?;
         let socket = match connector {
             None => Socket::Tcp(stream.into()),
             Some(connector) => Socket::Tls(Box::new(TlsStream::connect(stream.into(), connector)?)),

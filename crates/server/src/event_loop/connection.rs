@@ -301,7 +301,7 @@ impl Connection {
         if !self.session.authenticated {
             limit = limit.min(UNAUTHENTICATED_MAX);
         }
-        if (self.input.len() + queued) as u64 <= limit {
+        if (self.input.len() + queued) as u64 <= limit || self.session.import.is_some() {
             return false;
         }
         engine.stats(worker.index).query_limit_disconnections += 1;

@@ -17,11 +17,15 @@ use std::sync::atomic::Ordering;
 
 use ochre_config::special::{CLASS_NORMAL, CLASS_PUBSUB, CLASS_REPLICA, OutputLimit};
 use ochre_engine::cluster::moves;
-use ochre_engine::state::clients::{ClientInfo, FLAG_NO_EVICT, FLAG_PUBSUB};
+use ochre_engine::state::clients::{
+    ClientInfo, FLAG_NO_EVICT, FLAG_PUBSUB, FLAG_REPLICA, FLAG_SLOT_IMPORT,
+};
 use ochre_engine::state::mailbox::Message;
 
 use super::{EventLoop, shown};
 
+/// Flags of connections from other servers. They are not clients, so `maxmemory-clients` ignores them.
+const LINKS: u32 = FLAG_REPLICA | FLAG_SLOT_IMPORT;
 /// Growth of an event loop's client memory, in bytes, that triggers an immediate check.
 const GROWTH: i64 = 64 << 10;
 /// Interval between regular client memory checks, in milliseconds.
@@ -94,8 +98,9 @@ impl EventLoop {
     pub(super) fn count_memory(&mut self, index: usize) {
         let Some(connection) = self.io.connections.here(index) else { return };
         let bytes = connection.memory();
-        self.io.memory.sum += bytes as i64 - connection.counted as i64;
-        connection.counted = bytes;
+        let counted = if connection.session.info.has_flag(LINKS) { 0 } else { bytes };
+        self.io.memory.sum += counted as i64 - connection.counted as i64;
+        connection.counted = counted;
         let info = &connection.session.info;
         // Queued commands are reported separately and added by `memory_of`.
         let queued = info.multi_bytes.load(Ordering::Relaxed);
@@ -135,7 +140,7 @@ impl EventLoop {
             .clients
             .all()
             .into_iter()
-            .filter(|info| !info.is_killed.load(Ordering::Relaxed))
+            .filter(|info| !info.is_killed.load(Ordering::Relaxed) && !info.has_flag(LINKS))
             .map(|info| (memory_of(&info), info))
             .collect();
         let listed: i64 = clients.iter().map(|(bytes, _)| *bytes as i64).sum();
@@ -175,8 +180,10 @@ impl EventLoop {
             {
                 // Both the source and this node abort the migration without heartbeats.
                 let seen = connection.session.info.last_seen.load(Ordering::Relaxed);
-                if now - seen > self.worker.runtime.settings.repl_timeout_ms / 1000 {
-                    moves::abort(self.engine, import, moves::SILENT, now);
+                let is_silent = now - seen > self.worker.runtime.settings.repl_timeout_ms / 1000;
+                let lost = moves::lost_partner(self.engine, import);
+                if let Some(why) = lost.or(is_silent.then_some(moves::SILENT)) {
+                    moves::abort(self.engine, import, why, now);
                     self.close(index);
                     continue;
                 }

@@ -110,7 +110,8 @@ impl EventLoop {
                 self.end_what_has_moved(index);
             }
         }
-        if !self.io.paused.is_empty() && self.engine.pause(self.worker.now.steady_ms) == Pause::Off {
+        if !self.io.paused.is_empty() && self.engine.pause(self.worker.now.steady_ms) == Pause::Off
+        {
             self.resume_paused();
         }
     }

@@ -3,33 +3,39 @@
 //!
 //! Each migration has one thread, which connects to the target's client port and sends a heartbeat
 //! every second. It aborts on cancellation, on any error, or when the target is silent for
-//! `repl-timeout`.
+//! `repl-timeout`. That thread may block on a stopped target. So a second one watches for a
+//! cancellation or a failure of the target, and shuts the socket down.
 
 use std::io;
+use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
 use ochre_cluster::View;
 use ochre_engine::cluster::export::Exporter;
-use ochre_engine::cluster::moves::{SILENT, say};
+use ochre_engine::cluster::moves::{SILENT, lost_partner, say};
 use ochre_engine::engine::Engine;
 use ochre_engine::state::clients::{ClientInfo, FLAG_SLOT_EXPORT};
 use ochre_engine::state::slot_migration::{CANCELLED, Move, State};
 use ochre_resp::parse::Value;
 
-use super::node::NodeClient;
+use super::node::{LOST, NodeClient};
 use super::replica::pseudo_client;
 use crate::process::clock::Clock;
-use crate::process::{instance, log};
+use crate::process::{instance, log, reason};
 use crate::sockets::tls::Tls;
 
+const REJECTED: &str = "The target rejected the migration";
 /// Default lag threshold, in bytes, for pausing writes before the hand-over.
 const LAG: usize = 64 << 10;
 /// Number of catch-up rounds that fail to shrink before the export proceeds anyway.
 const STALLED_ROUNDS: usize = 3;
 /// Maximum wait for a message from the target before sending more changes.
 const POLL: Duration = Duration::from_millis(2);
+/// Interval at which the second thread looks at the migration.
+const WATCH: Duration = Duration::from_millis(200);
 /// Polling interval while waiting for the target to claim the slots.
 const CLAIM_POLL: Duration = Duration::from_micros(200);
 
@@ -44,7 +50,11 @@ pub(crate) fn start(
         while !engine.cluster.reserve(&job) {
             std::thread::sleep(POLL);
         }
-        let result = Export::begin(engine, tls, clock, &job).and_then(Export::carry_out);
+        log::notice(&format!(
+            "Slot migration {} has started: exporting to node {}",
+            job.name, job.target
+        ));
+        let result = Export::connect(engine, tls, clock, &job).and_then(Export::run);
         engine.cluster.unreserve(&job);
         let now_s = clock.now().steady_ms / 1000;
         match result {
@@ -58,6 +68,19 @@ pub(crate) fn start(
             }
         }
     })
+}
+
+/// Shuts the socket down if a migration is cancelled or its target has failed, and the export's thread
+/// does not notice within [`WATCH`].
+fn watch(engine: &Engine, job: &Move, socket: &TcpStream, has_ended: &Receiver<()>) {
+    let mut is_due = false;
+    while has_ended.recv_timeout(WATCH) == Err(RecvTimeoutError::Timeout) {
+        if is_due {
+            // The socket may be closed already.
+            return drop(socket.shutdown(Shutdown::Both));
+        }
+        is_due = job.is_over() || lost_partner(engine, job).is_some();
+    }
 }
 
 struct Export {
@@ -85,8 +108,8 @@ impl Drop for Export {
 }
 
 impl Export {
-    /// Connects to the target and establishes the import there.
-    fn begin(
+    /// Connects to the target.
+    fn connect(
         engine: &'static Engine,
         tls: &'static Tls,
         clock: &'static Clock,
@@ -94,10 +117,11 @@ impl Export {
     ) -> Result<Self, String> {
         engine.cluster.announce_export(job);
         let target = NodeClient::connect(engine, tls, &job.target)?;
-        let info = Arc::new(pseudo_client(engine, target.stream.tcp(), clock.now().steady_ms / 1000));
+        let info =
+            Arc::new(pseudo_client(engine, target.stream.tcp(), clock.now().steady_ms / 1000));
         info.set_flag(FLAG_SLOT_EXPORT, true);
         engine.clients.add(Arc::clone(&info), usize::MAX);
-        let mut export = Self {
+        Ok(Self {
             engine,
             clock,
             job: Arc::clone(job),
@@ -108,8 +132,39 @@ impl Export {
             heard_ms: 0,
             request: Vec::new(),
             owned_in: 0,
-        };
-        export.set(State::Establishing);
+        })
+    }
+
+    /// Runs the migration. On a failure, exchanges the reason with the target if that is possible.
+    fn run(mut self) -> Result<(), String> {
+        let (engine, job, (_running, has_ended)) = (self.engine, Arc::clone(&self.job), channel());
+        let socket = self.target.stream.tcp().try_clone();
+        socket
+            .and_then(|socket| {
+                instance::spawn("slot-watch", move || watch(engine, &job, &socket, &has_ended))
+            })
+            .map_err(|error| reason(&error))?;
+        self.establish().and_then(|()| self.carry_out()).map_err(|why| {
+            if why.starts_with(LOST) {
+                // The target's error may still be in the socket.
+                let reply = self.listen().err().filter(|reply| reply.starts_with(REJECTED));
+                return reply.or(lost_partner(engine, &self.job).map(String::from)).unwrap_or(why);
+            }
+            // After a grant the target may own the slots already.
+            if self.job.state() != State::Granted {
+                let mut out = Vec::new();
+                say(&mut out, &["CAPA", "FAILED", &why]);
+                // The end of the connection tells the target, too.
+                drop(self.target.send(&out, WATCH));
+            }
+            why
+        })
+    }
+
+    /// Establishes the import at the target.
+    fn establish(&mut self) -> Result<(), String> {
+        let job = Arc::clone(&self.job);
+        self.set(State::Establishing);
         let ranges: Vec<String> =
             job.ranges.iter().flat_map(|(first, last)| [first, last]).map(u16::to_string).collect();
         let mut words = vec![
@@ -123,10 +178,9 @@ impl Export {
         words.extend(ranges.iter().map(String::as_str));
         let mut out = Vec::new();
         say(&mut out, &words);
-        export.target.ask(&out, export.patience())?;
-        export.heard_ms = export.now_ms();
-        export.say("ACK")?;
-        Ok(export)
+        self.target.ask(&out, self.patience())?;
+        self.heard_ms = self.now_ms();
+        self.say("ACK")
     }
 
     /// The monotonic clock, in milliseconds.
@@ -172,10 +226,7 @@ impl Export {
             self.heard_ms = self.now_ms();
             self.job.hear(self.clock.now().steady_ms / 1000);
             if let Value::Error(text) = &message {
-                return Err(format!(
-                    "The target rejected the migration: {}",
-                    String::from_utf8_lossy(text)
-                ));
+                return Err(format!("{REJECTED}: {}", String::from_utf8_lossy(text)));
             }
             let word = message.items().and_then(<[Value]>::last).and_then(Value::bytes);
             if let Some(word) = word.filter(|word| !word.eq_ignore_ascii_case(b"ACK")) {
@@ -210,6 +261,11 @@ impl Export {
         let view = self.view()?;
         if view.version != self.owned_in && !self.job.slots().all(|slot| view.is_mine(slot)) {
             return Err("Slots are no longer owned by myself".into());
+        }
+        if view.version != self.owned_in
+            && let Some(why) = lost_partner(self.engine, &self.job)
+        {
+            return Err(why.into());
         }
         self.owned_in = view.version;
         self.keep_alive()
@@ -276,7 +332,7 @@ impl Export {
         Ok(())
     }
 
-    fn carry_out(mut self) -> Result<(), String> {
+    fn carry_out(&mut self) -> Result<(), String> {
         self.set(State::Snapshotting);
         self.send_snapshot()?;
         self.set(State::Replicating);

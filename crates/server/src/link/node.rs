@@ -19,7 +19,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Read timeout, after which control returns to the caller.
 const LOOK: Duration = Duration::from_millis(20);
 
-const LOST: &str = "Connection lost to target";
+/// The start of every error that a broken connection causes.
+pub(super) const LOST: &str = "Connection lost to target";
 
 /// Sends a command to a node and waits for the answer.
 pub(crate) fn ask(

@@ -126,7 +126,12 @@ pub(super) struct Follower {
 
 impl Follower {
     pub(super) fn new(engine: &'static Engine, services: Services, bin: LazyFree) -> Self {
-        Self { wire: Wire { engine, services, bin }, version: 0, resumable: None, guard: Guard::Armed }
+        Self {
+            wire: Wire { engine, services, bin },
+            version: 0,
+            resumable: None,
+            guard: Guard::Armed,
+        }
     }
 
     /// Runs until the process ends.

@@ -74,7 +74,9 @@ impl Guard {
         *self = Self::Lifted;
         let settings = &engine.runtime().0.settings;
         if settings.rdb_del_sync_files && settings.save_points.is_empty() && !settings.append_only {
-            log::warning("The primary's data replaces it. rdb-del-sync-files forbids a copy on disk.");
+            log::warning(
+                "The primary's data replaces it. rdb-del-sync-files forbids a copy on disk.",
+            );
             return true;
         }
         match save_aside(engine, settings) {
@@ -103,7 +105,10 @@ fn save_aside(engine: &'static Engine, settings: &Settings) -> io::Result<PathBu
     }
     let write = || {
         save::write_aside(engine, &temporary, engine.host.now())?;
-        let (first, bytes) = (settings.dbfilename.with_added_extension("before-resync"), temporary.metadata()?.len());
+        let (first, bytes) = (
+            settings.dbfilename.with_added_extension("before-resync"),
+            temporary.metadata()?.len(),
+        );
         let is_precious = first.metadata().is_ok_and(|old| {
             let age = old.modified().ok().and_then(|at| at.elapsed().ok());
             old.len() > bytes && age.is_none_or(|age| age < KEPT_FOR)

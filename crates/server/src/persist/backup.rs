@@ -228,7 +228,9 @@ impl BackupTask {
             if self.is_stopping() {
                 break Err("stopped".to_owned());
             }
-            if engine.loading.is_on() || !engine.saves.begin_beside(self.clock.now().steady_ms / 1000) {
+            if engine.loading.is_on()
+                || !engine.saves.begin_beside(self.clock.now().steady_ms / 1000)
+            {
                 std::thread::sleep(STEP);
                 continue;
             }

@@ -102,7 +102,7 @@ pub(super) fn write(
 
 /// Writes a snapshot for a backup. The caller must have claimed the save. The file has no
 /// replication ID, so a server restored from it cannot be mistaken for this one.
-pub(super) fn write_aside(engine: &'static Engine, path: &Path, now: Now) -> io::Result<()> {
+pub(crate) fn write_aside(engine: &'static Engine, path: &Path, now: Now) -> io::Result<()> {
     let settings = &engine.runtime().0.settings;
     let mut cut = Cut::take(Reader::File, engine, now, || ());
     cut.origin = None;

@@ -37,8 +37,8 @@ impl Clock {
             ahead_us: AtomicU64::new(0),
             #[cfg(test)]
             frozen_ns: Default::default(),
- #[cfg(test)]
- step_us: Default::default(),
+            #[cfg(test)]
+            step_us: Default::default(),
         }
     }
 
@@ -77,7 +77,12 @@ impl Clock {
         });
         let ahead = Duration::from_micros(self.ahead_us.load(Ordering::Acquire));
         let (date, steady_ms) = (date + ahead, (steady + ahead).as_millis() as i64);
-        Now { unix_ms: date.as_millis() as i64, unix_us: date.as_micros() as u64, steady_ms, mono_us }
+        Now {
+            unix_ms: date.as_millis() as i64,
+            unix_us: date.as_micros() as u64,
+            steady_ms,
+            mono_us,
+        }
     }
 }
 

@@ -54,8 +54,13 @@ fn stop(engine: &'static Engine, clock: &Clock, interrupted: bool) {
     } else {
         crate::process::log::warning(&format!("Received {name} scheduling shutdown..."));
     }
-    let order =
-        Order { save: last_save(flags), now: flags.now(), force: flags.force(), failover: false };
+    let order = Order {
+        save: last_save(flags),
+        now: flags.now(),
+        force: flags.force(),
+        safe: flags.safe(),
+        failover: flags.failover(),
+    };
     // The outcome of the shutdown request is logged.
     shutdown::begin(engine, order, clock.now().steady_ms);
 }

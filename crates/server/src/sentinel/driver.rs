@@ -307,13 +307,14 @@ impl Driver {
     fn open(&mut self, id: LinkId, ip: &str, port: u16) {
         let place = (self.poll.registry(), link_token(id));
         let now_ms = self.now_ms();
+        let route = (ip, port, self.settings.bind_source.as_deref());
         let opened = match self.settings.tls.replication {
-            false => Link::open((ip, port), None, place, now_ms),
+            false => Link::open(route, None, place, now_ms),
             true => self
                 .listening
                 .tls
                 .connector()
-                .and_then(|connector| Link::open((ip, port), Some(&connector), place, now_ms)),
+                .and_then(|connector| Link::open(route, Some(&connector), place, now_ms)),
         };
         match opened {
             Ok(link) => drop(self.links.insert(id, link)),

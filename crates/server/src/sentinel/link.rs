@@ -61,14 +61,14 @@ pub(super) struct Link {
 impl Link {
     /// Starts connecting, with TLS if a connector is given.
     pub(super) fn open(
-        (ip, port): (&str, u16),
+        (ip, port, source): (&str, u16, Option<&str>),
         connector: Option<&Connector>,
         (registry, token): (&Registry, Token),
         now_ms: i64,
     ) -> io::Result<Self> {
         let ip: IpAddr = ip.parse().map_err(io::Error::other)?;
         let addr = SocketAddr::new(ip, port);
-        let stream = mio::net::TcpStream::connect(addr)?;
+        let stream = ochre_net::outgoing::begin(addr, source)?;
         let mut socket = match connector {
             None => Socket::Tcp(stream.into()),
             Some(connector) => Socket::Tls(Box::new(TlsStream::connect(stream.into(), connector)?)),

@@ -231,8 +231,13 @@ fn stop(running: Running, instance: &Instance) {
         std::thread::sleep(STEP);
     }
     if !engine.stopping.load(Ordering::Relaxed) {
-        let order =
-            Order { save: LastSave::AsConfigured, now: false, force: true, failover: false };
+        let order = Order {
+            save: LastSave::AsConfigured,
+            now: false,
+            force: true,
+            safe: false,
+            failover: false,
+        };
         shutdown::begin(engine, order, shared.clock.now().steady_ms);
     }
     // There is no caller to report a failure to. The files stay as they are.

@@ -20,8 +20,8 @@ use ochre_keyspace::lazyfree::{self, LazyFree};
 
 use crate::cluster::driver::Driver;
 use crate::event_loop::{EventLoop, Intake, LoopPoll, Shared, ThreadPool};
-use crate::persist::aof::{self, Aof};
 use crate::persist::aof::recover::Until;
+use crate::persist::aof::{self, Aof};
 use crate::persist::backup::Backups;
 use crate::persist::{load, received, restore};
 use crate::process::clock::Clock;

@@ -109,7 +109,15 @@ pub fn run(nodes: usize, config: &Config, mutation: Option<Mutation>) -> Result<
         let mut machine = machine.map_err(|error| error.to_string())?;
         machine.plant(mutation);
         cluster.machines.push(Some(machine));
-        cluster.input(node, Input::Facts(Facts { offset: 1, link_is_up: true, data_age: Some(0), loaded_up_to: None }));
+        cluster.input(
+            node,
+            Input::Facts(Facts {
+                offset: 1,
+                link_is_up: true,
+                data_age: Some(0),
+                loaded_up_to: None,
+            }),
+        );
     }
     (0..START / TICK).for_each(|_| cluster.tick());
     (cluster.messages, cluster.bytes) = (0, 0);

@@ -127,8 +127,8 @@ impl World {
         let mut rng = Rng::new(seed);
         let mut scenario = Scenario::draw(&mut rng);
         if seed % 10 == 9 {
- scenario = scenario.with_empty_restarts(&mut rng);
-}
+            scenario = scenario.with_empty_restarts(&mut rng);
+        }
         let mut world = Self {
             queue: Queue::default(),
             net: Net::new(scenario.nodes),

@@ -99,8 +99,8 @@ impl Server {
             handover: None,
             link_up: false,
             link_down_at: 0,
- has_lost_data: false,
- holds_until: None,
+            has_lost_data: false,
+            holds_until: None,
             listeners: BTreeSet::new(),
             queued: BTreeMap::new(),
         };
@@ -162,7 +162,7 @@ impl Server {
     pub fn turn(&mut self, follows: Follows, now: Time) {
         self.term = None;
         if follows != self.follows {
- (self.has_lost_data, self.holds_until) = (false, None);
+            (self.has_lost_data, self.holds_until) = (false, None);
             self.follows = follows;
             self.link_up = false;
             self.link_down_at = now;

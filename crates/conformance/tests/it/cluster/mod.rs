@@ -6,9 +6,11 @@
 //! - [`mixed`]: both kinds in one cluster; [`load`]: slots that move and nodes that fail while clients write.
 
 mod atomic;
+mod bad_day;
 mod clients;
 mod faults;
 mod import;
+mod interrupted;
 mod load;
 mod manager;
 mod mixed;

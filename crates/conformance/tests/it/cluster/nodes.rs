@@ -10,7 +10,7 @@ use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use ochre_testkit::{Client, Folder, Program, Value};
+use ochre_testkit::{Client, Folder, Program, Value, set_login};
 
 use crate::sentinel::watch::eventually;
 
@@ -55,6 +55,7 @@ impl Node {
     /// Writes the configuration file, with ports that are free.
     fn configure(&mut self) {
         self.port = free_ports();
+        set_login(self.port, self.extra.contains("requirepass"));
         self.tls_port = self.extra.contains("tls-cert-file").then(free_ports);
         let tls = self.tls_port.map_or_else(String::new, |port| {
             format!("tls-port {port}\ntls-cluster yes\ntls-replication yes\n")
@@ -120,6 +121,11 @@ impl Node {
     /// Runs a command that must reply OK.
     pub(crate) fn ok(&self, command: &str) {
         assert_eq!(self.client().shown(command), "OK", "{command}");
+    }
+
+    /// The process's ID, while it runs.
+    pub(crate) fn pid(&self) -> Option<u32> {
+        self.child.as_ref().map(Child::id)
     }
 
     pub(crate) fn is_up(&self) -> bool {
@@ -205,6 +211,7 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         self.kill();
+        set_login(self.port, false);
         if std::thread::panicking() {
             eprintln!("---- log of {} on {} ----\n{}", self.program.name(), self.port, self.log());
         }

@@ -21,6 +21,8 @@ pub(crate) struct Router {
     clients: HashMap<u16, Client>,
     /// Attempts that failed other than by a redirection. The last one of them may have been carried out.
     pub(crate) failures: usize,
+    /// Attempts that a node refused with OOM or MISCONF.
+    pub(crate) refusals: usize,
     /// Description of the last failure.
     pub(crate) failure: String,
 }
@@ -29,7 +31,7 @@ impl Router {
     /// A client that knows these nodes.
     pub(crate) fn new(ports: Vec<u16>) -> Self {
         let (owners, clients) = (HashMap::new(), HashMap::new());
-        Self { ports, owners, clients, failures: 0, failure: String::new() }
+        Self { ports, owners, clients, failures: 0, refusals: 0, failure: String::new() }
     }
 
     /// Sends a command that changes or reads `key`, and then, on the same connection, `after`;
@@ -56,6 +58,7 @@ impl Router {
                 ("ASK", Some(target)) => (port, is_asking) = (target, true),
                 _ => {
                     self.failures += 1;
+                    self.refusals += usize::from(matches!(words[0], "OOM" | "MISCONF"));
                     self.failure = error;
                     self.clients.remove(&port);
                     // Another node knows whether the slot has a new owner.

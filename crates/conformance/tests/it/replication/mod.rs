@@ -7,6 +7,7 @@ mod false_primary;
 mod link_cuts;
 mod primary;
 mod propagation;
+pub(crate) mod relay;
 pub(crate) mod replica;
 mod restart;
 mod roles;

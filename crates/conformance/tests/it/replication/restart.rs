@@ -1,7 +1,8 @@
 //! A primary that restarts with less data does not wipe its replicas: R5.1, R6.1, R7.2.
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Folder, NO_PASSWORD, Program, Server, free_port};
+use ochre_testkit::server::free_port;
+use ochre_testkit::{Client, Folder, NO_PASSWORD, Program, Server};
 
 use super::replica::{await_link, follow};
 use crate::cluster::nodes::Cluster;
@@ -85,7 +86,11 @@ fn without_sentinels_the_replica_keeps_its_data_in_a_file() {
     primary.write("precious", 1);
     primary.restart();
     await_keys(&replica, 1);
-    assert!(replica.log().contains("The old data is in dump.rdb.before-resync"), "{}", replica.log());
+    assert!(
+        replica.log().contains("The old data is in dump.rdb.before-resync"),
+        "{}",
+        replica.log()
+    );
     let folder = Folder::new("kept");
     std::fs::copy(replica.dir().join("dump.rdb.before-resync"), folder.join("dump.rdb")).unwrap();
     assert_eq!(folder.server(&[]).client().shown("GET precious"), "\"v\"");

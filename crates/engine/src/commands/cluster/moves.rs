@@ -12,7 +12,7 @@ use ochre_command::{ReplyError, Result};
 
 use super::{BAD_SLOT, parse_slot, replicate};
 use crate::cluster::data::purge;
-use crate::cluster::moves::{FLUSHED, abort, say};
+use crate::cluster::moves::{FLUSHED, abort, refuse, say};
 use crate::context::Context;
 use crate::state::clients::FLAG_SLOT_IMPORT;
 use crate::state::registry::Row;
@@ -185,9 +185,17 @@ pub(super) fn sync(cx: &mut Context<'_>, args: &[&[u8]], row: &Row, view: &View)
         };
     };
     import.hear(now_s);
-    if let Err(why) = advance(cx, row, &import, &word, view) {
-        abort(cx.engine, &import, why, now_s);
+    if let ("CAPA", [_, _, _, name, why]) = (word.as_str(), args)
+        && is(name, "failed")
+    {
+        let why = format!(
+            "Connection lost to source: {}",
+            String::from_utf8_lossy(&why[..why.len().min(256)])
+        );
+        abort(cx.engine, &import, &why.replace(['\r', '\n'], " "), now_s);
         cx.session.close_after_reply = true;
+    } else if let Err(why) = advance(cx, row, &import, &word, view) {
+        refuse(cx, &import, why);
     }
     Ok(())
 }
@@ -308,6 +316,7 @@ fn establish(cx: &mut Context<'_>, words: &[&[u8]], view: &View) -> Result {
     // Keys of an earlier migration may be left, which the source has deleted since.
     engine.cluster.leaving().retain(|slot| !job.has(*slot));
     job.slots().for_each(|slot| purge(cx, slot));
+    engine.host.log(&format!("Slot migration {name} has started: importing from node {source}"));
     cx.session.import = Some(job);
     cx.session.info.set_flag(FLAG_SLOT_IMPORT, true);
     // The source decides when a key has expired.

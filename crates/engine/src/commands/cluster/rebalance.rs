@@ -35,16 +35,19 @@ const TOLERANCE: u64 = 2;
 /// The metric that balances by slot count. The others are those of SLOT-STATS.
 const BY_SLOTS: &str = "slots";
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 struct Options {
+    /// The primaries whose weight is not 1.
+    weights: Vec<(NodeId, u32)>,
     metric: &'static str,
     tolerance: u64,
     runs: bool,
 }
 
 impl Options {
-    fn parse(mut words: &[&[u8]]) -> Result<Self> {
-        let mut options = Self { metric: BY_SLOTS, tolerance: TOLERANCE, runs: false };
+    fn parse(mut words: &[&[u8]], view: &View) -> Result<Self> {
+        let mut options =
+            Self { weights: Vec::new(), metric: BY_SLOTS, tolerance: TOLERANCE, runs: false };
         loop {
             words = match *words {
                 [] => return Ok(options),
@@ -62,6 +65,20 @@ impl Options {
                 [word, percent, ref rest @ ..] if is(word, "tolerance") => {
                     let percent = parse_i64(percent).and_then(|percent| percent.try_into().ok());
                     options.tolerance = percent.ok_or(NOT_INTEGER)?;
+                    rest
+                }
+                [word, id, weight, ref rest @ ..] if is(word, "weight") => {
+                    let node = NodeId::parse(id)
+                        .and_then(|id| view.node(&id))
+                        .filter(|node| !node.is_replica);
+                    let node = node.ok_or_else(|| {
+                        ReplyError::new(format!(
+                            "ERR Unknown primary {}",
+                            String::from_utf8_lossy(id)
+                        ))
+                    })?;
+                    let weight = parse_i64(weight).and_then(|weight| weight.try_into().ok());
+                    options.weights.push((node.id, weight.ok_or(NOT_INTEGER)?));
                     rest
                 }
                 _ => return Err(SYNTAX),
@@ -84,17 +101,17 @@ pub(super) fn rebalance(
     row: &Row,
     view: Arc<View>,
 ) -> Result {
-    let options = Options::parse(&args[2..])?;
+    let options = Options::parse(&args[2..], &view)?;
     if !view.is_ok {
         return Err(ReplyError::fixed("CLUSTERDOWN The cluster is down"));
     }
     let waiter = blocking::waiter(cx);
     let (engine, protocol, answered) = (cx.engine, cx.session.protocol, Arc::clone(&waiter));
     let work = move || {
-        let outcome = carry_out(engine, &view, options);
+        let outcome = carry_out(engine, &view, &options);
         if answered.claim() {
             let mut reply = Vec::new();
-            write(&outcome, options, &mut Reply::new(&mut reply, protocol));
+            write(&outcome, &options, &mut Reply::new(&mut reply, protocol));
             let client = answered.client;
             engine.send_to(answered.event_loop, Message::reply(client, reply));
         }
@@ -110,7 +127,7 @@ pub(super) fn rebalance(
 fn carry_out(
     engine: &'static Engine,
     view: &View,
-    options: Options,
+    options: &Options,
 ) -> std::result::Result<Vec<Planned>, String> {
     let is_asked = |index: &usize| {
         let node = &view.nodes[*index];
@@ -135,7 +152,13 @@ fn carry_out(
     });
     let owned: Vec<Vec<(u16, u64)>> = owned.collect::<std::result::Result<_, String>>()?;
     let id = |index: usize| view.nodes[primaries[index]].id;
-    let planned = plan(&owned, options.tolerance).into_iter().map(|transfer| {
+    let weight =
+        |index| options.weights.iter().rfind(|(node, _)| *node == id(index)).map_or(1, |it| it.1);
+    let weights = Vec::from_iter((0..primaries.len()).map(weight));
+    if weights.iter().all(|weight| *weight == 0) {
+        return Err("ERR At least one primary needs a weight above 0".into());
+    }
+    let planned = plan(&owned, &weights, options.tolerance).into_iter().map(|transfer| {
         let (source, target) = (id(transfer.from), id(transfer.to));
         let refusal = options.runs.then(|| begin(engine, &source, &target, &transfer).err());
         Planned { source, target, transfer, refusal: refusal.flatten() }
@@ -175,7 +198,7 @@ fn numbers_of(answer: &Value, metric: &str) -> Option<Vec<(u16, u64)>> {
 
 fn write(
     outcome: &std::result::Result<Vec<Planned>, String>,
-    options: Options,
+    options: &Options,
     reply: &mut Reply<'_>,
 ) {
     let planned = match outcome {

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 
 use ochre_config::Compat;
 
-use crate::state::primary_link::LostHistory;
 use super::{Numbers, fields};
 use crate::request::gate;
+use crate::state::primary_link::LostHistory;
 use crate::state::primary_link::{Freshness, LinkState, Primary};
 
 pub(super) fn persistence(numbers: &Numbers<'_>, out: &mut String) {

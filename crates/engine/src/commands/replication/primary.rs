@@ -11,10 +11,10 @@ use ochre_command::args::is;
 use ochre_command::outcome::{NOT_INTEGER, SYNTAX, TIMEOUT_NEGATIVE, TIMEOUT_RANGE};
 use ochre_command::{ReplyError, Result};
 
-use crate::engine::Engine;
 use crate::actions::failover::show_primary;
 use crate::actions::replication;
 use crate::context::Context;
+use crate::engine::Engine;
 use crate::request::blocking;
 use crate::session::{ReplicaState, Supply};
 use crate::state::clients::FLAG_REPLICA;
@@ -61,7 +61,9 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
         && cx.worker.runtime.settings.restart_protection
         && from.is_some_and(|from| engine.replicas.has_lost(args[1], from))
     {
-        return Err(ReplyError::fixed("NOHISTORY This server has restarted without the replica's data"));
+        return Err(ReplyError::fixed(
+            "NOHISTORY This server has restarted without the replica's data",
+        ));
     }
     let from = from.filter(|from| history.continues(args[1], *from) && engine.log.is_kept());
     if let Some(from) = from.filter(|from| engine.log.pin_if_held(cx.session.id(), *from)) {

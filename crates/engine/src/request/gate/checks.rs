@@ -14,6 +14,7 @@ use crate::actions::acl;
 use crate::cluster::route;
 use crate::context::Context;
 use crate::maintenance::eviction::make_room;
+use crate::request::handler;
 use crate::state::acl::is_one_command;
 use crate::state::clients::{FLAG_CAPA_REDIRECT, FLAG_READONLY};
 use crate::state::pause::Pause;
@@ -148,7 +149,19 @@ fn is_enabled(cx: &Context<'_>, row: &Row) -> Verdict {
 }
 
 pub(super) fn permission(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
-    Ok(acl::check(cx, request.row, request.args)?)
+    let Request { row, args, .. } = *request;
+    // The right to import slots includes their keys.
+    if let Some(import) = &cx.session.import
+        && matches!(row.run, Run::Data)
+    {
+        let keys = handler::keys_of(row, args);
+        let is_imported = keys.iter().all(|key| import.has(ochre_base::slot::slot_of(key.name)));
+        if is_imported && !keys.is_empty() && !handler::goes_beyond(row, &keys) && !import.is_over()
+        {
+            return Ok(());
+        }
+    }
+    Ok(acl::check(cx, row, args)?)
 }
 
 /// Rechecks permissions at EXEC, because the ACL rules may have changed since the command was

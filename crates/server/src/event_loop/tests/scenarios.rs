@@ -136,7 +136,9 @@ fn a_step_of_the_wall_clock_moves_ttls_and_dates_but_no_timeout() {
     for step_s in [86_400, -86_400] {
         let mut bench = Bench::new(2);
         bench.pipeline("admin", &["CONFIG SET timeout 20", "SET k v EX 1000"]);
-        let saved = |bench: &mut Bench| bench.pipeline("admin", &["LASTSAVE"])[0][6..].parse::<i64>().unwrap();
+        let saved = |bench: &mut Bench| {
+            bench.pipeline("admin", &["LASTSAVE"])[0][6..].parse::<i64>().unwrap()
+        };
         let before = saved(&mut bench);
         bench.pipeline("idle", &["PING"]);
         bench.pipeline("blocked", &["BLPOP l 10"]);
@@ -144,7 +146,10 @@ fn a_step_of_the_wall_clock_moves_ttls_and_dates_but_no_timeout() {
         bench.pipeline("paused", &["SET other v"]);
         bench.step_date(step_s);
         assert_eq!(saved(&mut bench), before + step_s);
-        assert_eq!(bench.pipeline("admin", &["EXISTS k"]), [format!("(int) {}", i64::from(step_s < 0))]);
+        assert_eq!(
+            bench.pipeline("admin", &["EXISTS k"]),
+            [format!("(int) {}", i64::from(step_s < 0))]
+        );
         for name in ["idle", "blocked", "paused"] {
             assert_eq!(bench.receive(name), Err(ErrorKind::WouldBlock), "{name}");
         }

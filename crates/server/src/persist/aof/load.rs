@@ -91,7 +91,10 @@ impl Aof {
         let file = settings.shown(&settings.dbfilename);
         log::warning(&format!("{why}. Creating the AOF from the data in {file}"));
         at_start(engine, now(), now)?;
-        anyhow::ensure!(engine.saves.begin_rewrite(now().steady_ms / 1000), "a save is in progress");
+        anyhow::ensure!(
+            engine.saves.begin_rewrite(now().steady_ms / 1000),
+            "a save is in progress"
+        );
         let (base, path) = {
             let state = self.state();
             let base = state.manifest.next_base(&state.stem);

@@ -62,7 +62,12 @@ pub(crate) fn server() -> &'static Engine {
 }
 
 pub(crate) fn now() -> Now {
-    Now { unix_ms: 1_800_000_000_000, steady_ms: 1_800_000_000_000, unix_us: 1_800_000_000_000_000, mono_us: 0 }
+    Now {
+        unix_ms: 1_800_000_000_000,
+        steady_ms: 1_800_000_000_000,
+        unix_us: 1_800_000_000_000_000,
+        mono_us: 0,
+    }
 }
 
 /// A client without a socket.

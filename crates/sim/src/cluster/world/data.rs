@@ -72,7 +72,7 @@ impl Data {
             offset: self.offset + 1,
             link_is_up: self.is_linked && self.synced_at.is_some(),
             data_age: self.synced_at.map(|at| now - at),
- loaded_up_to: self.has_lost_data.then_some(0),
+            loaded_up_to: self.has_lost_data.then_some(0),
         }
     }
 }
@@ -182,7 +182,7 @@ impl World {
                 && self.is_awake(primary)
                 && self.net.reaches(node, primary)
                 && self.nodes[primary].data.follows.is_none()
- && self.nodes[primary].machine.as_ref().is_some_and(|it| !it.view().is_recovering);
+                && self.nodes[primary].machine.as_ref().is_some_and(|it| !it.view().is_recovering);
             self.nodes[node].data.is_linked = is_reached;
             if is_reached && self.rng.below(4) > 0 {
                 self.copy(node, primary);

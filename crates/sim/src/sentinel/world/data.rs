@@ -33,7 +33,7 @@ impl World {
                         && self.is_awake(primary)
                         && self.net.reaches(index, primary)
                         && self.servers[primary].follows != Some(index)
- && !self.keeps_history(index, primary);
+                        && !self.keeps_history(index, primary);
                     // A reconnecting replica copies everything; a connected one may lag.
                     if up && (!self.servers[index].link_up || self.rng.below(3) > 0) {
                         let theirs = std::mem::take(&mut self.servers[primary].history);
@@ -52,7 +52,8 @@ impl World {
     /// Whether a replica keeps its data from a primary that has lost it, as Ochre does for 30 seconds.
     fn keeps_history(&mut self, index: usize, primary: usize) -> bool {
         let (now, theirs) = (self.now(), &self.servers[primary]);
-        let is_lost = theirs.has_lost_data && self.servers[index].history.last().is_some_and(|last| !theirs.has(*last));
+        let is_lost = theirs.has_lost_data
+            && self.servers[index].history.last().is_some_and(|last| !theirs.has(*last));
         is_lost && now < *self.servers[index].holds_until.get_or_insert(now + 30_000)
     }
 

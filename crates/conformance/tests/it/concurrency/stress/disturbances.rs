@@ -2,7 +2,7 @@
 
 use super::actor::{Actor, Kind, Round};
 use super::connection::{Connection, Outcome, ensure, no_effect, number, wait_for};
-use ochre_testkit::Folder;
+use ochre_testkit::{Client, Folder};
 use std::process::Command;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -14,6 +14,8 @@ pub(super) const DISTURBANCES: &[Kind] = &[
     Kind::new("reload", 1800, &[reload]).ending_early(),
     Kind::new("aof_switch", 1800, &[switch_aof]).ending_early(),
     Kind::new("resync", 1500, &[disconnect_replica]).ending_early(),
+    Kind::new("slow_disk", 900, &[slow_snapshots_down]).ending_early(),
+    Kind::new("slow_replica", 1500, &[connect_slow_replica]).ending_early(),
     Kind::new("config", 200, &[change_setting]),
     Kind::new("kill", 300, &[kill_client]),
     Kind::new("flush", 400, &[flush]),
@@ -107,6 +109,23 @@ fn disconnect_replica(me: &mut Actor, c: &mut Connection) -> Outcome {
         c.insist("DEBUG CHANGE-REPL-ID")?;
     }
     c.insist("CLIENT KILL TYPE replica")
+}
+
+/// Makes snapshots last for a while, so that evictions, flushes and expiry happen during them.
+fn slow_snapshots_down(me: &mut Actor, c: &mut Connection) -> Outcome {
+    c.insist("CONFIG SET rdb-key-save-delay 1000")?;
+    std::thread::sleep(Duration::from_millis(me.below(400)));
+    c.insist("CONFIG SET rdb-key-save-delay 0")
+}
+
+/// Asks for a full synchronization, reads nothing, and leaves.
+fn connect_slow_replica(me: &mut Actor, _: &mut Connection) -> Outcome {
+    let _no_reload = me.round.rdb_lock.lock().unwrap();
+    let link = Client::try_connect(me.round.primary_port).and_then(|mut link| {
+        link.try_send_raw(b"REPLCONF capa eof capa psync2\r\nPSYNC ? -1\r\n").map(|()| link)
+    });
+    std::thread::sleep(Duration::from_millis(me.below(300)));
+    ensure(link.is_ok(), || "cannot ask for a synchronization".into())
 }
 
 fn change_setting(me: &mut Actor, c: &mut Connection) -> Outcome {
