@@ -107,35 +107,31 @@ impl Hub {
 
     async fn synchronize(&self, link: &Link) -> redis::RedisResult<()> {
         let (mut wanted, mut unwanted) = (Vec::new(), Vec::new());
-        self.lock().retain(|name, channel| {
-            match (channel.listeners.is_empty(), channel.is_subscribed) {
-                (false, false) => wanted.push(name.clone()),
-                (true, true) => {
-                    // A later listener must trigger a new subscription.
-                    channel.is_subscribed = false;
-                    unwanted.push(name.clone());
-                }
-                _ => {}
+        for (name, channel) in self.lock().iter_mut() {
+            if channel.listeners.is_empty() {
+                // A later listener must trigger a new subscription.
+                channel.is_subscribed = false;
+                unwanted.push(name.clone());
+            } else if !channel.is_subscribed {
+                wanted.push(name.clone());
             }
-            !channel.listeners.is_empty()
-        });
+        }
+        // A command that fails may have run. So a channel stays listed until the server has
+        // confirmed that it is unsubscribed.
         if !unwanted.is_empty() {
             link.listen(&unwanted, false).await?;
+            let mut channels = self.lock();
+            for name in &unwanted {
+                if channels.get(name).is_some_and(|channel| channel.listeners.is_empty()) {
+                    channels.remove(name);
+                }
+            }
         }
         if !wanted.is_empty() {
             link.listen(&wanted, true).await?;
             let mut channels = self.lock();
-            for name in &wanted {
-                if let Some(channel) = channels.get_mut(name) {
-                    channel.is_subscribed = true;
-                } else {
-                    // The last listener left meanwhile.
-                    channels.insert(
-                        name.clone(),
-                        Channel { is_subscribed: true, ..Channel::default() },
-                    );
-                    self.changed.notify_one();
-                }
+            for name in wanted {
+                channels.entry(name).or_default().is_subscribed = true;
             }
         }
         Ok(())
