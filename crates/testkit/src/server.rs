@@ -198,7 +198,11 @@ impl Server {
         let dir = own_folder().map_err(|e| text("cannot make a folder", e))?;
         let log = File::create(dir.join("log")).map_err(|e| text("cannot make the log", e))?;
         let errors = log.try_clone().map_err(|e| text("cannot make the log", e))?;
-        let port = free_port().map_err(|e| text("no free port", e))?;
+        let given = options.windows(2).rfind(|pair| pair[0] == "--port");
+        let port = match given.and_then(|pair| pair[1].parse().ok()) {
+            None | Some(0) => free_port().map_err(|e| text("no free port", e))?,
+            Some(port) => port,
+        };
         let mut words = prefix.iter().map(Path::new).chain([binary]);
         let mut command = Command::new(words.next().unwrap_or(binary));
         command.args(words);

@@ -209,7 +209,7 @@ impl Machine {
         };
         if let Some(saved) = saved {
             machine.restore(saved);
-            machine.recovery = machine.has_heirs().then_some(recovery::Recovery::Listening);
+            machine.recovery = machine.my().votes().then_some(recovery::Recovery::Listening);
         }
         machine.describe_myself();
         machine.publish();

@@ -31,24 +31,22 @@ pub(super) enum Recovery {
 }
 
 impl Machine {
-    /// Whether this node has slots, and replicas that could take them over.
-    pub(super) fn has_heirs(&self) -> bool {
-        self.my().votes() && !self.nodes.replicas(&self.my().facts.id).is_empty()
-    }
-
     /// Advances the recovery. Called at each tick.
     pub(super) fn tick_recovery(&mut self) {
         let Some(recovery) = self.recovery else { return };
-        let is_needed = self.has_heirs() && !self.has(Mutation::TrustEmptyStart);
+        let is_needed = self.my().votes() && !self.has(Mutation::TrustEmptyStart);
         let Some(loaded) = self.facts.loaded_up_to.filter(|_| is_needed) else {
             return self.end_recovery();
         };
+        let (age, timeout) = (self.now - self.started_at, self.config.node_timeout);
         let replicas = self.nodes.replicas(&self.my().facts.id);
         let heard =
             replicas.iter().map(|key| &self.nodes[*key]).filter(|node| node.heard_at.is_some());
-        let has_heard_all = heard.clone().count() == replicas.len();
+        // The configuration file may not have known of a new replica yet.
+        let knows_roles = age > WARM_UP
+            || self.nodes.iter().all(|(key, node)| key == self.me || node.heard_at.is_some());
+        let has_heard_all = knows_roles && heard.clone().count() == replicas.len();
         let best = heard.filter(|node| !node.facts.no_failover).map(|node| node.facts.offset).max();
-        let (age, timeout) = (self.now - self.started_at, self.config.node_timeout);
         match recovery {
             // Before the warm-up ends, this node would not vote.
             Recovery::Listening if best > Some(loaded) && age < WARM_UP => {}

@@ -75,7 +75,7 @@ fn values_are_refused_in_the_peers_words() {
         (
             "shutdown-on-sigint",
             "foo",
-            "argument(s) must be one of the following: default, save, nosave, now, force",
+            "argument(s) must be one of the following: default, save, nosave, now, force, safe, failover",
         ),
         ("save", "abc", "Invalid save parameters"),
         ("save", "900", "Invalid save parameters"),

@@ -24,8 +24,6 @@ use ochre_engine::state::mailbox::Message;
 
 use super::{EventLoop, shown};
 
-/// Flags of connections from other servers. They are not clients, so `maxmemory-clients` ignores them.
-const LINKS: u32 = FLAG_REPLICA | FLAG_SLOT_IMPORT;
 /// Growth of an event loop's client memory, in bytes, that triggers an immediate check.
 const GROWTH: i64 = 64 << 10;
 /// Interval between regular client memory checks, in milliseconds.
@@ -69,6 +67,11 @@ fn is_over(limit: &OutputLimit, pending: u64, since: &mut Option<i64>, now: i64)
     soft || reaches(limit.hard_bytes)
 }
 
+/// Whether the connection is from another server. It is no client, so `maxmemory-clients` ignores it.
+fn is_link(info: &ClientInfo) -> bool {
+    info.has_flag(FLAG_REPLICA) || info.has_flag(FLAG_SLOT_IMPORT)
+}
+
 impl EventLoop {
     /// Whether a client must be closed for exceeding its output buffer limit. Logs the reason.
     pub(super) fn is_over_output_limit(&mut self, index: usize) -> bool {
@@ -98,7 +101,7 @@ impl EventLoop {
     pub(super) fn count_memory(&mut self, index: usize) {
         let Some(connection) = self.io.connections.here(index) else { return };
         let bytes = connection.memory();
-        let counted = if connection.session.info.has_flag(LINKS) { 0 } else { bytes };
+        let counted = if is_link(&connection.session.info) { 0 } else { bytes };
         self.io.memory.sum += counted as i64 - connection.counted as i64;
         connection.counted = counted;
         let info = &connection.session.info;
@@ -140,7 +143,7 @@ impl EventLoop {
             .clients
             .all()
             .into_iter()
-            .filter(|info| !info.is_killed.load(Ordering::Relaxed) && !info.has_flag(LINKS))
+            .filter(|info| !info.is_killed.load(Ordering::Relaxed) && !is_link(info))
             .map(|info| (memory_of(&info), info))
             .collect();
         let listed: i64 = clients.iter().map(|(bytes, _)| *bytes as i64).sum();

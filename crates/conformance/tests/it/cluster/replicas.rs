@@ -185,7 +185,7 @@ fn a_restart_deletes_the_keys_of_an_interrupted_import() {
 }
 
 #[test]
-fn a_promoted_replica_reports_the_keys_of_an_interrupted_import() {
+fn a_promoted_replica_deletes_the_keys_of_an_interrupted_import() {
     let mut cluster = Cluster::start(&[&Ochre; 3], 2);
     cluster.0[1].ok("SET foo 1");
     cluster.0[1].ok("DEBUG SLOTMIGRATION PREVENT-PAUSE 1");
@@ -195,9 +195,8 @@ fn a_promoted_replica_reports_the_keys_of_an_interrupted_import() {
     cluster.0[0].kill();
     let replica = &cluster.0[2];
     replica.ok("CLUSTER FAILOVER TAKEOVER");
-    eventually("the slot is logged", || replica.log().contains("their slots: 12182-12182"));
-    replica.ok("CLUSTER FLUSHSLOT 12182");
-    assert_eq!([count(replica), count(&cluster.0[1])], ["(int) 0", "(int) 1"]);
+    eventually("the key is deleted", || count(replica) == "(int) 0");
+    assert_eq!(count(&cluster.0[1]), "(int) 1");
 }
 
 #[test]

@@ -33,8 +33,12 @@ fn a_data_file_that_cannot_be_looked_up_stops_the_start() {
         let folder = Folder::new("loop");
         std::fs::create_dir(folder.join("appendonlydir")).unwrap();
         std::os::unix::fs::symlink(folder.join(name), folder.join(name)).unwrap();
-        let mut server = folder.start(&["--appendonly", append_only]);
-        assert_eq!(server.await_exit(), Some(1), "{name}");
-        assert!(server.log().contains("Too many levels of symbolic links"), "{}", server.log());
+        let mut command = std::process::Command::new("timeout");
+        command.arg("30").arg(ochre_testkit::Program::Ochre.find().unwrap());
+        command.args(["--port", "0", "--unixsocket", "socket", "--appendonly", append_only]);
+        let ended = command.current_dir(folder.path()).output().unwrap();
+        let log = String::from_utf8_lossy(&ended.stdout);
+        assert_eq!(ended.status.code(), Some(1), "{name}: {log}");
+        assert!(log.contains("Too many levels of symbolic links"), "{log}");
     }
 }

@@ -121,12 +121,8 @@ const STRING: &[&str] = &["SET", "{}"];
 
 #[test]
 fn a_slow_save_or_rewrite_costs_no_keys() {
-    let hash = &["HSET", "a", "{}", "b", "{}", "c", "{}", "d", "{}", "e", "{}", "f", "{}"];
-    let list = &["RPUSH", "{}", "{}", "{}", "{}", "{}", "{}"];
-    for (command, write) in
-        [("BGSAVE", STRING), ("BGREWRITEAOF", STRING), ("BGSAVE", hash), ("BGSAVE", list)]
-    {
-        let mut cache = Cache::full(write);
+    for command in ["BGSAVE", "BGREWRITEAOF"] {
+        let mut cache = Cache::full(STRING);
         cache.start_slow(command);
         cache.keeps_its_size();
         cache.let_go();
@@ -135,10 +131,14 @@ fn a_slow_save_or_rewrite_costs_no_keys() {
 
 #[test]
 fn a_replica_that_does_not_read_costs_no_keys() {
-    let mut cache = Cache::full(STRING);
-    let _replica = cache.stalled_replica();
-    cache.keeps_its_size();
-    assert_eq!(cache.number("persistence", "rdb_bgsave_in_progress"), 1);
+    let hash = &["HSET", "a", "{}", "b", "{}", "c", "{}", "d", "{}", "e", "{}", "f", "{}"];
+    let list = &["RPUSH", "{}", "{}", "{}", "{}", "{}", "{}"];
+    for write in [STRING, hash, list] {
+        let mut cache = Cache::full(write);
+        let _replica = cache.stalled_replica();
+        cache.keeps_its_size();
+        assert_eq!(cache.number("persistence", "rdb_bgsave_in_progress"), 1);
+    }
 }
 
 #[test]
@@ -148,7 +148,8 @@ fn a_flushed_database_that_a_snapshot_needs_costs_no_keys() {
     cache.start_slow("BGSAVE");
     assert_eq!(cache.client.shown("FLUSHDB ASYNC"), "OK");
     cache.add(before as usize);
-    assert!(cache.client.integer("DBSIZE") > before * 24 / 25);
+    // The fixed parts of the flushed database, about 1 MB in all shards, still count.
+    assert!(cache.client.integer("DBSIZE") > before * 14 / 15);
     cache.let_go();
 }
 

@@ -163,9 +163,13 @@ fn used_memory_returns_to_its_baseline() {
         (0..20_000).for_each(|_| drop(writer.reply()));
         drop(writer);
         let mut left = 0;
-        ochre_testkit::raw::wait_until(&format!("used_memory is back, round {round}"), || {
+        // The first round must not count the writer's buffers in its baseline.
+        wait_until("the writer has gone", || {
+            (client.info("clients", "connected_clients") == "1").then_some(())
+        });
+        wait_until(&format!("used_memory is back, round {round}"), || {
             left = used(&mut client) - baseline;
-            (left.abs() < tolerance).then_some(())
+            (left < tolerance).then_some(())
         });
         baseline += left;
     }

@@ -154,7 +154,7 @@ fn a_step_of_the_wall_clock_moves_ttls_and_dates_but_no_timeout() {
             assert_eq!(bench.receive(name), Err(ErrorKind::WouldBlock), "{name}");
         }
         bench.advance(Duration::from_secs(10));
-        assert_eq!([bench.replies("blocked"), bench.replies("paused")], [["(nil)"], ["OK"]]);
+        assert_eq!([bench.replies("blocked"), bench.replies("paused")], [["(nil-array)"], ["OK"]]);
         bench.advance(Duration::from_secs(12));
         assert_eq!(bench.receive("idle"), Err(ErrorKind::UnexpectedEof));
     }

@@ -90,7 +90,8 @@ impl World {
         let suspect = view.node(id).and_then(|node| node_at(&node.ip));
         let voting = view.nodes.iter().filter(|node| !node.is_replica && !node.ranges.is_empty());
         let judges: Vec<NodeId> = voting.filter_map(|node| node_at(&node.ip)).collect();
-        let Some(suspect) = suspect else { return };
+        // A restarted primary may report its own failure.
+        let Some(suspect) = suspect.filter(|suspect| *suspect != node) else { return };
         let now = self.now();
         let mine = usize::from(judges.contains(&node));
         let count = mine + self.seen.reports(node, suspect, &judges, now - 2 * NODE_TIMEOUT);
