@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ochre_base::memory::Uncounted;
+use ochre_base::memory::{Uncounted, occupied};
 use ochre_base::num::{I64_TEXT_MAX, format_i64, push_header};
 
 use crate::shard::DbIndex;
@@ -96,6 +96,8 @@ fn write_bulk(out: &mut Vec<u8>, bytes: &[u8]) {
 #[derive(Debug)]
 struct Window {
     chunks: VecDeque<Vec<u8>>,
+    /// The memory that the chunks occupy, in bytes.
+    held: usize,
     /// Offset of the first byte held.
     start: u64,
     /// Offset after the last byte.
@@ -140,6 +142,7 @@ impl ReplicationLog {
             unlinks: AtomicBool::new(false),
             window: Mutex::new(Window {
                 chunks: VecDeque::new(),
+                held: 0,
                 start: 0,
                 end: 0,
                 limit: limit.max(LIMIT_MIN),
@@ -198,8 +201,8 @@ impl ReplicationLog {
     pub fn free(&self) {
         self.turn_off();
         let mut window = lock(&self.window);
-        (window.start, window.chunks) = (window.end, VecDeque::new());
-        window.pinned.set(0);
+        window.start = window.end;
+        window.drop_chunks();
     }
 
     /// Switches to mirroring a primary's stream and returns the end offset. The caller holds all
@@ -225,8 +228,7 @@ impl ReplicationLog {
     /// shard locks and must reset existing readers.
     pub fn restart_at(&self, offset: u64, selected: Option<DbIndex>) {
         let mut window = lock(&self.window);
-        window.chunks.clear();
-        window.pinned.set(0);
+        window.drop_chunks();
         window.replica_only.clear();
         (window.start, window.end) = (offset, offset);
         window.selected = selected;
@@ -415,6 +417,11 @@ impl Window {
         Ok(offset + (max - left) as u64)
     }
 
+    fn drop_chunks(&mut self) {
+        (self.chunks, self.held) = (VecDeque::new(), 0);
+        self.pinned.set(0);
+    }
+
     fn chunk_size(&self) -> usize {
         (self.limit / 4).clamp(CHUNK_MIN, CHUNK)
     }
@@ -431,6 +438,7 @@ impl Window {
         }
         let mut chunk = Vec::with_capacity(size.max(bytes.len()));
         chunk.extend_from_slice(bytes);
+        self.held += occupied(chunk.capacity());
         self.chunks.push_back(chunk);
     }
 
@@ -442,13 +450,11 @@ impl Window {
                 break;
             }
             self.start += first;
-            self.chunks.pop_front();
+            self.held -= self.chunks.pop_front().map_or(0, |chunk| occupied(chunk.capacity()));
             let gone = self.replica_only.partition_point(|range| range.end <= next);
             self.replica_only.drain(..gone);
         }
-        // A record that does not fit leaves the rest of a chunk empty.
-        let held = ((self.end - self.start) as usize).max(self.chunks.len() * self.chunk_size());
-        self.pinned.set(held.saturating_sub(self.limit.saturating_add(2 * self.chunk_size())));
+        self.pinned.set(self.held.saturating_sub(self.limit.saturating_add(2 * self.chunk_size())));
     }
 }
 

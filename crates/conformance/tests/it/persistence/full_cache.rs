@@ -113,7 +113,8 @@ impl Cache {
             let now = self.client.integer("DBSIZE");
             assert!((now - before).abs() < before / 25, "{before} keys have become {now}");
         }
-        assert!(self.number("memory", "mem_not_counted_for_evict") > 10 << 20);
+        let fields = ["rdb_bgsave_in_progress", "aof_rewrite_in_progress"];
+        assert!(fields.iter().any(|field| self.number("persistence", field) == 1));
     }
 }
 
@@ -137,7 +138,7 @@ fn a_replica_that_does_not_read_costs_no_keys() {
         let mut cache = Cache::full(write);
         let _replica = cache.stalled_replica();
         cache.keeps_its_size();
-        assert_eq!(cache.number("persistence", "rdb_bgsave_in_progress"), 1);
+        assert!(cache.number("memory", "mem_not_counted_for_evict") > 10 << 20);
     }
 }
 
