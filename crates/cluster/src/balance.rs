@@ -67,8 +67,13 @@ pub fn plan(owned: &[Vec<(u16, u64)>], parts: &[u32], tolerance: u64) -> Vec<Tra
             .min_by_key(|index| (shares[*index].excess, shares[*index].slots.len()))
     };
     for from in drained {
-        while let (Some(&slot), Some(light)) = (shares[from].slots.last(), lightest(&shares)) {
-            move_slot(&mut shares, slot, from, light);
+        // One taker is filled before the next, so that neighbours stay together.
+        let mut taker = None;
+        while let Some(&slot) = shares[from].slots.last() {
+            let has_room = |to: &usize| shares[*to].excess < 0 || slot.0 == 0;
+            taker = taker.filter(has_room).or_else(|| lightest(&shares));
+            let Some(to) = taker else { break };
+            move_slot(&mut shares, slot, from, to);
         }
     }
     let is_near = |share: &Share| {
@@ -165,6 +170,13 @@ mod tests {
         assert_eq!(after(&owned, &transfers), [0, 4500, 1500]);
         let drained = transfers.iter().filter(|transfer| transfer.from == 0);
         assert_eq!(drained.map(|transfer| transfer.slots.len()).sum::<usize>(), 4000);
+    }
+
+    #[test]
+    fn a_drained_primary_gives_whole_ranges() {
+        let third = |first: u16| (first..first + 4000).map(|slot| (slot, 1)).collect();
+        let transfers = plan(&[third(0), third(4000), third(8000)], &[0, 1, 1], 0);
+        assert_eq!(Vec::from_iter(transfers.iter().map(|t| t.slots.ranges().len())), [1, 1]);
     }
 
     proptest! {
