@@ -147,10 +147,12 @@ impl Follower {
                 continue;
             };
             if version != self.version {
+                let is_from_file = self.resumable.is_none() && engine.log.follows();
                 if !self.step_down(version) {
                     continue;
                 }
-                (self.version, self.guard) = (version, Guard::Armed);
+                self.version = version;
+                self.guard = if is_from_file { Guard::Loaded } else { Guard::Armed };
                 down_since_ms = self.wire.services.clock.now().steady_ms;
             }
             if engine.primary_link.is_halted() {

@@ -33,6 +33,8 @@ pub(super) enum Guard {
     /// A lost history ends a synchronization.
     #[default]
     Armed,
+    /// The same for data from the replica's own file. It may be old, so it justifies no failover.
+    Loaded,
     /// The replica waits for a failover until this steady time, in milliseconds.
     Holding(i64),
     /// The replica accepts the primary's data, whatever it is.
@@ -42,9 +44,9 @@ pub(super) enum Guard {
 impl Guard {
     /// Whether the next synchronization must not replace the data by an older history.
     pub(super) fn protects(self, engine: &Engine) -> bool {
-        self == Self::Armed
+        let has_followed = matches!(engine.primary_link.view().freshness, Freshness::At(_));
+        (self == Self::Loaded || self == Self::Armed && has_followed)
             && engine.runtime().0.settings.restart_protection
-            && matches!(engine.primary_link.view().freshness, Freshness::At(_))
             && !is_empty(engine)
     }
 
@@ -52,8 +54,8 @@ impl Guard {
     pub(super) fn on_loss(&mut self, engine: &Engine, version: u64, lost: LostHistory) {
         log::warning("The primary has restarted without the data that this replica has.");
         let now_ms = engine.host.now().steady_ms;
-        *self = Self::Holding(now_ms);
-        if engine.is_watched_by_sentinels() {
+        let before = std::mem::replace(self, Self::Holding(now_ms));
+        if before == Self::Armed && engine.is_watched_by_sentinels() {
             log::warning(&format!(
                 "Keeping the data for {} seconds, so that the sentinels can fail over. REPLICAOF NO ONE \
                  keeps it for good.",

@@ -97,6 +97,21 @@ fn without_sentinels_the_replica_keeps_its_data_in_a_file() {
 }
 
 #[test]
+fn a_replica_that_has_restarted_too_keeps_its_data_in_a_file() {
+    let mut primary = Primary::start(Program::Ochre, &[]);
+    let (folder, port) = (Folder::new("both"), primary.server.port().to_string());
+    let options = [&NO_PASSWORD[..], &["--replicaof", "127.0.0.1", &port]].concat();
+    let mut replica = folder.server(&options);
+    await_link(&mut replica.client());
+    primary.write("precious", 1);
+    assert_eq!(replica.client().shown("SAVE"), "OK");
+    replica.kill();
+    primary.restart();
+    await_keys(&folder.server(&options), 0);
+    assert!(folder.join("dump.rdb.before-resync").exists());
+}
+
+#[test]
 fn a_primary_that_has_lost_nothing_is_followed_at_once() {
     for (options, before_restart) in [
         (&["--appendonly", "yes"][..], "PING"),
