@@ -69,7 +69,7 @@ pub(crate) struct Connection {
     pub(crate) over_soft_since: Option<i64>,
     /// This connection's share of the event loop's client memory total.
     pub(crate) counted: usize,
-    /// The output buffer, which eviction cannot free.
+    /// The output buffer while it holds unsent replies, which eviction cannot free.
     uncounted: Uncounted,
     /// Number of watched keys already accounted for, and their size in bytes.
     watched: (usize, usize),
@@ -385,7 +385,7 @@ impl Connection {
     /// Heap bytes that the connection and its session hold.
     // HOT PATH: a few loads; only new items are visited.
     pub(crate) fn memory(&mut self) -> usize {
-        self.uncounted.set(self.output.capacity());
+        self.uncounted.set(if self.output.is_empty() { 0 } else { self.output.capacity() });
         let session = &self.session;
         let watches = &session.watches;
         if watches.len() != self.watched.0 {
