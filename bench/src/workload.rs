@@ -222,10 +222,10 @@ pub(crate) const FAMILIES: &[Workload] = &[
     },
 ];
 
-/// The same commands on keys that the script does not declare, as job queues write them.
+/// A script of three commands on keys that it does not declare, as job queues write them.
 const ANY_KEY: &str = "redis.call('set', ARGV[1], ARGV[3]) redis.call('incr', ARGV[2]) return redis.call('get', ARGV[1])";
 const ANY_KEY_SHA: &str = "57780fbfaa966be2f082f4a7e0944365e49851f0";
-/// The same commands as the function `three`.
+/// A library whose function `three` runs three commands.
 const LIBRARY: &str = "#!lua name=bench\nredis.register_function('three', function(keys, args) \
     redis.call('set', keys[1], args[1]) redis.call('incr', keys[2]) return redis.call('get', keys[1]) end)";
 

@@ -33,7 +33,7 @@ pub(super) enum Guard {
     /// A lost history ends a synchronization.
     #[default]
     Armed,
-    /// The same for data from the replica's own file. It may be old, so it justifies no failover.
+    /// A lost history ends a synchronization, but causes no failover: the data is from a file.
     Loaded,
     /// The replica waits for a failover until this steady time, in milliseconds.
     Holding(i64),

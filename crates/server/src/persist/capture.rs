@@ -7,7 +7,7 @@
 //!
 //! While a large key is captured in parts, its record stays open and writers' captures are queued.
 //! The queue grows as a fork's copied pages would: each entry of the cut is captured at most once.
-//! It does not count against `maxmemory`. So fast writers and a slow sink never fail a snapshot. It
+//! The queue does not count against `maxmemory`, and never fails a snapshot. A snapshot
 //! is aborted only if the requested format cannot represent a value.
 
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -55,7 +55,7 @@ impl Scenario {
         }
     }
 
-    /// The same nodes, of which two restart empty.
+    /// Returns a scenario in which two of these nodes restart empty.
     pub(super) fn with_empty_restarts(self, rng: &mut Rng) -> Self {
         let faults = [FAULTS.0, FAULTS.1].map(|at| (at, Fault::Special(rng.next_u64()))).into();
         Self { forces: false, crash_one_in: 0, restarts_empty: true, faults, ..self }
