@@ -76,23 +76,25 @@ fn histories_repeat() {
 
 /// Each planted bug is found, by the rule that it breaks.
 ///
-/// `IgnorePromoted` and `TrustEmptyStart` are left out: the scenarios need work to find both.
+/// A rare bug has the seed that last found it. The search begins there, which saves a minute.
 #[test]
 fn planted_bugs_are_found() {
-    for (mutation, rules) in [
-        (Mutation::VoteTwice, &["V1", "V2"][..]),
-        (Mutation::ForgetVotes, &["V1", "V2"]),
-        (Mutation::LeadByPlurality, &["V2"]),
-        (Mutation::SkipElection, &["V2", "V3", "V4"]),
-        (Mutation::FollowOldConfig, &["V5"]),
-        (Mutation::NeverDemote, &["V7"]),
-        (Mutation::HastyDown, &["V6", "V7"]),
-        (Mutation::WrongReplica, &["V8"]),
-        (Mutation::UnsyncedVote, &["V1", "V2"]),
-        (Mutation::StaleOffsets, &["V9"]),
+    for (mutation, rules, from) in [
+        (Mutation::VoteTwice, &["V1", "V2"][..], 0),
+        (Mutation::ForgetVotes, &["V1", "V2"], 0),
+        (Mutation::LeadByPlurality, &["V2"], 0),
+        (Mutation::SkipElection, &["V2", "V3", "V4"], 0),
+        (Mutation::FollowOldConfig, &["V5"], 0),
+        (Mutation::NeverDemote, &["V7"], 0),
+        (Mutation::HastyDown, &["V6", "V7"], 0),
+        (Mutation::WrongReplica, &["V8"], 0),
+        (Mutation::UnsyncedVote, &["V1", "V2"], 1233),
+        (Mutation::StaleOffsets, &["V9"], 396),
+        (Mutation::IgnorePromoted, &["V9"], 1362),
+        (Mutation::TrustEmptyStart, &["V9"], 0),
     ] {
         let (found, ran, _) =
-            histories(0..4000, Some(mutation), |outcome| outcome.violation.is_some());
+            histories(from..from + 4000, Some(mutation), |outcome| outcome.violation.is_some());
         let Some((seed, outcome)) = found else { panic!("{mutation:?} was not found in {ran}") };
         let violation = outcome.violation.unwrap();
         println!("{mutation:?}: seed {seed}, {violation:?}");

@@ -9,7 +9,7 @@
 //! - isolated primaries: one at a time, in a fully replicating group. Only these runs guarantee
 //!   that writes confirmed by a replica survive: a sentinel must choose the replica that is ahead.
 //!   In some of these the leader crashes when it has promoted a replica but not announced it; the
-//!   next one must not choose another.
+//!   next one must not choose another. In others the primary restarts empty instead.
 
 use std::ops::Range;
 
@@ -55,6 +55,8 @@ pub(super) struct Scenario {
     pub(super) promises: bool,
     /// The first leader crashes soon after it has told a replica to be a primary.
     pub(super) leader_crashes: bool,
+    /// Primaries restart without their data instead of being isolated.
+    pub(super) restarts_empty: bool,
     /// The inverse probability of a crash between two outputs of a sentinel; 0 disables it.
     pub(super) crash_one_in: u64,
     /// The faults with their times.
@@ -101,6 +103,7 @@ impl Scenario {
             quorum,
             promises,
             leader_crashes: promises && rng.below(3) == 0,
+            restarts_empty: false,
             crash_one_in: if !promises && rng.below(3) == 0 { 400 } else { 0 },
             faults: Vec::new(),
         };

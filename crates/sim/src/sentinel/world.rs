@@ -107,7 +107,8 @@ fn sentinel_ip(index: usize) -> String {
 impl World {
     pub(super) fn new(seed: u64, mutation: Option<Mutation>, trace: bool) -> Self {
         let mut rng = Rng::new(seed);
-        let scenario = Scenario::draw(&mut rng);
+        let mut scenario = Scenario::draw(&mut rng);
+        scenario.restarts_empty = seed % 4 == 3 && scenario.promises && !scenario.leader_crashes;
         let nodes = scenario.priorities.len() + scenario.sentinels;
         let mut world = Self {
             queue: Queue::default(),

@@ -32,9 +32,7 @@ impl World {
                 self.queue.after(for_ms, Event::Calm(self.storm));
             }
             Fault::Cut(node) => self.net.of(node).into_iter().for_each(|id| self.close(id)),
-            Fault::Special(number) if self.scenario.promises && number % 4 == 0 => {
-                self.restart_empty(number);
-            }
+            Fault::Special(number) if self.scenario.restarts_empty => self.restart_empty(number),
             Fault::Special(number) if self.scenario.promises => self.isolate(number),
             Fault::Special(number) => self.operate(number),
         }
