@@ -158,12 +158,14 @@ impl SnapshotStatus {
         true
     }
 
-    /// Records the end of an AOF rewrite.
+    /// Records the end of an AOF rewrite. A cancelled one has not failed.
     pub fn rewrite_ended(&self, now_s: i64, good: bool) {
         self.change(|state| {
             state.is_rewrite = false;
             state.rewrite_took_s = Some(now_s - state.began_s);
-            state.rewrite_failed = !good;
+            if good || !self.is_cancelled() {
+                state.rewrite_failed = !good;
+            }
             state.rewrites += u64::from(good);
         });
         self.under_way.store(false, Ordering::Release);

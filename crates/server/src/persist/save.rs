@@ -72,6 +72,9 @@ fn save_cut(
     match result {
         Ok(dirty) => {
             log::notice("DB saved on disk");
+            if background {
+                log::notice("Background saving terminated with success");
+            }
             engine.saves.end(ended_s, Some(dirty), background);
             Ok(())
         }
@@ -79,7 +82,14 @@ fn save_cut(
             // Best-effort cleanup; the original error is reported.
             drop(std::fs::remove_file(&temporary));
             let reason = reason(&error);
-            log::warning(&format!("Error saving DB on disk: {reason}"));
+            if engine.saves.is_cancelled() {
+                log::notice("Saving was cancelled");
+            } else {
+                log::warning(&format!("Error saving DB on disk: {reason}"));
+                if background {
+                    log::warning("Background saving error");
+                }
+            }
             engine.saves.end(ended_s, None, background);
             Err(reason)
         }
@@ -469,14 +479,11 @@ pub(crate) fn in_background(
     // A failed spawn drops the closure, so keep what is needed to finish the scan here.
     let begun = cut.as_ref().map(|cut| (Arc::clone(&cut.records), cut.walker.clone()));
     let result = instance::spawn("snapshot", move || {
-        let saved = match cut {
+        // The result is logged, and shown in INFO.
+        drop(match cut {
             Some(cut) => save_cut(engine, cut, &now, true),
             None => save(engine, &now, true),
-        };
-        match saved {
-            Ok(()) => log::notice("Background saving terminated with success"),
-            Err(_) => log::warning("Background saving error"),
-        }
+        });
     });
     match result {
         Ok(()) => {

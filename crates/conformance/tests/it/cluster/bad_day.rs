@@ -43,7 +43,8 @@ const WARM_UP_REQUESTS: u64 = 60_000;
 struct Day {
     hit_ratio: f64,
     refused_writes: usize,
-    failed_saves: usize,
+    /// Log lines about failed saves and rewrites.
+    failed_saves: Vec<String>,
     evicted_keys: u64,
     troubles: usize,
     /// Peak of the largest node's resident memory, with that of its child processes.
@@ -154,14 +155,14 @@ fn live_through(program: &Program, is_bad: bool, seconds: u64) -> Day {
         is_over.store(true, Relaxed);
     });
     let is_failed_save = |line: &&str| {
-        ["Background saving error", "AOF rewrite failed"].iter().any(|words| line.contains(words))
+        ["Error saving DB", "AOF rewrite failed"].iter().any(|words| line.contains(words))
     };
     let logs = String::from_iter(cluster.0.iter().map(Node::log));
     assert!(logs.contains("Background saving terminated with success"));
     Day {
         hit_ratio: f64::from(hits) / requests as f64,
         refused_writes: router.refusals,
-        failed_saves: logs.lines().filter(is_failed_save).count(),
+        failed_saves: logs.lines().filter(is_failed_save).map(String::from).collect(),
         evicted_keys,
         troubles,
         peak_mb: peak_kb >> 10,
@@ -187,6 +188,6 @@ fn a_bad_day_costs_no_saves_no_writes_and_almost_no_hits() {
         writeln!(std::io::stderr(), "{line}").unwrap();
     }
     assert!(bad.evicted_keys > 0 && bad.troubles >= 5, "the day was not bad: {bad:?}");
-    assert_eq!((bad.failed_saves, bad.refused_writes), (0, 0));
+    assert!(bad.failed_saves.is_empty() && bad.refused_writes == 0, "{bad:?}");
     assert!(bad.hit_ratio > quiet.hit_ratio * 0.98, "{bad:?} against {quiet:?}");
 }

@@ -119,6 +119,8 @@ impl Cache {
 }
 
 const STRING: &[&str] = &["SET", "{}"];
+const EXPIRE: &[&str] = &["PEXPIRE", "1"];
+const UNLINK: &[&str] = &["UNLINK"];
 
 #[test]
 fn a_slow_save_or_rewrite_costs_no_keys() {
@@ -174,5 +176,42 @@ fn clients_that_do_not_read_cost_no_keys() {
     while cache.number("memory", "used_memory") < 60 << 20 {
         (0..100).for_each(|_| drop(cache.client.cmd(&["PUBLISH", "news", &message])));
         assert!(cache.client.integer("DBSIZE") > before * 9 / 10);
+    }
+}
+
+/// The snapshot needs every key that goes away, and new keys take their place.
+#[test]
+fn mass_expiry_and_deletion_beside_a_snapshot_cost_no_other_keys() {
+    for task in ["BGSAVE", "BGREWRITEAOF", "PSYNC"] {
+        for removal in [EXPIRE, UNLINK] {
+            let mut cache = Cache::full(STRING);
+            let before = cache.client.integer("DBSIZE");
+            let replica = (task == "PSYNC").then(|| cache.stalled_replica());
+            if replica.is_none() {
+                cache.start_slow(task);
+            }
+            cache.write = removal;
+            cache.write(0..cache.written);
+            wait_until("all keys are gone", || (cache.client.integer("DBSIZE") == 0).then_some(()));
+            cache.write = STRING;
+            cache.add(before as usize);
+            let now = cache.client.integer("DBSIZE");
+            assert!(now > before * 24 / 25, "{task}, {removal:?}: {before} keys, then {now}");
+            drop(replica);
+            cache.let_go();
+        }
+    }
+}
+
+#[test]
+fn a_cancelled_save_or_rewrite_has_not_failed() {
+    for (task, end) in [("BGSAVE", "BGSAVE CANCEL"), ("BGREWRITEAOF", "CONFIG SET appendonly no")] {
+        let mut cache = Cache::new("noeviction", STRING);
+        cache.add(1000);
+        cache.start_slow(task);
+        assert_eq!(cache.client.line(end).error(), None);
+        cache.let_go();
+        let log = cache.server.log();
+        assert!(log.contains("was cancelled") && !log.contains("error"), "{log}");
     }
 }

@@ -98,14 +98,16 @@ impl Aof {
             (false, After::Off) => self.write_base(engine, now()),
             _ => self.try_rewrite(engine, now()),
         };
-        let ended_s = now().steady_ms / 1000;
-        engine.saves.rewrite_ended(ended_s, result.is_ok());
-        match result {
+        match &result {
             Ok(()) => log::notice("Background AOF rewrite finished successfully"),
+            Err(_) if engine.saves.is_cancelled() => {
+                log::notice("Background AOF rewrite was cancelled");
+            }
             Err(error) => {
-                log::warning(&format!("Background AOF rewrite failed: {}", reason(&error)));
+                log::warning(&format!("Background AOF rewrite failed: {}", reason(error)));
             }
         }
+        engine.saves.rewrite_ended(now().steady_ms / 1000, result.is_ok());
     }
 
     /// Replaces a disabled AOF with a new base file, for BGREWRITEAOF.
