@@ -348,11 +348,12 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        let ended = self.child.try_wait().ok().flatten();
+        self.kill();
         if thread::panicking() {
-            eprintln!("---- log of {} (port {}) ----\n{}", self.name, self.port, self.log_tail());
+            let (name, port) = (&self.name, self.port);
+            let state = ended.map_or("running".into(), |status| status.to_string());
+            eprintln!("---- log of {name} (port {port}, {state}) ----\n{}", self.log_tail());
         }
         let _ = fs::remove_dir_all(&self.dir);
         access::forget(self.port);

@@ -156,7 +156,10 @@ impl Connection {
         let scratch = std::mem::take(&mut resources.scratch);
         let next = self.read_and_run(resources, scratch);
         resources.scratch = scratch;
-        next
+        next.inspect_err(|error| {
+            let addr = &self.session.info.addr;
+            crate::process::log::verbose(&format!("Reading from client {addr}: {error}"));
+        })
     }
 
     fn read_and_run(
