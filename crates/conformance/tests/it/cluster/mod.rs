@@ -15,6 +15,7 @@ mod load;
 mod manager;
 mod mixed;
 pub(crate) mod nodes;
+mod observers;
 mod own;
 mod replicas;
 mod router;

@@ -266,3 +266,22 @@ fn a_blocked_client_that_follows_redirects_gets_one_at_a_demotion() {
     assert_eq!(text_of(&client.reply()), "REDIRECT 127.0.0.1:1");
     assert_eq!(client.shown("PING"), "PONG");
 }
+
+/// A replica leaves expiry to its primary, so it must not wait for that work to be done.
+#[test]
+fn a_primary_that_is_demoted_while_keys_expire_goes_idle() {
+    let server = ochre(&[]);
+    let mut client = server.client();
+    client.line("DEBUG SET-ACTIVE-EXPIRE 0");
+    let fill = "for n = 1, 200000 do redis.call('SET', n, 'v', 'PX', 1) end";
+    assert_eq!(client.cmd(&["EVAL", fill, "0"]).error(), None);
+    client.line("DEBUG SET-ACTIVE-EXPIRE 1");
+    wait_until("keys expire", || (stat(&mut client, "expired_keys") > 0).then_some(()));
+    client.line("REPLICAOF 127.0.0.1 1");
+    assert!(client.integer("DBSIZE") > 0, "all keys have expired before the demotion");
+    // An idle loop makes ten iterations a second.
+    let (began, before) = (std::time::Instant::now(), stat(&mut client, "eventloop_cycles"));
+    std::thread::sleep(Duration::from_secs(1));
+    let cycles = stat(&mut client, "eventloop_cycles") - before;
+    assert!((cycles as f64) < 300.0 * began.elapsed().as_secs_f64(), "{cycles} iterations");
+}

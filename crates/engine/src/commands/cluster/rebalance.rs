@@ -147,7 +147,11 @@ fn carry_out(
             let numbers = answer.and_then(|answer| {
                 numbers_of(&answer, metric).ok_or_else(|| "The answer is not understood".into())
             });
-            numbers.map_err(|why| format!("ERR Node {}: {why}", node.as_str()))
+            numbers.map_err(|why| {
+                let is_unknown = why.contains("Unrecognized sort metric");
+                let hint = if is_unknown { " Is cluster-slot-stats-enabled on there?" } else { "" };
+                format!("ERR Node {}: {why}{hint}", node.as_str())
+            })
         }
     });
     let owned: Vec<Vec<(u16, u64)>> = owned.collect::<std::result::Result<_, String>>()?;
