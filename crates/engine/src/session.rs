@@ -126,8 +126,9 @@ pub struct ReplicaSays {
     pub psync2: bool,
     /// The replica accepts a snapshot of unknown size.
     pub eof: bool,
-    /// The replica has followed this server before, and keeps its data if the server has lost it.
-    pub keeps_history: bool,
+    /// Set if the replica keeps its data from a server that has lost it: the bytes at the end of its
+    /// stream that have changed no data.
+    pub idle_bytes: Option<u64>,
     /// The replica wants only the snapshot.
     pub rdb_only: bool,
     /// The requested snapshot's format and content.

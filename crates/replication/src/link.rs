@@ -53,7 +53,8 @@ pub struct Introduction {
     /// Send PSYNC FAILOVER, asking the target replica to promote itself.
     pub takes_over: bool,
     /// Asks an Ochre primary to refuse the synchronization if it has lost this replica's history.
-    pub keeps_history: bool,
+    /// The number is that of the bytes at the end of the stream that have changed no data.
+    pub keeps_history: Option<u64>,
     /// Replication ID and offset for a partial resync.
     pub resume: Option<(String, u64)>,
 }
@@ -340,8 +341,9 @@ impl Link {
             request(out, &[b"REPLCONF", b"ip-address", ip.as_bytes()]);
         }
         let mut capabilities: Vec<&[u8]> = vec![b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"];
-        if self.who.keeps_history {
-            capabilities.extend([&b"capa"[..], b"keep-history"]);
+        let keep = self.who.keeps_history.map(|idle_bytes| format!("keep-history={idle_bytes}"));
+        if let Some(keep) = &keep {
+            capabilities.extend([&b"capa"[..], keep.as_bytes()]);
         }
         request(out, &capabilities);
         // Send this option separately: a primary that does not know it rejects the whole command.

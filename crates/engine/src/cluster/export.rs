@@ -152,6 +152,8 @@ pub struct Exporter {
     /// The replication log reader, created when the first large key is sent.
     reader: Option<LogReader>,
     out: Stream,
+    /// Keys in the last batch.
+    pub batch_keys: usize,
 }
 
 impl Exporter {
@@ -160,7 +162,7 @@ impl Exporter {
         let worker = Worker::new(engine, 0, LazyFree::inline(), 0);
         let slots = job.slots().collect();
         let (names, followed, stale, reader, out) = Default::default();
-        Self { engine, worker, job, slots, names, followed, stale, reader, out }
+        Self { engine, worker, job, slots, names, followed, stale, reader, out, batch_keys: 0 }
     }
 
     /// Returns the commands for the next batch of queued keys; `None` if the queue is empty, or if
@@ -171,9 +173,11 @@ impl Exporter {
             self.queue_slot(slot);
         }
         self.worker.begin_iteration(self.engine, now);
+        let queued = self.names.len();
         if let Some(large) = self.push_small_keys()? {
             self.push_large_key(large)?;
         }
+        self.batch_keys = queued.saturating_sub(self.names.len());
         self.worker.runner.leave();
         Some(std::mem::take(&mut self.out.bytes))
     }

@@ -75,6 +75,11 @@ impl Applier {
         (done, is_paused)
     }
 
+    /// Whether a command may have changed data since the previous call.
+    pub fn has_written(&mut self) -> bool {
+        std::mem::take(&mut self.worker.obeyed.has_written)
+    }
+
     /// Whether the primary has asked for an acknowledgement since the previous call.
     pub fn was_asked(&mut self) -> bool {
         std::mem::take(&mut self.session.ack_wanted)

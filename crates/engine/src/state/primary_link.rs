@@ -91,6 +91,8 @@ pub struct LinkView {
     pub down_since_ms: i64,
     /// Offset up to which the stream was received.
     pub received: u64,
+    /// Bytes at the end of the applied stream that have changed no data, such as PING and PUBLISH.
+    pub idle_bytes: u64,
     /// The snapshot in progress.
     pub incoming: Option<Incoming>,
     /// The age of the data.

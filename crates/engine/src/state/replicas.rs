@@ -85,8 +85,10 @@ pub struct History {
 struct DoubtfulStart {
     /// The replication ID at the start.
     id: String,
-    /// The ID and offset of the loaded snapshot, if it names them.
-    snapshot: Option<(String, u64)>,
+    /// The ID of the loaded snapshot's history, if it names one.
+    loaded: Option<String>,
+    /// The offset up to which that history has no write that the snapshot lacks.
+    complete_to: AtomicU64,
 }
 
 impl History {
@@ -233,7 +235,9 @@ impl Replicas {
 
     /// Records that the data comes from no AOF, but from a snapshot with this ID and offset, or from none.
     pub fn doubt_start(&self, snapshot: Option<(String, u64)>) {
-        self.doubtful_start.get_or_init(|| DoubtfulStart { id: self.history().id, snapshot });
+        let (loaded, offset) = snapshot.unzip();
+        let (id, complete_to) = (self.history().id, offset.unwrap_or(0).into());
+        self.doubtful_start.get_or_init(|| DoubtfulStart { id, loaded, complete_to });
     }
 
     /// The doubtful start, while its history lasts.
@@ -243,16 +247,23 @@ impl Replicas {
 
     /// The offset of the data that was loaded at a doubtful start.
     pub(crate) fn loaded_up_to(&self) -> Option<u64> {
-        Some(self.doubt()?.snapshot.as_ref().map_or(0, |(_, offset)| *offset))
+        Some(self.doubt()?.complete_to.load(Ordering::Relaxed))
     }
 
-    /// Whether the start has lost writes of a replica that had followed this server up to `offset` of
-    /// the history `id`.
-    pub(crate) fn has_lost(&self, id: &[u8], offset: u64) -> bool {
-        self.doubt().is_some_and(|DoubtfulStart { id: own, snapshot }| {
-            let is_loaded = |(name, end): &(String, u64)| name.as_bytes() == id && offset <= *end;
-            own.as_bytes() != id && !snapshot.as_ref().is_some_and(is_loaded)
-        })
+    /// Whether the start has lost writes of a replica that had followed the history `id` up to `offset`.
+    /// The last `idle_bytes` of its stream have changed no data. If nothing is lost, the start is
+    /// complete up to `offset` from now on.
+    pub(crate) fn has_lost(&self, id: &[u8], offset: u64, idle_bytes: u64) -> bool {
+        let Some(start) = self.doubt().filter(|start| start.id.as_bytes() != id) else {
+            return false;
+        };
+        let is_same_history = start.loaded.as_ref().is_some_and(|loaded| loaded.as_bytes() == id);
+        let written_to = offset.saturating_sub(idle_bytes);
+        if !is_same_history || written_to > start.complete_to.load(Ordering::Relaxed) {
+            return true;
+        }
+        start.complete_to.fetch_max(offset, Ordering::Relaxed);
+        false
     }
 
     /// Number of replicas.

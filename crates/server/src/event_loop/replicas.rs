@@ -57,7 +57,7 @@ impl EventLoop {
         self.engine.log.pin(client, snapshot.offset);
         let out = output.buffer();
         if snapshot.announces {
-            let checked = if session.replica_says.keeps_history { " checked" } else { "" };
+            let checked = if session.replica_says.idle_bytes.is_some() { " checked" } else { "" };
             let line = format!("+FULLRESYNC {} {}{checked}\r\n", snapshot.history, snapshot.offset);
             out.extend_from_slice(line.as_bytes());
         }

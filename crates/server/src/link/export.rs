@@ -22,7 +22,7 @@ use ochre_engine::state::slot_migration::{CANCELLED, Move, State};
 use ochre_resp::parse::Value;
 
 use super::node::{LOST, NodeClient};
-use super::replica::pseudo_client;
+use super::stream::pseudo_client;
 use crate::process::clock::Clock;
 use crate::process::{instance, log, reason};
 use crate::sockets::tls::Tls;
@@ -278,16 +278,19 @@ impl Export {
         self.send(&commands).map(|()| commands.len())
     }
 
-    /// Sends each key once, no faster than `cluster-slot-migration-rate-limit`.
+    /// Sends each key once, no faster than `cluster-slot-migration-rate-limit` and `rdb-key-save-delay`.
     fn send_snapshot(&mut self) -> Result<(), String> {
         let (mut debt, mut paid_ms) = (0u64, self.now_ms());
         while let Some(batch) = self.exporter.next(self.clock.now()) {
             self.send(&batch)?;
             debt += batch.len() as u64;
+            let sent_ms = self.now_ms();
             loop {
                 self.send_logged()?;
-                let (rate, now_ms) =
-                    (self.engine.runtime().0.settings.cluster.move_rate, self.now_ms());
+                let (settings, now_ms) = (&self.engine.runtime().0.settings, self.now_ms());
+                let rate = settings.cluster.move_rate;
+                let delay_us =
+                    settings.key_save_delay.saturating_mul(self.exporter.batch_keys as i64);
                 let earned = match rate {
                     0 => u64::MAX,
                     rate => rate.saturating_mul(now_ms.abs_diff(paid_ms)) / 1000,
@@ -296,7 +299,7 @@ impl Export {
                     (debt, paid_ms) = (debt.saturating_sub(earned), now_ms);
                 }
                 // A burst of 20 ms makes up for sleeps that last too long.
-                if debt <= rate / 50 {
+                if debt <= rate / 50 && now_ms - sent_ms >= delay_us / 1000 {
                     break;
                 }
                 std::thread::sleep(POLL);

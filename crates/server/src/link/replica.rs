@@ -26,7 +26,6 @@
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
-use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -44,7 +43,7 @@ use ochre_net::outgoing;
 use ochre_replication::link::{Event, Failure, Introduction, Link, Received};
 
 use super::restart::Guard;
-use super::stream::{Stream, is_silence};
+use super::stream::{Stream, is_silence, pseudo_client};
 use super::{Services, transfer};
 use crate::process::{log, reason};
 
@@ -64,8 +63,6 @@ const PAUSED_MAX: usize = 64 << 20;
 const BLOCK: usize = 256 << 10;
 /// Input buffer capacity retained between batches.
 const ROOM: usize = 1 << 20;
-/// Placeholder event loop index for the link's pseudo-client.
-const NO_LOOP: u16 = u16::MAX;
 
 /// Resources of the link thread.
 pub(super) struct Wire {
@@ -259,7 +256,7 @@ impl Follower {
             version: ochre_config::VALKEY,
             timeout_ms: settings.repl_timeout_ms,
             takes_over: wire.engine.failover.is_in_progress(),
-            keeps_history,
+            keeps_history: keeps_history.then(|| wire.engine.primary_link.view().idle_bytes),
             resume,
         };
         log::notice("MASTER <-> REPLICA sync started");
@@ -327,23 +324,6 @@ fn connect(primary: &Primary, source: Option<&str>) -> Result<TcpStream, Broken>
         }
     }
     Err(failure)
-}
-
-/// Creates the pseudo-client that represents the link in CLIENT LIST and CLIENT KILL.
-pub(super) fn pseudo_client(engine: &Engine, stream: &TcpStream, now_s: i64) -> ClientInfo {
-    let shown = |address: io::Result<SocketAddr>| {
-        address.map(|address| address.to_string()).unwrap_or_default()
-    };
-    ClientInfo {
-        id: engine.clients.next_id(),
-        event_loop: NO_LOOP,
-        addr: shown(stream.peer_addr()),
-        laddr: shown(stream.local_addr()),
-        fd: stream.as_raw_fd(),
-        created: now_s,
-        last_seen: now_s.into(),
-        ..ClientInfo::internal()
-    }
 }
 
 /// One connection with the primary.
@@ -452,7 +432,7 @@ impl Conversation<'_> {
         self.wire.engine.primary_link.show(self.version, |view| {
             view.state = LinkState::Sync;
             view.last_io_ms = now_ms;
-            view.incoming = Some(incoming);
+            (view.incoming, view.idle_bytes) = (Some(incoming), 0);
         });
     }
 
@@ -580,7 +560,12 @@ impl Conversation<'_> {
         let now = self.wire.services.clock.now();
         let is_paused = {
             let _batch = engine.primary_link.begin_batch(self.version).ok_or(Broken::Void)?;
+            let before = engine.log.end();
             let (done, is_paused) = applier.run(&mut self.input, now);
+            let idle = (!applier.has_written()).then(|| engine.log.end() - before);
+            engine.primary_link.show(self.version, |view| {
+                view.idle_bytes = idle.map_or(0, |bytes| view.idle_bytes + bytes);
+            });
             self.input.drain(..done.consumed);
             if done.broken {
                 return Err(Broken::Lost("protocol error in the replication stream".to_owned()));

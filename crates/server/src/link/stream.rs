@@ -6,8 +6,11 @@
 //! Failure: socket errors, and TLS errors as `InvalidData` with rustls' message.
 
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
+use std::os::fd::AsRawFd;
 
+use ochre_engine::engine::Engine;
+use ochre_engine::state::clients::ClientInfo;
 use ochre_net::tls::{Connector, TlsClient};
 
 /// A blocking TCP or TLS connection to another server.
@@ -87,4 +90,24 @@ impl Write for Stream {
 pub(super) fn is_silence(error: &io::Error) -> bool {
     use io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
     matches!(error.kind(), WouldBlock | TimedOut | Interrupted)
+}
+
+/// Placeholder event loop index for the link's pseudo-client.
+const NO_LOOP: u16 = u16::MAX;
+
+/// Creates the pseudo-client that represents the link in CLIENT LIST and CLIENT KILL.
+pub(super) fn pseudo_client(engine: &Engine, stream: &TcpStream, now_s: i64) -> ClientInfo {
+    let shown = |address: io::Result<SocketAddr>| {
+        address.map(|address| address.to_string()).unwrap_or_default()
+    };
+    ClientInfo {
+        id: engine.clients.next_id(),
+        event_loop: NO_LOOP,
+        addr: shown(stream.peer_addr()),
+        laddr: shown(stream.local_addr()),
+        fd: stream.as_raw_fd(),
+        created: now_s,
+        last_seen: now_s.into(),
+        ..ClientInfo::internal()
+    }
 }

@@ -51,6 +51,12 @@ fn confirm(client: &mut Client, key: &str, replicas: i64) {
     wait_until("the replicas have it", || (client.integer("WAIT 1 100") >= replicas).then_some(()));
 }
 
+/// Advances the replication offset without a write, as sentinels and the primary's PINGs do.
+fn publish(primary: &mut Client, subscriber_of_replica: &mut Client) {
+    primary.line("PUBLISH __sentinel__:hello hello");
+    subscriber_of_replica.reply();
+}
+
 fn await_keys(server: &Server, count: i64) {
     let mut client = server.client();
     wait_until("the replica has synchronized", || {
@@ -123,9 +129,9 @@ fn a_primary_that_has_lost_nothing_is_followed_at_once() {
         let mut sentinel = replica.client();
         sentinel.line("SUBSCRIBE __sentinel__:hello");
         let mut client = primary.server.client();
-        client.line("CONFIG SET repl-ping-replica-period 3600");
         primary.write("k", 1);
         client.line(before_restart);
+        publish(&mut client, &mut sentinel);
         primary.restart();
         primary.server.client().line("MSET k v a v b v");
         await_keys(&replica, 3);
@@ -149,4 +155,17 @@ fn in_a_cluster_a_replica_takes_over_from_a_primary_that_comes_back_empty() {
         assert_eq!(cluster.0[last].client().shown("GET b"), "\"v\"");
         assert_eq!(cluster.0[0].client().integer("DBSIZE"), 1);
     }
+}
+
+#[test]
+fn in_a_cluster_a_primary_that_has_saved_all_writes_stays_the_primary() {
+    let mut cluster = Cluster::start_with(&[&Program::Ochre; 2], 1, "repl-ping-replica-period 1");
+    confirm(&mut cluster.0[0].client(), "b", 1);
+    cluster.0[0].ok("SAVE");
+    let offset = |node: usize| cluster.0[node].client().info("replication", "master_repl_offset");
+    let saved = offset(0).parse::<u64>().unwrap();
+    eventually("a PING has followed", || offset(1).parse::<u64>().unwrap() > saved);
+    cluster.0[0].restart();
+    cluster.settle();
+    assert_eq!(cluster.0[0].client().shown("GET b"), "\"v\"");
 }

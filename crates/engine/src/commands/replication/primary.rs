@@ -41,6 +41,10 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
     if args.get(3).is_some_and(|word| is(word, "failover")) {
         take_over(cx, args[1])?;
     }
+    let from = parse_i64(args[2]).map(|asked| u64::try_from(asked.checked_sub(1)?).ok());
+    // A cluster node that is still cut off learns from this, too.
+    let has_lost = (from.flatten().zip(cx.session.replica_says.idle_bytes))
+        .is_some_and(|(from, idle_bytes)| engine.replicas.has_lost(args[1], from, idle_bytes));
     if is_cut_off(cx) {
         return Err(NO_LINK);
     }
@@ -50,17 +54,13 @@ pub(super) fn psync(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result 
     // Read the epoch before the history, so that a concurrent change leaves this replica outdated.
     let epoch = engine.replicas.epoch();
     let history = engine.replicas.history();
-    let Some(asked) = parse_i64(args[2]) else {
+    let Some(from) = from else {
         let who = &cx.session.info.addr;
         let line = format!("Replica {who} asks for synchronization but with a wrong offset");
         engine.host.log(&line);
         return Err(NOT_INTEGER);
     };
-    let from = asked.checked_sub(1).and_then(|from| u64::try_from(from).ok());
-    if cx.session.replica_says.keeps_history
-        && cx.worker.runtime.settings.restart_protection
-        && from.is_some_and(|from| engine.replicas.has_lost(args[1], from))
-    {
+    if has_lost && cx.worker.runtime.settings.restart_protection {
         return Err(ReplyError::fixed(
             "NOHISTORY This server has restarted without the replica's data",
         ));
@@ -189,7 +189,9 @@ pub(super) fn replconf(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Resu
         } else if is(word, "capa") {
             says.psync2 |= is(value, "psync2");
             says.eof |= is(value, "eof");
-            says.keeps_history |= is(value, "keep-history");
+            if let Some(bytes) = value.strip_prefix(b"keep-history=").and_then(parse_i64) {
+                says.idle_bytes = u64::try_from(bytes).ok();
+            }
         } else if is(word, "ack") {
             // Not a request: it gets no reply.
             (is_silent, acknowledged) = (true, number);
