@@ -145,7 +145,8 @@ fn live_through(program: &Program, is_bad: bool, seconds: u64) -> Day {
             }
         });
         while !load.is_finished() {
-            if is_bad {
+            // Troubles hold the requests up. Those that are late are sent after the day.
+            if is_bad && began.elapsed().as_secs() < seconds {
                 cause_trouble(program, &mut cluster, troubles);
                 *running.lock().unwrap() = pids(&cluster);
                 troubles += 1;
