@@ -181,6 +181,8 @@ pub(super) fn cluster(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
 pub(super) fn busy_script(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     match cx.engine.scripts.busy() {
         Some(busy) if any_lacks(cx, request, Flags::ALLOW_BUSY) => {
+            // Nobody can kill a script of the AOF, so its error would mislead.
+            loading(cx, request)?;
             refuse(wording::of(cx.worker.runtime.settings.compat, &busy.0).into_owned())
         }
         _ => Ok(()),
