@@ -44,7 +44,15 @@ fn clients_of_other_keys_are_served() {
         other.cmd(&["SET", &format!("k{n}"), &n.to_string()]);
     }
     begin_and_wait(&server, &mut slow, "list");
-    same.send(&["LLEN", "list"]);
+    // On a busy machine, a hand-over may come before the script has begun.
+    eventually("LLEN waits for the script", || {
+        same.send(&["LLEN", "list"]);
+        // One loop serves both clients in order, so LLEN has been tried after two more replies.
+        (0..2).for_each(|_| drop(other.cmd(&["PING"])));
+        let early = same.reply_within(MOMENT).unwrap();
+        assert!(matches!(early, None | Some(Value::Integer(0))), "{early:?}");
+        early.is_none()
+    });
     let (mut replies, mut longest) = (0, Duration::ZERO);
     let pushed = loop {
         if let Some(pushed) = slow.reply_within(MOMENT).unwrap() {
