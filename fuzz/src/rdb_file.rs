@@ -31,6 +31,7 @@ fn keys_by_pieces(data: &[u8]) -> Option<u64> {
         match reader.next_piece(&mut records).ok()? {
             Piece::Item(Item::End) => return Some(keys),
             Piece::Item(_) => {}
+            Piece::Foreign(_) => return None,
             Piece::Record => {
                 let limits = options(data).limits;
                 let mut decoded = Records::new(&records, family, &limits);

@@ -136,6 +136,11 @@ impl Selector {
                 [b'~', glob @ ..] => return self.add_keys(glob, true, true),
                 [b'%', rest @ ..] => return self.add_key_permission(rest),
                 [b'&', glob @ ..] => return self.add_channel(glob),
+                [sign @ (b'+' | b'-'), name @ ..]
+                    if crate::commands::is_absent(&name.to_ascii_lowercase()) =>
+                {
+                    self.note(*sign, &name.to_ascii_lowercase());
+                }
                 [b'+', b'@', name @ ..] => return self.change_category(true, name, commands),
                 [b'-', b'@', name @ ..] => return self.change_category(false, name, commands),
                 [b'+', name @ ..] => return self.allow(name, commands),

@@ -20,8 +20,10 @@ use std::fmt::{self, Write as _};
 const LINE_MAX: usize = 1022;
 
 /// The comment that marks the AOF as older than the RDB file. Redis and Valkey ignore it.
+///
+/// The size of the AOF follows. They append without touching the manifest, and that voids the mark.
 pub const OUTDATED: &str =
-    "# The snapshot file is newer: it was saved after the append-only file was switched off.";
+    "# The snapshot file is newer while the append-only files have this many bytes: ";
 
 const FORM: &str = "Invalid AOF manifest file format";
 
@@ -66,8 +68,8 @@ pub struct Manifest {
     pub increments: Vec<Entry>,
     /// Files to be deleted.
     pub history: Vec<Entry>,
-    /// The server's snapshot file is newer than all of these files.
-    pub is_outdated: bool,
+    /// Set if the server's snapshot file is newer than all of these files: their total size then.
+    pub outdated_at: Option<u64>,
 }
 
 /// A manifest syntax error.
@@ -100,7 +102,8 @@ impl Manifest {
                 return Err(invalid("The AOF manifest file contains too long line"));
             }
             if line.starts_with('#') {
-                manifest.is_outdated |= line == OUTDATED;
+                let bytes = line.strip_prefix(OUTDATED).and_then(|bytes| bytes.parse().ok());
+                manifest.outdated_at = manifest.outdated_at.or(bytes);
                 continue;
             }
             let entry = entry(line).map_err(invalid)?;
@@ -153,7 +156,7 @@ impl Manifest {
     /// Installs a new base file. The old base and the incremental files numbered below `from`
     /// become history.
     pub fn replace_base(&mut self, base: Entry, from: u64) {
-        self.is_outdated = false;
+        self.outdated_at = None;
         let old = self.base.replace(base).into_iter();
         let (gone, kept) = self.increments.drain(..).partition(|entry| entry.seq < from);
         self.increments = kept;
@@ -167,8 +170,8 @@ impl Manifest {
 
 impl fmt::Display for Manifest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_outdated {
-            writeln!(f, "{OUTDATED}")?;
+        if let Some(bytes) = self.outdated_at {
+            writeln!(f, "{OUTDATED}{bytes}")?;
         }
         for entry in self.base.iter().chain(&self.history).chain(&self.increments) {
             let plain = |c: char| !c.is_whitespace() && !c.is_control() && !"\"'\\".contains(c);
@@ -285,7 +288,7 @@ mod tests {
 
     #[test]
     fn a_newer_snapshot_is_remembered_until_there_is_a_new_base() {
-        let mut manifest = Manifest { is_outdated: true, ..Manifest::default() };
+        let mut manifest = Manifest { outdated_at: Some(7), ..Manifest::default() };
         manifest.add_increment("a.aof");
         assert_eq!(Manifest::parse(&manifest.to_string()).as_ref(), Ok(&manifest));
         manifest.replace_base(manifest.next_base("a.aof"), 2);

@@ -63,3 +63,43 @@ impl Compat {
 
 /// The version of Valkey that is reported.
 pub const VALKEY: &str = "9.1.2";
+
+/// The server that wrote the data which this server last loaded. Files and payloads stay readable for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Predecessor {
+    /// Redis 7.0 or later, or none.
+    #[default]
+    Redis,
+    /// Redis 6.2 or older.
+    Redis6,
+    /// Valkey of any version.
+    Valkey,
+}
+
+/// The servers that may read a file or a payload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Readers {
+    /// The server that `save-format` names, if any.
+    pub named: Option<Compat>,
+    /// The server that `compat` names.
+    pub compat: Compat,
+    /// The server whose data was loaded.
+    pub predecessor: Predecessor,
+}
+
+impl Readers {
+    /// Combines the settings with the predecessor, which counts only if no server is named.
+    pub fn new(named: Option<Compat>, compat: Compat, predecessor: Predecessor) -> Self {
+        let predecessor = if named.is_some() { Predecessor::default() } else { predecessor };
+        Self { named, compat, predecessor }
+    }
+
+    /// The server whose name and version a file bears.
+    pub fn server(self) -> Compat {
+        match (self.named, self.predecessor) {
+            (Some(named), _) => named,
+            (None, Predecessor::Valkey) => Compat::Valkey9,
+            (None, _) => self.compat,
+        }
+    }
+}

@@ -7,7 +7,7 @@
 //! ([`Data::effect`]).
 
 use ochre_base::clock::{Millis, Now};
-use ochre_base::compat::Compat;
+use ochre_base::compat::{Compat, Readers};
 use ochre_base::slot_set::SlotSet;
 use ochre_keyspace::db::{Db, Edited, Key, NewValue, Stored, Text};
 pub use ochre_keyspace::detach::type_of;
@@ -47,6 +47,8 @@ pub struct Env<'a> {
     /// Hide expired keys instead of deleting them. Set on a replica, which waits for the primary's
     /// delete.
     pub keeps_expired: bool,
+    /// The command comes from the primary's stream or from a file.
+    pub is_obeyed: bool,
     /// Number of databases.
     pub databases: DbIndex,
     /// Maximum string length in bytes (`proto-max-bulk-len`).
@@ -74,6 +76,18 @@ pub struct Env<'a> {
     pub interest: Interest,
     /// The server around the keyspace.
     pub server: &'a dyn Server,
+}
+
+impl Env<'_> {
+    /// Whether the command comes from a log: the primary's stream, a file, or an import.
+    pub fn is_replay(&self) -> bool {
+        self.is_obeyed || self.expiry_now == 0
+    }
+
+    /// The servers that may read a DUMP payload.
+    pub fn readers(&self) -> Readers {
+        Readers::new(self.save_format, self.compat, self.server.predecessor())
+    }
 }
 
 /// A handler's access to its locked keys. Applies lazy expiry and records changes.

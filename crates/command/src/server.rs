@@ -1,5 +1,7 @@
 //! The few things that a handler asks of the server around it.
 
+use ochre_base::compat::Predecessor;
+
 /// The server as a handler sees it. Called under shard locks, so an implementation takes leaf locks
 /// only. The defaults are those of a server without subscribers, for tests.
 pub trait Server: Sync {
@@ -17,6 +19,11 @@ pub trait Server: Sync {
     /// Whether payload checksums are ignored (DEBUG SET-SKIP-CHECKSUM-VALIDATION).
     fn skips_checksums(&self) -> bool {
         false
+    }
+
+    /// The server whose data was loaded.
+    fn predecessor(&self) -> Predecessor {
+        Predecessor::default()
     }
 
     /// Whether a key belongs to a running slot import. Expiry and eviction skip such a key.

@@ -101,6 +101,10 @@ choices! {
         AllkeysRandom = 6,
         /// Never evict; refuse commands that need more memory.
         NoEviction = 7,
+        /// Evict the least recently modified key that has a TTL.
+        VolatileLrm = 8,
+        /// Evict the least recently modified key.
+        AllkeysLrm = 9,
     } else NoEviction
 }
 
@@ -112,9 +116,26 @@ impl EvictionPolicy {
 
     /// Whether keys without a time to live may be evicted too.
     pub fn takes_all_keys(self) -> bool {
-        use EvictionPolicy::{AllkeysLfu, AllkeysLru, AllkeysRandom};
-        matches!(self, AllkeysLfu | AllkeysLru | AllkeysRandom)
+        use EvictionPolicy::{AllkeysLfu, AllkeysLrm, AllkeysLru, AllkeysRandom};
+        matches!(self, AllkeysLfu | AllkeysLrm | AllkeysLru | AllkeysRandom)
     }
+
+    /// Whether only writes count as access.
+    pub fn uses_lrm(self) -> bool {
+        matches!(self, EvictionPolicy::VolatileLrm | EvictionPolicy::AllkeysLrm)
+    }
+}
+
+choices! {
+    /// The answer to a command of the primary or of the AOF that fails (`propagation-error-behavior`).
+    PropagationError {
+        /// Report it, and go on.
+        Ignore = 0,
+        /// End the process.
+        Panic = 1,
+        /// End the process if it is a read-only replica and the command is its primary's.
+        PanicOnReplicas = 2,
+    } else Ignore
 }
 
 choices! {
@@ -253,6 +274,10 @@ pub struct EncodingLimits {
     pub stream_node_bytes: u64,
     /// Maximum entries per stream node (`stream-node-max-entries`); 0 for no limit.
     pub stream_node_entries: u64,
+    /// Seconds for which a stream remembers a message (`stream-idmp-duration`).
+    pub stream_idmp_duration_s: u32,
+    /// Messages that a stream remembers of each producer (`stream-idmp-maxsize`).
+    pub stream_idmp_max_count: u32,
 }
 
 /// The `lazyfree-*` settings.
@@ -291,6 +316,8 @@ pub struct Settings {
     pub unixsocket: Option<PathBuf>,
     /// Permissions of the Unix socket (`unixsocketperm`); 0 keeps the default.
     pub unixsocket_mode: u32,
+    /// Name of the Unix socket's group (`unixsocketgroup`); empty keeps the default.
+    pub unixsocket_group: String,
     /// Idle time before a client is disconnected (`timeout`), in seconds; 0 for never.
     pub timeout_s: u64,
     /// Idle time before TCP keepalive probes are sent (`tcp-keepalive`), in seconds; 0 for never.
@@ -433,6 +460,14 @@ pub struct Settings {
     pub rdb_del_sync_files: bool,
     /// Whether to try loading unknown RDB versions (`rdb-version-check relaxed`).
     pub rdb_relaxed: bool,
+    /// Whether keys of unknown module types are left out of a load (`unknown-module-data skip`).
+    pub skips_unknown_modules: bool,
+    /// The answer to a failed command of the primary or the AOF (`propagation-error-behavior`).
+    pub propagation_error: PropagationError,
+    /// Arguments kept of a logged command (`slowlog-entry-max-argc`).
+    pub slowlog_args_max: usize,
+    /// Bytes kept of each argument (`slowlog-entry-max-string-len`).
+    pub slowlog_arg_bytes_max: usize,
     /// Whether RDB files are fsynced incrementally (`rdb-save-incremental-fsync`).
     pub rdb_incremental_fsync: bool,
     /// Whether writes are refused after a failed save (`stop-writes-on-bgsave-error`).
@@ -605,6 +640,8 @@ impl View<'_> {
             hll_sparse_bytes: self.0.bytes(const { id("hll-sparse-max-bytes") }),
             stream_node_bytes: self.0.bytes(const { id("stream-node-max-bytes") }),
             stream_node_entries: self.number(const { id("stream-node-max-entries") }),
+            stream_idmp_duration_s: self.number(const { id("stream-idmp-duration") }) as u32,
+            stream_idmp_max_count: self.number(const { id("stream-idmp-maxsize") }) as u32,
         }
     }
 }

@@ -55,6 +55,10 @@ pub struct Rates {
     pub net_in: u64,
     /// Network bytes written per second.
     pub net_out: u64,
+    /// Bytes read from the primary per second.
+    pub repl_in: u64,
+    /// Bytes sent to replicas per second.
+    pub repl_out: u64,
     /// Event loop iterations per second.
     pub cycles: u64,
 }
@@ -65,6 +69,32 @@ struct Meter {
     at_us: u64,
     totals: Rates,
     rates: Rates,
+}
+
+/// The time for which a condition has held.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Spells {
+    /// Start of the current spell, in steady milliseconds.
+    since_ms: Option<i64>,
+    /// Length of all earlier spells, in milliseconds.
+    ended_ms: i64,
+}
+
+impl Spells {
+    /// Records whether the condition holds now.
+    pub fn sample(&mut self, holds: bool, now_ms: i64) {
+        if holds {
+            self.since_ms.get_or_insert(now_ms);
+        } else if let Some(since_ms) = self.since_ms.take() {
+            self.ended_ms += now_ms - since_ms;
+        }
+    }
+
+    /// The length of the current spell and of all spells, in milliseconds.
+    pub fn lengths_ms(self, now_ms: i64) -> (i64, i64) {
+        let current_ms = self.since_ms.map_or(0, |since_ms| (now_ms - since_ms).max(0));
+        (current_ms, self.ended_ms + current_ms)
+    }
 }
 
 /// One server's state, shared by all of its threads.
@@ -88,6 +118,8 @@ pub struct Engine {
     /// The latency monitor.
     pub(crate) latency: Mutex<LatencyMonitor>,
     meter: Mutex<Meter>,
+    /// The time for which memory has been above `maxmemory`, sampled by the maintenance.
+    pub over_maxmemory: Mutex<Spells>,
     runtime: Mutex<Arc<RuntimeConfig>>,
     runtime_version: AtomicU64,
     /// CLIENT PAUSE, and the other reasons for which writes wait.
@@ -183,6 +215,7 @@ impl Engine {
             logs: Default::default(),
             latency: Mutex::default(),
             meter: Mutex::default(),
+            over_maxmemory: Mutex::default(),
             runtime: Mutex::new(Arc::new(runtime)),
             runtime_version: AtomicU64::new(1),
             pauses: Pauses::default(),
@@ -358,6 +391,8 @@ impl Engine {
             totals.net_out += stats.net_out;
             totals.cycles += stats.cycles;
         }
+        totals.repl_in = self.replicas.bytes_in.load(Ordering::Relaxed);
+        totals.repl_out = self.replicas.bytes_out.load(Ordering::Relaxed);
         let mut meter = self.meter.lock();
         let us = now_us.saturating_sub(meter.at_us).max(1);
         let rate =
@@ -366,6 +401,8 @@ impl Engine {
             commands: rate(totals.commands, meter.totals.commands),
             net_in: rate(totals.net_in, meter.totals.net_in),
             net_out: rate(totals.net_out, meter.totals.net_out),
+            repl_in: rate(totals.repl_in, meter.totals.repl_in),
+            repl_out: rate(totals.repl_out, meter.totals.repl_out),
             cycles: rate(totals.cycles, meter.totals.cycles),
         };
         meter.totals = totals;
@@ -378,9 +415,12 @@ impl Engine {
             stats.lock().reset();
         }
         let syncs = &self.replicas;
-        for count in [&syncs.full, &syncs.partial, &syncs.refused] {
+        let streams = [&syncs.stream_errors, &syncs.bytes_in, &syncs.bytes_out];
+        for count in [&syncs.full, &syncs.partial, &syncs.refused].into_iter().chain(streams) {
             count.store(0, Ordering::Relaxed);
         }
+        self.saves.change(|state| state.delayed_fsyncs = 0);
+        *self.over_maxmemory.lock() = Spells::default();
     }
 
     /// Maximum sleep of an event loop with paused clients, in milliseconds.
@@ -434,6 +474,10 @@ impl ochre_command::server::Server for Engine {
 
     fn report(&self, text: &str) {
         self.host.log(text);
+    }
+
+    fn predecessor(&self) -> ochre_base::compat::Predecessor {
+        self.saves.predecessor()
     }
 
     fn is_importing(&self, name: &[u8]) -> bool {

@@ -71,8 +71,8 @@ pub trait Host: Send + Sync {
     /// Reads the append-only file again: DEBUG LOADAOF.
     fn reload_aof(&self, engine: &'static Engine) -> Result<(), String>;
 
-    /// Whether the AOF is enabled, its size, and its size after the last rewrite.
-    fn aof_facts(&self) -> (bool, u64, u64);
+    /// The state of the AOF.
+    fn aof_facts(&self, engine: &Engine) -> AofFacts;
 
     /// The replication offset up to which the append-only file is on disk; `None` when it is off.
     fn aof_synced(&self) -> Option<u64>;
@@ -112,6 +112,19 @@ pub trait Host: Send + Sync {
 
     /// Logs a fatal error and exits the process.
     fn fail(&self, why: &str);
+}
+
+/// The state of the AOF, for INFO.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct AofFacts {
+    /// The AOF is being appended to.
+    pub is_on: bool,
+    /// Size of all its files.
+    pub bytes: u64,
+    /// Their size after the last rewrite.
+    pub base_bytes: u64,
+    /// Bytes of the log that are not written yet.
+    pub unwritten_bytes: u64,
 }
 
 /// Process information for INFO.

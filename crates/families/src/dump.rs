@@ -1,13 +1,15 @@
 //! DUMP and RESTORE: serialization of single values.
 //!
 //! The bytes are those of the RDB format (see `ochre_rdb`), in the oldest version that holds the
-//! value, or in that of `save-format`. RESTORE validates the whole payload first. It is logged with
-//! an absolute expiry (ABSTTL), so that replay is deterministic. An already expired payload creates
-//! no key, and with REPLACE deletes the existing one.
+//! value, or in that of `save-format`. RESTORE validates the whole payload first. It is logged in
+//! commands that every replica can read ([`rebuild`]). An already expired payload creates no key,
+//! and with REPLACE deletes the existing one.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ochre_base::num::{I64_TEXT_MAX, format_i64};
+use ochre_base::clock::Millis;
+use ochre_base::compat::Readers;
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int};
 use ochre_command::data::{Class, Env};
@@ -15,8 +17,8 @@ use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{Categories, CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
 use ochre_keyspace::db::{INLINE_STRING_MAX, NewValue, Stored};
 use ochre_keyspace::entry::Kind;
-use ochre_rdb::dump::RestoreError;
-use ochre_rdb::{Dialect, Family, LoadedValue, ValueRef};
+use ochre_rdb::dump::{RestoreError, dump_without_field_expiry};
+use ochre_rdb::{Content, Dialect, Family, LoadedValue, ValueRef};
 use ochre_types::value::Value;
 
 const BUSY_KEY: ReplyError = ReplyError::fixed("BUSYKEY Target key name already exists.");
@@ -100,8 +102,7 @@ fn integer(bytes: &[u8]) -> i64 {
 /// The target format of a DUMP payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// The server named by `save-format`. By default, the most compatible format in the family of
-    /// `compat`.
+    /// The format of this server's files.
     Own,
     /// The most compatible format of the other family, for a server that rejected [`Form::Own`].
     Other,
@@ -110,13 +111,54 @@ pub enum Form {
 /// A value's DUMP payload, compressed according to `rdbcompression`.
 pub fn payload(stored: &Stored<'_>, env: &Env<'_>, form: Form) -> Vec<u8> {
     let value = value_ref(stored);
-    let oldest = |family| Dialect::oldest(family, value.has_field_expiry());
-    let dialect = match (form, env.save_format) {
-        (Form::Own, Some(server)) => Dialect::of(server),
-        (Form::Own, None) => oldest(Family::of(env.compat)),
-        (Form::Other, server) => oldest(Family::of(server.unwrap_or(env.compat)).other()),
+    let content = Content { has_field_expiry: value.has_field_expiry(), has_functions: false };
+    let readers = env.readers();
+    let dialect = match form {
+        Form::Own => Dialect::choose(readers, content),
+        Form::Other if content.has_field_expiry => {
+            Dialect::with_field_expiry(Family::of(readers.server()).other())
+        }
+        Form::Other => Dialect::REDIS_6,
     };
     ochre_rdb::dump(value, &dialect.compress(env.compress))
+}
+
+/// The commands that give another server this key, whichever family it belongs to.
+///
+/// No payload with field TTLs is read by both families, so HPEXPIREAT follows the RESTORE. So does a
+/// stream's deduplication state.
+pub fn rebuild(
+    name: &[u8],
+    value: ValueRef<'_>,
+    expiry: Option<Millis>,
+    env: &Env<'_>,
+) -> Vec<Vec<Vec<u8>>> {
+    let dialect = Dialect::choose(Readers { named: None, ..env.readers() }, Content::default());
+    let payload = dump_without_field_expiry(value, &dialect.compress(env.compress));
+    let until = expiry.unwrap_or(0).to_string().into_bytes();
+    let (replace, absolute) = (b"REPLACE".to_vec(), b"ABSTTL".to_vec());
+    let mut commands =
+        vec![vec![b"RESTORE".into(), name.into(), until, payload, replace, absolute]];
+    match value {
+        ValueRef::Hash(hash) if value.has_field_expiry() => {
+            let mut by_time = BTreeMap::<u64, Vec<Vec<u8>>>::new();
+            for field in hash.iter(0) {
+                let Some(at) = field.expire_at_ms else { continue };
+                by_time.entry(at).or_default().push(field.name.to_vec());
+            }
+            commands.extend(by_time.into_iter().map(|(at, fields)| {
+                let [at, count] = [at, fields.len() as u64].map(|n| n.to_string().into_bytes());
+                [vec![b"HPEXPIREAT".into(), name.into(), at, b"FIELDS".into(), count], fields]
+                    .concat()
+            }));
+        }
+        ValueRef::Stream(stream) => {
+            let seen = stream.idempotence().into_iter();
+            commands.extend(seen.flat_map(|seen| crate::stream::effects::idempotence(name, seen)));
+        }
+        _ => {}
+    }
+    commands
 }
 
 /// Converts a loaded value for storing. `text` backs a short string.
@@ -222,6 +264,9 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.ok();
         return Ok(());
     }
+    if ctx.data.env.log.is_on() {
+        log(ctx, &value, expiry, given);
+    }
     let mut text = Vec::new();
     ctx.data.put(key, None, new_value(value, &mut text), expiry);
     if let Some(access) = given.access(&ctx.data.env.clock)
@@ -230,21 +275,22 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
         ctx.data.db_mut(key).set_access(entry_ref, access);
     }
     ctx.data.changed(key, Class::Generic, "restore");
-    log_as(ctx, expiry.filter(|_| !given.absolute));
     ctx.reply.ok();
     Ok(())
 }
 
-/// Logs the command verbatim, or with an absolute expiry if it was relative.
-fn log_as(ctx: &mut Ctx<'_>, moment: Option<i64>) {
-    let mut room = [0; I64_TEXT_MAX];
-    let mut args = ctx.args.to_vec();
-    args[0] = b"RESTORE";
-    if let Some(at) = moment {
-        args[2] = format_i64(at, &mut room);
-        args.push(b"ABSTTL");
+/// Logs the restored value, with the command's IDLETIME or FREQ.
+fn log(ctx: &mut Ctx<'_>, value: &LoadedValue, expiry: Option<Millis>, given: Options) {
+    let value = match value {
+        LoadedValue::Text(text) => ValueRef::Text(text),
+        LoadedValue::Int(n) => ValueRef::Int(*n),
+        LoadedValue::Whole(value) => value.into(),
+    };
+    let mut commands = rebuild(ctx.args[1], value, expiry, ctx.data.env);
+    for (word, number) in [("IDLETIME", given.idle_s), ("FREQ", given.frequency.map(u64::from))] {
+        commands[0].extend(number.iter().flat_map(|n| [word.into(), n.to_string().into_bytes()]));
     }
-    ctx.data.effect(args.into_iter());
+    commands.iter().for_each(|words| ctx.data.effect(words.iter()));
 }
 
 #[cfg(test)]

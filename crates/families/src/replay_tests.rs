@@ -282,9 +282,9 @@ fn replaying_the_log_gives_the_same_state() {
             live.now_ms += rng.below(60) as i64;
         }
         let mut other = Bench::new();
-        other.now_ms = start;
+        (other.now_ms, other.replays) = (start, true);
         replay(&mut live.log_bytes(), &mut other);
-        other.now_ms = live.now_ms;
+        (other.now_ms, other.replays) = (live.now_ms, false);
         assert_eq!(state(&mut live), state(&mut other), "seed {seed}");
     }
 }

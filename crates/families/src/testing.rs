@@ -34,6 +34,8 @@ pub(crate) struct Bench {
     pub(crate) db: u16,
     /// Count accesses as under an LFU policy.
     pub(crate) lfu: bool,
+    /// The commands come from a log.
+    pub(crate) replays: bool,
     /// Strings in the last reply that were shared instead of copied.
     pub(crate) shared: usize,
 }
@@ -54,6 +56,7 @@ impl Bench {
             may_block: true,
             db: 0,
             lfu: false,
+            replays: false,
             shared: 0,
         }
     }
@@ -100,6 +103,7 @@ impl Bench {
             now,
             expiry_now: now.unix_ms,
             keeps_expired: false,
+            is_obeyed: self.replays,
             databases: 16,
             string_max: 512 << 20,
             no_touch: false,

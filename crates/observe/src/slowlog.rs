@@ -2,9 +2,16 @@
 
 use std::collections::VecDeque;
 
-/// Maximum arguments logged per command, as in Redis and Valkey.
-const ARGS_MAX: usize = 32;
-const ARG_BYTES_MAX: usize = 128;
+/// The limits of a log.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// Maximum entries.
+    pub entries: usize,
+    /// Maximum arguments of an entry; at least 2.
+    pub args: usize,
+    /// Maximum bytes of an argument.
+    pub arg_bytes: usize,
+}
 
 /// A logged command that exceeded a duration or size threshold.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,25 +38,25 @@ pub struct CommandLog {
 }
 
 impl CommandLog {
-    /// Adds a command, and drops the oldest ones beyond `max`.
+    /// Adds a command, and drops the oldest ones beyond the limit.
     pub fn push(
         &mut self,
         (unix_s, value): (i64, u64),
         args: &[&[u8]],
         (addr, name): (&str, &str),
-        max: usize,
+        limits: Limits,
     ) {
         let entry = Entry {
             id: self.next_id,
             unix_s,
             value,
-            args: shorten(args),
+            args: shorten(args, limits),
             addr: addr.to_owned(),
             name: name.to_owned(),
         };
         self.next_id += 1;
         self.entries.push_front(entry);
-        self.entries.truncate(max);
+        self.entries.truncate(limits.entries);
     }
 
     /// The newest `count` entries, newest first.
@@ -73,17 +80,17 @@ impl CommandLog {
     }
 }
 
-fn shorten(args: &[&[u8]]) -> Vec<Vec<u8>> {
-    let kept = if args.len() > ARGS_MAX { ARGS_MAX - 1 } else { args.len() };
+fn shorten(args: &[&[u8]], limits: Limits) -> Vec<Vec<u8>> {
+    let kept = if args.len() > limits.args { limits.args - 1 } else { args.len() };
     let mut out: Vec<Vec<u8>> = args[..kept]
         .iter()
         .map(|arg| {
-            if arg.len() <= ARG_BYTES_MAX {
+            if arg.len() <= limits.arg_bytes {
                 return arg.to_vec();
             }
-            let mut short = arg[..ARG_BYTES_MAX].to_vec();
+            let mut short = arg[..limits.arg_bytes].to_vec();
             short.extend_from_slice(
-                format!("... ({} more bytes)", arg.len() - ARG_BYTES_MAX).as_bytes(),
+                format!("... ({} more bytes)", arg.len() - limits.arg_bytes).as_bytes(),
             );
             short
         })
@@ -104,7 +111,12 @@ mod tests {
         let long = vec![b'x'; 200];
         let many: Vec<&[u8]> = vec![&long; 40];
         for n in 0..5 {
-            log.push((1, n), &many, ("127.0.0.1:1", "me"), 3);
+            log.push(
+                (1, n),
+                &many,
+                ("127.0.0.1:1", "me"),
+                Limits { entries: 3, args: 32, arg_bytes: 128 },
+            );
         }
         let ids: Vec<u64> = log.latest(10).map(|entry| entry.id).collect();
         assert_eq!(ids, [4, 3, 2]);

@@ -126,8 +126,6 @@ pub struct LoopStats {
     pub command_us: u64,
     /// Number of changes made to the dataset.
     pub dirty: u64,
-    /// Time above maxmemory, in milliseconds.
-    pub eviction_exceeded_ms: u64,
     /// Statistics of active defragmentation. Only loop 0 runs it, so [`LoopStats::merge`] leaves it
     /// out.
     pub defrag: DefragStats,
@@ -179,7 +177,7 @@ impl LoopStats {
         for (code, count) in &other.errors {
             *self.errors.entry(code.clone()).or_default() += count;
         }
-        let pairs: [(&mut u64, u64); 26] = [
+        let pairs: [(&mut u64, u64); 25] = [
             (&mut self.error_replies, other.error_replies),
             (&mut self.total_commands, other.total_commands),
             (&mut self.connections, other.connections),
@@ -205,7 +203,6 @@ impl LoopStats {
             (&mut self.cycle_us, other.cycle_us),
             (&mut self.command_us, other.command_us),
             (&mut self.dirty, other.dirty),
-            (&mut self.eviction_exceeded_ms, other.eviction_exceeded_ms),
         ];
         for (mine, theirs) in pairs {
             *mine += theirs;

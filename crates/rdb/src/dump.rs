@@ -8,7 +8,7 @@ use crate::error::LoadError;
 use crate::format::{Dialect, Family, is_known_version};
 use crate::load::{self, Input, LoadedValue};
 use crate::record::ValueRef;
-use crate::save::save_value;
+use crate::save::{plain_hash, save_value};
 
 /// Bytes after the value: version and checksum.
 const FOOTER: usize = 10;
@@ -31,8 +31,23 @@ pub fn dump(value: ValueRef<'_>, dialect: &Dialect) -> Vec<u8> {
     if value.has_field_expiry() && !dialect.has_field_expiry() {
         dialect = Dialect::REDIS_8.compress(dialect.compresses());
     }
+    seal(&dialect, |out| save_value(out, value, &dialect))
+}
+
+/// Encodes a DUMP payload of this dialect, without the TTLs of a hash's fields.
+pub fn dump_without_field_expiry(value: ValueRef<'_>, dialect: &Dialect) -> Vec<u8> {
+    match value {
+        ValueRef::Hash(hash) if value.has_field_expiry() => {
+            seal(dialect, |out| plain_hash(out, hash, dialect))
+        }
+        _ => dump(value, dialect),
+    }
+}
+
+/// Builds a payload. `save` appends the value and returns its type.
+fn seal(dialect: &Dialect, save: impl FnOnce(&mut Vec<u8>) -> u8) -> Vec<u8> {
     let mut payload = vec![0];
-    payload[0] = save_value(&mut payload, value, &dialect);
+    payload[0] = save(&mut payload);
     payload.extend_from_slice(&dialect.version().to_le_bytes());
     let sum = Crc64::of(&payload);
     payload.extend_from_slice(&sum.to_le_bytes());
@@ -68,7 +83,9 @@ pub fn kind_name(payload: &[u8]) -> &'static str {
         kind::HASH_ZIPLIST => "Hash ziplist",
         kind::LIST_QUICKLIST => "Quicklist ziplist",
         kind::LIST_QUICKLIST_2 => "Quicklist listpack",
-        kind::STREAM_1 | kind::STREAM_2 | kind::STREAM_3 => "Stream listpack",
+        kind::STREAM_1 | kind::STREAM_2 | kind::STREAM_3 | kind::STREAM_4 | kind::STREAM_5 => {
+            "Stream listpack"
+        }
         kind::HASH_LISTPACK => "Hash listpack",
         kind::ZSET_LISTPACK => "Zset listpack",
         kind::SET_LISTPACK => "Set listpack",

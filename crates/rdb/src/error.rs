@@ -36,6 +36,9 @@ pub enum LoadError {
     /// A value of an unsupported module type, with the type's name.
     #[error("the value belongs to module type '{0}', which is not there")]
     Module(String),
+    /// An array of Redis 8.8.
+    #[error("the value is an array of Redis 8.8, which is not supported")]
+    Array,
     /// A function library in the unsupported format of Redis 7.0 release candidates.
     #[error("pre-release function format not supported")]
     PreReleaseFunction,

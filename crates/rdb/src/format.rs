@@ -22,10 +22,10 @@
 //! reflected, initial value 0). Types 22 and 23 mean different things in the two families, which is
 //! why a value is read together with the version of its file or payload.
 //!
-//! Source: the RDB files and DUMP payloads of redis-server 7.0.15, Redis 8.0.6 and Valkey 9.1.2;
-//! the published descriptions of the format for the encodings that these servers no longer write.
+//! Source: the RDB files and DUMP payloads of redis-server 7.0.15, Redis 8.0.6, 8.6.3, 8.8.0 and
+//! Valkey 9.1.2; the published descriptions of the format for the encodings that these servers no longer write.
 
-use ochre_base::compat::Compat;
+use ochre_base::compat::{Compat, Predecessor, Readers};
 
 /// Opcodes, which appear in place of a type byte.
 pub mod opcode {
@@ -118,6 +118,12 @@ pub mod kind {
     /// A small hash with field TTLs: `earliest:u64`, then a listpack of fields, values and expiries
     /// in a string. Fields are sorted by expiry; those without one (0) come last.
     pub const HASH_LISTPACK_EXPIRY: u8 = 25;
+    /// A stream in the Redis 8.6 format, with its deduplication state.
+    pub const STREAM_4: u8 = 26;
+    /// A stream in the Redis 8.8 format, with pending entries that no consumer owns.
+    pub const STREAM_5: u8 = 27;
+    /// An array of Redis 8.8; unsupported.
+    pub const ARRAY: u8 = 28;
 }
 
 /// Container types of a quicklist node.
@@ -157,8 +163,8 @@ impl Family {
     }
 }
 
-/// The newest Redis RDB version that can be read.
-pub const REDIS_VERSION_MAX: u16 = 12;
+/// The newest Redis RDB version that is known: that of Redis 8.8.
+pub const REDIS_VERSION_MAX: u16 = 14;
 /// The Valkey RDB version that can be read and written.
 pub const VALKEY_VERSION: u16 = 80;
 
@@ -175,7 +181,18 @@ pub struct Dialect {
     compress: bool,
 }
 
+/// The parts of a data set that older servers cannot read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Content {
+    /// A function library, which needs Redis 7.0.
+    pub has_functions: bool,
+    /// A hash field with a TTL, which needs Redis 7.4 or Valkey 9.
+    pub has_field_expiry: bool,
+}
+
 impl Dialect {
+    /// RDB version 9, readable by Redis 5.0 and later.
+    pub const REDIS_6: Self = Self { family: Family::Redis, version: 9, compress: true };
     /// RDB version 10, readable by Redis 7.0 and later.
     pub const REDIS_7_0: Self = Self { family: Family::Redis, version: 10, compress: true };
     /// RDB version 11, readable by Redis 7.2 and Valkey 7.2.
@@ -186,13 +203,28 @@ impl Dialect {
     pub const VALKEY_9: Self =
         Self { family: Family::Valkey, version: VALKEY_VERSION, compress: true };
 
-    /// The oldest dialect that can hold the data, for widest compatibility. That is Redis 7.0's,
-    /// unless field TTLs need the family's newer format.
-    pub fn oldest(family: Family, has_field_expiry: bool) -> Self {
-        match (has_field_expiry, family) {
-            (false, _) => Self::REDIS_7_0,
-            (true, Family::Redis) => Self::REDIS_8,
-            (true, Family::Valkey) => Self::VALKEY_9,
+    /// The dialect for these readers and this content. Every file and payload gets its dialect here.
+    ///
+    /// Unless `save-format` names a server, it is the oldest dialect that holds the content. That is
+    /// Redis 7.0's, or Redis 6's if the data came from there. Field TTLs need a family's own format.
+    pub fn choose(readers: Readers, content: Content) -> Self {
+        match readers.named {
+            Some(server) => Self::of(server),
+            None if content.has_field_expiry => {
+                Self::with_field_expiry(Family::of(readers.server()))
+            }
+            None if readers.predecessor == Predecessor::Redis6 && !content.has_functions => {
+                Self::REDIS_6
+            }
+            None => Self::REDIS_7_0,
+        }
+    }
+
+    /// The family's oldest dialect that has field TTLs.
+    pub fn with_field_expiry(family: Family) -> Self {
+        match family {
+            Family::Redis => Self::REDIS_8,
+            Family::Valkey => Self::VALKEY_9,
         }
     }
 
@@ -233,6 +265,36 @@ impl Dialect {
         self.version > Self::REDIS_7_2.version
     }
 
+    /// Whether the dialect has listpacks outside streams. Redis 7.0 introduced them.
+    pub(crate) fn has_listpacks(self) -> bool {
+        self.version > Self::REDIS_6.version
+    }
+
+    /// The type of a list.
+    pub(crate) fn list_kind(self) -> u8 {
+        if self.has_listpacks() { kind::LIST_QUICKLIST_2 } else { kind::LIST_QUICKLIST }
+    }
+
+    /// The type of a stream.
+    pub(crate) fn stream_kind(self) -> u8 {
+        match self.version {
+            ..=9 => kind::STREAM_1,
+            10 => kind::STREAM_2,
+            _ => kind::STREAM_3,
+        }
+    }
+
+    /// The servers that read this dialect, for messages.
+    pub fn readers(self) -> &'static str {
+        match self.version {
+            ..=9 => "Redis 5.0",
+            10 => "Redis 7.0",
+            11 => "Redis 7.2",
+            VALKEY_VERSION => "Valkey 9",
+            _ => "Redis 7.4",
+        }
+    }
+
     /// The file header: magic string and version digits.
     pub fn magic(self) -> [u8; 9] {
         let mut magic = match self.family {
@@ -258,15 +320,23 @@ mod tests {
         assert_eq!(&Dialect::of(Compat::Redis72).magic(), b"REDIS0011");
         assert_eq!(&Dialect::of(Compat::Redis8).magic(), b"REDIS0012");
         assert_eq!(&Dialect::VALKEY_9.magic(), b"VALKEY080");
-        assert!(!is_known_version(0) && !is_known_version(13) && !is_known_version(81));
+        assert!(!is_known_version(0) && !is_known_version(15) && !is_known_version(81));
         assert!(Dialect::VALKEY_9.has_field_expiry() && !Dialect::REDIS_7_2.has_field_expiry());
     }
 
     #[test]
-    fn only_fields_that_expire_need_a_new_version() {
-        for (family, newer) in [(Family::Redis, 12), (Family::Valkey, 80)] {
-            assert_eq!(Dialect::oldest(family, false).version(), 10);
-            assert_eq!(Dialect::oldest(family, true).version(), newer);
+    fn the_dialect_follows_the_predecessor_and_the_content() {
+        let contents = [(false, false), (true, false), (false, true)]
+            .map(|(has_functions, has_field_expiry)| Content { has_functions, has_field_expiry });
+        for (predecessor, compat, named, versions) in [
+            (Predecessor::Redis, Compat::Redis72, None, [10, 10, 12]),
+            (Predecessor::Redis, Compat::Valkey9, None, [10, 10, 80]),
+            (Predecessor::Valkey, Compat::Redis72, None, [10, 10, 80]),
+            (Predecessor::Redis6, Compat::Redis72, None, [9, 10, 12]),
+            (Predecessor::Valkey, Compat::Redis72, Some(Compat::Redis8), [12, 12, 12]),
+        ] {
+            let readers = Readers { named, compat, predecessor };
+            assert_eq!(contents.map(|it| Dialect::choose(readers, it).version()), versions);
         }
     }
 }

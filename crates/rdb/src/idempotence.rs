@@ -1,6 +1,6 @@
 //! Persistence of a stream's deduplication state (XADD IDMP).
 //!
-//! No published stream encoding can hold this state. It is written as an aux field before the key's
+//! Only Redis 8.6 and later have a stream encoding for this state. So it is written as an aux field before the key's
 //! record; other servers skip unknown aux fields anywhere:
 //!
 //! ```text
@@ -15,6 +15,8 @@
 //! payload holds only the value, so it omits the field.
 //!
 //! Failure: [`LoadError::Corrupt`] for malformed content, or if the next value is not a stream.
+
+use std::io::Read;
 
 use ochre_types::stream::{Idempotence, StreamId};
 
@@ -58,23 +60,52 @@ pub(crate) fn put(out: &mut Vec<u8>, seen: &Idempotence, dialect: &Dialect) {
 /// Parses the aux field's content.
 pub(crate) fn read(content: &[u8]) -> Result<Idempotence> {
     let mut input = Input::of_slice(content);
-    let limit = |n: u64, max: u64| match n {
+    let mut seen = read_limits(&mut input)?;
+    let counts = (input.len()?, input.len()?);
+    for _ in 0..input.count(LEAST)? {
+        let producer = input.string()?;
+        read_message(&mut input, &producer, &mut seen)?;
+    }
+    (seen.added, seen.duplicates) = counts;
+    if input.is_done() { Ok(seen) } else { Err(BROKEN) }
+}
+
+/// Reads the state at the end of a stream of Redis 8.6 or later. Returns `None` if it was never used.
+pub(crate) fn read_of_redis<R: Read>(input: &mut Input<R>) -> Result<Option<Idempotence>> {
+    let mut seen = read_limits(input)?;
+    for _ in 0..input.count(2)? {
+        let producer = input.string()?;
+        for _ in 0..input.count(3)? {
+            read_message(input, &producer, &mut seen)?;
+        }
+    }
+    (seen.added, seen.duplicates) = (input.len()?, input.len()?);
+    let unused = Idempotence::default();
+    let is_used = (seen.added, seen.message_count(), seen.duration_s, seen.max_count)
+        != (0, 0, unused.duration_s, unused.max_count);
+    Ok(is_used.then_some(seen))
+}
+
+fn read_limits<R: Read>(input: &mut Input<R>) -> Result<Idempotence> {
+    let mut limit = |max: u64| match input.len()? {
         n if (1..=max).contains(&n) => u32::try_from(n).map_err(|_| BROKEN),
         _ => Err(BROKEN),
     };
     let mut seen = Idempotence::default();
-    let duration_s = limit(input.len()?, DURATION_S_MAX)?;
-    let max_count = limit(input.len()?, COUNT_MAX)?;
-    seen.configure(Some(duration_s), Some(max_count));
-    let (added, duplicates) = (input.len()?, input.len()?);
-    for _ in 0..input.count(LEAST)? {
-        let (producer, message) = (input.string()?, input.string()?);
-        let id = StreamId::new(input.len()?, input.len()?);
-        // At time 0 nothing has expired. The next message drops expired IDs.
-        seen.record(&producer, &message, id, 0);
-    }
-    (seen.added, seen.duplicates) = (added, duplicates);
-    if input.is_done() { Ok(seen) } else { Err(BROKEN) }
+    seen.configure(Some(limit(DURATION_S_MAX)?), Some(limit(COUNT_MAX)?));
+    Ok(seen)
+}
+
+fn read_message<R: Read>(
+    input: &mut Input<R>,
+    producer: &[u8],
+    seen: &mut Idempotence,
+) -> Result<()> {
+    let message = input.string()?;
+    let id = StreamId::new(input.len()?, input.len()?);
+    // At time 0 nothing has expired. The next message drops expired IDs.
+    seen.record(producer, &message, id, 0);
+    Ok(())
 }
 
 #[cfg(test)]
@@ -173,7 +204,7 @@ mod tests {
                 Piece::Item(Item::Aux { name, value }) => {
                     assert_eq!((&name[..], &value[..]), (&b"redis-ver"[..], &b"7.0.15"[..]));
                 }
-                Piece::Item(_) => {}
+                Piece::Item(_) | Piece::Foreign(_) => {}
             }
         }
         assert_eq!(key_of(&bytes[ends[1]..ends[2]]).unwrap(), b"s");

@@ -35,9 +35,9 @@ pub mod writer;
 
 pub use dump::{dump, restore};
 pub use error::LoadError;
-pub use format::{Dialect, Family};
+pub use format::{Content, Dialect, Family};
 pub use load::LoadedValue;
-pub use reader::{Item, Loaded, Piece, RdbReader, ReadOptions, Records, Stage};
+pub use reader::{Foreign, Item, Loaded, Piece, RdbReader, ReadOptions, Records, Stage};
 pub use record::{KeyMeta, ValueRef, head_foreign_to};
 pub use save::{KeysEncoder, PartsEncoder, encode_key, save_value};
 pub use writer::{IoSink, RdbWriter, Sink};

@@ -18,7 +18,7 @@ use ochre_types::stream::Idempotence;
 use ochre_types::value::Value;
 
 use crate::error::{LoadError, Result};
-use crate::format::{Family, REDIS_VERSION_MAX, VALKEY_VERSION, is_known_version, opcode};
+use crate::format::{Family, is_known_version, kind, opcode};
 use crate::idempotence;
 use crate::load::{self, Input, LoadedValue, module_name, skip_module};
 use crate::record::KeyMeta;
@@ -46,7 +46,7 @@ pub struct ReadOptions {
 
 impl Default for ReadOptions {
     fn default() -> Self {
-        Self { limits: Limits::default(), checksum: true, relaxed: false, size: None }
+        Self { limits: Limits::default(), checksum: true, relaxed: true, size: None }
     }
 }
 
@@ -111,8 +111,19 @@ pub enum Item {
 pub enum Piece {
     /// A key's record, whose bytes were appended to the caller's buffer.
     Record,
+    /// A key of an unknown module type. It was skipped.
+    Foreign(Foreign),
     /// Any item other than a key.
     Item(Item),
+}
+
+/// A key of an unknown module type.
+#[derive(Debug)]
+pub struct Foreign {
+    /// The key's name.
+    pub key: Vec<u8>,
+    /// The name of the module's type, such as `ReJSON-RL`.
+    pub module_type: String,
 }
 
 /// The reader's current operation, for error messages.
@@ -262,16 +273,18 @@ impl<R: Read> RdbReader<R> {
             byte.is_ascii_digit().then(|| n * 10 + u16::from(byte - b'0'))
         });
         let version = version.ok_or(LoadError::Signature)?;
-        let known = match family {
-            Family::Redis => (1..=REDIS_VERSION_MAX).contains(&version),
-            Family::Valkey => version == VALKEY_VERSION,
-        };
-        let tried = known || (options.relaxed && version > 0);
-        if !tried {
-            return Err(LoadError::Version { family, version });
+        let is_relaxed = options.relaxed && version > 0;
+        let reader = Self::over(input, options, family, version);
+        if reader.is_known_version() || is_relaxed {
+            Ok(reader)
+        } else {
+            Err(LoadError::Version { family, version })
         }
-        debug_assert!(!known || is_known_version(version));
-        Ok(Self::over(input, options, family, version))
+    }
+
+    /// Whether all types of the file's version are known. Another file loads if it has only known ones.
+    pub fn is_known_version(&self) -> bool {
+        is_known_version(self.version) && Family::of_version(self.version) == self.family
     }
 
     fn over(input: Input<R>, options: ReadOptions, family: Family, version: u16) -> Self {
@@ -416,8 +429,15 @@ impl<R: Read> RdbReader<R> {
         self.input.keep(std::mem::take(records));
         let walked = self.walk_record();
         *records = self.input.kept();
+        if walked.is_err() && self.stage == Stage::Value {
+            self.failed_key = key_of(&records[start..]).ok();
+        }
         if !matches!(walked, Ok(Walked::Record)) {
             records.truncate(start);
+        }
+        if let (Err(LoadError::Module(name)), Some(kind::MODULE)) = (&walked, self.kind) {
+            let key = self.failed_key.take().unwrap_or_default();
+            return Ok(Piece::Foreign(Foreign { key, module_type: name.clone() }));
         }
         match walked? {
             Walked::Record => Ok(Piece::Record),
@@ -484,7 +504,8 @@ impl<R: Read> RdbReader<R> {
                 skip_module(input)?;
                 Item::ModuleAux(name)
             }
-            opcode::SLOT_IMPORT => self.slot_import()?,
+            // Redis 8.6 uses this opcode for the metadata that modules attach to keys.
+            opcode::SLOT_IMPORT if self.family == Family::Valkey => self.slot_import()?,
             other => return Err(LoadError::UnknownType(other)),
         })
     }

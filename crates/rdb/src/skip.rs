@@ -65,7 +65,10 @@ pub(crate) fn value<R: Read>(input: &mut Input<R>, kind: u8, family: Family) -> 
             input.skip(WORD)?;
             input.skip_string()
         }
-        kind::STREAM_1 | kind::STREAM_2 | kind::STREAM_3 => stream(input, kind),
+        kind::STREAM_1 | kind::STREAM_2 | kind::STREAM_3 | kind::STREAM_4 | kind::STREAM_5 => {
+            stream(input, kind)
+        }
+        kind::ARRAY => Err(LoadError::Array),
         kind::MODULE => module(input),
         kind::MODULE_PRE_RELEASE => Err(LoadError::Module("of a release candidate".to_owned())),
         other => Err(LoadError::UnknownType(other)),
@@ -119,15 +122,24 @@ fn stream<R: Read>(input: &mut Input<R>, kind: u8) -> Result<()> {
         })?;
         each(input, WORD + 2, |input| {
             input.skip_string()?;
-            input.skip(if kind == kind::STREAM_3 { 2 * WORD } else { WORD })?;
+            input.skip(if kind >= kind::STREAM_3 { 2 * WORD } else { WORD })?;
             each(input, STREAM_ID, |input| input.skip(STREAM_ID))
-        })
-    })
+        })?;
+        if kind == kind::STREAM_5 {
+            each(input, STREAM_ID, |input| input.skip(STREAM_ID))?;
+        }
+        Ok(())
+    })?;
+    if kind >= kind::STREAM_4 {
+        // The state has at most a few thousand IDs for each producer.
+        crate::idempotence::read_of_redis(input)?;
+    }
+    Ok(())
 }
 
+/// Skips a module's value. Fails afterwards if its type is unknown, so the caller may go on.
 fn module<R: Read>(input: &mut Input<R>) -> Result<()> {
-    match input.len()? {
-        crate::sketch::MODULE_ID => skip_module(input),
-        other => Err(LoadError::Module(module_name(other))),
-    }
+    let id = input.len()?;
+    skip_module(input)?;
+    if id == crate::sketch::MODULE_ID { Ok(()) } else { Err(LoadError::Module(module_name(id))) }
 }

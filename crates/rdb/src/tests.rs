@@ -260,7 +260,7 @@ fn footers_are_checked() {
         assert!(matches!(restore(&payload[..at], &limits), Err(RestoreError::Footer)));
     }
     for (version, known) in
-        [(0, false), (1, true), (12, true), (13, false), (79, false), (80, true)]
+        [(0, false), (1, true), (14, true), (15, false), (79, false), (80, true)]
     {
         let found = restore(&with_footer(&payload[..payload.len() - 10], version), &limits);
         assert_eq!(found.is_ok(), known, "{version}");

@@ -72,7 +72,10 @@ impl Folder {
         // A configuration file comes first.
         let file_count = usize::from(options.first().is_some_and(|word| !word.starts_with('-')));
         let (file, options) = options.split_at(file_count);
-        let all = [file, &["--dir", dir, "--enable-debug-command", "yes"], options].concat();
+        // Redis 6 always has DEBUG, and refuses the directive.
+        let is_old = *program == Program::Redis("redis62");
+        let debug: &[&str] = if is_old { &[] } else { &["--enable-debug-command", "yes"] };
+        let all = [file, &["--dir", dir], debug, options].concat();
         Server::start_behind(prefix, program, &all)
     }
 }

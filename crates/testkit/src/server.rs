@@ -46,6 +46,8 @@ pub enum Program {
     Valkey9,
     /// `redis8-server`, from the directory of peer binaries.
     Redis8,
+    /// Another version of Redis, from the directory of peer binaries: `redis62`, `redis72` or `redis88`.
+    Redis(&'static str),
     /// Any other server binary, by path.
     At(PathBuf),
     /// The benchmarks' bare loop (`--ok`), by the path of `ochre-bench`; it takes no other options.
@@ -61,6 +63,7 @@ impl Program {
             Program::Redis7 => in_path("redis-server"),
             Program::Valkey9 => peer_binary("valkey-server"),
             Program::Redis8 => peer_binary("redis8-server"),
+            Program::Redis(name) => peer_binary(&format!("{name}-server")),
             Program::At(path) | Program::BareLoop(path) => path.is_file().then(|| path.clone()),
         };
         std::path::absolute(path?).ok()
@@ -81,6 +84,7 @@ impl Program {
             Program::Redis7 => "redis7".into(),
             Program::Valkey9 => "valkey9".into(),
             Program::Redis8 => "redis8".into(),
+            Program::Redis(name) => (*name).into(),
             Program::At(path) | Program::BareLoop(path) => {
                 path.file_name().unwrap_or_default().to_string_lossy().into_owned()
             }

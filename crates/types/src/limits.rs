@@ -36,6 +36,10 @@ pub struct Limits {
     pub stream_node_max_bytes: usize,
     /// Maximum entries of a block of a stream; 0 for no bound.
     pub stream_node_max_entries: usize,
+    /// Seconds for which a stream remembers a producer's message, until XCFGSET changes that.
+    pub stream_idmp_duration_s: u32,
+    /// Messages that a stream remembers of each producer, until XCFGSET changes that.
+    pub stream_idmp_max_count: u32,
     /// Maximum bytes of a HyperLogLog in its sparse form.
     pub hll_sparse_max_bytes: usize,
 }
@@ -54,6 +58,8 @@ impl Default for Limits {
             list_compress_depth: 0,
             stream_node_max_bytes: 4096,
             stream_node_max_entries: 100,
+            stream_idmp_duration_s: 100,
+            stream_idmp_max_count: 100,
             hll_sparse_max_bytes: 3000,
         }
     }

@@ -46,7 +46,7 @@ pub use self::group::{Consumer, ConsumerId, Group, Pending};
 pub use self::id::{IdText, StreamId};
 pub use self::idempotence::{Idempotence, message_id};
 pub use self::range::{Order, Range};
-pub use self::trim::{Bound, Deleted, References, Trim, Trimmed};
+pub use self::trim::{Bound, Deleted, References, Released, Trim, Trimmed};
 use crate::capture::Capture;
 use crate::defrag::{Cursor, Defrag, Progress};
 

@@ -70,7 +70,8 @@ fn values_are_refused_in_the_peers_words() {
             "maxmemory-policy",
             "foo",
             "argument(s) must be one of the following: volatile-lru, volatile-lfu, \
-             volatile-random, volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction",
+             volatile-random, volatile-ttl, volatile-lrm, allkeys-lru, allkeys-lfu, allkeys-random, \
+             allkeys-lrm, noeviction",
         ),
         (
             "shutdown-on-sigint",

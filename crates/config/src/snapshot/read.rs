@@ -20,6 +20,7 @@ impl Settings {
             bind: view.words(const { id("bind") }),
             unixsocket: view.path(const { id("unixsocket") }),
             unixsocket_mode: view.number(const { id("unixsocketperm") }) as u32,
+            unixsocket_group: text_of(config.text(const { id("unixsocketgroup") })),
             timeout_s: view.number(const { id("timeout") }),
             tcp_keepalive_s: view.number(const { id("tcp-keepalive") }),
             tcp_backlog: view.number(const { id("tcp-backlog") }) as u32,
@@ -104,6 +105,13 @@ impl Settings {
             restart_protection: config.boolean(const { id("restart-protection") }),
             rdb_del_sync_files: config.boolean(const { id("rdb-del-sync-files") }),
             rdb_relaxed: config.int(const { id("rdb-version-check") }) == 1,
+            skips_unknown_modules: config.int(const { id("unknown-module-data") }) == 1,
+            propagation_error: super::PropagationError::of(
+                config.int(const { id("propagation-error-behavior") }),
+            ),
+            slowlog_args_max: view.number(const { id("slowlog-entry-max-argc") }) as usize,
+            slowlog_arg_bytes_max: view.number(const { id("slowlog-entry-max-string-len") })
+                as usize,
             rdb_incremental_fsync: config.boolean(const { id("rdb-save-incremental-fsync") }),
             stop_writes_on_save_error: config.boolean(const { id("stop-writes-on-bgsave-error") }),
             save_format: backup::save_format(config),

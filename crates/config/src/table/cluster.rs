@@ -3,6 +3,8 @@
 use super::{INT_MAX, bytes, count, number};
 use crate::directive::{Directive, Kind, row};
 
+const VALKEYS_MIGRATION: &str = "slots move by CLUSTER MIGRATESLOTS, which has its own directives";
+
 pub(super) const ROWS: &[Directive] = &[
     row("cluster-enabled", Kind::Bool, "no", "Run as a node of a cluster.").immutable(),
     row(
@@ -167,4 +169,34 @@ pub(super) const ROWS: &[Directive] = &[
         "Share of nodes told about in each message.",
     )
     .hidden(),
+    row(
+        "cluster-slot-migration-handoff-max-lag-bytes",
+        bytes(0),
+        "1048576",
+        "Lag at which a migration pauses writes.",
+    )
+    .inert(VALKEYS_MIGRATION),
+    row(
+        "cluster-slot-migration-write-pause-timeout",
+        count(0, i64::MAX, "ms"),
+        "10000",
+        "Longest pause of writes in a migration.",
+    )
+    .inert(VALKEYS_MIGRATION),
+    row(
+        "cluster-slot-migration-sync-buffer-drain-timeout",
+        count(0, i64::MAX, "ms"),
+        "60000",
+        "Longest wait for a migration's target.",
+    )
+    .hidden()
+    .inert(VALKEYS_MIGRATION),
+    row(
+        "cluster-slot-migration-max-archived-tasks",
+        count(1, INT_MAX, "entries"),
+        "32",
+        "Past migrations remembered.",
+    )
+    .hidden()
+    .inert(VALKEYS_MIGRATION),
 ];

@@ -30,9 +30,7 @@ pub(super) const ROWS: &[Directive] = &[
         "Permissions of the Unix socket, in octal; 0 leaves them as created.",
     )
     .immutable(),
-    row("unixsocketgroup", Kind::Text, "", "Group that is to own the Unix socket.")
-        .immutable()
-        .later("the group of the Unix socket"),
+    row("unixsocketgroup", Kind::Text, "", "Group that is to own the Unix socket.").immutable(),
     row(
         "protected-mode",
         Kind::Bool,
@@ -98,6 +96,8 @@ pub(super) const ROWS: &[Directive] = &[
     row("io-threads-always-active", Kind::Bool, "no", "Keep idle threads awake.")
         .hidden()
         .inert("every loop sleeps when it has nothing to do"),
+    row("lookahead", count(1, INT_MAX, "commands"), "16", "Commands parsed ahead.")
+        .inert(LATER_TUNING),
     row("prefetch-batch-max-size", count(0, 128, "keys"), "16", "Keys prefetched together.")
         .inert(LATER_TUNING),
     row(

@@ -3,6 +3,8 @@
 use super::{INT_MAX, bytes, count, number};
 use crate::directive::{Directive, Kind, row};
 
+const NO_ARRAYS: &str = "there are no arrays";
+
 const fn size() -> Kind {
     bytes(0)
 }
@@ -64,4 +66,39 @@ pub(super) const ROWS: &[Directive] = &[
         "100",
         "Most entries in a block of a stream; 0 for no limit.",
     ),
+    row(
+        "stream-idmp-duration",
+        count(1, 86_400, "seconds"),
+        "100",
+        "Time for which a stream remembers a producer's message.",
+    ),
+    row(
+        "stream-idmp-maxsize",
+        count(1, 10_000, "messages"),
+        "100",
+        "Messages that a stream remembers of each producer.",
+    ),
+    row("array-slice-size", count(256, 65_536, "elements"), "4096", "Size of an array's slices.")
+        .inert(NO_ARRAYS),
+    row(
+        "array-sparse-kmin",
+        count(0, 256, "elements"),
+        "5",
+        "Size at which a slice becomes sparse.",
+    )
+    .inert(NO_ARRAYS),
+    row(
+        "array-sparse-kmax",
+        count(0, 256, "elements"),
+        "10",
+        "Size at which a slice becomes dense.",
+    )
+    .inert(NO_ARRAYS),
+    row(
+        "vset-force-single-threaded-execution",
+        Kind::Bool,
+        "no",
+        "Search vector sets in one thread.",
+    )
+    .inert("there are no vector sets"),
 ];

@@ -10,9 +10,11 @@ const POLICIES: Kind = Kind::Choice(&[
     ("volatile-lfu", 1),
     ("volatile-random", 2),
     ("volatile-ttl", 3),
+    ("volatile-lrm", 8),
     ("allkeys-lru", 4),
     ("allkeys-lfu", 5),
     ("allkeys-random", 6),
+    ("allkeys-lrm", 9),
     ("noeviction", 7),
 ]);
 
@@ -30,7 +32,7 @@ pub(super) const ROWS: &[Directive] = &[
         "maxmemory-policy",
         POLICIES,
         "noeviction",
-        "Which keys to evict: all or those with a time to live; by use, at random, by end.",
+        "Which keys to evict: all or those with a time to live; by use, by change, at random, by end.",
     ),
     row(
         "maxmemory-samples",

@@ -91,4 +91,18 @@ pub(super) const ROWS: &[Directive] = &[
         "Classes of keyspace events to publish; K, E and (for fields of hashes) S, T, I, V choose the \
          channels.",
     ),
+    row(
+        "slowlog-entry-max-argc",
+        count(2, super::INT_MAX, "arguments"),
+        "32",
+        "Arguments kept of a logged command.",
+    ),
+    row(
+        "slowlog-entry-max-string-len",
+        count(1, i64::MAX, "bytes"),
+        "128",
+        "Bytes kept of a logged argument.",
+    ),
+    row("key-memory-histograms", Kind::Bool, "no", "Keep histograms of the keys' memory.")
+        .inert("INFO keysizes is computed when it is asked for"),
 ];

@@ -43,9 +43,22 @@ pub(super) const ROWS: &[Directive] = &[
     row(
         "rdb-version-check",
         Kind::Choice(&[("strict", 0), ("relaxed", 1)]),
-        "strict",
-        "Whether to refuse snapshots of unknown versions.",
+        "relaxed",
+        "Whether a snapshot of an unknown version is refused, or loaded if all its types are known.",
     ),
+    row(
+        "unknown-module-data",
+        Kind::Choice(&[("refuse", 0), ("skip", 1)]),
+        "refuse",
+        "Whether a snapshot with keys of unknown module types is refused, or loaded without them.",
+    ),
+    row(
+        "aof-load-corrupt-tail-max-size",
+        bytes(0),
+        "0",
+        "Largest corrupt end of an append-only file to cut off.",
+    )
+    .inert("a corrupt file is refused; ochre-check-aof --fix repairs it"),
     row("stop-writes-on-bgsave-error", Kind::Bool, "yes", "Refuse writes while snapshots fail."),
     row("appendonly", Kind::Bool, "no", "Log every write to the append-only file.")
         .denied_while_loading(),

@@ -227,8 +227,7 @@ pub(super) const ROWS: &[Directive] = &[
         Kind::Choice(&[("ignore", 0), ("panic", 1), ("panic-on-replicas", 2)]),
         "ignore",
         "What to do when a replicated command fails.",
-    )
-    .inert("effects are replicated, which cannot fail"),
+    ),
     row(
         "sanitize-dump-payload",
         Kind::Choice(&[("no", 0), ("yes", 1), ("clients", 2)]),

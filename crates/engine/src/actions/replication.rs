@@ -21,8 +21,15 @@ pub fn promote(engine: &'static Engine) {
     }
     engine.loading.set_incomplete(false);
     let settings = &engine.runtime().0.settings;
-    // The AOF of a writable replica lacks its clients' writes.
-    let is_behind = settings.append_only && !settings.replica.read_only;
+    let divergence = engine.primary_link.end_divergence();
+    if let Some(divergence) = &divergence {
+        let reason = &divergence.reason;
+        engine
+            .host
+            .log(&format!("This new primary lacks writes of its old one. The first: {reason}"));
+    }
+    // The AOF lacks the writes of a writable replica's clients, and has commands that failed.
+    let is_behind = settings.append_only && (!settings.replica.read_only || divergence.is_some());
     engine.saves.change(|state| state.rewrite_scheduled |= is_behind);
     // The role changes last. A write that is accepted before the log leads would not be logged.
     engine.primary_link.set(None);

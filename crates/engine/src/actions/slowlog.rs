@@ -2,7 +2,7 @@
 
 use ochre_command::spec::Flags;
 use ochre_config::snapshot::CommandLog as Rule;
-use ochre_observe::slowlog::CommandLog;
+use ochre_observe::slowlog::{CommandLog, Limits};
 
 use crate::context::Context;
 use crate::engine::LogKind;
@@ -87,9 +87,14 @@ fn push(cx: &Context<'_>, kind: LogKind, rule: &Rule, args: &[&[u8]], value: u64
     let names = cx.session.info.names();
     let at = cx.worker.now.unix_ms / 1000;
     let source = (cx.session.info.addr.as_str(), shortened(&names.name, NAME_BYTES));
-    let max = usize::try_from(rule.entries_max).unwrap_or(usize::MAX);
+    let settings = &cx.worker.runtime.settings;
+    let limits = Limits {
+        entries: usize::try_from(rule.entries_max).unwrap_or(usize::MAX),
+        args: settings.slowlog_args_max,
+        arg_bytes: settings.slowlog_arg_bytes_max,
+    };
     cx.engine.command_log(kind, |log: &mut CommandLog| {
-        log.push((at, value), args, source, max);
+        log.push((at, value), args, source, limits);
     });
 }
 

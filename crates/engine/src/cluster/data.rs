@@ -129,7 +129,10 @@ impl Server for NodeData {
         let (view, now) = (primary_link.view(), (self.clock)().steady_ms);
         let link_is_up = primary_link.is_linked();
         // During a full synchronization there is no data, so clients must not be sent here.
-        let has_data = view.state != LinkState::Sync && view.freshness != Freshness::Unrelated;
+        // A replica that lacks a write must rank last.
+        let has_data = view.state != LinkState::Sync
+            && view.freshness != Freshness::Unrelated
+            && primary_link.divergence().is_none();
         Facts {
             offset: if has_data { self.engine.log.end() } else { 0 },
             link_is_up,

@@ -24,7 +24,7 @@ use ochre_command::Key;
 use ochre_command::data::Env;
 use ochre_command::keys::each_key;
 use ochre_command::spec::KeyFlags;
-use ochre_families::dump::{Form, payload};
+use ochre_families::dump::{rebuild, value_ref};
 use ochre_keyspace::db::{Db, Stored};
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::shard::DbIndex;
@@ -67,13 +67,13 @@ impl Stream {
         push_command(&mut self.bytes, command);
     }
 
-    /// Appends the command that makes the target's key equal to the one in `db`.
+    /// Appends the commands that make the target's key equal to the one in `db`.
     fn push_key(&mut self, index: DbIndex, db: &Db, key: Key<'_>, env: &Env<'_>) {
         let Some(slot) = db.find(key) else { return self.push(index, &[b"DEL", key.name]) };
         let entry = db.entry(slot);
-        let until = entry.expiry.unwrap_or(0).to_string();
-        let value = payload(&db.stored(&entry), env, Form::Own);
-        self.push(index, &[b"RESTORE", key.name, until.as_bytes(), &value, b"REPLACE", b"ABSTTL"]);
+        for words in rebuild(key.name, value_ref(&db.stored(&entry)), entry.expiry, env) {
+            self.push(index, &Vec::from_iter(words.iter().map(Vec::as_slice)));
+        }
     }
 }
 

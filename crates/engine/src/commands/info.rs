@@ -414,7 +414,7 @@ fn memory(numbers: &Numbers<'_>, out: &mut String) {
         "mem_clients_slaves": buffers.replicas,
         "mem_clients_normal": buffers.normal,
         "mem_cluster_links": cx.engine.cluster.links().1,
-        "mem_aof_buffer": 0,
+        "mem_aof_buffer": cx.engine.host.aof_facts(cx.engine).unwritten_bytes,
         "mem_overhead_db_hashtable_rehashing": 0,
         "mem_allocator": "jemalloc-5.3.0",
         "active_defrag_running": numbers.stats.defrag.running_percent,
@@ -448,6 +448,8 @@ fn stats(numbers: &Numbers<'_>, out: &mut String) {
     let engine = numbers.cx.engine;
     let rates = engine.rates();
     let denied = |reason| engine.acl.denied(reason);
+    let now_ms = numbers.cx.worker.now.steady_ms;
+    let (exceeding_ms, exceeded_ms) = engine.over_maxmemory.lock().lengths_ms(now_ms);
     out.push_str("# Stats\r\n");
     fields!(out,
         "total_connections_received": stats.connections,
@@ -455,12 +457,12 @@ fn stats(numbers: &Numbers<'_>, out: &mut String) {
         "instantaneous_ops_per_sec": rates.commands,
         "total_net_input_bytes": stats.net_in,
         "total_net_output_bytes": stats.net_out,
-        "total_net_repl_input_bytes": 0,
-        "total_net_repl_output_bytes": 0,
+        "total_net_repl_input_bytes": engine.replicas.bytes_in.load(Ordering::Relaxed),
+        "total_net_repl_output_bytes": engine.replicas.bytes_out.load(Ordering::Relaxed),
         "instantaneous_input_kbps": format!("{:.2}", rates.net_in as f64 / 1024.0),
         "instantaneous_output_kbps": format!("{:.2}", rates.net_out as f64 / 1024.0),
-        "instantaneous_input_repl_kbps": "0.00",
-        "instantaneous_output_repl_kbps": "0.00",
+        "instantaneous_input_repl_kbps": format!("{:.2}", rates.repl_in as f64 / 1024.0),
+        "instantaneous_output_repl_kbps": format!("{:.2}", rates.repl_out as f64 / 1024.0),
         "rejected_connections": stats.rejected_connections,
         "tls_handshake_failures": stats.tls_handshake_failures,
         "sync_full": engine.replicas.full.load(Ordering::Relaxed),
@@ -475,8 +477,8 @@ fn stats(numbers: &Numbers<'_>, out: &mut String) {
         "evicted_keys": stats.evicted_keys,
         "evicted_clients": stats.evicted_clients,
         "evicted_scripts": numbers.cx.engine.scripts.facts().evicted,
-        "total_eviction_exceeded_time": stats.eviction_exceeded_ms,
-        "current_eviction_exceeded_time": 0,
+        "total_eviction_exceeded_time": exceeded_ms,
+        "current_eviction_exceeded_time": exceeding_ms,
         "keyspace_hits": stats.keyspace_hits,
         "keyspace_misses": stats.keyspace_misses,
         "pubsub_channels": engine.channels.count(Kind::Channel),
@@ -495,7 +497,7 @@ fn stats(numbers: &Numbers<'_>, out: &mut String) {
         "tracking_total_keys": numbers.tracked.0,
         "tracking_total_items": numbers.tracked.1,
         "tracking_total_prefixes": engine.tracking.prefixes.count(),
-        "unexpected_error_replies": 0,
+        "unexpected_error_replies": engine.replicas.stream_errors.load(Ordering::Relaxed),
         "total_error_replies": stats.error_replies,
         "dump_payload_sanitizations": 0,
         "shard_lock_waits_usec": lock_waits::FOR_OTHERS.text(),

@@ -14,7 +14,8 @@
 //! for it: it deletes them itself, and until then its commands may rely on them.
 //!
 //! Failure: a failing command is reported and skipped, as in Redis and Valkey. Its bytes still
-//! enter the replication log, because offsets must match.
+//! enter the replication log, because offsets must match. A failed write is a
+//! [`Divergence`](crate::state::primary_link::Divergence).
 
 use std::sync::Arc;
 
@@ -94,6 +95,7 @@ pub fn empty(engine: &'static Engine, bin: &LazyFree, now: Now, lazy: bool) {
         let mut locked = engine.shards.lock_all();
         engine.replicas.forget_history();
         engine.primary_link.forget_data();
+        engine.primary_link.end_divergence();
         for shard in locked.each_mut() {
             for index in shard.numbers() {
                 shard.mark_db_changed(index, None, now.unix_ms);
@@ -136,6 +138,7 @@ pub fn exchange(
         engine.scripts.clear_libraries();
         engine.log.restart_at(offset, Some(db));
         engine.replicas.join_history(id);
+        engine.primary_link.end_divergence();
     }
     for table in tables {
         if lazy {

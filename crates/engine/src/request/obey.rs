@@ -4,23 +4,26 @@
 //! memory limits, and the checks of role, replica count and disk errors. The gate refuses only
 //! commands that are invalid in a stream. A pause delays the primary's stream, but not a file.
 //!
-//! **Errors are never silent.** The first `ERRORS_SHOWN` errors are logged individually, and the
-//! rest are counted. A command that is invalid in a file (`stops`) ends its replay: the start fails
+//! **Errors are never silent.** All are counted. The first `ERRORS_SHOWN` are logged, and then one
+//! every ten seconds. A command that is invalid in a file (`stops`) ends its replay: the start fails
 //! with the file, the offset and the reason. A command of the primary's stream is skipped, as Redis
-//! and Valkey do, since offsets must agree.
+//! and Valkey do, since offsets must agree. So is one in a replica's file. If it was a write, the
+//! replica has diverged ([`Divergence`]). `propagation-error-behavior` can end the process instead.
 
 use std::sync::atomic::Ordering;
 
 use ochre_command::ReplyError;
 use ochre_command::spec::Flags;
+use ochre_config::snapshot::PropagationError;
 
 use crate::context::Context;
 use crate::request::{commit, gate};
 use crate::session::Session;
+use crate::state::primary_link::Divergence;
 use crate::state::registry::Row;
 use crate::worker::Source;
 
-/// Maximum errors of obeyed commands to log individually; later ones are only counted.
+/// Maximum errors of obeyed commands that are all logged.
 const ERRORS_SHOWN: u64 = 20;
 /// Maximum length of a logged error text, in bytes.
 const ERROR_SHOWN: usize = 200;
@@ -46,24 +49,53 @@ fn warn_of_disk(cx: &Context<'_>) {
 /// Whether an error aborts the replay of a file. No server writes a command that the gate refuses.
 /// After a failed SELECT, later commands would change the wrong database.
 fn stops(row: Option<&Row>, refused: bool) -> bool {
-    refused || row.is_some_and(|row| row.spec.flags.contains(Flags::SELECTS))
+    refused || selects(row)
+}
+
+fn selects(row: Option<&Row>) -> bool {
+    row.is_some_and(|row| row.spec.flags.contains(Flags::SELECTS))
 }
 
 /// Records the error of an obeyed command. `refused`: the command did not run.
 #[cold]
 pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error: &ReplyError) {
-    let text = shown(&error.0);
-    if cx.worker.source == Source::File && stops(row, refused) {
-        cx.worker.obeyed.refusal.get_or_insert_with(|| text.clone());
-    } else if cx.engine.replicas.stream_errors.fetch_add(1, Ordering::Relaxed) < ERRORS_SHOWN {
-        let source = match cx.worker.source {
-            Source::Primary => "the replication stream",
-            _ => "the append-only file",
-        };
-        let name = row.map_or("?", |row| &row.full_name);
-        cx.engine.host.log(&format!("Command '{name}' of {source} failed: {text}"));
+    let (engine, text) = (cx.engine, shown(&error.0));
+    cx.worker.obeyed.error = Some(text.clone());
+    let is_replica = engine.primary_link.is_on();
+    // A replica's file has its primary's commands, known or not. A full synchronization follows.
+    let is_skipped = is_replica && engine.loading.is_on() && !selects(row);
+    if cx.worker.source == Source::File && stops(row, refused) && !is_skipped {
+        cx.worker.obeyed.refusal.get_or_insert(text);
+        return;
     }
-    cx.worker.obeyed.error = Some(text);
+    let is_primarys = cx.worker.source == Source::Primary;
+    let source = if is_primarys { "the replication stream" } else { "the append-only file" };
+    let name = row.map_or("?", |row| &row.full_name);
+    let line = format!("Command '{name}' of {source} failed: {text}");
+    let settings = &cx.worker.runtime.settings;
+    let panics = match settings.propagation_error {
+        PropagationError::Ignore => false,
+        PropagationError::Panic => true,
+        PropagationError::PanicOnReplicas => is_primarys && settings.replica.read_only,
+    };
+    if panics {
+        engine.host.fail(&format!("{line}. Exiting, as propagation-error-behavior demands."));
+    }
+    if engine.replicas.stream_errors.fetch_add(1, Ordering::Relaxed) < ERRORS_SHOWN
+        || engine.saves.is_time_to_complain(cx.worker.now.steady_ms)
+    {
+        engine.host.log(&line);
+    }
+    // A writable replica's own clients may have caused a command to fail.
+    let is_lost = row.is_none_or(|row| row.spec.flags.intersects(Flags::WRITE | Flags::SELECTS))
+        && (refused || settings.replica.read_only);
+    let divergence = || Divergence { offset: engine.log.end(), reason: line };
+    if is_replica && is_lost && engine.primary_link.diverge(divergence()) {
+        engine.host.log(
+            "This replica lacks a write of its primary. Until its next full synchronization, WAIT \
+             does not count it, and it ranks last in a failover.",
+        );
+    }
 }
 
 fn shown(text: &str) -> String {

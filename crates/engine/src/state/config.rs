@@ -30,6 +30,8 @@ pub struct RuntimeConfig {
     pub client_memory_max: Option<i64>,
     /// The eviction policy (`maxmemory-policy`).
     pub policy: Policy,
+    /// Reads do not update a key's access clock, so LRU evicts the least recently modified key.
+    pub only_writes_touch: bool,
     /// The slow log threshold in nanoseconds; `None` if the log is disabled.
     pub slow_ns: Option<u64>,
     /// The lowest duration threshold of any log or monitor, in nanoseconds.
@@ -61,6 +63,8 @@ impl RuntimeConfig {
                 list_compress_depth: encodings.list_compress_depth as u32,
                 stream_node_max_bytes: count(encodings.stream_node_bytes),
                 stream_node_max_entries: count(encodings.stream_node_entries),
+                stream_idmp_duration_s: encodings.stream_idmp_duration_s,
+                stream_idmp_max_count: encodings.stream_idmp_max_count,
                 hll_sparse_max_bytes: count(encodings.hll_sparse_bytes),
             },
             databases: match settings.cluster.enabled {
@@ -78,6 +82,7 @@ impl RuntimeConfig {
                 .client_memory_max()
                 .map(|bytes| i64::try_from(bytes).unwrap_or(i64::MAX)),
             policy: policy(settings.maxmemory_policy),
+            only_writes_touch: settings.maxmemory_policy.uses_lrm(),
             slow_ns,
             notable_ns: match settings.latency_monitor_threshold_ms {
                 0 => slow_ns.unwrap_or(u64::MAX),
@@ -95,11 +100,11 @@ impl RuntimeConfig {
 
 fn policy(policy: EvictionPolicy) -> Policy {
     match policy {
-        EvictionPolicy::VolatileLru => Policy::VolatileLru,
+        EvictionPolicy::VolatileLru | EvictionPolicy::VolatileLrm => Policy::VolatileLru,
         EvictionPolicy::VolatileLfu => Policy::VolatileLfu,
         EvictionPolicy::VolatileRandom => Policy::VolatileRandom,
         EvictionPolicy::VolatileTtl => Policy::VolatileTtl,
-        EvictionPolicy::AllkeysLru => Policy::AllKeysLru,
+        EvictionPolicy::AllkeysLru | EvictionPolicy::AllkeysLrm => Policy::AllKeysLru,
         EvictionPolicy::AllkeysLfu => Policy::AllKeysLfu,
         EvictionPolicy::AllkeysRandom => Policy::AllKeysRandom,
         EvictionPolicy::NoEviction => Policy::NoEviction,

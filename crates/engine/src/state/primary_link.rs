@@ -101,6 +101,18 @@ pub struct LinkView {
     pub lost_history: Option<LostHistory>,
 }
 
+/// The first write of the primary that this replica could not apply.
+///
+/// The data differs from the primary's until the next full synchronization. Meanwhile the replica
+/// acknowledges no later offset, ranks last in failovers, and saves no offset in its snapshots.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Divergence {
+    /// The replication offset before that write.
+    pub offset: u64,
+    /// The command and its error.
+    pub reason: String,
+}
+
 /// The configured primary and the state of the link.
 #[derive(Debug, Default)]
 pub struct PrimaryLink {
@@ -115,6 +127,7 @@ pub struct PrimaryLink {
     /// Number of clients in DEBUG SLEEP, which stalls the link.
     halts: AtomicUsize,
     view: Mutex<LinkView>,
+    divergence: Mutex<Option<Divergence>>,
 }
 
 impl PrimaryLink {
@@ -199,6 +212,22 @@ impl PrimaryLink {
     pub fn begin_batch(&self, version: u64) -> Option<MutexGuard<'_, ()>> {
         let batch = self.applying.lock();
         (self.version() == version).then_some(batch)
+    }
+
+    /// The first write that could not be applied to the current data, if any.
+    pub fn divergence(&self) -> Option<Divergence> {
+        self.divergence.lock().clone()
+    }
+
+    /// Records a write that could not be applied. Returns true for the first one.
+    pub(crate) fn diverge(&self, divergence: Divergence) -> bool {
+        let mut current = self.divergence.lock();
+        current.is_none() && current.replace(divergence).is_none()
+    }
+
+    /// Forgets the divergence, because the data is replaced or has become the primary's.
+    pub(crate) fn end_divergence(&self) -> Option<Divergence> {
+        self.divergence.lock().take()
     }
 
     /// Stalls or resumes the link.

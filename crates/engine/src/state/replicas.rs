@@ -146,6 +146,10 @@ pub struct Replicas {
     pub refused: AtomicU64,
     /// Number of commands from the primary that failed on this server.
     pub stream_errors: AtomicU64,
+    /// Bytes read from primaries.
+    pub bytes_in: AtomicU64,
+    /// Bytes of snapshots and of the log that were given to replicas.
+    pub bytes_out: AtomicU64,
 }
 
 /// Generates a new replication ID.
@@ -177,6 +181,8 @@ impl Replicas {
             partial: AtomicU64::new(0),
             refused: AtomicU64::new(0),
             stream_errors: AtomicU64::new(0),
+            bytes_in: AtomicU64::new(0),
+            bytes_out: AtomicU64::new(0),
         }
     }
 

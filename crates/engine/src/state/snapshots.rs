@@ -4,6 +4,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
+use ochre_base::compat::Predecessor;
 use parking_lot::{Mutex, MutexGuard};
 
 /// The persistence status, and the claim that allows one snapshot at a time.
@@ -52,8 +53,12 @@ pub struct State {
     pub is_rewrite: bool,
     /// Duration of the last AOF rewrite, if any, in seconds.
     pub rewrite_took_s: Option<i64>,
-    /// The last rewrite failed.
-    pub rewrite_failed: bool,
+    /// Rewrites that have failed since the last one that succeeded.
+    pub failed_rewrites: u64,
+    /// Background fsyncs of the AOF that took more than two seconds.
+    pub delayed_fsyncs: u64,
+    /// The server whose data was loaded last.
+    pub predecessor: Predecessor,
     /// Successful rewrites since startup.
     pub rewrites: u64,
     /// A complete AOF was disabled, so any later snapshot is newer than it.
@@ -89,6 +94,11 @@ impl SnapshotStatus {
     /// Returns a copy of the status.
     pub fn state(&self) -> State {
         self.lock().clone()
+    }
+
+    /// The server whose data was loaded last.
+    pub fn predecessor(&self) -> Predecessor {
+        self.lock().predecessor
     }
 
     /// Updates the status.
@@ -163,9 +173,8 @@ impl SnapshotStatus {
         self.change(|state| {
             state.is_rewrite = false;
             state.rewrite_took_s = Some(now_s - state.began_s);
-            if good || !self.is_cancelled() {
-                state.rewrite_failed = !good;
-            }
+            let has_failed = u64::from(!self.is_cancelled());
+            state.failed_rewrites = if good { 0 } else { state.failed_rewrites + has_failed };
             state.rewrites += u64::from(good);
         });
         self.under_way.store(false, Ordering::Release);

@@ -105,8 +105,8 @@ impl Host for NoProcess {
         unsupported()
     }
 
-    fn aof_facts(&self) -> (bool, u64, u64) {
-        (false, 0, 0)
+    fn aof_facts(&self, _: &Engine) -> crate::host::AofFacts {
+        crate::host::AofFacts::default()
     }
 
     fn aof_synced(&self) -> Option<u64> {

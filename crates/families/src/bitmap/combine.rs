@@ -67,6 +67,14 @@ fn bitop(ctx: &mut Ctx<'_>) -> Result {
     }
     let result = combine(&ctx.data, operation, &sources)?;
     let len = result.len();
+    // Only Redis 8.2 and later know the other operations, so the log gets their result.
+    if !matches!(operation, Operation::And | Operation::Or | Operation::Xor | Operation::Not) {
+        if len > 0 {
+            ctx.data.effect([b"SET", target.name, &result].iter());
+        } else if ctx.data.find(target).is_some() {
+            ctx.data.effect([b"DEL", target.name].iter());
+        }
+    }
     if len > 0 {
         let entry_ref = ctx.data.find(target);
         put_raw(&mut ctx.data, target, entry_ref, result, None);

@@ -17,16 +17,14 @@ use ochre_base::compat::Compat;
 use ochre_base::num::parse_f64;
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int, is};
-use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{Begin, CommandSpec, Extent, Find, Flags, Group, KeyFlags, KeySpec};
-use ochre_keyspace::db::NewValue;
 use ochre_types::geohash::area::{Area, Shape};
 use ochre_types::geohash::{Position, bits_of, decode};
-use ochre_types::value::Value;
 use ochre_types::zset::{Entry, Order, ScoreBound, ScoreRange, Zset, ZsetRef};
 
 use super::{as_zset, position, unit, write_distance, write_position};
+use crate::zset::store::{log_result, store};
 
 const READ: Flags = Flags::READONLY;
 const WRITE: Flags = Flags::WRITE.union(Flags::DENYOOM);
@@ -464,6 +462,7 @@ fn run(ctx: &mut Ctx<'_>, form: Form) -> Result {
     ctx.data.look(source);
     let set = ctx.data.view(source).map(as_zset).transpose()?;
     let mut query = Query::parse(args, form, set, ctx.data.env.compat)?;
+    let is_polygon = matches!(query.shape, Some(Shape::Polygon(_)));
     let found = match (set, query.take_area()) {
         (Some(set), Some(area)) => matches(set, &area, &query),
         _ => Vec::new(),
@@ -484,15 +483,10 @@ fn run(ctx: &mut Ctx<'_>, form: Form) -> Result {
     let result = Zset::from_unsorted(entries, ctx.data.env.limits);
     let target = target.unwrap_or_else(|| ctx.data.key(args[at]));
     let event = if form == Form::Store { "geosearchstore" } else { "georadiusstore" };
-    let len = result.len();
-    if len > 0 {
-        let entry_ref = ctx.data.find(target);
-        ctx.data.put(target, entry_ref, NewValue::Whole(Value::Zset(result)), None);
-        ctx.data.changed(target, Class::Zset, event);
-    } else if ctx.data.delete(target) {
-        ctx.data.changed(target, Class::Generic, "del");
+    if is_polygon {
+        log_result(ctx, target, &result);
     }
-    ctx.reply.integer(len as i64);
+    store(ctx, target, result, event);
     Ok(())
 }
 

@@ -111,13 +111,13 @@ pub(super) const NUMFIELDS: ReplyError = ReplyError::fixed(
 );
 
 /// The index of the FIELDS keyword, searching from `from`.
-pub(super) fn fields_word(args: &[&[u8]], from: usize) -> Result<usize> {
+fn fields_word(args: &[&[u8]], from: usize) -> Result<usize> {
     (from..args.len()).find(|&at| args::is(args[at], "fields")).ok_or(NUMFIELDS)
 }
 
 /// The arguments after FIELDS and its count, in groups of `each`. Fails with `mismatch` if the
 /// count is wrong.
-pub(super) fn fields_after<'a>(
+fn fields_after<'a>(
     args: &'a [&'a [u8]],
     word_at: usize,
     each: usize,
@@ -133,6 +133,27 @@ pub(super) fn fields_after<'a>(
             .and_then(|number| number.checked_mul(each))
             .is_some_and(|number| number == fields.len());
     if fits { Ok(fields) } else { Err(mismatch) }
+}
+
+/// Splits the arguments from `from` on into options and fields. Each field has `each` arguments.
+/// A wrong count is the inner error, because errors of the options come first.
+///
+/// Redis 8.4 and later accept options after the fields, and log them there.
+pub(super) fn options_and_fields<'a>(
+    args: &'a [&'a [u8]],
+    from: usize,
+    each: usize,
+) -> Result<(Names<'a>, Result<&'a [&'a [u8]]>)> {
+    const OPTIONS: [&str; 12] =
+        ["nx", "xx", "gt", "lt", "fnx", "fxx", "ex", "px", "exat", "pxat", "persist", "keepttl"];
+    let word_at = fields_word(args, from)?;
+    let count =
+        args.get(word_at + 1).and_then(|count| usize::try_from(args::int(count).ok()?).ok());
+    let end = count.and_then(|count| count.checked_mul(each)?.checked_add(word_at + 2));
+    let is_option = |word: &&[u8]| OPTIONS.iter().any(|option| args::is(word, option));
+    let end = end.filter(|end| args.get(*end).is_some_and(is_option)).unwrap_or(args.len());
+    let options = args[from..word_at].iter().chain(&args[end..]).copied().collect();
+    Ok((options, fields_after(&args[..end], word_at, each, NUMFIELDS)))
 }
 
 /// The fields of a command that has FIELDS at argument 2.
@@ -250,9 +271,8 @@ fn hpexpireat(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn set_expiries(ctx: &mut Ctx<'_>, form: TimeForm) -> Result {
-    let word_at = fields_word(ctx.args, 3)?;
-    let condition = Condition::parse(&ctx.args[3..word_at])?;
-    let fields = fields_after(ctx.args, word_at, 1, NUMFIELDS)?;
+    let (words, fields) = options_and_fields(ctx.args, 3, 1)?;
+    let (condition, fields) = (Condition::parse(&words)?, fields?);
     let moment = ctx.now().unix_ms;
     let at = form.parse(ctx.arg(2), moment, ctx.name())?;
     let is_past = at <= ctx.expiry_now();

@@ -14,7 +14,7 @@ use ochre_types::hash::HashRef;
 use smallvec::SmallVec;
 
 use super::expire::{
-    NUMFIELDS, TimeForm, fields_after, fields_at_two, fields_word, log_expiry, log_persist,
+    NUMFIELDS, TimeForm, fields_at_two, log_expiry, log_persist, options_and_fields,
 };
 use super::read::write_values;
 use super::{
@@ -165,9 +165,8 @@ impl<'a> Options<'a> {
 }
 
 fn hgetex(ctx: &mut Ctx<'_>) -> Result {
-    let word_at = fields_word(ctx.args, 2)?;
-    let options = Options::parse(&ctx.args[2..word_at], Verb::Get)?;
-    let fields = fields_after(ctx.args, word_at, 1, NUMFIELDS)?;
+    let (words, fields) = options_and_fields(ctx.args, 2, 1)?;
+    let (options, fields) = (Options::parse(&words, Verb::Get)?, fields?);
     let (key, now) = (ctx.key(1), now_ms(ctx));
     if options.expiry == Expiry::Unsaid {
         let hash = read_hash(&mut ctx.data, key)?;
@@ -231,9 +230,8 @@ fn hgetex(ctx: &mut Ctx<'_>) -> Result {
 }
 
 fn hsetex(ctx: &mut Ctx<'_>) -> Result {
-    let word_at = fields_word(ctx.args, 2)?;
-    let options = Options::parse(&ctx.args[2..word_at], Verb::Set)?;
-    let pairs = fields_after(ctx.args, word_at, 2, NUMFIELDS)?;
+    let (words, pairs) = options_and_fields(ctx.args, 2, 2)?;
+    let (options, pairs) = (Options::parse(&words, Verb::Set)?, pairs?);
     let (key, now) = (ctx.key(1), now_ms(ctx));
     let is_there = match ctx.data.peek(key) {
         None => false,

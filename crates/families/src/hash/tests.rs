@@ -588,6 +588,7 @@ fn expired_fields_are_dropped_in_portions() {
             now: Now { unix_ms: 1000, ..Now::default() },
             expiry_now: 1000,
             keeps_expired: false,
+            is_obeyed: false,
             databases: 16,
             string_max: 512 << 20,
             no_touch: false,

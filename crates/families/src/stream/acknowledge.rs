@@ -5,9 +5,10 @@ use ochre_command::args::{Cursor, int};
 use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result, SYNTAX};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group as Family, KeySpec};
-use ochre_types::stream::{Deleted, Pending, Stream, StreamId};
+use ochre_types::stream::{Deleted, Pending, Released, StreamId};
 
-use super::delete::{code, references_and_ids};
+use super::delete::{references_and_ids, report_deletions};
+use super::effects::{self, Claimed};
 use super::{Absent, DELETES, UPDATE, UPDATES, counted_ids, edit, edit_group, ids};
 
 const FAST: Flags = Flags::WRITE.union(Flags::FAST);
@@ -45,6 +46,9 @@ pub const COMMANDS: &[CommandSpec] = &[
 
 fn xack(ctx: &mut Ctx<'_>) -> Result {
     let (key, group, args) = (ctx.key(1), ctx.arg(2), &ctx.args[3..]);
+    if group == effects::EXTENSION && ctx.data.env.is_replay() {
+        return super::add::run_extension(ctx);
+    }
     let done = edit(&mut ctx.data, key, Absent::Leave, |stream, _, _| {
         let Some(group) = stream.group_mut(group) else { return Ok(0) };
         Ok(ids(args)?.into_iter().filter(|id| group.acknowledge(*id)).count())
@@ -59,27 +63,19 @@ fn xack(ctx: &mut Ctx<'_>) -> Result {
 fn xackdel(ctx: &mut Ctx<'_>) -> Result {
     let (key, group) = (ctx.key(1), ctx.arg(2));
     let (references, ids) = references_and_ids(ctx.args, 3)?;
+    let mut released = Released::new();
     let done = edit(&mut ctx.data, key, Absent::Leave, |stream, _, _| {
-        let acknowledge = |stream: &mut Stream, id: StreamId| {
-            stream.group_mut(group).is_some_and(|group| group.acknowledge(id))
+        let delete = |id: &StreamId| {
+            if !stream.group_mut(group).is_some_and(|group| group.acknowledge(*id)) {
+                return Deleted::Absent;
+            }
+            released.entry(group.into()).or_default().push(*id);
+            stream.delete_with(*id, references, &mut released)
         };
-        let mut codes = Vec::with_capacity(ids.len());
-        for &id in &ids {
-            codes.push(match acknowledge(stream, id) {
-                true => (true, stream.delete_with(id, references)),
-                false => (false, Deleted::Absent),
-            });
-        }
-        Ok(codes)
+        Ok(Vec::from_iter(ids.iter().map(delete)))
     })?;
-    let codes = done.map_or_else(|| vec![(false, Deleted::Absent); ids.len()], |(codes, _)| codes);
-    if codes.iter().any(|(_, deleted)| *deleted == Deleted::Gone) {
-        ctx.data.changed(key, Class::Stream, "xdel");
-    } else if codes.iter().any(|(acknowledged, _)| *acknowledged) {
-        ctx.data.changed_quietly(key, 1);
-    }
-    ctx.reply.array(codes.len());
-    codes.into_iter().for_each(|(_, deleted)| ctx.reply.integer(code(deleted)));
+    let codes = done.map_or_else(|| vec![Deleted::Absent; ids.len()], |(codes, _)| codes);
+    report_deletions(ctx, &ids, &codes, &released);
     Ok(())
 }
 
@@ -131,7 +127,6 @@ impl GiveBack {
 }
 
 fn xnack(ctx: &mut Ctx<'_>) -> Result {
-    let (key, name) = (ctx.key(1), ctx.arg(2));
     let word = ctx.arg(3);
     let mode = match () {
         () if super::is_any(word, &["silent"]) => Mode::Silent,
@@ -139,9 +134,23 @@ fn xnack(ctx: &mut Ctx<'_>) -> Result {
         () if super::is_any(word, &["fatal"]) => Mode::Fatal,
         () => return Err(SYNTAX),
     };
-    let GiveBack { ids, retries, force } = GiveBack::parse(ctx.args)?;
-    let count = edit_group(&mut ctx.data, key, name, |stream| {
-        let mut count = 0_u64;
+    let request = GiveBack::parse(ctx.args)?;
+    give_back(ctx, mode, request)
+}
+
+/// Runs an XNACK that was logged as XCLAIM.
+pub(super) fn give_back_logged(
+    ctx: &mut Ctx<'_>,
+    ids: Vec<StreamId>,
+    retries: Option<i64>,
+) -> Result {
+    give_back(ctx, Mode::Fail, GiveBack { ids, retries, force: true })
+}
+
+fn give_back(ctx: &mut Ctx<'_>, mode: Mode, GiveBack { ids, retries, force }: GiveBack) -> Result {
+    let (key, name) = (ctx.key(1), ctx.arg(2));
+    let released = edit_group(&mut ctx.data, key, name, |stream| {
+        let mut released = Vec::new();
         for id in ids {
             let is_there = force && stream.contains(id);
             let Some(group) = stream.group_mut(name) else { break };
@@ -152,15 +161,16 @@ fn xnack(ctx: &mut Ctx<'_>) -> Result {
             };
             let deliveries = retries.unwrap_or(before);
             group.pend(id, Pending { delivered_ms: 0, deliveries, owner: None });
-            count += 1;
+            released.push(Claimed { id, delivered_ms: 0, deliveries });
         }
-        Ok(count)
+        Ok(released)
     })?;
-    if count > 0 {
+    if !released.is_empty() {
         // Readers blocked with CLAIM may be waiting for the released entries.
-        ctx.data.changed_quietly(key, count - 1);
+        ctx.data.changed_quietly(key, released.len() as u64 - 1);
         ctx.data.changed_aside(key, Class::Stream, "xnack");
+        effects::claims_by(&mut ctx.data, key, name, effects::NOBODY, &released);
     }
-    ctx.reply.integer(count as i64);
+    ctx.reply.integer(released.len() as i64);
     Ok(())
 }

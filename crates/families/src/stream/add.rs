@@ -1,19 +1,18 @@
 //! XADD, and the commands for idempotent producers: XCFGSET, XIDMPRECORD.
 //!
-//! An entry is logged with its assigned ID. A trim is logged in exact form: as a length, or as the
-//! ID at which it stopped if it honored group references. An idempotent add is logged as XADD and
-//! XIDMPRECORD; a duplicate is not logged.
+//! An entry is logged with its assigned ID, and a trim as the length that it has left. A duplicate
+//! is not logged. See [`super::effects`] for the rest.
 
 use ochre_command::Ctx;
-use ochre_command::args::{Cursor, int_or};
+use ochre_command::args::{Cursor, int_or, is};
 use ochre_command::data::Class;
 use ochre_command::outcome::{NO_SUCH_KEY, ReplyError, Result, SYNTAX, wrong_arity};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group};
 use ochre_types::limits::Limits;
-use ochre_types::stream::{References, Stream, StreamId, Trimmed, message_id};
+use ochre_types::stream::{Idempotence, Stream, StreamId, Trimmed, message_id};
 
-use super::options::{NewId, Options, references_word};
-use super::{Absent, UPDATE, edit, id, write_id};
+use super::options::{NewId, Options};
+use super::{Absent, UPDATE, edit, effects, id, write_id};
 
 const ADDS: Flags = Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST);
 
@@ -58,6 +57,9 @@ enum Added {
 }
 
 fn xadd(ctx: &mut Ctx<'_>) -> Result {
+    const GIVEN_ID: ReplyError = ReplyError::fixed(
+        "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs",
+    );
     let options = Options::parse(ctx.args, true, ctx.data.env.limits)?;
     let (new_id, at) = options.new_id.ok_or_else(|| wrong_arity("xadd"))?;
     let pairs = &ctx.args[at..];
@@ -68,18 +70,29 @@ fn xadd(ctx: &mut Ctx<'_>) -> Result {
         return Err(ReplyError::fixed("ERR The ID specified in XADD must be greater than 0-0"));
     }
     let (key, now_ms) = (ctx.key(1), ctx.now().unix_ms);
+    match (options.message, new_id) {
+        (None, _) => {}
+        // Redis logs a duplicate as it was given, and a new message with its ID.
+        (Some(_), NewId::Auto) if ctx.data.env.is_obeyed => {
+            ctx.reply.null();
+            return Ok(());
+        }
+        (Some(_), NewId::Auto) => {}
+        (Some(_), _) if ctx.data.env.is_obeyed => {}
+        (Some(_), _) => return Err(GIVEN_ID),
+    }
     let absent = if options.create { Absent::Create } else { Absent::Leave };
     let automatic = message_id(pairs);
     let message = options.message.map(|m| (m.producer, m.id.unwrap_or(&automatic)));
     let done = edit(&mut ctx.data, key, absent, |stream, limits, _| {
-        if let Some((producer, message)) = message
+        if let Some((producer, message)) = message.filter(|_| new_id == NewId::Auto)
             && let Some(id) = known(stream, producer, message, now_ms)
         {
             return Ok((Added::Known(id), stream.len()));
         }
         let id = add(stream, new_id, pairs, limits, now_ms)?;
         if let Some((producer, message)) = message {
-            stream.idempotence_mut().record(producer, message, id, now_ms);
+            seen(stream, limits).record(producer, message, id, now_ms);
         }
         let trimmed = options.trim.map(|trim| stream.trim(&trim));
         Ok((Added::New(id, trimmed), stream.len()))
@@ -99,17 +112,25 @@ fn xadd(ctx: &mut Ctx<'_>) -> Result {
     };
     write_id(&mut ctx.reply, id);
     ctx.data.changed(key, Class::Stream, "xadd");
-    if trimmed.is_some_and(|trimmed| trimmed.count > 0) {
+    if trimmed.as_ref().is_some_and(|trimmed| trimmed.count > 0) {
         ctx.data.tell(key, Class::Stream, "xtrim");
     }
     if ctx.data.env.log.is_on() {
-        log(ctx, &options, id, trimmed.unwrap_or_default(), len);
+        log(ctx, id, at, trimmed.map(|trimmed| (trimmed, len)));
         if let Some((producer, message)) = message {
-            let id = id.to_vec();
-            ctx.data.effect([b"XIDMPRECORD", key.name, producer, message, &id].iter());
+            ctx.data.effect(effects::message(key.name, producer, message, id).iter());
         }
     }
     Ok(())
+}
+
+/// The stream's deduplication state. It gets the configured limits at its first use.
+fn seen<'s>(stream: &'s mut Stream, limits: &Limits) -> &'s mut Idempotence {
+    if stream.idempotence().is_none() {
+        let (duration_s, count) = (limits.stream_idmp_duration_s, limits.stream_idmp_max_count);
+        stream.idempotence_mut().configure(Some(duration_s), Some(count));
+    }
+    stream.idempotence_mut()
 }
 
 /// Returns the entry ID of a message that the producer has already added, and counts the duplicate.
@@ -152,39 +173,37 @@ fn add(
     if stream.append(id, pairs, limits.stream_block()) { Ok(id) } else { Err(NOT_HIGHER) }
 }
 
-/// Logs the entry with its id, and its trim in an exact form.
-fn log(ctx: &mut Ctx<'_>, options: &Options<'_>, id: StreamId, trimmed: Trimmed, len: u64) {
-    let Some((_, at)) = options.new_id else { return };
-    let (id, exact) = (id.to_vec(), options.trim.map(|trim| exact_trim(&trim, trimmed, len)));
-    let mut words: Vec<&[u8]> = vec![b"XADD", ctx.args[1]];
-    if let Some(exact) = &exact {
-        words.extend(exact.iter().map(Vec::as_slice));
-    }
+/// Logs the entry, whose fields begin at argument `at`, and its trim with the length that is left.
+fn log(ctx: &mut Ctx<'_>, id: StreamId, at: usize, trim: Option<(Trimmed, u64)>) {
+    let (key, id) = (ctx.key(1), id.to_vec());
+    let is_simple =
+        |(trimmed, _): &&(Trimmed, u64)| trimmed.deleted.is_empty() && trimmed.released.is_empty();
+    let len = trim.as_ref().filter(is_simple).map(|(_, len)| len.to_string());
+    let mut words: Vec<&[u8]> = vec![b"XADD", key.name];
+    words.extend(len.iter().flat_map(|len| [b"MAXLEN", &b"="[..], len.as_bytes()]));
     words.push(&id);
     words.extend_from_slice(&ctx.args[at..]);
     ctx.data.effect(words.iter());
+    if let Some((trimmed, left)) = trim.filter(|_| len.is_none()) {
+        effects::trimmed(&mut ctx.data, key, &trimmed, left);
+    }
 }
 
-/// The arguments of an exact trim that does what `trim` did. `len` is the length after it.
-pub(super) fn exact_trim(
-    trim: &ochre_types::stream::Trim,
-    trimmed: Trimmed,
-    len: u64,
-) -> Vec<Vec<u8>> {
-    let mut words = Vec::with_capacity(4);
-    if trim.references != References::Keep {
-        words.push(references_word(trim.references).to_vec());
+/// Runs the command that a logged XACK carries.
+pub(super) fn run_extension(ctx: &mut Ctx<'_>) -> Result {
+    match ctx.args[3..] {
+        [name, ..] if is(name, "xcfgset") => configure(ctx, 4),
+        [name, _, _, _] if is(name, "xidmprecord") => record(ctx, 4),
+        _ => Err(SYNTAX),
     }
-    let (word, threshold) = match trimmed.looked_before {
-        Some(id) => (&b"MINID"[..], id.to_vec()),
-        // A trim removes a prefix, so MAXLEN can express any bound.
-        None => (&b"MAXLEN"[..], len.to_string().into_bytes()),
-    };
-    words.extend([word.to_vec(), b"=".to_vec(), threshold]);
-    words
 }
 
 fn xcfgset(ctx: &mut Ctx<'_>) -> Result {
+    configure(ctx, 2)
+}
+
+/// XCFGSET with its options from argument `at` on.
+fn configure(ctx: &mut Ctx<'_>, at: usize) -> Result {
     const BAD_DURATION: ReplyError =
         ReplyError::fixed("ERR IDMP-DURATION must be between 1 and 86400 seconds");
     const BAD_MAXSIZE: ReplyError =
@@ -194,7 +213,7 @@ fn xcfgset(ctx: &mut Ctx<'_>) -> Result {
         _ => Err(error),
     };
     let (mut duration, mut count) = (None, None);
-    let mut options = Cursor::new(ctx.args, 2);
+    let mut options = Cursor::new(ctx.args, at);
     while options.left() > 0 {
         if options.take("idmp-duration") {
             duration = Some(within(options.need()?, 86_400, BAD_DURATION)?);
@@ -208,37 +227,45 @@ fn xcfgset(ctx: &mut Ctx<'_>) -> Result {
         return Err(SYNTAX);
     }
     let key = ctx.key(1);
-    edit(&mut ctx.data, key, Absent::Leave, |stream, _, _| {
-        stream.idempotence_mut().configure(duration, count);
-        Ok(())
+    let (effect, _) = edit(&mut ctx.data, key, Absent::Leave, |stream, limits, _| {
+        let seen = seen(stream, limits);
+        seen.configure(duration, count);
+        Ok(effects::limits(key.name, seen))
     })?
     .ok_or(NO_SUCH_KEY)?;
+    ctx.data.effect(effect.iter());
     ctx.data.changed_aside(key, Class::Stream, "xcfgset");
     ctx.reply.ok();
     Ok(())
 }
 
 fn xidmprecord(ctx: &mut Ctx<'_>) -> Result {
+    record(ctx, 2)
+}
+
+/// XIDMPRECORD with its producer at argument `at`.
+fn record(ctx: &mut Ctx<'_>, at: usize) -> Result {
     const EMPTY: ReplyError = ReplyError::fixed("ERR pid and iid must be non-empty");
     const NO_ENTRY: ReplyError =
         ReplyError::fixed("ERR The specified stream ID does not exist in the stream");
     const OTHER: ReplyError =
         ReplyError::fixed("ERR The pid/iid pair already maps to a different stream ID");
-    let (key, producer, message) = (ctx.key(1), ctx.arg(2), ctx.arg(3));
-    let entry = id(ctx.arg(4), 0)?;
+    let (key, producer, message) = (ctx.key(1), ctx.arg(at), ctx.arg(at + 1));
+    let entry = id(ctx.arg(at + 2), 0)?;
     if producer.is_empty() || message.is_empty() {
         return Err(EMPTY);
     }
-    let now_ms = ctx.now().unix_ms;
-    let is_new = edit(&mut ctx.data, key, Absent::Leave, |stream, _, _| {
-        if !stream.contains(entry) {
+    let (now_ms, is_replay) = (ctx.now().unix_ms, ctx.data.env.is_replay());
+    let is_new = edit(&mut ctx.data, key, Absent::Leave, |stream, limits, _| {
+        // A logged message may be one whose entry is trimmed, or one that has expired at its source.
+        if !is_replay && !stream.contains(entry) {
             return Err(NO_ENTRY);
         }
         match stream.idempotence().and_then(|seen| seen.find(producer, message, now_ms)) {
-            Some(other) if other != entry => Err(OTHER),
-            Some(_) => Ok(false),
-            None => {
-                stream.idempotence_mut().record(producer, message, entry, now_ms);
+            Some(other) if other == entry => Ok(false),
+            Some(_) if !is_replay => Err(OTHER),
+            _ => {
+                seen(stream, limits).record(producer, message, entry, now_ms);
                 Ok(true)
             }
         }
@@ -246,6 +273,7 @@ fn xidmprecord(ctx: &mut Ctx<'_>) -> Result {
     let (is_new, _) = is_new.ok_or(NO_SUCH_KEY)?;
     if is_new {
         ctx.data.changed_aside(key, Class::Stream, "xidmprecord");
+        ctx.data.effect(effects::message(key.name, producer, message, entry).iter());
     }
     ctx.reply.ok();
     Ok(())

@@ -208,6 +208,9 @@ fn xclaim(ctx: &mut Ctx<'_>) -> Result {
     let min_idle_ms = int_or(ctx.arg(4), BAD_IDLE)?.max(0);
     let ids: Vec<StreamId> = ctx.args[5..].iter().map_while(|arg| id(arg, 0).ok()).collect();
     let options = Options::parse(ctx.args, 5 + ids.len(), now_ms)?;
+    if ctx.args[3..5] == effects::NOBODY && ctx.data.env.is_replay() {
+        return super::acknowledge::give_back_logged(ctx, ids, options.retries);
+    }
     let mark = ctx.reply.deferred();
     let Ctx { data, reply, .. } = ctx;
     let (claims, written) = edit_group(data, key, name, |stream| {

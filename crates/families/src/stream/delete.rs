@@ -5,11 +5,10 @@ use ochre_command::args::{Cursor, int};
 use ochre_command::data::Class;
 use ochre_command::outcome::{NO_SUCH_KEY, ReplyError, Result, SYNTAX};
 use ochre_command::spec::{CommandSpec, Extent, Flags, Group};
-use ochre_types::stream::{Deleted, References, StreamId};
+use ochre_types::stream::{Deleted, References, Released, StreamId};
 
-use super::add::exact_trim;
 use super::options::{self, Options};
-use super::{Absent, DELETE, UPDATE, counted_ids, edit, id, ids, peek};
+use super::{Absent, DELETE, UPDATE, counted_ids, edit, effects, id, ids, peek};
 
 const FAST: Flags = Flags::WRITE.union(Flags::FAST);
 
@@ -69,7 +68,7 @@ fn xdel(ctx: &mut Ctx<'_>) -> Result {
 }
 
 /// The reply code for one entry's deletion.
-pub(super) fn code(deleted: Deleted) -> i64 {
+fn code(deleted: Deleted) -> i64 {
     match deleted {
         Deleted::Absent => -1,
         Deleted::Gone => 1,
@@ -96,21 +95,34 @@ pub(super) fn references_and_ids(args: &[&[u8]], at: usize) -> Result<(Reference
 fn xdelex(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
     let (references, ids) = references_and_ids(ctx.args, 2)?;
+    let mut released = Released::new();
     let done = edit(&mut ctx.data, key, Absent::Leave, |stream, _, _| {
-        let delete = |id: &StreamId| stream.delete_with(*id, references);
+        let delete = |id: &StreamId| stream.delete_with(*id, references, &mut released);
         Ok(ids.iter().map(delete).collect::<Vec<_>>())
     })?;
-    let is_there = done.is_some();
     let codes = done.map_or_else(|| vec![Deleted::Absent; ids.len()], |(codes, _)| codes);
-    if codes.contains(&Deleted::Gone) {
+    report_deletions(ctx, &ids, &codes, &released);
+    Ok(())
+}
+
+/// Reports, logs and answers the outcome of XDELEX or XACKDEL. `codes` has one item for each ID.
+pub(super) fn report_deletions(
+    ctx: &mut Ctx<'_>,
+    ids: &[StreamId],
+    codes: &[Deleted],
+    released: &Released,
+) {
+    let key = ctx.key(1);
+    let gone = ids.iter().zip(codes).filter(|(_, code)| **code == Deleted::Gone);
+    let gone = Vec::from_iter(gone.map(|(id, _)| *id));
+    if !gone.is_empty() {
         ctx.data.changed(key, Class::Stream, "xdel");
-    } else if is_there && references == References::Remove {
-        // References to already deleted entries may have been removed.
+    } else if !released.is_empty() {
         ctx.data.changed_quietly(key, 1);
     }
+    effects::removed(&mut ctx.data, key, released, &gone);
     ctx.reply.array(codes.len());
-    codes.into_iter().for_each(|deleted| ctx.reply.integer(code(deleted)));
-    Ok(())
+    codes.iter().for_each(|deleted| ctx.reply.integer(code(*deleted)));
 }
 
 fn xtrim(ctx: &mut Ctx<'_>) -> Result {
@@ -126,10 +138,7 @@ fn xtrim(ctx: &mut Ctx<'_>) -> Result {
     };
     if trimmed.count > 0 {
         ctx.data.changed(key, Class::Stream, "xtrim");
-        let exact = exact_trim(&trim, trimmed, len);
-        let mut words: Vec<&[u8]> = vec![b"XTRIM", key.name];
-        words.extend(exact.iter().map(Vec::as_slice));
-        ctx.data.effect(words.iter());
+        effects::trimmed(&mut ctx.data, key, &trimmed, len);
     }
     ctx.reply.integer(trimmed.count as i64);
     Ok(())

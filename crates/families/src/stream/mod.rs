@@ -23,7 +23,7 @@ pub mod acknowledge;
 pub mod add;
 pub mod claim;
 pub mod delete;
-mod effects;
+pub(crate) mod effects;
 pub mod group;
 pub mod info;
 mod options;

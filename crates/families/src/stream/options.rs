@@ -137,11 +137,6 @@ impl<'a> Options<'a> {
         const EXACT: ReplyError = ReplyError::fixed(
             "ERR syntax error, LIMIT cannot be used without the special ~ option",
         );
-        const GIVEN_ID: ReplyError =
-            ReplyError::fixed("ERR IDMP/IDMPAUTO can be used only with auto-generated IDs");
-        if self.message.is_some() && !matches!(self.new_id, None | Some((NewId::Auto, _))) {
-            return Err(GIVEN_ID);
-        }
         let Some(trim) = &mut self.trim else {
             if self.limit.is_some_and(|limit| limit > 0) {
                 return Err(NO_BOUND);
@@ -171,15 +166,6 @@ pub(super) fn references(arg: &[u8]) -> Option<References> {
         Some(References::Respect)
     } else {
         None
-    }
-}
-
-/// The keyword of a reference policy.
-pub(super) fn references_word(references: References) -> &'static [u8] {
-    match references {
-        References::Keep => b"KEEPREF",
-        References::Remove => b"DELREF",
-        References::Respect => b"ACKED",
     }
 }
 

@@ -47,8 +47,9 @@ fn approximate_trims_are_logged_exactly() {
     bench.run("XREADGROUP GROUP g c STREAMS s >");
     assert_eq!(bench.run("XACK s g 10"), ":1|");
     assert_eq!(bench.run("XTRIM s ACKED MAXLEN = 0"), ":1|");
-    assert_eq!(last_logged(&bench), "XTRIM s ACKED MINID = 11-1");
+    assert_eq!(last_logged(&bench), "XTRIM s MAXLEN = 1");
     assert_eq!(bench.run("XTRIM s DELREF MAXLEN = 0"), ":1|");
+    assert!(bench.log_text().ends_with("XACK s g 11-0; XTRIM s MAXLEN = 0; EXEC"));
     assert_eq!(bench.run("XPENDING s g"), "*4|:0|$-1|$-1|*-1|");
     assert_eq!(bench.run("EXISTS s"), ":1|");
 }
@@ -141,7 +142,11 @@ fn repeated_messages_add_nothing() {
     assert_eq!(bench.run("XADD s IDMPAUTO p * a 1"), "$6|1000-2|");
     assert_eq!(bench.run("XADD s IDMPAUTO p * a 1"), "$6|1000-2|");
     assert_eq!(bench.run("XLEN s"), ":3|");
-    assert!(bench.log_text().contains("MULTI; XADD s 1000-0 a 1; XIDMPRECORD s p m 1000-0; EXEC"));
+    assert!(
+        bench.log_text().contains(
+            "MULTI; XADD s 1000-0 a 1; XACK s ochre:extension XIDMPRECORD p m 1000-0; EXEC"
+        )
+    );
     bench.now_ms = 200_000;
     assert_eq!(bench.run("XADD s IDMP p m * a 1"), "$8|200000-0|");
     assert_eq!(bench.run("XIDMPRECORD s p m 200000-0"), "+OK|");

@@ -175,6 +175,9 @@ fn keep(ctx: &mut Ctx<'_>, operation: Operation, event: &'static str) -> Result 
     let result = Zset::from_sorted(result, longest, ctx.data.env.limits);
     drop(sources);
     let target = ctx.key(1);
+    if options.aggregate == Aggregate::Count {
+        super::store::log_result(ctx, target, &result);
+    }
     store(ctx, target, result, event);
     Ok(())
 }

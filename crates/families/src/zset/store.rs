@@ -1,5 +1,6 @@
-//! Result storage shared by ZRANGESTORE, ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE.
+//! Result storage shared by ZRANGESTORE, ZUNIONSTORE, ZINTERSTORE, ZDIFFSTORE and the area searches.
 
+use ochre_base::num::{F64_TEXT_MAX, format_f64};
 use ochre_command::data::Class;
 use ochre_command::{Ctx, Key};
 use ochre_keyspace::db::NewValue;
@@ -8,7 +9,7 @@ use ochre_types::zset::Zset;
 
 /// Stores `result` at `target`, replacing any value, and replies with its size. An empty result
 /// deletes the key.
-pub(super) fn store(ctx: &mut Ctx<'_>, target: Key<'_>, result: Zset, event: &'static str) {
+pub(crate) fn store(ctx: &mut Ctx<'_>, target: Key<'_>, result: Zset, event: &'static str) {
     let len = result.len();
     if len > 0 {
         let entry_ref = ctx.data.find(target);
@@ -18,4 +19,25 @@ pub(super) fn store(ctx: &mut Ctx<'_>, target: Key<'_>, result: Zset, event: &'s
         ctx.data.changed(target, Class::Generic, "del");
     }
     ctx.reply.integer(len as i64);
+}
+
+/// Members in one logged ZADD.
+const LOGGED_AT_ONCE: usize = 512;
+
+/// Logs the result instead of the command, which not all servers know. Call it before [`store`].
+pub(crate) fn log_result(ctx: &mut Ctx<'_>, target: Key<'_>, result: &Zset) {
+    if !ctx.data.env.log.is_on() {
+        return;
+    }
+    if ctx.data.find(target).is_some() {
+        ctx.data.effect([b"DEL", target.name].iter());
+    }
+    let mut room = [0; F64_TEXT_MAX];
+    for some in Vec::from_iter(result.view().iter()).chunks(LOGGED_AT_ONCE) {
+        let mut words = vec![b"ZADD".to_vec(), target.name.to_vec()];
+        for entry in some {
+            words.extend([format_f64(entry.score, &mut room).to_vec(), entry.member.to_vec()]);
+        }
+        ctx.data.effect(words.iter());
+    }
 }

@@ -75,7 +75,7 @@ pub(crate) fn value<R: Read>(
         | kind::HASH_LISTPACK_EXPIRY_PRE_RELEASE => {
             Value::Hash(hash::load(input, kind, family, limits)?)
         }
-        kind::STREAM_1 | kind::STREAM_2 | kind::STREAM_3 => {
+        kind::STREAM_1 | kind::STREAM_2 | kind::STREAM_3 | kind::STREAM_4 | kind::STREAM_5 => {
             return Ok(LoadedValue::Whole(Value::Stream(Box::new(stream::load(input, kind)?))));
         }
         kind::MODULE => match input.len()? {
@@ -85,6 +85,7 @@ pub(crate) fn value<R: Read>(
         kind::MODULE_PRE_RELEASE => {
             return Err(LoadError::Module("of a release candidate".to_owned()));
         }
+        kind::ARRAY => return Err(LoadError::Array),
         other => return Err(LoadError::UnknownType(other)),
     };
     if whole.is_empty() { Err(LoadError::Empty) } else { Ok(LoadedValue::Whole(whole)) }

@@ -8,11 +8,12 @@ use ochre_types::stream::{Block, ConsumerId, Group, Pending, Stream, StreamId};
 use super::Input;
 use crate::error::{LoadError, Result};
 use crate::format::kind;
+use crate::idempotence;
 use crate::save::NOBODY;
 
 const BAD_TIME: LoadError = LoadError::Corrupt("stream: time or count out of range");
 
-/// Loads a stream of any of the three types.
+/// Loads a stream of any type.
 pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream> {
     let mut stream = Stream::new();
     let mut bytes = Vec::new();
@@ -53,6 +54,11 @@ pub(super) fn load<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream> {
             return Err(LoadError::Corrupt("stream: a group stands twice"));
         }
     }
+    if kind >= kind::STREAM_4
+        && let Some(seen) = idempotence::read_of_redis(input)?
+    {
+        *stream.idempotence_mut() = seen;
+    }
     Ok(stream)
 }
 
@@ -88,6 +94,9 @@ fn group<R: Read>(input: &mut Input<R>, kind: u8, stream: &Stream) -> Result<Gro
     for _ in 0..input.count(10)? {
         consumer(input, kind, &mut group, &mut pending)?;
     }
+    if kind == kind::STREAM_5 {
+        assign(input, None, &mut pending)?;
+    }
     if pending.values().any(|(_, taken)| !taken) {
         return Err(LoadError::Corrupt("stream: a pending entry without consumer"));
     }
@@ -106,7 +115,7 @@ fn consumer<R: Read>(
     let name = input.string()?;
     let seen_ms = i64::from_le_bytes(input.array()?);
     let active_ms = match kind {
-        kind::STREAM_3 => i64::from_le_bytes(input.array()?),
+        kind::STREAM_3.. => i64::from_le_bytes(input.array()?),
         _ => seen_ms,
     };
     let owner: Option<ConsumerId> = if name == NOBODY && seen_ms == 0 {
@@ -121,6 +130,15 @@ fn consumer<R: Read>(
         }
         Some(owner)
     };
+    assign(input, owner, pending)
+}
+
+/// Reads a list of pending IDs, and gives their entries to `owner`.
+fn assign<R: Read>(
+    input: &mut Input<R>,
+    owner: Option<ConsumerId>,
+    pending: &mut BTreeMap<StreamId, (Pending, bool)>,
+) -> Result<()> {
     for _ in 0..input.count(16)? {
         let id = id_of(input.array()?);
         match pending.get_mut(&id) {

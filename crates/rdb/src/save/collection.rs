@@ -29,11 +29,14 @@ pub(super) fn list(out: &mut Vec<u8>, list: ListRef<'_>, dialect: &Dialect) -> u
             list.pages().for_each(|bytes| put_page(out, bytes, dialect));
         }
     }
-    kind::LIST_QUICKLIST_2
+    dialect.list_kind()
 }
 
 /// Appends a page of a list: a packed sequence.
 pub(super) fn put_page(out: &mut Vec<u8>, bytes: &[u8], dialect: &Dialect) {
+    if !dialect.has_listpacks() {
+        return put_string(out, &ziplist(packed::iter(bytes)), dialect);
+    }
     let older = dialect.version() <= Dialect::REDIS_7_0.version();
     if bytes.len() > if older { PLAIN_ABOVE_7_0 } else { PLAIN_ABOVE }
         && let Some((Entry::Str(text), after)) = packed::entry_at(bytes, 0)
@@ -44,6 +47,29 @@ pub(super) fn put_page(out: &mut Vec<u8>, bytes: &[u8], dialect: &Dialect) {
     }
     put_len(out, container::PACKED);
     put_listpack(out, bytes.len(), packed::iter(bytes), dialect);
+}
+
+/// Encodes a ziplist whose entries are all strings. See `load/ziplist.rs` for the layout.
+fn ziplist<'a>(entries: impl Iterator<Item = Entry<'a>>) -> Vec<u8> {
+    const HEADER: usize = 10;
+    let (mut out, mut last, mut count) = (vec![0; HEADER], HEADER, 0_u16);
+    for entry in entries {
+        let previous = out.len() - last;
+        (last, count) = (out.len(), count.saturating_add(1));
+        match u8::try_from(previous) {
+            Ok(short @ ..254) => out.push(short),
+            _ => out.extend([254].into_iter().chain((previous as u32).to_le_bytes())),
+        }
+        let mut room = [0; 20];
+        let text = entry.text(&mut room);
+        // Up to 32 bits, a ziplist encodes a string's length as an RDB file does.
+        put_len(&mut out, text.len() as u64);
+        out.extend_from_slice(text);
+    }
+    out.push(0xFF);
+    let sizes = [out.len() as u32, last as u32].map(u32::to_le_bytes);
+    out[..HEADER].copy_from_slice(&[sizes.as_flattened(), &count.to_le_bytes()].concat());
+    out
 }
 
 /// Appends canonical entries as a listpack in a string.
@@ -106,7 +132,7 @@ fn int_width(n: i64) -> usize {
 /// Appends a sorted set; returns its type.
 pub(super) fn zset(out: &mut Vec<u8>, zset: ZsetRef<'_>, dialect: &Dialect) -> u8 {
     match zset {
-        ZsetRef::Packed(bytes, Named::Small) => {
+        ZsetRef::Packed(bytes, Named::Small) if dialect.has_listpacks() => {
             let mut listpack = Writer::with_capacity(bytes.len() + bytes.len() / 2);
             let mut room = [0; F64_TEXT_MAX];
             for entry in zset.iter() {
@@ -116,7 +142,7 @@ pub(super) fn zset(out: &mut Vec<u8>, zset: ZsetRef<'_>, dialect: &Dialect) -> u
             put_string(out, &listpack.finish(), dialect);
             kind::ZSET_LISTPACK
         }
-        ZsetRef::Packed(_, Named::Large) | ZsetRef::Tree(_) => {
+        ZsetRef::Packed(..) | ZsetRef::Tree(_) => {
             put_len(out, zset.len() as u64);
             // Write the highest first, so that a skip list loader inserts each entry at the head.
             for entry in zset.iter_span(0..usize::MAX, Order::Descending) {
@@ -131,20 +157,11 @@ pub(super) fn zset(out: &mut Vec<u8>, zset: ZsetRef<'_>, dialect: &Dialect) -> u
 /// Appends a hash; returns its type.
 pub(super) fn hash(out: &mut Vec<u8>, hash: HashRef<'_>, dialect: &Dialect) -> u8 {
     match hash {
-        HashRef::Packed(bytes, Named::Small) => {
+        HashRef::Packed(bytes, Named::Small) if dialect.has_listpacks() => {
             put_listpack(out, bytes.len(), packed::iter(bytes), dialect);
             kind::HASH_LISTPACK
         }
-        HashRef::Packed(..) | HashRef::PackedEx(_, Named::Large) | HashRef::Table(_)
-            if hash.expiring() == 0 =>
-        {
-            put_len(out, hash.len() as u64);
-            // No field has expired at time 0, so this yields all fields.
-            for field in hash.iter(0) {
-                put_pair(out, &field, dialect);
-            }
-            kind::HASH
-        }
+        _ if hash.expiring() == 0 => plain_hash(out, hash, dialect),
         _ if dialect.family() == Family::Valkey => {
             put_len(out, hash.len() as u64);
             for field in hash.iter(0) {
@@ -169,6 +186,14 @@ pub(super) fn hash(out: &mut Vec<u8>, hash: HashRef<'_>, dialect: &Dialect) -> u
             kind::HASH_EXPIRY
         }
     }
+}
+
+/// Appends a hash without the TTLs of its fields; returns its type.
+pub(crate) fn plain_hash(out: &mut Vec<u8>, hash: HashRef<'_>, dialect: &Dialect) -> u8 {
+    put_len(out, hash.len() as u64);
+    // No field has expired at time 0, so this yields all fields.
+    hash.iter(0).for_each(|field| put_pair(out, &field, dialect));
+    kind::HASH
 }
 
 fn put_pair(out: &mut Vec<u8>, field: &Field<'_>, dialect: &Dialect) {

@@ -16,6 +16,8 @@
 //! sketch                       MODULE: see the file on sketches
 //! ```
 //!
+//! Redis 6 has no listpacks. It gets LIST_QUICKLIST, ZSET_2, HASH and STREAM_1.
+//!
 //! A large collection can also be saved part by part while it changes: see [`PartsEncoder`]. For
 //! many keys, use a [`KeysEncoder`], which finds out whether short strings are worth compressing.
 //!
@@ -30,6 +32,7 @@ mod many;
 mod parts;
 mod stream;
 
+pub(crate) use self::collection::plain_hash;
 pub use self::many::KeysEncoder;
 pub use self::parts::PartsEncoder;
 pub(crate) use self::stream::NOBODY;

@@ -66,11 +66,10 @@ impl PartsEncoder {
         meta: &KeyMeta,
         dialect: &Dialect,
     ) -> Self {
-        let third = dialect.version() > Dialect::REDIS_7_0.version();
         let (form, kind) = match head {
             Head::Set(_) => (Form::Set, kind::SET),
             Head::Zset(_) => (Form::Zset, kind::ZSET_2),
-            Head::List(_) => (Form::List, kind::LIST_QUICKLIST_2),
+            Head::List(_) => (Form::List, dialect.list_kind()),
             Head::Hash { earliest: None, .. } => (Form::Hash, kind::HASH),
             Head::Hash { .. } if dialect.family() == Family::Valkey => {
                 (Form::HashOfValkey, kind::VALKEY_HASH_EXPIRY)
@@ -80,8 +79,7 @@ impl PartsEncoder {
             }
             Head::Stream(head) => {
                 let form = StreamForm { head: head.clone(), blocks_left: head.blocks, group: None };
-                let kind = if third { kind::STREAM_3 } else { kind::STREAM_2 };
-                (Form::Stream(Box::new(form)), kind)
+                (Form::Stream(Box::new(form)), dialect.stream_kind())
             }
         };
         if let Head::Stream(StreamHead { idempotence: Some(seen), .. }) = head {
@@ -165,7 +163,7 @@ impl PartsEncoder {
         if let Form::Stream(stream) = &self.form
             && stream.blocks_left == 0
         {
-            put_tail(out, &stream.head);
+            put_tail(out, &stream.head, &self.dialect);
         }
     }
 
@@ -190,13 +188,12 @@ impl PartsEncoder {
     fn end_group(&mut self, out: &mut Vec<u8>) {
         let Form::Stream(stream) = &mut self.form else { return };
         let Some(OpenGroup { head, mut owned }) = stream.group.take() else { return };
-        let third = self.dialect.version() > Dialect::REDIS_7_0.version();
         let ownerless = owned.remove(&None).unwrap_or_default();
         let has_nobody = head.consumers.iter().any(|consumer| *consumer.name == *NOBODY);
         let adds_one = !has_nobody && !ownerless.is_empty();
         put_len(out, (head.consumers.len() + usize::from(adds_one)) as u64);
         if adds_one {
-            put_consumer(out, NOBODY, (0, -1), &ownerless, third, &self.dialect);
+            put_consumer(out, NOBODY, (0, -1), &ownerless, &self.dialect);
         }
         for consumer in &head.consumers {
             let mut ids = owned.remove(&Some(consumer.id.number())).unwrap_or_default();
@@ -205,7 +202,7 @@ impl PartsEncoder {
                 ids.sort_unstable();
             }
             let times = (consumer.seen_ms, consumer.active_ms);
-            put_consumer(out, &consumer.name, times, &ids, third, &self.dialect);
+            put_consumer(out, &consumer.name, times, &ids, &self.dialect);
         }
     }
 }

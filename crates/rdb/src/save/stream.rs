@@ -9,13 +9,19 @@
 //!                 pending:length [ id:16 bytes delivered:i64 deliveries:length ]...
 //!                 consumers:length [ name:string seen:i64
 //!                                    active:i64, -1 for never                     from STREAM_3 on
-//!                                    pending:length [ id:16 bytes ]... ]... ]...
+//!                                    pending:length [ id:16 bytes ]... ]...
+//!                 unowned:length [ id:16 bytes ]... ]...                          in STREAM_5
+//! duration:length max:length                                                      from STREAM_4 on
+//! producers:length [ name:string messages:length [ name:string ms:length seq:length ]... ]...
+//! added:length duplicates:length
 //! ```
+//!
+//! STREAM_4 and STREAM_5 are only read, because Valkey and Redis before 8.6 do not know them.
 //!
 //! Raw 16-byte IDs are big-endian. Every pending entry has to belong to a consumer, or Redis and
 //! Valkey reject the file. Unowned entries (XNACK) are therefore assigned to an unnamed placeholder
-//! consumer ([`NOBODY`]), which loading removes again. Deduplication state (XADD IDMP) has no
-//! published encoding; it is written before the record, see [`crate::idempotence`].
+//! consumer ([`NOBODY`]), which loading removes again. Deduplication state (XADD IDMP) is
+//! written before the record, see [`crate::idempotence`].
 
 use ochre_types::capture::{GroupHead, StreamHead};
 use ochre_types::stream::{Block, Group, Pending, Stream, StreamId};
@@ -31,13 +37,12 @@ pub(crate) const NOBODY: &[u8] = b"";
 pub(super) fn save(out: &mut Vec<u8>, stream: &Stream, dialect: &Dialect) -> u8 {
     put_len(out, stream.blocks().len() as u64);
     stream.blocks().for_each(|block| put_block(out, block, dialect));
-    put_tail(out, &stream.head());
-    let third = dialect.version() > Dialect::REDIS_7_0.version();
+    put_tail(out, &stream.head(), dialect);
     for (name, group) in stream.groups() {
         put_group_head(out, &group.head(name), dialect);
-        put_group(out, group, third, dialect);
+        put_group(out, group, dialect);
     }
-    if third { kind::STREAM_3 } else { kind::STREAM_2 }
+    dialect.stream_kind()
 }
 
 /// Appends a block.
@@ -47,12 +52,14 @@ pub(super) fn put_block(out: &mut Vec<u8>, block: &Block, dialect: &Dialect) {
 }
 
 /// Appends the stream metadata between the blocks and the groups.
-pub(super) fn put_tail(out: &mut Vec<u8>, head: &StreamHead) {
+pub(super) fn put_tail(out: &mut Vec<u8>, head: &StreamHead, dialect: &Dialect) {
     put_len(out, head.len);
     put_id(out, head.last_id);
-    put_id(out, head.first_id);
-    put_id(out, head.max_deleted_id);
-    put_len(out, head.entries_added);
+    if dialect.stream_kind() >= kind::STREAM_2 {
+        put_id(out, head.first_id);
+        put_id(out, head.max_deleted_id);
+        put_len(out, head.entries_added);
+    }
     put_len(out, head.groups as u64);
 }
 
@@ -60,7 +67,9 @@ pub(super) fn put_tail(out: &mut Vec<u8>, head: &StreamHead) {
 pub(super) fn put_group_head(out: &mut Vec<u8>, head: &GroupHead, dialect: &Dialect) {
     put_string(out, &head.name, dialect);
     put_id(out, head.last_id);
-    put_len(out, head.entries_read.map_or(u64::MAX, |read| read as u64));
+    if dialect.stream_kind() >= kind::STREAM_2 {
+        put_len(out, head.entries_read.map_or(u64::MAX, |read| read as u64));
+    }
     put_len(out, head.pending as u64);
 }
 
@@ -82,7 +91,7 @@ fn id_bytes(id: StreamId) -> [u8; 16] {
 }
 
 /// Appends a group's pending entries and consumers.
-fn put_group(out: &mut Vec<u8>, group: &Group, third: bool, dialect: &Dialect) {
+fn put_group(out: &mut Vec<u8>, group: &Group, dialect: &Dialect) {
     let mut ownerless = Vec::new();
     for (id, pending) in group.pending_in(StreamId::MIN..=StreamId::MAX) {
         put_pending(out, id, pending);
@@ -94,7 +103,7 @@ fn put_group(out: &mut Vec<u8>, group: &Group, third: bool, dialect: &Dialect) {
     let adds_one = nobody.is_none() && !ownerless.is_empty();
     put_len(out, (group.consumers().len() + usize::from(adds_one)) as u64);
     if adds_one {
-        put_consumer(out, NOBODY, (0, -1), &ownerless, third, dialect);
+        put_consumer(out, NOBODY, (0, -1), &ownerless, dialect);
     }
     for (id, consumer) in group.consumers() {
         let mut ids: Vec<StreamId> = consumer.pending_from(StreamId::MIN).collect();
@@ -103,7 +112,7 @@ fn put_group(out: &mut Vec<u8>, group: &Group, third: bool, dialect: &Dialect) {
             ids.sort_unstable();
         }
         let times = (consumer.seen_ms, consumer.active_ms);
-        put_consumer(out, consumer.name(), times, &ids, third, dialect);
+        put_consumer(out, consumer.name(), times, &ids, dialect);
     }
 }
 
@@ -113,12 +122,11 @@ pub(super) fn put_consumer(
     name: &[u8],
     (seen_ms, active_ms): (i64, i64),
     pending: &[StreamId],
-    third: bool,
     dialect: &Dialect,
 ) {
     put_string(out, name, dialect);
     out.extend_from_slice(&seen_ms.to_le_bytes());
-    if third {
+    if dialect.stream_kind() >= kind::STREAM_3 {
         out.extend_from_slice(&active_ms.to_le_bytes());
     }
     put_len(out, pending.len() as u64);

@@ -160,10 +160,10 @@ fn heads_are_checked() {
     };
     assert!(matches!(head(b"REDIS0012", false), Ok((Family::Redis, 12))));
     assert!(matches!(head(b"VALKEY080", false), Ok((Family::Valkey, 80))));
-    for bad in [&b"REDIS0013"[..], b"REDIS0000", b"VALKEY081", b"VALKEY011", b"REDIS0080"] {
+    for bad in [&b"REDIS0015"[..], b"REDIS0000", b"VALKEY081", b"VALKEY011", b"REDIS0080"] {
         assert!(matches!(head(bad, false), Err(LoadError::Version { .. })), "{bad:?}");
     }
-    assert!(matches!(head(b"REDIS0013", true), Ok((Family::Redis, 13))));
+    assert!(matches!(head(b"REDIS0015", true), Ok((Family::Redis, 15))));
     for bad in [&b"REDIS001x"[..], b"REDIX0011", b"", b"REDIS", b"VALKEY08"] {
         assert!(matches!(head(bad, true), Err(LoadError::Signature)), "{bad:?}");
     }
@@ -211,5 +211,5 @@ fn rare_opcodes() {
     };
     assert_eq!(refuse(&[246]).as_deref(), Some("pre-release function format not supported"));
     assert_eq!(refuse(&[30, 1, b'k', 0]).as_deref(), Some("unknown type or opcode 30"));
-    assert_eq!(refuse(&[243, 1, b'x', 0]).as_deref(), Some("corrupt slot migration"));
+    assert_eq!(refuse(&[243, 1, b'x', 0]).as_deref(), Some("unknown type or opcode 243"));
 }

@@ -24,6 +24,7 @@ fn through_records(bytes: &[u8], batch: usize) -> Result<(Vec<Loaded>, usize), L
         match piece {
             Piece::Record => count += 1,
             Piece::Item(Item::Key(_)) => panic!("keys come as records"),
+            Piece::Foreign(key) => return Err(LoadError::Module(key.module_type)),
             Piece::Item(_) => others += 1,
         }
         if over || count == batch {

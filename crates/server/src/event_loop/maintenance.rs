@@ -156,6 +156,9 @@ impl Maintenance {
             && over_maxmemory(worker)
             && ochre_engine::maintenance::eviction::make_room(engine, worker) == Ok(true)
             && over_maxmemory(worker);
+        if self.owner == 0 {
+            engine.over_maxmemory.lock().sample(over_maxmemory(worker), worker.now.steady_ms);
+        }
     }
 
     fn expire(

@@ -146,6 +146,7 @@ impl EventLoop {
                 self.close(index);
                 return false;
             };
+            self.engine.replicas.bytes_out.fetch_add(filled as u64, Ordering::Relaxed);
             if filled == 0 && output.is_empty() {
                 let is_served = state.rdb_only && matches!(state.supply, Supply::Log);
                 if is_served {

@@ -55,6 +55,8 @@ const CONNECT: Duration = Duration::from_secs(5);
 const SETTLED_MS: i64 = 100;
 /// Delay between connection attempts.
 const RETRY: Duration = Duration::from_secs(1);
+/// Longest delay after a snapshot that cannot be loaded. Each attempt costs the primary a snapshot.
+const BACKOFF_MAX: Duration = Duration::from_secs(300);
 /// Polling interval while DEBUG SLEEP suspends the server.
 const HALT: Duration = Duration::from_millis(20);
 /// Maximum stream bytes buffered while writes are paused. The primary holds the rest.
@@ -78,6 +80,8 @@ pub(super) enum Broken {
     Void,
     /// The connection was lost.
     Lost(String),
+    /// The primary's snapshot cannot be loaded.
+    Unreadable(String),
     /// The primary rejected the replica.
     Refused(String),
     /// The primary has restarted without this replica's data.
@@ -89,7 +93,7 @@ impl std::fmt::Display for Broken {
         match self {
             Broken::Void => f.write_str("the primary changed or the server is shutting down"),
             Broken::NoHistory(_) => Failure::NoHistory.fmt(f),
-            Broken::Lost(why) | Broken::Refused(why) => f.write_str(why),
+            Broken::Lost(why) | Broken::Unreadable(why) | Broken::Refused(why) => f.write_str(why),
         }
     }
 }
@@ -135,7 +139,7 @@ impl Follower {
     pub(super) fn run(mut self) {
         let engine = self.wire.engine;
         let mut down_since_ms = 0;
-        let mut pause = RETRY;
+        let (mut pause, mut backoff) = (RETRY, RETRY);
         while !engine.stopping.load(Ordering::Relaxed) {
             let patience = std::mem::replace(&mut pause, RETRY);
             let (primary, version) = engine.primary_link.await_change(self.version, patience);
@@ -148,7 +152,7 @@ impl Follower {
                 if !self.step_down(version) {
                     continue;
                 }
-                self.version = version;
+                (self.version, backoff) = (version, RETRY);
                 self.guard = if is_from_file { Guard::Loaded } else { Guard::Armed };
                 down_since_ms = self.wire.services.clock.now().steady_ms;
             }
@@ -169,6 +173,13 @@ impl Follower {
                 let what = if was_linked { "Connection with master lost" } else { "MASTER sync" };
                 log::warning(&format!("{what}: {why}"));
             }
+            if let Err(Broken::Unreadable(why)) = &ended {
+                (pause, backoff) = (backoff, (2 * backoff).min(BACKOFF_MAX));
+                log::warning(&format!(
+                    "MASTER sync: {why}. Trying again in {} s.",
+                    pause.as_secs()
+                ));
+            }
             if let Err(Broken::Refused(why)) = &ended {
                 self.hand_over_refused(why);
             }
@@ -177,7 +188,7 @@ impl Follower {
                 pause = Duration::ZERO;
             }
             if was_linked {
-                self.guard = Guard::Armed;
+                (self.guard, backoff) = (Guard::Armed, RETRY);
                 down_since_ms = self.wire.services.clock.now().steady_ms;
             }
             self.show(down_since_ms);
@@ -361,11 +372,18 @@ impl Conversation<'_> {
         Ok(())
     }
 
+    /// The offsets up to which all writes are applied, and synced to the AOF.
+    fn applied(&self) -> (u64, Option<u64>) {
+        let engine = self.wire.engine;
+        let end = engine.log.end();
+        let end = engine.primary_link.divergence().map_or(end, |first| first.offset.min(end));
+        (end, self.wire.services.aof.synced().map(|synced| synced.min(end)))
+    }
+
     /// Runs the link's periodic tasks.
     pub(super) fn pulse(&mut self) -> Result<(), Broken> {
         self.check()?;
-        let engine = self.wire.engine;
-        let (offset, synced) = (engine.log.end(), self.wire.services.aof.synced());
+        let (offset, synced) = self.applied();
         let now_ms = self.now_ms();
         self.link.tick(offset, synced, now_ms, &mut self.out)?;
         self.send()
@@ -387,6 +405,7 @@ impl Conversation<'_> {
             Ok(bytes) => {
                 self.input.extend_from_slice(&self.block[..bytes]);
                 self.info.net_in.fetch_add(bytes as u64, Ordering::Relaxed);
+                self.wire.engine.replicas.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed);
                 Ok(bytes)
             }
             Err(error) if is_silence(&error) => Ok(0),
@@ -581,7 +600,7 @@ impl Conversation<'_> {
         self.info.last_seen.store(now.steady_ms / 1000, Ordering::Relaxed);
         self.info.query_bytes.store(self.input.len() as u64, Ordering::Relaxed);
         if applier.was_asked() {
-            let (offset, synced) = (engine.log.end(), self.wire.services.aof.synced());
+            let (offset, synced) = self.applied();
             self.link.acknowledge(offset, synced, now.steady_ms, &mut self.out);
             self.send()?;
         }

@@ -176,7 +176,7 @@ fn check_start(start: &[u8]) -> Result<(), Broken> {
     match parse() {
         Err(
             error @ (LoadError::Signature | LoadError::Version { .. } | LoadError::UnknownType(_)),
-        ) => Err(Broken::Lost(format!("the primary's snapshot cannot be loaded: {error}"))),
+        ) => Err(Broken::Unreadable(format!("the primary's snapshot cannot be loaded: {error}"))),
         // The load reports any other error.
         _ => Ok(()),
     }
@@ -303,7 +303,7 @@ fn give_up_data(talk: &Conversation<'_>) -> Result<(), Broken> {
 }
 
 fn failed_to_load(why: &str) -> Broken {
-    Broken::Lost(format!("Failed trying to load the MASTER synchronization DB: {why}"))
+    Broken::Unreadable(format!("Failed trying to load the MASTER synchronization DB: {why}"))
 }
 
 fn show_counts(engine: &Engine, counts: Counts) {

@@ -26,9 +26,9 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use ochre_base::compat::Compat;
+use ochre_base::compat::{Compat, Predecessor, Readers};
 use ochre_config::Settings;
-use ochre_rdb::{Dialect, Family};
+use ochre_rdb::{Content, Dialect};
 
 /// Creates the AOF directory, writable only by its owner regardless of the umask.
 fn make_folder(path: &Path) -> io::Result<()> {
@@ -60,24 +60,23 @@ struct Form {
 }
 
 impl Form {
-    /// Chooses a snapshot's format. Files use `save-format` if it is set. Otherwise the oldest
-    /// format that can hold the data is used, which depends on whether hash fields have TTLs.
-    fn of(settings: &Settings, reader: Reader, has_field_expiry: bool) -> Self {
-        let (asked, family) = match reader {
-            Reader::File | Reader::AofBase => (settings.save_format, Family::of(settings.compat)),
-            Reader::Replica { valkey: true } => (None, Family::Valkey),
-            Reader::Replica { valkey: false } => (None, Family::Redis),
-        };
-        let server = asked.unwrap_or(settings.compat);
-        let dialect = match asked {
-            Some(server) => Dialect::of(server),
+    /// Chooses a snapshot's format: see [`Dialect::choose`]. `save-format` applies to files only.
+    fn of(settings: &Settings, predecessor: Predecessor, reader: Reader, content: Content) -> Self {
+        let asked = settings.save_format.filter(|_| !matches!(reader, Reader::Replica { .. }));
+        let readers = Readers::new(settings.save_format, settings.compat, predecessor);
+        let dialect = match reader {
+            Reader::File | Reader::AofBase => Dialect::choose(readers, content),
+            Reader::Replica { valkey: true } if content.has_field_expiry => Dialect::VALKEY_9,
             // All replicas that read Valkey 9's format read this one, which stores more about
             // stream consumers.
-            None if reader == (Reader::Replica { valkey: true }) && !has_field_expiry => {
-                Dialect::REDIS_7_2
+            Reader::Replica { valkey: true } => Dialect::REDIS_7_2,
+            Reader::Replica { valkey: false } if content.has_field_expiry => Dialect::REDIS_8,
+            // A replica of Redis does not tell its version.
+            Reader::Replica { valkey: false } => {
+                Dialect::choose(Readers { named: None, ..readers }, content)
             }
-            None => Dialect::oldest(family, has_field_expiry),
         };
+        let server = if asked == readers.named { readers.server() } else { settings.compat };
         let dialect = dialect.compress(settings.rdb_compression);
         let strict = asked.map(|server| match server {
             Compat::Redis70 => "redis-7.0",

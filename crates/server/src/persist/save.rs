@@ -21,7 +21,7 @@ use ochre_engine::state::shutdown::LastSave;
 use ochre_keyspace::evict::AccessClock;
 use ochre_keyspace::shard::{DbIndex, Shard};
 use ochre_keyspace::snapshot::{self, Capture, Walker};
-use ochre_rdb::{IoSink, RdbWriter};
+use ochre_rdb::{Content, IoSink, RdbWriter};
 
 use super::capture::{Encoded, Records};
 use super::share::Share;
@@ -205,10 +205,13 @@ impl Cut {
         let sizes = sizes(engine);
         let timer = Clock::new();
         let began_ns = timer.ticks_ns();
-        let mut libraries = Vec::new();
+        let (mut libraries, predecessor) = (Vec::new(), engine.saves.predecessor());
         let (walker, (records, form, origin, dirty)) = snapshot::cut(&engine.shards, |locked| {
             let mut dbs = locked.each().flat_map(Shard::dbs);
-            let form = Form::of(settings, reader, dbs.any(|(_, db)| db.has_field_expiry()));
+            libraries = engine.scripts.sources();
+            let has_field_expiry = dbs.any(|(_, db)| db.has_field_expiry());
+            let content = Content { has_field_expiry, has_functions: !libraries.is_empty() };
+            let form = Form::of(settings, predecessor, reader, content);
             let records = Arc::new(Records::new(form, clock, with_access));
             if engine.loading.is_incomplete() {
                 log::warning("No snapshot is taken before the full synchronization is complete");
@@ -220,12 +223,20 @@ impl Cut {
                 engine.saves.cancel();
                 records.give_up();
             }
-            libraries = engine.scripts.sources();
             at_cut();
-            let origin = Origin::at_cut(engine);
+            // After a restart, a replica that lacks a write must synchronize in full.
+            let is_sound = reader != Reader::File || engine.primary_link.divergence().is_none();
+            let origin = Origin::at_cut(engine).filter(|_| is_sound);
             let capture: Arc<dyn Capture> = Arc::clone(&records) as Arc<dyn Capture>;
             (capture, (records, form, origin, engine.counters().dirty))
         });
+        let plainest = Form::of(settings, predecessor, reader, Content::default());
+        if form.dialect != plainest.dialect {
+            log::notice(&format!(
+                "The snapshot needs {} or later, because it has hash field TTLs or functions",
+                form.dialect.readers()
+            ));
+        }
         // The cut may have waited for a slow command. The file must not be dated before that write.
         let now = engine.host.now();
         let cut_ns = timer.ticks_ns() - began_ns;
@@ -364,12 +375,12 @@ pub(super) fn without_keys(
 ) -> io::Result<()> {
     let settings = &engine.runtime().0.settings;
     let sink = IoSink(BufWriter::new(File::create(path)?));
-    let form = Form::of(settings, reader, false);
+    let sources = if with_functions { engine.scripts.sources() } else { Vec::new() };
+    let content = Content { has_functions: !sources.is_empty(), has_field_expiry: false };
+    let form = Form::of(settings, engine.saves.predecessor(), reader, content);
     let mut writer = RdbWriter::new(sink, form.dialect, settings.rdb_checksum);
     header(form, now, (reader == Reader::AofBase, None), &mut writer)?;
-    if with_functions {
-        engine.scripts.sources().iter().try_for_each(|source| writer.function(source))?;
-    }
+    sources.iter().try_for_each(|source| writer.function(source))?;
     let mut buffer = writer.finish()?.0;
     buffer.flush()?;
     buffer.get_ref().sync_all()

@@ -96,18 +96,26 @@ enum Place {
         path: PathBuf,
         /// File permissions; 0 for the default.
         mode: u32,
+        /// Name of the file's group; empty for the default.
+        group: String,
     },
 }
 
 impl Place {
     fn unix(path: &Path, settings: &Settings) -> Self {
-        Self::Unix { path: path.to_owned(), mode: settings.unixsocket_mode }
+        let (mode, group) = (settings.unixsocket_mode, settings.unixsocket_group.clone());
+        Self::Unix { path: path.to_owned(), mode, group }
     }
 
     fn listen(&self, backlog: u32) -> io::Result<Listener> {
         match self {
             Self::Tcp(addr) | Self::Tls(addr) => Listener::tcp(addr.ip(), addr.port(), backlog),
-            Self::Unix { path, mode } => Listener::unix(path, *mode, backlog),
+            Self::Unix { path, mode, group } => {
+                let id = (!group.is_empty()).then(|| group_id(group)).transpose()?;
+                let listener = Listener::unix(path, *mode, backlog)?;
+                id.map_or(Ok(()), |id| std::os::unix::fs::chown(path, None, Some(id)))?;
+                Ok(listener)
+            }
         }
     }
 
@@ -134,6 +142,17 @@ impl Place {
             && a.is_ipv4() == b.is_ipv4()
             && (a.ip() == b.ip() || a.ip().is_unspecified() || b.ip().is_unspecified())
     }
+}
+
+/// The ID of a group in `/etc/group`. A number stands for itself.
+fn group_id(name: &str) -> io::Result<u32> {
+    if let Ok(id) = name.parse() {
+        return Ok(id);
+    }
+    let id_of =
+        |line: &str| line.strip_prefix(name)?.strip_prefix(':')?.split(':').nth(1)?.parse().ok();
+    let found = std::fs::read_to_string("/etc/group")?.lines().find_map(id_of);
+    found.ok_or_else(|| io::Error::other(format!("/etc/group has no group '{name}'")))
 }
 
 /// Listening failed; the cause has been logged.

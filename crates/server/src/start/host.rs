@@ -410,9 +410,8 @@ impl Host for Process {
         })
     }
 
-    fn aof_facts(&self) -> (bool, u64, u64) {
-        let (bytes, base) = self.aof.sizes();
-        (self.aof.is_on(), bytes, base)
+    fn aof_facts(&self, engine: &Engine) -> ochre_engine::host::AofFacts {
+        self.aof.facts(engine)
     }
 
     fn aof_synced(&self) -> Option<u64> {

@@ -433,7 +433,10 @@ impl HashTable {
     /// Starts a capture: see [`Value::begin_capture`](crate::value::Value::begin_capture).
     pub(crate) fn begin_capture(&mut self) -> Head {
         self.capture = Capture(Some(Box::default()));
-        Head::Hash { len: self.len(), earliest: self.earliest_expiry() }
+        Head::Hash {
+            len: self.len(),
+            earliest: self.earliest_expiry().filter(|_| self.expiring() > 0),
+        }
     }
 
     /// Captures the next part: see [`Value::capture_step`](crate::value::Value::capture_step).

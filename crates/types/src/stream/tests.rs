@@ -288,8 +288,10 @@ fn a_trim_with_respect_equals_an_exact_one_by_id() {
         let references = References::Respect;
         let bound = Bound::Count(max);
         let did = about.trim(&Trim { bound, approximate, limit: 0, references });
-        let bound = Bound::From(did.looked_before.unwrap());
+        did.deleted.iter().for_each(|id| assert!(exact.delete(*id)));
+        let (bound, references) = (Bound::Count(about.len()), References::Keep);
         exact.trim(&Trim { bound, approximate: false, limit: 0, references });
+        assert_eq!(about.max_deleted_id, exact.max_deleted_id);
         assert!(about.iter().map(|e| e.id).eq(exact.iter().map(|e| e.id)), "{max}");
         assert!(about.contains(id(6)));
     }
@@ -340,7 +342,7 @@ fn a_trim_keeps_the_references_to_deleted_entries_in_any_block() {
         let mut group = Group::new(id(10), None);
         group.pend(id(deleted), Pending { delivered_ms: 1, deliveries: 1, owner: None });
         stream.add_group(b"g", group);
-        stream.delete_with(id(deleted), References::Keep);
+        stream.delete(id(deleted));
         let bound = Bound::From(id(10));
         stream.trim(&Trim { bound, approximate: false, limit: 0, references: References::Remove });
         assert_eq!(stream.group(b"g").unwrap().pending_count(), 1, "{deleted}");

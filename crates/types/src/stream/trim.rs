@@ -4,6 +4,8 @@
 //! approximate trim costs O(blocks) and keeps the same entries as Redis. [`References`] controls
 //! how consumer groups' references are handled.
 
+use std::collections::BTreeMap;
+
 use super::id::StreamId;
 use super::{Block, Stream};
 
@@ -41,15 +43,19 @@ pub struct Trim {
     pub references: References,
 }
 
-/// The result of a trim.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+/// The result of a trim. It has the effect of XDEL, XACK and a trim to the remaining length.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Trimmed {
     /// Number of entries removed.
     pub count: u64,
-    /// The ID at which a [`References::Respect`] trim stopped; an exact trim to this ID is
-    /// equivalent. `None` if the removed entries were a prefix.
-    pub looked_before: Option<StreamId>,
+    /// The removed entries that came after one that stays. They count as deleted.
+    pub deleted: Vec<StreamId>,
+    /// The references that were removed.
+    pub released: Released,
 }
+
+/// Pending entries that were removed, by the name of their group.
+pub type Released = BTreeMap<Box<[u8]>, Vec<StreamId>>;
 
 /// The outcome of deleting an entry under a reference policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,10 +89,15 @@ impl Stream {
     }
 
     /// Deletes an entry under a reference policy. Adds O(groups log n).
-    pub fn delete_with(&mut self, id: StreamId, references: References) -> Deleted {
+    pub fn delete_with(
+        &mut self,
+        id: StreamId,
+        references: References,
+        released: &mut Released,
+    ) -> Deleted {
         match references {
             References::Keep => {}
-            References::Remove => self.forget(id),
+            References::Remove => self.forget(id, released),
             References::Respect if !self.contains(id) => return Deleted::Absent,
             References::Respect if self.is_needed(id) => return Deleted::Referenced,
             References::Respect => {}
@@ -100,9 +111,11 @@ impl Stream {
     }
 
     /// Removes an entry from the PELs of all groups.
-    fn forget(&mut self, id: StreamId) {
-        for group in self.groups.values_mut() {
-            group.acknowledge(id);
+    fn forget(&mut self, id: StreamId, released: &mut Released) {
+        for (name, group) in &mut self.groups {
+            if group.acknowledge(id) {
+                released.entry(name[..].into()).or_default().push(id);
+            }
         }
     }
 
@@ -110,10 +123,12 @@ impl Stream {
     /// references are kept.
     pub fn trim(&mut self, trim: &Trim) -> Trimmed {
         let respect = trim.references == References::Respect && !self.groups.is_empty();
-        let trimmed = if respect { self.trim_unneeded(trim) } else { self.trim_front(trim) };
+        let mut trimmed = if respect { self.trim_unneeded(trim) } else { self.trim_front(trim) };
         if trimmed.count > 0 {
             self.find_first();
         }
+        trimmed.deleted.retain(|id| self.len > 0 && *id > self.first_id);
+        self.max_deleted_id = trimmed.deleted.iter().fold(self.max_deleted_id, |a, b| a.max(*b));
         trimmed
     }
 
@@ -132,13 +147,13 @@ impl Stream {
     }
 
     fn trim_front(&mut self, trim: &Trim) -> Trimmed {
-        let mut count = 0;
+        let mut trimmed = Trimmed::default();
         let remove = trim.references == References::Remove;
         while !self.is_within(trim.bound)
             && let Some((&master, block)) = self.blocks.first_key_value()
         {
             let live = block.live() as u64;
-            if trim.approximate && trim.limit > 0 && count + live > trim.limit {
+            if trim.approximate && trim.limit > 0 && trimmed.count + live > trim.limit {
                 break;
             }
             if self.may_go(block, trim.bound) {
@@ -148,56 +163,52 @@ impl Stream {
                     let places = std::iter::successors(first, |place| block.place(place.next));
                     let ids: Vec<StreamId> =
                         places.filter(|place| !place.deleted).map(|place| place.id).collect();
-                    ids.into_iter().for_each(|id| self.forget(id));
+                    ids.into_iter().for_each(|id| self.forget(id, &mut trimmed.released));
                 }
                 self.drop_block(master);
                 self.len -= live;
-                count += live;
+                trimmed.count += live;
             } else {
                 if !trim.approximate {
-                    count += self.trim_block(master, trim, |_, _| true).0;
+                    self.trim_block(master, trim, &mut trimmed);
                 }
                 break;
             }
         }
-        Trimmed { count, looked_before: None }
+        trimmed
     }
 
-    /// Removes a block's out-of-bounds entries that `choose` accepts. Returns their count and the
-    /// first entry within bounds.
-    fn trim_block(
-        &mut self,
-        master: StreamId,
-        trim: &Trim,
-        choose: impl Fn(&Self, StreamId) -> bool,
-    ) -> (u64, Option<StreamId>) {
+    /// Removes a block's out-of-bounds entries under the reference policy. Returns whether it has met
+    /// an entry within bounds.
+    fn trim_block(&mut self, master: StreamId, trim: &Trim, trimmed: &mut Trimmed) -> bool {
         self.keep_block(master);
-        let Some(mut block) = self.blocks.remove(&master) else { return (0, None) };
-        let (mut at, mut count, mut stopped) = (block.first_at(), 0, None);
+        let Some(mut block) = self.blocks.remove(&master) else { return false };
+        let (mut at, mut has_stopped) = (block.first_at(), false);
         while let Some(place) = block.place(at) {
             let done = match trim.bound {
                 Bound::Count(max) => self.len <= max,
                 Bound::From(id) => place.id >= id,
             };
             if done {
-                stopped = Some(place.id);
+                has_stopped = true;
                 break;
             }
             at = place.next;
-            if place.deleted || !choose(self, place.id) {
-                continue;
-            }
-            if trim.references == References::Remove {
-                self.forget(place.id);
+            match trim.references {
+                _ if place.deleted => continue,
+                References::Keep => {}
+                References::Remove => self.forget(place.id, &mut trimmed.released),
+                References::Respect if self.is_needed(place.id) => continue,
+                References::Respect => trimmed.deleted.push(place.id),
             }
             block.kill(&place);
             self.len -= 1;
-            count += 1;
+            trimmed.count += 1;
         }
         if block.live() > 0 {
             self.blocks.insert(master, block);
         }
-        (count, stopped)
+        has_stopped
     }
 
     /// Trims entries that no group needs. An approximate trim considers only blocks entirely out of
@@ -213,16 +224,11 @@ impl Stream {
             if trim.approximate && (over || !whole) {
                 break;
             }
-            let behind = block.last_id().next().unwrap_or(StreamId::MAX);
-            let choose = |stream: &Self, id| !stream.is_needed(id);
-            let (count, stopped) = self.trim_block(master, trim, choose);
-            trimmed.count += count;
-            from = stopped.unwrap_or(behind);
-            if stopped.is_some() {
-                break;
-            }
+            let behind = block.last_id().next();
+            let has_stopped = self.trim_block(master, trim, &mut trimmed);
+            let Some(behind) = behind.filter(|_| !has_stopped) else { break };
+            from = behind;
         }
-        trimmed.looked_before = Some(from);
         trimmed
     }
 

@@ -174,3 +174,23 @@ fn a_cancelled_export_can_start_again_at_once() {
     finish(&cluster, 0, 2);
     assert_eq!(cluster.0[2].client().shown("GET {hello}a"), "\"2\"");
 }
+
+/// Neither family reads the other's payloads with field TTLs, nor does a target's replica.
+#[test]
+fn field_ttls_move_beside_valkey() {
+    let (ochre, valkey) = (&Program::Ochre, &Program::Valkey9);
+    if !valkey.is_available() {
+        return;
+    }
+    // Node 4 is the replica of node 1.
+    let cluster = Cluster::start(&[ochre, ochre, valkey, ochre, valkey], 3);
+    assert_eq!(cluster.0[0].client().integer("HSETEX b EXAT 9000000000 FIELDS 1 f v"), 1);
+    for (from, to, reader) in [(0, 1, 4), (1, 2, 2)] {
+        migrate(&cluster, "3300 3300", from, to);
+        let mut client = cluster.0[reader].client();
+        client.line("READONLY");
+        eventually("it has the TTL", || {
+            client.shown("HEXPIRETIME b FIELDS 1 f") == "[(int) 9000000000]"
+        });
+    }
+}

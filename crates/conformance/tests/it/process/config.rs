@@ -32,7 +32,7 @@ fn get_and_set() {
         CONFIG SET maxmemory -1
         CONFIG SET maxmemory-policy allkeys-lru
         CONFIG GET maxmemory-policy
-        CONFIG SET maxmemory-policy foo
+        CONFIG SET appendfsync foo
         CONFIG SET maxmemory-policy noeviction
         CONFIG SET timeout 10
         CONFIG GET timeout
@@ -46,7 +46,7 @@ fn get_and_set() {
         CONFIG SET timeout 5 timeout 6
         CONFIG SET timeout 5 nosuch 1
         CONFIG GET timeout
-        CONFIG SET timeout 5 maxmemory-policy foo
+        CONFIG SET timeout 5 appendfsync foo
         CONFIG GET timeout
         CONFIG SET timeout 7 maxmemory-samples 7
         ~pairs CONFIG GET timeout maxmemory-samples
@@ -173,7 +173,7 @@ fn get_walks_over_every_directive_of_redis_7() {
 fn values_are_parsed_as_the_peer_parses_them() {
     const NAMES: &[&str] = &[
         "maxmemory",
-        "maxmemory-policy",
+        "appendfsync",
         "maxmemory-eviction-tenacity",
         "timeout",
         "tcp-keepalive",

@@ -49,7 +49,7 @@ fn configuration_errors_are_the_peers() {
         &["--maxmemory", "lots"],
         &["--timeout", "-1"],
         &["--port", "1", "2"],
-        &["--maxmemory-policy", "sometimes"],
+        &["--appendfsync", "sometimes"],
         &["--logfile", "/no/such/folder/log"],
     ] {
         let ours = text(&ochre(&folder, args).output().unwrap());

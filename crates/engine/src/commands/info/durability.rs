@@ -7,14 +7,13 @@ use ochre_config::Compat;
 
 use super::{Numbers, fields};
 use crate::request::gate;
-use crate::state::primary_link::LostHistory;
-use crate::state::primary_link::{Freshness, LinkState, Primary};
+use crate::state::primary_link::{Divergence, Freshness, LinkState, LostHistory, Primary};
 
 pub(super) fn persistence(numbers: &Numbers<'_>, out: &mut String) {
     let engine = numbers.cx.engine;
     let (saves, under_way) = (engine.saves.state(), engine.saves.is_under_way());
     let now_s = numbers.cx.worker.now.steady_ms / 1000;
-    let (aof_on, aof_bytes, aof_base_bytes) = engine.host.aof_facts();
+    let aof = engine.host.aof_facts(engine);
     let under_way = under_way && !saves.is_rewrite;
     out.push_str("# Persistence\r\n");
     fields!(out,
@@ -36,14 +35,14 @@ pub(super) fn persistence(numbers: &Numbers<'_>, out: &mut String) {
         "rdb_last_cow_size": 0,
         "rdb_last_load_keys_expired": saves.expired_keys,
         "rdb_last_load_keys_loaded": saves.loaded_keys,
-        "aof_enabled": u8::from(aof_on),
+        "aof_enabled": u8::from(aof.is_on),
         "aof_rewrite_in_progress": u8::from(saves.is_rewrite),
         "aof_rewrite_scheduled": u8::from(saves.rewrite_scheduled),
         "aof_last_rewrite_time_sec": saves.rewrite_took_s.unwrap_or(-1),
         "aof_current_rewrite_time_sec": if saves.is_rewrite { now_s - saves.began_s } else { -1 },
-        "aof_last_bgrewrite_status": if saves.rewrite_failed { "err" } else { "ok" },
+        "aof_last_bgrewrite_status": if saves.failed_rewrites > 0 { "err" } else { "ok" },
         "aof_rewrites": saves.rewrites,
-        "aof_rewrites_consecutive_failures": 0,
+        "aof_rewrites_consecutive_failures": saves.failed_rewrites,
         "aof_last_write_status": if engine.saves.aof_error().is_some() { "err" } else { "ok" },
         "aof_last_cow_size": 0,
         "module_fork_in_progress": 0,
@@ -60,14 +59,14 @@ pub(super) fn persistence(numbers: &Numbers<'_>, out: &mut String) {
         "backup_last_url": backup.last_url,
         "backup_next_time": backup.next_s,
     );
-    if aof_on {
+    if aof.is_on {
         fields!(out,
-            "aof_current_size": aof_bytes,
-            "aof_base_size": aof_base_bytes,
-            "aof_pending_rewrite": 0,
-            "aof_buffer_length": 0,
+            "aof_current_size": aof.bytes,
+            "aof_base_size": aof.base_bytes,
+            "aof_pending_rewrite": u8::from(saves.rewrite_scheduled),
+            "aof_buffer_length": aof.unwritten_bytes,
             "aof_pending_bio_fsync": 0,
-            "aof_delayed_fsync": 0,
+            "aof_delayed_fsync": saves.delayed_fsyncs,
         );
     }
     if let Some(progress) = engine.loading.progress() {
@@ -177,8 +176,14 @@ fn primary_link(numbers: &Numbers<'_>, primary: &Primary, out: &mut String) {
         let why = engine.saves.aof_error().unwrap_or("the last snapshot failed".to_owned());
         fields!(out, "replica_disk_error": why,);
     }
+    let divergence = engine.primary_link.divergence();
+    if let Some(Divergence { offset, reason }) = &divergence {
+        fields!(out, "replica_diverged_at_offset": offset, "replica_diverged_reason": reason,);
+    }
+    // Sentinels of all families promote the replica with the lowest priority above 0.
+    let is_last_resort = divergence.is_some() && replica.priority != 0;
     fields!(out,
-        "slave_priority": replica.priority,
+        "slave_priority": if is_last_resort { i32::MAX as _ } else { replica.priority },
         "slave_read_only": u8::from(replica.read_only),
         "replica_announced": u8::from(replica.announced),
     );

@@ -175,7 +175,7 @@ impl Scanner<'_> {
                     self.scan.base_written_s = String::from_utf8_lossy(&value).parse().ok();
                 }
                 Piece::Item(Item::End) => return Ok(reader.into_rest()),
-                Piece::Item(_) => {}
+                Piece::Item(_) | Piece::Foreign(_) => {}
             }
         }
     }

@@ -34,7 +34,7 @@ impl Aof {
             .map_err(|error| anyhow::anyhow!("Can't open or create append-only dir: {error}"))?;
         state.known = find_manifest(&mut state).map_err(|why| anyhow::anyhow!("{why}"))?;
         let snapshot_bytes = size_at_start(engine);
-        if !state.known || (state.manifest.is_outdated && snapshot_bytes > 0) {
+        if !state.known || (is_outdated(&state.folder, &state.manifest) && snapshot_bytes > 0) {
             return Ok(snapshot_bytes);
         }
         Ok(sizes(&state.folder, &state.manifest).iter().sum())
@@ -57,7 +57,7 @@ impl Aof {
         if let Some(place) = &place {
             log::notice(&format!("Recovering: replaying the AOF up to {}", place.shown()));
         }
-        let is_newer = !self.state().known || (manifest.is_outdated && place.is_none());
+        let is_newer = !self.state().known || (is_outdated(&folder, &manifest) && place.is_none());
         if is_newer && size_at_start(engine) > 0 {
             self.begin_with_snapshot(engine, now)?;
         } else {
@@ -172,6 +172,11 @@ impl Aof {
     }
 }
 
+/// Whether the snapshot file is newer than the AOF, and no server has appended to the AOF since.
+pub(super) fn is_outdated(folder: &Path, manifest: &Manifest) -> bool {
+    manifest.outdated_at.is_some_and(|bytes| bytes == sizes(folder, manifest).iter().sum())
+}
+
 /// Opens the current incremental file. Creates an empty base file if there is no manifest yet.
 fn open(state: &mut State, engine: &'static Engine, now: Now) -> std::io::Result<()> {
     if !state.known {
@@ -181,7 +186,7 @@ fn open(state: &mut State, engine: &'static Engine, now: Now) -> std::io::Result
         state.known = true;
     }
     // From here on these files are written again, and newer than any snapshot.
-    let was_outdated = std::mem::take(&mut state.manifest.is_outdated);
+    let was_outdated = state.manifest.outdated_at.take().is_some();
     let is_base_new = state.manifest.increments.is_empty();
     if is_base_new {
         let stem = state.stem.clone();
@@ -228,6 +233,10 @@ fn find_manifest(state: &mut State) -> Result<bool, String> {
     take_over()
         .map_err(|error| format!("Can't migrate the old-style AOF file: {}", reason(&error)))?;
     log::notice("Successfully migrated an old-style AOF into the AOF directory");
+    log::warning(
+        "Redis 6 does not read that directory, and would start empty. To go back, run SAVE and start \
+         it with `appendonly no`.",
+    );
     Ok(true)
 }
 
@@ -254,7 +263,7 @@ pub(super) fn read_manifest(path: &Path) -> Result<Manifest, String> {
 
 /// File sizes in manifest order. A missing file counts as one byte, so that loading runs and
 /// reports it.
-fn sizes(folder: &Path, manifest: &Manifest) -> Vec<u64> {
+pub(super) fn sizes(folder: &Path, manifest: &Manifest) -> Vec<u64> {
     let bytes =
         |entry: &Entry| std::fs::metadata(folder.join(&entry.name)).map_or(1, |meta| meta.len());
     manifest.base.iter().chain(&manifest.increments).map(bytes).collect()

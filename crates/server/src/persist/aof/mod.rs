@@ -42,6 +42,7 @@ use ochre_config::Settings;
 use ochre_config::snapshot::AppendSync;
 use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
+use ochre_engine::host::AofFacts;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::process::{fault, files, instance, log, reason};
@@ -50,6 +51,8 @@ use crate::process::{fault, files, instance, log, reason};
 const PIN: u64 = 0;
 /// Time between two syncs under `everysec`.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
+/// Duration from which a background fsync counts in `aof_delayed_fsync`, in milliseconds.
+const DELAYED_MS: i64 = 2000;
 /// Minimum interval between log messages about the same failure, in seconds.
 const COMPLAIN_EVERY_S: i64 = 30;
 
@@ -244,6 +247,14 @@ impl Aof {
         (self.is_on() && !state.writes_first).then_some(state.synced)
     }
 
+    /// The AOF's state, for INFO.
+    pub(crate) fn facts(&self, engine: &Engine) -> AofFacts {
+        let (state, is_on) = (self.state(), self.is_on());
+        let unwritten_bytes =
+            if is_on { engine.log.end().saturating_sub(state.written) } else { 0 };
+        AofFacts { is_on, bytes: state.size(), base_bytes: state.base_bytes, unwritten_bytes }
+    }
+
     /// The AOF's current size and its size after the last rewrite.
     pub(crate) fn sizes(&self) -> (u64, u64) {
         let state = self.state();
@@ -285,7 +296,11 @@ impl Aof {
             files.extend(state.file.clone());
             (files, state.written)
         };
+        let began_ms = engine.host.now().steady_ms;
         let result = files.iter().try_for_each(|file| file.sync_data());
+        if engine.host.now().steady_ms - began_ms > DELAYED_MS {
+            engine.saves.change(|state| state.delayed_fsyncs += 1);
+        }
         let mut state = self.state();
         // If the AOF was switched off meanwhile, the offset may belong to another history.
         let mut current = state.to_sync.iter().chain(&state.file);

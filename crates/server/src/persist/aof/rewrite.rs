@@ -16,6 +16,7 @@ use ochre_config::Settings;
 use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
 
+use super::load::{is_outdated, sizes};
 use super::{Aof, PIN, State, create_increment, write_pending};
 use crate::persist::save;
 use crate::process::{fault, files, log, reason};
@@ -66,8 +67,9 @@ pub(crate) fn outdate(settings: &Settings) -> io::Result<()> {
         return Ok(());
     }
     match Manifest::parse(&String::from_utf8_lossy(&std::fs::read(state.manifest_path())?)) {
-        Ok(manifest) if !manifest.is_outdated => {
-            state.manifest = Manifest { is_outdated: true, ..manifest };
+        Ok(manifest) if !is_outdated(&state.folder, &manifest) => {
+            let outdated_at = Some(sizes(&state.folder, &manifest).iter().sum());
+            state.manifest = Manifest { outdated_at, ..manifest };
             state.write_manifest()
         }
         // A corrupt manifest is reported by the startup that needs it.

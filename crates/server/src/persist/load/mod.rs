@@ -14,6 +14,7 @@
 //! file.
 
 mod aside;
+mod foreign;
 mod pace;
 mod parallel;
 
@@ -23,6 +24,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ochre_base::clock::{Now, has_expired};
+use ochre_base::compat::Predecessor;
 use ochre_engine::engine::Engine;
 use ochre_engine::request::replay::Replay;
 use ochre_families::dump::new_value;
@@ -31,10 +33,11 @@ use ochre_keyspace::evict::AccessClock;
 use ochre_keyspace::lazyfree::LazyFree;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
-use ochre_rdb::{Family, Item, LoadError, Loaded, Piece, RdbReader, ReadOptions, Records};
+use ochre_rdb::{Dialect, Family, Item, LoadError, Loaded, Piece, RdbReader, ReadOptions, Records};
 use ochre_types::limits::Limits;
 use ochre_types::table::Lines;
 
+use self::foreign::ForeignKeys;
 use self::parallel::{Feeder, Load, with_workers};
 use crate::process::{files, log, reason};
 
@@ -176,6 +179,12 @@ pub(crate) fn load_into<R: Read>(
         size: how.size,
     };
     let mut reader = RdbReader::new(read, options).map_err(|error| error.to_string())?;
+    if !reader.is_known_version() {
+        log::warning(&format!(
+            "RDB version {} is unknown. The file loads only if all its types are known.",
+            reader.version()
+        ));
+    }
     let decoder = Decoder {
         engine,
         aside,
@@ -221,11 +230,19 @@ where
     F: Fn(Batch) -> Result<(), String> + Sync,
 {
     let mut pace = Pace::new(engine);
-    let mut batch = Batch::new(0);
+    let (mut batch, mut foreign) = (Batch::new(0), ForeignKeys::default());
+    let mut predecessor = match reader.family() {
+        Family::Valkey => Predecessor::Valkey,
+        Family::Redis if reader.version() <= Dialect::REDIS_6.version() => Predecessor::Redis6,
+        Family::Redis => Predecessor::Redis,
+    };
     loop {
         let at = reader.offset();
         let piece = reader.next_piece(&mut batch.bytes).map_err(|error| {
-            format!("at offset {}, doing {}: {error}", reader.offset(), reader.stage().name())
+            let key = reader.failed_key().map_or(String::new(), |(key, _)| {
+                format!(" of key '{}'", String::from_utf8_lossy(key).escape_debug())
+            });
+            format!("at offset {}, doing {}{key}: {error}", reader.offset(), reader.stage().name())
         })?;
         let end = reader.offset();
         engine.loading.reached(how.before + end);
@@ -239,7 +256,11 @@ where
                     feeder.give(std::mem::replace(&mut batch, Batch::new(db)))?;
                 }
             }
-            Piece::Item(Item::End) => return feeder.finish(batch),
+            Piece::Foreign(key) => foreign.note(batch.db, key),
+            Piece::Item(Item::End) => {
+                foreign.judge(engine.runtime().0.settings.skips_unknown_modules)?;
+                return feeder.finish(batch).inspect(|()| succeed(engine, predecessor));
+            }
             Piece::Item(Item::Select(index)) => {
                 let db = DbIndex::try_from(index)
                     .ok()
@@ -259,8 +280,28 @@ where
                 Some(aside) => aside.keep_function(source),
                 None => load_functions(engine, how.now, &source)?,
             },
-            Piece::Item(item) => fact(engine, how.now, reader.family(), item),
+            Piece::Item(item) => {
+                if matches!(&item, Item::Aux { name, .. } if name == b"valkey-ver") {
+                    predecessor = Predecessor::Valkey;
+                }
+                fact(engine, how.now, reader.family(), item);
+            }
         }
+    }
+}
+
+/// Records whose data this server has loaded, so that its own files stay readable for that server.
+pub(crate) fn succeed(engine: &Engine, predecessor: Predecessor) {
+    let is_news = engine.saves.predecessor() != predecessor;
+    engine.saves.change(|state| state.predecessor = predecessor);
+    if is_news
+        && predecessor == Predecessor::Redis6
+        && engine.runtime().0.settings.save_format.is_none()
+    {
+        log::notice(
+            "The data is in the format of Redis 6, and is saved in it. That format lacks the counters \
+             of streams. `save-format redis-7.0` keeps them.",
+        );
     }
 }
 

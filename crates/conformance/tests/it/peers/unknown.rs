@@ -1,0 +1,225 @@
+//! What one side cannot read or apply is never dropped in silence: R4.2, R5.3.
+
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Folder, NO_PASSWORD, Program, Server};
+
+use crate::persistence::save_format::stop;
+use crate::replication::replica::{await_link, follow};
+
+/// An RDB file without a checksum.
+fn rdb(version: &str, records: &[u8]) -> Vec<u8> {
+    [b"REDIS", version.as_bytes(), b"\xFE\0", records, b"\xFF\0\0\0\0\0\0\0\0"].concat()
+}
+
+const STRING: &[u8] = b"\0\x01k\x01v";
+/// The key `doc`, as RedisJSON saves the document `1`.
+const JSON: &[u8] = b"\x07\x03doc\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\xc0\x01\0";
+/// The key `arr`, as Redis 8.8 saves an array.
+const ARRAY: &[u8] = b"\x1c\x03arr\x01\0\0\x03\x01a";
+
+/// Plays a primary: accepts a replica, and gives it this snapshot.
+fn serve(listener: &TcpListener, snapshot: &[u8]) -> TcpStream {
+    let (mut link, _) = listener.accept().unwrap();
+    let (mut seen, mut answered) = (Vec::new(), 0);
+    while !seen.windows(5).any(|word| word == b"PSYNC") {
+        let commands = seen.iter().filter(|byte| **byte == b'*').count();
+        (answered..commands).for_each(|n| {
+            link.write_all(if n == 0 { b"+PONG\r\n" } else { b"+OK\r\n" }).unwrap();
+        });
+        answered = commands;
+        let mut bytes = [0; 1024];
+        let count = link.read(&mut bytes).unwrap();
+        assert!(count > 0, "the replica has hung up");
+        seen.extend_from_slice(&bytes[..count]);
+    }
+    write!(link, "+FULLRESYNC {} 0\r\n${}\r\n", "a".repeat(40), snapshot.len()).unwrap();
+    link.write_all(snapshot).unwrap();
+    link
+}
+
+fn primary() -> (TcpListener, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port().to_string();
+    (listener, port)
+}
+
+fn command(line: &str) -> Vec<u8> {
+    let mut out = Vec::new();
+    ochre_testkit::push_command(&mut out, &Vec::from_iter(line.split(' ')));
+    out
+}
+
+fn await_log(server: &Server, text: &str) {
+    wait_until(text, || server.log().contains(text).then_some(()));
+}
+
+#[test]
+fn a_newer_version_loads_if_its_types_are_known() {
+    let folder = Folder::new("newer");
+    std::fs::write(folder.join("dump.rdb"), rdb("0017", STRING)).unwrap();
+    let server = folder.server(&[]);
+    assert_eq!(server.client().shown("GET k"), "\"v\"");
+    assert!(server.log().contains("RDB version 17 is unknown"), "{}", server.log());
+}
+
+#[test]
+fn keys_of_unknown_types_are_named_and_skipped_only_on_request() {
+    let (listener, port) = primary();
+    let options = [&NO_PASSWORD[..], &["--replicaof", "127.0.0.1", &port]].concat();
+    let replica = Server::ochre(&options);
+    let with_json = rdb("0012", &[JSON, STRING].concat());
+    let _link = serve(&listener, &with_json);
+    await_log(&replica, "1 of module type 'ReJSON-RL' ('doc' in DB 0)");
+    let _link = serve(&listener, &rdb("0014", ARRAY));
+    await_log(&replica, "of key 'arr': the value is an array of Redis 8.8");
+
+    // Each attempt costs the primary a snapshot, so the delay doubles.
+    assert_eq!(replica.client().shown("CONFIG SET unknown-module-data skip"), "OK");
+    let _link = serve(&listener, &with_json);
+    assert!(replica.log().contains("Trying again in 2 s"), "{}", replica.log());
+    await_link(&mut replica.client());
+    assert_eq!(replica.client().shown("KEYS *"), r#"["k"]"#);
+    assert!(replica.log().contains("Skipped keys of unknown types"));
+}
+
+/// The offset of the next acknowledgement that follows a GETACK.
+fn acknowledged(link: &mut TcpStream, replica: &mut Client, sent: &mut usize) -> usize {
+    let request = command("REPLCONF GETACK *");
+    link.write_all(&request).unwrap();
+    *sent += request.len();
+    wait_until("it is applied", || {
+        (replica.info("replication", "slave_repl_offset") == sent.to_string()).then_some(())
+    });
+    // The replica also acknowledges once a second, so the second read has only fresh ones.
+    let mut bytes = [0; 4096];
+    let count = [(); 2].map(|()| link.read(&mut bytes).unwrap())[1];
+    let text = String::from_utf8_lossy(&bytes[..count]).into_owned();
+    text.rsplit_once("\r\nACK\r\n").unwrap().1.lines().nth(1).unwrap().parse().unwrap()
+}
+
+#[test]
+fn a_replica_that_lacks_a_write_says_so_and_is_not_counted() {
+    let ((listener, port), folder) = (primary(), Folder::new("diverged"));
+    let options = ["--appendonly", "yes", "--replicaof", "127.0.0.1", &port];
+    let options = [&NO_PASSWORD[..], &options].concat();
+    let replica = folder.server(&options);
+    let (mut client, mut link) = (replica.client(), serve(&listener, &rdb("0014", STRING)));
+    wait_until("the AOF is on", || {
+        let states = ["aof_enabled", "aof_rewrite_in_progress", "loading"];
+        let is_linked = client.info("replication", "master_link_status") == "up";
+        (is_linked && states.map(|it| client.info("persistence", it)) == ["1", "0", "0"])
+            .then_some(())
+    });
+    let (good, rest) =
+        (command("SET a 1"), [command("ARSET arr 0 x"), command("SET b 1")].concat());
+    link.write_all(&[&good[..], &rest].concat()).unwrap();
+    assert_eq!(acknowledged(&mut link, &mut client, &mut (good.len() + rest.len())), good.len());
+    assert!(client.info("replication", "replica_diverged_reason").contains("ARSET"));
+    assert_eq!(client.info("replication", "slave_priority"), i32::MAX.to_string());
+    assert_eq!(client.info("stats", "unexpected_error_replies"), "1");
+    assert_ne!(client.info("stats", "total_net_repl_input_bytes"), "0");
+    stop(replica);
+
+    // The command is in its AOF now. A full synchronization makes it sound again.
+    let replica = folder.server(&options);
+    let mut client = replica.client();
+    assert_eq!(client.shown("GET b"), "\"1\"");
+    assert_eq!(client.info("replication", "slave_priority"), i32::MAX.to_string());
+    let _link = serve(&listener, &rdb("0014", STRING));
+    await_link(&mut client);
+    assert_eq!(client.info("replication", "slave_priority"), "100");
+}
+
+#[test]
+fn propagation_error_behavior_can_end_the_replica() {
+    let (listener, port) = primary();
+    let options = ["--propagation-error-behavior", "panic-on-replicas", "--replicaof", "127.0.0.1"];
+    let mut replica = Server::ochre(&[&NO_PASSWORD[..], &options, &[&port]].concat());
+    let mut link = serve(&listener, &rdb("0014", STRING));
+    link.write_all(&command("JSON.SET doc $ 1")).unwrap();
+    assert_eq!(replica.await_exit(), Some(1));
+    assert!(replica.log().contains("JSON.SET"), "{}", replica.log());
+}
+
+#[test]
+fn a_hash_that_had_a_field_ttl_is_readable_by_redis_7_0() {
+    let primary = Server::ochre(&["--repl-diskless-sync-delay", "0"]);
+    let mut client = primary.client();
+    for line in ["HSET h a 1 b 2", "HEXPIRE h 100 FIELDS 1 a", "SAVE", "HSET h a 2"] {
+        assert_eq!(client.line(line).error(), None);
+    }
+    assert!(primary.log().contains("The snapshot needs Redis 7.4 or later"), "{}", primary.log());
+    let replica = Server::start(&Program::Redis7, &[]);
+    follow(&mut replica.client(), &primary);
+    await_link(&mut replica.client());
+    assert_eq!(replica.client().shown("HGET h a"), "\"2\"");
+}
+
+#[test]
+fn writes_that_redis_has_appended_to_an_outdated_aof_are_kept() {
+    let (folder, options) = (Folder::new("outdated"), ["--appendonly", "yes"]);
+    for (program, lines) in [
+        (Program::Ochre, &["SET a 1", "CONFIG SET appendonly no", "SAVE"][..]),
+        (Program::Redis7, &["SET b 1"]),
+    ] {
+        let server = folder.run(&program, &options);
+        lines.iter().for_each(|line| assert_eq!(server.client().shown(line), "OK"));
+        stop(server);
+    }
+    assert_eq!(folder.server(&options).client().integer("EXISTS a b"), 2);
+}
+
+#[test]
+fn deduplication_and_released_entries_reach_an_ochre_replica() {
+    let primary = Server::ochre(&["--repl-diskless-sync-delay", "0", "--stream-idmp-maxsize", "7"]);
+    let replica = Server::ochre(&[]);
+    let (mut source, mut target) = (primary.client(), replica.client());
+    follow(&mut target, &primary);
+    await_link(&mut target);
+    let id = source.shown("XADD x IDMP p m * f v");
+    source.line("XGROUP CREATE x g 0");
+    source.line("XREADGROUP GROUP g me STREAMS x >");
+    assert_eq!(source.integer(&format!("XNACK x g FAIL IDS 1 {id}")), 1);
+    wait_until("the replica has all", || (source.integer("WAIT 1 100") == 1).then_some(()));
+    target.line("REPLICAOF NO ONE");
+    assert_eq!(target.shown("XPENDING x g - + 9"), source.shown("XPENDING x g - + 9"));
+    assert_eq!(target.shown("XADD x IDMP p m * f v"), id);
+    assert!(source.shown("XINFO STREAM x").contains(r#""idmp-maxsize", (int) 7"#));
+}
+
+#[test]
+fn the_configuration_of_redis_8_8_is_accepted() {
+    let redis = Program::Redis("redis88");
+    if !redis.is_available() {
+        return;
+    }
+    let (theirs, ours) = (Server::start(&redis, &[]), Server::ochre(&[]));
+    let (mut theirs, mut ours) = (theirs.client(), ours.client());
+    for pair in theirs.line("CONFIG GET *").items().unwrap().chunks(2) {
+        let name = pair[0].bytes().unwrap();
+        let known = ours.cmd(&[&b"CONFIG"[..], b"GET", name]);
+        assert!(!known.items().unwrap().is_empty(), "{}", name.escape_ascii());
+    }
+    for (list, sign) in [("COMMAND LIST", "+"), ("ACL CAT", "-@")] {
+        for name in theirs.line(list).items().unwrap() {
+            let rule = format!("{sign}{}", name.bytes().unwrap().escape_ascii());
+            assert_eq!(ours.cmd(&["ACL", "SETUSER", "u", &rule]).error(), None, "{rule}");
+        }
+    }
+}
+
+#[test]
+fn under_lrm_only_writes_refresh_a_key() {
+    let server = Server::ochre(&["--maxmemory-policy", "allkeys-lrm"]);
+    let mut client = server.client();
+    client.line("SET k v");
+    let payload = client.line("DUMP k").bytes().unwrap().to_vec();
+    client.cmd(&[&b"RESTORE"[..], b"k", b"0", &payload, b"REPLACE", b"IDLETIME", b"1000"]);
+    client.line("GET k");
+    assert!(client.integer("OBJECT IDLETIME k") >= 1000);
+    client.line("APPEND k v");
+    assert!(client.integer("OBJECT IDLETIME k") < 1000);
+}
