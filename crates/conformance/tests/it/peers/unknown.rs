@@ -159,6 +159,19 @@ fn a_hash_that_had_a_field_ttl_is_readable_by_redis_7_0() {
 }
 
 #[test]
+fn an_ochre_replica_saves_for_the_family_of_its_primary() {
+    for (compat, magic) in [("redis-8", b"REDIS0012"), ("valkey-9", b"VALKEY080")] {
+        let primary = Server::ochre(&["--repl-diskless-sync-delay", "0", "--compat", compat]);
+        assert_eq!(primary.client().integer("HSETEX h EX 1000 FIELDS 1 f v"), 1);
+        let replica = Server::ochre(&[]);
+        follow(&mut replica.client(), &primary);
+        await_link(&mut replica.client());
+        wait_until("it has saved", || (replica.client().shown("SAVE") == "OK").then_some(()));
+        assert!(std::fs::read(replica.dir().join("dump.rdb")).unwrap().starts_with(magic));
+    }
+}
+
+#[test]
 fn writes_that_redis_has_appended_to_an_outdated_aof_are_kept() {
     let (folder, options) = (Folder::new("outdated"), ["--appendonly", "yes"]);
     for (program, lines) in [

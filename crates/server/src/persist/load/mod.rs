@@ -231,11 +231,9 @@ where
 {
     let mut pace = Pace::new(engine);
     let (mut batch, mut foreign) = (Batch::new(0), ForeignKeys::default());
-    let mut predecessor = match reader.family() {
-        Family::Valkey => Predecessor::Valkey,
-        Family::Redis if reader.version() <= Dialect::REDIS_6.version() => Predecessor::Redis6,
-        Family::Redis => Predecessor::Redis,
-    };
+    // The family of the format says nothing: an Ochre primary sends field TTLs in Valkey's.
+    let is_old = reader.version() <= Dialect::REDIS_6.version();
+    let mut predecessor = if is_old { Predecessor::Redis6 } else { Predecessor::Redis };
     loop {
         let at = reader.offset();
         let piece = reader.next_piece(&mut batch.bytes).map_err(|error| {
