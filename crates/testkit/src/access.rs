@@ -44,6 +44,8 @@ pub(crate) struct Access {
     pub(crate) login: Option<(&'static str, &'static str)>,
     /// The unix socket of a server that has no TCP port for plain connections.
     pub(crate) socket: Option<PathBuf>,
+    /// The directory of the server that has registered these settings, if this crate has started it.
+    pub(crate) owner: Option<PathBuf>,
 }
 
 /// Connection settings of the running servers, by port.
@@ -83,6 +85,11 @@ pub(crate) fn forget(port: u16) {
     servers().remove(&port);
 }
 
+/// Unregisters the server in `dir`. If it has ended earlier, its port may belong to another by now.
+pub(crate) fn forget_own(port: u16, dir: &std::path::Path) {
+    servers().retain(|other, access| *other != port || access.owner.as_deref() != Some(dir));
+}
+
 /// The connection settings for a server with these options, and the extra options that it needs.
 pub(crate) fn of(options: &[&str]) -> (Access, &'static [&'static str]) {
     let value = |name: &str| {
@@ -100,5 +107,5 @@ pub(crate) fn of(options: &[&str]) -> (Access, &'static [&'static str]) {
     } else {
         (Some(("default", PASSWORD)), WITH_PASSWORD)
     };
-    (Access { login, socket }, guard)
+    (Access { login, socket, owner: None }, guard)
 }

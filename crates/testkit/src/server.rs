@@ -237,7 +237,7 @@ impl Server {
             };
             command.args(guard);
         }
-        access::note(port, access);
+        access::note(port, Access { owner: Some(dir.clone()), ..access });
         let child = command
             .current_dir(&dir)
             .stdin(Stdio::null())
@@ -360,7 +360,7 @@ impl Drop for Server {
             eprintln!("---- log of {name} (port {port}, {state}) ----\n{}", self.log_tail());
         }
         let _ = fs::remove_dir_all(&self.dir);
-        access::forget(self.port);
+        access::forget_own(self.port, &self.dir);
     }
 }
 

@@ -157,6 +157,7 @@ fn check(client: &mut Client, writers: &[Writer], what: &str) {
     for (number, writer) in writers.iter().enumerate() {
         let mut count = |name: &str| {
             let reply = client.cmd(&["GET", &format!("{name}:{number}")]);
+            assert_eq!(reply.error(), None, "{what}");
             let text = reply.bytes().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
             text.map_or(0, |text| text.parse::<u64>().unwrap())
         };
