@@ -2,8 +2,6 @@
 //!
 //! Node 0 has the slots 0 to 5460, and with them the key `b` in slot 3300.
 
-use std::time::Duration;
-
 use ochre_testkit::Program;
 
 use super::atomic::{begin, finish, migrate, newest};
@@ -164,11 +162,10 @@ fn a_forgotten_node_stays_away() {
     let id = cluster.0[3].id();
     cluster.0[..3].iter().for_each(|node| node.ok(&format!("CLUSTER FORGET {id}")));
     eventually("it has tried to come back", || {
+        assert!(cluster.0[..3].iter().all(|node| !node.nodes().contains_key(&id)));
         let meets = cluster.0[3].info("cluster_stats_messages_meet_sent");
-        meets.parse().is_ok_and(|meets: u32| meets > 4)
+        meets.parse().is_ok_and(|meets: u32| meets > 8)
     });
-    std::thread::sleep(Duration::from_millis(300));
-    assert!(cluster.0[..3].iter().all(|node| !node.nodes().contains_key(&id)));
 }
 
 #[test]
