@@ -4,7 +4,7 @@
 //! and is applied by XCLAIM with FORCE; a group's read position is logged as XGROUP SETID. Entries
 //! with the same time and count share one XCLAIM.
 //!
-//! Those servers have no unowned entries and no deduplication state. Two forms carry these to Ochre:
+//! Redis 7.0 and Valkey lack unowned entries and deduplication. Two forms carry these to Ochre:
 //!
 //! ```text
 //! XNACK                  XCLAIM key group "" -1 id ... TIME 0 RETRYCOUNT count FORCE JUSTID

@@ -1,6 +1,6 @@
-//! What blocked, watching, caching and subscribed clients and scripts see of a moving slot: R7.4.
+//! A moving slot looks as it does on Valkey to clients that block, watch, cache or subscribe: R7.4.
 //!
-//! The same clients wait on a cluster of Ochre and on one of Valkey, during both kinds of move.
+//! The test runs [`CLIENTS`] on a cluster of each server, during both kinds of move.
 
 use std::time::Duration;
 

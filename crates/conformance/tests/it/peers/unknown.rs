@@ -1,4 +1,4 @@
-//! What one side cannot read or apply is never dropped in silence: R4.2, R5.3.
+//! Ochre reports keys that it cannot load and commands that it cannot apply: R4.2, R5.3.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
