@@ -4,6 +4,9 @@
 //! The delay before the request grows with the replica's rank, so that the one with the most data
 //! asks first. Redis waits half a second or more; here, as in Valkey 9, the delay is a fraction of
 //! the node timeout, and zero for a replica that knows itself to be the best.
+//!
+//! A manual failover ends long before an election expires, so its request is repeated: a voter may
+//! have just started, or have lost its link.
 
 use std::collections::BTreeSet;
 
@@ -17,6 +20,9 @@ use crate::wire::{Body, Header, flags, message_flags};
 /// Upper bound of the base election delay, in milliseconds.
 const DELAY_MAX: Millis = 500;
 
+/// Time after which a manual failover repeats its vote request, in milliseconds.
+const REPEAT_AFTER: Millis = 1000;
+
 /// An election that this node plans or holds.
 #[derive(Debug, Default)]
 pub(super) struct Election {
@@ -28,6 +34,8 @@ pub(super) struct Election {
     is_forced: bool,
     /// Epoch of the request, once it is sent.
     pub(super) epoch: Option<u64>,
+    /// Time of the last request.
+    asked_at: Millis,
     /// Primaries that voted for this node.
     pub(super) voters: BTreeSet<Key>,
     /// Whether the reason for not holding an election has been logged.
@@ -78,7 +86,8 @@ impl Machine {
             }
             return;
         }
-        if self.election.epoch.is_none() {
+        let repeats = is_manual && self.now - self.election.asked_at >= REPEAT_AFTER;
+        if self.election.epoch.is_none() || repeats {
             self.ask_for_votes();
         }
         self.count();
@@ -189,16 +198,22 @@ impl Machine {
         replicas.iter().all(|key| *key == self.me || knows(key))
     }
 
+    /// Asks the nodes that have not voted yet. Takes a new epoch unless the election has the newest.
     fn ask_for_votes(&mut self) {
-        // A failed primary may have saved the next epoch for an import without announcing it.
-        let step = if self.manual.is_some() { 1 } else { 2 };
-        self.current_epoch = self.current_epoch.saturating_add(step);
-        self.promised();
-        self.election.epoch = Some(self.current_epoch);
-        let text = format!("Starting a failover election for epoch {}.", self.current_epoch);
-        self.log(Level::Notice, text);
+        if self.election.epoch != Some(self.current_epoch) {
+            // A failed primary may have saved the next epoch for an import without announcing it.
+            let step = if self.manual.is_some() { 1 } else { 2 };
+            self.current_epoch = self.current_epoch.saturating_add(step);
+            self.promised();
+            self.election.epoch = Some(self.current_epoch);
+            self.election.voters.clear();
+            let text = format!("Starting a failover election for epoch {}.", self.current_epoch);
+            self.log(Level::Notice, text);
+        }
+        self.election.asked_at = self.now;
         let flags = if self.election.is_forced { message_flags::FORCE_ACK } else { 0 };
-        self.send_to_all(Body::AuthRequest, flags);
+        let voters = self.election.voters.clone();
+        self.send_to_all_but(&voters, Body::AuthRequest, flags);
     }
 
     /// Counts a vote for this node.

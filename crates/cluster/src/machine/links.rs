@@ -7,6 +7,7 @@
 //! nodes. At most [`STRANGERS_MAX`] unknown senders may be connected, each for [`STRANGER_TIMEOUT`]
 //! or the handshake timeout.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -256,10 +257,20 @@ impl Machine {
 
     /// Sends a message to all connected nodes.
     pub(super) fn send_to_all(&mut self, body: Body, message_flags: u8) {
+        self.send_to_all_but(&BTreeSet::new(), body, message_flags);
+    }
+
+    /// Sends a message to all connected nodes that are not in `left_out`.
+    pub(super) fn send_to_all_but(
+        &mut self,
+        left_out: &BTreeSet<Key>,
+        body: Body,
+        message_flags: u8,
+    ) {
         let number = body.number();
         let message = Message { header: Some(self.header(message_flags)), body };
         let bytes: Arc<[u8]> = message.encode().into();
-        for key in self.nodes.keys() {
+        for key in self.nodes.keys().into_iter().filter(|key| !left_out.contains(key)) {
             if let Some(link) = self.nodes[key].link.filter(|_| !self.nodes[key].facts.in_handshake)
             {
                 self.send(link, number, &bytes);

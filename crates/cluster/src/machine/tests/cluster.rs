@@ -65,6 +65,18 @@ fn a_manual_failover_swaps_roles_without_a_failure() {
 }
 
 #[test]
+fn a_manual_failover_asks_again_a_voter_that_had_just_started() {
+    let mut net = Net::cluster(1);
+    net.kill(1);
+    net.start(1);
+    net.pass(500);
+    net.kill(0);
+    assert_eq!(net.run(3, "FAILOVER FORCE"), Answer::Ok);
+    net.pass(2500);
+    assert_eq!(net.view(2).owner(0).unwrap().id, net.id(3));
+}
+
+#[test]
 fn an_orphaned_primary_gets_a_replica_of_another_one() {
     let mut net = Net::cluster(3);
     let id = net.id(0);
