@@ -12,6 +12,10 @@ pub(crate) struct Tally {
     pub(crate) passed: usize,
     /// Names of the failed tests.
     pub(crate) failed: Vec<String>,
+    /// The first lines of each panic, by the name of its thread, which is that of its test.
+    panics: BTreeMap<String, Vec<String>>,
+    /// The thread whose panic is being read.
+    panicking: Option<String>,
     /// Numbers of tests that were left out in whole or in part, by reason.
     pub(crate) skipped: BTreeMap<String, usize>,
 }
@@ -28,11 +32,13 @@ impl Tally {
     pub(crate) fn add(&mut self, other: Self) {
         self.passed += other.passed;
         self.failed.extend(other.failed);
+        self.panics.extend(other.panics);
         other.skipped.iter().for_each(|(reason, tests)| self.skip(reason, *tests));
     }
 
     /// Counts one line of the output of `cargo test`.
     pub(crate) fn read_test_output(&mut self, line: &str) {
+        self.read_panic(line);
         if let Some(counts) = line.strip_prefix("test result: ") {
             let count = |kind| {
                 let number = counts.split(';').find_map(|part| part.strip_suffix(kind));
@@ -44,6 +50,26 @@ impl Tally {
             self.failed.push(name.to_owned());
         } else if let Some(name) = line.strip_suffix(" ... FAILED") {
             self.failed.push(name.trim_start_matches("test ").to_owned());
+        }
+    }
+
+    /// Keeps the line if it is one of the first of a panic.
+    fn read_panic(&mut self, line: &str) {
+        const LINES_MAX: usize = 4;
+        const WIDTH_MAX: usize = 300;
+        let mut line = line;
+        if let Some((thread, rest)) = line.strip_prefix("thread '").and_then(|l| l.split_once('\''))
+            && let Some((_, place)) = rest.split_once("panicked ")
+        {
+            (self.panicking, line) = (Some(thread.to_owned()), place);
+        } else if line.is_empty() || line.starts_with("note: ") || line.starts_with("----") {
+            self.panicking = None;
+        }
+        if let Some(thread) = &self.panicking {
+            let lines = self.panics.entry(thread.clone()).or_default();
+            if lines.len() < LINES_MAX {
+                lines.push(line.chars().take(WIDTH_MAX).collect());
+            }
         }
     }
 
@@ -129,7 +155,11 @@ impl Report {
         for (reason, tests) in &self.total.skipped {
             println!("skipped {tests:>4}: {reason}");
         }
-        self.total.failed.iter().for_each(|test| println!("failed: {test}"));
+        for failed in &self.total.failed {
+            println!("failed: {failed}");
+            let panic = failed.split_once(": ").and_then(|(_, test)| self.total.panics.get(test));
+            panic.into_iter().flatten().for_each(|line| println!("    {line}"));
+        }
         println!("{}", self.total);
         if self.total.failed.is_empty() { Ok(()) } else { Err(anyhow::Error::msg(Failed)) }
     }
@@ -154,6 +184,15 @@ mod tests {
         assert_eq!(tally.to_string(), "13 passed, 2 failed, 3 skipped");
         assert_eq!(tally.failed, ["a::b", "c::d"]);
         assert_eq!(tally.skipped["no peer; no tool"], 1);
+    }
+
+    #[test]
+    fn keeps_the_message_of_a_panic() {
+        let mut tally = Tally::default();
+        for line in ["thread 'a::b' (7) panicked at b.rs:1:2:", "no reply", "---- log", "ready"] {
+            tally.read_test_output(line);
+        }
+        assert_eq!(tally.panics["a::b"], ["at b.rs:1:2:", "no reply"]);
     }
 
     #[test]

@@ -142,7 +142,8 @@ impl Part {
         let prefix = format!("{} {unit}: ", self.kind());
         let known = self.suite.list("known-failures.txt")?;
         let mut known = Vec::from_iter(known.iter().filter_map(|line| line.strip_prefix(&prefix)));
-        let mut tally = Tally { passed: outcome.passed, ..Tally::default() };
+        let mut tally = Tally::default();
+        tally.passed = outcome.passed;
         tally.skip(&self.listed_reason(), outcome.listed);
         tally.skip(&format!("{suite} leaves them out by their tags"), outcome.ignored);
         let mut notes = String::new();
