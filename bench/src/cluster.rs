@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ochre_base::slot::slot_of;
-use ochre_testkit::server::free_port;
-use ochre_testkit::{Client, NO_PASSWORD, Program, Server, Value, push_command};
+use ochre_testkit::{Client, NO_PASSWORD, Program, Server, Value, free_port, push_command};
 
 use crate::chart::{self, Bar};
 use crate::failover::eventually;
@@ -146,7 +145,7 @@ fn cluster(
 ) -> Result<Vec<Server>> {
     let (mut nodes, mut meets) = (Vec::new(), Vec::<String>::new());
     for at in 0..count {
-        let bus = free_port()?;
+        let bus = free_port();
         let words = format!(
             "--cluster-enabled yes --cluster-port {bus} --cluster-node-timeout {timeout} \
              --repl-diskless-sync-delay 0"

@@ -11,9 +11,8 @@ use crate::options::Options;
 use crate::report::{self, Table};
 use crate::stats::{Ratio, median, quantile};
 use anyhow::{Context, Result, bail, ensure};
-use ochre_testkit::{Client, Program, Server, Value};
+use ochre_testkit::{Client, Program, Server, Value, free_port};
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -85,7 +84,7 @@ struct Sentinel {
 impl Sentinel {
     fn start(program: &Program, dir: PathBuf, primary: u16) -> Result<Self> {
         let binary = program.find().context("no program")?;
-        let port = TcpListener::bind(("127.0.0.1", 0))?.local_addr()?.port();
+        let port = free_port();
         fs::create_dir(&dir)?;
         let file = dir.join("sentinel.conf");
         let text = format!(

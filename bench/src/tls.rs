@@ -8,8 +8,8 @@
 
 use crate::options::Options;
 use anyhow::{Context, Result};
-use ochre_testkit::server::{free_port, in_path};
-use ochre_testkit::{Folder, Program};
+use ochre_testkit::server::in_path;
+use ochre_testkit::{Folder, Program, free_port};
 use rcgen::{CertificateParams, DnType, KeyPair};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ impl Tls {
         };
         let folder = Folder::new("bench-tls");
         write_certificate(folder.path())?;
-        let ports = [free_port()?, free_port()?];
+        let ports = [free_port(), free_port()];
         Ok(Some(Tls { folder, peer, note, client, ports }))
     }
 

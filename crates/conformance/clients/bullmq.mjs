@@ -50,10 +50,10 @@ async function retried() {
 async function delayed() {
   const queue = keep(new Queue("delayed", { connection }));
   const done = promised("a delayed job");
-  keep(new Worker("delayed", async () => done.fulfil(Date.now()), { connection }));
   const began = Date.now();
   await queue.add("later", {}, { delay: 1500 });
   assert.equal(await queue.getDelayedCount(), 1);
+  keep(new Worker("delayed", async () => done.fulfil(Date.now()), { connection }));
   assert.ok((await done.promise) - began >= 1490);
 }
 

@@ -17,8 +17,7 @@ use std::time::Duration;
 
 use ochre_kit::{BoxError, Error, Kit};
 use ochre_server::Ochre;
-use ochre_testkit::Folder;
-use ochre_testkit::server::free_port;
+use ochre_testkit::{Folder, free_port};
 use redis::ConnectionAddr;
 use redis::aio::MultiplexedConnection;
 use redis::cluster::ClusterClientBuilder;
@@ -218,7 +217,7 @@ async fn start_servers(
 ) -> Result<(Vec<Player>, Vec<u16>), BoxError> {
     let (mut players, mut ports) = (Vec::new(), Vec::new());
     for index in 0..if topology == "single" { 1 } else { 3 } {
-        let (port, bus) = (free_port()?, free_port()?);
+        let (port, bus) = (free_port(), free_port());
         ports.push(port);
         let first = ports[0];
         let role = match (topology, index) {

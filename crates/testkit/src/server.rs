@@ -18,10 +18,10 @@
 //! then repeated on another one, at most `ATTEMPTS_MAX` times.
 
 use crate::access::{self, Access};
+use crate::port::free_port;
 use crate::raw::{Client, PATIENCE};
 use std::fs::{self, File};
 use std::io;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
@@ -204,7 +204,7 @@ impl Server {
         let errors = log.try_clone().map_err(|e| text("cannot make the log", e))?;
         let given = options.windows(2).rfind(|pair| pair[0] == "--port");
         let port = match given.and_then(|pair| pair[1].parse().ok()) {
-            None | Some(0) => free_port().map_err(|e| text("no free port", e))?,
+            None | Some(0) => free_port(),
             Some(port) => port,
         };
         let mut words = prefix.iter().map(Path::new).chain([binary]);
@@ -362,11 +362,6 @@ impl Drop for Server {
         let _ = fs::remove_dir_all(&self.dir);
         access::forget_own(self.port, &self.dir);
     }
-}
-
-/// A port that nothing listens on at this moment.
-pub fn free_port() -> io::Result<u16> {
-    Ok(TcpListener::bind(("127.0.0.1", 0))?.local_addr()?.port())
 }
 
 /// A new directory under the system's temporary one, named after this process.

@@ -2,8 +2,7 @@
 
 use ochre_kit::Kit;
 use ochre_server::Ochre;
-use ochre_testkit::Folder;
-use ochre_testkit::server::free_port;
+use ochre_testkit::{Folder, free_port};
 use redis::{Client, TlsCertificates};
 
 #[tokio::test]
@@ -13,7 +12,7 @@ async fn a_kit_speaks_tls() {
     let (certificate, key) = (folder.join("server.crt"), folder.join("server.key"));
     std::fs::write(&certificate, identity.cert.pem()).unwrap();
     std::fs::write(&key, identity.signing_key.serialize_pem()).unwrap();
-    let port = free_port().unwrap();
+    let port = free_port();
     let _server = Ochre::with(&[
         "--tls-port",
         &port.to_string(),

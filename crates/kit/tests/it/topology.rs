@@ -8,8 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use ochre_kit::{Kit, Quota};
-use ochre_testkit::server::free_port;
-use ochre_testkit::{Client, Folder, NO_PASSWORD, Server, line};
+use ochre_testkit::{Client, Folder, NO_PASSWORD, Server, free_port, line};
 use redis::ConnectionAddr;
 use redis::cluster::ClusterClientBuilder;
 use redis::sentinel::{SentinelClientBuilder, SentinelServerType};
@@ -25,7 +24,7 @@ const MS: Duration = Duration::from_millis(1);
 async fn cluster() -> Vec<Server> {
     let nodes: Vec<(Server, u16)> = (0..3)
         .map(|_| {
-            let bus = free_port().unwrap();
+            let bus = free_port();
             let bus_port = bus.to_string();
             let options = ["--cluster-enabled", "yes", "--cluster-port", &bus_port];
             (Server::start(&program(), &[&NO_PASSWORD[..], &options].concat()), bus)
@@ -118,7 +117,7 @@ struct Sentinel {
 
 impl Sentinel {
     fn of(primary: &Server) -> Sentinel {
-        let (folder, port) = (Folder::new("kit-sentinel"), free_port().unwrap());
+        let (folder, port) = (Folder::new("kit-sentinel"), free_port());
         let file = folder.join("sentinel.conf");
         let text = format!(
             "port {port}\nbind 127.0.0.1\ndir {}\nsentinel monitor shop 127.0.0.1 {} 1\n\

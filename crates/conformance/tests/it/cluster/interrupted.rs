@@ -2,7 +2,7 @@
 //!
 //! Node 0 has the slots 0 to 5460, and with them the key `b` in slot 3300.
 
-use ochre_testkit::Program;
+use ochre_testkit::{Program, free_port};
 
 use super::atomic::{begin, finish, migrate, newest};
 use super::nodes::Cluster;
@@ -172,7 +172,8 @@ fn a_forgotten_node_stays_away() {
 fn sigterm_can_hand_over() {
     let cluster = cluster(
         1,
-        "shutdown-on-sigterm failover\nshutdown-on-sigint safe\ncluster-node-timeout 600000",
+        "shutdown-on-sigterm failover\nshutdown-on-sigint safe\ncluster-node-timeout 600000\n\
+         cluster-manual-failover-timeout 600000",
     );
     let heir = cluster.0[3].id();
     cluster.0[0].signal("-INT");
@@ -206,7 +207,7 @@ fn nodes_with_their_own_source_addresses_form_a_cluster() {
             "--bind-source-addr",
             &address,
         ];
-        let bus = ochre_testkit::server::free_port().unwrap().to_string();
+        let bus = free_port().to_string();
         (ochre_testkit::Server::ochre(&[&options[..], &["--cluster-port", &bus]].concat()), bus)
     });
     let meet = format!("CLUSTER MEET 127.0.0.3 {} {}", nodes[1].0.port(), nodes[1].1);

@@ -1,24 +1,18 @@
 //! Nodes of a cluster under test, of all kinds, and the clusters that they form.
 //!
 //! A [`Node`] has a configuration file and a directory of its own, so that it can be stopped and
-//! come back with the same address. Its port and the port of the bus, which is 10000 above, are
-//! below the ephemeral range, so outgoing connections cannot take them while the node is down.
+//! come back with the same address.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 
-use ochre_testkit::{Client, Folder, Program, Value, set_login};
+use ochre_testkit::{Client, Folder, Program, Value, free_port, set_login};
 
 use crate::sentinel::watch::eventually;
 
 /// The node timeout in milliseconds.
 const NODE_TIMEOUT: u32 = 1500;
-
-/// Start of the range of 12000 client ports.
-const FIRST_PORT: u16 = 10_500;
 
 /// A node; its process may be stopped.
 pub(crate) struct Node {
@@ -54,9 +48,9 @@ impl Node {
 
     /// Writes the configuration file, with ports that are free.
     fn configure(&mut self) {
-        self.port = free_ports();
+        self.port = free_port();
         set_login(self.port, self.extra.contains("requirepass"));
-        self.tls_port = self.extra.contains("tls-cert-file").then(free_ports);
+        self.tls_port = self.extra.contains("tls-cert-file").then(free_port);
         let tls = self.tls_port.map_or_else(String::new, |port| {
             format!("tls-port {port}\ntls-cluster yes\ntls-replication yes\n")
         });
@@ -232,21 +226,6 @@ pub(crate) struct Known {
 pub(crate) fn text(value: &Value) -> String {
     let bytes = value.bytes().unwrap_or_else(|| panic!("no text: {value:?}"));
     String::from_utf8_lossy(bytes).into_owned()
-}
-
-/// Finds a free client port whose bus port, 10000 higher, is also free.
-fn free_ports() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    loop {
-        // Concurrent test binaries start at different offsets.
-        let count = NEXT.fetch_add(1, Ordering::Relaxed) % 12_000;
-        let start = (std::process::id().wrapping_mul(97) % 12_000) as u16;
-        let port = FIRST_PORT + (start + count) % 12_000;
-        if is_free(port) && is_free(port + 10_000) {
-            return port;
-        }
-    }
 }
 
 /// A cluster of test nodes.

@@ -8,9 +8,9 @@ use ochre_testkit::{Client, Program, Server, Value};
 
 use crate::sentinel::watch::eventually;
 
-/// A script that runs for about a second.
-const SLOW: &str = "redis.call('rpush', KEYS[1], 'a') for i = 1, 20000000 do end \
-                    return redis.call('rpush', KEYS[1], 'b')";
+/// A script that runs for about a second, and logs that it has begun.
+const SLOW: &str = "redis.call('rpush', KEYS[1], 'a') redis.log(redis.LOG_WARNING, 'it has begun') \
+                    for i = 1, 20000000 do end return redis.call('rpush', KEYS[1], 'b')";
 /// Timeout for checking whether a reply has already arrived.
 const MOMENT: Duration = Duration::from_millis(1);
 
@@ -26,8 +26,11 @@ fn begin(client: &mut Client, key: &str) {
 /// Sends the slow command, and waits until another thread serves its loop.
 fn begin_and_wait(server: &Server, slow: &mut Client, key: &str) {
     let mut client = server.client();
-    let before = handovers(&mut client);
+    let starts = || server.log().matches("it has begun").count();
+    let (before, starts_before) = (handovers(&mut client), starts());
     begin(slow, key);
+    // On a busy machine, a hand-over may come before the script has begun.
+    eventually("the script has begun", || starts() > starts_before);
     eventually("another thread goes on", || handovers(&mut client) > before);
 }
 
@@ -44,15 +47,7 @@ fn clients_of_other_keys_are_served() {
         other.cmd(&["SET", &format!("k{n}"), &n.to_string()]);
     }
     begin_and_wait(&server, &mut slow, "list");
-    // On a busy machine, a hand-over may come before the script has begun.
-    eventually("LLEN waits for the script", || {
-        same.send(&["LLEN", "list"]);
-        // One loop serves both clients in order, so LLEN has been tried after two more replies.
-        (0..2).for_each(|_| drop(other.cmd(&["PING"])));
-        let early = same.reply_within(MOMENT).unwrap();
-        assert!(matches!(early, None | Some(Value::Integer(0))), "{early:?}");
-        early.is_none()
-    });
+    same.send(&["LLEN", "list"]);
     let (mut replies, mut longest) = (0, Duration::ZERO);
     let pushed = loop {
         if let Some(pushed) = slow.reply_within(MOMENT).unwrap() {

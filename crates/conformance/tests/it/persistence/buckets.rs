@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::skip::may_use;
-use ochre_testkit::{Folder, Program, Server};
+use ochre_testkit::{Folder, Program, Server, free_port};
 
 use crate::clients::libraries::python_programs;
 use crate::persistence::backups::{await_backup, backup_field, fails_to_start};
@@ -62,7 +62,7 @@ struct Moto {
 impl Moto {
     fn start(folder: &Folder) -> Self {
         let program = python_programs("s3", "requirements-s3.txt").join("moto_server");
-        let port = TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port();
+        let port = free_port();
         let log = folder.path().join("moto.log");
         let (out, err) = (File::create(&log).unwrap(), File::options().append(true).open(&log));
         let child = Command::new(program)

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Folder, Program, Value};
+use ochre_testkit::{Client, Folder, Program, Value, free_port};
 
 use crate::seed;
 use crate::support::debug_server;
@@ -220,7 +220,7 @@ fn the_end_comes_at_once_and_leaves_the_file() {
 /// is `None` if the server did start.
 fn try_start(folder: &Path, options: &[&str]) -> (Option<i32>, String) {
     let log = std::fs::File::create(folder.join("log")).unwrap();
-    let port = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port();
+    let port = free_port();
     let mut child = std::process::Command::new(Program::Ochre.find().unwrap())
         .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", "", "--dir"])
         .arg(folder)

@@ -8,9 +8,9 @@ use std::process::Stdio;
 
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::skip::skip;
-use ochre_testkit::{Client, NO_PASSWORD, Program, Server};
+use ochre_testkit::{Client, NO_PASSWORD, Program, Server, free_port};
 
-use super::launch::{Process, folder, free_port, ochre, value_of};
+use super::launch::{Process, folder, ochre, value_of};
 use crate::redis7_pair;
 
 #[test]

@@ -52,10 +52,6 @@ pub(super) fn folder() -> PathBuf {
     path
 }
 
-pub(super) fn free_port() -> u16 {
-    TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port()
-}
-
 pub(super) fn ochre(folder: &Path, args: &[&str]) -> Command {
     let mut command = Command::new(Program::Ochre.find().expect("ochre-server is built"));
     command.args(args).current_dir(folder).stdin(Stdio::null());

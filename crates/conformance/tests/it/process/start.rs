@@ -9,9 +9,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use ochre_testkit::raw::{PATIENCE, wait_until};
-use ochre_testkit::{Client, Program, Server};
+use ochre_testkit::{Client, Program, Server, free_port};
 
-use super::launch::{Process, await_client, folder, free_port, ochre, signal, text, value_of};
+use super::launch::{Process, await_client, folder, ochre, signal, text, value_of};
 
 #[test]
 fn file_standard_input_and_options_override_one_another() {

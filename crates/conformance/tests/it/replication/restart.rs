@@ -1,8 +1,7 @@
 //! A primary that restarts with less data does not wipe its replicas: R5.1, R6.1, R7.2.
 
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::server::free_port;
-use ochre_testkit::{Client, Folder, NO_PASSWORD, Program, Server};
+use ochre_testkit::{Client, Folder, NO_PASSWORD, Program, Server, free_port};
 
 use super::replica::{await_link, follow};
 use crate::cluster::nodes::Cluster;
@@ -21,7 +20,7 @@ struct Primary {
 
 impl Primary {
     fn start(program: Program, more: &[&str]) -> Self {
-        let (folder, port) = (Folder::new("restart"), free_port().unwrap().to_string());
+        let (folder, port) = (Folder::new("restart"), free_port().to_string());
         let options = [&FAST[..], &NO_PASSWORD, &["--port", &port], more].concat();
         let server = folder.run(&program, &options);
         Self { folder, program, options: options.into_iter().map(String::from).collect(), server }

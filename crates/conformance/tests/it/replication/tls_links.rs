@@ -12,9 +12,9 @@ use std::thread;
 
 use ochre_base::rng::Rng;
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, NO_PASSWORD, Program, Server, Value};
+use ochre_testkit::{Client, NO_PASSWORD, Program, Server, Value, free_port};
 
-use crate::clients::tls::setup::{Setup, TlsClient, TlsServer, free_port, move_tls_port};
+use crate::clients::tls::setup::{Setup, TlsClient, TlsServer, move_tls_port};
 use crate::replication::replica::{await_link, is_linked, same, stat, write};
 use crate::sentinel::watch::{Kind, Watcher, eventually};
 use crate::{PrintSeed, seed};

@@ -2,7 +2,6 @@
 //! its own.
 
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -10,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use ochre_testkit::server::{in_path, peer_binary};
 use ochre_testkit::skip::may_use;
-use ochre_testkit::{Client, Program, Value, login};
+use ochre_testkit::{Client, Program, Value, free_port, login};
 
 /// Timeout for a failover, allowing for a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -78,7 +77,7 @@ impl Watcher {
         let dir = std::env::temp_dir()
             .join(format!("ochre-sentinel-{}-{count}-{primary}", std::process::id()));
         fs::create_dir(&dir).unwrap();
-        let port = TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port();
+        let port = free_port();
         let login = match login(primary) {
             Some((user, password)) if !lines.iter().any(|line| line.contains("auth-pass")) => {
                 format!("sentinel auth-user m {user}\nsentinel auth-pass m {password}\n")

@@ -7,8 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ochre_kit::{BoxError, Cache, Kit};
-use ochre_testkit::Folder;
-use ochre_testkit::server::free_port;
+use ochre_testkit::{Folder, free_port};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -138,7 +137,7 @@ impl Postgres {
     }
 
     fn start() -> Postgres {
-        let (folder, port) = (Folder::new("kit-postgres"), free_port().unwrap());
+        let (folder, port) = (Folder::new("kit-postgres"), free_port());
         let open = Command::new("chmod").arg("777").arg(folder.path()).status();
         assert!(open.unwrap().success());
         let data = folder.join("data");

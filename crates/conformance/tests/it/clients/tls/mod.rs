@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use ochre_base::rng::Rng;
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{NO_PASSWORD, Program, Value, push_command};
+use ochre_testkit::{NO_PASSWORD, Program, Value, free_port, push_command};
 
-use self::setup::{Setup, TlsClient, free_port};
+use self::setup::{Setup, TlsClient};
 use crate::{PrintSeed, seed};
 
 fn info(server: &ochre_testkit::Server, section: &str, field: &str) -> String {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ochre_testkit::{NO_PASSWORD, Server};
+use ochre_testkit::{NO_PASSWORD, Server, free_port};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
@@ -15,11 +15,6 @@ use rustls::{ClientConfig, ClientConnection, HandshakeKind, RootCertStore, Strea
 
 /// Maximum attempts to bind a free port.
 const PORTS_MAX: usize = 20;
-
-/// A port that nothing listens on at this moment.
-pub(crate) fn free_port() -> u16 {
-    TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port()
-}
 
 /// Moves a server's TLS listener to a free port, and returns the port.
 pub(crate) fn move_tls_port(server: &Server) -> u16 {
