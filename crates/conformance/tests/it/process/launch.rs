@@ -1,7 +1,6 @@
 //! Starts Ochre with an exact command line, for tests that the defaults of `Server` would disturb.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
