@@ -220,7 +220,7 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
     Ok(())
 }
 
-/// Whether `name` is a core type name. Sketch types are excluded, because other servers do not list
+/// Whether `name` is a core type name. Module types are excluded, because other servers do not list
 /// them here.
 fn is_type(name: &[u8]) -> bool {
     use Type::{Hash, List, Set, Stream, String, Zset};

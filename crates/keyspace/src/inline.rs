@@ -29,7 +29,7 @@ pub fn packed_form(value: &Value) -> Option<(Kind, &[u8])> {
         Value::Hash(Hash::Table(_)) | Value::Set(Set::Table(_)) | Value::Zset(Zset::Tree(_)) => {
             return None;
         }
-        Value::Str(_) | Value::Stream(_) | Value::Sketch(_) => return None,
+        Value::Str(_) | Value::Stream(_) | Value::Module(_) => return None,
     })
 }
 

@@ -26,10 +26,10 @@ mod idempotence;
 pub mod limits;
 mod listpack;
 pub mod load;
+mod module;
 pub mod reader;
 pub mod record;
 pub mod save;
-mod sketch;
 mod skip;
 pub mod writer;
 

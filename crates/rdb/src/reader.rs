@@ -20,7 +20,8 @@ use ochre_types::value::Value;
 use crate::error::{LoadError, Result};
 use crate::format::{Family, is_known_version, kind, opcode};
 use crate::idempotence;
-use crate::load::{self, Input, LoadedValue, module_name, skip_module};
+use crate::load::{self, Input, LoadedValue};
+use crate::module;
 use crate::record::KeyMeta;
 use crate::skip;
 
@@ -499,9 +500,9 @@ impl<R: Read> RdbReader<R> {
             opcode::FUNCTION => Item::Function(input.string()?),
             opcode::FUNCTION_PRE_RELEASE => return Err(LoadError::PreReleaseFunction),
             opcode::MODULE_AUX => {
-                let name = module_name(input.len()?);
+                let name = module::name_in(input.len()?);
                 // The module's "when" field is a tagged number, like the other fields.
-                skip_module(input)?;
+                module::skip_parts(input)?;
                 Item::ModuleAux(name)
             }
             // Redis 8.6 uses this opcode for the metadata that modules attach to keys.

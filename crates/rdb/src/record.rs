@@ -3,8 +3,8 @@
 use ochre_types::capture::Head;
 use ochre_types::hash::HashRef;
 use ochre_types::list::ListRef;
+use ochre_types::module::ModuleValue;
 use ochre_types::set::SetRef;
-use ochre_types::sketch::Sketch;
 use ochre_types::stream::Stream;
 use ochre_types::value::Value;
 use ochre_types::zset::ZsetRef;
@@ -31,8 +31,8 @@ pub enum ValueRef<'a> {
     Hash(HashRef<'a>),
     /// A stream with its consumer groups.
     Stream(&'a Stream),
-    /// A probabilistic value, such as a Bloom filter.
-    Sketch(&'a Sketch),
+    /// A value of any other type, such as a Bloom filter.
+    Module(&'a dyn ModuleValue),
 }
 
 impl<'a> From<&'a Value> for ValueRef<'a> {
@@ -44,7 +44,7 @@ impl<'a> From<&'a Value> for ValueRef<'a> {
             Value::Zset(zset) => Self::Zset(zset.view()),
             Value::Hash(hash) => Self::Hash(hash.view()),
             Value::Stream(stream) => Self::Stream(stream),
-            Value::Sketch(sketch) => Self::Sketch(sketch),
+            Value::Module(value) => Self::Module(&**value),
         }
     }
 }
@@ -59,7 +59,9 @@ impl ValueRef<'_> {
     /// The value's type name if servers of this dialect cannot load it; otherwise `None`.
     pub fn foreign_to(&self, dialect: &Dialect) -> Option<&'static str> {
         match self {
-            Self::Sketch(sketch) => Some(sketch.kind().name()),
+            Self::Module(value) if !value.module_type().is_portable => {
+                Some(value.module_type().name)
+            }
             Self::Hash(_) if self.has_field_expiry() && !dialect.has_field_expiry() => {
                 Some(HASH_WITH_EXPIRY)
             }

@@ -14,7 +14,8 @@ use std::io::Read;
 
 use crate::error::{LoadError, Result};
 use crate::format::{Family, kind};
-use crate::load::{Input, module_name, skip_module};
+use crate::load::Input;
+use crate::module;
 
 /// Size of a 64-bit integer, timestamp or score, in bytes.
 const WORD: u64 = 8;
@@ -69,7 +70,7 @@ pub(crate) fn value<R: Read>(input: &mut Input<R>, kind: u8, family: Family) -> 
             stream(input, kind)
         }
         kind::ARRAY => Err(LoadError::Array),
-        kind::MODULE => module(input),
+        kind::MODULE => module_value(input),
         kind::MODULE_PRE_RELEASE => Err(LoadError::Module("of a release candidate".to_owned())),
         other => Err(LoadError::UnknownType(other)),
     }
@@ -138,8 +139,8 @@ fn stream<R: Read>(input: &mut Input<R>, kind: u8) -> Result<()> {
 }
 
 /// Skips a module's value. Fails afterwards if its type is unknown, so the caller may go on.
-fn module<R: Read>(input: &mut Input<R>) -> Result<()> {
+fn module_value<R: Read>(input: &mut Input<R>) -> Result<()> {
     let id = input.len()?;
-    skip_module(input)?;
-    if id == crate::sketch::MODULE_ID { Ok(()) } else { Err(LoadError::Module(module_name(id))) }
+    module::skip_parts(input)?;
+    module::find(id).map(drop)
 }

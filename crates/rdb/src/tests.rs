@@ -50,11 +50,7 @@ pub(crate) fn facts(value: ValueRef<'_>) -> Vec<Vec<u8>> {
             }
         }
         ValueRef::Stream(stream) => all.extend(stream_facts(stream)),
-        ValueRef::Sketch(sketch) => {
-            let mut bytes = Vec::new();
-            sketch.encode(&mut bytes);
-            all.push(bytes);
-        }
+        ValueRef::Module(value) => value.save(&mut |part| all.push(format!("{part:?}").into())),
     }
     all
 }

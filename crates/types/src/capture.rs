@@ -375,7 +375,7 @@ impl Value {
             Self::List(list) if list.as_packed().is_none() => Some(list.begin_capture()),
             Self::Stream(stream) => Some(stream.begin_capture()),
             Self::Hash(_) | Self::Set(_) | Self::Zset(_) | Self::List(_) => None,
-            Self::Str(_) | Self::Sketch(_) => None,
+            Self::Str(_) | Self::Module(_) => None,
         }
     }
 

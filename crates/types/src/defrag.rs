@@ -199,7 +199,7 @@ impl Value {
                 stream.defrag(cursor, step)?;
                 step.boxed(stream, |_| Default::default());
             }
-            Self::Sketch(_) => {}
+            Self::Module(value) => value.defrag(cursor, step)?,
         }
         Ok(())
     }
@@ -212,7 +212,8 @@ impl Value {
             Self::Set(set) => set.spare_bytes(),
             Self::Zset(zset) => zset.spare_bytes(),
             Self::Hash(hash) => hash.spare_bytes(),
-            Self::Stream(_) | Self::Sketch(_) => 0,
+            Self::Stream(_) => 0,
+            Self::Module(value) => value.spare_bytes(),
         }
     }
 }

@@ -6,6 +6,7 @@
 //! - [`form`]: which form a collection has, and which encoding it reports;
 //! - [`defrag`]: releasing the memory that removals leave unused;
 //! - [`geohash`]: geographic positions as scores;
+//! - [`module`]: the registration of all types beyond the six core ones;
 //! - [`sketch`]: Bloom and cuckoo filters, count-min, top-k, t-digest;
 //! - [`capture`]: incremental snapshots of a large collection while it changes;
 //! - `packed`, `list`, `hash`, `set`, `zset`, `stream`: the collections built on them.
@@ -20,6 +21,7 @@ pub mod hash;
 pub mod hyperloglog;
 pub mod limits;
 pub mod list;
+pub mod module;
 pub mod packed;
 pub mod page;
 pub mod pool;

@@ -38,6 +38,7 @@ use self::codec::Reader;
 pub use self::cuckoo::Cuckoo;
 pub use self::tdigest::TDigest;
 pub use self::topk::TopK;
+use crate::module::{Corrupt, ModuleType, ModuleValue, NextPart, Part, RdbName};
 
 /// Maximum size of a sketch, the same as for a string. Bounds what a command can make the server
 /// reserve.
@@ -50,47 +51,27 @@ const VERSION: u8 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooLarge;
 
-/// The bytes are not a valid sketch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Corrupt;
-
-/// The type of a sketch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SketchKind {
-    /// A Bloom filter.
-    Bloom,
-    /// A cuckoo filter.
-    Cuckoo,
-    /// A count-min sketch.
-    Cms,
-    /// A top-k sketch, which tracks the most frequent items.
-    TopK,
-    /// A t-digest.
-    TDigest,
+/// Redis' layouts change between versions, so sketches are saved under a name of Ochre's own. Other
+/// servers then report the unknown type instead of misreading it.
+const fn sketch_type(name: &'static str) -> ModuleType {
+    let rdb = RdbName { name: "ochre-skt", version: 0 };
+    ModuleType { name, rdb, is_portable: false, load }
 }
 
-impl SketchKind {
-    /// The name that TYPE reports, as in Redis 8.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Bloom => "MBbloom--",
-            Self::Cuckoo => "MBbloomCF",
-            Self::Cms => "CMSk-TYPE",
-            Self::TopK => "TopK-TYPE",
-            Self::TDigest => "TDIS-TYPE",
-        }
-    }
+/// The type of Bloom filters.
+pub static BLOOM: ModuleType = sketch_type("MBbloom--");
+/// The type of cuckoo filters.
+pub static CUCKOO: ModuleType = sketch_type("MBbloomCF");
+/// The type of count-min sketches.
+pub static CMS: ModuleType = sketch_type("CMSk-TYPE");
+/// The type of top-k sketches.
+pub static TOP_K: ModuleType = sketch_type("TopK-TYPE");
+/// The type of t-digests.
+pub static T_DIGEST: ModuleType = sketch_type("TDIS-TYPE");
 
-    /// The kind byte in the encoding.
-    const fn number(self) -> u8 {
-        match self {
-            Self::Bloom => 1,
-            Self::Cuckoo => 2,
-            Self::Cms => 3,
-            Self::TopK => 4,
-            Self::TDigest => 5,
-        }
-    }
+fn load(next: NextPart<'_>) -> Result<Box<dyn ModuleValue>, Corrupt> {
+    let Part::String(bytes) = next()? else { return Err(Corrupt) };
+    Ok(Box::new(Sketch::decode(&bytes)?))
 }
 
 /// A sketch of any kind.
@@ -108,20 +89,19 @@ pub enum Sketch {
     TDigest(TDigest),
 }
 
-impl Sketch {
-    /// The sketch's kind.
-    pub fn kind(&self) -> SketchKind {
+impl ModuleValue for Sketch {
+    fn module_type(&self) -> &'static ModuleType {
         match self {
-            Self::Bloom(_) => SketchKind::Bloom,
-            Self::Cuckoo(_) => SketchKind::Cuckoo,
-            Self::Cms(_) => SketchKind::Cms,
-            Self::TopK(_) => SketchKind::TopK,
-            Self::TDigest(_) => SketchKind::TDigest,
+            Self::Bloom(_) => &BLOOM,
+            Self::Cuckoo(_) => &CUCKOO,
+            Self::Cms(_) => &CMS,
+            Self::TopK(_) => &TOP_K,
+            Self::TDigest(_) => &T_DIGEST,
         }
     }
 
-    /// Heap bytes held, pages shared with a copy included. O(1), but O(k) for top-k.
-    pub fn heap_bytes(&self) -> usize {
+    /// Includes the pages that are shared with a copy.
+    fn heap_bytes(&self) -> usize {
         size_of::<Self>()
             + match self {
                 Self::Bloom(bloom) => bloom.heap_bytes(),
@@ -132,14 +112,32 @@ impl Sketch {
             }
     }
 
-    /// Approximate number of allocations freed on drop.
-    pub fn free_effort(&self) -> usize {
+    fn free_effort(&self) -> usize {
         1 + self.heap_bytes() / pages::PAGE_BYTES
     }
 
+    fn share(&self) -> Box<dyn ModuleValue> {
+        Box::new(self.clone())
+    }
+
+    fn save(&self, put: &mut dyn FnMut(Part<'_>)) {
+        let mut bytes = Vec::new();
+        self.encode(&mut bytes);
+        put(Part::String(bytes.into()));
+    }
+}
+
+impl Sketch {
     /// Appends the sketch as bytes. O(size).
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&[self.kind().number(), VERSION]);
+        let kind = match self {
+            Self::Bloom(_) => 1,
+            Self::Cuckoo(_) => 2,
+            Self::Cms(_) => 3,
+            Self::TopK(_) => 4,
+            Self::TDigest(_) => 5,
+        };
+        out.extend_from_slice(&[kind, VERSION]);
         match self {
             Self::Bloom(bloom) => bloom.encode(out),
             Self::Cuckoo(cuckoo) => cuckoo.encode(out),
@@ -169,4 +167,4 @@ impl Sketch {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

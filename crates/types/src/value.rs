@@ -6,9 +6,9 @@ use ochre_base::memory::occupied;
 
 use crate::hash::Hash;
 use crate::list::List;
+use crate::module::{ModuleType, ModuleValue};
 use crate::packed;
 use crate::set::Set;
-use crate::sketch::{Sketch, SketchKind};
 use crate::stream::Stream;
 use crate::table::{Lines, Stage};
 use crate::zset::Zset;
@@ -28,8 +28,8 @@ pub enum Type {
     Hash,
     /// The stream type.
     Stream,
-    /// A probabilistic type, such as a Bloom filter.
-    Sketch(SketchKind),
+    /// Any other type, such as a Bloom filter.
+    Module(&'static ModuleType),
 }
 
 impl Type {
@@ -42,13 +42,13 @@ impl Type {
             Self::Zset => "zset",
             Self::Hash => "hash",
             Self::Stream => "stream",
-            Self::Sketch(kind) => kind.name(),
+            Self::Module(kind) => kind.name,
         }
     }
 }
 
-/// An owned value of any data type. A stored collection is never empty; streams and sketches may
-/// be.
+/// An owned value of any data type. A stored collection is never empty; streams and module
+/// values may be.
 #[derive(Debug)]
 pub enum Value {
     /// A string's bytes; reference-counted, so that a reply can send them without a copy.
@@ -63,8 +63,8 @@ pub enum Value {
     Hash(Hash),
     /// A stream with its consumer groups.
     Stream(Box<Stream>),
-    /// A probabilistic type, such as a Bloom filter.
-    Sketch(Box<Sketch>),
+    /// A value of any other type, such as a Bloom filter.
+    Module(Box<dyn ModuleValue>),
 }
 
 impl Default for Value {
@@ -84,15 +84,15 @@ impl Value {
             Self::Zset(_) => Type::Zset,
             Self::Hash(_) => Type::Hash,
             Self::Stream(_) => Type::Stream,
-            Self::Sketch(sketch) => Type::Sketch(sketch.kind()),
+            Self::Module(value) => Type::Module(value.module_type()),
         }
     }
 
-    /// Whether the value is an empty collection. Always false for strings, streams and sketches.
+    /// Whether the value is an empty collection. Always false for strings, streams and module values.
     #[inline]
     pub fn is_empty(&self) -> bool {
         match self {
-            Self::Str(_) | Self::Stream(_) | Self::Sketch(_) => false,
+            Self::Str(_) | Self::Stream(_) | Self::Module(_) => false,
             Self::List(list) => list.is_empty(),
             Self::Set(set) => set.is_empty(),
             Self::Zset(zset) => zset.is_empty(),
@@ -119,7 +119,7 @@ impl Value {
             Self::Zset(zset) => zset.heap_bytes(),
             Self::Hash(hash) => hash.heap_bytes(),
             Self::Stream(stream) => stream.heap_bytes(),
-            Self::Sketch(sketch) => sketch.heap_bytes(),
+            Self::Module(value) => value.heap_bytes(),
         }
     }
 
@@ -129,7 +129,7 @@ impl Value {
             Self::Str(_) => 1,
             Self::List(list) => list.pages().len(),
             Self::Stream(stream) => stream.free_effort(),
-            Self::Sketch(sketch) => sketch.free_effort(),
+            Self::Module(value) => value.free_effort(),
             Self::Set(Set::Table(_)) | Self::Zset(Zset::Tree(_)) | Self::Hash(Hash::Table(_)) => {
                 self.heap_bytes() / 1024
             }
@@ -137,7 +137,7 @@ impl Value {
         }
     }
 
-    /// Copies the value. Strings and sketch pages are shared until written (copy on write). O(n).
+    /// Copies the value. Strings and module values are shared until written (copy on write). O(n).
     pub fn duplicate(&self) -> Self {
         match self {
             Self::Str(blob) => Self::Str(Arc::clone(blob)),
@@ -146,8 +146,7 @@ impl Value {
             Self::Zset(zset) => Self::Zset(zset.view().duplicate()),
             Self::Hash(hash) => Self::Hash(hash.view().duplicate()),
             Self::Stream(stream) => Self::Stream(stream.clone()),
-            // Shares its pages until one of the two is changed.
-            Self::Sketch(sketch) => Self::Sketch(sketch.clone()),
+            Self::Module(value) => Self::Module(value.share()),
         }
     }
 
@@ -174,7 +173,7 @@ impl Value {
             | Self::Set(Set::Table(_))
             | Self::Zset(Zset::Tree(_))
             | Self::Stream(_)
-            | Self::Sketch(_) => Vec::new(),
+            | Self::Module(_) => Vec::new(),
         }
     }
 }

@@ -15,6 +15,7 @@ use ochre_keyspace::entry::Entry;
 use ochre_keyspace::lock::Locked;
 use ochre_keyspace::shard::{DbIndex, Shard};
 use ochre_types::list::ListRef;
+use ochre_types::module::Part;
 use ochre_types::set::SetRef;
 use ochre_types::stream::Stream;
 use ochre_types::value::{Type, Value};
@@ -102,8 +103,7 @@ fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, no
         Type::Zset => 3,
         Type::Hash => 4,
         Type::Stream => 6,
-        // Redis uses 5 for module types.
-        Type::Sketch(_) => 5,
+        Type::Module(_) => 5,
     };
     sum.mix(&number.to_be_bytes());
     let (mut room, mut other) = ([0; 20], [0; 20]);
@@ -141,11 +141,14 @@ fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, no
                 sum.xor(&part.0);
             }
         }
-        Type::Sketch(_) => {
-            if let Stored::Object(Value::Sketch(sketch)) = stored {
-                let mut bytes = Vec::new();
-                sketch.encode(&mut bytes);
-                sum.mix(&bytes);
+        Type::Module(_) => {
+            if let Stored::Object(Value::Module(value)) = stored {
+                value.save(&mut |part| match part {
+                    Part::Integer(n) => sum.mix(&n.to_le_bytes()),
+                    Part::Float(x) => sum.mix(&x.to_le_bytes()),
+                    Part::Double(x) => sum.mix(&x.to_le_bytes()),
+                    Part::String(bytes) => sum.mix(&bytes),
+                });
             }
         }
         Type::Stream => {

@@ -95,7 +95,7 @@ kinds!(Bloom, Cms, Cuckoo, TDigest, TopK);
 /// Views a stored value as this kind of sketch, or fails with WRONGTYPE.
 fn as_kind<K: Kind>(stored: Stored<'_>) -> Result<&K> {
     match stored {
-        Stored::Object(Value::Sketch(sketch)) => K::of(sketch).ok_or(WRONG_TYPE),
+        Stored::Object(Value::Module(value)) => value.get().and_then(K::of).ok_or(WRONG_TYPE),
         _ => Err(WRONG_TYPE),
     }
 }
@@ -117,7 +117,7 @@ fn edit<K: Kind, R>(
     change: impl FnOnce(&mut K) -> Result<R>,
 ) -> Result<Option<R>> {
     let edited = data.edit(key, None, |value, _, _| match value {
-        Value::Sketch(sketch) => change(K::of_mut(sketch).ok_or(WRONG_TYPE)?),
+        Value::Module(value) => change(value.get_mut().and_then(K::of_mut).ok_or(WRONG_TYPE)?),
         _ => Err(WRONG_TYPE),
     })?;
     Ok(edited.map(|(result, _)| result))
@@ -127,7 +127,7 @@ fn edit<K: Kind, R>(
 fn put<K: Kind>(data: &mut Data<'_>, key: Key<'_>, sketch: K, event: &'static str) {
     let entry_ref = data.find(key);
     let expiry = entry_ref.and_then(|entry_ref| data.expiry_at(key, entry_ref));
-    let value = Value::Sketch(Box::new(sketch.whole()));
+    let value = Value::Module(Box::new(sketch.whole()));
     data.put(key, entry_ref, NewValue::Whole(value), expiry);
     data.changed(key, Class::Module, event);
 }

@@ -262,7 +262,7 @@ fn grow(value: &mut Value, rng: &mut Rng) {
             let id = StreamId::new(stream.last_id.ms + 1, 0);
             stream.append(id, &[b"field", &text], BlockLimit { bytes: 4096, entries: 20 });
         }
-        Value::Str(_) | Value::Sketch(_) => {}
+        Value::Str(_) | Value::Module(_) => {}
     }
 }
 
@@ -286,7 +286,7 @@ fn shrink(value: &mut Value, rng: &mut Rng) {
             let (approximate, limit, references) = (false, 0, References::Keep);
             stream.trim(&Trim { bound, approximate, limit, references });
         }
-        Value::Str(_) | Value::Sketch(_) => {}
+        Value::Str(_) | Value::Module(_) => {}
     }
 }
 

@@ -78,10 +78,7 @@ pub(crate) fn value<R: Read>(
         kind::STREAM_1 | kind::STREAM_2 | kind::STREAM_3 | kind::STREAM_4 | kind::STREAM_5 => {
             return Ok(LoadedValue::Whole(Value::Stream(Box::new(stream::load(input, kind)?))));
         }
-        kind::MODULE => match input.len()? {
-            crate::sketch::MODULE_ID => return crate::sketch::load(input).map(LoadedValue::Whole),
-            other => return Err(LoadError::Module(module_name(other))),
-        },
+        kind::MODULE => Value::Module(crate::module::load(input)?),
         kind::MODULE_PRE_RELEASE => {
             return Err(LoadError::Module("of a release candidate".to_owned()));
         }
@@ -89,27 +86,6 @@ pub(crate) fn value<R: Read>(
         other => return Err(LoadError::UnknownType(other)),
     };
     if whole.is_empty() { Err(LoadError::Empty) } else { Ok(LoadedValue::Whole(whole)) }
-}
-
-/// Decodes a module type's name from its ID: nine 6-bit characters, then a 10-bit version.
-pub(crate) fn module_name(id: u64) -> String {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let letter = |at: u32| char::from(LETTERS[(id >> (58 - 6 * at)) as usize & 0x3F]);
-    (0..9).map(letter).collect()
-}
-
-/// Skips a module's data, which is a sequence of tagged parts.
-pub(crate) fn skip_module<R: Read>(input: &mut Input<R>) -> Result<()> {
-    loop {
-        match input.len()? {
-            0 => return Ok(()),
-            1 | 2 => drop(input.len()?),
-            3 => input.skip(4)?,
-            4 => input.skip(8)?,
-            5 => input.skip_string()?,
-            _ => return Err(LoadError::Corrupt("module data")),
-        }
-    }
 }
 
 /// The elements of a packed encoding in `bytes`: a listpack or a ziplist.

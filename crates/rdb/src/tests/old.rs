@@ -8,8 +8,8 @@ use crate::ValueRef;
 use crate::dump::{RestoreError, restore};
 use crate::format::{Dialect, kind};
 use crate::listpack::Writer;
-use crate::load::module_name;
 use crate::load::ziplist_of;
+use crate::module::name_in;
 use crate::save::{put_len, put_string, save_value};
 use ochre_types::packed::Entry;
 use ochre_types::stream::BlockLimit;
@@ -206,7 +206,7 @@ fn modules_are_named() {
     let number = b"ReJSON-RL".iter().fold(0_u64, |n, letter| {
         n << 6 | id.iter().position(|other| other == letter).unwrap() as u64
     });
-    assert_eq!(module_name(number << 10 | 3), "ReJSON-RL");
+    assert_eq!(name_in(number << 10 | 3), "ReJSON-RL");
     let mut body = vec![kind::MODULE];
     put_len(&mut body, number << 10 | 3);
     match restore(&with_footer(&body, 9), &Limits::default()) {

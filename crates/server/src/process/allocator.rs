@@ -276,11 +276,11 @@ mod tests {
             Value::Stream(Box::new(consumed)),
             Value::Set(integers),
             Value::Hash(expiring),
-            Value::Sketch(Box::new(Sketch::Bloom(bloom))),
-            Value::Sketch(Box::new(Sketch::Cuckoo(cuckoo))),
-            Value::Sketch(Box::new(Sketch::Cms(cms))),
-            Value::Sketch(Box::new(Sketch::TopK(top))),
-            Value::Sketch(Box::new(Sketch::TDigest(digest))),
+            Value::Module(Box::new(Sketch::Bloom(bloom))),
+            Value::Module(Box::new(Sketch::Cuckoo(cuckoo))),
+            Value::Module(Box::new(Sketch::Cms(cms))),
+            Value::Module(Box::new(Sketch::TopK(top))),
+            Value::Module(Box::new(Sketch::TDigest(digest))),
         ]
     }
 

@@ -79,7 +79,7 @@ fn content(value: &Value) -> Vec<(Vec<u8>, u64)> {
             zset.view().iter().map(|entry| (entry.member.to_vec(), entry.score as u64)).collect()
         }
         Value::Stream(stream) => stream.iter().map(|entry| (Vec::new(), entry.id.seq)).collect(),
-        Value::Str(_) | Value::Sketch(_) => unreachable!(),
+        Value::Str(_) | Value::Module(_) => unreachable!(),
     }
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 use proptest::prelude::*;
 
-fn samples() -> Vec<Sketch> {
+pub(crate) fn samples() -> Vec<Sketch> {
     let mut bloom = Bloom::new(bloom::Options { capacity: 5, ..Default::default() }).unwrap();
     let mut cuckoo = Cuckoo::new(cuckoo::Options { capacity: 8, ..Default::default() }).unwrap();
     let mut cms = Cms::new(7, 3).unwrap();
@@ -36,7 +36,7 @@ fn come_back_from_their_bytes() {
     for sketch in samples() {
         let bytes = encoded(&sketch);
         let again = Sketch::decode(&bytes).unwrap();
-        assert_eq!(again.kind(), sketch.kind());
+        assert_eq!(again.module_type(), sketch.module_type());
         assert_eq!(encoded(&again), bytes);
         assert_eq!(encoded(&sketch.clone()), bytes);
         // Truncated input and trailing bytes are rejected.

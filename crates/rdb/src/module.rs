@@ -1,0 +1,160 @@
+//! Values of module types ([`ochre_types::module`]). Their parts are tagged, so any reader can skip
+//! them:
+//!
+//! ```text
+//! id:length   (tag:length  part)..   0:length
+//! id          the type's name, nine characters of six bits, then its version in ten bits
+//! tag         1 and 2: an integer, as a length   3: float   4: double   5: string
+//! ```
+//!
+//! Failure: [`LoadError::Module`] for a type or version that is not registered, and
+//! [`LoadError::Corrupt`] for anything that its loader refuses. O(size).
+
+use std::io::Read;
+
+use ochre_types::module::{Corrupt, MODULE_TYPES, ModuleType, ModuleValue, Part, RdbName};
+
+use crate::error::{LoadError, Result};
+use crate::format::{Dialect, kind};
+use crate::load::Input;
+use crate::save::{put_len, put_string};
+
+const END: u64 = 0;
+const SIGNED: u64 = 1;
+const UNSIGNED: u64 = 2;
+const FLOAT: u64 = 3;
+const DOUBLE: u64 = 4;
+const STRING: u64 = 5;
+
+/// The characters of a type's name, by their numbers.
+const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+
+const BROKEN: LoadError = LoadError::Corrupt("module data");
+
+fn id_of(rdb: RdbName) -> u64 {
+    let number = |letter| LETTERS.iter().position(|known| *known == letter).unwrap_or(63) as u64;
+    rdb.name.bytes().fold(0, |id, letter| id << 6 | number(letter)) << 10 | u64::from(rdb.version)
+}
+
+/// The name in a module type's ID.
+pub(crate) fn name_in(id: u64) -> String {
+    (0..9).map(|at| char::from(LETTERS[(id >> (58 - 6 * at)) as usize & 0x3F])).collect()
+}
+
+/// The registered type with this ID.
+pub(crate) fn find(id: u64) -> Result<&'static ModuleType> {
+    let found = MODULE_TYPES.iter().find(|known| id_of(known.rdb) == id);
+    found.copied().ok_or_else(|| LoadError::Module(name_in(id)))
+}
+
+/// Appends a value and returns its type byte.
+pub(crate) fn save(out: &mut Vec<u8>, value: &dyn ModuleValue, dialect: &Dialect) -> u8 {
+    put_len(out, id_of(value.module_type().rdb));
+    value.save(&mut |part| put_part(out, &part, dialect));
+    put_len(out, END);
+    kind::MODULE
+}
+
+fn put_part(out: &mut Vec<u8>, part: &Part<'_>, dialect: &Dialect) {
+    match part {
+        Part::Integer(n) => {
+            put_len(out, UNSIGNED);
+            put_len(out, *n);
+        }
+        Part::Float(x) => {
+            put_len(out, FLOAT);
+            out.extend_from_slice(&x.to_le_bytes());
+        }
+        Part::Double(x) => {
+            put_len(out, DOUBLE);
+            out.extend_from_slice(&x.to_le_bytes());
+        }
+        Part::String(bytes) => {
+            put_len(out, STRING);
+            put_string(out, bytes, dialect);
+        }
+    }
+}
+
+fn read_part<R: Read>(input: &mut Input<R>) -> Result<Part<'static>> {
+    Ok(match input.len()? {
+        SIGNED | UNSIGNED => Part::Integer(input.len()?),
+        FLOAT => Part::Float(f32::from_le_bytes(input.array()?)),
+        DOUBLE => Part::Double(f64::from_le_bytes(input.array()?)),
+        STRING => Part::String(input.string()?.into()),
+        _ => return Err(BROKEN),
+    })
+}
+
+/// Loads the value that comes next, from its ID on.
+pub(crate) fn load<R: Read>(input: &mut Input<R>) -> Result<Box<dyn ModuleValue>> {
+    let known = find(input.len()?)?;
+    // An error of the input says more than the loader's.
+    let mut failure = BROKEN;
+    let loaded = (known.load)(&mut || {
+        read_part(input).map_err(|error| {
+            failure = error;
+            Corrupt
+        })
+    });
+    let value = loaded.map_err(|Corrupt| failure)?;
+    if input.len()? == END { Ok(value) } else { Err(BROKEN) }
+}
+
+/// Skips the parts of a value, or of a module's auxiliary data.
+pub(crate) fn skip_parts<R: Read>(input: &mut Input<R>) -> Result<()> {
+    loop {
+        match input.len()? {
+            END => return Ok(()),
+            SIGNED | UNSIGNED => drop(input.len()?),
+            FLOAT => input.skip(4)?,
+            DOUBLE => input.skip(8)?,
+            STRING => input.skip_string()?,
+            _ => return Err(BROKEN),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ochre_types::limits::Limits;
+    use ochre_types::sketch::{Cms, Sketch};
+    use ochre_types::value::Value;
+
+    #[test]
+    fn dumps_come_back() {
+        let mut cms = Cms::new(100, 5).unwrap();
+        cms.add(b"x", 7).unwrap();
+        let dump = |value: &Value| crate::dump(value.into(), &Dialect::REDIS_7_2);
+        let payload = dump(&Value::Module(Box::new(Sketch::Cms(cms))));
+        let loaded = crate::restore(&payload, &Limits::default()).unwrap();
+        let crate::LoadedValue::Whole(again) = loaded else { panic!("a sketch") };
+        assert_eq!(dump(&again), payload);
+    }
+
+    #[test]
+    fn ids_have_the_names() {
+        for known in MODULE_TYPES {
+            assert_eq!(name_in(id_of(known.rdb)), known.rdb.name);
+        }
+    }
+
+    #[test]
+    fn parts_come_back_and_can_be_skipped() {
+        let parts = [
+            Part::Integer(u64::MAX),
+            Part::Float(1.5),
+            Part::Double(-0.1),
+            Part::String(b"12".into()),
+        ];
+        let mut bytes = Vec::new();
+        parts.iter().for_each(|part| put_part(&mut bytes, part, &Dialect::REDIS_7_2));
+        put_len(&mut bytes, END);
+        let mut input = Input::of_slice(&bytes);
+        parts.iter().for_each(|part| assert_eq!(&read_part(&mut input).unwrap(), part));
+        let mut input = Input::of_slice(&bytes);
+        skip_parts(&mut input).unwrap();
+        assert!(input.is_done());
+    }
+}
