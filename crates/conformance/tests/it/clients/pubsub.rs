@@ -145,6 +145,7 @@ fn keyspace_events() {
         GET nothing
         b<
         EXISTS nothing
+        b<
         CONFIG SET notify-keyspace-events En
         SET k2 v
         SET k3 v

@@ -210,6 +210,8 @@ fn waiting_commands_are_logged_when_served() {
 fn monitor_shows_logins_without_their_secrets() {
     let server = debug_server(&[]);
     let (mut client, mut monitor) = (server.client(), server.client());
+    // The client's own login is still on its way, and must not reach the monitor.
+    client.cmd(&["PING"]);
     monitor.cmd(&["MONITOR"]);
     client.cmd(&["AUTH", "somebody", "secret"]);
     client.cmd(&["HELLO", "2", "AUTH", "somebody", "secret"]);
