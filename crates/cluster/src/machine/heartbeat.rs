@@ -143,23 +143,29 @@ impl Machine {
         let share = keys.len() * self.config.gossip_percent as usize / 100;
         let wanted = share.max(GOSSIP_MIN).min(keys.len().saturating_sub(2));
         let mut chosen: Vec<Key> = Vec::with_capacity(wanted);
+        let is_fit = |key: Key| {
+            let node = &self.nodes[key];
+            let is_lost = node.link.is_none() && node.slots.is_empty();
+            key != self.me
+                && Some(key) != to
+                && !node.facts.in_handshake
+                && !node.facts.has_no_address
+                && node.facts.health != Health::Suspected
+                && !is_lost
+        };
         // Unsuitable nodes are skipped, so allow three attempts per gossip entry.
         for _ in 0..wanted * 3 {
             if chosen.len() == wanted {
                 break;
             }
             let key = keys[self.rng.below(keys.len() as u64) as usize];
-            let node = &self.nodes[key];
-            let is_lost = node.link.is_none() && node.slots.is_empty();
-            let is_fit = key != self.me
-                && Some(key) != to
-                && !node.facts.in_handshake
-                && !node.facts.has_no_address
-                && node.facts.health != Health::Suspected
-                && !is_lost;
-            if is_fit && !chosen.contains(&key) {
+            if is_fit(key) && !chosen.contains(&key) {
                 chosen.push(key);
             }
+        }
+        // A MEET without gossip tells the receiver that this node was reset, and lifts its ban.
+        if chosen.is_empty() {
+            chosen.extend(keys.iter().copied().find(|key| is_fit(*key)));
         }
         let suspected = |key: &Key| {
             let facts = &self.nodes[*key].facts;
