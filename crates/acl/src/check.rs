@@ -1,8 +1,8 @@
 //! Checks whether a user may run a command.
 //!
 //! A command is allowed if any selector permits all of it. Otherwise the reported reason comes from
-//! the selector that got furthest: channel over key, key over command, and a later argument over an
-//! earlier one.
+//! the selector that got furthest: channel over key, key over command, command over database, and a
+//! later argument over an earlier one.
 //!
 //! Cost: O(selectors * (keys * patterns)); callers skip the check for unrestricted users.
 
@@ -25,16 +25,18 @@ pub struct Request<'a> {
     pub args: &'a [&'a [u8]],
     /// The session's database.
     pub db: u32,
+    /// The server's number of databases.
+    pub databases: u32,
 }
 
 /// The reason for a denial, with the offending argument. Later variants take precedence in reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denied {
-    /// Access to the command was denied.
-    Command,
     /// Access to the database at this argument index was denied. Index 0 means the selected
     /// database.
     Database(usize),
+    /// Access to the command was denied.
+    Command,
     /// Access to the key at this argument index was denied.
     Key(usize),
     /// Access to the channel at this argument index was denied.
@@ -47,7 +49,7 @@ impl User {
         if self.is_unrestricted() {
             return Ok(());
         }
-        let mut told = Denied::Command;
+        let mut told = Denied::Database(0);
         for selector in self.all_selectors() {
             match selector.check(request) {
                 Ok(()) => return Ok(()),
@@ -71,14 +73,14 @@ impl Selector {
     /// Checks whether this selector permits a whole command.
     pub fn check(&self, request: &Request<'_>) -> Result<(), Denied> {
         let Request { row, spec, args, .. } = *request;
+        if let Some(allowed) = &self.databases {
+            check_databases(request, allowed)?;
+        }
         if !spec.flags.contains(Flags::NO_AUTH)
             && !self.allows_row(row)
             && !self.allows_first_arg(row, args.get(1).copied())
         {
             return Err(Denied::Command);
-        }
-        if let Some(allowed) = &self.databases {
-            check_databases(request, allowed)?;
         }
         if !self.all_keys && !spec.keys.is_empty() {
             self.check_keys(request)?;
@@ -147,17 +149,20 @@ impl Selector {
 /// Checks that the databases that a command acts on are among `allowed`. Invalid numbers are left
 /// for the handler to reject.
 fn check_databases(request: &Request<'_>, allowed: &[u32]) -> Result<(), Denied> {
-    let Request { spec, args, db, .. } = *request;
+    let Request { spec, args, db, databases, .. } = *request;
     let named = |at: usize| {
         let number = args.get(at).and_then(|arg| ochre_base::num::parse_i64(arg));
         match number.map(u32::try_from) {
-            Some(Ok(number)) if !allowed.contains(&number) => Err(Denied::Database(at)),
+            Some(Ok(number)) if number < databases && !allowed.contains(&number) => {
+                Err(Denied::Database(at))
+            }
             _ => Ok(()),
         }
     };
     let selected = if allowed.contains(&db) { Ok(()) } else { Err(Denied::Database(0)) };
     spec.databases.positions(args).try_for_each(named)?;
     match spec.databases {
+        Databases::All if (0..databases).all(|db| allowed.contains(&db)) => Ok(()),
         Databases::All => Err(Denied::Database(0)),
         Databases::Arguments => Ok(()),
         _ if acts_on_database(spec) => selected,

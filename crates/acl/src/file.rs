@@ -121,7 +121,8 @@ impl Users {
         for (at, line) in text.split(|byte| *byte == b'\n').enumerate() {
             let number = at + 1;
             let line = line.trim_ascii();
-            if line.is_empty() {
+            // Only Redis 8.8 has comments, but its files must load in every mode.
+            if line.is_empty() || line.starts_with(b"#") {
                 continue;
             }
             let words: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();

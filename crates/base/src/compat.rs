@@ -10,7 +10,7 @@ pub enum Compat {
     Redis70,
     /// Emulates Redis 7.2.
     Redis72,
-    /// Emulates Redis 8.
+    /// Emulates Redis 8.8.
     Redis8,
     /// Emulates Valkey 9.
     Valkey9,
@@ -32,7 +32,7 @@ impl Compat {
         match self {
             Self::Redis70 => "7.0.15",
             Self::Redis72 | Self::Valkey9 => "7.2.4",
-            Self::Redis8 => "8.0.6",
+            Self::Redis8 => "8.8.0",
         }
     }
 

@@ -1,7 +1,7 @@
 //! Finding a command's keys from its specifications: for locks, routing, ACL and COMMAND GETKEYS.
 
 use crate::args::is;
-use crate::spec::{Begin, CommandSpec, Find, KeyFlags, KeySpec};
+use crate::spec::{Begin, CommandSpec, Find, FoundKeys, KeyFlags, KeySpec};
 use ochre_base::num::parse_i64;
 
 /// Calls `visit` with the position and the flags of each key, in order of the specifications.
@@ -16,8 +16,9 @@ pub fn each_key(
     if let Some(find) = spec.find_keys
         && spec.accepts(args.len())
     {
-        let (indices, flags) = find(args);
+        let FoundKeys { indices, flags, destination } = find(args);
         indices.for_each(|at| visit(at, flags));
+        destination.into_iter().for_each(|at| visit(at, KeyFlags::OW | KeyFlags::UPDATE));
         return true;
     }
     let mut sound = true;

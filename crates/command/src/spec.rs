@@ -337,9 +337,26 @@ impl KeySpec {
 /// A handler: reads its arguments, acts on the data, writes its reply.
 pub type Handler = fn(&mut Ctx<'_>) -> Result;
 
-/// Finds the keys of a command whose key specs are not exact: their indices and their flags. The
-/// arguments have the right arity.
-pub type FindKeys = fn(&[&[u8]]) -> (Range<usize>, KeyFlags);
+/// Finds the keys of a command whose key specs are not exact. The arguments have the right arity.
+pub type FindKeys = fn(&[&[u8]]) -> FoundKeys;
+
+/// The result of a [`FindKeys`].
+#[derive(Clone, Debug)]
+pub struct FoundKeys {
+    /// The indices of the keys, but for the destination.
+    pub indices: Range<usize>,
+    /// The flags of those keys.
+    pub flags: KeyFlags,
+    /// The index of a further key that the command overwrites.
+    pub destination: Option<usize>,
+}
+
+impl FoundKeys {
+    /// Keys without a destination.
+    pub const fn new(indices: Range<usize>, flags: KeyFlags) -> Self {
+        Self { indices, flags, destination: None }
+    }
+}
 
 /// Replaces the secret arguments of a command by [`crate::facts::REDACTED`].
 pub type Redact = fn(&mut [&[u8]]);

@@ -31,7 +31,9 @@ fn document() -> String {
     let (mut have, mut all) = (0, 0);
     for line in PEERS.lines().filter(|line| !line.starts_with('#')) {
         let fields: Vec<&str> = line.split(',').collect();
-        let [family, name, redis, valkey, since_redis, since_valkey] = fields[..] else { continue };
+        let [family, name, redis, redis88, valkey, since_redis, since_valkey] = fields[..] else {
+            continue;
+        };
         let full = name.replace(' ', "|");
         let row = registry.by_full_name(full.as_bytes()).filter(|row| row.full_name == full);
         let supported = match name.split_once(' ') {
@@ -50,9 +52,10 @@ fn document() -> String {
             _ => "",
         };
         let row = format!(
-            "| {} | {} | {} | {since} | {} |",
+            "| {} | {} | {} | {} | {since} | {} |",
             name.to_uppercase(),
             mark(redis),
+            mark(redis88),
             mark(valkey),
             match row {
                 _ if supported => "yes",
@@ -66,14 +69,14 @@ fn document() -> String {
         }
     }
     let mut out = format!(
-        "# Commands\n\nEvery command of Redis 8.0 and Valkey 9.1, and whether Ochre has it: {have} of {all}. \
+        "# Commands\n\nEvery command of Redis 8.0, Redis 8.8 and Valkey 9.1, and whether Ochre has it: {have} of {all}. \
          Written by `cargo xtask codegen` from the command table; a check fails when it is out of date.\n"
     );
     for (family, rows) in families {
         // Writing to a string cannot fail.
         let _ = write!(
             out,
-            "\n## {family}\n\n| command | Redis 8.0 | Valkey 9.1 | since | Ochre |\n|---|---|---|---|---|\n{}\n",
+            "\n## {family}\n\n| command | Redis 8.0 | Redis 8.8 | Valkey 9.1 | since | Ochre |\n|---|---|---|---|---|---|\n{}\n",
             rows.join("\n")
         );
     }

@@ -123,6 +123,11 @@ pub fn payload(stored: &Stored<'_>, env: &Env<'_>, form: Form) -> Vec<u8> {
     ochre_rdb::dump(value, &dialect.compress(env.compress))
 }
 
+/// The format that every replica reads.
+fn oldest(env: &Env<'_>) -> Dialect {
+    Dialect::choose(Readers { named: None, ..env.readers() }, Content::default())
+}
+
 /// The commands that give another server this key, whichever family it belongs to.
 ///
 /// No payload with field TTLs is read by both families, so HPEXPIREAT follows the RESTORE. So does a
@@ -133,8 +138,7 @@ pub fn rebuild(
     expiry: Option<Millis>,
     env: &Env<'_>,
 ) -> Vec<Vec<Vec<u8>>> {
-    let dialect = Dialect::choose(Readers { named: None, ..env.readers() }, Content::default());
-    let payload = dump_without_field_expiry(value, &dialect.compress(env.compress));
+    let payload = dump_without_field_expiry(value, &oldest(env).compress(env.compress));
     let until = expiry.unwrap_or(0).to_string().into_bytes();
     let (replace, absolute) = (b"REPLACE".to_vec(), b"ABSTTL".to_vec());
     let mut commands =
@@ -264,7 +268,8 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.ok();
         return Ok(());
     }
-    if ctx.data.env.log.is_on() {
+    let is_timeless = ttl == 0 || given.absolute;
+    if ctx.data.env.log.is_on() && !(is_timeless && is_portable(payload, &value, ctx.data.env)) {
         log(ctx, &value, expiry, given);
     }
     let mut text = Vec::new();
@@ -277,6 +282,15 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
     ctx.data.changed(key, Class::Generic, "restore");
     ctx.reply.ok();
     Ok(())
+}
+
+/// Whether every replica can read this payload, so that the command is logged as it is.
+fn is_portable(payload: &[u8], value: &LoadedValue, env: &Env<'_>) -> bool {
+    let needs_more = matches!(value, LoadedValue::Whole(whole)
+        if matches!(whole, Value::Stream(_)) || ValueRef::from(whole).has_field_expiry());
+    ochre_rdb::dump::is_readable_in(payload, oldest(env))
+        && !needs_more
+        && !env.server.skips_checksums()
 }
 
 /// Logs the restored value, with the command's IDLETIME or FREQ.

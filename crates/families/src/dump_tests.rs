@@ -118,7 +118,7 @@ fn is_logged_with_its_moment() {
     bench.run_args(&[b"restore", b"u", b"0", &payload]);
     let log = bench.log_text();
     assert!(log.contains("RESTORE t 1700000000500 "), "{log}");
-    assert!(log.contains(" REPLACE ABSTTL IDLETIME 70; RESTORE u 0 "), "{log}");
+    assert!(log.contains(" REPLACE ABSTTL IDLETIME 70; restore u 0 "), "{log}");
     bench.lfu = true;
     bench.run_args(&[b"restore", b"v", b"0", &payload, b"FREQ", b"77"]);
     let clock = AccessClock { lfu: true, seconds: 1_700_000_000, ..AccessClock::default() };

@@ -186,7 +186,9 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
             }
             let db = shard.db(db);
             // Empty shards do not count as steps, so one call can scan a small database.
-            let steps = steps + u64::from(!db.is_empty());
+            if db.is_empty() || inner == 0 && db.len_without(shown.hidden) == 0 {
+                return (0, steps);
+            }
             let next = db.scan(inner, |entry| {
                 seen += 1;
                 let live = shown.lives(entry.expiry);
@@ -198,7 +200,7 @@ fn scan(ctx: &mut Ctx<'_>) -> Result {
                     expired.push(entry.key.to_vec());
                 }
             });
-            (next, steps)
+            (next, steps + 1)
         });
         // Defer deletions until the scan leaves the shard; a shrinking table would return keys
         // twice.
@@ -320,6 +322,7 @@ fn flush(ctx: &mut Ctx<'_>, chosen: impl Fn(DbIndex) -> bool, lazy: bool) -> Res
     let mut tables = Vec::new();
     let mut awaited = Vec::new();
     for shard in ctx.data.locked.each_mut() {
+        shard.count_flush();
         for index in shard.numbers() {
             if !chosen(index) || shard.db(index).is_empty() {
                 continue;

@@ -46,6 +46,9 @@ impl CommandLog {
         (addr, name): (&str, &str),
         limits: Limits,
     ) {
+        if limits.entries == 0 {
+            return self.entries.clear();
+        }
         let entry = Entry {
             id: self.next_id,
             unix_s,

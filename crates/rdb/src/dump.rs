@@ -72,6 +72,14 @@ fn version_of(payload: &[u8]) -> Result<u16, RestoreError> {
     if is_known_version(version) { Ok(version) } else { Err(RestoreError::Footer) }
 }
 
+/// Whether Redis 6.2, or with listpacks Redis 7.0, knows a payload's version and type. Some tools
+/// put an old version on a newer type.
+pub fn is_readable_in(payload: &[u8], dialect: Dialect) -> bool {
+    use crate::format::kind;
+    let newest = if dialect.has_listpacks() { kind::STREAM_2 } else { kind::STREAM_1 };
+    version_of(payload).is_ok_and(|version| version <= dialect.version() && payload[0] <= newest)
+}
+
 /// The name of a payload's value type, for messages.
 pub fn kind_name(payload: &[u8]) -> &'static str {
     use crate::format::kind;

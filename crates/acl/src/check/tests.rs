@@ -22,7 +22,7 @@ fn check_in(table: &Table, user: &User, line: &str, db: u32) -> Result<(), Denie
     let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
     let full = [words[0], b"|", words.get(1).copied().unwrap_or_default()].concat();
     let row = table.by_name(&full).or(table.by_name(words[0])).unwrap();
-    user.check(&Request { row, spec: table.spec(row), args: &words, db })
+    user.check(&Request { row, spec: table.spec(row), args: &words, db, databases: 16 })
 }
 
 #[test]
@@ -83,6 +83,7 @@ fn databases() {
     assert_eq!(check(&table, &user, "select 3"), Ok(()));
     assert_eq!(check(&table, &user, "select 4"), Err(Denied::Database(1)));
     assert_eq!(check(&table, &user, "select x"), Ok(()));
+    assert_eq!(check(&table, &user, "select 16"), Ok(()), "the handler refuses it");
     assert_eq!(check(&table, &user, "swapdb 3 4"), Err(Denied::Database(2)));
     assert_eq!(check_in(&table, &user, "flushall", 3), Err(Denied::Database(0)));
     assert_eq!(check_in(&table, &user, "copy a b db 3", 3), Ok(()));
@@ -95,7 +96,7 @@ fn reading_everything_needs_all_keys_in_one_selector() {
     let table = Table::new();
     let words: [&[u8]; 2] = [b"get", b"list"];
     let spec = table.spec(0);
-    let request = Request { row: 0, spec, args: &words, db: 0 };
+    let request = Request { row: 0, spec, args: &words, db: 0, databases: 16 };
     for (rules, expected) in [
         (&["+get", "~list"][..], false),
         (&["(+get ~list ~v*)"], false),

@@ -166,7 +166,9 @@ fn verdict(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> std::result::Result<(
 
 fn request<'a>(cx: &Context<'_>, row: &'a Row, args: &'a [&'a [u8]]) -> Request<'a> {
     let outer = outer(cx.engine.registry, row);
-    Request { row: outer.id, spec: &row.spec, args, db: u32::from(cx.session.db) }
+    let db = cx.session.multi.as_ref().and_then(|multi| multi.db).unwrap_or(cx.session.db);
+    let databases = cx.worker.runtime.databases.into();
+    Request { row: outer.id, spec: &row.spec, args, db: db.into(), databases }
 }
 
 fn reason(denied: Denied) -> Reason {
@@ -188,7 +190,6 @@ fn object<'a>(denied: Denied, row: &'a Row, args: &[&'a [u8]]) -> &'a [u8] {
 /// Records an ACL denial for the session's user.
 #[cold]
 fn note_denied(cx: &Context<'_>, denied: Denied, row: &Row, args: &[&[u8]], context: &'static str) {
-    cx.session.info.last_row.store(row.id + 1, Ordering::Relaxed);
     let name = cx.session.access.name();
     let row = outer(cx.engine.registry, row);
     let object = match denied {
@@ -237,6 +238,7 @@ fn note_of(
 pub(crate) fn check(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Result {
     if let Err(denied) = verdict(cx, row, args) {
         let context = source(cx);
+        cx.session.info.last_row.store(row.id + 1, Ordering::Relaxed);
         note_denied(cx, denied, row, args, context);
         let text = words_for(cx, denied, row);
         return Err(ReplyError::new(format!("NOPERM {text}")));
@@ -259,7 +261,8 @@ pub(crate) fn still_allows(
     let name = info.user();
     let user = engine.acl.users().find(&name).cloned();
     let row = outer(engine.registry, row);
-    let request = Request { row: row.id, spec: &row.spec, args, db: u32::from(waiter.command.db) };
+    let (db, databases) = (waiter.command.db.into(), engine.runtime().0.databases.into());
+    let request = Request { row: row.id, spec: &row.spec, args, db, databases };
     let denied = user.map_or(Err(Denied::Command), |user| user.check(&request));
     denied
         .map_err(|denied| ReplyError::new(format!("NOPERM {}", words(compat, &name, denied, row))))

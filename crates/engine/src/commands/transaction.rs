@@ -263,7 +263,9 @@ fn run_one(
     }
     let time = cx.engine.host.ticks_ns().saturating_sub(clock);
     let replied = cx.out.pending().saturating_sub(before);
-    cx.count_for_slot(row, args, time, replied);
+    if cx.counts_slots() {
+        cx.note_slots(row, args);
+    }
     cx.count_call(row, args, time, replied);
     locked
 }

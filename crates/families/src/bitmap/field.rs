@@ -8,7 +8,7 @@ use ochre_command::Ctx;
 use ochre_command::args::{Cursor, is};
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, FoundKeys, Group, KeyFlags, KeySpec};
 use ochre_types::bitmap::field::{Field, Overflow};
 use smallvec::SmallVec;
 
@@ -55,11 +55,14 @@ pub const COMMANDS: &[CommandSpec] = &[
 ];
 
 /// BITFIELD writes its key only with SET or INCRBY.
-fn key_of_bitfield(args: &[&[u8]]) -> (std::ops::Range<usize>, KeyFlags) {
+fn key_of_bitfield(args: &[&[u8]]) -> FoundKeys {
     let is_write =
         |arg: &[u8]| arg.eq_ignore_ascii_case(b"set") || arg.eq_ignore_ascii_case(b"incrby");
     let writes = args[2..].iter().copied().any(is_write);
-    (1..2, KeyFlags::ACCESS | if writes { KeyFlags::RW | KeyFlags::UPDATE } else { KeyFlags::RO })
+    FoundKeys::new(
+        1..2,
+        KeyFlags::ACCESS | if writes { KeyFlags::RW | KeyFlags::UPDATE } else { KeyFlags::RO },
+    )
 }
 
 /// The action of a BITFIELD operation.

@@ -6,9 +6,7 @@
 //! nearest, found by selection before the sort; COUNT ANY stops as soon as it has enough matches.
 //!
 //! Every form is parsed by one loop, with the checks in the order of Redis: the source's type, the
-//! fixed arguments, the options, and option conflicts. The destination of GEORADIUS must be the key
-//! that its key spec finds; a command with an earlier argument "store" that masks the keyword is
-//! refused.
+//! fixed arguments, the options, and option conflicts.
 //!
 //! Cost: O(N + log M) for N members in the cells and M in the set. The storing variants are logged
 //! verbatim; the others are read-only.
@@ -18,7 +16,9 @@ use ochre_base::num::parse_f64;
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int, is};
 use ochre_command::outcome::{self, ReplyError, Result};
-use ochre_command::spec::{Begin, CommandSpec, Extent, Find, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{
+    Begin, CommandSpec, Extent, Find, Flags, FoundKeys, Group, KeyFlags, KeySpec,
+};
 use ochre_types::geohash::area::{Area, Shape};
 use ochre_types::geohash::{Position, bits_of, decode};
 use ochre_types::zset::{Entry, Order, ScoreBound, ScoreRange, Zset, ZsetRef};
@@ -39,10 +39,25 @@ const fn behind(word: &'static str, from: i32) -> KeySpec {
     KeySpec { begin: Begin::Keyword(word, from), find, flags: STORES }
 }
 
+/// The keys of a GEORADIUS command whose options begin at `from`. The last STORE or STOREDIST counts.
+fn source_and_destination(args: &[&[u8]], from: usize) -> FoundKeys {
+    let mut found = FoundKeys::new(1..2, READS);
+    let mut at = from;
+    while at + 1 < args.len() {
+        let stores = is(args[at], "store") || is(args[at], "storedist");
+        if stores {
+            found.destination = Some(at + 1);
+        }
+        at += 1 + usize::from(stores);
+    }
+    found
+}
+
 /// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("georadius", -6, WRITE.union(Flags::MOVABLEKEYS), Group::Geo, georadius)
         .keys(&[KeySpec::one(1, READS), behind("STORE", 6), behind("STOREDIST", 6)])
+        .find_keys(|args| source_and_destination(args, 6))
         .deprecated("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument")
         .extent(Extent::Whole)
         .docs(
@@ -60,6 +75,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         georadiusbymember,
     )
     .keys(&[KeySpec::one(1, READS), behind("STORE", 5), behind("STOREDIST", 5)])
+    .find_keys(|args| source_and_destination(args, 5))
     .deprecated(
         "6.2.0",
         "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments",
@@ -219,19 +235,13 @@ impl Query {
             Form::Store => query.target = Some(1),
         }
         while cursor.left() > 0 {
-            query.option(&mut cursor, args, form, set)?;
+            query.option(&mut cursor, form, set)?;
         }
         query.check(args, form, compat)?;
         Ok(query)
     }
 
-    fn option(
-        &mut self,
-        cursor: &mut Cursor<'_>,
-        args: &[&[u8]],
-        form: Form,
-        set: Option<ZsetRef<'_>>,
-    ) -> Result {
+    fn option(&mut self, cursor: &mut Cursor<'_>, form: Form, set: Option<ZsetRef<'_>>) -> Result {
         match () {
             () if cursor.take("withdist") => self.with_distance = true,
             () if cursor.take("withhash") => self.with_hash = true,
@@ -245,32 +255,15 @@ impl Query {
             },
             () if form.is_search() => self.area(cursor, form, set)?,
             () if matches!(form, Form::Radius(true) | Form::ByMember(true)) => {
-                let from = if form == Form::Radius(true) { 6 } else { 5 };
-                self.store(cursor, args, from)?;
+                self.stores_distance = cursor.take("storedist");
+                if !self.stores_distance && !cursor.take("store") {
+                    return Err(outcome::SYNTAX);
+                }
+                self.target = Some(cursor.position());
+                cursor.need()?;
             }
             () => return Err(outcome::SYNTAX),
         }
-        Ok(())
-    }
-
-    /// Parses STORE or STOREDIST of the GEORADIUS commands. The last occurrence wins.
-    fn store(&mut self, cursor: &mut Cursor<'_>, args: &[&[u8]], from: usize) -> Result {
-        let at = cursor.position();
-        let word = if cursor.take("storedist") {
-            "storedist"
-        } else if cursor.take("store") {
-            "store"
-        } else {
-            return Err(outcome::SYNTAX);
-        };
-        cursor.need()?;
-        // The locked key is the one after the keyword's first occurrence.
-        let first = (from..args.len()).find(|at| is(args[*at], word));
-        if first != Some(at) {
-            return Err(outcome::SYNTAX);
-        }
-        self.target = Some(at + 1);
-        self.stores_distance = word == "storedist";
         Ok(())
     }
 

@@ -85,8 +85,6 @@ fn refusals() {
         ("GEORADIUS g 15 37 1 km COUNT", "syntax error"),
         ("GEORADIUS g 15 37 1 km ANY", "the ANY argument requires COUNT argument"),
         ("GEORADIUS g 15 37 1 km STORE", "syntax error"),
-        ("GEORADIUS g 15 37 1 km STORE a STORE b", "syntax error"),
-        ("GEORADIUS g 15 37 1 km STOREDIST store STORE b", "syntax error"),
         ("GEORADIUS g 15 37 1 km BYRADIUS 1 m", "syntax error"),
         (
             "GEORADIUS g 15 37 1 km STORE d WITHDIST",

@@ -24,10 +24,9 @@ use ochre_types::hash::{EXPIRE_AT_MS_MAX, Field};
 use smallvec::SmallVec;
 
 use super::{
-    Names, READ_FAST, READS, UPDATES, WRITE_FAST, hash_mut, log_removal, now_ms, read_hash,
-    tell_fields,
+    Names, READ_FAST, READS, UPDATES, WRITE_FAST, hash_mut, now_ms, read_hash,
+    removed_by_past_time, tell_fields,
 };
-use crate::collection;
 
 const PER_FIELD: &str = "O(N) for N fields";
 
@@ -310,10 +309,7 @@ fn set_expiries(ctx: &mut Ctx<'_>, form: TimeForm) -> Result {
         return Ok(());
     }
     if is_past {
-        ctx.data.work.counts.expired_fields += touched.len() as u64;
-        collection::changed(&mut ctx.data, key, left, Class::Hash, "hexpired");
-        tell_fields(&mut ctx.data, key, "hexpired", &touched);
-        log_removal(&mut ctx.data, key, &touched);
+        removed_by_past_time(&mut ctx.data, key, left, &touched);
     } else {
         ctx.data.changed(key, Class::Hash, "hexpire");
         tell_fields(&mut ctx.data, key, "hexpire", &touched);

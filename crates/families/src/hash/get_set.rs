@@ -19,7 +19,8 @@ use super::expire::{
 use super::read::write_values;
 use super::{
     GROW_FAST, INSERTS, Names, UPDATES_READS, WRITE_FAST, hash_mut, hash_view, log_removal,
-    log_values, new_hash, note_expired, now_ms, read_hash, tell_fields,
+    log_values, new_hash, note_expired, now_ms, past_time_event, read_hash, removed_by_past_time,
+    tell_fields,
 };
 use crate::collection::{self, write_entry};
 
@@ -210,10 +211,7 @@ fn hgetex(ctx: &mut Ctx<'_>) -> Result {
     }
     match at {
         Some(_) if is_past => {
-            ctx.data.work.counts.expired_fields += touched.len() as u64;
-            collection::changed(&mut ctx.data, key, left, Class::Hash, "hexpired");
-            tell_fields(&mut ctx.data, key, "hexpired", &touched);
-            log_removal(&mut ctx.data, key, &touched);
+            removed_by_past_time(&mut ctx.data, key, left, &touched);
         }
         Some(at) => {
             ctx.data.changed(key, Class::Hash, "hexpire");
@@ -252,6 +250,13 @@ fn hsetex(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.integer(0);
         return Ok(());
     }
+    let mut expired = names(pairs);
+    expired.retain(|name| {
+        hash.and_then(|hash| hash.find_any(name)).is_some_and(|old| old.is_expired(now))
+    });
+    if !expired.is_empty() {
+        note_expired(&mut ctx.data, key, Left::Changed, &expired);
+    }
     match at {
         Some(at) if at <= ctx.expiry_now() => set_in_the_past(ctx, key, pairs)?,
         Some(at) => set_until(ctx, key, pairs, at)?,
@@ -286,19 +291,22 @@ fn set_in_the_past(ctx: &mut Ctx<'_>, key: Key<'_>, pairs: &[&[u8]]) -> Result {
         gone.extend(names(pairs).into_iter().filter(|name| hash.take(name).is_some()));
         Ok(())
     })?;
-    ctx.data.work.counts.expired_fields += (pairs.len() / 2) as u64;
-    ctx.data.tell(key, Class::Hash, "hset");
-    tell_fields(&mut ctx.data, key, "hset", &names(pairs));
-    ctx.data.tell(key, Class::Hash, "hexpire");
-    tell_fields(&mut ctx.data, key, "hexpire", &names(pairs));
-    match edited {
-        Some(((), left)) if !gone.is_empty() => {
-            collection::changed(&mut ctx.data, key, left, Class::Hash, "hexpired");
-            log_removal(&mut ctx.data, key, &gone);
+    let last = past_time_event(&mut ctx.data, pairs.len() / 2);
+    let events = if last == "hdel" { &["hset", last][..] } else { &["hset", "hexpire", last] };
+    let left = edited.map_or(Left::Nothing, |((), left)| left);
+    for event in events {
+        match *event == last && !gone.is_empty() {
+            true => ctx.data.changed(key, Class::Hash, event),
+            false => ctx.data.tell(key, Class::Hash, event),
         }
-        _ => ctx.data.tell(key, Class::Hash, "hexpired"),
+        tell_fields(&mut ctx.data, key, event, &names(pairs));
     }
-    tell_fields(&mut ctx.data, key, "hexpired", &names(pairs));
+    if left == Left::Nothing {
+        ctx.data.tell(key, Class::Generic, "del");
+    }
+    if !gone.is_empty() {
+        log_removal(&mut ctx.data, key, &gone);
+    }
     Ok(())
 }
 

@@ -7,11 +7,13 @@ use ochre_base::long_double::LongDouble;
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::Ctx;
 use ochre_command::args;
-use ochre_command::data::Class;
+use ochre_command::data::{Class, Left};
 use ochre_command::outcome::{self, ReplyError, Result};
 use ochre_command::spec::{CommandSpec, Group, KeySpec};
 
-use super::{GROW_FAST, UPDATES_READS, hash_mut, log_values, new_hash, now_ms, tell_fields};
+use super::{
+    GROW_FAST, UPDATES_READS, hash_mut, log_values, new_hash, note_expired, now_ms, tell_fields,
+};
 
 /// Specs of the commands in this file.
 pub const COMMANDS: &[CommandSpec] = &[
@@ -76,6 +78,9 @@ fn hincrby(ctx: &mut Ctx<'_>) -> Result {
         Ok((sum, before))
     })?;
     if let Some(((sum, before), _)) = edited {
+        if before == Before::Expired {
+            note_expired(&mut ctx.data, key, Left::Changed, &[field]);
+        }
         ctx.data.changed(key, Class::Hash, "hincrby");
         tell_fields(&mut ctx.data, key, "hincrby", &[field]);
         if before == Before::Expired {
@@ -113,6 +118,9 @@ fn hincrbyfloat(ctx: &mut Ctx<'_>) -> Result {
         Ok(before)
     })?;
     if let Some((before, _)) = edited {
+        if before == Before::Expired {
+            note_expired(&mut ctx.data, key, Left::Changed, &[field]);
+        }
         ctx.data.changed(key, Class::Hash, "hincrbyfloat");
         tell_fields(&mut ctx.data, key, "hincrbyfloat", &[field]);
         if before == Before::Expiring {

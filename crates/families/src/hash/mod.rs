@@ -11,6 +11,7 @@
 //! differs.
 
 use ochre_base::clock::Millis;
+use ochre_base::compat::Compat;
 use ochre_command::data::{Class, Data, Left};
 use ochre_command::outcome::{Result, WRONG_TYPE};
 use ochre_command::spec::{Flags, KeyFlags};
@@ -125,6 +126,23 @@ pub fn drop_expired_fields(data: &mut Data<'_>, key: Key<'_>, most: usize) -> us
 #[inline]
 fn tell_fields(data: &mut Data<'_>, key: Key<'_>, event: &'static str, fields: &[&[u8]]) {
     data.tell_parts(key, Class::Hash, event, fields.iter().copied());
+}
+
+/// Counts fields that got a time in the past, and names their event. To Redis 8 they are deleted.
+fn past_time_event(data: &mut Data<'_>, fields: usize) -> &'static str {
+    if data.env.compat == Compat::Redis8 {
+        return "hdel";
+    }
+    data.work.counts.expired_fields += fields as u64;
+    "hexpired"
+}
+
+/// Reports and logs the removal of fields that got a time in the past.
+fn removed_by_past_time(data: &mut Data<'_>, key: Key<'_>, left: Left, fields: &[&[u8]]) {
+    let event = past_time_event(data, fields.len());
+    crate::collection::changed(data, key, left, Class::Hash, event);
+    tell_fields(data, key, event, fields);
+    log_removal(data, key, fields);
 }
 
 /// Counts and reports expired fields that were removed.

@@ -1,7 +1,7 @@
 //! Writing fields: HSET, HMSET, HSETNX, HDEL.
 
 use ochre_command::Ctx;
-use ochre_command::data::Class;
+use ochre_command::data::{Class, Left};
 use ochre_command::outcome::{self, Result};
 use ochre_command::spec::{CommandSpec, Extent, Group, KeyFlags, KeySpec};
 
@@ -75,15 +75,22 @@ fn set_fields(ctx: &mut Ctx<'_>) -> Result<usize> {
         return Err(outcome::wrong_arity(ctx.name()));
     }
     let (key, now) = (ctx.key(1), now_ms(ctx));
+    let mut expired = Names::new();
     let edited = ctx.data.edit(key, Some(new_hash), |value, limits, _| {
         let hash = hash_mut(value)?;
         hash.expect(limits, pairs.len() / 2);
-        let mut added = 0;
+        let (mut added, has_ttls) = (0, hash.view().expiring() > 0);
         for pair in pairs.chunks_exact(2) {
+            if has_ttls && hash.view().find_any(pair[0]).is_some_and(|old| old.is_expired(now)) {
+                expired.push(pair[0]);
+            }
             added += usize::from(hash.set(limits, pair[0], pair[1], now));
         }
         Ok(added)
     })?;
+    if !expired.is_empty() {
+        note_expired(&mut ctx.data, key, Left::Changed, &expired);
+    }
     ctx.data.changed(key, Class::Hash, "hset");
     ctx.data.tell_parts(key, Class::Hash, "hset", pairs.iter().copied().step_by(2));
     Ok(edited.map_or(0, |(added, _)| added))
@@ -106,6 +113,9 @@ fn hsetnx(ctx: &mut Ctx<'_>) -> Result {
     })?;
     let set = matches!(edited, Some((true, _)));
     if set {
+        if had_expired {
+            note_expired(&mut ctx.data, key, Left::Changed, &[field]);
+        }
         ctx.data.changed(key, Class::Hash, "hset");
         tell_fields(&mut ctx.data, key, "hset", &[field]);
         if had_expired {

@@ -1,7 +1,7 @@
 //! XADD, and the commands for idempotent producers: XCFGSET, XIDMPRECORD.
 //!
 //! An entry is logged with its assigned ID, and a trim as the length that it has left. A duplicate
-//! is not logged. See [`super::effects`] for the rest.
+//! is not logged. See the module `effects` for the rest.
 
 use ochre_command::Ctx;
 use ochre_command::args::{Cursor, int_or, is};

@@ -15,6 +15,7 @@
 //! ignore an XACK for a group that does not exist.
 
 use ochre_base::compat::Predecessor;
+use ochre_command::args::is;
 use ochre_command::{Data, Key};
 use ochre_types::stream::{Idempotence, Released, StreamId, Trimmed};
 
@@ -127,9 +128,18 @@ pub(super) fn position(
 ) {
     let (id, read) = (last_id.to_vec(), entries_read.unwrap_or(-1).to_string());
     let words = [&b"XGROUP"[..], b"SETID", key.name, group, &id, b"ENTRIESREAD", read.as_bytes()];
-    // Redis 6 has no read counter.
-    let count = if data.env.readers().predecessor == Predecessor::Redis6 { 5 } else { words.len() };
-    data.effect(words[..count].iter());
+    with_counters(data, &words, 5);
+}
+
+/// Logs a command whose options begin at `from`. Redis 6 gets it without the counters of streams,
+/// because it would refuse the whole command.
+pub(super) fn with_counters(data: &mut Data<'_>, words: &[&[u8]], from: usize) {
+    if data.env.readers().predecessor != Predecessor::Redis6 {
+        return data.effect(words.iter());
+    }
+    let (fixed, options) = words.split_at(from);
+    let kept = options.iter().find(|word| is(word, "mkstream"));
+    data.effect(Vec::from_iter(fixed.iter().chain(kept)).into_iter());
 }
 
 /// Logs a new consumer.

@@ -139,6 +139,7 @@ fn create(ctx: &mut Ctx<'_>) -> Result {
     } else {
         ctx.data.changed(key, Class::Stream, "xgroup-create");
     }
+    super::effects::with_counters(&mut ctx.data, args, 5);
     ctx.reply.ok();
     Ok(())
 }
@@ -174,6 +175,7 @@ fn setid(ctx: &mut Ctx<'_>) -> Result {
     })?;
     let key = ctx.key(2);
     ctx.data.changed_aside(key, Class::Stream, "xgroup-setid");
+    super::effects::with_counters(&mut ctx.data, args, 5);
     ctx.reply.ok();
     Ok(())
 }

@@ -9,7 +9,7 @@ use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_command::args::is;
 use ochre_command::data::Class;
 use ochre_command::outcome::{self, Result};
-use ochre_command::spec::{CommandSpec, Extent, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{CommandSpec, Extent, Flags, FoundKeys, Group, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Key};
 use ochre_keyspace::db::NewValue;
 
@@ -74,9 +74,9 @@ pub const COMMANDS: &[CommandSpec] = &[
 ];
 
 /// SET reads its key only with the option GET.
-fn key_of_set(args: &[&[u8]]) -> (std::ops::Range<usize>, KeyFlags) {
+fn key_of_set(args: &[&[u8]]) -> FoundKeys {
     let reads = args[3..].iter().any(|arg| arg.eq_ignore_ascii_case(b"get"));
-    (1..2, if reads { EXCHANGES } else { KeyFlags::OW | KeyFlags::UPDATE })
+    FoundKeys::new(1..2, if reads { EXCHANGES } else { KeyFlags::OW | KeyFlags::UPDATE })
 }
 
 // HOT PATH: one lookup, one copy over the old value.

@@ -199,7 +199,13 @@ impl Driver {
             reply.error(format!("ERR Command '{name}' not found"));
             return;
         };
-        match user.check(&Request { row: row.id, spec: &row.spec, args: command, db: 0 }) {
+        match user.check(&Request {
+            row: row.id,
+            spec: &row.spec,
+            args: command,
+            db: 0,
+            databases: 1,
+        }) {
             Ok(()) => reply.ok(),
             Err(_) => reply.bulk(format!(
                 "User {} has no permissions to run the '{}' command",

@@ -550,7 +550,7 @@ fn mixed() {
 /// a group in another way when the group's `entries-read` is wrong.
 #[test]
 fn redis_8() {
-    newer(&Program::Redis8, "redis-8", &FAMILIES);
+    newer(&Program::Redis("redis88"), "redis-8", &FAMILIES);
 }
 
 /// Streams have a longer run of their own.

@@ -1,7 +1,8 @@
 //! With each `compat` value, Ochre's replies must be identical to those of the corresponding
 //! server.
 //!
-//! Lines are commands, `name: command` by another client. A leading `!` leaves Redis 7.0 out; `V` is for Valkey alone.
+//! Lines are commands, `name: command` by another client. A leading `!` leaves Redis 7.0 out; `-` leaves Redis 8 out;
+//! `V` is for Valkey alone.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use crate::support::{debug_server, reply_text, text_of};
 pub(crate) fn families() -> Vec<(&'static str, Program)> {
     let all = [
         ("redis-7.0", Program::Redis7),
-        ("redis-8", Program::Redis8),
+        ("redis-8", Program::Redis("redis88")),
         ("valkey-9", Program::Valkey9),
     ];
     all.into_iter().filter(|(_, program)| program.is_available()).collect()
@@ -72,6 +73,10 @@ pub(crate) fn same(options: &[&str], script: &str) {
         let ours = [options, &["--compat", compat]].concat();
         let mut sides = [Side::new(&Program::Ochre, &ours), Side::new(&program, options)];
         for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
+            let line = match line.strip_prefix('-') {
+                Some(_) if compat == "redis-8" => continue,
+                rest => rest.unwrap_or(line),
+            };
             let line = match (line.strip_prefix('!'), line.strip_prefix("V ")) {
                 (Some(_), _) if compat == "redis-7.0" => continue,
                 (_, Some(_)) if compat != "valkey-9" => continue,
@@ -165,5 +170,71 @@ fn older_texts_by_the_server_named() {
             reply
         };
         assert!(reply.contains(shapes), "{compat}: {reply}");
+    }
+}
+
+/// Redis checks the rights for the first destination and writes the last. Ochre does as Valkey.
+#[test]
+fn the_last_destination_of_georadius_counts() {
+    same(
+        &[],
+        r#"
+        GEOADD g 13 38 a
+        GEORADIUS g 13 38 1 km STORE first STOREDIST store STORE last
+        EXISTS first store
+        ZRANGE last 0 -1 WITHSCORES
+        V ACL SETUSER u on nopass +@all %R~g %W~first
+        V AUTH u x
+        V GEORADIUS g 13 38 1 km STORE last STORE first
+        V EVAL "return redis.pcall('georadius', 'g', 13, 38, 1, 'km', 'store', 'first', 'store', 'last').err ~= nil" 0
+        "#,
+    );
+}
+
+#[test]
+fn a_queued_select_counts_for_the_rights_of_later_commands() {
+    same(
+        &[],
+        r#"
+        V ACL SETUSER v on nopass "(db=0 +@all -@read ~*)" "(db=2 +@all -@write ~*)"
+        V AUTH v x
+        V GET k
+        V MULTI
+        V SELECT 2
+        V GET k
+        V EXEC
+        V MULTI
+        V SELECT 0
+        V GET k
+        V EXEC
+        V SELECT 16
+        PING
+        "#,
+    );
+}
+
+#[test]
+fn fields_that_get_a_past_time_fire_the_familys_events() {
+    let script = [
+        "HEXPIRE h 0 FIELDS 1 a",
+        "HGETEX h PXAT 1 FIELDS 2 a b",
+        "HSETEX h PXAT 1 FIELDS 1 a 2",
+        "HSETEX h PXAT 1 FIELDS 2 a 2 b 2",
+        "HSETEX new PXAT 1 FIELDS 1 a 2",
+    ];
+    let events = |server: Server| {
+        let (mut client, mut listener) = (server.client(), server.client());
+        client.line("CONFIG SET notify-keyspace-events AE");
+        listener.line("PSUBSCRIBE __keyevent@*");
+        for command in script {
+            client.line("HSET h a 1 b 1");
+            assert_eq!(client.line(command).error(), None);
+        }
+        listener.send(&["PING"]);
+        let events = std::iter::repeat_with(|| text_of(&listener.reply()));
+        Vec::from_iter(events.take_while(|text| !text.starts_with("pong")))
+    };
+    for (compat, peer) in families().into_iter().filter(|(compat, _)| *compat != "redis-7.0") {
+        assert_eq!(events(debug_server(&["--compat", compat])), events(Server::start(&peer, &[])));
     }
 }

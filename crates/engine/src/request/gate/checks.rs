@@ -24,6 +24,7 @@ use crate::worker::Source;
 /// Limit of the unsent output of a client that has not logged in, in bytes.
 const UNAUTHENTICATED_OUTPUT: usize = 64 << 10;
 
+const NO_AUTH: &str = "NOAUTH Authentication required.";
 pub(super) const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 pub(super) const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
 pub(super) const MASTER_DOWN: &str =
@@ -52,15 +53,29 @@ pub(crate) fn unknown(cx: &Context<'_>, args: &[&[u8]]) -> Stop {
         }
         return Stop::Close;
     }
-    if has_unread_output(cx) { Stop::Close } else { unknown_command(args).into() }
+    if has_unread_output(cx) {
+        Stop::Close
+    } else {
+        malformed(cx, unknown_command(cx.worker.runtime.settings.compat, args))
+    }
+}
+
+/// Refuses a malformed command. Valkey tells nothing about its commands before the login.
+fn malformed(cx: &Context<'_>, error: ReplyError) -> Stop {
+    let is_secret =
+        !cx.session.access.authenticated && cx.worker.runtime.settings.compat == Compat::Valkey9;
+    if is_secret { ReplyError::fixed(NO_AUTH).into() } else { error.into() }
 }
 
 /// The error for an unknown command, which quotes the first arguments.
-fn unknown_command(args: &[&[u8]]) -> ReplyError {
+fn unknown_command(compat: Compat, args: &[&[u8]]) -> ReplyError {
     let cut = |bytes: &[u8], max: usize| {
         String::from_utf8_lossy(&bytes[..bytes.len().min(max)]).into_owned()
     };
     let name = cut(args[0], 128);
+    if args.len() == 1 && compat == Compat::Redis8 {
+        return ReplyError::new(format!("ERR unknown command '{name}'"));
+    }
     let mut rest = String::new();
     for arg in &args[1..] {
         if rest.len() >= 128 {
@@ -83,10 +98,12 @@ fn has_unread_output(cx: &Context<'_>) -> bool {
     !cx.session.access.authenticated && cx.out.pending() > UNAUTHENTICATED_OUTPUT
 }
 
-pub(super) fn arity(_: &mut Context<'_>, request: &Request<'_>) -> Verdict {
-    match request.row.spec.accepts(request.args.len()) {
+pub(super) fn arity(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
+    let row = request.row;
+    match row.spec.accepts(request.args.len()) {
         true => Ok(()),
-        false => Err(wrong_arity(&request.row.full_name).into()),
+        false if row.spec.flags.contains(Flags::NO_AUTH) => Err(wrong_arity(&row.full_name).into()),
+        false => Err(malformed(cx, wrong_arity(&row.full_name))),
     }
 }
 
@@ -107,7 +124,7 @@ pub(super) fn not_replicable(cx: &mut Context<'_>, request: &Request<'_>) -> Ver
 }
 
 pub(super) fn no_auth(_: &mut Context<'_>, request: &Request<'_>) -> Verdict {
-    refuse_if(!request.row.spec.flags.contains(Flags::NO_AUTH), "NOAUTH Authentication required.")
+    refuse_if(!request.row.spec.flags.contains(Flags::NO_AUTH), NO_AUTH)
 }
 
 /// Refuses an unknown subcommand. A known one has its own row, without subcommands.
@@ -292,7 +309,12 @@ pub(super) fn redirect(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
 }
 
 pub(super) fn read_only(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
-    refuse_if(any_has(cx, request, Flags::WRITE), READ_ONLY)
+    if !says_it_writes(cx, request.row, request.args) {
+        return Ok(());
+    }
+    // If a FAILOVER is aborted, this server takes the write after all.
+    let may_lead = cx.engine.failover.is_on() || !cx.engine.primary_link.is_on();
+    if may_lead && request.script.is_none() { Err(Stop::Pause) } else { refuse_if(true, READ_ONLY) }
 }
 
 pub(super) fn stale(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {

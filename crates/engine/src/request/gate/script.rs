@@ -97,7 +97,7 @@ pub(super) fn cluster(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
 /// Checks a script's declared flags before it starts, so that it cannot be refused halfway.
 pub(super) fn declared_flags(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     let Some(script) = request.script.filter(|script| script.flags.is_some()) else {
-        return Ok(());
+        return refuse_if(is_stale(cx), MASTER_DOWN);
     };
     let writes = !script.declares(Declared::NO_WRITES);
     refuse_if(

@@ -50,7 +50,7 @@ fn the_file_of_users() {
             "user x on ~k nosuch",
             "user x on ~k\nuser x off",
             "foo x",
-            "# c",
+            if compat == "redis-8" { "# c" } else { "" },
             "user",
             "user x on )",
             "user x\ty on",

@@ -6,6 +6,7 @@ use ochre_testkit::{Client, NO_PASSWORD, Server};
 
 use crate::peers::personality::same;
 
+/// Redis 8.8 does not check the keys of a transaction again at EXEC. Ochre does in every mode.
 #[test]
 fn what_users_may_do() {
     same(
@@ -44,10 +45,10 @@ fn what_users_may_do() {
         a: GET k
         ACL SETUSER a -get
         a: EXEC
-        a: MULTI
-        a: SET k 1
+        -a: MULTI
+        -a: SET k 1
         ACL SETUSER a resetkeys
-        a: EXEC
+        -a: EXEC
         ACL SETUSER a ~k* +publish &*
         a: MULTI
         a: PUBLISH x y
