@@ -98,6 +98,8 @@ pub struct PendingEffects {
     pub raw: Vec<u8>,
     /// The log offset after the last record; 0 if not yet recorded.
     pub logged_to: u64,
+    /// The size of the last record, for slot statistics.
+    pub logged_bytes: usize,
     /// Large strings to be written at a position of the reply without a copy.
     pub blobs: Vec<(usize, Arc<Vec<u8>>)>,
     /// The running command supplied or suppressed its own effects, so it is not logged verbatim.
@@ -117,6 +119,7 @@ impl PendingEffects {
             writes: false,
             raw: Vec::new(),
             logged_to: 0,
+            logged_bytes: 0,
             counts: Counts::default(),
             rng: Rng::new(seed),
             blobs: Vec::new(),

@@ -21,6 +21,7 @@ use crate::state::mailbox::Push;
 use crate::state::registry::{Row, RowId};
 use crate::state::replicas::{AckWait, Replica};
 use crate::state::slot_migration::Move;
+use crate::state::slot_stats::OpenCall;
 use crate::state::transfer::{SnapshotKind, StreamReader};
 
 /// Commands queued since MULTI.
@@ -32,6 +33,8 @@ pub struct Multi {
     pub bytes: usize,
     /// A command could not be queued: EXEC will refuse.
     pub aborted: bool,
+    /// The database that the last queued SELECT chooses. ACL checks of later commands use it.
+    pub db: Option<DbIndex>,
 }
 
 /// A queued command.
@@ -210,6 +213,8 @@ pub struct Session {
     pub pause_awaits: Option<u64>,
     /// The blocked command, kept for the command logs; `None` if no log needs it.
     pub waiting_call: Option<WaitingCall>,
+    /// The usage that no slot has got yet; `None` without slot statistics.
+    pub(crate) open_call: Option<Box<OpenCall>>,
     /// The place of the client's next command in the queue. It is kept between attempts.
     pub(crate) ticket: Option<Ticket>,
     /// The last command was slow, so the next one may be, too.
@@ -262,6 +267,7 @@ impl Session {
             wait: None,
             pause_awaits: None,
             waiting_call: None,
+            open_call: None,
             ticket: None,
             was_slow: false,
             peer: None,

@@ -268,6 +268,17 @@ impl Machine {
             [] => "",
             [word] if word.eq_ignore_ascii_case(b"force") => "force",
             [word] if word.eq_ignore_ascii_case(b"takeover") => "takeover",
+            // A primary that shuts down names its successor.
+            [force, word, id]
+                if force.eq_ignore_ascii_case(b"force")
+                    && word.eq_ignore_ascii_case(b"replicaid") =>
+            {
+                if self.known(id)? != self.me {
+                    return Err("REPLICAID names another node".into());
+                }
+                self.log(Level::Notice, "Forced failover primary request accepted.".into());
+                "force"
+            }
             _ => return Err(SYNTAX.into()),
         };
         if !self.my().facts.is_replica {

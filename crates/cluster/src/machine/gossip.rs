@@ -89,7 +89,7 @@ impl Machine {
     fn report(&mut self, sender: Key, key: Key) {
         let counts =
             self.nodes[sender].votes() || self.has(crate::mutation::Mutation::CountReplicas);
-        if !counts {
+        if !counts || self.nodes[key].is_failed() {
             return;
         }
         if self.nodes[key].reports.insert(sender, self.now).is_none() {

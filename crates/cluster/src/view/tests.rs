@@ -168,7 +168,7 @@ fn open_slots_are_marked_on_the_own_line_only() {
     view.migrating.insert(7, 0);
     view.importing.insert(6, 2);
     let text = view.nodes_text(Client::default());
-    let marks = " [7->-78fa5d0412d8d52c0374d989ad7794e58015eaf1] [6-<-b48564d7fe3a9d85fbade03cdeb077a8ce71ada4]\n";
+    let marks = " [6-<-b48564d7fe3a9d85fbade03cdeb077a8ce71ada4] [7->-78fa5d0412d8d52c0374d989ad7794e58015eaf1]\n";
     assert_eq!(text.matches('[').count(), 2);
     assert!(text.contains(&format!("7-16383{marks}")));
 }

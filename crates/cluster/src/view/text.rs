@@ -65,11 +65,11 @@ impl View {
         let _ = write!(out, " {primary} {ping} {pong} {epoch} {state}");
         push_ranges(out, &node.ranges);
         if is_myself {
-            for (slots, arrow) in [(&self.migrating, "->-"), (&self.importing, "-<-")] {
-                for (slot, other) in slots {
-                    let id = self.nodes[usize::from(*other)].id;
-                    let _ = write!(out, " [{slot}{arrow}{id}]");
-                }
+            let mut marks = Vec::from_iter(self.migrating.iter().map(|mark| (mark, "->-")));
+            marks.extend(self.importing.iter().map(|mark| (mark, "-<-")));
+            marks.sort_unstable();
+            for ((slot, other), arrow) in marks {
+                let _ = write!(out, " [{slot}{arrow}{}]", self.nodes[usize::from(*other)].id);
             }
         }
     }

@@ -129,7 +129,7 @@ impl View<'_> {
             manual_failover_timeout_ms: config.int(const { id("cluster-manual-failover-timeout") }),
             link_sendbuf_limit: self.0.bytes(const { id("cluster-link-sendbuf-limit") }),
             blacklist_ttl_s: config.int(const { id("cluster-blacklist-ttl") }),
-            slot_stats: config.boolean(const { id("cluster-slot-stats-enabled") }),
+            slot_stats: config.int(const { id("cluster-slot-stats-enabled") }) != 0,
             allow_cross_slot: config.boolean(const { id("cluster-allow-cross-slot") }),
             moves_remembered: self.number(const { id("cluster-slot-migration-log-max-len") })
                 as usize,

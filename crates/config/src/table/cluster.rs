@@ -120,9 +120,9 @@ pub(super) const ROWS: &[Directive] = &[
     ),
     row(
         "cluster-slot-stats-enabled",
-        Kind::Bool,
+        Kind::Bits(&[("no", 0), ("yes", 7), ("cpu", 1), ("net", 2), ("mem", 4)]),
         "no",
-        "Measure the time and the bytes that each slot takes, for CLUSTER SLOT-STATS.",
+        "Measure the time and the bytes that each slot takes, for CLUSTER SLOT-STATS. Every value but `no` enables both.",
     ),
     row(
         "cluster-allow-cross-slot",

@@ -119,6 +119,10 @@ pub(crate) fn publish(cx: &mut Context<'_>, kind: Kind, channel: &[u8], payload:
         let (is_sharded, channel, payload) = (kind == Kind::Shard, channel.into(), payload.into());
         pushes.notices.push((horizon, Notice::Published { is_sharded, channel, payload }));
     }
+    if kind == Kind::Shard && cx.counts_slots() {
+        let bytes = receivers * encode(&[b"smessage", channel, payload]).len();
+        cx.session.open_call.get_or_insert_default().used.bytes_out += bytes as u64;
+    }
     receivers
 }
 

@@ -100,6 +100,8 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
             }
             Job::DropAll(now) => apply::empty(engine, &LazyFree::inline(), now, false),
             Job::Pause(limit) => {
+                let until_ms = engine.host.now().steady_ms.saturating_add(limit.as_millis() as i64);
+                engine.pauses.held_until_ms.store(until_ms, std::sync::atomic::Ordering::Relaxed);
                 engine.hold_writes(Holder::ClusterFailover, true);
                 engine.shards.barrier();
                 handle.writes_paused();
@@ -186,8 +188,18 @@ impl Server for NodeData {
     }
 
     fn view_changed(&mut self, view: &Arc<View>) {
+        if let [first, more @ ..] = &self.lost[..]
+            && !view.me().is_replica
+        {
+            let more =
+                if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
+            let text =
+                format!("Deleting keys in dirty slot {first}{more}: another node is the owner");
+            self.engine.host.log(&text);
+        }
         self.engine.cluster.leaving().extend(self.lost.drain(..));
-        self.engine.cluster.usage.forget(&view.elsewhere);
+        let is_gone = |slot| view.elsewhere.contains(slot) || view.owner(slot).is_none();
+        self.engine.cluster.usage.forget(is_gone);
         self.engine.shards.raise_version();
         self.engine.send_to_all(|| Message::ClusterChanged);
     }

@@ -258,8 +258,10 @@ impl Exporter {
             for ((db, name), key) in batch.zip(&keys) {
                 data.db = *db;
                 if !followed.get(name).is_some_and(|sent| sent.contains_key(db)) {
-                    is_large = data.find(*key).is_some()
-                        && matches!(data.view(*key), Some(Stored::Object(v)) if v.heap_bytes() > LARGE);
+                    // An expired key is sent, too. Its deletion follows as a change.
+                    let table = data.db_of(*key);
+                    let stored = table.find(*key).map(|at| table.stored(&table.entry(at)));
+                    is_large = matches!(stored, Some(Stored::Object(v)) if v.heap_bytes() > LARGE);
                     if is_large || out.bytes.len() >= BATCH_BYTES {
                         break;
                     }

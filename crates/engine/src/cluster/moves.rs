@@ -37,10 +37,13 @@ use crate::state::slot_migration::{Move, Side, State, is_end};
 pub const SILENT: &str = "Timed out after too long with no interaction";
 /// Failure message of a migration during which either end was flushed.
 pub(crate) const FLUSHED: &str = "Data was flushed";
+/// Failure message of an import whose node has become a replica.
+pub(crate) const DEMOTED: &str = "A failover occurred during slot import";
 
 /// Aborts an import whose connection has closed.
 pub fn abandon(engine: &'static Engine, import: &Move, now_s: i64) {
-    abort(engine, import, "Connection lost to source", now_s);
+    let is_demoted = engine.cluster.handle().is_some_and(|handle| handle.view().me().is_replica);
+    abort(engine, import, if is_demoted { DEMOTED } else { "Connection lost to source" }, now_s);
 }
 
 /// Fails an import and schedules the deletion of its keys, unless its slots are being claimed.
@@ -57,8 +60,8 @@ pub fn abort(engine: &Engine, import: &Move, why: &str, now_s: i64) {
 pub fn lost_partner(engine: &Engine, job: &Move) -> Option<&'static str> {
     let view = engine.cluster.handle()?.view();
     let (id, why) = match job.side {
-        Side::Export => (&job.target, "The target has failed or was replaced"),
-        Side::Import => (&job.source, "The source has failed or was replaced"),
+        Side::Export => (&job.target, "Connection lost to target: it has failed or was replaced"),
+        Side::Import => (&job.source, "Connection lost to source: it has failed or was replaced"),
     };
     let is_well =
         view.node(id).is_some_and(|node| !node.is_replica && node.health != Health::Failed);

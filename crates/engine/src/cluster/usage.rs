@@ -3,9 +3,9 @@
 //! With `cluster-slot-stats-enabled no`, a command costs one branch. Otherwise each event loop
 //! updates its own counters, under a lock that other threads take only to read or reset them.
 //!
-//! A command is attributed to the slot of its keys or shard channel. Commands in a transaction
-//! count individually, excluding MULTI and EXEC. A script counts as one command. Replication and
-//! bus traffic is not counted.
+//! A command counts for the slot of its keys or shard channel, once it has its reply. A transaction
+//! or script counts as a whole, if all its commands are of one slot. The bytes out include the copies
+//! for replicas and for the subscribers of a shard channel.
 //!
 //! Memory: 384 KB per event loop, allocated on first use.
 //!
@@ -14,30 +14,47 @@
 use ochre_base::slot::slot_of;
 use ochre_command::keys::each_key;
 
-use crate::actions::hotkeys::request_bytes;
 use crate::context::Context;
 use crate::state::registry::Row;
-use crate::state::slot_stats::Use;
+use crate::state::slot_stats::OpenCall;
 
 impl Context<'_> {
-    /// Adds a call to its slot's usage, if slot statistics are enabled.
+    /// Whether slot statistics are enabled.
     // HOT PATH: one branch while disabled.
     #[inline]
-    pub(crate) fn count_for_slot(&self, row: &Row, args: &[&[u8]], time_ns: u64, replied: usize) {
-        if self.worker.runtime.settings.cluster.slot_stats {
-            add_call(self, row, args, time_ns, replied);
+    pub(crate) fn counts_slots(&self) -> bool {
+        self.worker.runtime.settings.cluster.slot_stats
+    }
+
+    /// Notes the slots of a command, which may be part of a transaction or script.
+    #[cold]
+    pub(crate) fn note_slots(&mut self, row: &Row, args: &[&[u8]]) {
+        let call = self.session.open_call.get_or_insert_default();
+        each_key(&row.spec, args, |at, _| {
+            let slot = slot_of(args[at]);
+            call.is_cross_slot |= call.slot.replace(slot).is_some_and(|other| other != slot);
+        });
+    }
+
+    /// Adds to the usage of the client's open call. Gives all of it to the slot if the call is over.
+    #[cold]
+    pub(crate) fn count_for_slot(&mut self, time_ns: u64, bytes_in: usize, bytes_out: usize) {
+        let (is_queued, is_blocked) =
+            (self.session.multi.is_some(), self.session.blocked().is_some());
+        let used = &mut self.session.open_call.get_or_insert_default().used;
+        let copies =
+            std::mem::take(&mut self.worker.work.logged_bytes) * self.engine.replicas.count();
+        used.cpu_ns += if is_queued { 0 } else { time_ns };
+        used.bytes_in += bytes_in as u64;
+        used.bytes_out += (bytes_out + copies) as u64;
+        if is_queued || is_blocked {
+            return;
+        }
+        if let Some(OpenCall { slot: Some(slot), is_cross_slot: false, used }) =
+            self.session.open_call.take().as_deref()
+            && self.engine.cluster.is_on()
+        {
+            self.engine.cluster.usage.add(self.worker.index, *slot, *used);
         }
     }
-}
-
-#[cold]
-fn add_call(cx: &Context<'_>, row: &Row, args: &[&[u8]], time_ns: u64, replied: usize) {
-    let mut slot = None;
-    each_key(&row.spec, args, |at, _| {
-        slot.get_or_insert_with(|| slot_of(args[at]));
-    });
-    let Some(slot) = slot.filter(|_| cx.engine.cluster.is_on()) else { return };
-    let used =
-        Use { cpu_ns: time_ns, bytes_in: request_bytes(args) as u64, bytes_out: replied as u64 };
-    cx.engine.cluster.usage.add(cx.worker.index, slot, used);
 }

@@ -18,7 +18,7 @@ use ochre_cluster::view::Listing;
 use ochre_cluster::{Answer, Order, View};
 use ochre_command::args::is;
 use ochre_command::outcome::{SYNTAX, wrong_arity};
-use ochre_command::spec::{Categories, Databases, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{Categories, Databases, Flags, FoundKeys, Group, KeyFlags, KeySpec};
 use ochre_command::{ReplyError, Result};
 use ochre_config::Compat;
 use ochre_keyspace::db::Db;
@@ -315,8 +315,8 @@ fn read_from_replica(cx: &mut Context<'_>, on: bool) -> Result {
 }
 
 /// CLUSTERSCAN is routed by its cursor. A scan may start on any node.
-fn cursor_as_key(args: &[&[u8]]) -> (std::ops::Range<usize>, KeyFlags) {
-    (1..1 + usize::from(args[1] != b"0"), KeyFlags::NOT_KEY)
+fn cursor_as_key(args: &[&[u8]]) -> FoundKeys {
+    FoundKeys::new(1..1 + usize::from(args[1] != b"0"), KeyFlags::NOT_KEY)
 }
 
 /// Dispatches a CLUSTER subcommand.
@@ -422,6 +422,17 @@ fn flush_slot(cx: &mut Context<'_>, args: &[&[u8]]) -> Result {
 fn visit_slot(cx: &mut Context<'_>, slot: u16, visit: impl FnOnce(&Db)) {
     let (shards, db) = (&cx.engine.shards, cx.session.db);
     let Some(stretch) = stretch(slot) else { return };
+    // The keys of a slot that has moved away are as good as deleted.
+    let is_lost = |view: Arc<View>| {
+        !view.me().is_replica
+            && view.elsewhere.contains(slot)
+            && !view.importing.contains_key(&slot)
+    };
+    let cluster = &cx.engine.cluster;
+    if !cluster.imports_slot(slot) && cluster.handle().is_some_and(|handle| is_lost(handle.view()))
+    {
+        return;
+    }
     match &cx.held {
         Some(held) if held.holds(stretch.hash) => visit(held.shard(stretch.hash).db(db)),
         Some(_) => {}

@@ -297,16 +297,21 @@ fn run_all(
         if step == Step::Wait {
             return consumed;
         }
-        consumed = command.end;
+        let length = command.end - std::mem::replace(&mut consumed, command.end);
         // One clock reading ends this command and starts the next.
         let end_ns = engine.host.ticks_ns();
+        let replied = cx.out.pending().saturating_sub(pending);
         if let Some(row) = command.row.filter(|_| step == Step::Done) {
-            let replied = cx.out.pending().saturating_sub(pending);
-            cx.count_for_slot(row, args, end_ns - start_ns, replied);
+            if cx.counts_slots() {
+                cx.note_slots(row, args);
+            }
             match cx.session.blocked() {
                 Some(_) => cx.count_waiting(row, args, end_ns - start_ns),
                 None => cx.count_call(row, args, end_ns - start_ns, replied),
             }
+        }
+        if cx.counts_slots() {
+            cx.count_for_slot(end_ns - start_ns, length, replied);
         }
         cx.session.was_slow = end_ns - start_ns >= SLOW_NS;
         start_ns = end_ns;

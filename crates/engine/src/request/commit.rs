@@ -78,6 +78,7 @@ pub(crate) fn log(engine: &Engine, work: &mut PendingEffects, db: DbIndex) {
         work.raw.clear();
     } else if !work.effects.is_empty() {
         work.logged_to = engine.log.append(&work.effects);
+        work.logged_bytes = work.effects.bytes();
         work.effects.clear();
     }
 }

@@ -1,5 +1,6 @@
 //! Leads one command through its life cycle: gate, admission, handler, commit.
 
+use ochre_base::num::parse_i64;
 use ochre_command::spec::{Flags, Group};
 use ochre_command::{Key, ReplyError};
 use ochre_keyspace::admission::{Obstacle, Refusal};
@@ -176,6 +177,10 @@ fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]], is_monitored: bo
         cx.flush_counts();
     }
     let flags = row.spec.flags;
+    if flags.intersects(Flags::RUNS_SCRIPT | Flags::RUNS_QUEUE) {
+        // CLIENT LIST and the ACL log show the command while it runs.
+        cx.session.info.last_row.store(row.id + 1, std::sync::atomic::Ordering::Relaxed);
+    }
     let mut locked = match () {
         () if flags.contains(Flags::RUNS_SCRIPT) => cx.engine.shards.lock_none(),
         () if flags.contains(Flags::ALL_KEYS) => admit::command(cx, Scope::Exclusive)?,
@@ -300,6 +305,10 @@ pub(crate) fn reply_max(worker: &Worker, session: &Session) -> usize {
 
 fn queue(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) {
     if let Some(multi) = &mut cx.session.multi {
+        if row.spec.flags.contains(Flags::SELECTS) {
+            let db = args.get(1).and_then(|arg| parse_i64(arg)?.try_into().ok());
+            multi.db = db.filter(|db| *db < cx.worker.runtime.databases).or(multi.db);
+        }
         let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
         multi.bytes += args.iter().map(|arg| arg.capacity() + size_of::<Vec<u8>>()).sum::<usize>();
         multi.queue.push(Queued { row: row.id, args });

@@ -265,7 +265,7 @@ pub(crate) fn is_end(state: State) -> bool {
     matches!(state, State::Success | State::Cancelled | State::Failed)
 }
 
-/// A number that grows with each flush that deletes keys.
+/// A number that grows with each flush.
 fn flushes(shards: &Shards) -> u64 {
     (0..shards.count()).map(|id| shards.visit(id as u16, |shard| shard.flushes())).sum()
 }

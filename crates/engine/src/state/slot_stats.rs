@@ -3,7 +3,6 @@
 use std::ops::AddAssign;
 
 use ochre_base::slot::SLOTS;
-use ochre_base::slot_set::SlotSet;
 use parking_lot::{Mutex, MutexGuard};
 
 /// The resource usage of one slot.
@@ -15,6 +14,16 @@ pub(crate) struct Use {
     pub(crate) bytes_in: u64,
     /// Reply bytes of the slot's commands, plus messages sent to its shard channels' subscribers.
     pub(crate) bytes_out: u64,
+}
+
+/// A client's command, transaction or script that has not ended, with its usage so far.
+#[derive(Debug, Default)]
+pub(crate) struct OpenCall {
+    /// The slot of its last key.
+    pub(crate) slot: Option<u16>,
+    /// It has keys of several slots.
+    pub(crate) is_cross_slot: bool,
+    pub(crate) used: Use,
 }
 
 impl AddAssign for Use {
@@ -64,15 +73,12 @@ impl Usage {
         self.parts.iter().for_each(|part| *lock(part) = Vec::new());
     }
 
-    /// Resets the usage of slots that moved to another shard.
-    pub(crate) fn forget(&self, gone: &SlotSet) {
+    /// Resets the usage of the slots that this node's shard no longer has.
+    pub(crate) fn forget(&self, is_gone: impl Fn(u16) -> bool) {
         for part in &self.parts {
-            let mut slots = lock(part);
-            gone.iter().for_each(|slot| {
-                if let Some(used) = slots.get_mut(usize::from(slot)) {
-                    *used = Use::default();
-                }
-            });
+            for (_, used) in (0..).zip(lock(part).iter_mut()).filter(|(slot, _)| is_gone(*slot)) {
+                *used = Use::default();
+            }
         }
     }
 }
@@ -90,7 +96,7 @@ mod tests {
         usage.add(1, 7, used);
         usage.add(1, 16_383, used);
         assert_eq!(usage.totals()[7], Use { cpu_ns: 2, bytes_in: 4, bytes_out: 6 });
-        usage.forget(&[7, 8].into_iter().collect());
+        usage.forget(|slot| slot < 9);
         assert_eq!((usage.totals()[7], usage.totals()[16_383]), (Use::default(), used));
         usage.reset();
         assert_eq!(usage.totals()[16_383], Use::default());

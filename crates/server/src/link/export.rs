@@ -27,7 +27,7 @@ use crate::process::clock::Clock;
 use crate::process::{instance, log, reason};
 use crate::sockets::tls::Tls;
 
-const REJECTED: &str = "The target rejected the migration";
+const REJECTED: &str = "Connection lost to target: it has rejected the migration";
 /// Default lag threshold, in bytes, for pausing writes before the hand-over.
 const LAG: usize = 64 << 10;
 /// Number of catch-up rounds that fail to shrink before the export proceeds anyway.

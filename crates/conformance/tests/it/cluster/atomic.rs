@@ -26,7 +26,7 @@ pub(super) fn begin(cluster: &Cluster, ranges: &str, from: usize, to: usize) {
 }
 
 /// Moves ranges of slots, and waits until both nodes say that it succeeded.
-pub(super) fn migrate(cluster: &Cluster, ranges: &str, from: usize, to: usize) {
+pub(crate) fn migrate(cluster: &Cluster, ranges: &str, from: usize, to: usize) {
     begin(cluster, ranges, from, to);
     finish(cluster, from, to);
 }

@@ -34,7 +34,7 @@ impl Node {
 
     /// Like `start`, with more lines in its configuration file. With certificates among them the
     /// cluster uses TLS.
-    fn start_with(program: &Program, extra: &str) -> Node {
+    pub(super) fn start_with(program: &Program, extra: &str) -> Node {
         assert!(program.find().is_some(), "{} is not there", program.name());
         let folder = Folder::new("cluster");
         let (program, extra) = (program.clone(), extra.to_owned());
@@ -54,8 +54,11 @@ impl Node {
         let tls = self.tls_port.map_or_else(String::new, |port| {
             format!("tls-port {port}\ntls-cluster yes\ntls-replication yes\n")
         });
+        // Redis 6 always has DEBUG, and refuses the directive.
+        let debug =
+            if self.program == Program::Redis("redis62") { "" } else { "enable-debug-command yes" };
         let text = format!(
-            "port {}\nbind 127.0.0.1\ndir {}\nsave \"\"\nenable-debug-command yes\ncluster-enabled yes\n\
+            "port {}\nbind 127.0.0.1\ndir {}\nsave \"\"\n{debug}\ncluster-enabled yes\n\
              cluster-node-timeout {NODE_TIMEOUT}\nrepl-diskless-sync-delay 0\nrepl-timeout 10\n{tls}{}",
             self.port,
             self.folder.path().display(),
@@ -246,8 +249,9 @@ impl Cluster {
             assert_eq!(client.shown(&format!("CLUSTER SET-CONFIG-EPOCH {}", index + 1)), "OK");
             if index < primaries {
                 let bound = |index| index * 16384 / primaries;
-                let range = format!("{} {}", bound(index), bound(index + 1) - 1);
-                assert_eq!(client.shown(&format!("CLUSTER ADDSLOTSRANGE {range}")), "OK");
+                let slots =
+                    Vec::from_iter((bound(index)..bound(index + 1)).map(|slot| slot.to_string()));
+                assert_eq!(client.shown(&format!("CLUSTER ADDSLOTS {}", slots.join(" "))), "OK");
             }
             let meet = format!("CLUSTER MEET 127.0.0.1 {}", nodes[0].meeting_port());
             assert_eq!(client.shown(&meet), "OK");
@@ -324,13 +328,15 @@ impl Cluster {
         ok(&mut source, &format!("CLUSTER SETSLOT {slot} MIGRATING {to}"));
         loop {
             let keys = source.line(&format!("CLUSTER GETKEYSINSLOT {slot} 10"));
-            let keys: Vec<String> = keys.items().unwrap().iter().map(text).collect();
+            let keys = keys.items().unwrap();
             if keys.is_empty() {
                 break;
             }
-            let mut migrate = vec!["MIGRATE", "127.0.0.1", &port, "", "0", "30000", "KEYS"];
-            migrate.extend(keys.iter().map(String::as_str));
-            assert_eq!(source.cmd(&migrate), Value::Status(b"OK".to_vec()));
+            let mut migrate = ["MIGRATE", "127.0.0.1", &port, "", "0", "30000", "KEYS"]
+                .map(str::as_bytes)
+                .to_vec();
+            migrate.extend(keys.iter().filter_map(Value::bytes));
+            assert_eq!(source.cmd(&migrate), Value::Status(b"OK".to_vec()), "{keys:?}");
         }
         ok(&mut target, &format!("CLUSTER SETSLOT {slot} NODE {to}"));
         ok(&mut source, &format!("CLUSTER SETSLOT {slot} NODE {to}"));

@@ -12,7 +12,7 @@ use ochre_command::{ReplyError, Result};
 
 use super::{BAD_SLOT, parse_slot, replicate};
 use crate::cluster::data::purge;
-use crate::cluster::moves::{FLUSHED, abort, refuse, say};
+use crate::cluster::moves::{DEMOTED, FLUSHED, abort, refuse, say};
 use crate::context::Context;
 use crate::state::clients::FLAG_SLOT_IMPORT;
 use crate::state::registry::Row;
@@ -213,7 +213,7 @@ fn advance(
         return Ok(());
     }
     if view.me().is_replica {
-        return Err("A failover occurred during slot import");
+        return Err(DEMOTED);
     }
     if !import.slots().all(|slot| view.owner(slot).is_some_and(|node| node.id == import.source)) {
         return Err("Slots are no longer owned by source node");

@@ -35,7 +35,7 @@ use std::time::Duration;
 use ochre_command::args::{Cursor, int};
 use ochre_command::facts::redact_options;
 use ochre_command::outcome::SYNTAX;
-use ochre_command::spec::{Begin, Categories, Find, Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{Begin, Categories, Find, Flags, FoundKeys, Group, KeyFlags, KeySpec};
 use ochre_command::{Key, ReplyError, Result};
 use ochre_families::dump::Form;
 
@@ -92,16 +92,16 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::new(
 
 /// The keys are the third argument or, if that is empty, those after KEYS. A password spelled "KEYS"
 /// is not the keyword.
-fn keys_to_migrate(args: &[&[u8]]) -> (std::ops::Range<usize>, KeyFlags) {
+fn keys_to_migrate(args: &[&[u8]]) -> FoundKeys {
     let mut at = 6;
     while args[3].is_empty() && at < args.len() {
         let is = |word: &[u8]| args[at].eq_ignore_ascii_case(word);
         if is(b"keys") {
-            return (at + 1..args.len(), MOVES);
+            return FoundKeys::new(at + 1..args.len(), MOVES);
         }
         at += if is(b"auth2") { 3 } else { 1 + usize::from(is(b"auth")) };
     }
-    (3..4, MOVES)
+    FoundKeys::new(3..4, MOVES)
 }
 
 /// The parsed arguments of MIGRATE.

@@ -378,7 +378,11 @@ impl Running {
     /// Records a script's command in the statistics, like a client's command.
     fn count(&mut self, row: &Row, args: &[&[u8]], since_ns: u64, replied: usize) {
         let time = self.engine.host.ticks_ns().saturating_sub(since_ns);
-        self.cx().count_call(row, args, time, replied);
+        let mut cx = self.cx();
+        if cx.counts_slots() {
+            cx.note_slots(row, args);
+        }
+        cx.count_call(row, args, time, replied);
     }
 
     fn cx(&mut self) -> Context<'_> {
