@@ -14,6 +14,11 @@ pub fn seed(key: u64) -> bool {
     KEY.set(rapidhash::v3::RapidSecrets::seed(key)).is_ok()
 }
 
+/// The hash key that a text stands for, the same in every process.
+pub fn key_of(text: &[u8]) -> u64 {
+    rapidhash::v3::rapidhash_v3(text)
+}
+
 /// The keyed 64-bit hash of `bytes`. All bits are usable.
 #[inline]
 pub fn hash(bytes: &[u8]) -> u64 {

@@ -105,23 +105,26 @@ pub fn joined(file: &[u8], stdin: &[u8], options: &[u8]) -> Vec<u8> {
 }
 
 /// Turns the command line's options into lines of configuration: `--name` begins a directive, the
-/// words up to the next option are its values. A lone `--save` means no save points.
+/// words up to the next option are its values. The first value may begin with `--`, too. A lone
+/// `--save` means no save points.
 pub fn options_text<W: AsRef<[u8]>>(words: &[W]) -> Vec<u8> {
     let mut text = Vec::new();
     let mut words = words.iter().map(AsRef::as_ref).peekable();
+    let mut is_value = false;
     while let Some(word) = words.next() {
-        match word.strip_prefix(b"--") {
-            Some(name) => {
-                text.extend_from_slice(name);
-                if name.eq_ignore_ascii_case(b"save")
-                    && words.peek().is_none_or(|next| next.starts_with(b"--"))
-                {
-                    text.extend_from_slice(b" \"\"");
-                }
-            }
+        let name = word.strip_prefix(b"--").filter(|_| !is_value);
+        match name {
+            Some(name) => text.extend_from_slice(name),
             None => text.extend_from_slice(&crate::value::quoted(word)),
         }
-        let ends = words.peek().is_none_or(|next| next.starts_with(b"--"));
+        let is = |other: &[u8]| name.is_some_and(|name| name.eq_ignore_ascii_case(other));
+        // A name may come with its value in one word.
+        is_value =
+            name.is_some_and(|name| !name.contains(&b' ')) && !is(b"save") && !is(b"sentinel");
+        let ends = words.peek().is_none_or(|next| !is_value && next.starts_with(b"--"));
+        if ends && is(b"save") {
+            text.extend_from_slice(b" \"\"");
+        }
         text.push(if ends { b'\n' } else { b' ' });
     }
     text

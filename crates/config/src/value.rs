@@ -331,11 +331,14 @@ fn word_of(choices: &'static [(&'static str, i64)], value: i64) -> &'static str 
 }
 
 fn bit_words(choices: &[(&str, i64)], value: i64) -> String {
-    let set: Vec<&str> = choices
-        .iter()
-        .filter(|(_, bit)| if value == 0 { *bit == 0 } else { *bit != 0 && value & bit == *bit })
-        .map(|(name, _)| *name)
-        .collect();
+    // A word that stands for several bits takes the place of the later words for them.
+    let (mut left, mut set) = (value, Vec::new());
+    for (name, bits) in choices {
+        if left & bits == *bits && (*bits != 0 || value == 0) {
+            set.push(*name);
+            left &= !bits;
+        }
+    }
     set.join(" ")
 }
 

@@ -420,6 +420,7 @@ impl Engine {
             count.store(0, Ordering::Relaxed);
         }
         self.saves.change(|state| state.delayed_fsyncs = 0);
+        self.scripts.reset_stats();
         *self.over_maxmemory.lock() = Spells::default();
     }
 

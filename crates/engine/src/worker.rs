@@ -8,6 +8,7 @@ use ochre_base::clock::Now;
 use ochre_cluster::View;
 use ochre_command::data::{Data, Env};
 use ochre_command::pending::PendingEffects;
+use ochre_command::spec::Group;
 use ochre_keyspace::admission::queue::Need;
 use ochre_keyspace::admission::{Refusal, Runner};
 use ochre_keyspace::evict::{AccessClock, Evictor};
@@ -282,7 +283,8 @@ impl Worker {
         }
         for (row, rejected, code) in self.errors.drain(..) {
             if !code.is_empty() {
-                stats.record_error(&code);
+                let is_script = |id| engine.registry.row(id).spec.group == Group::Scripting;
+                stats.record_error(&code, row.is_some_and(is_script));
             }
             if let Some(row) = row {
                 let command = &mut stats.commands[usize::from(row)];
@@ -302,10 +304,10 @@ impl Worker {
     }
 
     /// Counts the final `reply` of a blocking command in the error statistics if it is an error.
-    pub fn count_served(&mut self, row: RowId, reply: &[u8]) {
+    pub fn count_served(&mut self, row: RowId, reply: &[u8], is_rejected: bool) {
         let Some((b'-', text)) = reply.split_first() else { return };
         let code = text.split(|byte| byte.is_ascii_whitespace()).next().unwrap_or_default();
-        self.errors.push((Some(row), false, String::from_utf8_lossy(code).into_owned()));
+        self.errors.push((Some(row), is_rejected, String::from_utf8_lossy(code).into_owned()));
     }
 
     /// The current LRU or LFU access clock.
@@ -320,7 +322,7 @@ impl Worker {
 
     /// Picks up a role change.
     #[inline]
-    pub(crate) fn take_role(&mut self, engine: &Engine) {
+    pub fn take_role(&mut self, engine: &Engine) {
         let version = engine.primary_link.version();
         if version != self.role_version && !self.must_obey() {
             self.role_version = version;

@@ -67,6 +67,11 @@ impl Effects {
         self.ends.len()
     }
 
+    /// The size of the effects as commands.
+    pub fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// Whether there are no effects.
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()

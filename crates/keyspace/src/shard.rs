@@ -65,6 +65,8 @@ pub struct BlockedCommand {
     pub also: Vec<Vec<u8>>,
     /// The ACL version under which the command was permitted.
     pub allowed_by: u64,
+    /// The command writes, and began to wait on a primary. A replica must not serve it.
+    pub needs_primary: bool,
     /// The client's connection, if it has one.
     pub peer: Option<Arc<dyn Peer>>,
 }
@@ -421,7 +423,7 @@ impl Shard {
     /// Marks watched keys as changed when a database is flushed or swapped with `other`. A key that
     /// exists in neither database is unchanged.
     pub fn mark_db_changed(&self, db: DbIndex, other: Option<&Db>, now: Millis) {
-        self.flushes.set(self.flushes.get() + 1);
+        self.count_flush();
         for ((watched, key), flags) in &self.watches {
             if *watched != db {
                 continue;
@@ -457,6 +459,11 @@ impl Shard {
     pub fn take_exported(&mut self, wanted: impl Fn(u16) -> bool) -> Changed {
         let Some(exports) = &mut self.exports else { return Changed::new() };
         exports.changed.get_mut().extract_if(.., |(_, name)| wanted(slot_of(name))).collect()
+    }
+
+    /// Counts a flush or a swap. It ends the slot migrations that are running.
+    pub fn count_flush(&self) {
+        self.flushes.set(self.flushes.get() + 1);
     }
 
     /// Number of database flushes and swaps so far.

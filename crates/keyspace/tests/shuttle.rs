@@ -171,6 +171,7 @@ fn a_waiter_has_one_winner() {
                 protocol: 2,
                 also: Vec::new(),
                 allowed_by: 0,
+                needs_primary: false,
                 peer: None,
             };
             let waiter = Arc::new(Waiter::new(0, 1, command));

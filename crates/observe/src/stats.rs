@@ -124,6 +124,8 @@ pub struct LoopStats {
     pub cycle_us: u64,
     /// Time spent executing commands, in microseconds.
     pub command_us: u64,
+    /// Number of keys with a TTL that clients of this replica have written.
+    pub own_keys: u64,
     /// Number of changes made to the dataset.
     pub dirty: u64,
     /// Statistics of active defragmentation. Only loop 0 runs it, so [`LoopStats::merge`] leaves it
@@ -156,15 +158,14 @@ impl LoopStats {
         Self { commands: vec![CommandStats::default(); rows], ..Self::default() }
     }
 
-    /// Counts an error reply by its error code.
-    pub fn record_error(&mut self, code: &str) {
+    /// Counts an error reply by its error code. Only the codes of scripts are limited.
+    pub fn record_error(&mut self, code: &str, is_of_script: bool) {
         self.error_replies += 1;
         if let Some(count) = self.errors.get_mut(code) {
             *count += 1;
-        } else if self.errors.len() < ERROR_CODES_MAX {
+        } else if !is_of_script || self.errors.len() < ERROR_CODES_MAX {
             self.errors.insert(code.to_owned(), 1);
         } else {
-            // Scripts can make up any number of codes.
             *self.errors.entry(ERRORS_OVERFLOW.to_owned()).or_default() += 1;
         }
     }
@@ -177,7 +178,7 @@ impl LoopStats {
         for (code, count) in &other.errors {
             *self.errors.entry(code.clone()).or_default() += count;
         }
-        let pairs: [(&mut u64, u64); 25] = [
+        let pairs: [(&mut u64, u64); 26] = [
             (&mut self.error_replies, other.error_replies),
             (&mut self.total_commands, other.total_commands),
             (&mut self.connections, other.connections),
@@ -202,6 +203,7 @@ impl LoopStats {
             (&mut self.cycles, other.cycles),
             (&mut self.cycle_us, other.cycle_us),
             (&mut self.command_us, other.command_us),
+            (&mut self.own_keys, other.own_keys),
             (&mut self.dirty, other.dirty),
         ];
         for (mine, theirs) in pairs {
@@ -228,7 +230,7 @@ mod tests {
         a.commands[1].record(1_000, true);
         b.commands[1].record(3_000, true);
         b.commands[0].record(5, false);
-        b.record_error("ERR");
+        b.record_error("ERR", false);
         b.net_in = 7;
         a.merge(&b);
         assert_eq!((a.commands[1].calls, a.commands[1].time_ns), (2, 4_000));
@@ -242,9 +244,11 @@ mod tests {
     fn error_codes_are_bounded() {
         let mut stats = LoopStats::default();
         for n in 0..1000 {
-            stats.record_error(&n.to_string());
+            stats.record_error(&n.to_string(), true);
         }
         assert_eq!((stats.errors.len(), stats.error_replies), (ERROR_CODES_MAX + 1, 1000));
         assert_eq!(stats.errors[ERRORS_OVERFLOW], 1000 - ERROR_CODES_MAX as u64);
+        stats.record_error("OOM", false);
+        assert_eq!(stats.errors["OOM"], 1);
     }
 }

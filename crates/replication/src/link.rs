@@ -477,6 +477,9 @@ fn refused(what: &str, line: &[u8]) -> Failure {
     let words = words.trim_start_matches('-');
     match words.split(' ').next() {
         Some("LOADING" | "BUSY" | "MASTERDOWN") => Failure::NotReady(words.to_owned()),
+        Some("NOAUTH") => {
+            Failure::Refused(format!("{what} was answered with: {words} Set masterauth."))
+        }
         _ => Failure::Refused(format!("{what} was answered with: {words}")),
     }
 }

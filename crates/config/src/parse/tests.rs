@@ -186,6 +186,10 @@ fn options_are_lines() {
         "port \"7000\"\nsave \"\"\nbind \"::1\" \"a\\\"b\"\nSAVE \"\"\n"
     );
     assert_eq!(options_text(&["extra", "--port"]), b"\"extra\"\nport\n");
+    assert_eq!(
+        options_text(&["--requirepass", "--x", "--hz 5", "--y"]),
+        b"requirepass \"--x\"\nhz 5\ny\n"
+    );
     // Redis numbers lines the same way: after a one-line file, the first option is on line 3.
     let text = joined(b"port 1\n", b"", &options_text(&["--port", "abc"]));
     let error = load(&mut fresh(), &text, &Fake::default()).unwrap_err();

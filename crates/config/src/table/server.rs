@@ -168,9 +168,8 @@ pub(super) const ROWS: &[Directive] = &[
         "Report Redis' name and version to clients that insist on them.",
     )
     .inert("the texts are those of Redis anyway"),
-    row("hash-seed", Kind::Text, "", "Seed of the hash function of keys.")
-        .immutable()
-        .inert("the seed is drawn at every start"),
+    row("hash-seed", Kind::Text, "", "Seed of the hash function; random if empty. Servers with the same seed and `io-threads` take each other's SCAN cursors.")
+        .immutable(),
     row(
         "lua-enable-insecure-api",
         Kind::Bool,
@@ -178,9 +177,8 @@ pub(super) const ROWS: &[Directive] = &[
         "Offer scripts the functions that could break out.",
     )
     .also(&["lua-enable-deprecated-api"])
-    .immutable()
     .hidden()
-    .later("unsafe script functions"),
+    .inert("scripts never get `getfenv`, `setfenv` or `newproxy`"),
     row("debug-context", Kind::Text, "", "Text that crash reports carry.")
         .hidden()
         .inert(DEVELOPMENT),

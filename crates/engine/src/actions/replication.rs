@@ -71,14 +71,19 @@ pub(crate) fn wait(engine: &Engine, waiter: Arc<Waiter>, wait: AckWait) {
     serve_waiting(engine);
 }
 
-/// Unblocks the WAIT and WAITAOF clients whose condition is met.
+/// The error of a WAITAOF that asks for a local AOF while there is none.
+pub(crate) const NO_AOF: &str =
+    "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.";
+
+/// Unblocks the WAIT and WAITAOF clients whose condition is met, or can no longer be.
 pub fn serve_waiting(engine: &Engine) {
     if engine.replicas.waiting_count.load(Ordering::Acquire) == 0 {
         return;
     }
     let mut waiting = engine.replicas.waiting.lock();
     waiting.retain(|(waiter, wait)| {
-        if waiter.is_claimed() || !wait.is_met(engine) {
+        let is_in_vain = wait.local > Some(0) && !engine.runtime().0.settings.append_only;
+        if waiter.is_claimed() || !(is_in_vain || wait.is_met(engine)) {
             return !waiter.is_claimed();
         }
         if waiter.claim() {
@@ -87,7 +92,10 @@ pub fn serve_waiting(engine: &Engine) {
                 _ => Protocol::Resp2,
             };
             let mut reply = Vec::new();
-            wait.write(engine, &mut Reply::new(&mut reply, protocol));
+            match is_in_vain {
+                true => Reply::new(&mut reply, protocol).error(NO_AOF),
+                false => wait.write(engine, &mut Reply::new(&mut reply, protocol)),
+            }
             engine.send_to(waiter.event_loop, Message::reply(waiter.client, reply));
         }
         false

@@ -184,6 +184,7 @@ pub(crate) fn abort(engine: &Engine) -> bool {
 
 /// Resumes service after a failed or aborted shutdown.
 fn go_on(engine: &Engine, stage: &mut Option<Stage>) {
+    engine.shutdown.restarts.store(false, Ordering::Relaxed);
     let Some(stage) = stage.take() else { return };
     engine.shutdown.on.store(false, Ordering::Release);
     engine.hold_writes(Holder::Shutdown, false);
@@ -209,7 +210,12 @@ fn promote_replica(engine: &'static Engine, end: u64) {
                 && replica.acknowledged.load(Ordering::Relaxed) >= end
         });
         if is_level {
-            match engine.host.ask_node(engine, &node.id, &["CLUSTER", "FAILOVER", "FORCE"]) {
+            let command = ["CLUSTER", "FAILOVER", "FORCE", "REPLICAID", node.id.as_str()];
+            let ask = |words| engine.host.ask_node(engine, &node.id, &command[..words]);
+            // Redis does not know the option, and Valkey takes it only from its replication stream.
+            match ask(command.len())
+                .or_else(|why| if why.contains("ERR") { ask(3) } else { Err(why) })
+            {
                 Ok(_) => return,
                 Err(why) => {
                     engine.host.log(&format!("Replica {} cannot take over: {why}", node.id));

@@ -118,6 +118,8 @@ pub fn change(engine: &'static Engine, pairs: &[&[u8]], context: SetContext) -> 
         || old.availability_zone != settings.availability_zone;
     engine.set_runtime(RuntimeConfig::of(settings));
     drop(config);
+    // WAITAOF cannot wait for an AOF that is off.
+    crate::actions::replication::serve_waiting(engine);
     if concerns_cluster {
         engine.cluster.take_settings();
     }
@@ -160,6 +162,13 @@ fn rewrite(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     if args.len() != 2 {
         return Err(SYNTAX);
     }
+    rewrite_file(cx)?;
+    cx.reply().ok();
+    Ok(())
+}
+
+/// Writes the current settings into the configuration file.
+pub(super) fn rewrite_file(cx: &Context<'_>) -> Result {
     let config = cx.engine.config.lock();
     let Some(path) = config.file() else {
         return Err(ReplyError::fixed("ERR The server is running without a config file"));
@@ -167,10 +176,5 @@ fn rewrite(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let users = user_lines(cx);
     let written =
         cx.engine.host.rewrite_file(path, &|old| config.rewritten_with(old, users.as_deref()));
-    drop(config);
-    match written {
-        Ok(()) => cx.reply().ok(),
-        Err(error) => return Err(ReplyError::new(format!("ERR Rewriting config file: {error}"))),
-    }
-    Ok(())
+    written.map_err(|error| ReplyError::new(format!("ERR Rewriting config file: {error}")))
 }

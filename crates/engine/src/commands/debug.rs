@@ -127,7 +127,7 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
             "PREVENT-PAUSE|PREVENT-FAILOVER on",
         ),
         sub("error", 3, NONE, error, "Answers with an error.", "message"),
-        help::row("5.0.0", Group::Server),
+        help::row("5.0.0", Group::Server).with(Flags::PROTECTED),
         sub("htstats", -3, ALL, htstats, "Describes a database's tables.", "dbid [FULL]"),
         sub("jmap", 2, NONE, accepted, "Does nothing.", ""),
         sub("log", 3, NONE, log, "Writes a line to the log.", "message"),
@@ -175,6 +175,14 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
             reload,
             "Writes a snapshot and loads it again.",
             "[NOSAVE] [NOFLUSH] [MERGE]",
+        ),
+        sub(
+            "restart",
+            -2,
+            NONE,
+            super::server::restart,
+            "Rewrites the configuration, shuts down and starts again.",
+            "[0]",
         ),
         sub(
             "replicate",

@@ -311,13 +311,14 @@ fn clients(numbers: &Numbers<'_>, out: &mut String) {
     let timed =
         all.iter().filter(|info| info.has_flag(crate::state::clients::FLAG_BLOCKED)).count();
     let now = numbers.cx.worker.now.steady_ms;
+    let (reason, until_ms) = engine.pauses.reason();
     let (kind, reason) = match engine.pause(now) {
         Pause::Off if engine.migrations.hold_slots() => ("write", "slot_migration_in_progress"),
         Pause::Off => ("none", "none"),
-        Pause::Write => ("write", "client_pause"),
-        Pause::All => ("all", "client_pause"),
+        Pause::Write => ("write", reason),
+        Pause::All => ("all", reason),
     };
-    let left = if kind == "none" { 0 } else { (engine.pauses.until_ms() - now).max(0) };
+    let left = if kind == "none" { 0 } else { (until_ms - now).max(0) };
     out.push_str("# Clients\r\n");
     fields!(out,
         "connected_clients": all.len().saturating_sub(engine.replicas.count()),
@@ -411,7 +412,7 @@ fn memory(numbers: &Numbers<'_>, out: &mut String) {
         "mem_not_counted_for_evict": ochre_base::memory::uncounted(),
         "mem_replication_backlog": buffers.backlog,
         "mem_total_replication_buffers": buffers.log,
-        "mem_clients_slaves": buffers.replicas,
+        "mem_clients_slaves": buffers.replicas + buffers.log - buffers.backlog,
         "mem_clients_normal": buffers.normal,
         "mem_cluster_links": cx.engine.cluster.links().1,
         "mem_aof_buffer": cx.engine.host.aof_facts(cx.engine).unwritten_bytes,
@@ -487,7 +488,7 @@ fn stats(numbers: &Numbers<'_>, out: &mut String) {
         "latest_fork_usec": 0,
         "total_forks": 0,
         "migrate_cached_sockets": numbers.cx.engine.host.migrate_connections(),
-        "slave_expires_tracked_keys": 0,
+        "slave_expires_tracked_keys": stats.own_keys,
         "active_defrag_hits": stats.defrag.hits,
         "active_defrag_misses": stats.defrag.misses,
         "active_defrag_key_hits": stats.defrag.key_hits,

@@ -25,10 +25,10 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
             .docs("4.0.0", "Explains the use of memory, in words.", "O(1)", "")
             .tips(TIPS),
         help::row("4.0.0", Group::Server),
-        SessionRow::new("malloc-stats", 2, Flags::empty(), Group::Server, malloc_stats)
+        SessionRow::new("malloc-stats", 2, Flags::LOADING, Group::Server, malloc_stats)
             .docs("4.0.0", "Gives the allocator's report.", "O(1)", "")
             .tips(TIPS),
-        SessionRow::new("purge", 2, Flags::empty(), Group::Server, purge)
+        SessionRow::new("purge", 2, Flags::LOADING, Group::Server, purge)
             .docs("4.0.0", "Gives unused memory back to the system.", "O(1)", "")
             .tips(&["request_policy:all_shards", "response_policy:all_succeeded"]),
         SessionRow::new("stats", 2, Flags::WALKS_SHARDS, Group::Server, stats)

@@ -1,6 +1,7 @@
 //! TIME, LOLWUT, MONITOR, SHUTDOWN, ROLE, LASTSAVE.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use ochre_command::args::is;
 use ochre_command::outcome::{NOT_INTEGER, SYNTAX};
@@ -144,6 +145,18 @@ fn shutdown(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
         Begun::Waits => return wait_for_end(cx, row),
     }
     Ok(())
+}
+
+/// DEBUG RESTART. The process executes itself again after its shutdown.
+pub(super) fn restart(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
+    if !matches!(args[2..], [] | [b"0"]) {
+        return Err(ReplyError::fixed("ERR DEBUG RESTART has no delay but 0"));
+    }
+    if cx.engine.config.lock().file().is_some() {
+        super::config::rewrite_file(cx)?;
+    }
+    cx.engine.shutdown.restarts.store(true, Ordering::Relaxed);
+    shutdown(cx, &[b"shutdown", b"now"], row)
 }
 
 /// Blocks the caller of SHUTDOWN while the server waits for replicas.

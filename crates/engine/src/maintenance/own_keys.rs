@@ -17,7 +17,7 @@ use crate::request::commit::commit;
 use crate::state::own_keys::OwnKeys;
 use crate::worker::{Caller, Worker};
 
-/// Deletes some expired keys. Each event loop of a replica calls this periodically, after its worker
+/// Deletes some expired keys. Each event loop calls this periodically, after its worker
 /// has entered.
 pub fn expire(engine: &'static Engine, worker: &mut Worker) {
     if worker.own_keys.role_version != worker.role_version {

@@ -24,6 +24,7 @@ use ochre_command::args::is;
 use ochre_command::ctx::{Block, OnTimeout};
 use ochre_command::data::Data;
 use ochre_command::outcome::{ReplyError, SYNTAX, WRONG_TYPE};
+use ochre_command::spec::Flags;
 use ochre_families::list::blocking::is_enough;
 use ochre_families::stream::waiting;
 use ochre_keyspace::lock::Locked;
@@ -59,6 +60,7 @@ pub(crate) fn enqueue(cx: &mut Context<'_>, locked: &mut Locked<'static>, row: &
         protocol: session.protocol.version() as u8,
         also: block.also,
         allowed_by: session.access.version,
+        needs_primary: !cx.worker.follows && row.spec.flags.contains(Flags::WRITE),
         peer: session.peer.clone(),
     };
     let waiter = Arc::new(Waiter::new(cx.worker.index, session.id(), command));
@@ -84,6 +86,7 @@ pub(crate) fn waiter(cx: &Context<'_>) -> Arc<Waiter> {
         protocol: session.protocol.version() as u8,
         also: Vec::new(),
         allowed_by: 0,
+        needs_primary: true,
         peer: None,
     };
     Arc::new(Waiter::new(cx.worker.index, session.id(), command))
@@ -152,7 +155,8 @@ fn serve_key(engine: &'static Engine, data: &mut Data<'_>, name: &[u8], replies:
         }
         // An exclusive writer locks the destinations only now.
         let also = &waiter.command.also;
-        if !can_serve(data, key, &waiter.command)
+        if is_demoted(engine, &waiter)
+            || !can_serve(data, key, &waiter.command)
             || !also.iter().all(|name| data.locked.widen(Key::new(name).hash))
         {
             position += 1;
@@ -175,6 +179,11 @@ fn serve_key(engine: &'static Engine, data: &mut Data<'_>, name: &[u8], replies:
     }
 }
 
+/// Whether serving the waiter would write on a replica. Its event loop is about to end the wait.
+fn is_demoted(engine: &Engine, waiter: &Waiter) -> bool {
+    waiter.command.needs_primary && engine.primary_link.is_on()
+}
+
 /// Whether a key has the right type and enough elements for a blocked command.
 fn can_serve(data: &mut Data<'_>, key: Key<'_>, command: &BlockedCommand) -> bool {
     let Some(slot) = data.find(key) else { return false };
@@ -195,7 +204,10 @@ fn serve_readers(
     for waiter in waiters {
         let args: Vec<&[u8]> = waiter.command.args.iter().map(Vec::as_slice).collect();
         let Some(one) = waiting::narrow(&args, |name| name == key.name) else { continue };
-        if !waiting::is_ready(data, key, &one) || !claim_for_reply(&waiter) {
+        if is_demoted(engine, &waiter)
+            || !waiting::is_ready(data, key, &one)
+            || !claim_for_reply(&waiter)
+        {
             continue;
         }
         // A transaction may have written several of the waiter's streams. Their shards are locked,

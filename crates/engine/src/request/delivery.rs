@@ -5,6 +5,7 @@
 use std::sync::atomic::Ordering;
 
 use ochre_command::ReplyError;
+use ochre_config::Compat;
 
 use crate::actions::{inbox, monitor, pubsub, slowlog, tracking, transaction};
 use crate::cluster::moves;
@@ -73,7 +74,12 @@ pub fn unblock(cx: &mut Context<'_>, result: Unblocked<'_>) -> bool {
     }
     let reply = &cx.out.buffer()[start..];
     let reply_bytes = reply.len();
-    cx.worker.count_served(blocked.row, reply);
+    let is_rejected = matches!(result, Unblocked::Error(_))
+        && cx.worker.runtime.settings.compat == Compat::Valkey9;
+    cx.worker.count_served(blocked.row, reply, is_rejected);
+    if cx.counts_slots() {
+        cx.count_for_slot(0, 0, reply_bytes);
+    }
     for push in &blocked.later_pushes {
         inbox::write(engine, cx.session, push, cx.out.buffer());
     }

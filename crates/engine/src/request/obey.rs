@@ -75,7 +75,7 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
     let settings = &cx.worker.runtime.settings;
     let panics = match settings.propagation_error {
         PropagationError::Ignore => false,
-        PropagationError::Panic => true,
+        PropagationError::Panic => !is_primarys || settings.replica.read_only,
         PropagationError::PanicOnReplicas => is_primarys && settings.replica.read_only,
     };
     if panics {
@@ -84,7 +84,8 @@ pub(crate) fn note(cx: &mut Context<'_>, row: Option<&Row>, refused: bool, error
     if engine.replicas.stream_errors.fetch_add(1, Ordering::Relaxed) < ERRORS_SHOWN
         || engine.saves.is_time_to_complain(cx.worker.now.steady_ms)
     {
-        engine.host.log(&line);
+        // Alerts look for this mark of Redis and Valkey.
+        engine.host.log(&format!("== CRITICAL == {line}"));
     }
     // A writable replica's own clients may have caused a command to fail.
     let is_lost = row.is_none_or(|row| row.spec.flags.intersects(Flags::WRITE | Flags::SELECTS))

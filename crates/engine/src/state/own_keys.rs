@@ -46,6 +46,11 @@ impl OwnKeys {
         }
     }
 
+    /// The number of recorded keys.
+    pub fn count(&self) -> usize {
+        self.names.len()
+    }
+
     /// Merges the keys that another thread recorded for the same event loop.
     pub fn add(&mut self, mut other: Self) {
         if other.role_version >= self.role_version {

@@ -32,6 +32,8 @@ pub(crate) enum Holder {
 pub struct Pauses {
     bits: AtomicU32,
     until_ms: AtomicI64,
+    /// The end of the hold of a cluster failover, in steady milliseconds.
+    pub(crate) held_until_ms: AtomicI64,
 }
 
 impl Pauses {
@@ -52,6 +54,19 @@ impl Pauses {
     /// Whether a failover or shutdown holds writes.
     pub fn holds_writes(&self) -> bool {
         self.bits.load(Ordering::Acquire) & !BY_CLIENT != 0
+    }
+
+    /// The reason for the pause in INFO, and its end in steady milliseconds; 0 if that is open.
+    pub(crate) fn reason(&self) -> (&'static str, i64) {
+        let holds = |holder: Holder| self.bits.load(Ordering::Acquire) & holder as u32 != 0;
+        match () {
+            () if holds(Holder::Shutdown) => ("shutdown_in_progress", 0),
+            () if holds(Holder::Failover) => ("failover_in_progress", 0),
+            () if holds(Holder::ClusterFailover) => {
+                ("failover_in_progress", self.held_until_ms.load(Ordering::Relaxed))
+            }
+            () => ("client_pause", self.until_ms()),
+        }
     }
 
     /// End of CLIENT PAUSE, in steady milliseconds.

@@ -230,6 +230,11 @@ impl ScriptEngine {
         }
     }
 
+    /// Resets the count of evicted scripts.
+    pub(crate) fn reset_stats(&self) {
+        self.scripts().evicted = 0;
+    }
+
     /// Scripting statistics for INFO.
     pub fn facts(&self) -> ScriptFacts {
         let (scripts, script_bytes, evicted) = {

@@ -51,10 +51,17 @@ pub struct Shutdown {
     pub(crate) on: AtomicBool,
     /// A signal has requested a shutdown that has not started yet (DEBUG PAUSE-CRON).
     pub(crate) asked: AtomicBool,
+    /// The process starts again after this shutdown (DEBUG RESTART).
+    pub restarts: AtomicBool,
     pub(crate) stage: Mutex<Option<Stage>>,
 }
 
 impl Shutdown {
+    /// Whether a shutdown waits for replicas or makes its final save.
+    pub fn has_begun(&self) -> bool {
+        self.lock().is_some()
+    }
+
     pub(crate) fn lock(&self) -> MutexGuard<'_, Option<Stage>> {
         self.stage.lock()
     }

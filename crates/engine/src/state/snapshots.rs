@@ -55,6 +55,13 @@ pub struct State {
     pub rewrite_took_s: Option<i64>,
     /// Rewrites that have failed since the last one that succeeded.
     pub failed_rewrites: u64,
+    /// No rewrite starts by itself before this time, in steady seconds. Each one that fails leaves
+    /// another incremental file.
+    pub rewrite_not_before_s: i64,
+    /// Keys that the running snapshot has written, and all keys of its cut.
+    pub progress: (u64, u64),
+    /// A background fsync of the AOF is running.
+    pub is_syncing: bool,
     /// Background fsyncs of the AOF that took more than two seconds.
     pub delayed_fsyncs: u64,
     /// The server whose data was loaded last.
@@ -176,6 +183,9 @@ impl SnapshotStatus {
             let has_failed = u64::from(!self.is_cancelled());
             state.failed_rewrites = if good { 0 } else { state.failed_rewrites + has_failed };
             state.rewrites += u64::from(good);
+            // From the third failure on: one minute, then twice as long each time, up to an hour.
+            let minutes = state.failed_rewrites.checked_sub(3).map_or(0, |n| 1 << n.min(6));
+            state.rewrite_not_before_s = now_s + 60 * minutes.min(60);
         });
         self.under_way.store(false, Ordering::Release);
     }
@@ -253,5 +263,23 @@ impl SnapshotStatus {
     /// Whether the running snapshot must abort.
     pub fn is_cancelled(&self) -> bool {
         self.cancelled.load(Ordering::Acquire)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rewrites_that_keep_failing_are_delayed() {
+        let saves = SnapshotStatus::default();
+        let delay_s = |good| {
+            assert!(saves.begin_rewrite(100));
+            saves.rewrite_ended(100, good);
+            saves.state().rewrite_not_before_s - 100
+        };
+        let delays = [false; 10].map(delay_s);
+        assert_eq!(delays, [0, 0, 60, 120, 240, 480, 960, 1920, 3600, 3600]);
+        assert_eq!(delay_s(true), 0);
     }
 }

@@ -80,6 +80,11 @@ impl Maintenance {
         self.defrag.as_ref()?.wait_ns(clock)
     }
 
+    /// Runs the next step as soon as the time budget allows.
+    pub(crate) fn hurry(&mut self) {
+        self.more = true;
+    }
+
     /// Whether the once-a-second persistence tasks are due.
     pub(crate) fn files_are_due(&mut self, now_ms: i64) -> bool {
         let due = now_ms - self.files_at_ms >= 1000;
@@ -149,7 +154,7 @@ impl Maintenance {
         if self.owner == 0 && !paused && engine.cluster.is_on() {
             self.more |= ochre_engine::cluster::data::drop_some(engine, worker);
         }
-        if worker.follows && engine.active_expire.load(Ordering::Relaxed) && !paused {
+        if engine.active_expire.load(Ordering::Relaxed) && !paused {
             ochre_engine::maintenance::own_keys::expire(engine, worker);
         }
         self.more |= !paused

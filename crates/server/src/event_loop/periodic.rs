@@ -32,6 +32,7 @@ impl EventLoop {
         self.count_traffic();
         let elapsed_us = (self.shared.clock.ticks_ns() - began_ns) / 1000;
         let mut stats = self.engine.stats(self.worker.index);
+        stats.own_keys = self.worker.own_keys.count() as u64;
         stats.cycles += 1;
         stats.cycle_us += elapsed_us;
     }
@@ -100,10 +101,11 @@ fn keep_aof(engine: &'static Engine, shared: &Shared, worker: &Worker) {
         aof.switch_off(engine);
         return;
     }
+    let (saves, now_s) = (engine.saves.state(), worker.now.steady_ms / 1000);
     let wanted = (settings.append_only && !aof.is_on())
-        || engine.saves.state().rewrite_scheduled
-        || aof.is_rewrite_due(settings);
-    if wanted && engine.saves.begin_rewrite(worker.now.steady_ms / 1000) {
+        || saves.rewrite_scheduled
+        || aof.is_rewrite_due(settings) && now_s >= saves.rewrite_not_before_s;
+    if wanted && engine.saves.begin_rewrite(now_s) {
         // A failure is logged, shown in INFO and retried later.
         drop(engine.host.rewrite_aof(engine));
     }

@@ -136,7 +136,8 @@ impl EventLoop {
                 return false;
             }
             let Some(connection) = self.io.connections.here(index) else { return false };
-            if connection.stuck {
+            // A replica gets no write that has followed its CLIENT KILL.
+            if connection.stuck || connection.session.info.is_killed.load(Ordering::Acquire) {
                 return false;
             }
             let Connection { session, output, .. } = connection;

@@ -9,7 +9,7 @@ use ochre_engine::cluster::route::{end_subscriptions, refusal_of_wait};
 use ochre_engine::context::Context;
 use ochre_engine::request::delivery::{self, Unblocked};
 use ochre_engine::session::Wait;
-use ochre_engine::state::clients::FLAG_CAPA_REDIRECT;
+use ochre_engine::state::clients::{FLAG_CAPA_REDIRECT, FLAG_READONLY};
 use ochre_engine::state::pause::Pause;
 
 use super::{EventLoop, ThreadResources};
@@ -95,13 +95,19 @@ impl EventLoop {
                 self.io.outdated.push(session.id());
             }
         }
+        // The keys of lost slots must go without delay.
+        self.io.maintenance.iter_mut().for_each(|maintenance| maintenance.hurry());
         // Paused commands may need a redirect now.
         self.resume_paused();
     }
 
     /// Applies changes of the role, the slot map and pauses to the clients that wait.
     pub(super) fn look_after(&mut self) {
-        if self.worker.role_version != self.io.role_version {
+        // A FAILOVER may still be aborted, and its target would send the clients back.
+        if self.worker.role_version != self.io.role_version
+            && !self.engine.failover.is_in_progress()
+        {
+            self.worker.take_role(self.engine);
             self.io.role_version = self.worker.role_version;
             self.follow_change();
         }
@@ -124,7 +130,11 @@ impl EventLoop {
         };
         end_subscriptions(&mut Context { engine, worker, session, out, held: None });
         let waits_for_key = session.blocked().is_some_and(|blocked| blocked.first_key().is_some());
+        let waiter = session.blocked().and_then(|blocked| blocked.waiter.as_ref());
+        let reads_on = session.info.has_flag(FLAG_READONLY)
+            && waiter.is_some_and(|waiter| !waiter.command.needs_primary);
         let is_demoted = worker.follows
+            && !reads_on
             && session.blocked().is_some_and(|blocked| blocked.role_version < worker.role_version);
         let error = match () {
             () if engine.cluster.is_on() && waits_for_key => {

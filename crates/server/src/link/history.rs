@@ -2,8 +2,8 @@
 //!
 //! The file records the replication ID, offset and selected database at its snapshot cut. A replica
 //! resumes from there. A primary takes a new ID and keeps the old one as valid up to that offset,
-//! so its replicas can resync partially. This requires that loading changed nothing: if expired
-//! keys were skipped, replicas would miss the deletions and need a full resync.
+//! so its replicas can resync partially. They first get the deletions of the keys that loading has
+//! found expired. If those do not fit the backlog, they need a full resync.
 
 use std::fs::File;
 use std::io::Read;
@@ -15,6 +15,7 @@ use ochre_engine::engine::Engine;
 use ochre_engine::state::primary_link::Primary;
 use ochre_rdb::{Item, RdbReader, ReadOptions};
 
+use crate::persist::load::Expired;
 use crate::process::log;
 
 /// Replication metadata of an RDB file.
@@ -80,7 +81,7 @@ pub(crate) fn of_file(path: &Path) -> Option<(String, u64)> {
 }
 
 /// Adopts a file's replication ID and offset at startup, after loading and before any write.
-pub(crate) fn take_up(engine: &'static Engine, path: &Path) {
+pub(crate) fn take_up(engine: &'static Engine, path: &Path, expired: Expired) {
     let Ok(file) = File::open(path) else { return };
     let Origin { id: Some(id), offset: Some(offset), db, .. } = Origin::read(file) else { return };
     let _all = engine.shards.lock_all();
@@ -92,9 +93,12 @@ pub(crate) fn take_up(engine: &'static Engine, path: &Path) {
         log::notice(&format!(
             "Loaded replication state from the RDB: a partial resync can start at offset {offset}"
         ));
-    } else if engine.saves.state().expired_keys == 0 {
+    } else if let Some(deletions) = expired.deletions(&engine.log) {
         engine.log.restart_at(offset, None);
         engine.log.turn_on();
         engine.replicas.descend_from(id, offset);
+        if !deletions.is_empty() {
+            engine.log.append(&deletions);
+        }
     }
 }

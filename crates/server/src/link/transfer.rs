@@ -37,7 +37,7 @@ use ochre_rdb::{Item, LoadError, RdbReader, ReadOptions};
 use super::history::Origin;
 use super::replica::{Broken, Conversation};
 use crate::persist::aof::rewrite;
-use crate::persist::load::{self, Aside, Counts, How, Twice, load_functions};
+use crate::persist::load::{self, Aside, Counts, How, load_functions};
 use crate::persist::received::Received;
 use crate::process::{files, log, reason};
 
@@ -259,7 +259,7 @@ fn swap(
     };
     log::notice("MASTER <-> REPLICA sync: Loading DB in memory");
     let aside = Aside::new(engine.shards.count());
-    let how = How { now, size, before: 0, keep_expired: true, twice: Twice::Refused };
+    let how = How { keep_expired: true, ..How::alone(now, size) };
     let mut source = Source { talk, from, failure: None };
     let result = match load::load_into(engine, &mut source, &how, Some(&aside)) {
         Ok((counts, _)) => source.drain().map(|()| counts),
@@ -334,7 +334,7 @@ fn replace(
         loading
     };
     log::notice("MASTER <-> REPLICA sync: Loading DB in memory");
-    let how = How { now, size, before: 0, keep_expired: true, twice: Twice::Refused };
+    let how = How { keep_expired: true, ..How::alone(now, size) };
     let mut source = Source { talk, from, failure: None };
     let result = match load::load_from(engine, &mut source, &how) {
         Ok((counts, _)) => source.drain().map(|()| counts),

@@ -58,7 +58,7 @@ fn save_cut(
 ) -> Result<(), String> {
     let settings = &engine.runtime().0.settings;
     let path = &settings.dbfilename;
-    let temporary = settings.dir.join(format!("temp-{}.rdb", std::process::id()));
+    let temporary = files::unfinished_snapshot(&settings.dir);
     let is_newer_than_aof = cut.is_newer_than_aof;
     let result = cut.write(engine, settings, &temporary, false).and_then(|saved| {
         std::fs::rename(&temporary, path)?;
@@ -203,6 +203,8 @@ impl Cut {
         };
         let with_access = settings.maxmemory > 0 && runtime.policy.uses_access();
         let sizes = sizes(engine);
+        let keys = sizes.values().map(|(keys, _)| keys).sum();
+        engine.saves.change(|state| state.progress = (0, keys));
         let timer = Clock::new();
         let began_ns = timer.ticks_ns();
         let (mut libraries, predecessor) = (Vec::new(), engine.saves.predecessor());
@@ -232,10 +234,10 @@ impl Cut {
         });
         let plainest = Form::of(settings, predecessor, reader, Content::default());
         if form.dialect != plainest.dialect {
-            log::notice(&format!(
-                "The snapshot needs {} or later, because it has hash field TTLs or functions",
-                form.dialect.readers()
-            ));
+            let what =
+                if form.dialect.has_field_expiry() { "hash field TTLs" } else { "functions" };
+            let readers = form.dialect.readers();
+            log::notice(&format!("The snapshot needs {readers} or later, because it has {what}"));
         }
         // The cut may have waited for a slow command. The file must not be dated before that write.
         let now = engine.host.now();
@@ -318,7 +320,7 @@ impl Cut {
             }
             let is_pressed = records.is_pressed();
             result = drain(records, false, &self.sizes, &mut sections, writer)
-                .map(|keys| wait_after(engine, keys));
+                .map(|keys| after_keys(engine, keys));
             if self.rests {
                 share.rest(is_pressed);
             }
@@ -348,7 +350,7 @@ impl Cut {
             let why = if engine.saves.is_cancelled() { "cancelled" } else { "a value was lost" };
             return Err(io::Error::other(why));
         }
-        wait_after(engine, drain(records, true, &self.sizes, &mut sections, writer)?);
+        after_keys(engine, drain(records, true, &self.sizes, &mut sections, writer)?);
         if engine.saves.is_cancelled() {
             return Err(io::Error::other("cancelled"));
         }
@@ -457,8 +459,9 @@ fn drain(
     keys
 }
 
-/// Sleeps for `rdb-key-save-delay` per key, so that tests can act during a snapshot.
-fn wait_after(engine: &Engine, keys: u64) {
+/// Counts written keys. Sleeps for `rdb-key-save-delay` per key, so that tests can act meanwhile.
+fn after_keys(engine: &Engine, keys: u64) {
+    engine.saves.change(|state| state.progress.0 += keys);
     for key in 1..=keys {
         let delay = engine.runtime().0.settings.key_save_delay;
         let mut left = match delay {
@@ -468,7 +471,8 @@ fn wait_after(engine: &Engine, keys: u64) {
             _ => Duration::ZERO,
         };
         while !left.is_zero() {
-            if engine.saves.is_cancelled() || engine.stopping.load(Ordering::Relaxed) {
+            let is_over = engine.saves.is_cancelled() || engine.stopping.load(Ordering::Relaxed);
+            if is_over || engine.runtime().0.settings.key_save_delay == 0 {
                 return;
             }
             let step = left.min(WAIT_STEP);

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub(crate) use ochre_backup::sync_directory;
 
@@ -10,6 +10,11 @@ pub(crate) use ochre_backup::sync_directory;
 /// reports it. Otherwise the server would start empty, and overwrite the file later.
 pub(crate) fn may_exist(path: &Path) -> bool {
     path.try_exists().unwrap_or(true)
+}
+
+/// The file in `dir` that this process writes a snapshot to, before it renames it.
+pub(crate) fn unfinished_snapshot(dir: &Path) -> PathBuf {
+    dir.join(format!("temp-{}.rdb", std::process::id()))
 }
 
 /// Makes a file's name durable.

@@ -245,6 +245,10 @@ fn json(text: &str) -> String {
             '"' => escaped.push_str("\\\""),
             '\\' => escaped.push_str("\\\\"),
             '\n' => escaped.push_str("\\n"),
+            '\r' => escaped.push_str("\\r"),
+            '\t' => escaped.push_str("\\t"),
+            '\x08' => escaped.push_str("\\b"),
+            '\x0C' => escaped.push_str("\\f"),
             c if c < ' ' => {
                 // Writing to a string cannot fail.
                 let _ = write!(escaped, "\\u{:04x}", c as u32);

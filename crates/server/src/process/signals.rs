@@ -1,4 +1,5 @@
 //! Signals: SIGTERM and SIGINT stop the server, a second SIGINT ends it at once; SIGHUP does nothing.
+//! SIGALRM is logged. So is SIGABRT, which then ends the process.
 //!
 //! `shutdown-on-sigterm` and `shutdown-on-sigint` control the final save. If it fails, the server
 //! keeps running unless `force` is set.
@@ -13,29 +14,52 @@ use ochre_config::snapshot::ShutdownFlags;
 use ochre_engine::actions::shutdown;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::shutdown::{LastSave, Order};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::consts::{SIGABRT, SIGALRM, SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::process::clock::Clock;
+use crate::process::{files, log};
 
 /// Polling interval while periodic work is paused.
 const STEP: Duration = Duration::from_millis(10);
 
 /// Starts the thread that waits for signals.
 pub(crate) fn watch(engine: &'static Engine, clock: &'static Clock) -> io::Result<()> {
-    let mut signals = Signals::new([SIGHUP, SIGINT, SIGTERM])?;
-    std::thread::Builder::new().name("signals".into()).spawn(move || {
-        for signal in signals.forever() {
-            if signal == SIGHUP {
-                continue;
-            }
-            let ends = engine.stopping.load(Ordering::Relaxed) || engine.shutdown.is_on();
-            if signal == SIGINT && ends {
-                crate::process::log::warning("You insist... exiting now.");
-                std::process::exit(1);
-            }
+    let mut signals = Signals::new([SIGABRT, SIGALRM, SIGHUP, SIGINT, SIGTERM])?;
+    // The final save may take long, and a second SIGINT must not wait for it.
+    let (stops, asked) = std::sync::mpsc::channel();
+    std::thread::Builder::new().name("shutdown".into()).spawn(move || {
+        for signal in asked {
             if shutdown::outlasts_pause(engine, || std::thread::sleep(STEP)) {
                 stop(engine, clock, signal == SIGINT);
+            }
+        }
+    })?;
+    std::thread::Builder::new().name("signals".into()).spawn(move || {
+        let mut interrupts = 0;
+        for signal in signals.forever() {
+            interrupts += u32::from(signal == SIGINT);
+            let ends = || {
+                engine.stopping.load(Ordering::Relaxed)
+                    || engine.shutdown.has_begun()
+                    || engine.shutdown.is_on()
+            };
+            match signal {
+                SIGHUP => {}
+                SIGALRM => log::warning("Received SIGALRM. The server keeps running."),
+                SIGABRT => {
+                    log::last_words("Ochre crashed by signal 6 (SIGABRT)");
+                    std::process::abort();
+                }
+                SIGINT if interrupts > 1 && ends() => {
+                    log::warning("You insist... exiting now.");
+                    // There is such a file only if a save is running.
+                    let dir = &engine.runtime().0.settings.dir;
+                    drop(std::fs::remove_file(files::unfinished_snapshot(dir)));
+                    std::process::exit(1);
+                }
+                // The receiving thread runs until the process exits.
+                _ => drop(stops.send(signal)),
             }
         }
     })?;
@@ -50,9 +74,9 @@ fn stop(engine: &'static Engine, clock: &Clock, interrupted: bool) {
         ("SIGTERM", runtime.settings.shutdown_on_sigterm)
     };
     if engine.loading.is_on() {
-        crate::process::log::warning("Received shutdown signal during loading, exiting now.");
+        log::warning("Received shutdown signal during loading, exiting now.");
     } else {
-        crate::process::log::warning(&format!("Received {name} scheduling shutdown..."));
+        log::warning(&format!("Received {name} scheduling shutdown..."));
     }
     let order = Order {
         save: last_save(flags),

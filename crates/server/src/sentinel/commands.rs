@@ -90,7 +90,7 @@ impl Driver {
         if !client.authenticated && !row.spec.flags.contains(Flags::NO_AUTH) {
             return Err(b"NOAUTH Authentication required.".to_vec());
         }
-        let request = Request { row: row.id, spec: &row.spec, args, db: 0 };
+        let request = Request { row: row.id, spec: &row.spec, args, db: 0, databases: 1 };
         if !row.spec.flags.contains(Flags::NO_AUTH) && client.user.check(&request).is_err() {
             let user = String::from_utf8_lossy(&client.user.name);
             let text = format!(

@@ -85,7 +85,7 @@ pub fn run() -> ExitCode {
             let mode = if Settings::of(&config).cluster.enabled { "[cluster]" } else { "" };
             title::take(&config, mode, &folder);
             crate::process::crash::install();
-            serve::serve(config, &notices, bare, until.as_ref())
+            serve::serve(config, &notices, bare, until.as_ref(), &folder)
         }
         Err(text) => {
             eprintln!("{}", text.trim_end());

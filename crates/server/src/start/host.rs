@@ -66,7 +66,7 @@ pub(crate) struct Process {
 }
 
 /// Error text for an OOM score that the kernel rejects.
-const OOM_FAILED: &str = "Failed to apply new oom_score_adj configuration, check server logs.";
+const OOM_FAILED: &str = "Failed to set current oom_score_adj. Check server logs.";
 
 impl Process {
     /// Collects the information that is constant for the life of the process.

@@ -27,7 +27,7 @@ use crate::persist::{load, received, restore};
 use crate::process::clock::Clock;
 use crate::process::oom_score::OomScore;
 use crate::process::supervise::Manager;
-use crate::process::{allocator, instance, log, reason, show_logo, signals};
+use crate::process::{allocator, files, instance, log, reason, show_logo, signals};
 use crate::sockets::listening::{Early, Listening};
 use crate::sockets::tls::Tls;
 use crate::start::host::Process;
@@ -52,7 +52,10 @@ pub(crate) fn assemble(
 ) -> anyhow::Result<Parts> {
     let seed = u64::from_le_bytes(random_bytes()?);
     // Clients see random numbers, such as node IDs, so the hash function has a seed of its own.
-    ochre_base::hash::seed(u64::from_le_bytes(random_bytes()?));
+    match config.text(const { ochre_config::table::id("hash-seed") }) {
+        [] => ochre_base::hash::seed(u64::from_le_bytes(random_bytes()?)),
+        text => ochre_base::hash::seed(ochre_base::hash::key_of(text)),
+    };
     if instance::owns_process() {
         allocator::configure_decay();
         allocator::run_in_background(settings.allocator_thread);
@@ -169,6 +172,8 @@ impl Running {
         shared.pool.join();
         self.backups.into_iter().for_each(Backups::finish);
         shared.aof.finish(engine);
+        // There is such a file only if a background save is running.
+        drop(std::fs::remove_file(files::unfinished_snapshot(&engine.runtime().0.settings.dir)));
         self.manager.stopping();
         if let Some(path) = &self.unixsocket {
             log::notice("Removing the unix socket file.");
@@ -239,9 +244,10 @@ impl Running {
         }
         let now = || shared.clock.now();
         let busy = loading.as_ref().and_then(|_| self.manager.busy("Loading data"));
+        let expired = load::Expired::default();
         let loaded = match settings.append_only {
             true => shared.aof.start(engine, &now, until),
-            false => load::at_start(engine, began, &now),
+            false => load::at_start(engine, began, &now, &expired),
         };
         drop(busy);
         // A shutdown during loading is not a load failure.
@@ -256,7 +262,7 @@ impl Running {
         let has_loops = loading.is_some();
         if loaded.is_ok() {
             if !settings.append_only {
-                link::history::take_up(engine, &settings.dbfilename);
+                link::history::take_up(engine, &settings.dbfilename, expired);
             }
             if !has_aof {
                 engine.replicas.doubt_start(link::history::of_file(&settings.dbfilename));

@@ -4,7 +4,10 @@
 //! limits, then run the server ([`crate::start::running`]). The PID and socket files are removed at
 //! shutdown.
 
-use std::process::ExitCode;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, ExitCode};
+use std::sync::atomic::Ordering;
 
 use ochre_config::store::Notice;
 use ochre_config::{Config, Settings, Value, table};
@@ -15,17 +18,19 @@ use crate::process::background::{self, PidFile};
 use crate::process::supervise::Manager;
 use crate::process::{log, open_files};
 use crate::sockets::listening::Early;
-use crate::start::running::{self, Running};
+use crate::start::running;
 
 /// Serves until shutdown and returns the exit code. `bare` means that no arguments were given;
-/// `until` is the recovery target.
+/// `until` is the recovery target; `folder` is the directory that the process was started in.
 pub(crate) fn serve(
     config: Config,
     notices: &[Notice],
     bare: bool,
     until: Option<&Until>,
+    folder: &Path,
 ) -> ExitCode {
-    match run(config, notices, bare, until) {
+    let ended = run(config, notices, bare, until);
+    match ended.and_then(|restarts| if restarts { Err(restart(folder)) } else { Ok(()) }) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             log::warning(&format!("{error}"));
@@ -34,12 +39,24 @@ pub(crate) fn serve(
     }
 }
 
+/// Executes this program again with the same arguments. Returns only if that fails.
+fn restart(folder: &Path) -> anyhow::Error {
+    let mut args = std::env::args_os();
+    let name = args.next().unwrap_or_default();
+    let error = std::env::current_exe().map_or_else(
+        |error| error,
+        |program| Command::new(program).arg0(name).args(args).current_dir(folder).exec(),
+    );
+    anyhow::anyhow!("Can't restart: {error}")
+}
+
+/// Returns whether the process is to start again.
 fn run(
     mut config: Config,
     notices: &[Notice],
     bare: bool,
     until: Option<&Until>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<bool> {
     let settings = Settings::of(&config);
     let manager = Manager::find(settings.supervised, |name| std::env::var(name).ok());
     let background = settings.daemonize && manager == Manager::Nobody;
@@ -56,14 +73,17 @@ fn run(
     let settings = fit_clients(&mut config, settings);
     let mut pid_file = None;
     let listens = || pid_file = write_pid_file(&settings, background);
-    let result = running::start(config, &settings, &manager, until, (early, listens))
-        .and_then(Running::wait);
+    let result =
+        running::start(config, &settings, &manager, until, (early, listens)).and_then(|running| {
+            let engine = running.engine;
+            running.wait().map(|()| engine.shutdown.restarts.load(Ordering::Relaxed))
+        });
     if let Some(file) = pid_file {
         file.remove();
     }
-    result?;
+    let restarts = result?;
     log::warning("Ochre is now ready to exit, bye bye...");
-    Ok(())
+    Ok(restarts)
 }
 
 fn first_lines(bare: bool) {

@@ -31,7 +31,8 @@ fn an_interrupted_migration_of_an_old_append_only_file_goes_on() {
     std::fs::write(&manifest, "file appendonly.aof seq 1 type b\n").unwrap();
     let server = debug_server(&["--appendonly", "yes", "--dir", folder.to_str().unwrap()]);
     assert_eq!(reply_text(&mut loaded(&server), &["GET", "k"]), "v");
-    assert!(!folder.join("appendonly.aof").exists());
+    let left = std::fs::read_to_string(folder.join("appendonly.aof")).unwrap();
+    assert!(left.contains("The data has moved"), "{left}");
     assert!(folder.join("appendonlydir/appendonly.aof").exists());
     drop(server);
     drop(std::fs::remove_dir_all(&folder));

@@ -218,7 +218,7 @@ fn the_end_comes_at_once_and_leaves_the_file() {
 
 /// Starts a server that is not expected to come up, and returns its exit code and its log; the code
 /// is `None` if the server did start.
-fn try_start(folder: &Path, options: &[&str]) -> (Option<i32>, String) {
+pub(crate) fn try_start(folder: &Path, options: &[&str]) -> (Option<i32>, String) {
     let log = std::fs::File::create(folder.join("log")).unwrap();
     let port = free_port();
     let mut child = std::process::Command::new(Program::Ochre.find().unwrap())

@@ -8,7 +8,7 @@ mod crash;
 mod disk_faults;
 mod disk_full;
 mod full_cache;
-mod loading;
+pub(crate) mod loading;
 mod recovery;
 mod restart;
 pub(crate) mod save_format;

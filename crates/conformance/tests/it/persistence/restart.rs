@@ -303,7 +303,8 @@ fn a_file_of_one_piece_is_taken_over() {
     assert_eq!(client.cmd(&["GET", "k"]), Value::Bulk(b"v".to_vec()));
     client.cmd(&["SET", "l", "w"]);
     server.kill();
-    assert!(!folder.join("appendonly.aof").exists());
+    let left = std::fs::read_to_string(folder.join("appendonly.aof")).unwrap();
+    assert!(left.contains("The data has moved"), "{left}");
     let server = folder.server(&options);
     let both = [b"v".to_vec(), b"w".to_vec()].map(Value::Bulk).to_vec();
     assert_eq!(server.client().cmd(&["MGET", "k", "l"]), Value::Array(both));

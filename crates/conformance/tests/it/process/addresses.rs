@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{TcpListener, UdpSocket};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::process::Stdio;
 
 use ochre_testkit::raw::wait_until;
@@ -183,4 +183,17 @@ fn keepalive_probes_are_on_unless_switched_off() {
     timer_is(Some(70));
     server.client().line("CONFIG SET tcp-keepalive 0");
     timer_is(None);
+}
+
+#[test]
+fn a_unix_socket_gets_its_group() {
+    let id = |option| {
+        let output = std::process::Command::new("id").arg(option).output().unwrap();
+        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+    };
+    // Only root may choose a group that is not its own. Debian's `daemon` has the number 1.
+    let (name, number) =
+        if id("-u") == "0" { ("daemon".into(), "1".into()) } else { (id("-gn"), id("-g")) };
+    let server = Server::ochre(&["--unixsocket", "socket", "--unixsocketgroup", &name]);
+    assert_eq!(fs::metadata(server.dir().join("socket")).unwrap().gid().to_string(), number);
 }

@@ -217,3 +217,17 @@ fn calls_of_debug_count_as_one_command() {
     assert!(stats.contains("cmdstat_debug:calls=2,"), "{stats}");
     assert!(!stats.contains("debug|"), "{stats}");
 }
+
+#[test]
+fn a_snapshot_shows_its_progress() {
+    let server = debug_server(&["--rdb-key-save-delay", "100000000"]);
+    let mut client = server.client();
+    client.line("DEBUG POPULATE 5000");
+    client.line("BGSAVE");
+    let mut count = |name: &str| client.info("persistence", name).parse::<f64>().unwrap();
+    assert_eq!(count("current_save_keys_total") as u64, 5000);
+    wait_until("keys are saved", || (count("current_save_keys_processed") > 0.0).then_some(()));
+    assert!(count("current_fork_perc") > 0.0);
+    server.client().line("CONFIG SET rdb-key-save-delay 0");
+    wait_until("it has ended", || (count("current_save_keys_total") < 1.0).then_some(()));
+}

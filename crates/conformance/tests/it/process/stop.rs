@@ -57,3 +57,27 @@ fn a_signal_that_asks_for_a_snapshot_does_not_lose_data() {
     signal(server.pid(), "TERM");
     assert_eq!(server.await_exit(), Some(0));
 }
+
+#[test]
+fn only_a_second_interrupt_gives_up_the_final_save() {
+    for (interrupts, code) in [(1, 0), (2, 1)] {
+        let mut server = Server::ochre(&["--save", "3600 1", "--rdb-key-save-delay", "100000000"]);
+        let (mut client, mut other) = (server.client(), server.client());
+        client.line("SET k v");
+        client.send(&["SHUTDOWN"]);
+        let unfinished = server.dir().join(format!("temp-{}.rdb", server.pid()));
+        wait_until("it saves", || unfinished.exists().then_some(()));
+        let interrupt = || signal(server.pid(), "INT");
+        interrupt();
+        wait_until("it is handled", || server.log().contains("Received SIGINT").then_some(()));
+        match interrupts {
+            1 => other.send(&["CONFIG", "SET", "rdb-key-save-delay", "0"]),
+            _ => interrupt(),
+        }
+        assert_eq!(server.await_exit(), Some(code));
+        assert_eq!(
+            (server.dir().join("dump.rdb").exists(), unfinished.exists()),
+            (code == 0, false)
+        );
+    }
+}

@@ -3,7 +3,7 @@
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Folder, NO_PASSWORD, Program, Server, free_port};
 
-use super::replica::{await_link, follow};
+use super::replica::{await_link, follow, ochre, same, stat};
 use crate::cluster::nodes::Cluster;
 use crate::sentinel::settled;
 use crate::sentinel::watch::{Kind, Watcher, eventually};
@@ -167,4 +167,25 @@ fn in_a_cluster_a_primary_that_has_saved_all_writes_stays_the_primary() {
     cluster.0[0].restart();
     cluster.settle();
     assert_eq!(cluster.0[0].client().shown("GET b"), "\"v\"");
+}
+
+#[test]
+fn keys_that_expire_during_a_restart_cost_no_full_synchronization() {
+    let (folder, port) = (Folder::new("expiring"), free_port().to_string());
+    let options = ["--port", &port, "--save", "3600 1", "--repl-diskless-sync-delay", "0"];
+    let (mut primary, replica) = (folder.server(&options), ochre(&[]));
+    let (mut a, mut b) = (primary.client(), replica.client());
+    follow(&mut b, &primary);
+    same(&mut a, &mut [&mut b]);
+    for command in ["DEBUG SET-ACTIVE-EXPIRE 0", "SET lasting v", "SELECT 3", "SET brief v PX 1"] {
+        assert_eq!(a.shown(command), "OK");
+    }
+    a.send(&["SHUTDOWN"]);
+    assert_eq!(primary.await_exit(), Some(0));
+    let primary = folder.server(&options);
+    let mut a = primary.client();
+    assert_eq!(a.info("persistence", "rdb_last_load_keys_expired"), "1");
+    eventually("the replica has deleted the key", || !b.shown("INFO keyspace").contains("db3"));
+    same(&mut a, &mut [&mut b]);
+    assert_eq!((stat(&mut a, "sync_full"), stat(&mut a, "sync_partial_ok")), (0, 1));
 }

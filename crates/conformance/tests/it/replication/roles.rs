@@ -9,7 +9,7 @@ use ochre_testkit::{Client, Program, Server, Value};
 use crate::replication::replica::{
     WRITES, await_link, debug, follow, ochre, refusal, same, stat, write,
 };
-use crate::support::{debug_server, reply_text, text_of};
+use crate::support::{await_blocked, debug_server, reply_text, text_of};
 use crate::{PrintSeed, seed};
 
 /// After a promotion, sibling replicas and the old primary resynchronize partially.
@@ -125,6 +125,37 @@ fn a_failover_is_given_up() {
     });
     assert!(matches!(slow.reply(), Value::Error(_)));
     same(&mut a, &mut [&mut b]);
+}
+
+#[test]
+fn a_blocked_client_waits_through_a_failover_that_the_target_refuses() {
+    let (primary, replica) = (ochre(&[]), ochre(&[]));
+    let (mut a, mut b, mut blocked) = (primary.client(), replica.client(), primary.client());
+    follow(&mut b, &primary);
+    same(&mut a, &mut [&mut b]);
+    let user = text_of(&b.line("ACL WHOAMI"));
+    assert_eq!(b.shown(&format!("ACL SETUSER {user} -psync")), "OK");
+    blocked.send(&["BLPOP", "list", "0"]);
+    await_blocked(&mut a, 1);
+    assert_eq!(a.shown("FAILOVER"), "OK");
+    // No write is refused meanwhile.
+    while a.info("replication", "master_failover_state") != "no-failover" {
+        assert_eq!(a.shown("SET k v"), "OK");
+    }
+    assert!(primary.log().contains("rejected psync"), "{}", primary.log());
+    a.line("RPUSH list x");
+    assert_eq!(text_of(&blocked.reply()), "list x");
+}
+
+#[test]
+fn waitaof_ends_with_the_aof() {
+    let server = ochre(&["--appendonly", "yes", "--appendfsync", "no"]);
+    let (mut client, mut waiting) = (server.client(), server.client());
+    waiting.line("SET k v");
+    waiting.send(&["WAITAOF", "1", "0", "0"]);
+    await_blocked(&mut client, 1);
+    assert_eq!(client.shown("CONFIG SET appendonly no"), "OK");
+    assert!(text_of(&waiting.reply()).ends_with("appendonly is disabled."));
 }
 
 /// An old primary with unreplicated writes needs a full synchronization.

@@ -14,6 +14,7 @@ pub(super) fn persistence(numbers: &Numbers<'_>, out: &mut String) {
     let (saves, under_way) = (engine.saves.state(), engine.saves.is_under_way());
     let now_s = numbers.cx.worker.now.steady_ms / 1000;
     let aof = engine.host.aof_facts(engine);
+    let (saved, keys) = if under_way { saves.progress } else { (0, 0) };
     let under_way = under_way && !saves.is_rewrite;
     out.push_str("# Persistence\r\n");
     fields!(out,
@@ -22,9 +23,9 @@ pub(super) fn persistence(numbers: &Numbers<'_>, out: &mut String) {
         "current_cow_peak": 0,
         "current_cow_size": 0,
         "current_cow_size_age": 0,
-        "current_fork_perc": "0.00",
-        "current_save_keys_processed": 0,
-        "current_save_keys_total": 0,
+        "current_fork_perc": format!("{:.2}", 100.0 * saved as f64 / keys.max(1) as f64),
+        "current_save_keys_processed": saved,
+        "current_save_keys_total": keys,
         "rdb_changes_since_last_save": engine.unsaved_changes(),
         "rdb_bgsave_in_progress": u8::from(under_way),
         "rdb_last_save_time": numbers.cx.worker.now.date_s(saves.last_s),
@@ -65,7 +66,7 @@ pub(super) fn persistence(numbers: &Numbers<'_>, out: &mut String) {
             "aof_base_size": aof.base_bytes,
             "aof_pending_rewrite": u8::from(saves.rewrite_scheduled),
             "aof_buffer_length": aof.unwritten_bytes,
-            "aof_pending_bio_fsync": 0,
+            "aof_pending_bio_fsync": u8::from(saves.is_syncing),
             "aof_delayed_fsync": saves.delayed_fsyncs,
         );
     }

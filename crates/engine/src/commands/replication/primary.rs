@@ -282,9 +282,7 @@ pub(super) fn waitaof(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result
         return Err(ReplyError::new(format!("ERR WAITAOF {ON_REPLICA}")));
     }
     if local > 0 && !cx.runtime().settings.append_only {
-        return Err(ReplyError::fixed(
-            "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
-        ));
+        return Err(ReplyError::fixed(crate::actions::replication::NO_AOF));
     }
     wait_for(cx, row, (Some(local.unsigned_abs()), replicas), args[3])
 }

@@ -13,13 +13,16 @@ use std::sync::atomic::Ordering;
 
 use ochre_aof::manifest::{Entry, Manifest, Part};
 use ochre_base::clock::Now;
+use ochre_base::compat::Predecessor;
 use ochre_config::Settings;
 use ochre_engine::engine::Engine;
 
 use super::recover::{Place, Until};
 use super::replay::{Commands, End, replay, workers};
 use super::{Aof, PIN, State, create_increment, open_increment};
-use crate::persist::load::{How, Twice, at_start, load_from, seconds_since, size_at_start};
+use crate::persist::load::{
+    Expired, How, at_start, load_from, seconds_since, size_at_start, succeed,
+};
 use crate::persist::save::write;
 use crate::process::{files, log, reason};
 
@@ -29,6 +32,7 @@ impl Aof {
         let settings = &engine.runtime().0.settings;
         let mut state = self.state();
         state.folder = settings.append_folder.clone();
+        state.single = settings.dir.join(&settings.append_name);
         state.stem.clone_from(&settings.append_name);
         crate::persist::make_folder(&state.folder)
             .map_err(|error| anyhow::anyhow!("Can't open or create append-only dir: {error}"))?;
@@ -56,6 +60,12 @@ impl Aof {
         let place = until.map(|until| until.find(&folder, &manifest)).transpose().map_err(fail)?;
         if let Some(place) = &place {
             log::notice(&format!("Recovering: replaying the AOF up to {}", place.shown()));
+        }
+        // A single-file AOF comes from Redis 6, even if it has no snapshot that says so.
+        let is_single =
+            manifest.base.as_ref().is_some_and(|base| base.name == settings.append_name);
+        if is_single && is_signpost(&self.state().single) {
+            succeed(engine, Predecessor::Redis6);
         }
         let is_newer = !self.state().known || (is_outdated(&folder, &manifest) && place.is_none());
         if is_newer && size_at_start(engine) > 0 {
@@ -90,7 +100,7 @@ impl Aof {
         };
         let file = settings.shown(&settings.dbfilename);
         log::warning(&format!("{why}. Creating the AOF from the data in {file}"));
-        at_start(engine, now(), now)?;
+        at_start(engine, now(), now, &Expired::default())?;
         anyhow::ensure!(
             engine.saves.begin_rewrite(now().steady_ms / 1000),
             "a save is in progress"
@@ -174,7 +184,7 @@ impl Aof {
 
 /// Whether the snapshot file is newer than the AOF, and no server has appended to the AOF since.
 pub(super) fn is_outdated(folder: &Path, manifest: &Manifest) -> bool {
-    manifest.outdated_at.is_some_and(|bytes| bytes == sizes(folder, manifest).iter().sum())
+    manifest.outdated_at.is_some_and(|bytes| bytes == sizes(folder, manifest).iter().sum::<u64>())
 }
 
 /// Opens the current incremental file. Creates an empty base file if there is no manifest yet.
@@ -215,9 +225,25 @@ fn find_manifest(state: &mut State) -> Result<bool, String> {
     if files::may_exist(&path) {
         state.manifest = read_manifest(&path)?;
         finish_take_over(state)?;
+        let old = &state.single;
+        if old.is_file() && !is_signpost(old) && *old != state.folder.join(&state.stem) {
+            log::warning(&format!(
+                "Ignoring {}, because there is an AOF directory. If Redis 6 has written to that file \
+                 since, move the directory away and start again.",
+                old.display()
+            ));
+        }
         return Ok(true);
     }
-    let old = state.old_file();
+    let old = state.single.clone();
+    if is_signpost(&old) {
+        return Err(format!(
+            "The data of {} has moved to {}, which has no manifest. Put that directory back, or remove \
+             the file to start without the AOF's data.",
+            old.display(),
+            state.folder.display()
+        ));
+    }
     if !files::may_exist(&old) || old.is_dir() {
         return Ok(false);
     }
@@ -228,27 +254,46 @@ fn find_manifest(state: &mut State) -> Result<bool, String> {
     let take_over = || {
         old.metadata()?;
         state.write_manifest()?;
-        std::fs::rename(&old, state.folder.join(&state.stem))
+        move_old_file(state)
     };
     take_over()
         .map_err(|error| format!("Can't migrate the old-style AOF file: {}", reason(&error)))?;
     log::notice("Successfully migrated an old-style AOF into the AOF directory");
-    log::warning(
-        "Redis 6 does not read that directory, and would start empty. To go back, run SAVE and start \
-         it with `appendonly no`.",
-    );
     Ok(true)
+}
+
+/// An AOF with one unknown command, which takes the place of a single-file AOF. Redis 6 does not read
+/// the directory. It stops at this command and logs it, where it would otherwise start empty.
+const SIGNPOST: &[u8] =
+    b"*1\r\n$73\r\nThe data has moved to the AOF directory. See \"Going back\" in Ochre's docs\r\n";
+
+/// Whether the file is the [`SIGNPOST`].
+fn is_signpost(path: &Path) -> bool {
+    path.metadata().is_ok_and(|file| file.len() == SIGNPOST.len() as u64)
+        && std::fs::read(path).is_ok_and(|bytes| bytes == SIGNPOST)
+}
+
+/// Moves the single-file AOF into the directory, and leaves the [`SIGNPOST`] in its place.
+fn move_old_file(state: &State) -> std::io::Result<()> {
+    let moved = state.folder.join(&state.stem);
+    // With `appenddirname .`, the file is in its place already.
+    if moved == state.single {
+        return Ok(());
+    }
+    std::fs::rename(&state.single, moved)?;
+    state.sync_folder()?;
+    files::replace(&state.single, SIGNPOST)
 }
 
 /// Completes a legacy AOF migration that was interrupted between writing the manifest and moving
 /// the file.
 fn finish_take_over(state: &State) -> Result<(), String> {
-    let (old, moved) = (state.old_file(), state.folder.join(&state.stem));
+    let (old, moved) = (state.single.clone(), state.folder.join(&state.stem));
     let named = state.manifest.base.as_ref().is_some_and(|base| base.name == state.stem);
-    if !named || files::may_exist(&moved) || !files::may_exist(&old) {
+    if !named || files::may_exist(&moved) || !files::may_exist(&old) || is_signpost(&old) {
         return Ok(());
     }
-    std::fs::rename(old, moved)
+    move_old_file(state)
         .map_err(|error| format!("Can't migrate the old-style AOF file: {}", reason(&error)))?;
     log::notice("Finished the migration of an old-style AOF that was interrupted");
     Ok(())
@@ -346,11 +391,9 @@ fn read(
     if begins_with_snapshot(&magic) {
         log::notice(&format!("Reading RDB base file {} on AOF loading...", source.name));
         let how = How {
-            now,
-            size: Some(source.bytes),
             before: source.before,
             keep_expired: true,
-            twice: Twice::Refused,
+            ..How::alone(now, Some(source.bytes))
         };
         let (_, loaded) = load_from(engine, file, &how)?;
         (rest, file) = loaded;

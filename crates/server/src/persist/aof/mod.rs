@@ -71,6 +71,8 @@ pub(crate) struct Aof {
 #[derive(Debug, Default)]
 struct State {
     folder: PathBuf,
+    /// Path of a single-file AOF, as before Redis 7.
+    single: PathBuf,
     /// Common prefix of the file names.
     stem: String,
     manifest: Manifest,
@@ -102,11 +104,6 @@ struct State {
 impl State {
     fn manifest_path(&self) -> PathBuf {
         self.folder.join(format!("{}.manifest", self.stem))
-    }
-
-    /// Path of a legacy (before Redis 7) single-file AOF, next to the AOF directory.
-    fn old_file(&self) -> PathBuf {
-        self.folder.with_file_name(&self.stem)
     }
 
     /// Replaces the manifest on disk.
@@ -297,10 +294,13 @@ impl Aof {
             (files, state.written)
         };
         let began_ms = engine.host.now().steady_ms;
+        engine.saves.change(|state| state.is_syncing = true);
         let result = files.iter().try_for_each(|file| file.sync_data());
-        if engine.host.now().steady_ms - began_ms > DELAYED_MS {
-            engine.saves.change(|state| state.delayed_fsyncs += 1);
-        }
+        let is_delayed = engine.host.now().steady_ms - began_ms > DELAYED_MS;
+        engine.saves.change(|state| {
+            state.is_syncing = false;
+            state.delayed_fsyncs += u64::from(is_delayed);
+        });
         let mut state = self.state();
         // If the AOF was switched off meanwhile, the offset may belong to another history.
         let mut current = state.to_sync.iter().chain(&state.file);

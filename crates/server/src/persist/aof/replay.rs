@@ -358,7 +358,9 @@ pub(super) fn explain(refusal: &Refusal, offset: Option<u64>) -> String {
         .strip_prefix("ERR unknown command '")
         .and_then(|rest| rest.split_once('\''))
     {
-        Some((name, _)) => format!("Unknown command '{name}' reading the append only file"),
+        Some((name, _)) => {
+            format!("Unknown command '{name}' reading the append only file ({})", refusal.reason)
+        }
         None => refusal.reason.clone(),
     };
     format!(

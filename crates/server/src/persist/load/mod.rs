@@ -14,6 +14,7 @@
 //! file.
 
 mod aside;
+mod expired;
 mod foreign;
 mod pace;
 mod parallel;
@@ -42,6 +43,7 @@ use self::parallel::{Feeder, Load, with_workers};
 use crate::process::{files, log, reason};
 
 pub(crate) use self::aside::Aside;
+pub(crate) use self::expired::Expired;
 pub(crate) use self::pace::Pace;
 
 /// Batch size in bytes that triggers a hand-over to a worker.
@@ -74,7 +76,7 @@ pub(crate) enum Twice {
 
 /// Options for loading an RDB.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct How {
+pub(crate) struct How<'a> {
     /// The current time, for expiry checks.
     pub(crate) now: Now,
     /// Input size, if known. Larger length fields are rejected immediately.
@@ -83,14 +85,16 @@ pub(crate) struct How {
     pub(crate) before: u64,
     /// Also load expired keys, because later AOF or replicated commands may refer to them.
     pub(crate) keep_expired: bool,
+    /// Gets the expired keys that are left out.
+    pub(crate) expired: Option<&'a Expired>,
     /// Policy for duplicate keys.
     pub(crate) twice: Twice,
 }
 
-impl How {
+impl How<'_> {
     /// Options for loading a standalone RDB into an empty keyspace.
     pub(crate) fn alone(now: Now, size: Option<u64>) -> Self {
-        Self { now, size, before: 0, keep_expired: false, twice: Twice::Refused }
+        Self { now, size, before: 0, keep_expired: false, expired: None, twice: Twice::Refused }
     }
 }
 
@@ -110,12 +114,13 @@ pub(crate) fn at_start(
     engine: &'static Engine,
     now: Now,
     took: &dyn Fn() -> Now,
+    expired: &Expired,
 ) -> anyhow::Result<()> {
     let path = engine.runtime().0.settings.dbfilename.clone();
     if !files::may_exist(&path) {
         return Ok(());
     }
-    let counts = load(engine, &path, now, Twice::Refused).map_err(|why| {
+    let counts = load_noting(engine, &path, now, Twice::Refused, Some(expired)).map_err(|why| {
         anyhow::anyhow!("Fatal error loading the DB, check server logs. Exiting: {why}")
     })?;
     log::notice(&format!("DB loaded from disk: {} seconds", seconds_since(now, took())));
@@ -138,11 +143,21 @@ pub(crate) fn load(
     now: Now,
     twice: Twice,
 ) -> Result<Counts, String> {
+    load_noting(engine, path, now, twice, None)
+}
+
+fn load_noting(
+    engine: &'static Engine,
+    path: &Path,
+    now: Now,
+    twice: Twice,
+    expired: Option<&Expired>,
+) -> Result<Counts, String> {
     let file = File::open(path).map_err(|error| reason(&error))?;
     let size = file.metadata().map_err(|error| reason(&error))?.len();
     // A replica leaves expiry to its primary.
     let keep_expired = engine.primary_link.is_on();
-    let how = How { twice, keep_expired, ..How::alone(now, Some(size)) };
+    let how = How { twice, keep_expired, expired, ..How::alone(now, Some(size)) };
     let (counts, _) = load_from(engine, file, &how)?;
     let empty = match counts.empty {
         0 => String::new(),
@@ -159,7 +174,7 @@ pub(crate) fn load(
 pub(crate) fn load_from<R: Read>(
     engine: &'static Engine,
     read: R,
-    how: &How,
+    how: &How<'_>,
 ) -> Result<(Counts, (Vec<u8>, R)), String> {
     load_into(engine, read, how, None)
 }
@@ -168,7 +183,7 @@ pub(crate) fn load_from<R: Read>(
 pub(crate) fn load_into<R: Read>(
     engine: &'static Engine,
     read: R,
-    how: &How,
+    how: &How<'_>,
     aside: Option<&Aside>,
 ) -> Result<(Counts, (Vec<u8>, R)), String> {
     let runtime = engine.runtime().0;
@@ -221,7 +236,7 @@ pub(crate) fn load_into<R: Read>(
 fn feed<R: Read, F>(
     engine: &'static Engine,
     reader: &mut RdbReader<R>,
-    how: &How,
+    how: &How<'_>,
     databases: DbIndex,
     decoder: &Decoder<'_>,
     mut feeder: Feeder<'_, '_, Batch, F>,
@@ -379,7 +394,7 @@ struct Decoder<'a> {
     engine: &'static Engine,
     /// The temporary keyspace to fill, or `None` for the live one.
     aside: Option<&'a Aside>,
-    how: &'a How,
+    how: &'a How<'a>,
     family: Family,
     limits: Limits,
     clock: AccessClock,
@@ -408,6 +423,9 @@ impl Decoder<'_> {
                 loaded.meta.expire_at_ms.is_some_and(|at| has_expired(at, self.how.now.unix_ms));
             if is_past && !self.how.keep_expired {
                 expired += 1;
+                if let Some(all) = self.how.expired {
+                    all.note(&self.engine.log, batch.db, &loaded.key);
+                }
                 continue;
             }
             ready.push(Ready { hash: Key::new(&loaded.key).hash, loaded: Some(loaded) });

@@ -1,0 +1,31 @@
+//! The keys that a primary leaves out of its snapshot at the start, because they have expired.
+//!
+//! Its replicas still have them. They can go on with a partial synchronization if the deletions are
+//! the first thing in the backlog.
+
+use ochre_keyspace::log::{Effects, ReplicationLog};
+use ochre_keyspace::shard::DbIndex;
+use parking_lot::Mutex;
+
+/// Bytes that a deletion takes in the log beside the key's name, with a SELECT, at most.
+const OVERHEAD: usize = 64;
+
+/// The deletions of expired keys, as long as they fit the backlog.
+#[derive(Debug, Default)]
+pub(crate) struct Expired(Mutex<(Effects, usize)>);
+
+impl Expired {
+    pub(super) fn note(&self, log: &ReplicationLog, db: DbIndex, name: &[u8]) {
+        let (deletions, bytes) = &mut *self.0.lock();
+        *bytes += name.len() + OVERHEAD;
+        if *bytes <= log.limit() {
+            deletions.push_expired(log, db, name);
+        }
+    }
+
+    /// All deletions; `None` if there were too many.
+    pub(crate) fn deletions(self, log: &ReplicationLog) -> Option<Effects> {
+        let (deletions, bytes) = self.0.into_inner();
+        (bytes <= log.limit()).then_some(deletions)
+    }
+}
