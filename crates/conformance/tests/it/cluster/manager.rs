@@ -29,7 +29,7 @@ fn try_manage(arguments: &[&str]) -> Result<String, String> {
     if is_well { Ok(printed) } else { Err(printed) }
 }
 
-fn manage(arguments: &[&str]) -> String {
+pub(super) fn manage(arguments: &[&str]) -> String {
     match try_manage(arguments) {
         Ok(printed) => printed,
         Err(printed) => panic!("redis-cli --cluster {}:\n{printed}", arguments.join(" ")),
@@ -37,7 +37,7 @@ fn manage(arguments: &[&str]) -> String {
 }
 
 /// Waits until the nodes agree, which redis-cli requires after each change.
-fn agreed(address: &str) {
+pub(super) fn agreed(address: &str) {
     eventually("the nodes agree", || try_manage(&["check", address]).is_ok());
 }
 

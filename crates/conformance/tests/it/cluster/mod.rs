@@ -5,7 +5,7 @@
 //! - [`own`]: what Redis and Valkey lack; [`replicas`]: failovers while slots or replicas move;
 //! - [`mixed`]: both kinds in one cluster; [`load`]: slots that move and nodes that fail while clients write.
 
-mod atomic;
+pub(crate) mod atomic;
 mod bad_day;
 mod clients;
 mod faults;
@@ -21,3 +21,4 @@ mod replicas;
 mod router;
 mod routing;
 mod scan;
+mod upgrade;

@@ -2,23 +2,27 @@
 //!
 //! The data comes from random commands, so its values have a history. A server ignores the commands
 //! that it lacks. Hash fields get TTLs only beside peers that have them; `unknown` tests the others.
-//! `cluster::atomic` moves slots. Each test prints its row of the table in `docs/compatibility.md`.
+//! Each test prints its row of the table in `docs/compatibility.md`.
 
-use std::collections::BTreeMap;
-use std::io::Write;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Command, Stdio};
 
+use ochre_base::slot::slot_of;
 use ochre_conformance::commands::Commands;
 use ochre_testkit::line::show;
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Folder, Program, Server, Value};
+use ochre_testkit::{Client, Folder, Program, Server, Value, free_port};
 
+use crate::cluster::atomic::migrate;
+use crate::cluster::nodes::{Cluster, Node};
 use crate::persistence::save_format::stop;
 use crate::replication::replica::{follow, is_linked};
 use crate::{PrintSeed, seed};
 
 /// Writes of all versions. The last letter of a key stands for its type, and ENTRY for an entry's ID.
 const WRITES: &str = "
-    SET {k}s {v} [EX {ttl}|KEEPTTL] [NX|XX|IFEQ {v}|IFNE {v}]
+    SET {k}s {v} [EX {ttl}|KEEPTTL] [NX|XX|IFEQ {v}|IFNE {v}] [GET]
     GETEX {k}s [EX {ttl}|PERSIST]
     MSETEX 2 {k}s {v} {k}s {v} [EX {ttl}|KEEPTTL]
     DELEX {k}s [IFNE {v}]
@@ -48,7 +52,8 @@ const WRITES: &str = "
     XADD {k}x [DELREF|ACKED] MAXLEN {n}5 * {m} {v}
     XTRIM {k}x MAXLEN {n}5 [DELREF|ACKED]
     XCFGSET {k}x IDMP-MAXSIZE {n}5
-    XGROUP CREATE {k}x {g} 0 MKSTREAM
+    XGROUP CREATE {k}x {g} 0 MKSTREAM [ENTRIESREAD 0]
+    XGROUP SETID {k}x {g} 0 [ENTRIESREAD 0]
     XREADGROUP GROUP {g} {c} COUNT 2 STREAMS {k}x >
     XAUTOCLAIM {k}x {g} {c} 0 0 COUNT 1
     XDELEX {k}x [DELREF|ACKED] IDS 1 ENTRY
@@ -69,8 +74,11 @@ const FIELD_TTLS: &str = "
 
 const FAST: [&str; 2] = ["--repl-diskless-sync-delay", "0"];
 
+/// Keys with their values and TTLs, as text.
+type Contents = BTreeMap<String, String>;
+
 /// A peer, and the source of its data.
-struct Trial {
+pub(crate) struct Trial {
     peer: Program,
     templates: String,
     has_field_ttls: bool,
@@ -78,12 +86,24 @@ struct Trial {
 }
 
 impl Trial {
+    /// A trial with the seed of this run.
+    pub(crate) fn new(peer: Program) -> Self {
+        let has_field_ttls = peer.version().is_some_and(|version| version.as_str() >= "8");
+        let templates = format!("{WRITES}{}", if has_field_ttls { FIELD_TTLS } else { "" });
+        Self { peer, templates, has_field_ttls, seed: seed() }
+    }
+
     /// Sends random writes, and builds values that are too large for the compact encodings.
-    fn write(&mut self, client: &mut Client) {
+    pub(crate) fn write(&mut self, client: &mut Client) {
         self.seed = self.seed.wrapping_add(1);
         let mut commands = Commands::new(&self.templates, self.seed);
+        let is_cluster = client.info("cluster", "cluster_enabled") == "1";
         for n in 0..1200 {
             let mut args = commands.next_command();
+            // Valkey 9.1 runs it on any node, whatever the slots of its keys.
+            if is_cluster && args[0] == b"MSETEX" {
+                continue;
+            }
             if let Some(at) = args.iter().position(|arg| arg == b"ENTRY") {
                 let entries = client.cmd(&[b"XRANGE", &args[1][..], b"-", b"+"]);
                 let entry = entries.items().and_then(|entries| entries.get(n % 5)?.items());
@@ -94,12 +114,12 @@ impl Trial {
         let names = Vec::from_iter((0..300).map(|n| format!("{n}{}", "x".repeat(n))));
         for start in [&["RPUSH", "large-l"][..], &["SADD", "large-t"], &["HSET", "large-h"]] {
             let words = start.iter().copied().chain(names.iter().map(String::as_str));
-            assert_eq!(client.cmd(&Vec::from_iter(words)).error(), None);
+            let reply = client.cmd(&Vec::from_iter(words));
+            assert!(reply.error().is_none_or(|error| error.starts_with(b"MOVED")), "{reply:?}");
         }
     }
 
-    /// All keys with their values and TTLs, as text.
-    fn contents(&self, client: &mut Client) -> BTreeMap<String, String> {
+    fn contents(&self, client: &mut Client) -> Contents {
         let keys = keys(client);
         let describe = |key: Vec<u8>| {
             let mut ask = |before: &str, after: &[&[u8]]| {
@@ -114,7 +134,8 @@ impl Trial {
                 "zset" => vec![show(&ask("ZRANGE", &[b"0", b"-1", b"WITHSCORES"]))],
                 "set" => ask("SMEMBERS", &[]).items().unwrap().iter().map(show).collect(),
                 "hash" => fields(&mut ask, self.has_field_ttls),
-                _ => stream(&mut ask),
+                "stream" => stream(&mut ask),
+                other => panic!("{} has the type {other}", key.escape_ascii()),
             };
             parts.push(format!("expires: {}", ask("TTL", &[]).integer() > Some(0)));
             parts.sort();
@@ -123,19 +144,35 @@ impl Trial {
         keys.into_iter().map(describe).collect()
     }
 
-    fn check(&self, way: &str, wanted: &BTreeMap<String, String>, client: &mut Client) {
-        let (found, peer) = (self.contents(client), self.peer.name());
+    /// The contents of these primaries together, but for the counters of `cluster::load`.
+    pub(crate) fn contents_of(&self, primaries: &[Node]) -> Contents {
+        let all = primaries.iter().flat_map(|node| self.contents(&mut node.client()));
+        all.filter(|(key, _)| !key.starts_with('{')).collect()
+    }
+
+    fn check(&self, way: &str, wanted: &Contents, client: &mut Client) {
+        self.compare(way, wanted, &self.contents(client));
+    }
+
+    pub(crate) fn compare(&self, way: &str, wanted: &Contents, found: &Contents) {
         assert!(wanted.len() > 20, "too few keys to say anything: {:?}", wanted.keys());
         for key in wanted.keys().chain(found.keys()) {
-            assert_eq!(found.get(key), wanted.get(key), "{way} with {peer}: key {key}");
+            assert_eq!(
+                found.get(key),
+                wanted.get(key),
+                "{way} with {}: key {key}",
+                self.peer.name()
+            );
         }
     }
 
     /// The peer, Ochre and the peer again run in one directory.
-    fn through_files(&mut self, way: &str, options: &[&str], goes_back: bool) {
+    fn through_files(&mut self, way: &str, options: &[&str]) {
         let (folder, peer, mut before) = (Folder::new("matrix"), self.peer.clone(), None);
-        for program in [&peer, &Program::Ochre, &peer].into_iter().take(2 + usize::from(goes_back))
-        {
+        for program in [&peer, &Program::Ochre, &peer] {
+            if before.is_some() && *program == Program::Redis("redis62") && way == "AOF" {
+                join_aof(program, &folder);
+            }
             let server = folder.run(program, options);
             let mut client = server.client();
             before.inspect(|before| self.check(way, before, &mut client));
@@ -191,6 +228,60 @@ impl Trial {
             self.check("MIGRATE", &wanted, &mut to.client());
         }
     }
+
+    /// All slots with keys move to Ochre and back: key by key, and with Valkey atomically as well.
+    fn through_slots(&mut self) {
+        let cluster =
+            Cluster::start_with(&[&self.peer, &Program::Ochre], 2, "cluster-node-timeout 60000");
+        let ways = [(0, 1, false), (1, 0, false), (0, 1, true), (1, 0, true)];
+        for (from, to, is_atomic) in ways {
+            if is_atomic && self.peer != Program::Valkey9 {
+                return;
+            }
+            cluster.0.iter().for_each(|node| self.write(&mut node.client()));
+            let wanted = self.contents_of(&cluster.0);
+            let slots = BTreeSet::from_iter(
+                keys(&mut cluster.0[from].client()).iter().map(|key| slot_of(key)),
+            );
+            if is_atomic {
+                let ranges = Vec::from_iter(slots.iter().map(|slot| format!("{slot} {slot}")));
+                migrate(&cluster, &ranges.join(" "), from, to);
+            } else {
+                slots.iter().for_each(|slot| cluster.move_slot(*slot, from, to));
+            }
+            cluster.settle();
+            self.compare("slot migration", &wanted, &self.contents_of(&cluster.0[to..=to]));
+        }
+    }
+}
+
+/// Sees that Redis 6 refuses to start beside an AOF directory, and takes the documented step back.
+fn join_aof(redis_6: &Program, folder: &Folder) {
+    let mut command = Command::new(redis_6.find().unwrap());
+    command.args([
+        "--port",
+        &free_port().to_string(),
+        "--bind",
+        "127.0.0.1",
+        "--appendonly",
+        "yes",
+    ]);
+    let mut server = command.current_dir(folder.path()).stdout(Stdio::piped()).spawn().unwrap();
+    // A server that starts says so, and must not outlive the test.
+    let mut log = BufReader::new(server.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let verdict = log.find(|line| line.contains("has moved") || line.contains("Ready to accept"));
+    drop(server.kill());
+    server.wait().unwrap();
+    assert!(verdict.as_ref().is_some_and(|line| line.contains("Unknown command")), "{verdict:?}");
+    let join = "(cd appendonlydir && cat $(awk '$6 == \"b\" || $6 == \"i\" {print $2}' *.manifest)) > appendonly.aof";
+    assert!(
+        Command::new("sh")
+            .args(["-c", join])
+            .current_dir(folder.path())
+            .status()
+            .unwrap()
+            .success()
+    );
 }
 
 fn keys(client: &mut Client) -> Vec<Vec<u8>> {
@@ -230,53 +321,51 @@ fn stream(ask: &mut Ask<'_>) -> Vec<String> {
     parts
 }
 
-fn both_ways(peer: Program, has_field_ttls: bool) {
+fn both_ways(peer: Program) {
     if !peer.is_available() {
         return;
     }
-    let (seed, version) = (seed(), peer.version().unwrap());
-    let _print = PrintSeed(seed);
-    let templates = format!("{WRITES}{}", if has_field_ttls { FIELD_TTLS } else { "" });
-    // Redis 6 does not read the directory of a multi-part AOF.
-    let reads_our_aof = !version.starts_with('6');
-    let mut trial = Trial { peer, templates, has_field_ttls, seed };
-    trial.through_files("snapshot", &[], true);
-    trial.through_files("AOF", &["--appendonly", "yes"], reads_our_aof);
+    let version = peer.version().unwrap();
+    let mut trial = Trial::new(peer);
+    let _print = PrintSeed(trial.seed);
+    trial.through_files("snapshot", &[]);
+    trial.through_files("AOF", &["--appendonly", "yes"]);
     trial.through_replication();
     trial.through_migrate();
-    let aof = if reads_our_aof { "both" } else { "to Ochre" };
-    let ttls = if has_field_ttls { "yes" } else { "it has none" };
-    let row = format!("| {version} | both | {aof} | both | both | both | {ttls} |\n");
+    trial.through_slots();
+    let aof = if version.starts_with('6') { "both; back in one step" } else { "both" };
+    let ttls = if trial.has_field_ttls { "yes" } else { "it has none" };
+    let row = format!("| {version} | both | {aof} | both | both | both | both | {ttls} |\n");
     // The test runner captures only what the print macros write.
     std::io::stderr().write_all(row.as_bytes()).unwrap();
 }
 
 #[test]
 fn redis_6_2() {
-    both_ways(Program::Redis("redis62"), false);
+    both_ways(Program::Redis("redis62"));
 }
 
 #[test]
 fn redis_7_0() {
-    both_ways(Program::Redis7, false);
+    both_ways(Program::Redis7);
 }
 
 #[test]
 fn redis_7_2() {
-    both_ways(Program::Redis("redis72"), false);
+    both_ways(Program::Redis("redis72"));
 }
 
 #[test]
 fn redis_8_0() {
-    both_ways(Program::Redis8, true);
+    both_ways(Program::Redis8);
 }
 
 #[test]
 fn redis_8_8() {
-    both_ways(Program::Redis("redis88"), true);
+    both_ways(Program::Redis("redis88"));
 }
 
 #[test]
 fn valkey_9_1() {
-    both_ways(Program::Valkey9, true);
+    both_ways(Program::Valkey9);
 }

@@ -3,6 +3,6 @@
 
 mod data_transfer;
 mod differential;
-mod matrix;
+pub(crate) mod matrix;
 pub(crate) mod personality;
 mod unknown;

@@ -8,6 +8,7 @@ use ochre_testkit::{Client, Folder, NO_PASSWORD, Program, Server};
 
 use crate::persistence::save_format::stop;
 use crate::replication::replica::{await_link, follow};
+use crate::sentinel::watch::{Kind, eventually, watch};
 
 /// An RDB file without a checksum.
 fn rdb(version: &str, records: &[u8]) -> Vec<u8> {
@@ -235,4 +236,65 @@ fn under_lrm_only_writes_refresh_a_key() {
     assert!(client.integer("OBJECT IDLETIME k") >= 1000);
     client.line("APPEND k v");
     assert!(client.integer("OBJECT IDLETIME k") < 1000);
+}
+
+/// The diverged replica has the better `replica-priority`, and as high an offset.
+#[test]
+fn a_sentinel_of_redis_promotes_the_sound_replica() {
+    let mut primary = Server::ochre(&["--repl-diskless-sync-delay", "0"]);
+    let sound = Server::ochre(&[]);
+    let narrow = Server::ochre(&["--databases", "1", "--replica-priority", "1"]);
+    for replica in [&sound, &narrow] {
+        follow(&mut replica.client(), &primary);
+        await_link(&mut replica.client());
+    }
+    let mut client = primary.client();
+    client.line("SELECT 5");
+    client.line("SET k v");
+    eventually("it has diverged", || {
+        narrow.client().shown("INFO replication").contains("diverged")
+    });
+    let sentinel = watch(Kind::Redis7, primary.port(), 1);
+    eventually("the sentinel knows both priorities", || {
+        let replicas = sentinel.client().shown("SENTINEL REPLICAS m");
+        replicas.contains(&i32::MAX.to_string()) && replicas.matches("\"ok\"").count() == 2
+    });
+    primary.kill();
+    eventually("it fails over", || sentinel.primary_port() != primary.port());
+    assert_eq!(sentinel.primary_port(), sound.port());
+}
+
+#[test]
+fn a_missing_aof_directory_stops_the_start() {
+    let folder = Folder::new("signpost");
+    std::fs::write(folder.join("appendonly.aof"), command("SET k v")).unwrap();
+    stop(folder.server(&["--appendonly", "yes"]));
+    std::fs::rename(folder.join("appendonlydir"), folder.join("elsewhere")).unwrap();
+    let (code, log) =
+        crate::persistence::loading::try_start(folder.path(), &["--appendonly", "yes"]);
+    assert!(code == Some(1) && log.contains("has moved to"), "{code:?}: {log}");
+}
+
+#[test]
+fn a_single_file_aof_loads_if_the_aof_directory_is_its_own() {
+    let folder = Folder::new("dot");
+    std::fs::write(folder.join("appendonly.aof"), command("SET k v")).unwrap();
+    for _ in 0..2 {
+        let server = folder.server(&["--appendonly", "yes", "--appenddirname", "."]);
+        assert_eq!(server.client().shown("GET k"), "\"v\"");
+        stop(server);
+    }
+}
+
+#[test]
+fn a_new_type_under_an_old_version_reaches_an_old_replica() {
+    let options = ["--repl-diskless-sync-delay", "0"];
+    let (primary, replica) = (Server::ochre(&options), Server::start(&Program::Redis7, &[]));
+    let (mut source, mut target) = (primary.client(), replica.client());
+    follow(&mut target, &primary);
+    await_link(&mut target);
+    // The set of `a` as a listpack, which Redis 7.2 introduced, with the version 6.
+    let payload = b"\x14\x0a\x0a\0\0\0\x01\0\x81a\x02\xff\x06\0\x08\xed\xaa\x28\x91\x25\xae\x6e";
+    assert_eq!(source.cmd(&[&b"RESTORE"[..], b"set", b"0", payload]).error(), None);
+    eventually("it arrives", || target.shown("SMEMBERS set") == r#"["a"]"#);
 }
