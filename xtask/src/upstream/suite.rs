@@ -26,20 +26,12 @@ pub(super) struct Suite {
     release: &'static str,
     /// `compat` of the tested server.
     pub(super) compat: &'static str,
-    /// Seconds after which `test_helper.tcl` gives up on one test.
-    pub(super) timeout: &'static str,
 }
 
-// One of its tests counts to three billion in a script.
-pub(super) const REDIS: Suite = Suite {
-    peer: "redis",
-    version: "7.0",
-    release: "bookworm",
-    compat: "redis-7.0",
-    timeout: "400",
-};
+pub(super) const REDIS: Suite =
+    Suite { peer: "redis", version: "7.0", release: "bookworm", compat: "redis-7.0" };
 pub(super) const VALKEY: Suite =
-    Suite { peer: "valkey", version: "9.1", release: "sid", compat: "valkey-9", timeout: "120" };
+    Suite { peer: "valkey", version: "9.1", release: "sid", compat: "valkey-9" };
 
 impl Suite {
     /// The name of the suite's directories, such as `redis-7.0`.

@@ -18,6 +18,8 @@ use crate::{cargo, succeed};
 
 /// Time limit of a unit.
 const UNIT_TIME_MAX: Duration = Duration::from_secs(900);
+/// Time limit of one test. One of them counts to three billion in a script.
+const TEST_SECONDS_MAX: &str = "400";
 /// Ports that trees use. A cluster bus is 10,000 higher, and still below the ephemeral ports.
 const PORTS: std::ops::Range<u16> = 11_000..20_800;
 const PORTS_PER_TREE: u16 = 700;
@@ -104,14 +106,7 @@ impl<'p> Tree<'p> {
             tcl.arg(format!("tests/{directory}/run.tcl")).args(["--single", &format!("*{unit}*")]);
         } else {
             tcl.args(["tests/test_helper.tcl", "--single", unit, "--durable", "--tags", "-slow"]);
-            tcl.args([
-                "--skipfile",
-                "skip.txt",
-                "--clients",
-                "1",
-                "--timeout",
-                self.part.suite.timeout,
-            ]);
+            tcl.args(["--skipfile", "skip.txt", "--clients", "1", "--timeout", TEST_SECONDS_MAX]);
             // The suite itself listens on one of the 32 ports below its base port.
             tcl.args(["--baseport", &(self.port + 40).to_string(), "--portcount", "640"]);
         }
