@@ -10,12 +10,13 @@ use ochre_command::spec::{Flags, Group};
 use ochre_command::{Key, ReplyError, Result};
 use ochre_keyspace::db::NewValue;
 use ochre_keyspace::lock::Locked;
+use parking_lot::MutexGuard;
 
 use crate::actions::{digest, tracking};
 use crate::commands::help;
 use crate::commands::table::SessionRow;
 use crate::context::{Context, SessionFn};
-use crate::request::admit;
+use crate::request::{admit, gate};
 use crate::state::loading::UnderWay;
 use crate::state::registry::Row;
 
@@ -258,7 +259,7 @@ fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
         return Err(ReplyError::fixed("ERR DEBUG RELOAD is not possible inside a transaction"));
     }
     let engine = cx.engine;
-    let _loading = stop_clients(cx);
+    let _stopped = stop_clients(cx)?;
     if save {
         if !engine.saves.begin(cx.worker.now.steady_ms / 1000) {
             return Err(ReplyError::fixed("ERR Background save already in progress"));
@@ -276,13 +277,22 @@ fn reload(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     Ok(())
 }
 
-/// Refuses all commands on data until the result is dropped, and waits for those that run. A write
-/// between the save and the load would be lost.
-fn stop_clients(cx: &mut Context<'_>) -> UnderWay<'static> {
+/// Refuses all commands on data and holds back the primary's stream until the result is dropped, and
+/// waits for the commands that run. A write between the save and the load would be lost. Fails while
+/// other data is loading, because the flush would delete a part of it.
+fn stop_clients(cx: &mut Context<'_>) -> Result<(UnderWay<'static>, MutexGuard<'static, ()>)> {
+    if cx.worker.must_obey() {
+        return Err(ReplyError::fixed("ERR only a client can reload the data"));
+    }
     admit::step_aside(cx);
-    let loading = cx.engine.loading.begin(cx.worker.now.steady_ms / 1000, 0);
-    drop(cx.engine.shards.lock_all());
-    loading
+    let engine = cx.engine;
+    let stream = engine.primary_link.applying.lock();
+    if engine.loading.is_on() || engine.loading.is_aside() {
+        return Err(gate::loading_error(cx.worker.runtime.settings.compat));
+    }
+    let loading = engine.loading.begin(cx.worker.now.steady_ms / 1000, 0);
+    drop(engine.shards.lock_all());
+    Ok((loading, stream))
 }
 
 /// Whether the server holds any key or function library.
@@ -323,7 +333,7 @@ fn loadaof(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     if cx.held.is_some() {
         return Err(FAILED);
     }
-    let _loading = stop_clients(cx);
+    let _stopped = stop_clients(cx)?;
     // A rewrite that has just begun ends soon; this command is for tests.
     let now_s = cx.worker.now.steady_ms / 1000;
     if !(0..LOADAOF_TRIES).any(|_| {

@@ -189,3 +189,22 @@ fn keys_that_expire_during_a_restart_cost_no_full_synchronization() {
     same(&mut a, &mut [&mut b]);
     assert_eq!((stat(&mut a, "sync_full"), stat(&mut a, "sync_partial_ok")), (0, 1));
 }
+
+/// A reload in the middle of a full synchronization would delete the keys that have arrived.
+#[test]
+fn a_replica_that_is_loading_refuses_to_reload() {
+    let primary = Primary::start(Program::Ochre, &[]);
+    let mut writer = primary.server.client();
+    (0..2000).for_each(|key| drop(writer.line(&format!("SET {key} v"))));
+    let options = ["--enable-debug-command", "yes", "--key-load-delay", "2000"];
+    let replica = Server::ochre(&[&FAST[..], &NO_PASSWORD, &options].concat());
+    let mut client = replica.client();
+    follow(&mut client, &primary.server);
+    wait_until("it is loading", || (client.info("persistence", "loading") == "1").then_some(()));
+    for command in ["DEBUG RELOAD NOSAVE", "DEBUG LOADAOF"] {
+        let reply = client.shown(command);
+        assert!(reply.contains("LOADING"), "{command}: {reply}");
+    }
+    await_link(&mut client);
+    assert_eq!(client.integer("DBSIZE"), 2000);
+}
