@@ -37,7 +37,7 @@ fn what_is_wrong_is_told() {
             "user default on\nuser default off",
             "WARNING: Duplicate user 'default' found on line 2. ",
         ),
-        ("# c", "f:1 should start with user keyword followed by the username. "),
+        ("# comment\nother", "f:2 should start with user keyword followed by the username. "),
         ("user", "f:1 should start with user keyword followed by the username. "),
         ("user x\ty on", "'f:1: username 'x\ty' contains invalid characters. "),
         (
