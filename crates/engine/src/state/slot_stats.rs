@@ -19,9 +19,9 @@ pub(crate) struct Use {
 /// A client's command, transaction or script that has not ended, with its usage so far.
 #[derive(Debug, Default)]
 pub(crate) struct OpenCall {
-    /// The slot of its last key.
+    /// The slot of the last key of the call.
     pub(crate) slot: Option<u16>,
-    /// It has keys of several slots.
+    /// Whether the keys of the call belong to several slots.
     pub(crate) is_cross_slot: bool,
     pub(crate) used: Use,
 }

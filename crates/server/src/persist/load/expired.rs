@@ -1,7 +1,7 @@
 //! The keys that a primary leaves out of its snapshot at the start, because they have expired.
 //!
-//! Its replicas still have them. They can go on with a partial synchronization if the deletions are
-//! the first thing in the backlog.
+//! The replicas still have these keys. A partial synchronization is possible if the deletions are the
+//! first thing in the backlog.
 
 use ochre_keyspace::log::{Effects, ReplicationLog};
 use ochre_keyspace::shard::DbIndex;
