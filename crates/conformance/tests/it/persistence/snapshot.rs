@@ -198,7 +198,7 @@ fn what_goes_right_behind_the_cut_is_in_the_file() {
     fill(&mut client, "flushed", size);
     client.cmd(&["SELECT", "0"]);
     client.cmd(&["RPUSH", "other", "x"]);
-    let Value::Status(digest) = client.cmd(&["DEBUG", "DIGEST"]) else { panic!("a digest") };
+    let Value::Status(digest) = digest_of(&mut client) else { panic!("a digest") };
     let mut batch = vec![words("BGSAVE")];
     for (at, change) in changes.iter().enumerate() {
         for name in types {
@@ -232,15 +232,15 @@ fn what_goes_right_behind_the_cut_is_in_the_file() {
     pipeline(&mut client, &batch);
     wait_until_saved(&mut client);
     // Immediately take a second snapshot of the current data.
-    let Value::Status(later) = client.cmd(&["DEBUG", "DIGEST"]) else { panic!("a digest") };
+    let Value::Status(later) = digest_of(&mut client) else { panic!("a digest") };
     let first = std::fs::read(folder.join("dump.rdb")).unwrap();
     assert_eq!(client.cmd(&["DEBUG", "RELOAD"]), Value::Status(b"OK".to_vec()));
-    assert_eq!(client.cmd(&["DEBUG", "DIGEST"]), Value::Status(later));
+    assert_eq!(digest_of(&mut client), Value::Status(later));
     client.send(&["SHUTDOWN", "NOSAVE"]);
     drop(server);
     std::fs::write(folder.join("dump.rdb"), first).unwrap();
     let theirs = folder.run(&Program::Redis7, &[]);
-    assert_eq!(theirs.client().cmd(&["DEBUG", "DIGEST"]), Value::Status(digest));
+    assert_eq!(digest_of(&mut theirs.client()), Value::Status(digest));
 }
 
 /// A cancelled snapshot does not affect the next one.
@@ -264,10 +264,10 @@ fn cancelled_snapshots_leave_nothing_behind() {
         });
     }
     assert_eq!(client.cmd(&["SAVE"]), Value::Status(b"OK".to_vec()));
-    let digest = client.cmd(&["DEBUG", "DIGEST"]);
+    let digest = digest_of(&mut client);
     client.send(&["SHUTDOWN", "NOSAVE"]);
     let theirs = folder.run(&Program::Redis7, &[]);
-    assert_eq!(theirs.client().cmd(&["DEBUG", "DIGEST"]), digest);
+    assert_eq!(digest_of(&mut theirs.client()), digest);
     assert_consistent(&mut theirs.client());
 }
 
@@ -286,11 +286,11 @@ fn a_rewrite_under_writes_gives_the_same_data() {
         });
     });
     assert_eq!(client.info("persistence", "aof_last_bgrewrite_status"), "ok");
-    let digest = client.cmd(&["DEBUG", "DIGEST"]);
+    let digest = digest_of(&mut client);
     assert_consistent(&mut client);
     server.kill();
     let server = folder.run(&Program::Ochre, &options);
-    assert_eq!(server.client().cmd(&["DEBUG", "DIGEST"]), digest);
+    assert_eq!(digest_of(&mut server.client()), digest);
 }
 
 /// A full synchronization under writes gives the replica the same data.
@@ -309,7 +309,7 @@ fn a_replica_that_comes_under_writes_gets_the_same_data() {
             (theirs.info("replication", "master_link_status") == "up").then_some(())
         });
     });
-    let digest = client.cmd(&["DEBUG", "DIGEST"]);
+    let digest = digest_of(&mut client);
     // Computing digests too early would keep the replica from catching up.
     let offset = |client: &mut Client, field| -> i64 {
         client.info("replication", field).parse().unwrap_or(-1)
@@ -318,6 +318,11 @@ fn a_replica_that_comes_under_writes_gets_the_same_data() {
     wait_until("it has all that was written", || {
         (offset(&mut theirs, "slave_repl_offset") >= written).then_some(())
     });
-    assert_eq!(theirs.cmd(&["DEBUG", "DIGEST"]), digest);
+    assert_eq!(digest_of(&mut theirs), digest);
     assert_consistent(&mut theirs);
+}
+
+/// DEBUG DIGEST reads all data, which can outlast the usual wait on a busy machine.
+fn digest_of(client: &mut Client) -> Value {
+    client.patience(10 * ochre_testkit::raw::PATIENCE).cmd(&["DEBUG", "DIGEST"])
 }
