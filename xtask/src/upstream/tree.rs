@@ -17,9 +17,9 @@ use crate::install::{TOOLS, write_wrapper};
 use crate::{cargo, succeed};
 
 /// Time limit of a unit.
-const UNIT_TIME_MAX: Duration = Duration::from_secs(900);
-/// Time limit of one test. One of them counts to three billion in a script.
-const TEST_SECONDS_MAX: &str = "400";
+const UNIT_TIME_MAX: Duration = Duration::from_secs(2400);
+/// Time limit of one test. In the slowest, Tcl parses 15 lists of 16,384 slot ranges many times.
+const TEST_SECONDS_MAX: &str = "1800";
 /// Ports that trees use. A cluster bus is 10,000 higher, and still below the ephemeral ports.
 const PORTS: std::ops::Range<u16> = 11_000..20_800;
 const PORTS_PER_TREE: u16 = 700;
