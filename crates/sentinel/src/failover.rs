@@ -159,8 +159,14 @@ fn wait_start(core: &mut Core, primary: &mut Primary) {
     go(core, primary, Step::SelectReplica);
 }
 
+/// Delay between the announcement of a forced failover and the promotion. The old primary still
+/// accepts writes, and loses them. Clients that listen to the events need this time to stop writing.
+const NOTICE: Millis = 200;
+
 fn select(core: &mut Core, primary: &mut Primary) {
-    if awaits_offsets(core, primary) {
+    let failover = &primary.failover;
+    let is_too_early = failover.cause == Cause::Forced && core.now - failover.step_at < NOTICE;
+    if is_too_early || awaits_offsets(core, primary) {
         return;
     }
     let Some(key) = best_replica(core, primary) else {
