@@ -1,7 +1,8 @@
-//! Helpers of the black-box tests in `tests/it` that need tests of their own.
+//! Helpers of the black-box tests in `tests/it` that need tests of their own, or that the kit shares.
 //!
 //! * [`commands`]: random commands from templates, for the differential tests;
 //! * [`mutate`]: corrupted byte streams, for protocol stress tests;
+//! * [`libraries`]: scripts with real client libraries;
 //! * [`linear`]: a checker of recorded histories against a sequential model;
 //! * [`model`]: that model, a few registers and lists.
 //!
@@ -9,6 +10,7 @@
 #![forbid(unsafe_code)]
 
 pub mod commands;
+pub mod libraries;
 pub mod linear;
 pub mod model;
 pub mod mutate;

@@ -6,7 +6,7 @@ mod blocking;
 mod client;
 mod command;
 mod connection;
-pub(crate) mod libraries;
+mod libraries;
 mod limits;
 mod protocol;
 mod pubsub;

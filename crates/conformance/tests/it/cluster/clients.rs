@@ -6,7 +6,7 @@ use ochre_testkit::Program;
 use redis::cluster::ClusterClient;
 
 use super::nodes::Cluster;
-use crate::clients::libraries::{node_with, python_with};
+use ochre_conformance::libraries::{node_with, python_with};
 
 fn with_cluster(body: impl FnOnce(&[u16])) {
     let cluster = Cluster::start(&[&Program::Ochre; 3], 3);

@@ -14,9 +14,9 @@ use ochre_testkit::raw::wait_until;
 use ochre_testkit::skip::may_use;
 use ochre_testkit::{Folder, Program, Server, free_port};
 
-use crate::clients::libraries::python_programs;
 use crate::persistence::backups::{await_backup, backup_field, fails_to_start};
 use crate::persistence::save_format::stop;
+use ochre_conformance::libraries::python_programs;
 
 /// Whether the server can use buckets. If it cannot, the check is recorded as skipped.
 fn has_object_stores() -> bool {

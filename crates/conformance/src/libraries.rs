@@ -1,0 +1,94 @@
+//! Runs scripts with real client libraries, in Python and Node.js.
+//!
+//! The libraries are pinned in `clients/`, where relative paths of scripts lead, too. They are
+//! installed once under `target/clients` by pip and npm (and so is the S3 server that backups are
+//! tested against). A missing registry, Python or Node.js fails the test.
+#![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+fn scripts() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("clients")
+}
+
+/// The directory that the libraries are installed into.
+fn installed(name: &str) -> PathBuf {
+    let exe = std::env::current_exe().unwrap();
+    let target = exe.ancestors().find(|dir| dir.file_name().is_some_and(|n| n == "target"));
+    let dir = target.unwrap_or(Path::new("target")).join("clients").join(name);
+    fs::create_dir_all(&dir).unwrap();
+    dir
+}
+
+/// Runs `install` under a lock, unless `dir` already matches the versions in `pinned`.
+fn install_once(dir: &Path, pinned: &Path, install: impl FnOnce()) {
+    let lock = File::create(dir.join("lock")).unwrap();
+    lock.lock().unwrap();
+    let wanted = fs::read(pinned).unwrap();
+    let stamp = dir.join("installed");
+    if fs::read(&stamp).ok().as_ref() != Some(&wanted) {
+        install();
+        fs::write(stamp, wanted).unwrap();
+    }
+}
+
+fn run(command: &mut Command) {
+    let what = format!("{command:?}");
+    match command.output() {
+        Ok(output) if output.status.success() => {}
+        Ok(output) => panic!(
+            "{what}: {}\n{}{}",
+            output.status,
+            String::from_utf8_lossy(&output.stdout),
+            String::from_utf8_lossy(&output.stderr)
+        ),
+        Err(error) => panic!("{what}: {error}"),
+    }
+}
+
+/// Returns the `bin` directory of a Python environment, installing `requirements` if needed.
+pub fn python_programs(name: &str, requirements: &str) -> PathBuf {
+    let (dir, pinned) = (installed(name), scripts().join(requirements));
+    install_once(&dir, &pinned, || {
+        run(Command::new("python3").args(["-m", "venv"]).arg(dir.join("venv")));
+        let pip = dir.join("venv/bin/pip");
+        run(Command::new(pip)
+            .args(["install", "--quiet", "--disable-pip-version-check", "-r"])
+            .arg(&pinned));
+    });
+    dir.join("venv/bin")
+}
+
+/// Runs a Python script against the given ports.
+pub fn python_with(script: &str, ports: &[u16]) {
+    run(Command::new(python_programs("python", "requirements.txt").join("python"))
+        .arg(scripts().join(script))
+        .args(ports.iter().map(u16::to_string))
+        // Keep bytecode files out of the source tree.
+        .env("PYTHONDONTWRITEBYTECODE", "1"));
+}
+
+/// Runs a Node.js script against the given ports.
+pub fn node_with(script: &str, ports: &[u16]) {
+    let (dir, pinned) = (installed("node"), scripts().join("package-lock.json"));
+    install_once(&dir, &pinned, || {
+        for file in ["package.json", "package-lock.json"] {
+            fs::copy(scripts().join(file), dir.join(file)).unwrap();
+        }
+        // The lock file pins the versions. `npm ci` would fail because optional native packages are
+        // omitted.
+        let options = ["--silent", "--no-audit", "--no-fund", "--ignore-scripts"];
+        run(Command::new("npm")
+            .args(["install", "--omit=optional"])
+            .args(options)
+            .current_dir(&dir));
+    });
+    // Modules are looked up beside the script.
+    let script = scripts().join(script);
+    let copy = dir.join(script.file_name().unwrap());
+    fs::copy(script, &copy).unwrap();
+    let ports = ports.iter().map(u16::to_string);
+    run(Command::new("node").arg(copy).args(ports));
+}
