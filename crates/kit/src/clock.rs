@@ -36,6 +36,11 @@ pub(crate) fn reliable(lease: Duration) -> Duration {
     (lease - lease / 100).saturating_sub(Duration::from_millis(5))
 }
 
+/// Converts a duration to milliseconds, with a minimum of 1.
+pub(crate) fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX).clamp(1, 1 << 50)
+}
+
 /// The current monotonic time, for cache entries.
 pub(crate) fn steady_now() -> Instant {
     Instant::now()

@@ -6,12 +6,19 @@ use ochre_server::Ochre;
 use tokio::sync::OnceCell;
 
 use crate::error::Result;
-use crate::kit::Kit;
+use crate::kit::{Kit, KitBuilder};
 
 impl Kit {
     /// Connects to an in-process Ochre server, started by the first call and shared by later calls.
     /// It coordinates only this process, and its data is lost on exit.
     pub async fn embedded() -> Result<Kit> {
+        Kit::builder().embedded().await
+    }
+}
+
+impl KitBuilder {
+    /// Like [`Kit::embedded`], with these settings.
+    pub async fn embedded(self) -> Result<Kit> {
         static SERVER: OnceCell<Arc<Ochre>> = OnceCell::const_new();
         let start = || async {
             // Startup blocks briefly.
@@ -19,6 +26,6 @@ impl Kit {
             let started = started.map_err(std::io::Error::other).and_then(|server| server);
             started.map(Arc::new).map_err(redis::RedisError::from)
         };
-        Kit::connect(SERVER.get_or_try_init(start).await?.url()).await
+        self.connect(SERVER.get_or_try_init(start).await?.url()).await
     }
 }

@@ -1,22 +1,23 @@
-//! The entry point, which owns the connections to a server.
+//! The entry point, which owns the connections to the servers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use redis::{Client, PushInfo};
-use tokio::runtime::Handle;
-use tokio::sync::OnceCell;
+use redis::{Client, from_redis_value};
 use tokio::task::AbortHandle;
+use tokio::time::{sleep, timeout};
 
 use crate::cache::Stripes;
-use crate::error::Result;
-use crate::link::{Dialer, Link, Target};
+use crate::clock::LONGEST;
+use crate::error::{Result, explain, no_reply};
+use crate::link::{Link, Patience, Role, Target, Topology};
 use crate::lock::{Gates, Owners};
-use crate::script::key;
+use crate::names::Names;
 use crate::wake::Hub;
 
 /// A handle to a server, from which locks, limiters, caches and queues are created. Clones are
-/// cheap and share two connections: one for small urgent messages (locks, wake-ups), one for
-/// values.
+/// cheap and share their connections. Each primary gets one for small urgent messages, one for
+/// cached values and one for wake-ups, as they are needed.
 ///
 /// A kit belongs to the tokio runtime that made it.
 #[derive(Clone)]
@@ -25,20 +26,18 @@ pub struct Kit {
 }
 
 pub(crate) struct Shared {
-    /// The link for locks, limiters, queues and subscriptions.
-    pub(crate) urgent: Arc<Link>,
-    /// The link for cache values, with client tracking enabled.
+    pub(crate) topology: Arc<Topology>,
+    pub(crate) names: Names,
+    /// The link for locks, limiters and queues.
+    pub(crate) urgent: Link,
+    /// The link for cached values, so that a large one never delays the renewal of a lock.
     pub(crate) values: Link,
+    /// The link for WAIT, which blocks its connection.
+    pub(crate) patient: Link,
     pub(crate) hub: Arc<Hub>,
     pub(crate) stripes: Arc<Stripes>,
     pub(crate) gates: Gates,
     pub(crate) owners: Owners,
-    pub(crate) runtime: Handle,
-    /// The server's address, which gives all processes the same lock order.
-    pub(crate) address: String,
-    dialer: Dialer,
-    /// The link for blocking commands, opened on first use.
-    patient: OnceCell<Link>,
     listening: AbortHandle,
 }
 
@@ -50,79 +49,174 @@ impl Drop for Shared {
 
 impl std::fmt::Debug for Kit {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Kit").field("address", &self.shared.address).finish_non_exhaustive()
+        f.debug_struct("Kit").field("server", &self.shared.topology.name()).finish_non_exhaustive()
+    }
+}
+
+/// The settings of a [`Kit`], made by [`Kit::builder`].
+#[derive(Debug, Clone)]
+#[must_use = "a builder does nothing until it connects"]
+pub struct KitBuilder {
+    prefix: String,
+    reply_timeout: Duration,
+}
+
+impl KitBuilder {
+    /// Puts `prefix`, such as `shop:`, before every key and channel. Locks, queues and topics then
+    /// get keys of their own: `lock("stock:42")` is `shop:ochre:lock:{stock:42}`. An ACL user needs
+    /// only `~shop:* &shop:*`.
+    ///
+    /// Default: none. Then the name of a lock, queue or topic is its key, as in Redisson.
+    pub fn prefix(mut self, prefix: impl Into<String>) -> KitBuilder {
+        self.prefix = prefix.into();
+        self
+    }
+
+    /// Sets the time after which a server without a reply counts as silent. Default: 1 s.
+    ///
+    /// With its retries, a limiter's call takes at most 2 of these times, `try_acquire` 3 and
+    /// `send` 5. A cached read turns to the source after one. For a shorter limit on one call, wrap
+    /// it in `tokio::time::timeout`: every call can be cancelled.
+    pub fn reply_timeout(mut self, limit: Duration) -> KitBuilder {
+        self.reply_timeout = limit.clamp(Duration::from_millis(1), LONGEST);
+        self
+    }
+
+    /// Like [`Kit::connect`], with these settings.
+    pub async fn connect(self, url: &str) -> Result<Kit> {
+        self.open(Client::open(url)?).await
+    }
+
+    /// Like [`Kit::open`], with these settings.
+    pub async fn open(self, server: impl Into<Target>) -> Result<Kit> {
+        let kit = Kit::new(Topology::new(server.into(), self.reply_timeout)?, self.prefix);
+        match kit.greet().await {
+            Ok(()) => {}
+            Err(error) if error.is_transient() => {
+                tracing::warn!(%error, "failed to connect; the kit keeps trying, and calls fail meanwhile");
+                kit.greet_later();
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(kit)
     }
 }
 
 impl Kit {
+    /// Starts building a kit with a key prefix or another reply timeout.
+    pub fn builder() -> KitBuilder {
+        KitBuilder { prefix: String::new(), reply_timeout: Duration::from_secs(1) }
+    }
+
     /// Connects by URL, in the `redis` crate's syntax: `redis://`, `rediss://`, `redis+unix://`.
+    /// Otherwise like [`Kit::open`].
     pub async fn connect(url: &str) -> Result<Kit> {
-        Kit::open(Client::open(url)?).await
+        Kit::builder().connect(url).await
     }
 
     /// Connects with the `redis` crate's `Client`, `SentinelClientBuilder` or
-    /// `ClusterClientBuilder`. Fails if the server does not answer.
+    /// `ClusterClientBuilder`. If the server is down, the kit logs a warning and connects in the
+    /// background. To fail instead, call [`Kit::ping`].
     ///
     /// Logs a warning if the server may evict keys: locks and queues need `maxmemory-policy noeviction`.
+    ///
+    /// # Errors
+    /// [`Error::Server`](crate::Error::Server) if waiting cannot help: the URL, the password or a
+    /// certificate is wrong.
     pub async fn open(server: impl Into<Target>) -> Result<Kit> {
-        Kit::dial(Dialer::new(server.into())?).await
+        Kit::builder().open(server).await
     }
 
-    pub(crate) async fn dial(dialer: Dialer) -> Result<Kit> {
-        let hub: Arc<Hub> = Arc::default();
-        let stripes: Arc<Stripes> = Arc::default();
-        let receiver = hub.clone();
-        let messages = Arc::new(move |push: PushInfo| receiver.receive(&push));
-        let urgent = Arc::new(dialer.open(messages, false).await?);
+    pub(crate) fn new(topology: Topology, prefix: String) -> Kit {
+        let topology = Arc::new(topology);
+        let (hub, stripes): (Arc<Hub>, Arc<Stripes>) = Default::default();
         let receiver = stripes.clone();
-        let invalidations = Arc::new(move |push: PushInfo| receiver.receive(&push));
-        let values = dialer.open(invalidations, true).await?;
-        let (listener, link) = (hub.clone(), urgent.clone());
-        let listening = tokio::spawn(async move { listener.run(&link).await }).abort_handle();
+        let tracking = Role { pushes: Arc::new(move |push| receiver.receive(push)), tracks: true };
         let shared = Shared {
-            urgent,
-            values,
+            names: Names::new(prefix),
+            urgent: Link::new(&topology, Role::plain()),
+            values: Link::new(&topology, tracking),
+            patient: Link::new(&topology, Role::plain()),
+            listening: tokio::spawn(hub.clone().run(topology.clone())).abort_handle(),
+            topology,
             hub,
             stripes,
             gates: Gates::default(),
             owners: Owners::default(),
-            runtime: Handle::current(),
-            address: dialer.address(),
-            dialer,
-            patient: OnceCell::new(),
-            listening,
         };
-        let kit = Kit { shared: Arc::new(shared) };
-        kit.warn_of_eviction().await;
-        Ok(kit)
+        Kit { shared: Arc::new(shared) }
     }
 
-    async fn warn_of_eviction(&self) {
-        let mut command = redis::cmd("CONFIG");
-        command.arg("GET").arg("maxmemory-policy");
-        let reply = self.shared.urgent.command(&command, std::time::Duration::ZERO).await;
-        // Many hosted servers refuse CONFIG; skip the warning then.
-        let Ok(Ok(pairs)) = reply.map(redis::from_redis_value::<Vec<String>>) else { return };
-        if let [_, policy] = &*pairs
-            && policy != "noeviction"
-        {
-            tracing::warn!(%policy, "the server may evict locks and jobs; set maxmemory-policy noeviction");
+    /// Checks that every primary answers, within three reply timeouts.
+    pub async fn ping(&self) -> Result<()> {
+        self.ask_all(&redis::cmd("PING")).await.map(drop)
+    }
+
+    /// Connects to every primary, and warns if one may evict keys. Hosted servers refuse CONFIG,
+    /// but allow INFO.
+    async fn greet(&self) -> Result<()> {
+        for (address, info) in self.ask_all(redis::cmd("INFO").arg("memory")).await? {
+            let info: String = from_redis_value(info).unwrap_or_default();
+            let policy = info.lines().find_map(|line| line.strip_prefix("maxmemory_policy:"));
+            if let Some(policy) = policy.filter(|policy| *policy != "noeviction") {
+                tracing::warn!(
+                    policy,
+                    address,
+                    "the server may evict locks and jobs; set maxmemory-policy noeviction"
+                );
+            }
         }
+        Ok(())
     }
 
-    /// A separate link for blocking commands.
-    pub(crate) async fn patient_link(&self) -> Result<&Link> {
-        let open = || self.shared.dialer.open(Arc::new(|_| ()), false);
-        Ok(self.shared.patient.get_or_try_init(open).await?)
+    /// Greets the servers when they are up. The task does not keep the kit alive.
+    fn greet_later(&self) {
+        let shared = Arc::downgrade(&self.shared);
+        self.spawn(async move {
+            while let Some(shared) = shared.upgrade()
+                && (Kit { shared }).greet().await.is_err()
+            {
+                sleep(Duration::from_secs(1)).await;
+            }
+        });
+    }
+
+    /// Returns each primary's address and reply, which may be an error reply.
+    async fn ask_all(&self, command: &redis::Cmd) -> Result<Vec<(String, redis::Value)>> {
+        let topology = &self.shared.topology;
+        let asking = timeout(3 * topology.reply_timeout, self.shared.urgent.ask_all(command));
+        let replies = asking.await.unwrap_or_else(|_| Err(no_reply()));
+        let replies = replies.map_err(|error| explain(&error, topology.name(), false))?;
+        let checked = replies.into_iter().map(|(address, reply)| match reply {
+            Ok(reply) => Ok((address, reply)),
+            Err(error) => Err(explain(&error, &address, false)),
+        });
+        checked.collect()
+    }
+
+    /// Lets a request retry for this many reply timeouts.
+    pub(crate) fn patience(&self, reply_timeouts: u32) -> Patience {
+        Patience::of(reply_timeouts * self.reply_timeout())
+    }
+
+    pub(crate) fn reply_timeout(&self) -> Duration {
+        self.shared.topology.reply_timeout
+    }
+
+    pub(crate) fn names(&self) -> &Names {
+        &self.shared.names
+    }
+
+    /// Starts a task on the kit's runtime, from any thread.
+    pub(crate) fn spawn<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> tokio::task::JoinHandle<T> {
+        self.shared.topology.runtime.spawn(task)
     }
 
     /// The command that scripts publish with.
     pub(crate) fn publish(&self) -> &'static str {
-        if self.shared.urgent.is_cluster() { "SPUBLISH" } else { "PUBLISH" }
+        if self.shared.topology.is_cluster() { "SPUBLISH" } else { "PUBLISH" }
     }
-}
-
-/// The wake-up channel for the object called `name`.
-pub(crate) fn channel(name: &str) -> String {
-    key("ochre:wake", name)
 }

@@ -2,19 +2,17 @@
 
 use std::time::Duration;
 
-use redis::Value;
-use tokio::time::{sleep, timeout};
-
+use crate::clock::millis;
 use crate::error::Result;
-use crate::kit::{Kit, channel};
-use crate::lock::millis;
-use crate::script::{self, Call, key, request_id};
+use crate::kit::Kit;
+use crate::random::{self, request_id};
+use crate::script::{self, Call, parse};
 
 /// TTL of a latch after its last count-down.
 const KEPT: Duration = Duration::from_secs(24 * 3600);
 
-/// Timeout for a latch command, including retries.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Reply timeouts that a latch command may take, including retries.
+const PATIENCE: u32 = 5;
 
 /// A countdown latch shared by all processes. Once open, it stays open for a day.
 #[derive(Debug, Clone)]
@@ -34,29 +32,31 @@ impl Kit {
 impl Latch {
     /// Counts down by one.
     pub async fn count_down(&self) -> Result<()> {
-        self.missing(&request_id()).await?;
-        Ok(())
+        let kit = &self.kit;
+        let call = Call::new(&script::LATCH).key(self.key()).arg(request_id()).arg(self.count);
+        let call = call.arg(millis(KEPT)).arg(kit.names().channel(&self.name)).arg(kit.publish());
+        kit.shared.urgent.run(&call, kit.patience(PATIENCE)).await.map(drop)
     }
 
-    /// Waits until the latch is open.
+    /// Waits until the latch is open, through restarts and failovers of the server.
     pub async fn wait(&self) -> Result<()> {
-        let listener = self.kit.shared.hub.listen(&channel(&self.name), &request_id());
-        // Without a subscription the latch is found open at a later check.
-        drop(timeout(PATIENCE, listener.ready()).await);
-        while self.missing("").await? > 0 {
-            tokio::select! {
-                () = listener.woken() => {}
-                () = sleep(Duration::from_millis(fastrand::u64(1000..5000))) => {}
+        let (kit, key) = (&self.kit, self.key());
+        let listener = kit.shared.hub.listen(&kit.names().channel(&self.name), &request_id());
+        loop {
+            let count = redis::cmd("SCARD").arg(&key).take();
+            match kit.shared.urgent.command(&key, count, kit.patience(PATIENCE)).await {
+                Ok(count) if parse::<u64>(count.clone())? >= u64::from(self.count) => return Ok(()),
+                Ok(_) => {}
+                Err(error) if error.is_transient() => {
+                    tracing::warn!(%error, "failed to check a latch; retrying");
+                }
+                Err(error) => return Err(error),
             }
+            listener.wait(random::between(Duration::from_secs(1), Duration::from_secs(5))).await;
         }
-        Ok(())
     }
 
-    async fn missing(&self, id: &str) -> Result<i64> {
-        let call = Call::new(&script::LATCH).key(key("ochre:latch", &self.name));
-        let call = call.arg(id).arg(self.count).arg(millis(KEPT));
-        let call = call.arg(channel(&self.name)).arg(self.kit.publish());
-        let (reply, _) = self.kit.shared.urgent.run(&call, PATIENCE).await?;
-        Ok(if let Value::Int(missing) = reply { missing } else { 0 })
+    fn key(&self) -> String {
+        self.kit.names().key("latch", &self.name)
     }
 }

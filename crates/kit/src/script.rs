@@ -4,7 +4,9 @@
 
 use std::sync::LazyLock;
 
-use redis::{Cmd, ToRedisArgs};
+use redis::{Cmd, FromRedisValue, ToRedisArgs, Value};
+
+use crate::error::{Error, Result};
 
 /// A script: its text, and the hash by which servers know it.
 pub(crate) struct Script {
@@ -12,11 +14,12 @@ pub(crate) struct Script {
     hash: LazyLock<String>,
 }
 
-/// Declares scripts by file name, prepending `shared.lua` to each.
+/// Declares scripts by file name and flags, prepending `shared.lua` to each.
 macro_rules! scripts {
-    ($($name:ident = $file:literal;)*) => {
+    ($($name:ident = $file:literal $($flags:literal)?;)*) => {
         $(pub(crate) static $name: Script = {
             const TEXT: &str = concat!(
+                "#!lua", $(" flags=", $flags,)? "\n",
                 include_str!("scripts/shared.lua"),
                 include_str!(concat!("scripts/", $file, ".lua")),
             );
@@ -25,34 +28,43 @@ macro_rules! scripts {
     };
 }
 
+// With declared flags, a server that is full or accepts no writes refuses a script before its first
+// command. `allow-oom` marks the scripts that keep or end what was begun, or that free memory.
 scripts! {
     LOCK_TAKE = "lock_take";
-    LOCK_RENEW = "lock_renew";
-    LOCK_LEAVE = "lock_leave";
+    LOCK_RENEW = "lock_renew" "allow-oom";
+    LOCK_LEAVE = "lock_leave" "allow-oom";
     LINE_ENTER = "line_enter";
-    LINE_RENEW = "line_renew";
-    LINE_EXIT = "line_exit";
+    LINE_RENEW = "line_renew" "allow-oom";
+    LINE_EXIT = "line_exit" "allow-oom";
     RED_TAKE = "red_take";
-    RED_LEAVE = "red_leave";
-    TOKEN_RAISE = "token_raise";
+    RED_RENEW = "red_take" "allow-oom";
+    RED_LEAVE = "red_leave" "allow-oom";
+    TOKEN_RAISE = "token_raise" "allow-oom";
     LATCH = "latch";
     LIMIT_BUCKET = "limit_bucket";
     LIMIT_FIXED = "limit_fixed";
     LIMIT_SLIDING = "limit_sliding";
     LIMIT_LOG = "limit_log";
     CACHE_LOAD = "cache_load";
+    CACHE_LEASE = "cache_lease" "allow-oom";
     CACHE_FILL = "cache_fill";
-    CACHE_MARK = "cache_mark";
-    CACHE_UNMARK = "cache_unmark";
+    CACHE_MARK = "cache_mark" "allow-oom";
+    CACHE_UNMARK = "cache_unmark" "allow-oom";
     CACHE_PUT = "cache_put";
-    KNOWN_HAS = "known_has";
-    KNOWN_ADD = "known_add";
-    KNOWN_SWITCH = "known_switch";
+    KNOWN_HAS = "known_has" "no-writes";
+    KNOWN_ADD = "known_add" "allow-oom";
+    KNOWN_SWITCH = "known_switch" "allow-oom";
     QUEUE_SEND = "queue_send";
     QUEUE_REPEAT = "queue_repeat";
-    QUEUE_NEXT = "queue_next";
-    QUEUE_DONE = "queue_done";
-    QUEUE_RENEW = "queue_renew";
+    QUEUE_CANCEL = "queue_repeat" "allow-oom";
+    QUEUE_NEXT = "queue_next" "allow-oom";
+    QUEUE_DONE = "queue_done" "allow-oom";
+    QUEUE_RENEW = "queue_renew" "allow-oom";
+    QUEUE_COUNT = "queue_count" "no-writes";
+    ONCE_BEGIN = "once_begin";
+    ONCE_END = "once_end" "allow-oom";
+    IDS_RESERVE = "ids_reserve";
 }
 
 /// A script with its keys and arguments.
@@ -77,6 +89,11 @@ impl Call {
         self
     }
 
+    /// The key that selects the server.
+    pub(crate) fn first_key(&self) -> &str {
+        self.keys.first().map_or("", String::as_str)
+    }
+
     pub(crate) fn by_hash(&self) -> Cmd {
         self.command("EVALSHA", &self.script.hash)
     }
@@ -92,19 +109,15 @@ impl Call {
     }
 }
 
-/// Builds a key for the object called `name`. All keys of one object share a cluster slot.
-pub(crate) fn key(prefix: &str, name: &str) -> String {
-    if has_tag(name) { format!("{prefix}:{name}") } else { format!("{prefix}:{{{name}}}") }
+/// Converts a reply.
+pub(crate) fn parse<T: FromRedisValue>(reply: Value) -> Result<T> {
+    Ok(redis::from_redis_value(reply).map_err(redis::RedisError::from)?)
 }
 
-/// Whether `name` contains a cluster hash tag.
-fn has_tag(name: &str) -> bool {
-    name.split_once('{').is_some_and(|(_, rest)| rest.find('}').is_some_and(|end| end > 0))
-}
-
-/// Generates a request ID: 64 random bits as 16 characters.
-pub(crate) fn request_id() -> String {
-    format!("{:016x}", fastrand::u64(..))
+/// The error for a reply that no script of the kit gives.
+pub(crate) fn unexpected() -> Error {
+    let kind = redis::ErrorKind::UnexpectedReturnType;
+    redis::RedisError::from((kind, "unexpected reply from a script")).into()
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use crate::kit::Kit;
 const POINTS: u64 = 160;
 
 /// Number of hash slots in a Redis cluster.
-const SLOTS: usize = 16_384;
+pub(crate) const SLOTS: usize = 16_384;
 
 /// Number of keys that [`moved`] samples.
 const SAMPLE: u32 = 100_000;
@@ -145,7 +145,7 @@ impl Place for Slots {
 }
 
 /// The slot of a key in a Redis cluster: the CRC-16 (XMODEM) of its hash tag, or of the whole key.
-fn slot(key: &[u8]) -> usize {
+pub(crate) fn slot(key: &[u8]) -> usize {
     let tag = key.iter().position(|byte| *byte == b'{').and_then(|open| {
         let rest = &key[open + 1..];
         let end = rest.iter().position(|byte| *byte == b'}')?;

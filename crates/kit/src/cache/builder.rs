@@ -7,16 +7,17 @@ use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, stream::BoxStream};
 
+use super::breaker::Breaker;
 use super::entry::{Codec, Format};
 use super::known::Known;
 use super::load::Flights;
 use super::near::Near;
 use super::{Cache, Counts, Inner, Key, Names, Value};
-use crate::clock::LONGEST;
+use crate::clock::{LONGEST, millis};
 use crate::error::BoxError;
 use crate::hot::HotKeys;
-use crate::kit::{Kit, channel};
-use crate::script::key;
+use crate::kit::Kit;
+use crate::random;
 
 /// Number of hot keys that a cache reports.
 const HOT_KEYS: usize = 100;
@@ -42,6 +43,10 @@ pub(super) struct Settings<K, V> {
     pub(super) absent: Duration,
     local: u64,
     pub(super) loads: usize,
+    pub(super) load_timeout: Duration,
+    refresh_ahead: Duration,
+    /// Consecutive failures that open the circuit breaker, and the time for which it stays open.
+    breaker: (u32, Duration),
     pub(super) version: Option<VersionOf<V>>,
     pub(super) replica_lag: Duration,
     pub(super) known: Option<Known<K>>,
@@ -80,6 +85,9 @@ impl Kit {
             absent: Duration::from_secs(30),
             local: 10_000,
             loads: 64,
+            load_timeout: Duration::from_secs(10),
+            refresh_ahead: Duration::ZERO,
+            breaker: (10, Duration::from_secs(1)),
             version: None,
             replica_lag: Duration::ZERO,
             known: None,
@@ -120,6 +128,29 @@ impl<K: Key, V: Value> CacheBuilder<K, V> {
     /// Limits the concurrent loads of this process. Default: 64.
     pub fn loads(mut self, at_once: usize) -> Self {
         self.settings.loads = at_once.clamp(1, tokio::sync::Semaphore::MAX_PERMITS);
+        self
+    }
+
+    /// Limits the time of one load. Default: 10 s. A load that takes longer is dropped and counts as
+    /// failed, so that it does not block its key in all processes.
+    pub fn load_timeout(mut self, limit: Duration) -> Self {
+        self.settings.load_timeout = limit.min(LONGEST);
+        self
+    }
+
+    /// Reloads a value in the background when it is read within this time before it goes stale. A
+    /// value in steady use is then never stale. Default: off. At most half of the TTL counts.
+    pub fn refresh_ahead(mut self, before: Duration) -> Self {
+        self.settings.refresh_ahead = before;
+        self
+    }
+
+    /// Configures the circuit breaker of the source. After `failures` failed loads in a row, of any
+    /// keys, this process leaves the source alone for `pause`. Then one load tests it. Reads get
+    /// stale values or [`Error::Load`](crate::Error::Load) meanwhile. Default: 10 and 1 s. With 0
+    /// failures there is no breaker.
+    pub fn breaker(mut self, failures: u32, pause: Duration) -> Self {
+        self.settings.breaker = (failures, pause.min(LONGEST));
         self
     }
 
@@ -169,6 +200,8 @@ impl<K: Key, V: Value> CacheBuilder<K, V> {
         let inner = Inner {
             near: (settings.local > 0).then(|| Near::new(settings.local)),
             flights: Flights::default(),
+            breaker: Breaker::new(settings.breaker.0, settings.breaker.1),
+            unconfirmed: Mutex::default(),
             loads: tokio::sync::Semaphore::new(settings.loads),
             hot: Mutex::new(HotKeys::new(HOT_KEYS)),
             counts: Counts::new(&settings.name),
@@ -180,14 +213,19 @@ impl<K: Key, V: Value> CacheBuilder<K, V> {
 
 impl<K: Key, V: Value> Settings<K, V> {
     pub(super) fn names(&self, of: &K) -> Names {
-        let name = format!("{}:{of}", self.name);
+        let (name, names) = (format!("{}:{of}", self.name), self.kit.names());
         Names {
-            value: key("ochre:value", &name),
-            load: key("ochre:load", &name),
-            write: key("ochre:write", &name),
-            late: key("ochre:late", &name),
-            channel: channel(&name),
+            value: names.key("value", &name),
+            load: names.key("load", &name),
+            write: names.key("write", &name),
+            late: names.key("late", &name),
+            channel: names.channel(&name),
         }
+    }
+
+    /// The time before a value goes stale in which a read reloads it.
+    pub(super) fn refresh_ahead(&self) -> Duration {
+        self.refresh_ahead.min(self.ttl / 2)
     }
 
     /// The longest time that a value lives on the server.
@@ -202,8 +240,8 @@ impl<K: Key, V: Value> Settings<K, V> {
             Some(_) => (self.ttl, self.stale.unwrap_or(self.ttl)),
             None => (self.absent, Duration::ZERO),
         };
-        let fresh = fresh.mul_f64(1.0 - fastrand::f64() / 10.0);
+        let fresh = random::between(fresh - fresh / 10, fresh);
         let bytes = self.codec.encode(value, version, stale)?;
-        Ok((bytes, crate::lock::millis(fresh + stale)))
+        Ok((bytes, millis(fresh + stale)))
     }
 }

@@ -13,8 +13,8 @@
 use std::time::Duration;
 
 use super::Value;
+use crate::clock::millis;
 use crate::error::{BoxError, Error, Result};
-use crate::lock::millis;
 
 const ABSENT: u8 = 16;
 const COMPRESSED: u8 = 32;

@@ -16,20 +16,23 @@ use futures_util::StreamExt;
 use redis::Value as Reply;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Key;
 use super::builder::Keys;
+use crate::clock::millis;
 use crate::error::{Error, Result};
 use crate::kit::Kit;
-use crate::lock::millis;
-use crate::script::{self, Call, key};
+use crate::link::{Patience, Request};
+use crate::script::{self, Call};
 
 const RENEWED: Duration = Duration::from_secs(3600);
 const KEPT: Duration = Duration::from_secs(2 * 3600);
-const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Maximum time that readers wait for the first filter.
+/// Reply timeouts that a command of a build may take, including retries.
+const PATIENCE: u32 = 5;
+
+/// Time after the start of a cache for which readers wait for the first filter.
 const FIRST: Duration = Duration::from_secs(10);
 
 const BITS_PER_KEY: u64 = 16;
@@ -46,6 +49,8 @@ pub(super) struct Known<K> {
     name: String,
     task: AbortHandle,
     is_built: watch::Receiver<bool>,
+    /// The end of the wait for the first filter.
+    first_until: Instant,
     keys: PhantomData<fn(K)>,
 }
 
@@ -65,8 +70,16 @@ impl<K: Key> Known<K> {
     pub(super) fn new(kit: &Kit, name: &str, all: Keys<K>) -> Known<K> {
         let (sender, is_built) = watch::channel(false);
         let builder = Builder { kit: kit.clone(), name: name.to_owned(), all: Arc::new(all) };
-        let task = kit.shared.runtime.spawn(builder.run(sender)).abort_handle();
-        Known { kit: kit.clone(), name: name.to_owned(), task, is_built, keys: PhantomData }
+        let task = kit.spawn(builder.run(sender)).abort_handle();
+        let first_until = Instant::now() + FIRST;
+        Known {
+            kit: kit.clone(),
+            name: name.to_owned(),
+            task,
+            is_built,
+            first_until,
+            keys: PhantomData,
+        }
     }
 
     /// Whether the source may have the key. Returns true if the filter is unavailable.
@@ -74,30 +87,28 @@ impl<K: Key> Known<K> {
         let mut is_built = self.is_built.clone();
         if !*is_built.borrow() {
             // Without a filter the source is asked.
-            drop(timeout(FIRST, is_built.wait_for(|built| *built)).await);
+            drop(timeout_at(self.first_until, is_built.wait_for(|built| *built)).await);
         }
         let (h1, h2) = hashes(&of.to_string());
-        let call = filter_call(&script::KNOWN_HAS, &self.name).arg(h1).arg(h2);
-        let reply = self.kit.shared.values.run(&call, PATIENCE).await;
+        let call = filter_call(&script::KNOWN_HAS, &self.kit, &self.name).arg(h1).arg(h2);
+        let reply = self.kit.shared.values.run(&call, self.kit.patience(1).once()).await;
         !matches!(reply, Ok((Reply::Int(0), _)))
     }
 
-    pub(super) async fn add(&self, of: &K) {
+    pub(super) async fn add(&self, of: &K, patience: Patience) -> Result<()> {
         let (h1, h2) = hashes(&of.to_string());
-        let call =
-            filter_call(&script::KNOWN_ADD, &self.name).key(key("ochre:known:new", &self.name));
-        if let Err(error) = self.kit.shared.values.run(&call.arg(h1).arg(h2), PATIENCE).await {
-            tracing::warn!(%error, "failed to add a key to the known-keys filter; it is hidden until the next rebuild");
-        }
+        let call = filter_call(&script::KNOWN_ADD, &self.kit, &self.name);
+        let call = call.key(self.kit.names().key("known:new", &self.name)).arg(h1).arg(h2);
+        self.kit.shared.values.run(&call, patience).await.map(drop)
     }
 }
 
-fn filter_call(script: &'static script::Script, name: &str) -> Call {
-    Call::new(script).key(key("ochre:known", name)).key(filter(name, 0)).key(filter(name, 1))
-}
+/// The kinds of the two filters' keys.
+const FILTERS: [&str; 2] = ["known:0", "known:1"];
 
-fn filter(name: &str, number: usize) -> String {
-    key(["ochre:known:0", "ochre:known:1"][number], name)
+fn filter_call(script: &'static script::Script, kit: &Kit, name: &str) -> Call {
+    let keys = ["known", FILTERS[0], FILTERS[1]].map(|kind| kit.names().key(kind, name));
+    keys.into_iter().fold(Call::new(script), Call::key)
 }
 
 struct Builder<K> {
@@ -128,15 +139,13 @@ impl<K: Key> Builder<K> {
     /// Builds the filter if it is due and no other process does. Returns the time until it is due again,
     /// zero if another process builds the first one.
     async fn renew(&self) -> Result<Duration> {
-        let mut command = redis::cmd("PTTL");
-        command.arg(key("ochre:known", &self.name));
-        let reply = self.kit.shared.values.command(&command, PATIENCE).await?;
+        let reply = self.send(&[redis::cmd("PTTL").arg(self.key("known")).take()]).await?;
         let left_ms = if let Reply::Int(ms) = reply { u64::try_from(ms).unwrap_or(0) } else { 0 };
         let left = Duration::from_millis(left_ms);
         if left > KEPT - RENEWED {
             return Ok(left - (KEPT - RENEWED));
         }
-        let lock = self.kit.lock(key("ochre:known:build", &self.name));
+        let lock = self.kit.lock(self.key("known:build")).at_most(RENEWED);
         match lock.try_acquire().await? {
             Some(guard) => {
                 guard.run(self.build()).await??;
@@ -148,20 +157,29 @@ impl<K: Key> Builder<K> {
         }
     }
 
+    fn key(&self, kind: &str) -> String {
+        self.kit.names().key(kind, &self.name)
+    }
+
+    /// Sends commands on the filter's keys, and returns the last reply.
+    async fn send(&self, commands: &[redis::Cmd]) -> Result<Reply> {
+        let request = Request { key: &self.key("known"), commands, ..Request::default() };
+        let mut answer = self.kit.shared.values.send(&request, self.kit.patience(PATIENCE)).await?;
+        Ok(answer.replies.pop().unwrap_or_default())
+    }
+
     async fn build(&self) -> Result<()> {
-        let link = &self.kit.shared.values;
-        let mut command = redis::cmd("HGET");
-        command.arg(key("ochre:known", &self.name)).arg("filter");
-        let present = link.command(&command, PATIENCE).await?;
+        let present =
+            self.send(&[redis::cmd("HGET").arg(self.key("known")).arg("filter").take()]).await?;
         let next = usize::from(present == Reply::BulkString(b"0".to_vec()));
-        let (filter, new) = (filter(&self.name, next), key("ochre:known:new", &self.name));
+        let (filter, new) = (self.key(FILTERS[next]), self.key("known:new"));
         // Start recording added keys. The empty entry marks that a build is in progress.
-        let mut begin = redis::pipe();
-        begin.cmd("DEL").arg(&filter).arg(&new).cmd("SADD").arg(&new).arg("");
-        begin.cmd("PEXPIRE").arg(&new).arg(millis(KEPT));
-        for reply in link.pipeline(begin, &new, PATIENCE).await? {
-            reply.extract_error()?;
-        }
+        self.send(&[
+            redis::cmd("DEL").arg(&filter).arg(&new).take(),
+            redis::cmd("SADD").arg(&new).arg("").take(),
+            redis::cmd("PEXPIRE").arg(&new).arg(millis(KEPT)).take(),
+        ])
+        .await?;
 
         let mut keys = Vec::new();
         let mut all = (self.all)();
@@ -177,12 +195,15 @@ impl<K: Key> Builder<K> {
             }
         }
         for (number, chunk) in bits.chunks(CHUNK).enumerate() {
-            let mut command = redis::cmd("SETRANGE");
-            command.arg(&filter).arg(number * CHUNK).arg(chunk);
-            link.command(&command, PATIENCE).await?;
+            self.send(&[
+                redis::cmd("SETRANGE").arg(&filter).arg(number * CHUNK).arg(chunk).take(),
+                redis::cmd("PEXPIRE").arg(&filter).arg(millis(KEPT)).take(),
+            ])
+            .await?;
         }
-        let call = filter_call(&script::KNOWN_SWITCH, &self.name).key(new);
-        let (reply, _) = link.run(&call.arg(next).arg(size).arg(millis(KEPT)), PATIENCE).await?;
+        let call = filter_call(&script::KNOWN_SWITCH, &self.kit, &self.name).key(new);
+        let call = call.arg(next).arg(size).arg(millis(KEPT));
+        let (reply, _) = self.kit.shared.values.run(&call, self.kit.patience(PATIENCE)).await?;
         if reply == Reply::Int(1) { Ok(()) } else { Err(Error::Lost) }
     }
 }

@@ -11,39 +11,36 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use redis::{Value as Reply, from_redis_value};
+use redis::Value as Reply;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
-use tokio::time::{interval_at, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::entry::decode;
 use super::{Inner, Key, Names, Value};
-use crate::clock::steady_now;
+use crate::clock::millis;
 use crate::error::{BoxError, Result};
-use crate::lock::millis;
-use crate::script::{self, Call, request_id};
-use crate::wake::Listener;
+use crate::link::{Patience, Request};
+use crate::random::request_id;
+use crate::script::{self, Call, parse};
 
 /// The lease of a load, renewed while it runs. After it expires, another process may load too.
 const LEASE: Duration = Duration::from_secs(5);
 
-/// Server timeout, after which a read falls back to the source.
-const PATIENCE: Duration = Duration::from_secs(1);
-
-/// Back-off for a key after its load has failed.
-const REST: Duration = Duration::from_secs(1);
+/// Interval at which a reader checks on another process's load without a message.
+const LOOK: Duration = Duration::from_secs(1);
 
 /// Maximum number of keys whose failed load is remembered.
 const FAILURES: usize = 1000;
 
-type Failure = Arc<dyn std::error::Error + Send + Sync>;
-type Answer<V> = Result<Option<Arc<V>>, Failure>;
+pub(super) type Failure = Arc<dyn std::error::Error + Send + Sync>;
+pub(super) type Answer<V> = Result<Option<Arc<V>>, Failure>;
 type Readers<V> = Vec<oneshot::Sender<Answer<V>>>;
 
 /// Waiting readers by key. A key stays in the map while its task runs.
 pub(super) struct Flights<K, V> {
     waiting: Mutex<HashMap<K, Readers<V>>>,
-    failures: quick_cache::sync::Cache<K, (Instant, Failure)>,
+    /// Keys whose load has failed, with the time until which they are left alone.
+    pub(super) failures: quick_cache::sync::Cache<K, (Instant, Failure)>,
 }
 
 impl<K: Key, V> Default for Flights<K, V> {
@@ -64,9 +61,11 @@ impl<K, V> Flights<K, V> {
 /// value.
 enum Found<V> {
     Fresh(Option<Arc<V>>),
+    /// The value is fresh, but should be reloaded ahead of its expiry.
+    Ageing(Option<Arc<V>>, Lives),
     Stale(Option<Arc<V>>, Lives),
     Nothing(Lives),
-    /// The server does not answer.
+    /// The server does not answer, or may have a value from before an update.
     Unreachable,
 }
 
@@ -109,7 +108,7 @@ impl<K: Key, V: Value> Inner<K, V> {
         } else {
             waiting.insert(key.clone(), vec![reader]);
             let (inner, key) = (self.clone(), key.clone());
-            self.settings.kit.shared.runtime.spawn(async move { inner.fly(&key).await });
+            self.settings.kit.spawn(async move { inner.fly(&key).await });
         }
         answer
     }
@@ -136,12 +135,17 @@ impl<K: Key, V: Value> Inner<K, V> {
 
     /// Serves the readers that arrived before this round.
     async fn round(self: &Arc<Self>, key: &K, names: &Names, readers: Readers<V>) {
-        let mut listener = None;
+        let (hub, mut listener) = (&self.settings.kit.shared.hub, None);
         loop {
             let lives = match self.ask_server(key, names).await {
                 Found::Fresh(value) => {
                     self.counts.server_hits.add_one();
                     return answer(readers, &Ok(value));
+                }
+                Found::Ageing(value, lives) => {
+                    self.counts.server_hits.add_one();
+                    answer(readers, &Ok(value));
+                    return self.refresh(key, lives).await;
                 }
                 Found::Stale(value, lives) => {
                     self.counts.stale.add_one();
@@ -149,7 +153,7 @@ impl<K: Key, V: Value> Inner<K, V> {
                     return self.refresh(key, lives).await;
                 }
                 Found::Nothing(lives) => lives,
-                Found::Unreachable => return answer(readers, &self.ask_source(key).await),
+                Found::Unreachable => return answer(readers, &self.ask_source_alone(key).await),
             };
             if let Some(known) = &self.settings.known
                 && !known.may_have(key).await
@@ -159,44 +163,41 @@ impl<K: Key, V: Value> Inner<K, V> {
             match self.turn(names, lives).await {
                 Turn::Mine(grant) => return self.load(key, names, &grant, readers).await,
                 Turn::Over => {}
-                Turn::Unstored => return answer(readers, &self.ask_source(key).await),
+                Turn::Unstored => return answer(readers, &self.ask_source_alone(key).await),
                 Turn::Others(left) => match &listener {
-                    // Check again immediately: the value may have been stored before the
-                    // subscription.
-                    None => listener = Some(self.listen(names).await),
-                    Some(listener) => tokio::select! {
-                        () = listener.woken() => {}
-                        () = sleep(left.min(PATIENCE)) => {}
-                    },
+                    // Check again immediately: the value may have been stored meanwhile.
+                    None => listener = Some(hub.listen(&names.channel, &request_id())),
+                    Some(listener) => listener.wait(left.min(LOOK)).await,
                 },
             }
         }
     }
 
+    /// The patience of a reader, who has the source to turn to.
+    fn patience(&self) -> Patience {
+        self.settings.kit.patience(1).once()
+    }
+
     async fn ask_server(&self, key: &K, names: &Names) -> Found<V> {
         let kit = &self.settings.kit.shared;
-        if !kit.values.is_up() {
+        let seen = kit.stripes.look(names.value.as_bytes());
+        if self.is_unconfirmed(key) {
             return Found::Unreachable;
         }
-        let seen = kit.stripes.look(names.value.as_bytes());
-        let mut pipeline = redis::pipe();
-        if self.near.is_some() {
-            pipeline.cmd("CLIENT").arg("CACHING").arg("YES");
-        }
-        pipeline.cmd("GET").arg(&names.value).cmd("PTTL").arg(&names.value);
-        let reply =
-            timeout(PATIENCE, kit.values.pipeline(pipeline, &names.value, Duration::ZERO)).await;
-        let reply = reply.unwrap_or_else(|_| Ok(Vec::new()));
-        // A server that refuses CLIENT TRACKING or CLIENT CACHING sends no invalidations.
-        let is_tracked = !matches!(reply.as_deref(), Ok([Reply::ServerError(_), ..]));
-        let (bytes, left_ms) = match reply.as_deref() {
-            Ok([.., Reply::BulkString(bytes), Reply::Int(left_ms)]) => (bytes, *left_ms),
-            Ok([.., Reply::Nil, Reply::Int(_)]) => return Found::Nothing(0),
-            other => {
-                tracing::debug!(?other, "cache lookup failed; falling back to the source");
+        let commands = &["GET", "PTTL"].map(|name| redis::cmd(name).arg(&names.value).take());
+        let is_tracked = self.near.is_some();
+        let request = Request { key: &names.value, script: None, commands, is_tracked };
+        let found = match kit.values.send(&request, self.patience()).await {
+            Ok(found) => found,
+            Err(error) => {
+                tracing::debug!(%error, "cache lookup failed; falling back to the source");
                 return Found::Unreachable;
             }
         };
+        let [Reply::BulkString(bytes), Reply::Int(left_ms)] = &*found.replies else {
+            return Found::Nothing(0);
+        };
+        let left_ms = *left_ms;
         let (value, stale) = match decode::<V>(bytes) {
             Ok((value, stale)) => (value.map(Arc::new), stale),
             Err(error) => {
@@ -207,15 +208,17 @@ impl<K: Key, V: Value> Inner<K, V> {
         };
         // A negative TTL means that the key expired after the GET.
         let left = Duration::from_millis(u64::try_from(left_ms).unwrap_or(0));
-        match left.checked_sub(stale) {
-            Some(fresh) if !fresh.is_zero() => {
-                if is_tracked && let Some(near) = &self.near {
-                    near.insert(key.clone(), value.clone(), seen, fresh, stale);
-                }
-                Found::Fresh(value)
-            }
-            _ => Found::Stale(value, left_ms),
+        let fresh = left.saturating_sub(stale);
+        let ahead = if value.is_some() { self.settings.refresh_ahead() } else { Duration::ZERO };
+        if fresh.is_zero() {
+            return Found::Stale(value, left_ms);
+        } else if fresh <= ahead {
+            return Found::Ageing(value, left_ms);
         }
+        if let (Some(near), Some(trust)) = (&self.near, found.trust) {
+            near.insert(key.clone(), value.clone(), (seen, trust), fresh - ahead, stale + ahead);
+        }
+        Found::Fresh(value)
     }
 
     /// Requests the load lease. `lives` is the value's last observed TTL.
@@ -223,8 +226,8 @@ impl<K: Key, V: Value> Inner<K, V> {
         let id = request_id();
         let call = Call::new(&script::CACHE_LOAD).key(&names.load).key(&names.write);
         let call = call.key(&names.value).arg(&id).arg(millis(LEASE)).arg(lives.max(0));
-        let reply = self.settings.kit.shared.values.run(&call, PATIENCE).await;
-        let reply = reply.map(|(reply, _)| from_redis_value::<(i64, i64)>(reply));
+        let reply = self.settings.kit.shared.values.run(&call, self.patience()).await;
+        let reply = reply.map(|(reply, _)| parse::<(i64, i64)>(reply));
         match reply {
             Ok(Ok((1, granted))) => Turn::Mine(format!("{id}:{granted}")),
             Ok(Ok((0, left_ms))) => {
@@ -235,23 +238,15 @@ impl<K: Key, V: Value> Inner<K, V> {
         }
     }
 
-    /// Listens for the end of another process's load.
-    async fn listen(&self, names: &Names) -> Listener {
-        let listener = self.settings.kit.shared.hub.listen(&names.channel, &request_id());
-        // Without a subscription the value is found at a later check.
-        drop(timeout(PATIENCE, listener.ready()).await);
-        listener
-    }
-
     /// Loads a value for the waiting readers and any that join before it is stored.
     async fn load(self: &Arc<Self>, key: &K, names: &Names, grant: &str, readers: Readers<V>) {
-        let loaded = self.ask_source_renewing(key, names).await;
+        let loaded = self.ask_source_renewing(key, names, grant).await;
         let joined = self.flights.waiting().get_mut(key).map(std::mem::take).unwrap_or_default();
         // Absence has no version to compare, so it must not replace what `put` stored meanwhile.
         let if_missing = self.settings.version.is_some() && matches!(loaded, Ok(None));
         let is_stored = self.fill(names, grant, &loaded, if_missing).await;
         answer(readers, &loaded);
-        if is_stored || loaded.is_err() {
+        if (is_stored && !self.is_unconfirmed(key)) || loaded.is_err() {
             answer(joined, &loaded);
         } else if let Some(waiting) = self.flights.waiting().get_mut(key) {
             // An invalidation intervened, so the value may be too old for these readers.
@@ -264,8 +259,8 @@ impl<K: Key, V: Value> Inner<K, V> {
         let names = self.settings.names(key);
         let Turn::Mine(grant) = self.turn(&names, lives).await else { return };
         let (inner, key) = (self.clone(), key.clone());
-        self.settings.kit.shared.runtime.spawn(async move {
-            let loaded = inner.ask_source_renewing(&key, &names).await;
+        self.settings.kit.spawn(async move {
+            let loaded = inner.ask_source_renewing(&key, &names, &grant).await;
             inner.fill(&names, &grant, &loaded, false).await;
         });
     }
@@ -284,59 +279,39 @@ impl<K: Key, V: Value> Inner<K, V> {
         let call = Call::new(&script::CACHE_FILL).key(&names.value).key(&names.load);
         let call = call.arg(grant).arg(&*bytes).arg(keep_ms);
         let call = call.arg(&names.channel).arg(self.settings.kit.publish()).arg(if_missing);
-        let reply = self.settings.kit.shared.values.run(&call, PATIENCE).await;
-        matches!(reply, Ok((Reply::Int(1), _)))
-    }
-
-    /// Loads from the source while renewing the load lease.
-    async fn ask_source_renewing(&self, key: &K, names: &Names) -> Answer<V> {
-        let mut asking = std::pin::pin!(self.ask_source(key));
-        let mut third = interval_at(tokio::time::Instant::now() + LEASE / 3, LEASE / 3);
-        loop {
-            tokio::select! {
-                answer = &mut asking => return answer,
-                _ = third.tick() => {
-                    // PEXPIRE cannot recreate a lease that an invalidation has revoked.
-                    let mut command = redis::cmd("PEXPIRE");
-                    command.arg(&names.load).arg(millis(LEASE));
-                    let values = &self.settings.kit.shared.values;
-                    if let Err(error) = values.command(&command, Duration::ZERO).await {
-                        tracing::debug!(%error, "failed to renew a load lease; the load continues");
-                    }
-                }
+        let kit = &self.settings.kit;
+        match kit.shared.values.run(&call, kit.patience(1)).await {
+            Ok((reply, _)) => reply == Reply::Int(1),
+            Err(error) => {
+                tracing::debug!(%error, "failed to store a loaded value; returning it uncached");
+                // A full server refuses the value, but lets other processes stop waiting for it.
+                self.set_lease(names, grant, 0).await;
+                false
             }
         }
     }
 
-    /// Loads from the source. On failure, falls back to the last local value.
-    async fn ask_source(&self, key: &K) -> Answer<V> {
-        let failure = match self.flights.failures.get(key) {
-            Some((until, failure)) if steady_now() < until => failure,
-            _ => {
-                let _permit = self.loads.acquire().await;
-                self.counts.loads.add_one();
-                // A panic in the loader is a failed load. It must not leave readers without an answer.
-                let load = AssertUnwindSafe(async { (self.settings.load)(key.clone()).await });
-                let failure: Failure = match load.catch_unwind().await {
-                    Ok(Ok(value)) => {
-                        self.flights.failures.remove(key);
-                        return Ok(value.map(Arc::new));
-                    }
-                    Ok(Err(error)) => Arc::from(error),
-                    Err(_) => Arc::from(BoxError::from("the loader panicked")),
-                };
-                self.counts.failures.add_one();
-                tracing::warn!(error = %failure, name = self.settings.name, "cache load failed; serving a stale value if there is one");
-                self.flights.failures.insert(key.clone(), (steady_now() + REST, failure.clone()));
-                failure
+    /// Loads from the source while renewing the load lease.
+    async fn ask_source_renewing(&self, key: &K, names: &Names, grant: &str) -> Answer<V> {
+        let renewing = async {
+            loop {
+                sleep(LEASE / 3).await;
+                self.set_lease(names, grant, millis(LEASE)).await;
             }
         };
-        match self.near.as_ref().and_then(|near| near.last(key)) {
-            Some(value) if !self.settings.kit.shared.values.is_up() => {
-                self.counts.stale.add_one();
-                Ok(value)
-            }
-            _ => Err(failure),
+        tokio::select! {
+            answer = self.ask_source(key) => answer,
+            never = renewing => never,
+        }
+    }
+
+    /// Renews the load lease, or ends it with 0 ms. If that fails, the lease expires.
+    async fn set_lease(&self, names: &Names, grant: &str, lease_ms: u64) {
+        let kit = &self.settings.kit;
+        let call = Call::new(&script::CACHE_LEASE).key(&names.load).arg(grant).arg(lease_ms);
+        let call = call.arg(&names.channel).arg(kit.publish());
+        if let Err(error) = kit.shared.values.run(&call, self.patience()).await {
+            tracing::debug!(%error, "failed to renew or end a load lease");
         }
     }
 }

@@ -10,21 +10,24 @@
 //!
 //! **Writes** (`update`). A writer removes value and lease and leaves a *mark*. No value can be
 //! stored while the mark exists. When the write is done, the writer removes value and lease again,
-//! and its mark.
+//! and its mark. While the server refuses that, this process reads the key from the source.
 //!
 //! **Consistency.** A reader gets the result of a query, to the server or the source, that started
 //! after the reader arrived. It may also get the result of an earlier load that was stored, because
 //! nothing has then invalidated the lease. So readers share queries, and none gets a value from
 //! before a completed update.
 
+mod breaker;
 mod builder;
 mod entry;
 mod known;
 mod load;
 mod near;
+mod source;
 mod update;
 mod warm;
 
+use std::collections::HashMap;
 use std::fmt::Display;
 use std::hash::Hash;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -63,6 +66,9 @@ struct Inner<K, V> {
     settings: Settings<K, V>,
     near: Option<Near<K, V>>,
     flights: Flights<K, V>,
+    breaker: breaker::Breaker,
+    /// Keys whose old value may still be on the server, with the number of pending removals.
+    unconfirmed: Mutex<HashMap<K, usize>>,
     /// Limits concurrent loads from the source.
     loads: tokio::sync::Semaphore,
     hot: Mutex<HotKeys<K>>,

@@ -3,8 +3,8 @@
 //! The server sends a message when a key changes that this process has read. [`Stripes`] counts
 //! these messages by the hash of the key, for all caches of a kit. An entry remembers the count
 //! from *before* its read was sent, and is valid while the count is the same: so a message that
-//! arrives before the entry is inserted is not missed. When the connection is lost, the epoch
-//! changes and no entry is valid.
+//! arrives before the entry is inserted is not missed. An entry is also valid only while the
+//! [`Trust`] of its connection holds, that is, while such messages still arrive.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::Key;
 use crate::clock::{LONGEST, steady_now};
+use crate::link::Trust;
 
 /// Number of invalidation stripes. Entries in the same stripe are invalidated together.
 const STRIPES: usize = 16_384;
@@ -52,8 +53,8 @@ impl Stripes {
                     }
                 }
             }
-            // The server was flushed, or invalidations can no longer arrive.
-            (PushKind::Invalidate | PushKind::Disconnection, _) => {
+            // The server was flushed.
+            (PushKind::Invalidate, _) => {
                 self.epoch.fetch_add(1, Ordering::SeqCst);
             }
             _ => {}
@@ -87,13 +88,14 @@ pub(super) struct Near<K, V> {
 struct Entry<V> {
     value: Option<Arc<V>>,
     seen: Seen,
+    trust: Trust,
     fresh_until: Instant,
     stale_until: Instant,
 }
 
 impl<V> Clone for Entry<V> {
     fn clone(&self) -> Self {
-        Entry { value: self.value.clone(), ..*self }
+        Entry { value: self.value.clone(), trust: self.trust.clone(), ..*self }
     }
 }
 
@@ -106,8 +108,9 @@ impl<K: Key, V> Near<K, V> {
     /// Returns the local value if it is fresh and has not been invalidated.
     pub(super) fn valid(&self, key: &K, stripes: &Stripes) -> Option<Option<Arc<V>>> {
         let entry = self.entries.get(key)?;
-        let is_valid =
-            stripes.look_at(entry.seen.stripe) == entry.seen && steady_now() < entry.fresh_until;
+        let now = steady_now();
+        let is_current = stripes.look_at(entry.seen.stripe) == entry.seen && entry.trust.holds(now);
+        let is_valid = is_current && now < entry.fresh_until;
         is_valid.then_some(entry.value)
     }
 
@@ -121,14 +124,14 @@ impl<K: Key, V> Near<K, V> {
         &self,
         key: K,
         value: Option<Arc<V>>,
-        seen: Seen,
+        (seen, trust): (Seen, Trust),
         fresh: Duration,
         stale: Duration,
     ) {
         let now = steady_now();
         let fresh_until = now + fresh.min(LONGEST);
         let stale_until = fresh_until + stale.min(LONGEST);
-        self.entries.insert(key, Entry { value, seen, fresh_until, stale_until });
+        self.entries.insert(key, Entry { value, seen, trust, fresh_until, stale_until });
     }
 
     pub(super) fn remove(&self, key: &K) {
@@ -149,22 +152,28 @@ mod tests {
         let (near, stripes) = (Near::<u32, u32>::new(10), Stripes::default());
         let hour = Duration::from_secs(3600);
         let seen = stripes.look(b"key");
-        near.insert(7, Some(Arc::new(1)), seen, hour, hour);
+        near.insert(7, Some(Arc::new(1)), (seen, Trust::lasting()), hour, hour);
         assert_eq!(near.valid(&7, &stripes), Some(Some(Arc::new(1))));
         let seen = stripes.look(b"key");
         let keys = vec![Reply::Array(vec![Reply::BulkString(b"key".to_vec())])];
         stripes.receive(&PushInfo { kind: PushKind::Invalidate, data: keys });
-        near.insert(7, Some(Arc::new(2)), seen, hour, hour);
+        near.insert(7, Some(Arc::new(2)), (seen, Trust::lasting()), hour, hour);
         assert_eq!(near.valid(&7, &stripes), None);
         assert_eq!(near.last(&7), Some(Some(Arc::new(2))));
     }
 
     #[test]
-    fn a_cut_connection_ends_all_entries() {
+    fn a_flush_ends_all_entries() {
         let (near, stripes) = (Near::<u32, u32>::new(10), Stripes::default());
-        near.insert(7, None, stripes.look(b"key"), Duration::from_secs(9), Duration::ZERO);
+        near.insert(
+            7,
+            None,
+            (stripes.look(b"key"), Trust::lasting()),
+            Duration::from_secs(9),
+            Duration::ZERO,
+        );
         assert_eq!(near.valid(&7, &stripes), Some(None));
-        stripes.receive(&PushInfo { kind: PushKind::Disconnection, data: Vec::new() });
+        stripes.receive(&PushInfo { kind: PushKind::Invalidate, data: vec![Reply::Nil] });
         assert_eq!(near.valid(&7, &stripes), None);
     }
 }

@@ -1,16 +1,23 @@
 //! Writes to the source that keep the cache consistent.
+//!
+//! An old value must go, however long the server refuses its removal. A background task retries for
+//! as long as the value could live. Until it succeeds, the key is *unconfirmed*: this process reads
+//! it from the source.
 
+use std::collections::HashMap;
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use redis::Value as Reply;
-use tokio::time::{Instant, interval_at, timeout};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
 
 use super::{Cache, Inner, Key, Names, Value};
+use crate::clock::millis;
 use crate::error::{Error, Result};
-use crate::lock::millis;
-use crate::script::{self, Call, request_id};
+use crate::link::Patience;
+use crate::random::request_id;
+use crate::script::{self, Call};
 
 /// TTL of a writer's mark, which keeps others from storing values. Renewed every third of this
 /// duration.
@@ -19,16 +26,21 @@ const MARK: Duration = Duration::from_secs(30);
 /// Maximum delay at which a late `put` can still be recognized as stale.
 const LATE: Duration = Duration::from_secs(10);
 
-/// Maximum time for which an unresponsive server delays a write.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Reply timeouts for which a failing server delays a write before it, and its return after it.
+const PATIENCE_BEFORE: u32 = 2;
+const PATIENCE_AFTER: u32 = 5;
+
+/// Delay between two attempts to remove a value in the background.
+const REST: Duration = Duration::from_millis(200);
 
 impl<K: Key, V: Value> Cache<K, V> {
     /// Changes the source, and removes the cached value. A read that begins after the update has
     /// returned never gets the old value. For a write that concerns several keys, call one update
     /// inside the other.
     ///
-    /// If the server cannot be reached, the write is done anyway. The old value is then removed as
-    /// soon as the server is back; until then other processes may read it.
+    /// If the server is unreachable or refuses writes, the write is done anyway, and the call
+    /// returns after seven reply timeouts at most. The old value is then removed as soon as the
+    /// server allows it. Until then, other processes may read it. [`Cache::try_update`] reports that.
     ///
     /// # Errors
     /// Returns only errors from `write`.
@@ -37,24 +49,43 @@ impl<K: Key, V: Value> Cache<K, V> {
         key: &K,
         write: impl FnOnce() -> F,
     ) -> Result<T, E> {
-        if let Some(known) = &self.inner.settings.known {
-            known.add(key).await;
+        let mark = Mark::new(&self.inner, key);
+        if let Err(error) = mark.set().await {
+            tracing::warn!(%error, "failed to mark a cache update; writing anyway");
         }
-        let mark = Mark::set(&self.inner, key).await;
-        // Invalidate even after a failed write, which may still have taken effect.
         let written = mark.renew_during(write()).await;
-        if let Some(known) = &self.inner.settings.known {
-            // A filter whose build began during the write has missed the row and the first add.
-            known.add(key).await;
+        // Invalidate even after a failed write, which may still have taken effect.
+        if let Err(error) = mark.remove().await {
+            tracing::error!(%error, "failed to remove an old cached value; retrying in the background, and other processes may read it meanwhile");
         }
-        mark.remove().await;
         written
     }
 
+    /// Like [`Cache::update`], but writes only if the old value is gone from the server and no
+    /// process can cache another. That holds until 20 s after the server stops accepting writes.
+    ///
+    /// # Errors
+    /// After an error of the outer result, `write` was not called.
+    pub async fn try_update<T, E, F: Future<Output = Result<T, E>>>(
+        &self,
+        key: &K,
+        write: impl FnOnce() -> F,
+    ) -> Result<Result<T, E>> {
+        let mark = Mark::new(&self.inner, key);
+        mark.set().await?;
+        let written = mark.renew_during(write()).await;
+        if let Err(error) = mark.remove().await {
+            tracing::warn!(%error, "failed to end a cache update; retrying in the background");
+        }
+        Ok(written)
+    }
+
     /// Removes the cached value. Call this after changing the source without [`Cache::update`].
+    ///
+    /// # Errors
+    /// [`Error::Server`] if the old value may still be there. The removal goes on in the background.
     pub async fn invalidate(&self, key: &K) -> Result<()> {
-        let names = self.inner.settings.names(key);
-        self.inner.unmark(key, &names, &request_id(), PATIENCE).await
+        Mark::new(&self.inner, key).remove().await
     }
 
     /// Caches a value already written to the source (write-through), unless a newer version is
@@ -63,117 +94,156 @@ impl<K: Key, V: Value> Cache<K, V> {
     ///
     /// # Errors
     /// [`Error::Misuse`] if the cache was built without [`version`](super::CacheBuilder::version).
+    /// After any other error, the old value is removed in the background.
     pub async fn put(&self, key: &K, value: V) -> Result<()> {
         let inner = &self.inner;
         if inner.settings.version.is_none() {
             return Err(Error::Misuse("put needs a cache that was built with a version"));
         }
-        if let Some(known) = &inner.settings.known {
-            known.add(key).await;
-        }
-        let names = inner.settings.names(key);
-        let (bytes, keep_ms) = inner.settings.encode(Some(&value))?;
-        let call =
-            Call::new(&script::CACHE_PUT).key(&names.value).key(&names.write).key(&names.late);
-        let reply =
-            inner.settings.kit.shared.values.run(&call.arg(bytes).arg(keep_ms), PATIENCE).await;
+        let (kit, names) = (&inner.settings.kit, inner.settings.names(key));
+        let stored = async {
+            inner.add_known(key, kit.patience(PATIENCE_BEFORE)).await?;
+            let (bytes, keep_ms) = inner.settings.encode(Some(&value))?;
+            let call = Call::new(&script::CACHE_PUT).key(&names.value).key(&names.write);
+            let call = call.key(&names.late).arg(bytes).arg(keep_ms);
+            kit.shared.values.run(&call, kit.patience(PATIENCE_BEFORE)).await
+        };
+        // Dropping the mark removes the old value, after an error or a cancellation.
+        let mut mark = Mark::new(inner, key);
+        stored.await?;
+        mark.is_open = false;
         inner.forget(key, &names);
-        reply.map(drop)
+        Ok(())
     }
 }
 
 impl<K: Key, V: Value> Inner<K, V> {
-    async fn unmark(&self, key: &K, names: &Names, id: &str, patience: Duration) -> Result<()> {
+    async fn add_known(&self, key: &K, patience: Patience) -> Result<()> {
+        match &self.settings.known {
+            Some(known) => known.add(key, patience).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn unmark(&self, key: &K, names: &Names, id: &str, patience: Patience) -> Result<()> {
+        // A filter whose build began during the write has missed the row.
+        self.add_known(key, patience).await?;
         let lag = self.settings.replica_lag;
         let call = Call::new(&script::CACHE_UNMARK).key(&names.value).key(&names.load);
         let call = call.key(&names.write).key(&names.late).arg(id);
         let call = call.arg(if lag.is_zero() { 0 } else { millis(lag) }).arg(millis(LATE));
-        let reply = self.settings.kit.shared.values.run(&call, patience).await;
-        self.forget(key, names);
-        reply.map(drop)
+        self.settings.kit.shared.values.run(&call, patience).await.map(drop)
     }
 
     /// Removes the value from this process, without waiting for the server's message.
     fn forget(&self, key: &K, names: &Names) {
+        // A reply in flight may carry the old value.
+        self.settings.kit.shared.stripes.invalidate(names.value.as_bytes());
         if let Some(near) = &self.near {
             near.remove(key);
         }
-        // A reply in flight may carry the old value.
-        self.settings.kit.shared.stripes.invalidate(names.value.as_bytes());
+    }
+
+    /// Whether the server may still have a value from before an update of this process.
+    pub(super) fn is_unconfirmed(&self, key: &K) -> bool {
+        self.unconfirmed().contains_key(key)
+    }
+
+    fn unconfirmed(&self) -> MutexGuard<'_, HashMap<K, usize>> {
+        // Poisoning is harmless: the map is always consistent.
+        self.unconfirmed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Removes the value and the mark `id`. `caller` gets the result of the first attempt.
+    async fn remove_for_good(&self, key: &K, id: &str, caller: oneshot::Sender<Result<()>>) {
+        let (kit, names) = (&self.settings.kit, self.settings.names(key));
+        let end = Instant::now() + self.settings.longest();
+        // A server that only refuses writes still serves the old value, so it is awaited longer.
+        let is_down = kit.shared.values.is_down(&names.value);
+        let patience = kit.patience(if is_down { PATIENCE_BEFORE } else { PATIENCE_AFTER });
+        let first = self.unmark(key, &names, id, patience).await;
+        let is_removed = first.is_ok();
+        if !is_removed {
+            *self.unconfirmed().entry(key.clone()).or_default() += 1;
+        }
+        self.forget(key, &names);
+        // The caller may have been cancelled.
+        drop(caller.send(first));
+        if is_removed {
+            return;
+        }
+        while self.unmark(key, &names, id, Patience::until(end)).await.is_err()
+            && Instant::now() < end
+        {
+            sleep(REST).await;
+        }
+        let mut unconfirmed = self.unconfirmed();
+        match unconfirmed.get_mut(key) {
+            Some(pending) if *pending > 1 => *pending -= 1,
+            _ => drop(unconfirmed.remove(key)),
+        }
     }
 }
 
-/// A server-side mark that blocks caching during a write. Dropping it removes it in the background.
+/// A server-side mark that blocks caching during a write. Dropping it removes it, and the cached
+/// value, in the background.
 struct Mark<K: Key, V: Value> {
     inner: Arc<Inner<K, V>>,
     key: K,
     id: String,
-    is_set: bool,
+    is_open: bool,
 }
 
 impl<K: Key, V: Value> Mark<K, V> {
-    async fn set(inner: &Arc<Inner<K, V>>, key: &K) -> Self {
-        let mark = Mark { inner: inner.clone(), key: key.clone(), id: request_id(), is_set: true };
-        if let Err(error) = mark.write(PATIENCE).await {
-            tracing::warn!(%error, "failed to mark a cache update; writing anyway, so readers may see stale values");
-        }
-        mark
+    fn new(inner: &Arc<Inner<K, V>>, key: &K) -> Self {
+        Mark { inner: inner.clone(), key: key.clone(), id: request_id(), is_open: true }
     }
 
-    async fn write(&self, patience: Duration) -> Result<Reply> {
-        let names = self.inner.settings.names(&self.key);
+    /// Sets or renews the mark, and removes the cached value.
+    async fn set(&self) -> Result<()> {
+        let (kit, names) = (&self.inner.settings.kit, self.inner.settings.names(&self.key));
+        let patience = kit.patience(PATIENCE_BEFORE);
+        self.inner.add_known(&self.key, patience).await?;
         let call = Call::new(&script::CACHE_MARK).key(names.value).key(names.load).key(names.write);
-        let call = call.arg(&self.id).arg(millis(MARK));
-        Ok(self.inner.settings.kit.shared.values.run(&call, patience).await?.0)
+        kit.shared.values.run(&call.arg(&self.id).arg(millis(MARK)), patience).await.map(drop)
     }
 
     async fn renew_during<T>(&self, work: impl Future<Output = T>) -> T {
-        let mut work = std::pin::pin!(work);
-        let mut third = interval_at(Instant::now() + MARK / 3, MARK / 3);
-        loop {
-            tokio::select! {
-                done = &mut work => return done,
-                _ = third.tick() => {
-                    // Keep polling the work during the renewal, so that a slow server cannot delay
-                    // it.
-                    let renewal = timeout(PATIENCE, self.write(PATIENCE));
-                    tokio::select! {
-                        done = &mut work => return done,
-                        renewed = renewal => if !matches!(renewed, Ok(Ok(_))) {
-                            tracing::warn!("failed to renew a cache update mark; will retry");
-                        }
-                    }
+        let renewing = async {
+            loop {
+                sleep(MARK / 3).await;
+                if let Err(error) = self.set().await {
+                    tracing::warn!(%error, "failed to renew a cache update mark; will retry");
                 }
             }
+        };
+        tokio::select! {
+            done = work => done,
+            never = renewing => never,
         }
     }
 
-    /// Returns when the mark is removed or the server times out. The removal then continues in the
-    /// background.
-    async fn remove(mut self) {
-        let removal = self.start_removal();
-        if timeout(PATIENCE, removal).await.is_err() {
-            tracing::warn!("cache invalidation timed out; retrying in the background");
-        }
+    /// Returns when the mark is removed, or when the removal has to go on in the background.
+    async fn remove(mut self) -> Result<()> {
+        self.start_removal().await.unwrap_or_else(|_| Err(Error::runtime_ended()))
     }
 
-    /// Spawns the removal, so that a cancelled writer leaves no mark. It retries for as long as a
-    /// stale value could live.
-    fn start_removal(&mut self) -> tokio::task::JoinHandle<()> {
-        self.is_set = false;
+    /// Spawns the removal, so that a cancelled writer leaves no mark.
+    fn start_removal(&mut self) -> oneshot::Receiver<Result<()>> {
+        self.is_open = false;
+        let (caller, first) = oneshot::channel();
         let (inner, key, id) = (self.inner.clone(), self.key.clone(), self.id.clone());
-        self.inner.settings.kit.shared.runtime.spawn(async move {
-            let names = inner.settings.names(&key);
-            if let Err(error) = inner.unmark(&key, &names, &id, inner.settings.longest()).await {
-                tracing::error!(%error, key = names.value, "cache invalidation failed; the old value stays until it expires");
-            }
-        })
+        self.inner
+            .settings
+            .kit
+            .spawn(async move { inner.remove_for_good(&key, &id, caller).await });
+        first
     }
 }
 
 impl<K: Key, V: Value> Drop for Mark<K, V> {
     fn drop(&mut self) {
-        if self.is_set {
+        if self.is_open {
             self.start_removal();
         }
     }

@@ -10,7 +10,6 @@ mod quota;
 use std::fmt::Display;
 use std::time::Duration;
 
-use redis::from_redis_value;
 use tokio::time::sleep;
 
 #[cfg(feature = "tower")]
@@ -20,10 +19,11 @@ pub use quota::{Algorithm, Quota};
 use crate::error::{Error, Result};
 use crate::kit::Kit;
 use crate::metrics::count;
-use crate::script::{self, Call, key, request_id};
+use crate::random::request_id;
+use crate::script::{self, Call, parse};
 
-/// Timeout for a limiter command, including retries.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Reply timeouts that a limiter command may take, including retries.
+const PATIENCE: u32 = 2;
 
 /// A distributed rate limiter with separate state per key.
 #[derive(Debug, Clone)]
@@ -99,22 +99,21 @@ impl Limiter {
             return Err(Error::Misuse("more requests at once than the quota ever allows"));
         }
         let name = format!("{}:{of}", self.name);
-        let (prefix, script) = match quota.algorithm {
-            Algorithm::TokenBucket => ("ochre:rate", &script::LIMIT_BUCKET),
-            Algorithm::LeakyBucket => ("ochre:rate:leaky", &script::LIMIT_BUCKET),
-            Algorithm::FixedWindow => ("ochre:rate:fixed", &script::LIMIT_FIXED),
-            Algorithm::SlidingCounter => ("ochre:rate:sliding", &script::LIMIT_SLIDING),
-            Algorithm::SlidingLog => ("ochre:rate:log", &script::LIMIT_LOG),
+        let (kind, script) = match quota.algorithm {
+            Algorithm::TokenBucket => ("rate", &script::LIMIT_BUCKET),
+            Algorithm::LeakyBucket => ("rate:leaky", &script::LIMIT_BUCKET),
+            Algorithm::FixedWindow => ("rate:fixed", &script::LIMIT_FIXED),
+            Algorithm::SlidingCounter => ("rate:sliding", &script::LIMIT_SLIDING),
+            Algorithm::SlidingLog => ("rate:log", &script::LIMIT_LOG),
         };
-        let call = Call::new(script).key(key(prefix, &name)).arg(count);
+        let call = Call::new(script).key(self.kit.names().key(kind, &name)).arg(count);
         let call = match quota.algorithm {
             Algorithm::TokenBucket | Algorithm::LeakyBucket => call.arg(quota.step_us()),
             _ => call.arg(quota.per_us()),
         };
         let call = call.arg(limit).arg(request_id());
-        let (reply, _) = self.kit.shared.urgent.run(&call, PATIENCE).await?;
-        let answer: (bool, u32, u64, u64, u64) =
-            from_redis_value(reply).map_err(redis::RedisError::from)?;
+        let (reply, _) = self.kit.shared.urgent.run(&call, self.kit.patience(PATIENCE)).await?;
+        let answer: (bool, u32, u64, u64, u64) = parse(reply)?;
         let (allowed, remaining, retry_us, reset_us, queued_us) = answer;
         count!(
             "ochre_kit_limiter_requests_total",

@@ -1,267 +1,293 @@
-//! The connection to the server: one primary, the primary that sentinels name, or a cluster.
+//! The way to the servers: one primary, the primary that sentinels name, or a cluster.
 //!
-//! A [`Link`] sends commands and scripts, and retries them on transient errors. **A repeated
-//! command may run twice**: the first one may have run although its reply never came. All scripts
-//! of this crate are written for that. The cluster client of `redis` retries, too.
+//! All three work alike. The [`Topology`] keeps a map from slots to servers up to date. A [`Link`]
+//! sends each request to the server that the map names, on a connection that a `node` keeps open.
+//! A failure makes the topology look again. When a connection is replaced or the map changes, near
+//! values become invalid, subscriptions are made again, and locks are renewed.
 //!
-//! Each kit has two links, so that a large value never delays the renewal of a lock.
+//! **Time.** Every request has a deadline, which covers connecting, waiting and all retries.
+//!
+//! **A repeated command may run twice**: the first one may have run although its reply never came.
+//! All scripts of this crate are written for that. An error says whether any attempt may have run.
+//!
+//! **A former primary's reply does not count.** A request is sent again when its slot changes hands
+//! before the reply arrives.
 
-mod primary;
+mod cluster;
+mod cluster_settings;
+mod node;
+mod sentinel;
+mod server;
+mod topology;
 
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use redis::caching::{CacheConfig, CacheMode};
-use redis::cluster::{ClusterClient, ClusterClientBuilder, ClusterConfig};
-use redis::cluster_async::ClusterConnection;
-use redis::cluster_routing::{Route, SingleNodeRoutingInfo, SlotAddr};
-use redis::sentinel::{SentinelClient, SentinelClientBuilder};
-use redis::{Client, Cmd, Pipeline, ProtocolVersion, PushInfo, PushKind, RedisResult, Value};
+use redis::aio::ConnectionLike;
+use redis::{Cmd, Pipeline, RedisError, RedisResult, Value};
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::clock::Moment;
-use crate::error::{Result, is_passing};
+use crate::error::{
+    Recovery, Result, explain, is_from_inside_a_script, no_reply, recovery, unavailable,
+};
+use crate::random::Backoff;
 use crate::script::Call;
-pub(crate) use primary::Primary;
+use node::Node;
+pub(crate) use node::{Role, Trust};
+pub(crate) use server::Server;
+pub use topology::Target;
+pub(crate) use topology::Topology;
 
-/// Reply timeout. A command that times out may still have run.
-const REPLY_MAX: Duration = Duration::from_secs(1);
+/// Maximum delay between two attempts of a request.
+const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// Initial and maximum delay between retries.
-const PAUSE: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Redirections that a request follows without a pause.
+const REDIRECTS_MAX: u32 = 3;
 
-/// Receives every push message of a link, in order, on the task that reads the connection.
-pub(crate) type Pushes = Arc<dyn Fn(PushInfo) + Send + Sync>;
-
-/// A server to connect to, made from the `redis` crate's `Client`, `SentinelClientBuilder` or
-/// `ClusterClientBuilder`.
-#[derive(Debug)]
-pub struct Target(Way);
-
-#[derive(Debug)]
-enum Way {
-    Server(Box<Client>),
-    Sentinel(Box<SentinelClientBuilder>),
-    Cluster(Box<ClusterClientBuilder>),
+/// One connection to each primary, opened on first use.
+pub(crate) struct Link {
+    topology: Arc<Topology>,
+    role: Role,
+    nodes: Mutex<HashMap<String, Arc<Node>>>,
+    /// Signals that a connection was replaced, or that the map changed.
+    changes: watch::Sender<()>,
 }
 
-impl From<Client> for Target {
-    fn from(client: Client) -> Target {
-        Target(Way::Server(Box::new(client)))
+/// The time that a request may take, and whether it is repeated after a transient error.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Patience {
+    end: Instant,
+    retries: bool,
+}
+
+impl Patience {
+    /// Repeats the request until `end`.
+    pub(crate) fn until(end: Instant) -> Patience {
+        Patience { end, retries: true }
+    }
+
+    /// Repeats the request for this long.
+    pub(crate) fn of(time: Duration) -> Patience {
+        Patience::until(Instant::now() + time)
+    }
+
+    /// Gives up at the first failure, and at once if the server is known to be down.
+    pub(crate) fn once(self) -> Patience {
+        Patience { retries: false, ..self }
+    }
+
+    /// Ends after `time` at the latest.
+    pub(crate) fn at_most(self, time: Duration) -> Patience {
+        Patience { end: self.end.min(Instant::now() + time), ..self }
     }
 }
 
-impl From<SentinelClientBuilder> for Target {
-    fn from(builder: SentinelClientBuilder) -> Target {
-        Target(Way::Sentinel(Box::new(builder)))
-    }
+/// Commands that go to one server, on one connection.
+#[derive(Default)]
+pub(crate) struct Request<'a> {
+    /// The key or channel that selects the server, and that errors name.
+    pub(crate) key: &'a str,
+    /// A script to run before the commands.
+    pub(crate) script: Option<&'a Call>,
+    pub(crate) commands: &'a [Cmd],
+    /// Whether the server should report changes of the key that the first command reads.
+    pub(crate) is_tracked: bool,
 }
 
-impl From<ClusterClientBuilder> for Target {
-    fn from(builder: ClusterClientBuilder) -> Target {
-        Target(Way::Cluster(Box::new(builder)))
-    }
+/// The result of a request.
+pub(crate) struct Answer {
+    /// One reply for the script and for each command. None is an error.
+    pub(crate) replies: Vec<Value>,
+    /// The time before the successful attempt was sent.
+    pub(crate) since: Moment,
+    /// Present if the server tracks the key.
+    pub(crate) trust: Option<Trust>,
 }
 
-/// Opens links to one server or cluster.
-pub(crate) enum Dialer {
-    Server(Box<Client>),
-    Sentinel(Arc<tokio::sync::Mutex<SentinelClient>>),
-    Cluster(Box<ClusterClient>),
-    #[cfg(test)]
-    Simulated(crate::simulation::Network),
-}
-
-impl Dialer {
-    pub(crate) fn new(target: Target) -> RedisResult<Dialer> {
-        // rustls needs a process-wide crypto provider. The application may already have installed
-        // one.
-        #[cfg(feature = "tls")]
-        drop(rustls::crypto::ring::default_provider().install_default());
-        match target.0 {
-            Way::Server(client) => {
-                let info = client.get_connection_info().clone();
-                let settings = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP3);
-                Ok(Dialer::Server(Box::new(Client::open(info.set_redis_settings(settings))?)))
-            }
-            Way::Sentinel(builder) => {
-                let client =
-                    builder.set_client_to_redis_protocol(ProtocolVersion::RESP3).build()?;
-                Ok(Dialer::Sentinel(Arc::new(tokio::sync::Mutex::new(client))))
-            }
-            Way::Cluster(builder) => {
-                // This setting enables opt-in tracking on every node. The `redis` crate's own cache
-                // stays unused.
-                let tracking = CacheConfig::new().set_mode(CacheMode::OptIn);
-                let builder = builder.use_protocol(ProtocolVersion::RESP3).cache_config(tracking);
-                Ok(Dialer::Cluster(Box::new(builder.response_timeout(REPLY_MAX).build()?)))
-            }
-        }
-    }
-
-    /// A server identifier that is equal in all processes that connect to the same address.
-    pub(crate) fn address(&self) -> String {
-        match self {
-            Dialer::Server(client) => client.get_connection_info().addr().to_string(),
-            #[cfg(test)]
-            Dialer::Simulated(_) => "simulated".into(),
-            Dialer::Sentinel(_) => "sentinel".into(),
-            Dialer::Cluster(_) => "cluster".into(),
-        }
-    }
-
-    /// Connects. With `tracked`, reads that follow `CLIENT CACHING YES` are tracked by the server.
-    pub(crate) async fn open(&self, pushes: Pushes, tracked: bool) -> RedisResult<Link> {
-        let source = match self {
-            Dialer::Server(client) => primary::Source::Server(client.clone()),
-            Dialer::Sentinel(client) => primary::Source::Sentinel(client.clone()),
-            #[cfg(test)]
-            Dialer::Simulated(network) => primary::Source::Simulated(network.clone()),
-            Dialer::Cluster(client) => {
-                let (sender, cuts) = watch::channel(0);
-                let config = ClusterConfig::new().set_push_sender(move |push: PushInfo| {
-                    if push.kind == PushKind::Disconnection {
-                        sender.send_modify(|cuts| *cuts += 1);
-                    }
-                    pushes(push);
-                    Ok::<(), std::convert::Infallible>(())
-                });
-                let connection = client.get_async_connection_with_config(config).await?;
-                return Ok(Link::Cluster { connection, cuts });
-            }
-        };
-        Ok(Link::Primary(Primary::open(source, pushes, tracked).await?))
-    }
-}
-
-/// A connection that reconnects automatically.
-pub(crate) enum Link {
-    Primary(Primary),
-    /// A cluster client, which reconnects automatically. `cuts` counts disconnects from any node.
-    Cluster {
-        connection: ClusterConnection,
-        cuts: watch::Receiver<u64>,
-    },
+/// The state of a request across its attempts.
+#[derive(Default)]
+struct Progress {
+    /// The server of the latest attempt.
+    server: Option<Arc<Server>>,
+    /// The server of the next attempt after MOVED or ASK, and whether it was ASK.
+    redirect: Option<(Arc<Server>, bool)>,
+    /// Whether the server lacks the script.
+    sends_text: bool,
+    /// Attempts that may have run: those without a reply, and scripts that failed halfway.
+    uncertain: u32,
 }
 
 impl Link {
-    pub(crate) fn is_cluster(&self) -> bool {
-        matches!(self, Link::Cluster { .. })
+    pub(crate) fn new(topology: &Arc<Topology>, role: Role) -> Link {
+        let changes = watch::Sender::default();
+        Link { topology: topology.clone(), role, nodes: Mutex::default(), changes }
     }
 
-    /// Whether the link is connected. Always true for a cluster, where each node has its own
-    /// connections.
-    pub(crate) fn is_up(&self) -> bool {
-        match self {
-            Link::Primary(primary) => primary.is_up(),
-            Link::Cluster { .. } => true,
-        }
+    /// Signals each new connection and each change of the map, from now on.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
     }
 
-    /// The connection's generation number. In a cluster, a disconnect from any node increments it.
-    pub(crate) fn number(&self) -> u64 {
-        match self {
-            Link::Primary(primary) => primary.number(),
-            Link::Cluster { cuts, .. } => *cuts.borrow(),
-        }
+    /// Whether the server of `key` is unknown, or the last attempt to connect to it has failed.
+    pub(crate) fn is_down(&self, key: &str) -> bool {
+        self.topology.known_owner(key).is_none_or(|server| self.node(&server).is_down())
     }
 
-    /// Waits for a connection newer than `number`, and returns its number. In a cluster it may
-    /// still be connecting; commands are retried until it is open.
-    pub(crate) async fn connected_after(&self, number: u64) -> u64 {
-        match self {
-            Link::Primary(primary) => primary.connected_after(number).await,
-            Link::Cluster { cuts, .. } => {
-                let next = cuts.clone().wait_for(|cuts| *cuts > number).await.map(|cuts| *cuts);
-                match next {
-                    Ok(number) => number,
-                    // The kit was dropped, so no new connection will arrive.
-                    Err(_) => std::future::pending().await,
-                }
-            }
-        }
+    /// Runs a script. Returns its reply, and the time before the successful attempt was sent.
+    pub(crate) async fn run(&self, call: &Call, patience: Patience) -> Result<(Value, Moment)> {
+        let request = Request { key: call.first_key(), script: Some(call), ..Request::default() };
+        let mut answer = self.send(&request, patience).await?;
+        Ok((answer.replies.pop().unwrap_or_default(), answer.since))
     }
 
-    /// Sends a command once, waiting at most `patience` for a connection.
-    pub(crate) async fn command(&self, command: &Cmd, patience: Duration) -> RedisResult<Value> {
-        match self {
-            Link::Primary(primary) => primary.command(command, patience).await,
-            Link::Cluster { connection, .. } => {
-                let mut connection = connection.clone();
-                let reply =
-                    redis::aio::ConnectionLike::req_packed_command(&mut connection, command).await;
-                reply.and_then(Value::extract_error)
-            }
-        }
-    }
-
-    /// Sends a pipeline to the node that owns `key`. Individual replies may be errors.
-    pub(crate) async fn pipeline(
+    /// Sends a command to the server of `key`.
+    pub(crate) async fn command(
         &self,
-        pipeline: Pipeline,
         key: &str,
-        patience: Duration,
-    ) -> RedisResult<Vec<Value>> {
-        let count = pipeline.len();
-        match self {
-            Link::Primary(primary) => primary.pipeline(&pipeline, count, patience).await,
-            Link::Cluster { connection, .. } => {
-                let route =
-                    SingleNodeRoutingInfo::SpecificNode(Route::with_key(key, SlotAddr::Master));
-                connection.clone().route_pipeline(pipeline, 0, count, route).await
+        command: Cmd,
+        patience: Patience,
+    ) -> Result<Value> {
+        let request = Request { key, commands: &[command], ..Request::default() };
+        Ok(self.send(&request, patience).await?.replies.pop().unwrap_or_default())
+    }
+
+    /// Sends a request, and repeats it after transient errors as `patience` allows.
+    pub(crate) async fn send(&self, request: &Request<'_>, patience: Patience) -> Result<Answer> {
+        let mut progress = Progress::default();
+        let (mut backoff, mut redirects) = (Backoff::up_to(PAUSE_MAX), 0);
+        let mut last = None;
+        let error = loop {
+            let error = match timeout_at(patience.end, self.attempt(request, &mut progress)).await {
+                Ok(Ok(answer)) => return Ok(answer),
+                Ok(Err(error)) => error,
+                // An earlier failure says more than the end of the time does.
+                Err(_) => break last.unwrap_or_else(no_reply),
+            };
+            // SCRIPT LOAD would not do: the next attempt may go to another server.
+            if error.code() == Some("NOSCRIPT") && !progress.sends_text {
+                progress.sends_text = true;
+                continue;
             }
+            progress.redirect = self.topology.report(&error, progress.server.as_deref());
+            redirects += u32::from(progress.redirect.is_some());
+            if progress.redirect.is_some() && redirects <= REDIRECTS_MAX {
+                continue;
+            }
+            let pause = backoff.next();
+            let has_time = patience.retries && Instant::now() + pause < patience.end;
+            if !has_time || recovery(&error) != Recovery::Soon {
+                break error;
+            }
+            tracing::debug!(%error, key = request.key, "command failed with a transient error; retrying");
+            last = Some(error);
+            sleep(pause).await;
+        };
+        let address = progress.server.as_ref().map_or(self.topology.name(), |one| one.address());
+        let context = format!("key {:?} on {address}", request.key);
+        Err(explain(&error, &context, progress.uncertain > 0))
+    }
+
+    async fn attempt(&self, request: &Request<'_>, progress: &mut Progress) -> RedisResult<Answer> {
+        progress.server = None;
+        let owner = self.topology.owner(request.key).await?;
+        let (server, is_asking) = progress.redirect.take().unwrap_or((owner.clone(), false));
+        let node = self.node(&server);
+        progress.server = Some(server);
+        tokio::select! {
+            biased;
+            () = self.topology.moved_from(request.key, &owner) => {
+                Err(unavailable("the key has moved to another primary"))
+            }
+            answer = self.exchange(&node, request, is_asking, progress) => answer,
         }
     }
 
-    /// Runs a script, retrying transient errors for up to `patience`. Returns the reply and the
-    /// start time of the successful attempt.
-    ///
-    /// On NOSCRIPT, the script's source is sent to the same node. `SCRIPT LOAD` would go to all
-    /// cluster nodes and fail if any were down.
-    pub(crate) async fn run(&self, call: &Call, patience: Duration) -> Result<(Value, Moment)> {
-        let end = Instant::now() + patience;
-        let mut pause = PAUSE;
-        loop {
-            let started = Moment::now();
-            let left = end.saturating_duration_since(Instant::now());
-            let mut reply = self.command(&call.by_hash(), left).await;
-            if reply.as_ref().is_err_and(is_unknown_script) {
-                reply = self.command(&call.by_text(), left).await;
+    /// Sends a request on a node's connection, and waits for the replies.
+    async fn exchange(
+        &self,
+        node: &Node,
+        request: &Request<'_>,
+        is_asking: bool,
+        progress: &mut Progress,
+    ) -> RedisResult<Answer> {
+        let trust = node.trust();
+        let mut live = node.connection().await?;
+        // CLIENT CACHING and ASKING each apply only to the next command.
+        let is_tracked = request.is_tracked && !is_asking;
+        let pipeline = request.pipeline(progress.sends_text, is_tracked, is_asking);
+        let since = Moment::now();
+        progress.uncertain += 1;
+        let sent = live.connection.req_packed_commands(&pipeline, 0, pipeline.len());
+        let replies = timeout(self.topology.reply_timeout, sent).await.map_err(|_| no_reply())?;
+        let mut replies = replies.inspect_err(|_| live.cut())?.into_iter();
+        let trust = (is_tracked && replies.next() == Some(Value::Okay)).then_some(trust);
+        let skipped = usize::from(is_asking);
+        let mut kept = Vec::with_capacity(replies.len());
+        for reply in replies.skip(skipped).step_by(1 + skipped) {
+            let Value::ServerError(refusal) = reply else {
+                kept.push(reply);
+                continue;
+            };
+            let refusal = RedisError::from(refusal);
+            if kept.is_empty() && !is_from_inside_a_script(&refusal) {
+                progress.uncertain -= 1;
             }
-            match reply {
-                Ok(value) => return Ok((value, started)),
-                Err(error) if is_passing(&error) && Instant::now() + pause < end => {
-                    tracing::debug!(%error, "command failed with a transient error; retrying");
-                    tokio::time::sleep(pause.mul_f64(0.5 + fastrand::f64())).await;
-                    pause = (pause * 2).min(PAUSE_MAX);
-                }
-                Err(error) => return Err(error.into()),
+            // After a failover, the same address may lead to the new primary.
+            if refusal.code() == Some("READONLY") {
+                live.cut();
             }
+            return Err(refusal);
         }
+        Ok(Answer { replies: kept, since, trust })
     }
 
-    /// Subscribes to channels if `wanted`, and otherwise unsubscribes. Clusters use sharded
-    /// channels.
-    pub(crate) async fn listen(&self, channels: &[String], wanted: bool) -> RedisResult<()> {
-        match self {
-            Link::Primary(primary) => primary.listen(channels, wanted).await,
-            Link::Cluster { connection, .. } => {
-                let mut connection = connection.clone();
-                for channel in channels {
-                    if wanted {
-                        connection.ssubscribe(channel).await?;
-                    } else {
-                        connection.sunsubscribe(channel).await?;
-                    }
-                }
-                Ok(())
-            }
+    fn node(&self, server: &Arc<Server>) -> Arc<Node> {
+        // Poisoning is harmless: the map is always consistent.
+        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(node) = nodes.get(server.address()).filter(|node| !node.is_closed()) {
+            return node.clone();
         }
+        nodes.retain(|_, node| !node.is_closed());
+        let node = Arc::new(Node::open(server, &self.topology, &self.role, &self.changes));
+        nodes.insert(server.address().to_owned(), node.clone());
+        node
+    }
+
+    /// Connects to all primaries, and returns each one's address and reply to `command`.
+    pub(crate) async fn ask_all(&self, command: &Cmd) -> RedisResult<Vec<(String, Reply)>> {
+        let ask = async |server: Arc<Server>| {
+            let reply = async {
+                let mut live = self.node(&server).connection().await?;
+                let sent = live.connection.req_packed_command(command);
+                timeout(self.topology.reply_timeout, sent).await.map_err(|_| no_reply())?
+            };
+            (server.address().to_owned(), reply.await)
+        };
+        let primaries = self.topology.primaries().await?;
+        Ok(futures_util::future::join_all(primaries.into_iter().map(ask)).await)
     }
 }
 
-fn is_unknown_script(error: &redis::RedisError) -> bool {
-    error.kind() == redis::ErrorKind::Server(redis::ServerErrorKind::NoScript)
+/// A server's reply, which may be an error reply, or the reason why none came.
+type Reply = RedisResult<Value>;
+
+impl Request<'_> {
+    fn pipeline(&self, sends_text: bool, is_tracked: bool, is_asking: bool) -> Pipeline {
+        let mut pipeline = redis::pipe();
+        if is_tracked {
+            pipeline.cmd("CLIENT").arg("CACHING").arg("YES");
+        }
+        let script =
+            self.script.map(|call| if sends_text { call.by_text() } else { call.by_hash() });
+        for command in script.into_iter().chain(self.commands.iter().cloned()) {
+            if is_asking {
+                pipeline.cmd("ASKING");
+            }
+            pipeline.add_command(command);
+        }
+        pipeline
+    }
 }

@@ -44,7 +44,7 @@ impl Share {
         self.is_open = false;
         self.hold.exit(Some(caller));
         // The lock's task drops the sender only when the runtime shuts down.
-        answer.await.unwrap_or(Err(Error::Timeout))
+        answer.await.unwrap_or_else(|_| Err(Error::runtime_ended()))
     }
 }
 
@@ -104,7 +104,8 @@ impl Guard {
     ///
     /// # Errors
     /// [`Error::Lost`] if another holder may have had the lock meanwhile: roll back. Any other
-    /// error means that the server could not be reached; then the lock is free when its lease ends.
+    /// error means that the server could not be reached within three reply timeouts. The kit then
+    /// goes on trying in the background, and the lock is free when its lease ends at the latest.
     pub async fn release(self) -> Result<()> {
         let results = join_all(self.shares.into_iter().map(Share::release)).await;
         results.into_iter().collect()

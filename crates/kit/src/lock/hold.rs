@@ -10,28 +10,23 @@
 //!
 //! **Lost.** The holder measures its lease from *before* the command was sent, by its own clocks.
 //! The lock counts as lost when that time is over, or when the server answers that the hold is
-//! gone. After a reconnection the lease is renewed at once, so a failover that lost the lock is
-//! detected promptly.
+//! gone. After a reconnection or a failover the lease is renewed at once, so a lock that the
+//! server has lost is noticed promptly.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot, watch};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
-use super::Part;
 use super::guard::Share;
 use super::place::{Left, Taken};
+use super::{PATIENCE, Part, Wait};
 use crate::clock::{Moment, reliable};
 use crate::error::{Error, Result};
+use crate::link::Patience;
 use crate::metrics::{count, took};
-use crate::script::request_id;
-
-/// Server timeout for an attempt that does not wait for the lock.
-const PATIENCE: Duration = Duration::from_secs(3);
-
-/// Minimum time for which a release is retried.
-const RELEASE_MIN: Duration = Duration::from_secs(1);
+use crate::random::request_id;
 
 /// A lock that the server has given to this process.
 #[derive(Debug)]
@@ -99,24 +94,20 @@ impl Hold {
     }
 }
 
-/// Acquires the lock, waiting until `end`. Returns `None` if it stays busy.
-pub(super) async fn start(part: Part, end: Option<Instant>) -> Result<Option<Share>> {
+/// Acquires the lock. Returns `None` if it stays busy.
+pub(super) async fn start(part: Part, wait: Wait) -> Result<Option<Share>> {
     let (sender, receiver) = oneshot::channel();
-    let runtime = part.place.kits[0].shared.runtime.clone();
-    runtime.spawn(live(part, end, sender));
-    // The task drops the sender only when the runtime shuts down.
-    receiver.await.unwrap_or(Err(Error::Timeout))
+    part.place.kits[0].clone().spawn(live(part, wait, sender));
+    receiver.await.unwrap_or_else(|_| Err(Error::runtime_ended()))
 }
 
-async fn live(
-    part: Part,
-    end: Option<Instant>,
-    mut caller: oneshot::Sender<Result<Option<Share>>>,
-) {
+async fn live(part: Part, wait: Wait, mut caller: oneshot::Sender<Result<Option<Share>>>) {
     let id = request_id();
     let started = Moment::now();
+    // A failover between the grant and the start of the renewals must not be missed.
+    let changes = part.place.kits[0].shared.urgent.changes();
     let taken = tokio::select! {
-        taken = wait(&part, &id, end) => taken,
+        taken = acquire(&part, &id, wait) => taken,
         () = caller.closed() => Err(Error::Timeout),
     };
     match taken {
@@ -127,58 +118,57 @@ async fn live(
             let hold = Arc::new(Hold { token, lease: part.lease, state, lost, leave });
             // If the caller is gone, the share is dropped, which ends the hold.
             drop(caller.send(Ok(Some(Share::new(hold.clone())))));
-            keep(&part, &id, &hold).await;
+            keep(&part, &id, &hold, changes).await;
             release(&part, &id, &hold).await;
         }
         // The server refused the lock, so there is nothing to clean up.
-        Ok(None) if end.is_none() => drop(caller.send(Ok(None))),
+        Ok(None) if wait.end.is_none() && !part.place.is_red() => drop(caller.send(Ok(None))),
         other => {
             drop(caller.send(other.map(|_| None)));
             // A command may still be in flight, or this waiter may still be queued.
-            if let Err(error) = part.place.leave(&id, part.lease).await {
-                tracing::warn!(%error, name = part.place.name, "failed to cancel a lock attempt; it expires with its lease");
+            if let Err(error) = part.place.leave(&id, Patience::of(part.lease)).await {
+                tracing::debug!(%error, name = part.place.name, "failed to cancel a lock attempt; it expires with its lease");
             }
         }
     }
 }
 
-/// Retries until the lock is acquired or the deadline passes.
-async fn wait(part: &Part, id: &str, end: Option<Instant>) -> Result<Option<(u64, Moment)>> {
-    let mut ticket = 0;
-    let place = &part.place;
-    let patience = || end.map_or(PATIENCE, |end| end.saturating_duration_since(Instant::now()));
-    let waits = end.is_some();
-    let first = place.take(id, part.lease, waits, &mut ticket, patience()).await?;
-    let end = match (first, end) {
+/// Retries until the lock is acquired or the waiting time is over.
+async fn acquire(part: &Part, id: &str, wait: Wait) -> Result<Option<(u64, Moment)>> {
+    let (place, mut ticket) = (&part.place, 0);
+    let (kit, patience) = (&place.kits[0], Patience::until(wait.replies_end));
+    let first = place.take(id, part.lease, wait.end.is_some(), &mut ticket, patience).await?;
+    let end = match (first, wait.end) {
         (Taken::Held { token, since }, _) => return Ok(Some((token, since))),
         (Taken::Busy { .. }, None) => return Ok(None),
         (Taken::Busy { .. }, Some(end)) => end,
     };
-    let waiting = async {
-        let listeners = place.listen(id);
-        let gate = place.kits[0].shared.gates.of(&place.name);
-        let _turn = if place.has_gate() { Some(gate.lock().await) } else { None };
-        for listener in &listeners {
-            // Without a subscription the lock is found free at the next check.
-            drop(timeout(RELEASE_MIN, listener.ready()).await);
-        }
-        loop {
-            match place.take(id, part.lease, true, &mut ticket, patience()).await? {
-                Taken::Held { token, since } => return Ok(Some((token, since))),
-                Taken::Busy { look_in } => tokio::select! {
-                    () = listeners[0].woken() => {}
-                    () = sleep(look_in) => {}
-                },
-            }
-        }
+    let listeners = place.listen(id);
+    let gate = place.has_gate().then(|| kit.shared.gates.of(&place.name));
+    let _turn = match &gate {
+        Some(gate) => match timeout_at(end, gate.lock()).await {
+            Ok(turn) => Some(turn),
+            Err(_) => return Ok(None),
+        },
+        None => None,
     };
-    timeout_at(end, waiting).await.unwrap_or(Ok(None))
+    loop {
+        let left = end.saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            return Ok(None);
+        }
+        match place.take(id, part.lease, true, &mut ticket, Patience::until(end)).await {
+            Ok(Taken::Held { token, since }) => return Ok(Some((token, since))),
+            Ok(Taken::Busy { look_in }) => drop(timeout_at(end, listeners[0].wait(look_in)).await),
+            // The waiting time ended during an attempt, which says nothing about the server.
+            Err(_) if left < kit.reply_timeout() && Instant::now() >= end => return Ok(None),
+            Err(error) => return Err(error),
+        }
+    }
 }
 
 /// Renews the lease until the last share is gone.
-async fn keep(part: &Part, id: &str, hold: &Hold) {
-    let link = &part.place.kits[0].shared.urgent;
-    let mut connection = link.number();
+async fn keep(part: &Part, id: &str, hold: &Hold, mut changes: watch::Receiver<()>) {
     let taken = Moment::now();
     loop {
         let left = hold.left();
@@ -195,7 +185,8 @@ async fn keep(part: &Part, id: &str, hold: &Hold) {
         tokio::select! {
             biased;
             () = hold.leave.notified() => return,
-            number = link.connected_after(connection) => connection = number,
+            // The kit, and so the sender, lives as long as this task.
+            _ = changes.changed() => {}
             () = sleep(pause) => {}
         }
         if taken.elapsed() >= part.at_most || hold.left().is_zero() {
@@ -204,7 +195,7 @@ async fn keep(part: &Part, id: &str, hold: &Hold) {
         tokio::select! {
             biased;
             () = hold.leave.notified() => return,
-            renewed = part.place.renew(id, part.lease, hold.left()) => match renewed {
+            renewed = part.place.renew(id, part.lease, Patience::of(hold.left())) => match renewed {
                 Ok(Some(since)) => hold.state().since = since,
                 Ok(None) => {
                     tracing::warn!(name = part.place.name, "lock lost: no longer held on the server; stopping guarded work");
@@ -212,7 +203,10 @@ async fn keep(part: &Part, id: &str, hold: &Hold) {
                 }
                 Err(error) => {
                     tracing::warn!(%error, name = part.place.name, "failed to renew a lock; retrying until its lease expires");
-                    sleep(hold.left().min(part.lease / 20)).await;
+                    let pause = hold.left().min(part.lease / 20);
+                    if timeout_at(Instant::now() + pause, hold.leave.notified()).await.is_ok() {
+                        return;
+                    }
                 }
             }
         }
@@ -224,21 +218,29 @@ async fn keep(part: &Part, id: &str, hold: &Hold) {
 
 /// Releases the lock, and reports whether it was held throughout.
 async fn release(part: &Part, id: &str, hold: &Hold) {
-    let answer = part.place.leave(id, hold.left().max(RELEASE_MIN)).await;
-    let result = match answer {
-        Ok(Left::Had) => Ok(()),
+    let place = &part.place;
+    // A release on a Redlock's servers may find the key that a renewal has set again.
+    let was_lost = *hold.lost.borrow() && place.is_red();
+    let result = match place.leave(id, place.kits[0].patience(PATIENCE)).await {
+        Ok(Left::Had) if !was_lost => Ok(()),
         // A retried release also finds no hold. The lock was not lost if the lease is valid and no
         // newer token exists.
         Ok(Left::Gone { last }) if last <= hold.token && hold.is_held() => Ok(()),
-        Ok(Left::Gone { .. }) => Err(Error::Lost),
-        Err(error) => {
-            tracing::warn!(%error, name = part.place.name, "failed to release a lock; it expires with its lease");
-            Err(error)
+        Ok(_) => {
+            tracing::warn!(name = place.name, "lock lost: no longer held when it was released");
+            Err(Error::Lost)
         }
+        // The caller must roll back, whatever the server would have said.
+        Err(_) if !hold.is_held() => Err(Error::Lost),
+        Err(error) => Err(error),
     };
+    let retries = matches!(&result, Err(error @ Error::Server(_)) if error.is_transient());
     let caller = hold.state().caller.take();
     if let Some(caller) = caller {
         // The caller may have been cancelled.
         drop(caller.send(result));
+    }
+    if retries && let Err(error) = place.leave(id, Patience::of(hold.left())).await {
+        tracing::warn!(%error, name = place.name, "failed to release a lock; it expires with its lease");
     }
 }

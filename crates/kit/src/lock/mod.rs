@@ -3,32 +3,41 @@
 //! * [`Lock`] configures a lock; acquiring it returns a [`Guard`].
 //! * `hold` runs the task that acquires, renews and releases one lock. The task owns the lock
 //!   before the caller sees it, so a cancelled caller leaves nothing behind.
-//! * `place` has the commands of each kind: plain, queued (fair, read, write, permits), Redlock.
+//! * `place` has the commands of each kind: plain and queued (fair, read, write, permits).
+//! * `redlock` has those of a lock on several servers.
 //! * `owner` implements re-entrancy.
 
 mod guard;
 mod hold;
 mod owner;
 mod place;
+mod redlock;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
 pub use guard::Guard;
 pub(crate) use owner::Owners;
-pub(crate) use place::millis;
 
 use crate::clock::LONGEST;
 use crate::error::{Error, Result};
 use crate::kit::Kit;
+use crate::link::Patience;
 use guard::Share;
 use place::{Kind, Place};
 
 /// The default lease: the time for which the server keeps the lock of an unresponsive holder.
 const LEASE: Duration = Duration::from_secs(30);
+
+/// The shortest waiting time that leaves the server time to answer.
+const WAIT_MIN: Duration = Duration::from_millis(100);
+
+/// Reply timeouts that an attempt without a waiting time may take, including retries.
+const PATIENCE: u32 = 3;
 
 /// A lock of any kind, not yet taken. Settings return a changed copy.
 #[derive(Debug, Clone)]
@@ -48,9 +57,21 @@ struct Part {
     owner: Option<Arc<str>>,
 }
 
+/// The deadlines of one attempt to acquire a lock.
+#[derive(Debug, Clone, Copy)]
+struct Wait {
+    /// The end of the wait for a busy lock; `None` for no wait.
+    end: Option<Instant>,
+    /// The end of the wait for the server's replies. Not before `end`.
+    replies_end: Instant,
+}
+
 impl Kit {
-    /// Creates an exclusive lock, which [`Lock::owner`] makes re-entrant. It also excludes
-    /// Redisson's `RLock` of the same name.
+    /// Creates an exclusive lock, which [`Lock::owner`] makes re-entrant. It excludes fair, read and
+    /// write locks and permits of the same name, and does not wait for their turn.
+    ///
+    /// Without a [prefix](crate::KitBuilder::prefix), `name` is the lock's key. It then excludes
+    /// Redisson's `RLock` of that name, and must not be a key that holds data.
     pub fn lock(&self, name: impl Into<String>) -> Lock {
         Lock::new(vec![self.clone()], name.into(), Kind::Plain)
     }
@@ -133,6 +154,8 @@ impl Lock {
 
     /// Sets the timeout of [`Lock::acquire`]. Default: two leases, which outlasts a dead holder. A
     /// caller that locks twice by mistake gets an error instead of a deadlock.
+    ///
+    /// The limit covers a silent server, too. The first reply is awaited for at least 100 ms.
     pub fn wait(mut self, limit: Duration) -> Lock {
         self.wait = Some(limit.min(LONGEST));
         self
@@ -159,19 +182,29 @@ impl Lock {
     ///
     /// # Errors
     /// [`Error::Timeout`] if it was not free in time, see [`Lock::wait`]; [`Error::Misuse`] if a reader
-    /// asks for the write lock under the same owner, which could never be granted.
+    /// asks for the write lock under the same owner, which could never be granted; [`Error::Server`]
+    /// if the server was unreachable until the end of the time, is full, or refuses the command.
     pub async fn acquire(&self) -> Result<Guard> {
         let leases = self.parts.iter().map(|part| part.lease * 2).max().unwrap_or_default();
-        let end = Instant::now() + self.wait.unwrap_or(leases);
-        self.take(Some(end)).await?.ok_or(Error::Timeout)
+        let wait = self.wait.unwrap_or(leases);
+        let now = Instant::now();
+        let taken =
+            self.take(Wait { end: Some(now + wait), replies_end: now + wait.max(WAIT_MIN) });
+        taken.await?.ok_or_else(|| {
+            let names = Vec::from_iter(self.parts.iter().map(|part| &part.place.name));
+            tracing::info!(?names, ?wait, "timed out waiting for a lock");
+            Error::Timeout
+        })
     }
 
     /// Takes the lock if it is free, or returns `None`.
     pub async fn try_acquire(&self) -> Result<Option<Guard>> {
-        self.take(None).await
+        let timeouts = self.parts.iter().flat_map(|part| &part.place.kits).map(Kit::reply_timeout);
+        let replies_end = Instant::now() + PATIENCE * timeouts.max().unwrap_or_default();
+        self.take(Wait { end: None, replies_end }).await
     }
 
-    async fn take(&self, end: Option<Instant>) -> Result<Option<Guard>> {
+    async fn take(&self, wait: Wait) -> Result<Option<Guard>> {
         for pair in self.parts.windows(2) {
             if pair[0].place.excludes(&pair[1].place) {
                 return Err(Error::Misuse("the same lock is named twice in Lock::all"));
@@ -180,29 +213,31 @@ impl Lock {
         // On cancellation, dropping the shares releases the locks taken so far.
         let mut shares = Vec::with_capacity(self.parts.len());
         for part in &self.parts {
-            match part.take(end).await? {
+            match part.take(wait).await? {
                 Some(share) => shares.push(share),
                 None => return Ok(None),
             }
         }
         let token = shares.iter().map(Share::token).max().unwrap_or_default();
         if shares.len() > 1 {
-            for part in &self.parts {
-                part.place.raise_token(token, part.lease).await?;
-            }
+            // The last lock may have become free at the very end of the waiting time.
+            let patience = Patience::until(wait.replies_end.max(Instant::now() + WAIT_MIN));
+            let parts = self.parts.iter();
+            try_join_all(parts.map(|part| part.place.raise_token(token, part.lease, patience)))
+                .await?;
         }
         Ok(Some(Guard::new(shares, token)))
     }
 }
 
 impl Part {
-    async fn take(&self, end: Option<Instant>) -> Result<Option<Share>> {
+    async fn take(&self, wait: Wait) -> Result<Option<Share>> {
         self.place.check()?;
         match &self.owner {
-            None => hold::start(self.clone(), end).await,
+            None => hold::start(self.clone(), wait).await,
             Some(owner) => {
                 let owners = &self.place.kits[0].shared.owners;
-                owners.enter(owner, &self.place, end, || hold::start(self.clone(), end)).await
+                owners.enter(owner, &self.place, wait.end, || hold::start(self.clone(), wait)).await
             }
         }
     }

@@ -18,7 +18,7 @@ use crate::error::{Error, Result};
 #[derive(Default)]
 pub(crate) struct Owners(Mutex<HashMap<Entry, Arc<Slot>>>);
 
-/// Whether the lock is a plain one, its name and its owner.
+/// Whether the lock is a Redlock, its name and its owner.
 type Entry = (bool, String, Arc<str>);
 
 /// An owner's current hold. Locked during acquisition, so that the owner's other tasks share the
@@ -35,19 +35,17 @@ impl Owners {
         start: impl FnOnce() -> F,
     ) -> Result<Option<Share>> {
         let slot = self.slot(owner, place);
-        let mut slot = match end {
-            Some(end) => timeout_at(end, slot.lock()).await.map_err(|_| Error::Timeout)?,
-            None => match slot.try_lock() {
-                Ok(slot) => slot,
-                Err(_) => return Ok(None),
-            },
+        let entered = match end {
+            Some(end) => timeout_at(end, slot.lock()).await.ok(),
+            None => slot.try_lock().ok(),
         };
+        let Some(mut slot) = entered else { return Ok(None) };
         if let Some((kind, hold)) = &*slot
             && let Some(share) = hold.upgrade().and_then(|hold| hold.enter())
         {
-            if *kind == Kind::Read && place.kind != Kind::Read {
+            if *kind != place.kind && !kind.is_exclusive() {
                 return Err(Error::Misuse(
-                    "the owner has the read lock: the write lock would never be free",
+                    "the owner has a read lock or permit of this name: another kind would never be free",
                 ));
             }
             return Ok(Some(share));
@@ -68,7 +66,7 @@ impl Owners {
                 Arc::strong_count(slot) > 1 || !slot.try_lock().is_ok_and(|slot| is_over(&slot))
             });
         }
-        let key = (place.has_gate(), place.name.clone(), owner.clone());
+        let key = (place.kind == Kind::Red, place.name.clone(), owner.clone());
         slots.entry(key).or_default().clone()
     }
 }

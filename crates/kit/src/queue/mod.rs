@@ -6,21 +6,31 @@
 //! one worker of a process waits for a message or for the next deadline, on behalf of all workers
 //! of its inbox.
 
+mod delivery;
 mod inbox;
+mod source;
 
 use std::marker::PhantomData;
 use std::time::Duration;
 
-pub use inbox::{Delivery, Inbox};
+pub use delivery::{Delivery, Job};
+pub use inbox::Inbox;
 
 use crate::cache::Value;
+use crate::clock::{LONGEST, millis};
 use crate::error::{Error, Result};
-use crate::kit::{Kit, channel};
-use crate::lock::millis;
-use crate::script::{self, Call, key, request_id};
+use crate::kit::Kit;
+use crate::random::request_id;
+use crate::script::{self, Call, parse};
 
-/// Timeout for a queue command, including retries.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Reply timeouts that a queue command may take, including retries.
+const PATIENCE: u32 = 5;
+
+/// Default time for which the id of a job is remembered, to drop duplicates.
+const REMEMBERED: Duration = Duration::from_secs(24 * 3600);
+
+/// Maximum length of a job's id, in bytes.
+const ID_MAX: usize = 1024;
 
 /// Approximate number of messages that a topic keeps for lagging groups.
 const STREAM_MAX: u32 = 1_000_000;
@@ -28,61 +38,120 @@ const STREAM_MAX: u32 = 1_000_000;
 /// A job queue in which one worker processes each job. A plain `RPUSH` of JSON from any language is
 /// a job, too, and is seen within a second.
 pub struct Queue<T> {
-    kit: Kit,
-    name: String,
+    sender: Sender,
     jobs: PhantomData<fn(T)>,
 }
 
 /// A topic whose messages each group receives once. The last million are kept for lagging groups.
 pub struct Topic<T> {
+    sender: Sender,
+    messages: PhantomData<fn(T)>,
+}
+
+/// The numbers of a queue's jobs at one moment.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QueueCounts {
+    /// Jobs that wait for their first worker.
+    pub waiting: u64,
+    /// Jobs that are running, delayed, recurring, or waiting for a retry.
+    pub pending: u64,
+    /// Dead letters.
+    pub dead: u64,
+}
+
+/// The sending side of a queue or topic.
+#[derive(Clone)]
+struct Sender {
     kit: Kit,
     name: String,
-    messages: PhantomData<fn(T)>,
+    /// The list or the stream.
+    key: String,
+    remembered: Duration,
+}
+
+/// The destination of a job.
+#[derive(Clone, Copy)]
+enum Destination {
+    List,
+    Stream,
+    Delay(Duration),
 }
 
 impl<T> Clone for Queue<T> {
     fn clone(&self) -> Self {
-        Queue { kit: self.kit.clone(), name: self.name.clone(), jobs: PhantomData }
+        Queue { sender: self.sender.clone(), jobs: PhantomData }
     }
 }
 
 impl<T> Clone for Topic<T> {
     fn clone(&self) -> Self {
-        Topic { kit: self.kit.clone(), name: self.name.clone(), messages: PhantomData }
+        Topic { sender: self.sender.clone(), messages: PhantomData }
     }
 }
 
 impl<T> std::fmt::Debug for Queue<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Queue").field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("Queue").field("name", &self.sender.name).finish_non_exhaustive()
     }
 }
 
 impl<T> std::fmt::Debug for Topic<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Topic").field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("Topic").field("name", &self.sender.name).finish_non_exhaustive()
     }
 }
 
 impl Kit {
-    /// Returns a handle to the job queue with this name.
+    /// Returns a handle to the job queue with this name. Without a
+    /// [prefix](crate::KitBuilder::prefix), the name is the key of its list.
     pub fn queue<T: Value>(&self, name: impl Into<String>) -> Queue<T> {
-        Queue { kit: self.clone(), name: name.into(), jobs: PhantomData }
+        Queue { sender: Sender::new(self, "queue", name.into()), jobs: PhantomData }
     }
 
-    /// Returns a handle to the topic with this name.
+    /// Returns a handle to the topic with this name. Without a
+    /// [prefix](crate::KitBuilder::prefix), the name is the key of its stream.
     pub fn topic<T: Value>(&self, name: impl Into<String>) -> Topic<T> {
-        Topic { kit: self.clone(), name: name.into(), messages: PhantomData }
+        Topic { sender: Sender::new(self, "topic", name.into()), messages: PhantomData }
     }
 }
 
-/// Enqueues a job or message exactly once, even if the command is retried.
-async fn send<T: Value>(kit: &Kit, name: &str, body: &T, how: &str, number: u64) -> Result<()> {
-    let call = Call::new(&script::QUEUE_SEND).key(name).key(key("ochre:sent", name));
-    let call = call.key(key("ochre:job", name)).key(key("ochre:due", name));
-    let call = call.arg(request_id()).arg(json(body)?).arg(how).arg(number);
-    let call = call.arg(channel(name)).arg(kit.publish());
-    kit.shared.urgent.run(&call, PATIENCE).await.map(drop)
+impl Sender {
+    fn new(kit: &Kit, kind: &str, name: String) -> Sender {
+        let key = kit.names().main_key(kind, &name);
+        Sender { kit: kit.clone(), name, key, remembered: REMEMBERED }
+    }
+
+    fn key(&self, kind: &str) -> String {
+        self.kit.names().key(kind, &self.name)
+    }
+
+    /// Enqueues a job or message once, even if the command is retried.
+    async fn send<T: Value>(&self, id: Option<&str>, body: &T, to: Destination) -> Result<()> {
+        id.map_or(Ok(()), check_id)?;
+        let (how, number) = match to {
+            Destination::List => ("LIST", 0),
+            Destination::Stream => ("STREAM", u64::from(STREAM_MAX)),
+            Destination::Delay(delay) => ("DELAY", millis(delay)),
+        };
+        // A request id must outlive the retries, and a command that a stopped server runs late.
+        let retried = Duration::from_secs(60).max(2 * PATIENCE * self.kit.reply_timeout());
+        let remembered = if id.is_some() { self.remembered.max(retried) } else { retried };
+        let call = Call::new(&script::QUEUE_SEND).key(&self.key).key(self.key("sent"));
+        let call = call.key(self.key("job")).key(self.key("due"));
+        let call = call.arg(request_id()).arg(json(body)?).arg(how).arg(number);
+        let call = call.arg(self.kit.names().channel(&self.name)).arg(self.kit.publish());
+        self.run(&call.arg(id.unwrap_or_default()).arg(millis(remembered))).await.map(drop)
+    }
+
+    async fn run(&self, call: &Call) -> Result<redis::Value> {
+        Ok(self.kit.shared.urgent.run(call, self.kit.patience(PATIENCE)).await?.0)
+    }
+}
+
+fn check_id(id: &str) -> Result<()> {
+    let fits = (1..=ID_MAX).contains(&id.len());
+    if fits { Ok(()) } else { Err(Error::Misuse("a job's id must have 1 to 1,024 bytes")) }
 }
 
 fn json<T: Value>(body: &T) -> Result<Vec<u8>> {
@@ -90,45 +159,84 @@ fn json<T: Value>(body: &T) -> Result<Vec<u8>> {
 }
 
 impl<T: Value> Queue<T> {
-    /// Sends a job.
+    /// Sends a job. If [the outcome is unknown](Error::is_outcome_unknown), sending it again may
+    /// queue it twice: [`Queue::send_with_id`] avoids that.
     pub async fn send(&self, job: &T) -> Result<()> {
-        send(&self.kit, &self.name, job, "LIST", 0).await
+        self.sender.send(None, job, Destination::List).await
+    }
+
+    /// Sends a job, unless one with this `id` was sent within the last day. Workers get the id from
+    /// [`Job::id`]. The call can be repeated after any error.
+    pub async fn send_with_id(&self, id: &str, job: &T) -> Result<()> {
+        self.sender.send(Some(id), job, Destination::List).await
     }
 
     /// Sends a job that becomes due after `delay`.
     pub async fn send_in(&self, delay: Duration, job: &T) -> Result<()> {
-        send(&self.kit, &self.name, job, "DELAY", millis(delay)).await
+        self.sender.send(None, job, Destination::Delay(delay)).await
+    }
+
+    /// Like [`Queue::send_with_id`], for a job that becomes due after `delay`.
+    pub async fn send_in_with_id(&self, delay: Duration, id: &str, job: &T) -> Result<()> {
+        self.sender.send(Some(id), job, Destination::Delay(delay)).await
+    }
+
+    /// Sets the time for which this handle's ids are remembered. Default: a day; at least a minute.
+    #[must_use]
+    pub fn remember_ids(mut self, time: Duration) -> Queue<T> {
+        self.sender.remembered = time.min(LONGEST);
+        self
     }
 
     /// Schedules a recurring job, first due after `every`. There is one per `id`, so every process
     /// may call this at startup. A zero interval cancels it.
     pub async fn repeat(&self, id: &str, every: Duration, job: &T) -> Result<()> {
-        let name = &self.name;
-        let call = Call::new(&script::QUEUE_REPEAT)
-            .key(key("ochre:job", name))
-            .key(key("ochre:due", name));
-        let call =
-            call.arg(id).arg(json(job)?).arg(if every.is_zero() { 0 } else { millis(every) });
-        let call = call.arg(channel(name)).arg(self.kit.publish());
-        self.kit.shared.urgent.run(&call, PATIENCE).await.map(drop)
+        check_id(id)?;
+        let Sender { kit, name, .. } = &self.sender;
+        let (script, every_ms) = match every {
+            Duration::ZERO => (&script::QUEUE_CANCEL, 0),
+            every => (&script::QUEUE_REPEAT, millis(every)),
+        };
+        let call = Call::new(script).key(self.sender.key("job")).key(self.sender.key("due"));
+        let call = call.arg(id).arg(json(job)?).arg(every_ms);
+        self.sender.run(&call.arg(kit.names().channel(name)).arg(kit.publish())).await.map(drop)
+    }
+
+    /// Returns the number of jobs that are not finished: waiting, running or scheduled.
+    pub async fn len(&self) -> Result<u64> {
+        self.counts().await.map(|counts| counts.waiting + counts.pending)
+    }
+
+    /// Returns the numbers of jobs by their state.
+    pub async fn counts(&self) -> Result<QueueCounts> {
+        let sender = &self.sender;
+        let call = Call::new(&script::QUEUE_COUNT).key(&sender.key);
+        let call = call.key(sender.key("job")).key(sender.key("dead"));
+        let (waiting, pending, dead) = parse(sender.run(&call).await?)?;
+        Ok(QueueCounts { waiting, pending, dead })
     }
 
     /// Returns the consumer side of the queue.
     pub fn inbox(&self) -> Inbox<T> {
-        Inbox::new(&self.kit, &self.name, None)
+        Inbox::new(source::Source::new(&self.sender, None))
     }
 }
 
 impl<T: Value> Topic<T> {
     /// Sends a message to all groups.
     pub async fn send(&self, message: &T) -> Result<()> {
-        send(&self.kit, &self.name, message, "STREAM", u64::from(STREAM_MAX)).await
+        self.sender.send(None, message, Destination::Stream).await
+    }
+
+    /// Sends a message, unless one with this `id` was sent within the last day.
+    pub async fn send_with_id(&self, id: &str, message: &T) -> Result<()> {
+        self.sender.send(Some(id), message, Destination::Stream).await
     }
 
     /// Returns the inbox of a consumer group. Members of a group share its messages. A new group
     /// begins with the oldest message that is kept. With an empty name, reading fails with
     /// [`Error::Misuse`].
     pub fn inbox(&self, group: impl Into<String>) -> Inbox<T> {
-        Inbox::new(&self.kit, &self.name, Some(group.into()))
+        Inbox::new(source::Source::new(&self.sender, Some(group.into())))
     }
 }

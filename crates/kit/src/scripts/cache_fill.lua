@@ -15,5 +15,5 @@ if redis.call('GET', KEYS[2]) == ARGV[1] then
 elseif ARGV[2] ~= '' and redis.call('GET', KEYS[1]) == ARGV[2] then
   is_stored = 1
 end
-redis.call(ARGV[5], ARGV[4], '0')
+wake(ARGV[5], ARGV[4], '0')
 return is_stored

@@ -5,5 +5,5 @@ local ends, now = redis.call('ZSCORE', KEYS[1], ARGV[1]), now_ms()
 if not ends or tonumber(ends) <= now then return 0 end
 redis.call('ZADD', KEYS[1], text(now + ARGV[2]), ARGV[1])
 keep_until_last(KEYS[1])
-redis.call('PEXPIRE', KEYS[2], ARGV[3])
+redis.call('PEXPIRE', KEYS[2], ARGV[3], 'GT')
 return 1

@@ -12,11 +12,11 @@ if ARGV[2] == 'UNDO' then
   if tonumber(redis.call('ZSCORE', KEYS[2], ARGV[1]) or 0) <= now_ms() then return 0 end
   redis.call('HSET', KEYS[1], ARGV[1], (attempt - 1) .. ' ' .. body)
 elseif ARGV[2] == 'DONE' or ARGV[2] == 'DEAD' or attempt >= tonumber(ARGV[4]) then
+  if ARGV[2] ~= 'DONE' then redis.call('RPUSH', KEYS[3], body) end
   redis.call('HDEL', KEYS[1], ARGV[1])
   redis.call('ZREM', KEYS[2], ARGV[1])
-  if ARGV[2] ~= 'DONE' then redis.call('RPUSH', KEYS[3], body) end
   return 1
 end
 redis.call('ZADD', KEYS[2], text(now_ms() + ARGV[3]), ARGV[1])
-redis.call(ARGV[6], ARGV[5], '0')
+wake(ARGV[6], ARGV[5], '0')
 return 1

@@ -12,6 +12,6 @@ local present = redis.call('HGET', KEYS[1], id)
 redis.call('HSET', KEYS[1], id, ARGV[3] .. ' ' .. ARGV[2])
 if not present or string.match(present, '^%d+') ~= ARGV[3] then
   redis.call('ZADD', KEYS[2], text(now_ms() + ARGV[3]), id)
-  redis.call(ARGV[5], ARGV[4], '0')
+  wake(ARGV[5], ARGV[4], '0')
 end
 return 1

@@ -5,5 +5,5 @@
 local holder = redis.call('GET', KEYS[1])
 if holder ~= ARGV[1] then return holder and -1 or 0 end
 redis.call('DEL', KEYS[1])
-if ARGV[3] ~= '' then redis.call(ARGV[3], ARGV[2], '0') end
+if ARGV[3] ~= '' then wake(ARGV[3], ARGV[2], '0') end
 return 1

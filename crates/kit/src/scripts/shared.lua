@@ -13,12 +13,28 @@ local function text(number)
   return string.format('%.0f', number)
 end
 
--- The next token of a thing. The clock is its floor, so that it grows even when the key was lost.
+-- Publishes a wake-up. A user without the right to the channel still succeeds, and the waiters poll.
+local function wake(publish, channel, message)
+  redis.pcall(publish, channel, message)
+end
+
+-- Stores a token. The key lives until the clock has passed the token, which may come from a faster clock.
+local function keep_token(key, token, keep_ms, now)
+  redis.call('SET', key, token, 'PX', text(keep_ms + math.max(math.ceil((token - now) / 1000), 0)))
+end
+
+-- The next token of an object. The clock is its floor, so that it grows even when the key was lost.
 local function next_token(key, keep_ms)
-  local last = tonumber(redis.call('GET', key) or 0)
-  local token = text(math.max(last + 1, now_us()))
-  redis.call('SET', key, token, 'PX', keep_ms)
+  local now = now_us()
+  local token = text(math.max((redis.call('GET', key) or 0) + 1, now))
+  keep_token(key, token, keep_ms, now)
   return token
+end
+
+-- Whether a key has the shape of a plain lock: a hash of one holder and a count.
+local function is_lock(key)
+  return redis.call('TYPE', key).ok == 'hash' and redis.call('HLEN', key) == 1
+    and tonumber(redis.call('HVALS', key)[1]) ~= nil
 end
 
 -- Lines: see line_enter.lua.
@@ -59,7 +75,7 @@ local function wake_line(held, line, channel, publish)
     if is_reader(member) ~= is_reader(first) or not may_join(held, member, place - 1) then break end
     ids[place] = string.match(member, ':(.*)')
   end
-  redis.call(publish, channel, table.concat(ids, ' '))
+  wake(publish, channel, table.concat(ids, ' '))
 end
 
 -- Removes holders whose leases are over, and waiters that were not heard of. Returns how many.
@@ -76,6 +92,11 @@ end
 local function keep_until_last(key)
   local last = redis.call('ZRANGE', key, -1, -1, 'WITHSCORES')[2]
   if last then redis.call('PEXPIREAT', key, text(tonumber(last))) end
+end
+
+-- A job with its id: '@', the length of the id, ':', the id and the JSON. No JSON begins with '@'.
+local function with_id(id, body)
+  return '@' .. #id .. ':' .. id .. body
 end
 
 -- Whether a cached value has a lower version than the one that is stored. The version is 16 hexadecimal

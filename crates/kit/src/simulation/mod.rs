@@ -24,7 +24,7 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::Kit;
-use crate::link::Dialer;
+use crate::link::{self, Topology};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -52,7 +52,11 @@ impl Network {
 
     /// A kit with its own connections, as another process would have.
     async fn kit(&self) -> Kit {
-        Kit::dial(Dialer::Simulated(self.clone())).await.unwrap()
+        let mut server = link::Server::new("redis://simulated".parse().unwrap());
+        server.network = Some(self.clone());
+        let kit = Kit::new(Topology::single(server, 1000 * MS), String::new());
+        kit.ping().await.unwrap();
+        kit
     }
 
     fn set_faulty(&self, is_faulty: bool) {

@@ -193,8 +193,9 @@ fn every_job_is_done_although_workers_vanish() {
 fn a_readonly_error_makes_the_kit_reconnect() {
     simulate(async |network| {
         let kit = network.kit().await;
+        let mut changes = kit.shared.urgent.changes();
         network.ask("REPLICAOF 127.0.0.1 1");
         assert!(kit.lock("l").try_acquire().await.is_err());
-        kit.shared.urgent.connected_after(0).await;
+        changes.changed().await.unwrap();
     });
 }

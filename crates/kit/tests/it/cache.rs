@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::{connect, soon, start, until_count};
+use crate::{connect, soon, start, until, until_count};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -409,4 +409,59 @@ async fn a_warm_cache_asks_nothing() {
     let hot = cache.hot_keys(1);
     assert_eq!(hot[0].0, 0);
     assert!(hot[0].1 > 200);
+}
+
+#[tokio::test]
+async fn a_value_is_reloaded_before_it_goes_stale() {
+    let (server, kit) = start().await;
+    let table = Table::new();
+    table.set(1, "Ann", 1);
+    let (source, hour) = (table.clone(), Duration::from_secs(3600));
+    let load = move |id: u64| source.clone().find(id);
+    let cache =
+        kit.cache("user", load).ttl(hour).stale(Duration::ZERO).refresh_ahead(hour / 6).build();
+    for _ in 0..3 {
+        assert_eq!(name(&cache, 1).await, "Ann");
+    }
+    table.set(1, "Bea", 2);
+    server.client().line("EXPIRE ochre:value:{user:1} 500");
+    until("the value is reloaded", async || name(&cache, 1).await == "Bea").await;
+    assert_eq!((table.queries(), cache.stats().stale), (2, 0));
+}
+
+#[tokio::test]
+async fn a_source_that_fails_for_all_keys_is_left_alone() {
+    let (_server, kit) = start().await;
+    let table = Table::new();
+    table.is_down.store(true, Ordering::SeqCst);
+    let cache = |pause| {
+        let source = table.clone();
+        kit.cache("user", move |id: u64| source.clone().find(id)).breaker(3, pause).build()
+    };
+    let (patient, eager) = (cache(Duration::MAX), cache(100 * MS));
+    assert_eq!(patient.warm(0..1).await.failed, 1);
+    for id in 1..50 {
+        assert!(patient.get(&id).await.unwrap_err().to_string().contains("the database is down"));
+    }
+    assert_eq!(table.queries(), 3);
+    assert_eq!(eager.warm(0..50).await.failed, 50);
+    table.is_down.store(false, Ordering::SeqCst);
+    until("the breaker closes", async || eager.get(&100).await.is_ok()).await;
+    assert_eq!(eager.warm(200..250).await.absent, 50);
+}
+
+#[tokio::test]
+async fn try_update_writes_nothing_that_it_cannot_invalidate() {
+    let (server, kit) = start().await;
+    let table = Table::new();
+    let cache = users(&kit, &table);
+    let insert = async || {
+        Ok::<_, io::Error>(table.rows().insert(1, User { name: "Ann".into(), version: 1 }))
+    };
+    assert_eq!(name(&cache, 1).await, "nobody");
+    server.client().line("CONFIG SET min-replicas-to-write 1");
+    assert!(cache.try_update(&1, insert).await.is_err() && table.rows().is_empty());
+    server.client().line("CONFIG SET min-replicas-to-write 0");
+    cache.try_update(&1, insert).await.unwrap().unwrap();
+    assert_eq!(name(&cache, 1).await, "Ann");
 }

@@ -56,9 +56,9 @@ async fn a_waiter_gives_up_in_time() {
     let (_server, kit) = start().await;
     let _guard = kit.lock("job").acquire().await.unwrap();
     let started = Instant::now();
-    let error = kit.lock("job").wait(50 * MS).acquire().await.unwrap_err();
+    let error = kit.lock("job").wait(1000 * MS).acquire().await.unwrap_err();
     assert!(matches!(error, Error::Timeout), "{error}");
-    assert!(started.elapsed() >= 50 * MS);
+    assert!(started.elapsed() >= 1000 * MS);
 }
 
 #[tokio::test]

@@ -6,14 +6,22 @@
 mod cache;
 mod database;
 mod edges;
+mod errors;
+mod failover;
+mod functions;
+mod groups;
+mod ids;
 mod latch;
 mod limit;
 mod lock;
 mod lock_line;
 mod metrics;
+mod once;
+mod outage;
 mod queue;
 mod redlock;
 mod server;
+mod settings;
 mod shard;
 mod tls;
 mod topology;
@@ -23,6 +31,8 @@ use std::time::Duration;
 
 use ochre_kit::Kit;
 use server::Server;
+
+const MS: Duration = Duration::from_millis(1);
 
 /// Timeout for conditions that a test waits for.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -45,6 +55,15 @@ async fn soon<T>(future: impl Future<Output = T>) -> T {
     match tokio::time::timeout(PATIENCE, future).await {
         Ok(done) => done,
         Err(_) => panic!("it takes too long"),
+    }
+}
+
+/// Waits until a condition holds.
+async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let start = tokio::time::Instant::now();
+    while !holds().await {
+        assert!(start.elapsed() < PATIENCE, "it takes too long until {what}");
+        tokio::time::sleep(20 * MS).await;
     }
 }
 

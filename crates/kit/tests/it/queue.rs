@@ -103,6 +103,7 @@ async fn a_job_that_cannot_be_read_is_a_dead_letter() {
     let inbox = kit.queue::<u32>("mail").inbox();
     assert_eq!(*soon(inbox.take()).await.unwrap(), 8);
     until_count(&server, "LLEN ochre:dead:{mail}", 1).await;
+    assert_eq!(*soon(inbox.dead_letters().raw().take()).await.unwrap(), b"nonsense");
 }
 
 #[tokio::test]
@@ -188,4 +189,57 @@ async fn every_group_sees_every_message() {
     seen.sort_unstable();
     let all = |group| (0..10).map(move |price| (group, price));
     assert_eq!(seen, all("audit").chain(all("shop")).collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn a_job_keeps_its_id_and_duplicates_are_dropped() {
+    let (server, kit) = start().await;
+    let (queue, topic) = (kit.queue::<u32>("mail"), kit.topic::<u32>("news"));
+    // A send that has failed does not count.
+    server.client().line("SET mail data");
+    assert!(!queue.send_with_id("order 7", &1).await.unwrap_err().is_outcome_unknown());
+    server.client().line("DEL mail");
+    for job in 1..3 {
+        queue.send_with_id("order 7", &job).await.unwrap();
+        queue.send_in_with_id(MS, "order 7", &job).await.unwrap();
+        topic.send_with_id("order 7", &job).await.unwrap();
+    }
+    assert_eq!((queue.len().await.unwrap(), server.client().integer("XLEN news")), (1, 1));
+    queue.send(&5).await.unwrap();
+    for (inbox, value) in [(queue.inbox(), 1), (topic.inbox("audit"), 1), (queue.inbox(), 5)] {
+        let (inbox, mut ids) = (inbox.tries(2), Vec::new());
+        for inbox in [&inbox, &inbox, &inbox.dead_letters()] {
+            let job = soon(inbox.take()).await.unwrap();
+            assert_eq!(*job, value);
+            ids.push(job.id().to_owned());
+            if ids.len() < 3 { job.retry_in(Duration::ZERO).await } else { job.done().await }
+                .unwrap();
+        }
+        assert!(
+            ids.iter().all(|id| *id == ids[0]) && (ids[0] == "order 7") == (value == 1),
+            "{ids:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_worker_finishes_its_jobs_before_it_stops() {
+    let (_server, kit) = start().await;
+    let queue = kit.queue::<u32>("mail");
+    for job in 0..5 {
+        queue.send(&job).await.unwrap();
+    }
+    let (started, stop) = (AtomicU32::new(0), tokio::sync::Notify::new());
+    let handle = |_| {
+        if started.fetch_add(1, Ordering::SeqCst) == 1 {
+            stop.notify_one();
+        }
+        async {
+            sleep(100 * MS).await;
+            Ok::<_, std::io::Error>(())
+        }
+    };
+    soon(queue.inbox().work_until(stop.notified(), 2, handle)).await.unwrap();
+    let counts = queue.counts().await.unwrap();
+    assert_eq!((counts.waiting, counts.pending, counts.dead), (3, 0, 0));
 }

@@ -11,7 +11,7 @@ use ochre_testkit::{Folder, free_port};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::{connect, soon, start};
+use crate::{connect, follow, soon, start};
 
 const TABLE: &str = "CREATE TABLE users (id BIGINT PRIMARY KEY, name TEXT NOT NULL)";
 const INSERT: &str = "INSERT INTO users VALUES (1, 'Ann 0')";
@@ -146,7 +146,7 @@ impl Postgres {
         assert!(init.status().unwrap().success(), "initdb fails");
         let mut server = Postgres::command("postgres");
         server.arg("-D").arg(&data).arg("-k").arg(folder.path()).args(["-c", "fsync=off"]);
-        server.args(["-h", "127.0.0.1", "-p", &port.to_string()]);
+        server.args(["-c", "wal_level=logical", "-h", "127.0.0.1", "-p", &port.to_string()]);
         Postgres { process: server.spawn().unwrap(), port, _folder: folder }
     }
 
@@ -183,4 +183,22 @@ async fn a_cache_before_postgresql() {
     client.batch_execute(&format!("{TABLE}; {INSERT}")).await.unwrap();
     let (server, kit) = start().await;
     check(Users::new(Database::Postgres(Arc::new(client))), [kit, connect(&server).await]).await;
+}
+
+#[tokio::test]
+async fn logical_replication_invalidates_what_others_change() {
+    let postgres = Postgres::start();
+    let client = Arc::new(postgres.connect().await);
+    client.batch_execute(&format!("{TABLE}; {INSERT}")).await.unwrap();
+    follow::create_slot(&client).await.unwrap();
+    let (_server, kit) = start().await;
+    let cache = Users::new(Database::Postgres(client.clone())).cache(&kit);
+    let names =
+        async || [cache.get(&1).await, cache.get(&2).await].map(|name| name.unwrap().is_some());
+    assert_eq!(names().await, [true, false]);
+    client.batch_execute("UPDATE users SET id = 2").await.unwrap();
+    assert_eq!(names().await, [true, false]);
+    assert_eq!(follow::follow(&client, &cache).await.unwrap(), 2);
+    assert_eq!(names().await, [false, true]);
+    assert_eq!(follow::follow(&client, &cache).await.unwrap(), 0, "the slot has not advanced");
 }

@@ -5,6 +5,8 @@
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
 mod database;
+#[path = "../../examples/logical_replication/follow.rs"]
+mod follow;
 mod layer;
 
 use std::time::Duration;

@@ -10,9 +10,8 @@ use fastrand::Rng;
 use ochre_testkit::Value;
 
 use super::World;
-use crate::script::{
-    CACHE_FILL, CACHE_LOAD, CACHE_MARK, CACHE_PUT, CACHE_UNMARK, Call, Script, request_id,
-};
+use crate::random::request_id;
+use crate::script::{CACHE_FILL, CACHE_LOAD, CACHE_MARK, CACHE_PUT, CACHE_UNMARK, Call, Script};
 
 /// Number of steps per test case.
 const STEPS: usize = 60;

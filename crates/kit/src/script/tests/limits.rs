@@ -23,7 +23,7 @@ fn check(script: &'static Script, us: u64, allows: impl Fn(&[u64], u64, u64) -> 
         let (mut now, mut accepted) = (0, Vec::new());
         for (count, pause) in steps {
             let call = Call::new(script).key(format!("limit{}", case.get())).arg(count).arg(us).arg(LIMIT);
-            let (answer, _) = world.borrow_mut().run(&call.arg(crate::script::request_id()), false);
+            let (answer, _) = world.borrow_mut().run(&call.arg(crate::random::request_id()), false);
             let expected = allows(&accepted, now, count);
             prop_assert_eq!(answer[0] == "1", expected, "{} at {} after {:?}", count, now, accepted);
             if expected {

@@ -76,7 +76,7 @@ fn check(world: &mut World, name: &str, kinds: &[&str], steps: Vec<(Step, bool)>
     let (mut last_token, mut tickets) = (0u64, vec![0u64; kinds.len()]);
     let keys = |script: &'static Script| {
         let call = Call::new(script).key(format!("{name}:held")).key(format!("{name}:line"));
-        call.key(format!("{name}:seen")).key(format!("{name}:token"))
+        call.key(format!("{name}:seen")).key(format!("{name}:token")).key(name)
     };
     for (step, repeated) in steps {
         model.clear();
@@ -92,10 +92,13 @@ fn check(world: &mut World, name: &str, kinds: &[&str], steps: Vec<(Step, bool)>
                 let second = second.unwrap_or_else(|| first.clone());
                 let had = model.holds(*client);
                 if had || model.may_enter(kinds, *client) {
-                    let token: u64 = first[1].parse().unwrap();
-                    assert_eq!((&*first[0], &second), ("1", &first), "{step:?} with {model:?}");
-                    assert!(had || token > last_token, "{token} after {last_token}");
-                    last_token = last_token.max(token);
+                    assert_eq!((&*first[0], &*second[0]), ("1", "1"), "{step:?} with {model:?}");
+                    let [token, again] =
+                        [&first, &second].map(|reply| reply[1].parse::<u64>().unwrap());
+                    let is_alone = model.held.iter().all(|(holder, _)| holder == client);
+                    assert!((had && is_alone) || token > last_token, "{token} after {last_token}");
+                    assert!(again == token || (again > token && !is_alone));
+                    last_token = last_token.max(again);
                     model.held.retain(|(holder, _)| holder != client);
                     model.line.retain(|(waiter, _)| waiter != client);
                     model.held.push((*client, model.now + lease));
@@ -131,8 +134,10 @@ fn check(world: &mut World, name: &str, kinds: &[&str], steps: Vec<(Step, bool)>
             }
             Step::Exit { client } => {
                 let member = format!("{}:{client}", kinds[*client]);
-                let (first, _) = world
-                    .run(&keys(&LINE_EXIT).arg(member).arg("channel").arg("PUBLISH"), repeated);
+                let (first, _) = world.run(
+                    &keys(&LINE_EXIT).arg(member).arg("channel").arg("PUBLISH").arg("plain"),
+                    repeated,
+                );
                 assert_eq!(first[0] == "1", model.holds(*client), "{step:?} with {model:?}");
                 model.held.retain(|(holder, _)| holder != client);
                 model.line.retain(|(waiter, _)| waiter != client);
@@ -176,7 +181,7 @@ fn fair_locks_are_their_model() {
 fn a_waiter_behind_a_dead_one_does_not_spin() {
     let mut world = World::new();
     world.client.integer("ZADD line 1 1:dead");
-    let call = Call::new(&LINE_ENTER).key("held").key("line").key("seen").key("token");
+    let call = Call::new(&LINE_ENTER).key("held").key("line").key("seen").key("token").key("lock");
     let call = call.arg(1).arg("me").arg(1000).arg(1000).arg(3000).arg(0);
     assert_eq!(world.run(&call.arg("channel").arg("PUBLISH"), false).0[1], "100");
 }

@@ -31,7 +31,8 @@ type Holder = Option<(usize, u64)>;
 fn check(world: &mut World, name: &str, steps: Vec<(Step, bool)>) {
     let (mut now, mut holder, mut last_token): (u64, Holder, u64) = (0, None, 0);
     let call = |script, client: &usize| {
-        Call::new(script).key(name).key(format!("{name}:token")).arg(client)
+        let keys = ["", ":token", ":held", ":line"].map(|kind| format!("{name}{kind}"));
+        keys.into_iter().fold(Call::new(script), Call::key).arg(client)
     };
     for (step, repeated) in steps {
         holder = holder.filter(|(_, until)| *until > now);
@@ -67,7 +68,7 @@ fn check(world: &mut World, name: &str, steps: Vec<(Step, bool)>) {
                 }
             }
             Step::Leave { client } => {
-                let call = call(&LOCK_LEAVE, client).arg("channel").arg("PUBLISH");
+                let call = call(&LOCK_LEAVE, client).arg("channel").arg("PUBLISH").arg("line");
                 let (first, second) = world.run(&call, repeated);
                 let gone = vec!["0".to_owned(), last_token.to_string()];
                 if holder.is_some_and(|(holder, _)| holder == *client) {

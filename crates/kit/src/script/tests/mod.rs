@@ -17,7 +17,7 @@ use ochre_server::Ochre;
 use ochre_testkit::{Client, Value};
 use proptest::test_runner::Config as ProptestConfig;
 
-use super::{Call, key};
+use super::Call;
 
 /// The step of the clock in models.
 const UNIT: Duration = Duration::from_secs(1000);
@@ -75,16 +75,5 @@ fn texts(reply: &Value) -> Vec<String> {
         Value::Integer(number) => vec![number.to_string()],
         Value::Bulk(text) => vec![String::from_utf8_lossy(text).into_owned()],
         other => panic!("unexpected answer {other:?}"),
-    }
-}
-
-#[test]
-fn keys_of_a_thing_share_its_slot() {
-    let slot = |key: &str| redis::cluster_routing::Slot::for_key(key);
-    for name in ["stock:42", "{shop}:42", "a{}b"] {
-        assert_eq!(slot(&key("ochre:token", name)), slot(&key("ochre:held", name)), "{name}");
-    }
-    for name in ["stock:42", "{shop}:42"] {
-        assert_eq!(slot(&key("ochre:token", name)), slot(name), "{name}");
     }
 }

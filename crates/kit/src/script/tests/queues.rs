@@ -54,7 +54,8 @@ fn check(world: &mut World, name: &str, steps: Vec<(Step, bool)>) {
     let send = |number: u32, how: &str, delay: u64| {
         let call =
             Call::new(&QUEUE_SEND).key(name).key(key("sent")).key(key("jobs")).key(key("due"));
-        call.arg(format!("s{number}")).arg(number).arg(how).arg(delay).arg("channel").arg("PUBLISH")
+        let call = call.arg(format!("s{number}")).arg(number).arg(how).arg(delay);
+        call.arg("channel").arg("PUBLISH").arg(format!("job {number}.")).arg(60_000)
     };
     let end = |script: &'static Script, id: &str| {
         Call::new(script).key(key("jobs")).key(key("due")).key(key("dead")).arg(id)
@@ -72,7 +73,7 @@ fn check(world: &mut World, name: &str, steps: Vec<(Step, bool)>) {
                 sent += 1;
             }
             Step::Next => {
-                let id = crate::script::request_id();
+                let id = crate::random::request_id();
                 let call = Call::new(&QUEUE_NEXT)
                     .key(name)
                     .key(key("jobs"))
@@ -96,6 +97,7 @@ fn check(world: &mut World, name: &str, steps: Vec<(Step, bool)>) {
                 let (tries, token): (u32, u64) =
                     (first[1].parse().unwrap(), first[2].parse().unwrap());
                 assert!(token > last_token);
+                assert_eq!(first[4], format!("job {number}."), "the id has changed");
                 last_token = second.as_ref().map_or(token, |second| second[2].parse().unwrap());
                 assert!(
                     second.is_none_or(|second| (&second[1], &second[3]) == (&first[1], &first[3]))
@@ -109,7 +111,7 @@ fn check(world: &mut World, name: &str, steps: Vec<(Step, bool)>) {
                     assert_eq!(due.remove(at).tries + 1, tries);
                     // Their order relative to this job depends on real milliseconds.
                     let list = world.client.shown(&format!("LRANGE {} 0 -1", key("dead")));
-                    let is_dead = |job: &Job| list.contains(&format!("\"{}\"", job.number));
+                    let is_dead = |job: &Job| list.contains(&format!(".{}\"", job.number));
                     dead.extend(due.extract_if(.., |job| is_dead(job)).map(|job| job.number));
                 }
                 due.push(Job { number, tries, due: now + 2, delivery: Some(id.clone()) });

@@ -1,0 +1,78 @@
+//! Unique ids, reserved in ranges.
+//!
+//! An id is a microsecond of the server's clock. A range begins after the previous one, and not
+//! before the present. It is handed out only when the clock has passed its end. So a server that
+//! has lost the counter, or a promoted replica that lacks the last range, still begins after every
+//! id in use. That holds unless its clock is behind by more than the duration of the outage.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+use tokio::time::sleep;
+
+use crate::error::{Error, Result};
+use crate::kit::Kit;
+use crate::link::Patience;
+use crate::script::{self, Call, parse};
+
+/// Number of ids that [`Ids::next`] reserves at a time.
+const BLOCK: u32 = 1000;
+
+/// The largest range: one second of the clock.
+const RANGE_MAX: u32 = 1_000_000;
+
+/// Reply timeouts that a reservation may take, including retries.
+const PATIENCE: u32 = 5;
+
+/// A source of ids that are unique across all processes, up to a million a second. They grow with
+/// time, have gaps, and stay below 2^53, so JavaScript holds them exactly. Clones share one range.
+#[derive(Debug, Clone)]
+pub struct Ids {
+    kit: Kit,
+    key: String,
+    block: Arc<Mutex<Range<u64>>>,
+}
+
+impl Kit {
+    /// Returns a source of unique ids. Sources with different names may give the same ids.
+    pub fn ids(&self, name: impl Into<String>) -> Ids {
+        Ids { kit: self.clone(), key: self.names().key("ids", &name.into()), block: Arc::default() }
+    }
+}
+
+impl Ids {
+    /// Returns an id. One call in a thousand asks the server.
+    pub async fn next(&self) -> Result<u64> {
+        // The time of a call includes its wait for another call's reservation.
+        let patience = self.kit.patience(PATIENCE);
+        let mut block = self.block.lock().await;
+        loop {
+            if let Some(id) = block.next() {
+                return Ok(id);
+            }
+            *block = self.reserve_within(BLOCK, patience).await?;
+        }
+    }
+
+    /// Reserves `count` consecutive ids, which takes a microsecond for each.
+    ///
+    /// # Errors
+    /// [`Error::Misuse`] for more than a million.
+    pub async fn reserve(&self, count: u32) -> Result<Range<u64>> {
+        if count > RANGE_MAX {
+            return Err(Error::Misuse("a range has at most a million ids"));
+        }
+        self.reserve_within(count, self.kit.patience(PATIENCE)).await
+    }
+
+    async fn reserve_within(&self, count: u32, patience: Patience) -> Result<Range<u64>> {
+        let call = Call::new(&script::IDS_RESERVE).key(&self.key).arg(count);
+        let (reply, _) = self.kit.shared.urgent.run(&call, patience).await?;
+        let (first, ahead_us): (u64, u64) = parse(reply)?;
+        // A counter that is further ahead comes from a clock that was set back. Waiting cannot help.
+        sleep(Duration::from_micros(ahead_us.min(2 * u64::from(RANGE_MAX)))).await;
+        Ok(first..first + u64::from(count))
+    }
+}

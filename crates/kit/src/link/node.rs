@@ -1,0 +1,282 @@
+//! One connection to one primary, kept open by a background task.
+//!
+//! The task sends a PING every second, so that a silent server is noticed. It replaces a connection
+//! that is silent or cut, and ends when the server is no longer a primary.
+//!
+//! **Trust.** A near value is valid only while its invalidation could arrive. A reply to a PING
+//! proves that for the time before the PING was sent. So a [`Trust`] lapses by itself when the
+//! proof gets too old, even if this process was paused and the task has not run yet.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use redis::aio::{ConnectionLike, MultiplexedConnection};
+use redis::{PushInfo, PushKind, RedisError, RedisResult};
+use tokio::sync::{Notify, watch};
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Server, Topology};
+use crate::error::{no_reply, unavailable};
+use crate::random::Backoff;
+
+/// Interval of keepalive PINGs.
+const PING_EVERY: Duration = Duration::from_secs(1);
+
+/// Maximum age of the last proof that invalidations arrive.
+const TRUSTED_FOR: Duration = Duration::from_secs(2);
+
+/// Maximum delay between two attempts to connect.
+const REDIAL_MAX: Duration = Duration::from_millis(500);
+
+/// The use of a link's connections.
+#[derive(Clone)]
+pub(crate) struct Role {
+    /// Receives every push message, in order, on the task that reads the connection.
+    pub(crate) pushes: Arc<dyn Fn(&PushInfo) + Send + Sync>,
+    /// Whether connections enable client tracking.
+    pub(crate) tracks: bool,
+}
+
+impl Role {
+    /// Requests and replies only.
+    pub(crate) fn plain() -> Role {
+        Role { pushes: Arc::new(|_| ()), tracks: false }
+    }
+}
+
+pub(super) struct Node {
+    state: watch::Receiver<State>,
+    pulse: Arc<Pulse>,
+    task: AbortHandle,
+}
+
+enum State {
+    /// The first attempt to connect is under way. Requests wait for its result.
+    Connecting,
+    Up(Live),
+    /// The server is silent, or the last attempt to connect has failed. Requests fail at once.
+    Down(RedisError),
+    /// The server is no longer a primary.
+    Closed,
+}
+
+/// An open connection.
+#[derive(Clone)]
+pub(super) struct Live {
+    pub(super) connection: MultiplexedConnection,
+    cut: Arc<Notify>,
+}
+
+/// The state of a node that [`Trust`] depends on.
+struct Pulse {
+    /// Incremented when the connection ends or the map changes.
+    generation: AtomicU64,
+    start: Instant,
+    /// Milliseconds after `start` until which the last proof is recent enough.
+    trusted_ms: AtomicU64,
+}
+
+/// Tells whether the server's invalidations for a tracked read still arrive.
+#[derive(Clone)]
+pub(crate) struct Trust {
+    pulse: Arc<Pulse>,
+    generation: u64,
+}
+
+impl Trust {
+    #[cfg(test)]
+    pub(crate) fn lasting() -> Trust {
+        let (generation, trusted_ms) = (AtomicU64::new(0), AtomicU64::new(1 << 40));
+        Trust {
+            pulse: Arc::new(Pulse { generation, start: Instant::now(), trusted_ms }),
+            generation: 0,
+        }
+    }
+
+    pub(crate) fn holds(&self, now: Instant) -> bool {
+        let trusted = Duration::from_millis(self.pulse.trusted_ms.load(Ordering::SeqCst));
+        now < self.pulse.start + trusted
+            && self.pulse.generation.load(Ordering::SeqCst) == self.generation
+    }
+}
+
+impl Pulse {
+    /// Records that the server has answered a request from the time `sent`.
+    fn heard(&self, sent: Instant) {
+        let trusted = sent - self.start + TRUSTED_FOR;
+        self.trusted_ms.store(trusted.as_millis() as u64, Ordering::SeqCst);
+    }
+
+    fn end_trust(&self) {
+        self.generation.fetch_add(1, Ordering::SeqCst);
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Node {
+    pub(super) fn open(
+        server: &Arc<Server>,
+        topology: &Arc<Topology>,
+        role: &Role,
+        changes: &watch::Sender<()>,
+    ) -> Node {
+        let (sender, state) = watch::channel(State::Connecting);
+        let (generation, trusted_ms) = (AtomicU64::new(0), AtomicU64::new(0));
+        let pulse = Arc::new(Pulse { generation, start: Instant::now(), trusted_ms });
+        let keeper = Keeper {
+            server: server.clone(),
+            topology: topology.clone(),
+            role: role.clone(),
+            changes: changes.clone(),
+            state: sender,
+            pulse: pulse.clone(),
+        };
+        let task = topology.runtime.spawn(keeper.run()).abort_handle();
+        Node { state, pulse, task }
+    }
+
+    pub(super) fn is_down(&self) -> bool {
+        matches!(*self.state.borrow(), State::Down(_))
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        matches!(*self.state.borrow(), State::Closed)
+    }
+
+    /// The trust for a read. Call this before [`Node::connection`], so that it cannot belong to a
+    /// later connection than the read.
+    pub(super) fn trust(&self) -> Trust {
+        let generation = self.pulse.generation.load(Ordering::SeqCst);
+        Trust { pulse: self.pulse.clone(), generation }
+    }
+
+    /// Returns the open connection, or the reason why there is none.
+    pub(super) async fn connection(&self) -> RedisResult<Live> {
+        let mut state = self.state.clone();
+        match state.wait_for(|state| !matches!(state, State::Connecting)).await.as_deref() {
+            Ok(State::Up(live)) => Ok(live.clone()),
+            Ok(State::Down(error)) => Err(error.clone()),
+            _ => Err(unavailable("the connection is closed")),
+        }
+    }
+}
+
+impl Live {
+    /// Asks the node to replace this connection.
+    pub(super) fn cut(&self) {
+        self.cut.notify_one();
+    }
+}
+
+/// The background task of a node.
+struct Keeper {
+    server: Arc<Server>,
+    topology: Arc<Topology>,
+    role: Role,
+    changes: watch::Sender<()>,
+    state: watch::Sender<State>,
+    pulse: Arc<Pulse>,
+}
+
+impl Keeper {
+    async fn run(self) {
+        let mut map = self.topology.changes();
+        let following = async {
+            while map.changed().await.is_ok() && map.borrow_and_update().has(&self.server) {
+                self.pulse.end_trust();
+                self.changes.send_replace(());
+            }
+        };
+        tokio::select! {
+            () = following => {}
+            () = self.keep_connected() => {}
+        }
+        self.state.send_replace(State::Closed);
+        self.pulse.end_trust();
+        self.changes.send_replace(());
+    }
+
+    async fn keep_connected(&self) {
+        let address = self.server.address();
+        let (mut backoff, mut is_first) = (Backoff::up_to(REDIAL_MAX), true);
+        loop {
+            let next = match self.dial().await {
+                Ok(live) => {
+                    self.state.send_replace(State::Up(live.clone()));
+                    if !is_first {
+                        tracing::info!(address, "connected to the server again");
+                        self.changes.send_replace(());
+                    }
+                    let opened = Instant::now();
+                    let next = self.until_cut(live).await;
+                    if opened.elapsed() > PING_EVERY {
+                        backoff = Backoff::up_to(REDIAL_MAX);
+                    }
+                    next
+                }
+                Err(error) => {
+                    tracing::debug!(%error, address, "failed to connect; retrying");
+                    State::Down(error)
+                }
+            };
+            // The state changes first: see `Node::trust`.
+            self.state.send_replace(next);
+            self.pulse.end_trust();
+            self.topology.doubt();
+            is_first = false;
+            sleep(backoff.next()).await;
+        }
+    }
+
+    async fn dial(&self) -> RedisResult<Live> {
+        let cut = Arc::new(Notify::new());
+        let (pushes, on_disconnection) = (self.role.pushes.clone(), cut.clone());
+        let receive = move |push: PushInfo| match push.kind {
+            PushKind::Disconnection => on_disconnection.notify_one(),
+            _ => pushes(&push),
+        };
+        let connection = self.server.connect(self.topology.reply_timeout, receive).await?;
+        let mut live = Live { connection, cut };
+        if self.role.tracks {
+            // If the server refuses this, it refuses CLIENT CACHING too, and no read is trusted.
+            self.probe(&mut live, redis::cmd("CLIENT").arg(&["TRACKING", "ON", "OPTIN"])).await?;
+        }
+        Ok(live)
+    }
+
+    /// Sends a command. Any reply, an error too, proves that the connection works.
+    async fn probe(&self, live: &mut Live, command: &redis::Cmd) -> RedisResult<()> {
+        let sent = Instant::now();
+        let reply = live.connection.req_packed_command(command);
+        timeout(self.topology.reply_timeout, reply).await.map_err(|_| no_reply())??;
+        self.pulse.heard(sent);
+        Ok(())
+    }
+
+    /// Returns the next state when the connection is cut or silent.
+    async fn until_cut(&self, mut live: Live) -> State {
+        let cut = live.cut.clone();
+        let pinging = async {
+            loop {
+                sleep(PING_EVERY).await;
+                if let Err(error) = self.probe(&mut live, &redis::cmd("PING")).await {
+                    return error;
+                }
+            }
+        };
+        tokio::select! {
+            () = cut.notified() => State::Connecting,
+            error = pinging => {
+                tracing::warn!(%error, address = self.server.address(), "keepalive PING failed; reconnecting");
+                State::Down(error)
+            }
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Work that must not be repeated, such as a payment.
+//!
+//! A lock admits one attempt per id at a time. The attempt records its start before the work and
+//! its result after it. A start without a result means that the process died, or that the call was
+//! cancelled. The work may then have had its effect, so it is not repeated unless the caller says so.
+
+use std::future::Future;
+use std::time::Duration;
+
+use crate::cache::Value;
+use crate::clock::{LONGEST, millis};
+use crate::error::{Error, Result};
+use crate::kit::Kit;
+use crate::link::Patience;
+use crate::random::request_id;
+use crate::script::{self, Call, parse};
+
+/// Reply timeouts that a command may take, including retries.
+const PATIENCE: u32 = 5;
+
+/// Time for which the end of an attempt is reported in the background.
+const REPORTED_FOR: Duration = Duration::from_secs(600);
+
+/// Runs work at most once per id, across all processes, and remembers its result.
+///
+/// The record is lost with the server's data, and a failover may lose the latest records. Where the
+/// other system accepts an idempotency key, pass it the id as well.
+#[derive(Debug, Clone)]
+pub struct Once {
+    kit: Kit,
+    name: String,
+    keep: Duration,
+    repeats_interrupted: bool,
+}
+
+impl Kit {
+    /// Returns a handle to the work of this name, such as `payment`.
+    pub fn once(&self, name: impl Into<String>) -> Once {
+        let keep = Duration::from_secs(24 * 3600);
+        Once { kit: self.clone(), name: name.into(), keep, repeats_interrupted: false }
+    }
+}
+
+impl Once {
+    /// Sets the time for which an id and its result are remembered. Default: a day.
+    #[must_use]
+    pub fn keep(self, time: Duration) -> Once {
+        Once { keep: time.min(LONGEST), ..self }
+    }
+
+    /// Runs the work again after an interrupted attempt. Use this when the work can be repeated
+    /// safely, or when you have checked that the attempt had no effect.
+    #[must_use]
+    pub fn repeat_interrupted(self) -> Once {
+        Once { repeats_interrupted: true, ..self }
+    }
+
+    /// Runs `work` unless it has already succeeded for `id`. Returns its result, or the remembered
+    /// one. An `Err` of the work must mean that it had no effect: the next call runs it again.
+    ///
+    /// # Errors
+    /// The work has not run after any error of the outer result: [`Error::Interrupted`] if an
+    /// earlier attempt has no known end; [`Error::Timeout`] if another attempt runs for more than a
+    /// minute; [`Error::Codec`] if the remembered result is no `T`.
+    pub async fn run<T: Value, E, F: Future<Output = Result<T, E>>>(
+        &self,
+        id: impl std::fmt::Display,
+        work: impl FnOnce() -> F,
+    ) -> Result<Result<T, E>> {
+        let (kit, name) = (&self.kit, format!("{}:{id}", self.name));
+        let key = kit.names().key("once", &name);
+        let guard = kit.lock(format!("ochre:once:{name}")).acquire().await?;
+        // Dropping the attempt removes its record, until the work begins.
+        let mut attempt = Attempt { once: self, key, id: request_id(), is_harmless: true };
+        let call = Call::new(&script::ONCE_BEGIN).key(&attempt.key).arg(&attempt.id);
+        let call = call.arg(millis(self.keep)).arg(self.repeats_interrupted);
+        let (record, _) = kit.shared.urgent.run(&call, kit.patience(PATIENCE)).await?;
+        attempt.is_harmless = false;
+        match parse::<Vec<u8>>(record)?.split_first() {
+            Some((b'=', json)) => {
+                return serde_json::from_slice(json).map(Ok).map_err(|e| Error::Codec(e.into()));
+            }
+            Some((b'?', other)) if other == attempt.id.as_bytes() => {}
+            _ => return Err(Error::Interrupted { key: attempt.key.clone() }),
+        }
+        // The work goes on if the lock is lost: the record keeps other attempts out.
+        let result = work().await;
+        let json = result.as_ref().map_or(Ok(Vec::new()), serde_json::to_vec);
+        match json {
+            // The report continues in the background. Until it arrives, the attempt counts as interrupted.
+            Ok(json) => drop(
+                tokio::time::timeout(PATIENCE * kit.reply_timeout(), attempt.report(json)).await,
+            ),
+            Err(error) => {
+                tracing::error!(%error, name, "failed to encode a result; the attempt counts as interrupted");
+            }
+        }
+        drop(guard);
+        Ok(result)
+    }
+}
+
+struct Attempt<'a> {
+    once: &'a Once,
+    key: String,
+    id: String,
+    /// Whether the record may exist although the work has not begun.
+    is_harmless: bool,
+}
+
+impl Attempt<'_> {
+    /// Stores the result, or removes the record if `json` is empty.
+    fn report(&self, json: Vec<u8>) -> tokio::task::JoinHandle<()> {
+        let call = Call::new(&script::ONCE_END).key(&self.key).arg(&self.id);
+        let (kit, call) = (self.once.kit.clone(), call.arg(millis(self.once.keep)).arg(json));
+        self.once.kit.spawn(async move {
+            if let Err(error) = kit.shared.urgent.run(&call, Patience::of(REPORTED_FOR)).await {
+                tracing::error!(%error, "failed to record the end of an attempt; it counts as interrupted");
+            }
+        })
+    }
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        // The record of a repeated attempt stands for the interrupted one, too.
+        if self.is_harmless && !self.once.repeats_interrupted {
+            self.report(Vec::new());
+        }
+    }
+}

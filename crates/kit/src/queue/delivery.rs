@@ -1,0 +1,197 @@
+//! A job in the hands of a worker.
+//!
+//! Each delivery lives in a separate task, from the command that takes the job to the one that ends
+//! it. So a caller that is cancelled loses no job, and the lease is renewed while the work
+//! continues.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use super::PATIENCE;
+use super::source::{End, LEASE, Source, Taken};
+use crate::clock::{Moment, reliable};
+use crate::error::{Error, Result};
+
+/// Initial retry delay. It grows to 0.8 s, 3.2 s and so on.
+const PAUSE: Duration = Duration::from_millis(200);
+const PAUSE_MAX: Duration = Duration::from_secs(3600);
+
+/// A job with its id. It dereferences to the job's value.
+#[derive(Debug)]
+pub struct Job<T> {
+    pub(super) value: Arc<T>,
+    id: Arc<str>,
+    attempt: u32,
+    token: u64,
+}
+
+/// A job that a worker owns until [`done`](Delivery::done). If dropped, the job is redelivered.
+#[must_use = "a job that is dropped comes again"]
+pub struct Delivery<T> {
+    pub(super) job: Job<T>,
+    /// Sends the outcome to the delivery's task.
+    end: oneshot::Sender<Ending>,
+}
+
+/// An outcome, and the caller that waits until the server has it.
+type Ending = (End, oneshot::Sender<Result<()>>);
+
+impl<T> Clone for Job<T> {
+    fn clone(&self) -> Self {
+        Job { value: self.value.clone(), id: self.id.clone(), ..*self }
+    }
+}
+
+impl<T: std::fmt::Debug> std::fmt::Debug for Delivery<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Delivery").field(&self.job).finish()
+    }
+}
+
+impl<T> Job<T> {
+    /// The job's id, which is the same in every attempt. To do a job exactly once, store the id in
+    /// the transaction that has the job's effect, and skip ids that are stored.
+    ///
+    /// It is the id of [`send_with_id`](crate::Queue::send_with_id). Other jobs get a random one at
+    /// their first delivery, and another one if a failover loses that delivery.
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// The fencing token, which increases with every delivery of the queue. It tells a worker whose
+    /// lease has expired from its successor. It cannot detect a repeated job: use [`Job::id`].
+    pub fn token(&self) -> u64 {
+        self.token
+    }
+
+    /// The number of this attempt, from 1.
+    pub fn attempt(&self) -> u32 {
+        self.attempt
+    }
+}
+
+impl<T> Delivery<T> {
+    /// Acknowledges the job.
+    ///
+    /// # Errors
+    /// [`Error::Lost`] if the lease had expired: another worker processes the job too.
+    /// [`Error::Server`] after five reply timeouts; the kit then goes on trying in the background.
+    pub async fn done(self) -> Result<()> {
+        self.end(End::Done).await
+    }
+
+    /// Schedules a retry after `delay`. A job without attempts left becomes a dead letter.
+    pub async fn retry_in(self, delay: Duration) -> Result<()> {
+        self.end(End::Retry(delay)).await
+    }
+
+    /// The job's id: see [`Job::id`].
+    pub fn id(&self) -> &str {
+        self.job.id()
+    }
+
+    /// The fencing token: see [`Job::token`].
+    pub fn token(&self) -> u64 {
+        self.job.token
+    }
+
+    /// The number of this attempt, from 1.
+    pub fn attempt(&self) -> u32 {
+        self.job.attempt
+    }
+
+    async fn end(self, end: End) -> Result<()> {
+        let (caller, answer) = oneshot::channel();
+        // Sending fails only after runtime shutdown, and then drops `caller`.
+        drop(self.end.send((end, caller)));
+        answer.await.unwrap_or_else(|_| Err(Error::runtime_ended()))
+    }
+}
+
+impl<T> Deref for Job<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.value
+    }
+}
+
+impl<T> Deref for Delivery<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.job
+    }
+}
+
+/// The retry delay after the given attempt.
+pub(super) fn pause_after(attempt: u32) -> Duration {
+    PAUSE.saturating_mul(4u32.saturating_pow(attempt.saturating_sub(1))).min(PAUSE_MAX)
+}
+
+/// The lease of a job that the server has handed out.
+pub(super) struct Lease<'a> {
+    pub(super) source: &'a Source,
+    /// The id of the delivery.
+    pub(super) id: &'a str,
+    pub(super) tries: u32,
+}
+
+impl Lease<'_> {
+    /// Passes a job to the caller, and keeps its lease until the delivery ends.
+    pub(super) async fn hand_over<T>(
+        &self,
+        taken: &Taken,
+        value: T,
+        caller: oneshot::Sender<Result<Delivery<T>>>,
+    ) {
+        let Taken { attempt, token, mut since, .. } = *taken;
+        let job = Job { value: Arc::new(value), id: taken.id.as_str().into(), attempt, token };
+        let (end, ended) = oneshot::channel();
+        if caller.send(Ok(Delivery { job, end })).is_err() {
+            return self.source.end_quietly(self.id, End::Undo, self.tries).await;
+        }
+        let ending = tokio::select! {
+            biased;
+            ending = ended => ending,
+            never = self.renew(&mut since) => match never {},
+        };
+        let Ok((end, caller)) = ending else {
+            let retry = End::Retry(pause_after(attempt));
+            return self.source.end_quietly(self.id, retry, self.tries).await;
+        };
+        let patience = self.source.kit.patience(PATIENCE);
+        let answer = match self.source.end(self.id, end, self.tries, patience).await {
+            // A retried command finds the delivery already ended. That is harmless within the lease.
+            Ok(false) if since.elapsed() >= reliable(LEASE) => Err(Error::Lost),
+            other => other.map(drop),
+        };
+        let retries = matches!(&answer, Err(error @ Error::Server(_)) if error.is_transient());
+        // The caller may have been cancelled.
+        drop(caller.send(answer));
+        if retries {
+            self.source.end_quietly(self.id, end, self.tries).await;
+        }
+    }
+
+    /// Renews the lease every third of its duration. `since` is the start of the current one.
+    async fn renew(&self, since: &mut Moment) -> std::convert::Infallible {
+        loop {
+            sleep((LEASE / 3).saturating_sub(since.elapsed()).max(LEASE / 30)).await;
+            match self.source.renew(self.id).await {
+                Ok(Some(renewed)) => *since = renewed,
+                Ok(None) => break,
+                Err(error) => tracing::warn!(%error, "failed to renew a job lease; retrying"),
+            }
+        }
+        tracing::warn!(
+            name = self.source.name,
+            "job lease lost; another worker may run the job too"
+        );
+        std::future::pending().await
+    }
+}
