@@ -18,7 +18,8 @@ use watch::{Kind, Watcher, eventually, watch};
 
 /// An INFO field of a server; empty if it is unavailable, as during a role change.
 fn field(server: &Server, name: &str) -> String {
-    let reply = server.client().cmd(&["INFO", "replication"]);
+    // A sentinel that reconfigures a server disconnects its clients.
+    let Ok(reply) = server.client().try_cmd(&["INFO", "replication"]) else { return String::new() };
     let text = String::from_utf8_lossy(reply.bytes().unwrap_or_default()).into_owned();
     let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     value.unwrap_or_default().to_owned()
