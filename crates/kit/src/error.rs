@@ -81,7 +81,7 @@ impl Error {
 }
 
 /// The time after which a failed command may succeed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd)]
 pub(crate) enum Recovery {
     /// Within seconds. The call repeats the command while its time lasts.
     Soon,
@@ -115,9 +115,15 @@ pub(crate) fn recovery(error: &RedisError) -> Recovery {
     }
 }
 
-/// Transient errors that have only the code ERR.
-const TRANSIENT_TEXTS: [&str; 4] =
-    ["max number of clients", "Script killed", "non local key", "the cluster is down"];
+/// Transient errors that have only the code ERR. `redis` gives that code to a refused SELECT, too.
+const TRANSIENT_TEXTS: [&str; 6] = [
+    "max number of clients",
+    "Script killed",
+    "non local key",
+    "the cluster is down",
+    "is busy running",
+    "is loading",
+];
 
 fn io_kind(error: &RedisError) -> Option<io::ErrorKind> {
     let source = std::error::Error::source(error)?;

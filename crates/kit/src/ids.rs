@@ -68,11 +68,10 @@ impl Ids {
     }
 
     async fn reserve_within(&self, count: u32, patience: Patience) -> Result<Range<u64>> {
-        let call = Call::new(&script::IDS_RESERVE).key(&self.key).arg(count);
+        let call = Call::new(&script::IDS_RESERVE).key(&self.key).arg(count).arg(RANGE_MAX);
         let (reply, _) = self.kit.shared.urgent.run(&call, patience).await?;
         let (first, ahead_us): (u64, u64) = parse(reply)?;
-        // A counter that is further ahead comes from a clock that was set back. Waiting cannot help.
-        sleep(Duration::from_micros(ahead_us.min(2 * u64::from(RANGE_MAX)))).await;
+        sleep(Duration::from_micros(ahead_us)).await;
         Ok(first..first + u64::from(count))
     }
 }

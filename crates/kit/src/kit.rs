@@ -7,7 +7,7 @@ use redis::{Client, from_redis_value};
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::cache::Stripes;
+use crate::cache::{Removals, Stripes};
 use crate::clock::LONGEST;
 use crate::error::{Result, explain, no_reply};
 use crate::link::{Link, Patience, Role, Target, Topology};
@@ -17,7 +17,7 @@ use crate::wake::Hub;
 
 /// A handle to a server, from which locks, limiters, caches and queues are created. Clones are
 /// cheap and share their connections. Each primary gets one for small urgent messages, one for
-/// cached values and one for wake-ups, as they are needed.
+/// cached values and jobs, and one for wake-ups, as they are needed.
 ///
 /// A kit belongs to the tokio runtime that made it.
 #[derive(Clone)]
@@ -28,14 +28,15 @@ pub struct Kit {
 pub(crate) struct Shared {
     pub(crate) topology: Arc<Topology>,
     pub(crate) names: Names,
-    /// The link for locks, limiters and queues.
+    /// The link for locks, limiters and the leases of jobs.
     pub(crate) urgent: Link,
-    /// The link for cached values, so that a large one never delays the renewal of a lock.
+    /// The link for cached values and jobs, so that a large one never delays the renewal of a lock.
     pub(crate) values: Link,
-    /// The link for WAIT, which blocks its connection.
-    pub(crate) patient: Link,
+    /// The link for WAIT, which blocks its connection. A second WAIT behind it would time out.
+    pub(crate) patient: tokio::sync::Mutex<Link>,
     pub(crate) hub: Arc<Hub>,
     pub(crate) stripes: Arc<Stripes>,
+    pub(crate) removals: Removals,
     pub(crate) gates: Gates,
     pub(crate) owners: Owners,
     listening: AbortHandle,
@@ -136,15 +137,18 @@ impl Kit {
             names: Names::new(prefix),
             urgent: Link::new(&topology, Role::plain()),
             values: Link::new(&topology, tracking),
-            patient: Link::new(&topology, Role::plain()),
+            patient: Link::new(&topology, Role::plain()).into(),
             listening: tokio::spawn(hub.clone().run(topology.clone())).abort_handle(),
             topology,
             hub,
             stripes,
+            removals: Removals::default(),
             gates: Gates::default(),
             owners: Owners::default(),
         };
-        Kit { shared: Arc::new(shared) }
+        let kit = Kit { shared: Arc::new(shared) };
+        Removals::watch(&kit);
+        kit
     }
 
     /// Checks that every primary answers, within three reply timeouts.

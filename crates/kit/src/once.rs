@@ -67,21 +67,26 @@ impl Once {
         id: impl std::fmt::Display,
         work: impl FnOnce() -> F,
     ) -> Result<Result<T, E>> {
-        let (kit, name) = (&self.kit, format!("{}:{id}", self.name));
-        let key = kit.names().key("once", &name);
-        let guard = kit.lock(format!("ochre:once:{name}")).acquire().await?;
+        // The first colon that is not escaped ends the name.
+        let name = format!("{}:{id}", self.name.replace('\\', "\\\\").replace(':', "\\:"));
+        let (kit, key) = (&self.kit, self.kit.names().key("once", &name));
+        let read = redis::cmd("GET").arg(&key).take();
+        let record: Vec<u8> =
+            parse(kit.shared.urgent.command(&key, read, kit.patience(PATIENCE)).await?)?;
+        if let Some(result) = result_of(&record) {
+            return result.map(Ok);
+        }
+        let guard = kit.lock(format!("ochre:attempt:{name}")).acquire().await?;
         // Dropping the attempt removes its record, until the work begins.
         let mut attempt = Attempt { once: self, key, id: request_id(), is_harmless: true };
         let call = Call::new(&script::ONCE_BEGIN).key(&attempt.key).arg(&attempt.id);
         let call = call.arg(millis(self.keep)).arg(self.repeats_interrupted);
         let (record, _) = kit.shared.urgent.run(&call, kit.patience(PATIENCE)).await?;
         attempt.is_harmless = false;
-        match parse::<Vec<u8>>(record)?.split_first() {
-            Some((b'=', json)) => {
-                return serde_json::from_slice(json).map(Ok).map_err(|e| Error::Codec(e.into()));
-            }
-            Some((b'?', other)) if other == attempt.id.as_bytes() => {}
-            _ => return Err(Error::Interrupted { key: attempt.key.clone() }),
+        let record: Vec<u8> = parse(record)?;
+        if record.strip_prefix(b"?") != Some(attempt.id.as_bytes()) {
+            let interrupted = || Err(Error::Interrupted { key: attempt.key.clone() });
+            return result_of(&record).unwrap_or_else(interrupted).map(Ok);
         }
         // The work goes on if the lock is lost: the record keeps other attempts out.
         let result = work().await;
@@ -100,6 +105,12 @@ impl Once {
     }
 }
 
+/// The result in a record, if the work is done.
+fn result_of<T: Value>(record: &[u8]) -> Option<Result<T>> {
+    let json = record.strip_prefix(b"=")?;
+    Some(serde_json::from_slice(json).map_err(|error| Error::Codec(error.into())))
+}
+
 struct Attempt<'a> {
     once: &'a Once,
     key: String,
@@ -114,7 +125,7 @@ impl Attempt<'_> {
         let call = Call::new(&script::ONCE_END).key(&self.key).arg(&self.id);
         let (kit, call) = (self.once.kit.clone(), call.arg(millis(self.once.keep)).arg(json));
         self.once.kit.spawn(async move {
-            if let Err(error) = kit.shared.urgent.run(&call, Patience::of(REPORTED_FOR)).await {
+            if let Err(error) = kit.shared.urgent.run(&call, Patience::in_background(REPORTED_FOR)).await {
                 tracing::error!(%error, "failed to record the end of an attempt; it counts as interrupted");
             }
         })

@@ -62,6 +62,7 @@ scripts! {
     QUEUE_DONE = "queue_done" "allow-oom";
     QUEUE_RENEW = "queue_renew" "allow-oom";
     QUEUE_COUNT = "queue_count" "no-writes";
+    QUEUE_REVIVE = "queue_revive" "allow-oom";
     ONCE_BEGIN = "once_begin";
     ONCE_END = "once_end" "allow-oom";
     IDS_RESERVE = "ids_reserve";

@@ -89,7 +89,7 @@ impl Servers {
             let (port, bus) = (free_port(), free_port());
             ports.push(port);
             let first = ports[0];
-            let data = "appendonly yes\nrepl-diskless-sync-delay 0\nuser app on >secret ~app:* &app:* +@all -@dangerous +info +role";
+            let data = "appendonly yes\nrepl-diskless-sync-delay 0\nuser app on >secret ~app:* &app:* +@all -@dangerous -function -script +info +role";
             let role = match (topology, index) {
                 ("cluster", _) => format!(
                     "{data}\ncluster-enabled yes\ncluster-port {bus}\ncluster-node-timeout 2000"

@@ -23,6 +23,7 @@ mod entry;
 mod known;
 mod load;
 mod near;
+mod removals;
 mod source;
 mod update;
 mod warm;
@@ -38,6 +39,7 @@ use serde::de::DeserializeOwned;
 pub use builder::CacheBuilder;
 pub use entry::Format;
 pub(crate) use near::Stripes;
+pub(crate) use removals::Removals;
 pub use warm::Warmed;
 
 use crate::error::{Error, Result};
@@ -67,7 +69,7 @@ struct Inner<K, V> {
     near: Option<Near<K, V>>,
     flights: Flights<K, V>,
     breaker: breaker::Breaker,
-    /// Keys whose old value may still be on the server, with the number of pending removals.
+    /// Keys whose old value may still be on the server, with the number of updates since.
     unconfirmed: Mutex<HashMap<K, usize>>,
     /// Limits concurrent loads from the source.
     loads: tokio::sync::Semaphore,

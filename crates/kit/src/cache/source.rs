@@ -47,7 +47,9 @@ impl<K: Key, V: Value> Inner<K, V> {
     async fn call_loader(&self, key: &K) -> Answer<V> {
         let (name, limit) = (&self.settings.name, self.settings.load_timeout);
         let _permit = self.loads.acquire().await;
-        self.breaker.admit(steady_now())?;
+        let refusal =
+            |last| BoxError::from(format!("the circuit breaker of {name:?} is open after: {last}"));
+        self.breaker.admit(steady_now()).map_err(refusal)?;
         self.counts.loads.add_one();
         // A panic in the loader is a failed load. It must not leave readers without an answer.
         let load = AssertUnwindSafe(async { (self.settings.load)(key.clone()).await });

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use super::{Cache, Inner, Key, Names, Value};
+use super::{Cache, Inner, Key, Names, Value, removals};
 use crate::clock::millis;
 use crate::error::{Error, Result};
 use crate::link::Patience;
@@ -157,30 +157,41 @@ impl<K: Key, V: Value> Inner<K, V> {
     /// Removes the value and the mark `id`. `caller` gets the result of the first attempt.
     async fn remove_for_good(&self, key: &K, id: &str, caller: oneshot::Sender<Result<()>>) {
         let (kit, names) = (&self.settings.kit, self.settings.names(key));
-        let end = Instant::now() + self.settings.longest();
         // A server that only refuses writes still serves the old value, so it is awaited longer.
         let is_down = kit.shared.values.is_down(&names.value);
         let patience = kit.patience(if is_down { PATIENCE_BEFORE } else { PATIENCE_AFTER });
         let first = self.unmark(key, &names, id, patience).await;
-        let is_removed = first.is_ok();
-        if !is_removed {
-            *self.unconfirmed().entry(key.clone()).or_default() += 1;
+        kit.shared.removals.remember(&names);
+        let mut must_retry = false;
+        if let Err(error) = &first {
+            *self.unconfirmed().entry(key.clone()).or_insert_with(|| {
+                must_retry = true;
+                0
+            }) += 1;
+            // A slot that moves key by key refuses scripts with several keys.
+            if matches!(error, Error::Server(error) if error.code() == Some("TRYAGAIN"))
+                && let Err(error) = removals::remove(kit, &names.removed(), kit.patience(1)).await
+            {
+                tracing::debug!(%error, "failed to remove a value from a moving slot");
+            }
         }
         self.forget(key, &names);
         // The caller may have been cancelled.
         drop(caller.send(first));
-        if is_removed {
-            return;
-        }
-        while self.unmark(key, &names, id, Patience::until(end)).await.is_err()
-            && Instant::now() < end
-        {
-            sleep(REST).await;
-        }
-        let mut unconfirmed = self.unconfirmed();
-        match unconfirmed.get_mut(key) {
-            Some(pending) if *pending > 1 => *pending -= 1,
-            _ => drop(unconfirmed.remove(key)),
+        // One task retries for all updates of a key. The marks of the others expire.
+        while must_retry {
+            let updates = self.unconfirmed().get(key).copied();
+            let end = Instant::now() + self.settings.longest();
+            while self.unmark(key, &names, id, Patience::until(end)).await.is_err()
+                && Instant::now() < end
+            {
+                sleep(REST).await;
+            }
+            let mut unconfirmed = self.unconfirmed();
+            must_retry = unconfirmed.get(key).copied() != updates;
+            if !must_retry {
+                unconfirmed.remove(key);
+            }
         }
     }
 }

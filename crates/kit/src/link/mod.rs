@@ -60,13 +60,14 @@ pub(crate) struct Link {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Patience {
     end: Instant,
-    retries: bool,
+    /// The slowest recovery that is waited for; `None` for no retry.
+    awaits: Option<Recovery>,
 }
 
 impl Patience {
     /// Repeats the request until `end`.
     pub(crate) fn until(end: Instant) -> Patience {
-        Patience { end, retries: true }
+        Patience { end, awaits: Some(Recovery::Soon) }
     }
 
     /// Repeats the request for this long.
@@ -74,9 +75,20 @@ impl Patience {
         Patience::until(Instant::now() + time)
     }
 
+    /// Repeats the request for this long, also while the server is full or cannot save. For tasks
+    /// that no caller waits for.
+    pub(crate) fn in_background(time: Duration) -> Patience {
+        Patience { awaits: Some(Recovery::Later), ..Patience::of(time) }
+    }
+
     /// Gives up at the first failure, and at once if the server is known to be down.
     pub(crate) fn once(self) -> Patience {
-        Patience { retries: false, ..self }
+        Patience { awaits: None, ..self }
+    }
+
+    /// Awaits `future` while the time lasts.
+    pub(crate) async fn bound<T>(self, future: impl Future<Output = T>) -> Option<T> {
+        timeout_at(self.end, future).await.ok()
     }
 
     /// Ends after `time` at the latest.
@@ -172,13 +184,12 @@ impl Link {
                 continue;
             }
             progress.redirect = self.topology.report(&error, progress.server.as_deref());
-            redirects += u32::from(progress.redirect.is_some());
+            redirects = if progress.redirect.is_some() { redirects + 1 } else { 0 };
             if progress.redirect.is_some() && redirects <= REDIRECTS_MAX {
                 continue;
             }
             let pause = backoff.next();
-            let has_time = patience.retries && Instant::now() + pause < patience.end;
-            if !has_time || recovery(&error) != Recovery::Soon {
+            if Instant::now() + pause >= patience.end || Some(recovery(&error)) > patience.awaits {
                 break error;
             }
             tracing::debug!(%error, key = request.key, "command failed with a transient error; retrying");

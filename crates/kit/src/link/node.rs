@@ -18,7 +18,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Server, Topology};
-use crate::error::{no_reply, unavailable};
+use crate::error::{Recovery, no_reply, recovery, unavailable};
 use crate::random::Backoff;
 
 /// Interval of keepalive PINGs.
@@ -245,19 +245,25 @@ impl Keeper {
         let connection = self.server.connect(self.topology.reply_timeout, receive).await?;
         let mut live = Live { connection, cut };
         if self.role.tracks {
-            // If the server refuses this, it refuses CLIENT CACHING too, and no read is trusted.
-            self.probe(&mut live, redis::cmd("CLIENT").arg(&["TRACKING", "ON", "OPTIN"])).await?;
+            // If the server refuses this for good, it refuses CLIENT CACHING too, and no read is trusted.
+            let tracking = redis::cmd("CLIENT").arg(&["TRACKING", "ON", "OPTIN"]).take();
+            if let Err(error) = self.probe(&mut live, &tracking).await?.extract_error() {
+                if recovery(&error) == Recovery::Soon {
+                    return Err(error);
+                }
+                tracing::info!(%error, "the server refuses client tracking; caches keep nothing in this process");
+            }
         }
         Ok(live)
     }
 
     /// Sends a command. Any reply, an error too, proves that the connection works.
-    async fn probe(&self, live: &mut Live, command: &redis::Cmd) -> RedisResult<()> {
+    async fn probe(&self, live: &mut Live, command: &redis::Cmd) -> RedisResult<redis::Value> {
         let sent = Instant::now();
         let reply = live.connection.req_packed_command(command);
-        timeout(self.topology.reply_timeout, reply).await.map_err(|_| no_reply())??;
+        let reply = timeout(self.topology.reply_timeout, reply).await.map_err(|_| no_reply())??;
         self.pulse.heard(sent);
-        Ok(())
+        Ok(reply)
     }
 
     /// Returns the next state when the connection is cut or silent.

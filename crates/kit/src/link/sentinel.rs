@@ -29,6 +29,10 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 /// Time for which a silent sentinel's last view counts, beside two reply timeouts.
 const VIEW_LIVES: Duration = Duration::from_secs(3);
 
+/// Time for which a lower epoch than the last one is ignored. Only sentinels that were set up anew
+/// stay behind for so long.
+const EPOCH_LIVES: Duration = Duration::from_secs(120);
+
 /// Time for which the first map waits for the views of all sentinels.
 const FIRST_VIEWS: Duration = Duration::from_millis(300);
 
@@ -59,11 +63,11 @@ struct View {
 
 /// Runs as long as the kit.
 pub(super) async fn follow(mut client: SentinelClient, publisher: Publisher) {
-    let mut sentinel = None;
+    let (mut sentinel, mut newest) = (None, (0, Instant::now()));
     loop {
         let error = match discover(&mut client, &mut sentinel, publisher.reply_timeout).await {
             Ok(group) => {
-                follow_group(&group, &publisher).await;
+                follow_group(&group, &publisher, &mut newest).await;
                 unavailable("no sentinel answers")
             }
             Err(error) => error,
@@ -99,8 +103,9 @@ async fn discover(
     }
 }
 
-/// Publishes the primary until no sentinel answers any more.
-async fn follow_group(group: &Group, publisher: &Publisher) {
+/// Publishes the primary until no sentinel answers any more. `newest` is the highest epoch, and the
+/// time at which it was last seen.
+async fn follow_group(group: &Group, publisher: &Publisher, newest: &mut (u64, Instant)) {
     let (sender, mut reports) = mpsc::channel(16);
     let mut tasks = JoinSet::new();
     let start = |tasks: &mut JoinSet<()>, sentinel: Arc<Server>| {
@@ -124,16 +129,18 @@ async fn follow_group(group: &Group, publisher: &Publisher) {
                 watched.insert(peer.clone(), start(&mut tasks, Arc::new(sentinel)));
             }
         }
-        if views.len() > watched.len() || started.elapsed() > FIRST_VIEWS {
-            decide(group, &views, publisher);
+        // The address breaks ties between sentinels that were configured differently.
+        let best = views.values().max_by_key(|view| (view.epoch, view.is_promoting, &view.primary));
+        let has_heard_all = views.len() > watched.len() || started.elapsed() > FIRST_VIEWS;
+        let is_current = |view: &&View| view.epoch >= newest.0 || newest.1.elapsed() > EPOCH_LIVES;
+        if let Some(view) = best.filter(is_current).filter(|_| has_heard_all) {
+            *newest = (view.epoch, Instant::now());
+            publish(group, view, publisher);
         }
     }
 }
 
-fn decide(group: &Group, views: &HashMap<String, View>, publisher: &Publisher) {
-    // The address breaks ties between sentinels that were configured differently.
-    let newest = views.values().max_by_key(|view| (view.epoch, view.is_promoting, &view.primary));
-    let Some(view) = newest else { return };
+fn publish(group: &Group, view: &View, publisher: &Publisher) {
     let (name, (host, port)) = (&group.name, &view.primary);
     if view.is_promoting {
         let reason = format!("a failover of {name:?} is in progress");

@@ -126,7 +126,7 @@ async fn live(part: Part, wait: Wait, mut caller: oneshot::Sender<Result<Option<
         other => {
             drop(caller.send(other.map(|_| None)));
             // A command may still be in flight, or this waiter may still be queued.
-            if let Err(error) = part.place.leave(&id, Patience::of(part.lease)).await {
+            if let Err(error) = part.place.leave(&id, Patience::in_background(part.lease)).await {
                 tracing::debug!(%error, name = part.place.name, "failed to cancel a lock attempt; it expires with its lease");
             }
         }
@@ -195,7 +195,7 @@ async fn keep(part: &Part, id: &str, hold: &Hold, mut changes: watch::Receiver<(
         tokio::select! {
             biased;
             () = hold.leave.notified() => return,
-            renewed = part.place.renew(id, part.lease, Patience::of(hold.left())) => match renewed {
+            renewed = part.place.renew(id, part.lease, Patience::in_background(hold.left())) => match renewed {
                 Ok(Some(since)) => hold.state().since = since,
                 Ok(None) => {
                     tracing::warn!(name = part.place.name, "lock lost: no longer held on the server; stopping guarded work");
@@ -234,13 +234,14 @@ async fn release(part: &Part, id: &str, hold: &Hold) {
         Err(_) if !hold.is_held() => Err(Error::Lost),
         Err(error) => Err(error),
     };
-    let retries = matches!(&result, Err(error @ Error::Server(_)) if error.is_transient());
+    let retries =
+        matches!(&result, Err(error) if error.is_transient() && !matches!(error, Error::Lost));
     let caller = hold.state().caller.take();
     if let Some(caller) = caller {
         // The caller may have been cancelled.
         drop(caller.send(result));
     }
-    if retries && let Err(error) = place.leave(id, Patience::of(hold.left())).await {
+    if retries && let Err(error) = place.leave(id, Patience::in_background(hold.left())).await {
         tracing::warn!(%error, name = place.name, "failed to release a lock; it expires with its lease");
     }
 }

@@ -103,10 +103,9 @@ impl Place {
         self.identity() == other.identity() && !can_share
     }
 
-    /// The link for taking and leaving, so that these arrive in order.
+    /// The link for all commands of the lock, so that they arrive in order.
     fn link(&self) -> &Link {
-        let shared = &self.kits[0].shared;
-        if self.replicas == 0 { &shared.urgent } else { &shared.patient }
+        &self.kits[0].shared.urgent
     }
 
     fn is_line(&self) -> bool {
@@ -209,8 +208,8 @@ impl Place {
         call.key(self.key("seen")).key(self.key("token"))
     }
 
-    /// Waits until enough replicas have the lock. WAIT covers only the writes of its own
-    /// connection, which may be a new one. So a renewal goes with it.
+    /// Waits until enough replicas have the lock. WAIT blocks its connection, and covers only that
+    /// connection's writes. So it has a link of its own, and a renewal goes with it.
     async fn await_replicas(&self, id: &str, lease: Duration, patience: Patience) -> Result<()> {
         let renewal = self.renewal(id, lease);
         let wait_ms = millis(self.kits[0].reply_timeout() * 4 / 5);
@@ -221,7 +220,10 @@ impl Place {
             commands,
             is_tracked: false,
         };
-        let replies = self.link().send(&request, patience).await?.replies;
+        let Some(link) = patience.bound(self.kits[0].shared.patient.lock()).await else {
+            return Err(Error::NoQuorum { granted: 0, of: self.replicas as usize });
+        };
+        let replies = link.send(&request, patience).await?.replies;
         let (is_held, replicas): (bool, usize) = parse(Value::Array(replies))?;
         let (granted, of) = (if is_held { replicas } else { 0 }, self.replicas as usize);
         if granted < of {
@@ -250,8 +252,7 @@ impl Place {
         if self.is_red() {
             return self.redlock().renew(id, lease, patience).await;
         }
-        let link = &self.kits[0].shared.urgent;
-        let (reply, since) = link.run(&self.renewal(id, lease), patience).await?;
+        let (reply, since) = self.link().run(&self.renewal(id, lease), patience).await?;
         Ok((reply == Value::Int(1)).then_some(since))
     }
 

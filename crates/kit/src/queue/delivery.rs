@@ -6,6 +6,7 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -35,6 +36,8 @@ pub struct Delivery<T> {
     pub(super) job: Job<T>,
     /// Sends the outcome to the delivery's task.
     end: oneshot::Sender<Ending>,
+    /// Whether `take` has returned the delivery. Until then, dropping it costs no attempt.
+    is_received: Arc<AtomicBool>,
 }
 
 /// An outcome, and the caller that waits until the server has it.
@@ -104,6 +107,10 @@ impl<T> Delivery<T> {
         self.job.attempt
     }
 
+    pub(super) fn receive(&self) {
+        self.is_received.store(true, Ordering::SeqCst);
+    }
+
     async fn end(self, end: End) -> Result<()> {
         let (caller, answer) = oneshot::channel();
         // Sending fails only after runtime shutdown, and then drops `caller`.
@@ -152,17 +159,21 @@ impl Lease<'_> {
         let Taken { attempt, token, mut since, .. } = *taken;
         let job = Job { value: Arc::new(value), id: taken.id.as_str().into(), attempt, token };
         let (end, ended) = oneshot::channel();
-        if caller.send(Ok(Delivery { job, end })).is_err() {
-            return self.source.end_quietly(self.id, End::Undo, self.tries).await;
-        }
+        let is_received = Arc::new(AtomicBool::new(false));
+        // If the caller is gone, the delivery is dropped.
+        drop(caller.send(Ok(Delivery { job, end, is_received: is_received.clone() })));
         let ending = tokio::select! {
             biased;
             ending = ended => ending,
             never = self.renew(&mut since) => match never {},
         };
         let Ok((end, caller)) = ending else {
-            let retry = End::Retry(pause_after(attempt));
-            return self.source.end_quietly(self.id, retry, self.tries).await;
+            let end = match (is_received.load(Ordering::SeqCst), self.source.is_dead_letters) {
+                (false, _) => End::Undo,
+                (true, true) => End::Dead,
+                (true, false) => End::Retry(pause_after(attempt)),
+            };
+            return self.source.end_quietly(self.id, end, self.tries).await;
         };
         let patience = self.source.kit.patience(PATIENCE);
         let answer = match self.source.end(self.id, end, self.tries, patience).await {

@@ -52,14 +52,17 @@ impl<T: Value> Inbox<T> {
         }
     }
 
-    /// Sets the number of attempts before a job becomes a dead letter. Default: 5.
+    /// Sets the number of attempts before a job becomes a dead letter. Default: 5. The pauses
+    /// between them are 0.2 s, 0.8 s, 3.2 s and so on, up to an hour. So 5 attempts bridge 17 s, and 10
+    /// more than two hours.
     pub fn tries(mut self, most: u32) -> Inbox<T> {
         self.tries = most.max(1);
         self
     }
 
     /// Returns the inbox of jobs that failed too often or could not be decoded as `T`. They stay
-    /// until they are acknowledged. When only undecodable ones are left, taking one fails with
+    /// until they are acknowledged: one that is dropped goes to the end of the list.
+    /// [`Queue::retry_dead_letters`](crate::Queue::retry_dead_letters) queues them again. When only undecodable ones are left, taking one fails with
     /// [`Error::Codec`]: read those through [`Inbox::raw`].
     pub fn dead_letters(&self) -> Inbox<T> {
         Inbox { source: Arc::new(self.source.dead_letters()), tries: u32::MAX, decode: self.decode }
@@ -138,7 +141,7 @@ impl<T: Value> Inbox<T> {
     pub async fn take(&self) -> Result<Delivery<T>> {
         let (sender, receiver) = oneshot::channel();
         self.source.kit.spawn(self.clone().deliver(sender));
-        receiver.await.unwrap_or_else(|_| Err(Error::runtime_ended()))
+        receiver.await.unwrap_or_else(|_| Err(Error::runtime_ended())).inspect(Delivery::receive)
     }
 
     /// Fetches a job that can be decoded, passes it to the caller, and manages its lease.
@@ -157,7 +160,7 @@ impl<T: Value> Inbox<T> {
                     let may_have_run = error.is_outcome_unknown();
                     drop(caller.send(Err(error)));
                     if may_have_run {
-                        source.end_quietly(&id, End::Undo, tries).await;
+                        source.undo_unanswered(&id, tries).await;
                     }
                     return;
                 }

@@ -126,8 +126,8 @@ impl Sender {
         self.kit.names().key(kind, &self.name)
     }
 
-    /// Enqueues a job or message once, even if the command is retried.
-    async fn send<T: Value>(&self, id: Option<&str>, body: &T, to: Destination) -> Result<()> {
+    /// Enqueues a job or message once, even if the command is retried. Returns false for a duplicate.
+    async fn send<T: Value>(&self, id: Option<&str>, body: &T, to: Destination) -> Result<bool> {
         id.map_or(Ok(()), check_id)?;
         let (how, number) = match to {
             Destination::List => ("LIST", 0),
@@ -136,16 +136,16 @@ impl Sender {
         };
         // A request id must outlive the retries, and a command that a stopped server runs late.
         let retried = Duration::from_secs(60).max(2 * PATIENCE * self.kit.reply_timeout());
-        let remembered = if id.is_some() { self.remembered.max(retried) } else { retried };
         let call = Call::new(&script::QUEUE_SEND).key(&self.key).key(self.key("sent"));
         let call = call.key(self.key("job")).key(self.key("due"));
         let call = call.arg(request_id()).arg(json(body)?).arg(how).arg(number);
         let call = call.arg(self.kit.names().channel(&self.name)).arg(self.kit.publish());
-        self.run(&call.arg(id.unwrap_or_default()).arg(millis(remembered))).await.map(drop)
+        let call = call.arg(id.unwrap_or_default()).arg(millis(self.remembered.max(retried)));
+        parse(self.run(&call.arg(millis(retried))).await?)
     }
 
     async fn run(&self, call: &Call) -> Result<redis::Value> {
-        Ok(self.kit.shared.urgent.run(call, self.kit.patience(PATIENCE)).await?.0)
+        Ok(self.kit.shared.values.run(call, self.kit.patience(PATIENCE)).await?.0)
     }
 }
 
@@ -162,22 +162,22 @@ impl<T: Value> Queue<T> {
     /// Sends a job. If [the outcome is unknown](Error::is_outcome_unknown), sending it again may
     /// queue it twice: [`Queue::send_with_id`] avoids that.
     pub async fn send(&self, job: &T) -> Result<()> {
-        self.sender.send(None, job, Destination::List).await
+        self.sender.send(None, job, Destination::List).await.map(drop)
     }
 
     /// Sends a job, unless one with this `id` was sent within the last day. Workers get the id from
-    /// [`Job::id`]. The call can be repeated after any error.
-    pub async fn send_with_id(&self, id: &str, job: &T) -> Result<()> {
+    /// [`Job::id`]. The call can be repeated after any error. Returns false for a duplicate.
+    pub async fn send_with_id(&self, id: &str, job: &T) -> Result<bool> {
         self.sender.send(Some(id), job, Destination::List).await
     }
 
     /// Sends a job that becomes due after `delay`.
     pub async fn send_in(&self, delay: Duration, job: &T) -> Result<()> {
-        self.sender.send(None, job, Destination::Delay(delay)).await
+        self.sender.send(None, job, Destination::Delay(delay)).await.map(drop)
     }
 
     /// Like [`Queue::send_with_id`], for a job that becomes due after `delay`.
-    pub async fn send_in_with_id(&self, delay: Duration, id: &str, job: &T) -> Result<()> {
+    pub async fn send_in_with_id(&self, delay: Duration, id: &str, job: &T) -> Result<bool> {
         self.sender.send(Some(id), job, Destination::Delay(delay)).await
     }
 
@@ -211,9 +211,25 @@ impl<T: Value> Queue<T> {
     pub async fn counts(&self) -> Result<QueueCounts> {
         let sender = &self.sender;
         let call = Call::new(&script::QUEUE_COUNT).key(&sender.key);
-        let call = call.key(sender.key("job")).key(sender.key("dead"));
+        let call = call.key(sender.key("job")).key(sender.key("dead")).key(sender.key("dead:job"));
         let (waiting, pending, dead) = parse(sender.run(&call).await?)?;
         Ok(QueueCounts { waiting, pending, dead })
+    }
+
+    /// Queues the dead letters again, with their ids and all their attempts. Returns their number.
+    pub async fn retry_dead_letters(&self) -> Result<u64> {
+        let Sender { kit, name, key, .. } = &self.sender;
+        // Letters that die again meanwhile stay dead.
+        let (most, mut moved) = (self.counts().await?.dead, 0);
+        while moved < most {
+            let call = Call::new(&script::QUEUE_REVIVE).key(key).key(self.sender.key("dead"));
+            let call = call.arg((most - moved).min(1000)).arg(kit.names().channel(name));
+            match parse::<u64>(self.sender.run(&call.arg(kit.publish())).await?)? {
+                0 => break,
+                count => moved += count,
+            }
+        }
+        Ok(moved)
     }
 
     /// Returns the consumer side of the queue.
@@ -225,11 +241,11 @@ impl<T: Value> Queue<T> {
 impl<T: Value> Topic<T> {
     /// Sends a message to all groups.
     pub async fn send(&self, message: &T) -> Result<()> {
-        self.sender.send(None, message, Destination::Stream).await
+        self.sender.send(None, message, Destination::Stream).await.map(drop)
     }
 
-    /// Sends a message, unless one with this `id` was sent within the last day.
-    pub async fn send_with_id(&self, id: &str, message: &T) -> Result<()> {
+    /// Sends a message, unless one with this `id` was sent within the last day. Returns false then.
+    pub async fn send_with_id(&self, id: &str, message: &T) -> Result<bool> {
         self.sender.send(Some(id), message, Destination::Stream).await
     }
 

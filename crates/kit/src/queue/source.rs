@@ -107,7 +107,7 @@ impl Source {
         let _turn = self.turn.lock().await;
         loop {
             let (reply, since) =
-                self.kit.shared.urgent.run(&call, self.kit.patience(PATIENCE)).await?;
+                self.kit.shared.values.run(&call, self.kit.patience(PATIENCE)).await?;
             if reply.as_sequence().is_some_and(|items| items.len() == 5) {
                 let (_, attempt, token, body, id): (i64, _, _, _, Vec<u8>) = parse(reply)?;
                 let id = String::from_utf8_lossy(&id).into_owned();
@@ -123,7 +123,8 @@ impl Source {
     pub(super) async fn renew(&self, delivery: &str) -> Result<Option<Moment>> {
         let call = Call::new(&script::QUEUE_RENEW).key(self.key("job")).key(self.key("due"));
         let call = call.arg(delivery).arg(millis(LEASE));
-        let (reply, since) = self.kit.shared.urgent.run(&call, Patience::of(LEASE / 3)).await?;
+        let (reply, since) =
+            self.kit.shared.urgent.run(&call, Patience::in_background(LEASE / 3)).await?;
         Ok((reply == Reply::Int(1)).then_some(since))
     }
 
@@ -145,14 +146,22 @@ impl Source {
         let call = call.key(self.dead_key()).arg(delivery).arg(how).arg(delay.as_millis() as u64);
         let call =
             call.arg(tries).arg(self.kit.names().channel(&self.name)).arg(self.kit.publish());
-        let (reply, _) = self.kit.shared.urgent.run(&call, patience).await?;
+        let (reply, _) = self.kit.shared.values.run(&call, patience).await?;
         count!("ochre_kit_jobs_total", "queue" => self.name.clone(), "end" => how.to_ascii_lowercase());
         Ok(reply == Reply::Int(1))
     }
 
+    /// Gives back the job that an unanswered command may take, whenever a stopped server runs it.
+    pub(super) async fn undo_unanswered(&self, delivery: &str, tries: u32) {
+        let patience = Patience::in_background(Duration::from_secs(3600));
+        if let Err(error) = self.end(delivery, End::Undo, tries, patience).await {
+            tracing::warn!(%error, "failed to give a job back; it may have lost one attempt");
+        }
+    }
+
     /// Ends a delivery that no caller waits for. If that fails, the job comes again after its lease.
     pub(super) async fn end_quietly(&self, delivery: &str, end: End, tries: u32) {
-        if let Err(error) = self.end(delivery, end, tries, Patience::of(LEASE)).await {
+        if let Err(error) = self.end(delivery, end, tries, Patience::in_background(LEASE)).await {
             tracing::warn!(%error, "failed to end a job's delivery; the job comes again when its lease expires");
         }
     }

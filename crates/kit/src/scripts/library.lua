@@ -101,7 +101,7 @@ local REMEMBERED_MS = 86400000
 define('job_send', 'id json [delay_ms:z]', GROWS, function(key, id, json, delay_ms)
   local name = names_of(key, 'queue')
   local how = tonumber(delay_ms or 0) > 0 and 'DELAY' or 'LIST'
-  local args = {id .. ':' .. text(now_us()), json, how, delay_ms or 0, name('wake'), publish(), id, REMEMBERED_MS}
+  local args = {id .. ':' .. text(now_us()), json, how, delay_ms or 0, name('wake'), publish(), id, REMEMBERED_MS, 0}
   return run(queue_send, {key, name('sent'), name('job'), name('due')}, args)
 end)
 

@@ -9,7 +9,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{sleep, timeout};
 use tracing::span::{Attributes, Id, Record};
 
-use crate::groups::{kit_of, process, signal};
+use crate::groups::{kit_of, process, signal, url};
 use crate::{MS, connect, soon, start, until, until_count};
 
 #[tokio::test]
@@ -207,4 +207,38 @@ async fn dead_letters_that_cannot_be_decoded_stay() {
     soon(dead.take()).await.unwrap().done().await.unwrap();
     assert!(matches!(timeout(20_000 * MS, dead.take()).await, Ok(Err(Error::Codec(_)))));
     until_count(&server, "LLEN ochre:dead:{mail}", 1).await;
+}
+
+#[tokio::test]
+async fn background_work_outlives_a_failed_save() {
+    let server = process(&["--save", "3600 1"]);
+    let (kit, mut client) = (kit_of(&server).await, server.client());
+    let (queue, guard) =
+        (kit.queue::<u32>("mail"), kit.lock("job").lease(600_000 * MS).acquire().await.unwrap());
+    queue.send(&1).await.unwrap();
+    let job = soon(queue.inbox().take()).await.unwrap();
+    // A snapshot cannot replace a directory.
+    std::fs::create_dir(server.dir().join("dump.rdb")).unwrap();
+    client.line("BGSAVE");
+    until("writes are refused", async || client.shown("SET probe 1").contains("MISCONF")).await;
+    assert!(job.done().await.is_err() && guard.release().await.is_err());
+    sleep(300 * MS).await;
+    client.line("CONFIG SET stop-writes-on-bgsave-error no");
+    until("both have ended", async || client.integer("EXISTS job ochre:job:{mail}") == 0).await;
+}
+
+#[tokio::test]
+async fn workers_and_near_caches_outlive_a_busy_script() {
+    let server = process(&["--busy-reply-threshold", "100"]);
+    let kit = Kit::connect(&format!("{}/1", url(&server))).await.unwrap();
+    let inbox = kit.queue::<u32>("mail").inbox();
+    let (mut busy, mut client) = (server.client(), server.client());
+    busy.send(&["EVAL", "while true do end", "0"]);
+    until("the server is busy", async || client.shown("GET a").contains("BUSY")).await;
+    let cache = kit.cache("user", async |id: u8| Ok::<_, io::Error>(Some(id))).build();
+    let work = inbox.work(1, |_| async { Ok::<_, io::Error>(()) });
+    assert!(timeout(1000 * MS, work).await.is_err(), "the worker has ended");
+    client.line("SCRIPT KILL");
+    until("a value is near", async || cache.get(&1).await.is_ok() && cache.stats().near_hits > 0)
+        .await;
 }

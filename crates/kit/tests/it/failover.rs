@@ -9,7 +9,7 @@ use ochre_kit::{Cache, Kit};
 use ochre_testkit::{Server, login};
 use tokio::time::sleep;
 
-use crate::groups::{Cluster, Watched, signal, until_said};
+use crate::groups::{Cluster, Watched, says, signal, until_said};
 use crate::{MS, PATIENCE, soon, until};
 
 /// Slots 3300 and 15495: on the first and on the last primary of a cluster.
@@ -129,12 +129,13 @@ async fn locks_and_values_move_with_their_slot() {
         cache.stats().server_hits > hits
     })
     .await;
+    assert!(cache.invalidate(&0).await.is_err(), "a moving slot refuses the script");
+    assert!(!says(to.port(), "CLUSTER GETKEYSINSLOT 3300 10", "ochre:value"));
     for node in [to, from] {
         node.client().line(&format!("CLUSTER SETSLOT 3300 NODE {}", cluster.id(1)));
     }
 
     until_said(to.port(), &count, "(int) 1").await;
-    to.client().line(&format!("DEL ochre:value:{FIRST}:0"));
     until("the value is new", async || cache.get(&0).await.unwrap() == Some(Arc::new(2))).await;
     guard.release().await.unwrap();
     soon(waiter).await.unwrap().unwrap().release().await.unwrap();
@@ -153,4 +154,20 @@ async fn a_cluster_may_refuse_client_tracking() {
     })
     .await;
     assert_eq!(cache.stats().near_entries, 0);
+}
+
+#[tokio::test]
+async fn an_invalidation_that_the_replica_has_missed_is_repeated() {
+    let group = Watched::start(1, 20_000).await;
+    let (cache, row) = warm_row(&group.kit().await).await;
+    let key = format!("ochre:value:{FIRST}:0");
+    until_said(group.replica.port(), &format!("EXISTS {key}"), "1").await;
+    let old = group.primary.client().cmd(&["GET", &key]);
+    row.store(2, Ordering::SeqCst);
+    cache.invalidate(&0).await.unwrap();
+    // This leaves the replica as if the removal had never reached it.
+    group.primary.client().cmd(&[b"SET", key.as_bytes(), old.bytes().unwrap(), b"EX", b"3600"]);
+    until_said(group.replica.port(), &format!("EXISTS {key}"), "1").await;
+    group.fail_over().await;
+    until_said(group.replica.port(), &format!("EXISTS {key}"), "0").await;
 }

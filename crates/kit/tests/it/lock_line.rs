@@ -118,12 +118,12 @@ fn dead_waiters_hold_the_line_up_once() {
     dead.block_on(async {
         let kit = connect(&server).await;
         for _ in 0..20 {
-            let lock = kit.fair_lock("desk");
+            let lock = kit.fair_lock("desk").lease(Duration::from_secs(3));
             tokio::spawn(async move { lock.acquire().await.map(drop) });
         }
         until_count(&server, "ZCARD ochre:line:{desk}", 20).await;
     });
-    // This waits for the tasks to end. One that still ran could take the lock, and keep it for a lease.
+    // A request that is still on its way may take the lock, and keep it for the short lease.
     drop(dead);
     live.block_on(async {
         guard.release().await.unwrap();

@@ -48,3 +48,14 @@ async fn interrupted_work_is_repeated_only_on_request() {
     assert_eq!(once.clone().repeat_interrupted().run(7, succeed).await.unwrap().unwrap(), 1);
     assert_eq!(soon(once.run(7, hang)).await.unwrap().unwrap(), 1);
 }
+
+#[tokio::test]
+async fn names_and_ids_may_have_colons_and_braces() {
+    let (_server, kit) = start().await;
+    for (number, (name, id)) in
+        [("a:b", "c"), ("a", "b:c"), ("a", "{user:7}:1")].into_iter().enumerate()
+    {
+        let work = async || Ok::<_, io::Error>(number);
+        assert_eq!(kit.once(name).run(id, work).await.unwrap().unwrap(), number);
+    }
+}

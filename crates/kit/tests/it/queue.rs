@@ -200,7 +200,7 @@ async fn a_job_keeps_its_id_and_duplicates_are_dropped() {
     assert!(!queue.send_with_id("order 7", &1).await.unwrap_err().is_outcome_unknown());
     server.client().line("DEL mail");
     for job in 1..3 {
-        queue.send_with_id("order 7", &job).await.unwrap();
+        assert_eq!(queue.send_with_id("order 7", &job).await.unwrap(), job == 1);
         queue.send_in_with_id(MS, "order 7", &job).await.unwrap();
         topic.send_with_id("order 7", &job).await.unwrap();
     }
@@ -242,4 +242,26 @@ async fn a_worker_finishes_its_jobs_before_it_stops() {
     soon(queue.inbox().work_until(stop.notified(), 2, handle)).await.unwrap();
     let counts = queue.counts().await.unwrap();
     assert_eq!((counts.waiting, counts.pending, counts.dead), (3, 0, 0));
+}
+
+#[tokio::test]
+async fn dead_letters_can_be_looked_at_and_retried() {
+    let (server, kit) = start().await;
+    let queue = kit.queue::<u32>("mail");
+    let inbox = queue.inbox().tries(1);
+    queue.send_with_id("order 7", &1).await.unwrap();
+    // The job reaches a `take` that is never polled again. That is no attempt.
+    let mut cancelled = Box::pin(inbox.take());
+    assert!(futures_util::FutureExt::now_or_never(&mut cancelled).is_none());
+    until_count(&server, "LLEN mail", 0).await;
+    sleep(50 * MS).await;
+    drop(cancelled);
+    soon(inbox.take()).await.unwrap().retry_in(MS).await.unwrap();
+
+    let letter = soon(inbox.dead_letters().take()).await.unwrap();
+    assert_eq!(queue.counts().await.unwrap().dead, 1);
+    drop(letter);
+    until_count(&server, "LLEN ochre:dead:{mail}", 1).await;
+    assert_eq!(queue.retry_dead_letters().await.unwrap(), 1);
+    assert_eq!(soon(inbox.take()).await.unwrap().id(), "order 7");
 }

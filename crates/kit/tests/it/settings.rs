@@ -47,6 +47,8 @@ async fn the_reply_timeout_limits_every_call() {
     let kit = Kit::builder().reply_timeout(10_000 * MS).connect(&url(&server)).await.unwrap();
     let guard = kit.lock("held").lease(3_600_000 * MS).acquire().await.unwrap();
     kit.ping().await.unwrap();
+    // Jobs have a connection of their own.
+    kit.queue("mail").send(&0).await.unwrap();
     signal(server.pid(), "STOP");
     // With a paused clock, the times are exact on any machine.
     tokio::time::pause();

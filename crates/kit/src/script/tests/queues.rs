@@ -55,7 +55,7 @@ fn check(world: &mut World, name: &str, steps: Vec<(Step, bool)>) {
         let call =
             Call::new(&QUEUE_SEND).key(name).key(key("sent")).key(key("jobs")).key(key("due"));
         let call = call.arg(format!("s{number}")).arg(number).arg(how).arg(delay);
-        call.arg("channel").arg("PUBLISH").arg(format!("job {number}.")).arg(60_000)
+        call.arg("channel").arg("PUBLISH").arg(format!("job {number}.")).arg(60_000).arg(60_000)
     };
     let end = |script: &'static Script, id: &str| {
         Call::new(script).key(key("jobs")).key(key("due")).key(key("dead")).arg(id)
