@@ -119,7 +119,15 @@ fn sequence(words: &[&str], at: &mut usize) -> Vec<Argument> {
 /// Handles `[a b ...]` after `a b` by marking the items as repeatable. Several items form one
 /// block.
 fn repeat(items: &mut Vec<Argument>, words: &[&str]) {
-    let count = sequence(words, &mut 0).len().min(items.len()).max(1);
+    let count = sequence(words, &mut 0).len();
+    // In `FIELDS numfields field [field ...]`, only the end of the token's block repeats.
+    if let Some(Argument { kind: Kind::Block(inner), token: Some(_), .. }) = items.last_mut()
+        && count < inner.len()
+        && !words.first().is_some_and(|word| is_token(word))
+    {
+        return repeat(inner, words);
+    }
+    let count = count.min(items.len()).max(1);
     if count == 1 {
         if let Some(last) = items.last_mut() {
             last.multiple = true;
@@ -235,7 +243,7 @@ fn type_of(name: &str) -> &'static str {
         "seconds" | "milliseconds" | "count" | "start" | "stop" | "end" | "offset" | "index"
         | "increment" | "decrement" | "numkeys" | "numfields" | "limit" | "cursor" | "rank"
         | "len" | "maxlen" | "db" | "destination-db" | "index1" | "index2" | "port" => "integer",
-        "timeout" => "double",
+        "timeout" | "longitude" | "latitude" | "radius" | "width" | "height" => "double",
         _ => "string",
     }
 }
@@ -372,6 +380,7 @@ mod tests {
         // The token is before each of the values, or before the first only.
         check("[GET pattern [GET pattern ...]]", "GET:pattern<pattern>?+t");
         check("[WEIGHTS weight [weight ...]]", "WEIGHTS:weight<double>?+");
+        check("FIELDS count field [field ...]", "FIELDS:{count<integer>,field<string>+}");
         check("", "");
     }
 
