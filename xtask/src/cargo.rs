@@ -44,10 +44,12 @@ pub(crate) fn target_dir() -> PathBuf {
     root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 
-/// Builds `ochre-server` and the conformance tests. Selecting the test gives the dependencies the
+/// Builds the programs and the conformance tests. Selecting the test gives the dependencies the
 /// features that they have in all other tests, so nothing is compiled twice.
 pub(crate) fn build_server() -> Result<()> {
-    run("build --workspace --bin ochre-server --test conformance --quiet")
+    run(
+        "build --workspace --bin ochre-server --bin ochre-cli --bin ochre-benchmark --test conformance --quiet",
+    )
 }
 
 /// Runs a `cargo test` command, shows its output, and adds its results to `tally`.

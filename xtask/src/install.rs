@@ -24,6 +24,7 @@ const FIRST_TIER: &[(&str, &str)] = &[
     ("cc", "gcc"),
     ("c++", "g++"),
     ("make", "make"),
+    ("tmux", "tmux"),
 ];
 
 /// Programs that only the second tier runs, with their Debian packages.

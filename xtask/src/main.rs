@@ -68,7 +68,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Regenerates docs/configuration.md, COMPAT.md and the kit's ochre.lua by running their tests in update mode.
+/// Regenerates docs/configuration.md, COMPAT.md, the client's table and the kit's ochre.lua by running their tests in update mode.
 fn codegen() -> Result<()> {
     let mut tests = cargo::command("test --workspace --test documentation --quiet");
     succeed(tests.env("OCHRE_UPDATE_DOCS", "1"))

@@ -60,7 +60,9 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("kit", &["server"]),
-    ("testkit", &["base", "resp"]),
+    ("cli", &["base", "net", "resp"]),
+    ("benchmark", &["base", "cli", "net", "resp"]),
+    ("testkit", &["base", "net", "resp"]),
     ("conformance", &["base", "resp", "testkit"]),
     ("features", &[]),
 ];

@@ -1,6 +1,6 @@
 //! The stages that run a peer's own test suite against Ochre: Redis 7.0.15's and Valkey 9.1's.
 //!
-//! Each suite has four parts, and each part is a stage. A part's lists are in the suite's directory
+//! Each suite has five parts, and each part is a stage. A part's lists are in the suite's directory
 //! of `crates/conformance/upstream`:
 //!
 //! - `units-PART.txt`: the units, which are files of the suite.
@@ -39,6 +39,8 @@ enum Mode {
     External,
     /// The suite starts, stops and kills Ochre as if it were its own server.
     DropIn,
+    /// As `DropIn`, and the client and the benchmark are ours, too.
+    Tools,
     /// The `run.tcl` of this directory of the suite starts a group of servers for the whole unit.
     Instances(&'static str),
 }
@@ -58,10 +60,12 @@ pub(crate) const PARTS: &[Part] = &[
     Part { name: "redis-drop-in", suite: &REDIS, mode: Mode::DropIn },
     Part { name: "redis-sentinel", suite: &REDIS, mode: Mode::Instances("sentinel") },
     Part { name: "redis-cluster", suite: &REDIS, mode: Mode::Instances("cluster") },
+    Part { name: "redis-tools", suite: &REDIS, mode: Mode::Tools },
     Part { name: "valkey-external", suite: &VALKEY, mode: Mode::External },
     Part { name: "valkey-drop-in", suite: &VALKEY, mode: Mode::DropIn },
     Part { name: "valkey-sentinel", suite: &VALKEY, mode: Mode::Instances("sentinel") },
     Part { name: "valkey-cluster", suite: &VALKEY, mode: Mode::DropIn },
+    Part { name: "valkey-tools", suite: &VALKEY, mode: Mode::Tools },
 ];
 
 /// Runs some units of a part, and prints a report.
@@ -94,7 +98,7 @@ impl Part {
     fn skipped(&self) -> Result<Vec<String>> {
         let own = || self.suite.list(&format!("skip-{}.txt", self.kind()));
         match self.mode {
-            Mode::External => self.suite.list("skip.txt"),
+            Mode::External | Mode::Tools => self.suite.list("skip.txt"),
             Mode::DropIn => Ok([self.suite.list("skip.txt")?, own()?].concat()),
             Mode::Instances(_) => own(),
         }

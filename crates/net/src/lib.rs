@@ -1,5 +1,6 @@
 //! Socket I/O. This crate knows no commands or keys.
 //!
+//! - [`client`]: a blocking client, for links to other servers, tools and tests;
 //! - [`outgoing`]: connections that this server opens;
 //! - [`socket`]: a client's connection, TCP or unix;
 //! - [`listener`]: the addresses that clients connect to;
@@ -10,6 +11,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod client;
 pub mod input;
 pub mod listener;
 pub mod outgoing;

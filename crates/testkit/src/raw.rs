@@ -6,9 +6,9 @@
 //! The functions named `try_*` return errors; the others panic with the command that failed.
 
 use crate::{Value, access, line};
-use ochre_resp::parse::ReplyParser;
+use ochre_net::client::Stream;
 use ochre_resp::push_command;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind};
 use std::net::{Shutdown, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -18,46 +18,10 @@ use std::time::{Duration, Instant};
 /// a passing test never waits for it.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Maximum bytes per socket read.
-const READ_BYTES: usize = 64 * 1024;
-
-#[derive(Debug)]
-enum Stream {
-    Tcp(TcpStream),
-    Unix(UnixStream),
-}
-
-impl Stream {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        match self {
-            Stream::Tcp(stream) => stream.read(buf),
-            Stream::Unix(stream) => stream.read(buf),
-        }
-    }
-
-    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        match self {
-            Stream::Tcp(stream) => stream.write_all(bytes),
-            Stream::Unix(stream) => stream.write_all(bytes),
-        }
-    }
-
-    fn set_read_timeout(&self, timeout: Duration) -> io::Result<()> {
-        match self {
-            Stream::Tcp(stream) => stream.set_read_timeout(Some(timeout)),
-            Stream::Unix(stream) => stream.set_read_timeout(Some(timeout)),
-        }
-    }
-}
-
 /// A blocking connection to a test server.
 #[derive(Debug)]
 pub struct Client {
-    stream: Stream,
-    parser: ReplyParser,
-    /// The receive buffer; `buf[start..]` is unread.
-    buf: Vec<u8>,
-    start: usize,
+    inner: ochre_net::client::Client,
     patience: Duration,
     /// The reply to AUTH is still unread. It is read lazily, because the server may be stalled.
     logs_in: bool,
@@ -100,14 +64,7 @@ impl Client {
     }
 
     fn over(stream: Stream) -> Client {
-        Client {
-            stream,
-            parser: ReplyParser::default(),
-            buf: Vec::new(),
-            start: 0,
-            patience: PATIENCE,
-            logs_in: false,
-        }
+        Client { inner: ochre_net::client::Client::new(stream), patience: PATIENCE, logs_in: false }
     }
 
     /// Sets the reply timeout.
@@ -171,12 +128,12 @@ impl Client {
     pub fn try_send<A: AsRef<[u8]>>(&mut self, args: &[A]) -> io::Result<()> {
         let mut out = Vec::new();
         push_command(&mut out, args);
-        self.stream.write_all(&out)
+        self.inner.send(&out)
     }
 
     /// Sends raw bytes.
     pub fn try_send_raw(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.stream.write_all(bytes)
+        self.inner.send(bytes)
     }
 
     /// Sends raw bytes. Panics on failure.
@@ -211,12 +168,7 @@ impl Client {
             Filled::Closed => return Err(ErrorKind::UnexpectedEof.into()),
         }
         loop {
-            let (taken, value) = self
-                .parser
-                .next(&self.buf[self.start..])
-                .map_err(|e| io::Error::new(ErrorKind::InvalidData, e.to_string()))?;
-            self.start += taken;
-            if let Some(value) = value {
+            if let Some(value) = self.inner.received_reply()? {
                 return Ok(Some(value));
             }
             match self.fill(deadline)? {
@@ -235,9 +187,9 @@ impl Client {
                 Ok(Filled::Some) => {}
                 Ok(Filled::TimedOut) => panic!(
                     "the server did not close the connection; it sent {:?}",
-                    self.buf[self.start..].escape_ascii().to_string()
+                    self.inner.received().escape_ascii().to_string()
                 ),
-                Ok(Filled::Closed) | Err(_) => return self.buf.split_off(self.start),
+                Ok(Filled::Closed) | Err(_) => return self.take(self.inner.received().len()),
             }
         }
     }
@@ -245,17 +197,21 @@ impl Client {
     /// Reads exactly `count` raw bytes.
     pub fn raw(&mut self, count: usize) -> Vec<u8> {
         let deadline = Instant::now() + self.patience;
-        while self.logs_in || self.buf.len() - self.start < count {
+        while self.logs_in || self.inner.received().len() < count {
             match self.more(deadline) {
                 Ok(Filled::Some) => {}
                 other => panic!(
                     "wanted {count} bytes, got {:?} and {other:?}",
-                    self.buf[self.start..].escape_ascii().to_string()
+                    self.inner.received().escape_ascii().to_string()
                 ),
             }
         }
-        let bytes = self.buf[self.start..self.start + count].to_vec();
-        self.start += count;
+        self.take(count)
+    }
+
+    fn take(&mut self, count: usize) -> Vec<u8> {
+        let bytes = self.inner.received()[..count].to_vec();
+        self.inner.consume(count);
         bytes
     }
 
@@ -265,38 +221,19 @@ impl Client {
         if !matches!(self.pass_login(Instant::now() + self.patience), Ok(Filled::Some)) {
             return false;
         }
-        let nonblocking = |on| match &self.stream {
-            Stream::Tcp(stream) => stream.set_nonblocking(on),
-            Stream::Unix(stream) => stream.set_nonblocking(on),
-        };
-        if nonblocking(true).is_err() {
-            return false;
-        }
-        let mut block = [0; READ_BYTES];
-        let alive = loop {
-            match self.stream.read(&mut block) {
-                Ok(0) => break false,
-                Ok(_) => {}
-                Err(error) => break error.kind() == ErrorKind::WouldBlock,
+        loop {
+            self.inner.consume(self.inner.received().len());
+            match self.inner.receive(Duration::ZERO) {
+                Ok(true) => {}
+                other => return other.is_ok(),
             }
-        };
-        let nonblocking = |on| match &self.stream {
-            Stream::Tcp(stream) => stream.set_nonblocking(on),
-            Stream::Unix(stream) => stream.set_nonblocking(on),
-        };
-        self.buf.clear();
-        self.start = 0;
-        self.parser = ReplyParser::default();
-        nonblocking(false).is_ok() && alive
+        }
     }
 
     /// Shuts down the write half of the socket. Replies can still be read.
     pub fn finish_sending(&mut self) {
         // Shutdown fails harmlessly if the server has already closed the socket.
-        let _ = match &self.stream {
-            Stream::Tcp(stream) => stream.shutdown(Shutdown::Write),
-            Stream::Unix(stream) => stream.shutdown(Shutdown::Write),
-        };
+        let _ = self.inner.stream().socket().shutdown(Shutdown::Write);
     }
 
     /// Reads more bytes, first consuming any pending AUTH reply.
@@ -310,7 +247,7 @@ impl Client {
     /// Discards the reply to AUTH. A `maxclients` error in its place is kept.
     fn pass_login(&mut self, deadline: Instant) -> io::Result<Filled> {
         while self.logs_in {
-            let answer = &self.buf[self.start..];
+            let answer = self.inner.received();
             let end = answer.windows(2).position(|end| end == b"\r\n");
             let Some(end) = end else {
                 match self.fill(deadline)? {
@@ -319,7 +256,7 @@ impl Client {
                 }
             };
             if answer.starts_with(b"+OK") || answer.starts_with(b"-WRONGPASS") {
-                self.start += end + 2;
+                self.inner.consume(end + 2);
             }
             self.logs_in = false;
         }
@@ -327,28 +264,18 @@ impl Client {
     }
 
     fn fill(&mut self, deadline: Instant) -> io::Result<Filled> {
-        if self.start > 0 {
-            self.buf.drain(..self.start);
-            self.start = 0;
-        }
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
             return Ok(Filled::TimedOut);
         }
-        self.stream.set_read_timeout(left)?;
-        let len = self.buf.len();
-        self.buf.resize(len + READ_BYTES, 0);
-        let result = self.stream.read(&mut self.buf[len..]);
-        self.buf.truncate(len + result.as_ref().copied().unwrap_or(0));
-        match result {
-            Ok(0) => Ok(Filled::Closed),
+        match self.inner.receive(left).map_err(|error| (error.kind(), error)) {
+            // After a silence or a signal, the next call checks the deadline.
             Ok(_) => Ok(Filled::Some),
-            Err(error) => match error.kind() {
-                ErrorKind::WouldBlock | ErrorKind::TimedOut => Ok(Filled::TimedOut),
-                ErrorKind::Interrupted => Ok(Filled::Some),
-                ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => Ok(Filled::Closed),
-                _ => Err(error),
-            },
+            Err((
+                ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe,
+                _,
+            )) => Ok(Filled::Closed),
+            Err((_, error)) => Err(error),
         }
     }
 }

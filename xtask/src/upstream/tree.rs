@@ -54,14 +54,19 @@ impl<'p> Tree<'p> {
         let ochre = tree.folder.join("ochre-server");
         fs::copy(server, &ochre).with_context(|| server.display().to_string())?;
         for tool in TOOLS {
-            // Ochre selects its mode by the program's name. The clients are the peer's.
-            let is_client = matches!(*tool, "cli" | "benchmark");
-            let program = if is_client { part.suite.peers_program(tool)? } else { ochre.clone() };
+            // Our programs select their modes by their names.
+            let program = match *tool {
+                "cli" | "benchmark" if part.mode == Mode::Tools => {
+                    server.with_file_name(format!("ochre-{tool}"))
+                }
+                "cli" | "benchmark" => part.suite.peers_program(tool)?,
+                _ => ochre.clone(),
+            };
             symlink(program, tree.program(tool))?;
         }
         let skipped = part.skipped()?;
         match part.mode {
-            Mode::External | Mode::DropIn => {
+            Mode::External | Mode::DropIn | Mode::Tools => {
                 fs::write(tree.folder.join("skip.txt"), skipped.join("\n") + "\n")?;
             }
             Mode::Instances(directory) => tree.adapt_instances(directory, &ochre, &skipped)?,
@@ -117,7 +122,7 @@ impl<'p> Tree<'p> {
                 server = Some(self.start_server(port)?);
                 tcl.args(["--host", "127.0.0.1", "--port", &port.to_string()]);
             }
-            Mode::DropIn => {
+            Mode::DropIn | Mode::Tools => {
                 tcl.args(["--config", "compat", compat, "--config", "io-threads", "1"]);
             }
             Mode::Instances(_) => {}

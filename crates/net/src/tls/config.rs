@@ -13,14 +13,13 @@
 //! Source: the TLS directives of redis.conf 7.0 and valkey.conf 9.1, with their texts in the log.
 
 use std::fs;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use pkcs8::{EncryptedPrivateKeyInfoRef, SecretDocument};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms, ring};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -33,6 +32,7 @@ use rustls::{
 use super::ciphers;
 use super::options::{Options, Verify, files_of};
 use super::sessions::Sessions;
+use crate::client::reason;
 
 /// The TLS configuration for inbound connections. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -40,7 +40,11 @@ pub struct Acceptor(pub(super) Arc<ServerConfig>);
 
 /// The TLS configuration for outbound connections. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Connector(pub(super) Arc<ClientConfig>);
+pub struct Connector {
+    pub(super) config: Arc<ClientConfig>,
+    /// The name that is sent to the server (SNI).
+    pub(super) name: Option<ServerName<'static>>,
+}
 
 /// A built configuration with notices for the operator.
 #[derive(Debug)]
@@ -145,17 +149,36 @@ impl Connector {
     /// certificate, or else the server certificate, if any. As in Redis and Valkey, a client
     /// certificate without its key is ignored.
     pub fn new(options: &Options) -> Result<Made<Self>, ConfigError> {
+        Self::build(options, true)
+    }
+
+    /// Like [`Connector::new`], but accepts any certificate: `--insecure` of the tools.
+    pub fn insecure(options: &Options) -> Result<Made<Self>, ConfigError> {
+        Self::build(options, false)
+    }
+
+    /// Sends `name` to the server (SNI).
+    pub fn with_name(self, name: &str) -> Result<Self, ConfigError> {
+        Ok(Self { name: Some(ServerName::try_from(name.to_owned()).map_err(other)?), ..self })
+    }
+
+    fn build(options: &Options, verifies: bool) -> Result<Made<Self>, ConfigError> {
         let mut allowed = Allowed::new(options)?;
-        let roots = authorities(options, &mut allowed.notices)?;
-        let provider = Arc::clone(&allowed.provider);
-        let servers = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
-            .build()
-            .map_err(other)?;
+        let mut verifier = AnyName {
+            chains: None,
+            algorithms: allowed.provider.signature_verification_algorithms,
+        };
+        if verifies {
+            let roots = Arc::new(authorities(options, &mut allowed.notices)?);
+            let chains =
+                WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&allowed.provider));
+            verifier.chains = Some(chains.build().map_err(other)?);
+        }
         let builder = ClientConfig::builder_with_provider(Arc::clone(&allowed.provider))
             .with_protocol_versions(&allowed.versions)
             .map_err(other)?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(AnyName(servers)));
+            .with_custom_certificate_verifier(Arc::new(verifier));
         let own = (&options.client_cert_file, &options.client_key_file, &options.client_key_pass);
         let pair = match own {
             (Some(_), Some(_), _) => own,
@@ -166,7 +189,7 @@ impl Connector {
                         other is not set";
             allowed.notices.push(line.to_owned());
         }
-        let mut config = match pair {
+        let config = match pair {
             (Some(cert), Some(key), pass) => {
                 let key = certified_key(cert, key, pass, &allowed.provider)?;
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key)))
@@ -174,8 +197,7 @@ impl Connector {
             (Some(_), None, _) => return Err(ConfigError::NoKey),
             (None, _, _) => builder.with_no_client_auth(),
         };
-        config.enable_sni = false;
-        Ok(Made { made: Self(Arc::new(config)), notices: allowed.notices })
+        Ok(Made { made: Self { config: Arc::new(config), name: None }, notices: allowed.notices })
     }
 }
 
@@ -212,12 +234,6 @@ impl Allowed {
         let provider = CryptoProvider { cipher_suites, ..ring::default_provider() };
         Ok(Self { provider: Arc::new(provider), versions: versions.offered, notices })
     }
-}
-
-/// The OS error message without the error number.
-fn reason(error: &io::Error) -> String {
-    let text = error.to_string();
-    text.split(" (os error").next().unwrap_or(&text).to_owned()
 }
 
 fn certified_key(
@@ -313,7 +329,11 @@ fn authorities(options: &Options, notices: &mut Vec<String>) -> Result<RootCertS
 
 /// Verifies a server certificate, ignoring the host name.
 #[derive(Debug)]
-struct AnyName(Arc<WebPkiServerVerifier>);
+struct AnyName {
+    /// `None` accepts any certificate.
+    chains: Option<Arc<WebPkiServerVerifier>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
 
 impl ServerCertVerifier for AnyName {
     fn verify_server_cert(
@@ -325,8 +345,9 @@ impl ServerCertVerifier for AnyName {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         use CertificateError::{NotValidForName, NotValidForNameContext};
+        let Some(chains) = &self.chains else { return Ok(ServerCertVerified::assertion()) };
         let verified =
-            self.0.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
+            chains.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
         match verified {
             // The name is checked last, so all other checks have passed.
             Err(Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {
@@ -342,7 +363,7 @@ impl ServerCertVerifier for AnyName {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, cert, dss)
+        crypto::verify_tls12_signature(message, cert, dss, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -351,11 +372,11 @@ impl ServerCertVerifier for AnyName {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, cert, dss)
+        crypto::verify_tls13_signature(message, cert, dss, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
+        self.algorithms.supported_schemes()
     }
 }
 

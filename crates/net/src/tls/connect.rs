@@ -28,9 +28,10 @@ const RECORDS: usize = 64 << 10;
 impl Connector {
     /// Creates the rustls client state for a new connection.
     pub(super) fn connection(&self) -> io::Result<ClientConnection> {
-        // No name is sent or checked, so any will do.
-        let name = ServerName::from(std::net::IpAddr::from([127, 0, 0, 1]));
-        ClientConnection::new(self.0.clone(), name).map_err(io::Error::other)
+        // No name is checked, and an address is not sent, so any will do.
+        let any = || ServerName::from(std::net::IpAddr::from([127, 0, 0, 1]));
+        ClientConnection::new(self.config.clone(), self.name.clone().unwrap_or_else(any))
+            .map_err(io::Error::other)
     }
 }
 
@@ -72,6 +73,11 @@ impl TlsClient {
     /// The underlying socket, for its addresses and timeouts.
     pub fn tcp(&self) -> &TcpStream {
         &self.tcp
+    }
+
+    /// Whether bytes were read from the socket that no read has returned yet.
+    pub fn has_buffered(&self) -> bool {
+        self.readable > 0 || !self.unfed.is_empty()
     }
 
     /// Advances the handshake, blocking on the socket at most once. Returns true when it is

@@ -7,7 +7,7 @@
 //! cancellation or a failure of the target, and shuts the socket down.
 
 use std::io;
-use std::net::{Shutdown, TcpStream};
+use std::net::Shutdown;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
@@ -22,7 +22,7 @@ use ochre_engine::state::slot_migration::{CANCELLED, Move, State};
 use ochre_resp::parse::Value;
 
 use super::node::{LOST, NodeClient};
-use super::stream::pseudo_client;
+use super::pseudo_client::pseudo_client;
 use crate::process::clock::Clock;
 use crate::process::{instance, log, reason};
 use crate::sockets::tls::Tls;
@@ -72,12 +72,11 @@ pub(crate) fn start(
 
 /// Shuts the socket down if a migration is cancelled or its target has failed, and the export's thread
 /// does not notice within [`WATCH`].
-fn watch(engine: &Engine, job: &Move, socket: &TcpStream, has_ended: &Receiver<()>) {
+fn watch(engine: &Engine, job: &Move, cut: impl FnOnce(), has_ended: &Receiver<()>) {
     let mut is_due = false;
     while has_ended.recv_timeout(WATCH) == Err(RecvTimeoutError::Timeout) {
         if is_due {
-            // The socket may be closed already.
-            return drop(socket.shutdown(Shutdown::Both));
+            return cut();
         }
         is_due = job.is_over() || lost_partner(engine, job).is_some();
     }
@@ -118,7 +117,7 @@ impl Export {
         engine.cluster.announce_export(job);
         let target = NodeClient::connect(engine, tls, &job.target)?;
         let info =
-            Arc::new(pseudo_client(engine, target.stream.tcp(), clock.now().steady_ms / 1000));
+            Arc::new(pseudo_client(engine, target.client.stream(), clock.now().steady_ms / 1000));
         info.set_flag(FLAG_SLOT_EXPORT, true);
         engine.clients.add(Arc::clone(&info), usize::MAX);
         Ok(Self {
@@ -138,10 +137,12 @@ impl Export {
     /// Runs the migration. On a failure, exchanges the reason with the target if that is possible.
     fn run(mut self) -> Result<(), String> {
         let (engine, job, (_running, has_ended)) = (self.engine, Arc::clone(&self.job), channel());
-        let socket = self.target.stream.tcp().try_clone();
+        let socket = self.target.client.stream().socket().try_clone();
         socket
             .and_then(|socket| {
-                instance::spawn("slot-watch", move || watch(engine, &job, &socket, &has_ended))
+                // The socket may be closed already.
+                let cut = move || drop(socket.shutdown(Shutdown::Both));
+                instance::spawn("slot-watch", move || watch(engine, &job, cut, &has_ended))
             })
             .map_err(|error| reason(&error))?;
         self.establish().and_then(|()| self.carry_out()).map_err(|why| {

@@ -25,10 +25,10 @@ use std::time::Duration;
 use ochre_engine::commands::migrate::finish;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::migrate_round::{Broken, Login, Round, Target};
+use ochre_net::client::{Stream, is_silence};
 use ochre_net::outgoing;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::stream::{Stream, is_silence};
 use crate::process::{instance, log, reason};
 use crate::sockets::tls::Tls;
 
@@ -266,7 +266,7 @@ impl Wire {
     }
 
     fn wait_at_most(&self, timeout: Duration) -> Result<(), Broken> {
-        let stream = self.stream.get_ref().tcp();
+        let stream = self.stream.get_ref().socket();
         stream.set_write_timeout(Some(timeout)).map_err(|_| Broken::Writing)?;
         stream.set_read_timeout(Some(timeout.min(LOOK))).map_err(|_| Broken::Reading)
     }

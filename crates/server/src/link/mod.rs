@@ -6,16 +6,16 @@
 //! - [`migrate`]: to targets of MIGRATE;
 //! - [`export`]: to the target of a slot migration;
 //! - [`node`]: to other nodes of the cluster, command by command;
-//! - [`stream`]: the TCP or TLS transport;
+//! - [`pseudo_client`]: a link's entry in CLIENT LIST;
 //! - [`history`]: restores the replication ID and offset at startup.
 
 pub(crate) mod export;
 pub(crate) mod history;
 pub(crate) mod migrate;
 pub(crate) mod node;
+mod pseudo_client;
 mod replica;
 mod restart;
-mod stream;
 mod transfer;
 
 use std::io;

@@ -1,16 +1,16 @@
 //! A blocking connection to the client port of another cluster node.
 
-use std::io::{Read, Write};
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use ochre_cluster::NodeId;
 use ochre_engine::cluster::moves::SILENT;
 use ochre_engine::engine::Engine;
-use ochre_resp::parse::{ReplyLimits, ReplyParser, Value};
+use ochre_net::client::Client;
+use ochre_resp::parse::Value;
 use ochre_resp::push_command;
 
 use super::migrate::dial;
-use super::stream::{Stream, is_silence};
 use crate::process::reason;
 use crate::sockets::tls::Tls;
 
@@ -36,9 +36,7 @@ pub(crate) fn ask(
 
 /// A blocking client of another cluster node. Errors are readable messages.
 pub(super) struct NodeClient {
-    pub(super) stream: Stream,
-    parser: ReplyParser,
-    input: Vec<u8>,
+    pub(super) client: Client,
 }
 
 impl NodeClient {
@@ -56,8 +54,7 @@ impl NodeClient {
         let port = if has_tls { node.tls_port } else { node.port };
         let stream = dial(engine, has_tls.then_some(tls), (&node.ip, port), PATIENCE)
             .map_err(|why| format!("Unable to connect to target node: {why}"))?;
-        let parser = ReplyParser::new(ReplyLimits::default());
-        let mut client = Self { stream, parser, input: Vec::new() };
+        let mut client = Self { client: Client::new(stream) };
         let (user, password) = (&settings.replica.user, &settings.replica.password);
         if !password.is_empty() {
             let user = if user.is_empty() { &b"default"[..] } else { user };
@@ -72,30 +69,18 @@ impl NodeClient {
 
     /// Sends bytes, waiting up to `patience` for a busy node.
     pub(super) fn send(&mut self, bytes: &[u8], patience: Duration) -> Result<(), String> {
-        self.stream.tcp().set_write_timeout(Some(patience)).map_err(|error| reason(&error))?;
-        self.stream.write_all(bytes).map_err(|error| format!("{LOST}: {}", reason(&error)))
+        let socket = self.client.stream().socket();
+        socket.set_write_timeout(Some(patience)).map_err(|error| reason(&error))?;
+        self.client.send(bytes).map_err(|error| format!("{LOST}: {}", reason(&error)))
     }
 
     /// The next reply, if it comes within `wait`.
     pub(super) fn hear(&mut self, wait: Duration) -> Result<Option<Value>, String> {
-        loop {
-            let (taken, value) = self
-                .parser
-                .next(&self.input)
-                .map_err(|error| format!("Protocol error from the node: {error}"))?;
-            self.input.drain(..taken);
-            if value.is_some() {
-                return Ok(value);
-            }
-            self.stream.tcp().set_read_timeout(Some(wait)).map_err(|error| reason(&error))?;
-            let mut room = [0; 4096];
-            match self.stream.read(&mut room) {
-                Ok(0) => return Err(LOST.into()),
-                Ok(count) => self.input.extend_from_slice(&room[..count]),
-                Err(error) if is_silence(&error) => return Ok(None),
-                Err(error) => return Err(format!("{LOST}: {}", reason(&error))),
-            }
-        }
+        self.client.reply(wait).map_err(|error| match error.kind() {
+            ErrorKind::UnexpectedEof => LOST.into(),
+            ErrorKind::InvalidData => format!("Protocol error from the node: {error}"),
+            _ => format!("{LOST}: {}", reason(&error)),
+        })
     }
 
     /// Sends a command and waits for its reply. An error reply is returned as `Err`.

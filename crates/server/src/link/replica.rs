@@ -39,11 +39,12 @@ use ochre_engine::state::mailbox::Message;
 use ochre_engine::state::pause::Pause;
 use ochre_engine::state::primary_link::{Incoming, LinkState, LostHistory, Primary};
 use ochre_keyspace::lazyfree::LazyFree;
+use ochre_net::client::{Stream, is_silence};
 use ochre_net::outgoing;
 use ochre_replication::link::{Event, Failure, Introduction, Link, Received};
 
+use super::pseudo_client::pseudo_client;
 use super::restart::Guard;
-use super::stream::{Stream, is_silence, pseudo_client};
 use super::{Services, transfer};
 use crate::process::{log, reason};
 
@@ -275,7 +276,7 @@ impl Follower {
         let mut out = Vec::new();
         let now_ms = wire.services.clock.now().steady_ms;
         let link = Link::connected(who, now_ms, &mut out);
-        let info = Arc::new(pseudo_client(wire.engine, stream.tcp(), now_ms / 1000));
+        let info = Arc::new(pseudo_client(wire.engine, &stream, now_ms / 1000));
         let mut talk = Conversation {
             wire,
             version: self.version,

@@ -25,11 +25,7 @@ use std::path::{Path, PathBuf};
 
 use ochre_engine::version::{OCHRE, REPORTED};
 
-/// The OS error message without the error number, as Redis prints it.
-pub(crate) fn reason(error: &io::Error) -> String {
-    let text = error.to_string();
-    text.split(" (os error").next().unwrap_or(&text).to_owned()
-}
+pub(crate) use ochre_net::client::reason;
 
 /// Validates a directory for `dir` and returns its absolute path. A standalone server also makes it
 /// the working directory, for core dumps and relative paths.

@@ -1,0 +1,156 @@
+//! `check` and `info`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Result;
+use ochre_base::slot::SLOTS;
+
+use super::nodes::{Cluster, Node, shown};
+use super::{fail, log, log_problem};
+use crate::options::Options;
+use crate::{FLAVOR, Flavor, Reported, say};
+
+/// The result of a check.
+#[derive(Default)]
+pub(super) struct Problems {
+    disagrees: bool,
+    /// Slots that some node is migrating or importing.
+    pub(super) open: BTreeSet<u16>,
+    /// Slots that no node that answers owns.
+    pub(super) uncovered: BTreeSet<u16>,
+    /// Slots that have keys on a node that is not their only owner.
+    pub(super) scattered: BTreeSet<u16>,
+}
+
+/// The peers' words for a primary and for a replica.
+fn roles() -> (&'static str, &'static str) {
+    if *FLAVOR == Flavor::Valkey { ("primaries", "replicas") } else { ("masters", "slaves") }
+}
+
+pub(super) fn info(cluster: &mut Cluster) -> Result<()> {
+    let (primaries, mut total) = (cluster.primaries(), 0u64);
+    for &index in &primaries {
+        let keys =
+            cluster.nodes[index].connection.databases()?.into_values().fold(0, u64::saturating_add);
+        let node = &cluster.nodes[index];
+        let (slots, replicas) = (node.own.slots.len(), cluster.replicas_of(&node.own.id));
+        say!(
+            "{node} ({:.8}...) -> {keys} keys | {slots} slots | {replicas} {}.",
+            node.own.id,
+            roles().1
+        );
+        total = total.saturating_add(keys);
+    }
+    log(&format!("[OK] {total} keys in {} {}.", primaries.len(), roles().0));
+    say!("{:.2} keys per slot on average.", total as f64 / SLOTS as f64);
+    Ok(())
+}
+
+pub(super) fn show(cluster: &Cluster, node: &Node, indent: &str) {
+    let own = &node.own;
+    let (letter, role) = if own.is_primary() { ('M', "master") } else { ('S', "slave") };
+    say!("{indent}{letter}: {} {node}", own.id);
+    say!(
+        "{indent}   slots:{} ({} slots) {role}",
+        shown(own.slots.iter().copied()),
+        own.slots.len()
+    );
+    match (&own.primary, cluster.replicas_of(&own.id)) {
+        (Some(primary), _) => say!("{indent}   replicates {primary}"),
+        (None, 0) => {}
+        (None, count) => say!("{indent}   {count} additional replica(s)"),
+    }
+}
+
+fn list(slots: impl IntoIterator<Item = u16>) -> String {
+    Vec::from_iter(slots.into_iter().map(|slot| slot.to_string())).join(",")
+}
+
+pub(super) fn check(
+    options: &Options,
+    cluster: &mut Cluster,
+    shows_nodes: bool,
+) -> Result<Problems> {
+    log(&format!(">>> Performing Cluster Check (using node {})", cluster.nodes[0]));
+    cluster.nodes.iter().filter(|_| shows_nodes).for_each(|node| show(cluster, node, ""));
+    let mut problems = Problems { disagrees: !cluster.agrees(), ..Problems::default() };
+    log(if problems.disagrees {
+        "[ERR] Nodes don't agree about configuration!"
+    } else {
+        "[OK] All nodes agree about slots configuration."
+    });
+    log(">>> Check for open slots...");
+    for node in &cluster.nodes {
+        for (state, slots) in
+            [("migrating", &node.own.migrating), ("importing", &node.own.importing)]
+        {
+            if !slots.is_empty() {
+                log_problem(&format!(
+                    "[WARNING] Node {node} has slots in {state} state {}.",
+                    list(slots.keys().copied())
+                ));
+                problems.open.extend(slots.keys());
+            }
+        }
+    }
+    if !problems.open.is_empty() {
+        log_problem(&format!(
+            "[WARNING] The following slots are open: {}.",
+            list(problems.open.iter().copied())
+        ));
+    }
+    log(">>> Check slots coverage...");
+    problems.uncovered = (0..SLOTS as u16)
+        .filter(|slot| !cluster.nodes.iter().any(|node| node.own.slots.contains(slot)))
+        .collect();
+    log(if problems.uncovered.is_empty() {
+        "[OK] All 16384 slots covered."
+    } else {
+        "[ERR] Not all 16384 slots are covered by nodes.\n"
+    });
+    if options.cluster.searches_multiple_owners {
+        problems.scattered = search_owners(cluster)?;
+    }
+    Ok(problems)
+}
+
+fn search_owners(cluster: &mut Cluster) -> Result<BTreeSet<u16>> {
+    log(">>> Check for multiple slot owners...");
+    let (all, mut owners) = (Vec::from_iter(0..SLOTS as u16), BTreeMap::<u16, Vec<String>>::new());
+    for index in cluster.primaries() {
+        let node = &mut cluster.nodes[index];
+        for (slot, keys) in all.iter().zip(node.count_keys(&all)?) {
+            if keys > 0 || node.own.slots.contains(slot) {
+                owners.entry(*slot).or_default().push(node.to_string());
+            }
+        }
+    }
+    owners.retain(|_, nodes| nodes.len() > 1);
+    for (slot, nodes) in &owners {
+        log_problem(&format!(
+            "[WARNING] Slot {slot} has {} owners:\n    {}",
+            nodes.len(),
+            nodes.join("\n    ")
+        ));
+    }
+    if owners.is_empty() {
+        log("[OK] No multiple owners found.");
+    }
+    Ok(owners.into_keys().collect())
+}
+
+/// Fails unless the check finds nothing. `purpose` ends the message, if there is to be one.
+pub(super) fn require(
+    options: &Options,
+    cluster: &mut Cluster,
+    shows_nodes: bool,
+    purpose: &str,
+) -> Result<()> {
+    let Problems { disagrees, open, uncovered, scattered } = check(options, cluster, shows_nodes)?;
+    match (disagrees || [open, uncovered, scattered].iter().any(|slots| !slots.is_empty()), purpose)
+    {
+        (false, _) => Ok(()),
+        (true, "") => Err(Reported.into()),
+        (true, _) => Err(fail(&format!("*** Please fix your cluster problems before {purpose}"))),
+    }
+}

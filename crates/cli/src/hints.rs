@@ -1,0 +1,219 @@
+//! Matches typed words against a command's syntax, and finds what may follow.
+//!
+//! Optional arguments that stand together may come in any order. Matching is greedy and never goes
+//! back, so a hint is a help and no judgement.
+
+use crate::table::{Argument, Table};
+use crate::words::{Word, spans};
+
+/// The result of matching words against arguments.
+#[derive(Default)]
+pub(crate) struct Progress<'a> {
+    /// Number of words that fit.
+    pub(crate) used: usize,
+    /// The remaining syntax, if all words fit.
+    rest: Vec<String>,
+    /// The values and tokens that the next word may be, if all words fit.
+    pub(crate) next: Vec<&'a Argument>,
+    /// Whether the last argument lacks a word.
+    is_open: bool,
+}
+
+impl Argument {
+    fn has(&self, flag: char) -> bool {
+        self.flags.contains(flag)
+    }
+
+    /// The syntax without the token.
+    fn body(&self) -> String {
+        let parts = || Vec::from_iter(self.parts.iter().map(Argument::syntax));
+        match &*self.kind {
+            "pure-token" => String::new(),
+            "oneof" => parts().join("|"),
+            "block" => parts().join(" "),
+            _ => self.name.clone(),
+        }
+    }
+
+    fn repetition(&self) -> String {
+        let token = if self.has('t') { &*self.token } else { "" };
+        if self.has('+') { format!("[{} ...]", join([token, &self.body()])) } else { String::new() }
+    }
+
+    fn syntax(&self) -> String {
+        let once = join([&*self.token, &self.body(), &self.repetition()]);
+        if self.has('?') { format!("[{once}]") } else { once }
+    }
+
+    /// The arguments that can stand first in this one. One with a token stands for the token.
+    fn beginnings(&self, with_token: bool) -> Vec<&Argument> {
+        match &*self.kind {
+            _ if with_token && !self.token.is_empty() => vec![self],
+            "oneof" => self.parts.iter().flat_map(|part| part.beginnings(true)).collect(),
+            "block" => beginnings(&self.parts),
+            _ if self.token.is_empty() => vec![self],
+            _ => Vec::new(),
+        }
+    }
+
+    /// Matches one occurrence. `words` is not empty.
+    fn once(&self, words: &[Word], with_token: bool) -> Option<Progress<'_>> {
+        let skipped = usize::from(with_token && !self.token.is_empty());
+        if skipped == 1 && !words[0].eq_ignore_ascii_case(self.token.as_bytes()) {
+            return None;
+        }
+        let words = &words[skipped..];
+        let inner = match (&*self.kind, words.first()) {
+            ("pure-token", _) => Progress::default(),
+            (_, None) => Progress {
+                used: 0,
+                rest: vec![self.body()],
+                next: self.beginnings(false),
+                is_open: true,
+            },
+            ("oneof", _) => self.parts.iter().find_map(|part| part.matches(words))?,
+            ("block", _) => Some(sequence(&self.parts, words)).filter(|it| it.used > 0)?,
+            ("integer" | "double" | "unix-time", Some(word)) if !may_be_number(word) => {
+                return None;
+            }
+            _ => Progress { used: 1, ..Progress::default() },
+        };
+        Some(Progress { used: skipped + inner.used, ..inner }).filter(|it| it.used > 0)
+    }
+
+    /// Matches all occurrences. `words` is not empty.
+    fn matches(&self, words: &[Word]) -> Option<Progress<'_>> {
+        let mut progress = self.once(words, true)?;
+        if !self.has('+') {
+            return Some(progress);
+        }
+        while progress.used < words.len()
+            && let Some(again) = self.once(&words[progress.used..], self.has('t'))
+        {
+            progress = Progress { used: progress.used + again.used, ..again };
+        }
+        // The peers close the bracket of an optional repetition twice.
+        progress.rest.push(self.repetition() + if self.has('?') { "]" } else { "" });
+        if !progress.is_open {
+            progress.next.extend(self.beginnings(self.has('t')));
+        }
+        Some(progress)
+    }
+}
+
+/// Bounds such as `-`, `(1` and `$` count as numbers.
+fn may_be_number(word: &[u8]) -> bool {
+    !word.first().is_some_and(u8::is_ascii_alphabetic) || word.eq_ignore_ascii_case(b"inf")
+}
+
+fn join<'a>(parts: impl IntoIterator<Item = &'a str>) -> String {
+    Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(" ")
+}
+
+/// The beginnings of the arguments up to the first that is required.
+fn beginnings<'a>(arguments: impl IntoIterator<Item = &'a Argument>) -> Vec<&'a Argument> {
+    let mut found = Vec::new();
+    for argument in arguments {
+        found.extend(argument.beginnings(true));
+        if !argument.has('?') {
+            break;
+        }
+    }
+    found
+}
+
+/// Matches as many words as fit.
+pub(crate) fn sequence<'a>(arguments: &'a [Argument], words: &[Word]) -> Progress<'a> {
+    let (mut left, mut progress) = (Vec::from_iter(arguments), Progress::default());
+    while progress.used < words.len() {
+        let required = left.iter().position(|argument| !argument.has('?')).unwrap_or(usize::MAX);
+        let mut candidates = left.iter().take(required.saturating_add(1)).enumerate();
+        let rest = &words[progress.used..];
+        let Some((index, step)) =
+            candidates.find_map(|(index, it)| Some((index, it.matches(rest)?)))
+        else {
+            return progress;
+        };
+        // A required argument ends the options before it.
+        left.drain(if index == required { 0 } else { index }..=index);
+        progress = Progress { used: progress.used + step.used, ..step };
+    }
+    progress.rest.extend(left.iter().map(|argument| argument.syntax()));
+    if !progress.is_open {
+        progress.next.extend(beginnings(left.iter().copied()));
+    }
+    progress.is_open |= left.iter().any(|argument| !argument.has('?'));
+    progress
+}
+
+/// The syntax of a command's arguments.
+pub(crate) fn syntax(arguments: &[Argument]) -> String {
+    join(sequence(arguments, &[]).rest.iter().map(String::as_str))
+}
+
+/// The words of a line that a blank has ended.
+pub(crate) fn finished_words(line: &str) -> Vec<Word> {
+    let finished = spans(line.as_bytes()).into_iter().filter(|span| span.range.end < line.len());
+    finished.map(|span| span.word(line.as_bytes(), true).unwrap_or_default()).collect()
+}
+
+/// The syntax that may follow the finished words of `line`, as the peers show it.
+pub(crate) fn hint(table: &Table, line: &str) -> String {
+    let words = finished_words(line);
+    let Some((command, count)) = table.find(&words) else { return String::new() };
+    let progress = sequence(&command.arguments, &words[count..]);
+    if count + progress.used < words.len() {
+        return String::new();
+    }
+    join(progress.rest.iter().map(String::as_str))
+}
+
+/// Removes closing brackets that have no opening one.
+pub(crate) fn balanced(hint: &str) -> String {
+    let mut depth = 0;
+    let is_kept = |character: &char| {
+        let is_stray = *character == ']' && depth == 0;
+        depth += i32::from(*character == '[') - i32::from(*character == ']' && !is_stray);
+        !is_stray
+    };
+    hint.chars().filter(is_kept).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::table::OCHRE;
+
+    #[test]
+    fn hints_show_what_is_left() {
+        for (line, expected) in [
+            ("hset ", "key field value [field value ...]"),
+            ("HSET h a 1 b ", "value [field value ...]"),
+            ("scan 0 count 5 match ", "pattern [TYPE type]"),
+            ("xrange x - + ", "[COUNT count]"),
+            ("config get a ", "[parameter ...]"),
+            ("bitfield_ro k get u8 0 ", "[GET encoding offset ...]"),
+            ("expire k soon ", ""),
+            ("nonsense ", ""),
+        ] {
+            assert_eq!(balanced(&hint(&OCHRE, line)), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn the_next_word_is_known() {
+        let next = |line: &str| {
+            let words = finished_words(line);
+            let progress = sequence(&OCHRE.find(&words).unwrap().0.arguments, &words[1..]);
+            join(
+                progress
+                    .next
+                    .iter()
+                    .map(|it| if it.token.is_empty() { &*it.kind } else { &*it.token }),
+            )
+        };
+        assert_eq!(next("mget a "), "key");
+        assert_eq!(next("zadd z nx "), "GT LT CH INCR double");
+        assert_eq!(next("scan 0 count "), "");
+    }
+}

@@ -1,0 +1,96 @@
+//! `ochre-cli`, a command-line client for Ochre, Redis and Valkey.
+//!
+//! Where its input or output is no terminal, it prints what redis-cli prints. On a terminal it is the
+//! `shell`. It needs nothing of the server's code: its command [`table`] is generated.
+//!
+//! - `options` parses the command line; [`target`] has the options for connections.
+//! - [`connection`] sends commands. `session` adds the state of a user's connection.
+//! - `batch` runs one command or the lines of a pipe, and `print` formats replies.
+//! - `modes` has `--scan`, `--pipe`, `--compare` and the like; `cluster` has `--cluster`.
+//! - [`out`] is the only way to the terminal, and removes a server's control sequences.
+//!
+//! `ochre-benchmark` uses the public modules.
+#![forbid(unsafe_code)]
+#![expect(clippy::disallowed_methods, reason = "a tool measures time; no server code links it")]
+
+mod batch;
+mod cluster;
+pub mod connection;
+mod hints;
+mod interrupt;
+mod modes;
+mod options;
+pub mod out;
+mod print;
+mod session;
+mod shell;
+pub mod table;
+pub mod target;
+pub mod words;
+
+use std::process::ExitCode;
+use std::sync::LazyLock;
+
+use anyhow::Result;
+
+use options::{Mode, Options};
+
+/// The program that the tool stands in for, by the name that it was called by.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Flavor {
+    /// Any other name. Error replies and failed logins end the program with the exit code 1.
+    Ochre,
+    /// `redis-*`.
+    Redis,
+    /// `valkey-*`.
+    Valkey,
+}
+
+/// The flavor of this process.
+pub static FLAVOR: LazyLock<Flavor> = LazyLock::new(|| {
+    let path = std::path::PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    match path.file_name().and_then(|name| name.to_str()?.split_once('-')) {
+        Some(("redis", _)) => Flavor::Redis,
+        Some(("valkey", _)) => Flavor::Valkey,
+        _ => Flavor::Ochre,
+    }
+});
+
+/// A failure that has been reported already.
+#[derive(Debug)]
+pub struct Reported;
+
+impl std::fmt::Display for Reported {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("see the messages above")
+    }
+}
+
+impl std::error::Error for Reported {}
+
+/// Prints a failure as one line, and returns the exit code.
+pub fn finish(result: Result<()>) -> ExitCode {
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    if !error.is::<Reported>() {
+        warn!("{error:#}");
+    }
+    ExitCode::FAILURE
+}
+
+/// The value of `OCHRECLI_`, `VALKEYCLI_` or `REDISCLI_` followed by `name`.
+pub(crate) fn variable(name: &str) -> Option<std::ffi::OsString> {
+    let prefixes = ["OCHRECLI", "VALKEYCLI", "REDISCLI"];
+    prefixes.iter().find_map(|prefix| std::env::var_os(format!("{prefix}_{name}")))
+}
+
+/// Runs the client with the arguments of the process.
+pub fn run() -> Result<()> {
+    let options = Options::parse(target::Arguments::of_process())?;
+    match &options.mode {
+        Mode::Commands if !options.command.is_empty() => batch::one_command(&options),
+        Mode::Commands if shell::is_possible() => shell::run(&options),
+        Mode::Commands => batch::lines(&options),
+        Mode::Cluster => cluster::run(&options),
+        _ => modes::run(&options),
+    }
+}

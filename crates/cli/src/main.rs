@@ -1,0 +1,5 @@
+//! `ochre-cli`: see the library.
+
+fn main() -> std::process::ExitCode {
+    ochre_cli::finish(ochre_cli::run())
+}

@@ -1,0 +1,202 @@
+//! `--switch-check`: finds what a running Redis or Valkey uses that Ochre lacks. It only reads.
+//!
+//! The evidence is the server's own: its modules, directives, users, command counters and key types.
+//! A part that the server refuses to show is reported as unchecked, never as fine.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Result;
+use ochre_base::num::parse_memory;
+
+use super::key_sizes::{unit_of, with_types};
+use super::keyspace::primaries;
+use crate::connection::{Connection, field, pairs, string};
+use crate::options::Options;
+use crate::print::quote;
+use crate::table::OCHRE;
+use crate::target::Target;
+use crate::{Reported, out, say};
+
+/// The newest versions whose files and streams Ochre is tested with: docs/compatibility.md.
+const NEWEST: [(&str, &str, (u32, u32)); 2] =
+    [("valkey_version", "Valkey", (9, 1)), ("redis_version", "Redis", (8, 8))];
+
+/// Commands that the counters show although no application sends them.
+const INTERNAL: [&str; 3] = ["search.", "_ft.", "timeseries."];
+
+#[derive(Default)]
+struct Findings {
+    problems: BTreeSet<String>,
+    notes: BTreeSet<String>,
+    unchecked: BTreeSet<String>,
+}
+
+type Check = fn(&mut Connection, &Target, &mut Findings) -> Result<()>;
+
+const CHECKS: [(&str, Check); 6] = [
+    ("version", version),
+    ("modules", modules),
+    ("configuration", configuration),
+    ("users", users),
+    ("commands in use", commands),
+    ("types of keys", types),
+];
+
+pub(super) fn run(options: &Options, server: &str) -> Result<()> {
+    let mut findings = Findings::default();
+    for node in primaries(&options.target.at_address(server)?)? {
+        say!("Checking {}", node.address());
+        for (subject, check) in CHECKS {
+            if let Err(error) = check(&mut node.connect()?, &node, &mut findings) {
+                findings.unchecked.insert(format!("{subject}: {error:#}"));
+            }
+        }
+    }
+    let Findings { problems, notes, unchecked } = findings;
+    for (title, lines) in [
+        ("Would not work on Ochre", &problems),
+        ("Not checked", &unchecked),
+        ("Worth knowing", &notes),
+    ] {
+        if !lines.is_empty() {
+            say!("\n{title}:");
+            lines.iter().for_each(|line| say!("  - {line}"));
+        }
+    }
+    let is_fine = problems.is_empty() && unchecked.is_empty();
+    if !unchecked.is_empty() {
+        say!("\nThe check is incomplete.");
+    } else if is_fine {
+        say!("\nNothing was found that would not work on Ochre.");
+        say!("The counters show only the commands since the server's start or CONFIG RESETSTAT.");
+    }
+    if is_fine { Ok(()) } else { Err(Reported.into()) }
+}
+
+fn version(connection: &mut Connection, _: &Target, findings: &mut Findings) -> Result<()> {
+    let info = connection.fields("INFO server")?;
+    let known =
+        NEWEST.iter().find_map(|(field, family, newest)| Some((info.get(*field)?, family, newest)));
+    let (version, family, newest) =
+        known.ok_or_else(|| anyhow::anyhow!("INFO names no version"))?;
+    let mut numbers = version.split('.').map(|number| number.parse().unwrap_or(0));
+    let numbers = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+    say!("  {family} {version}");
+    if numbers > *newest || numbers < (6, 2) {
+        findings.unchecked.insert(format!(
+            "{family} {version} is not among the versions that Ochre is tested with"
+        ));
+    }
+    Ok(())
+}
+
+fn modules(connection: &mut Connection, _: &Target, findings: &mut Findings) -> Result<()> {
+    for module in connection.ask_line("MODULE LIST")?.items().unwrap_or_default() {
+        let [name, path] =
+            ["name", "path"].map(|name| field(module, name).map(string).unwrap_or_default());
+        // Those without a file are built in. Their commands and keys are checked like all others.
+        if !path.is_empty() && path != "lua" || field(module, "path").is_none() {
+            findings.problems.insert(format!(
+                "The module {name} is loaded. Ochre loads no modules: remove its loadmodule line"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn configuration(connection: &mut Connection, _: &Target, findings: &mut Findings) -> Result<()> {
+    let mut unknown = BTreeSet::new();
+    for (name, value) in pairs(&connection.ask_line("CONFIG GET *")?) {
+        let (name, value) = (string(name), string(value));
+        let size = parse_memory(value.as_bytes());
+        let is = |default: &str| {
+            default.eq_ignore_ascii_case(&value)
+                || size.is_some() && size == parse_memory(default.as_bytes())
+        };
+        match OCHRE.directives.get(&name) {
+            Some(it) if !it.missing.is_empty() && !is(&it.default) => {
+                findings.problems.insert(format!(
+                    "The directive {name} is set, and needs what Ochre lacks: {}",
+                    it.missing
+                ));
+            }
+            Some(_) => {}
+            None => drop(unknown.insert(name)),
+        }
+    }
+    if !unknown.is_empty() {
+        let names = Vec::from_iter(unknown).join(", ");
+        findings.notes.insert(format!("Ochre does not know these directives. Remove them from your file, if it has any: {names}"));
+    }
+    Ok(())
+}
+
+/// Whether Ochre has a command, by a name such as `config|get`.
+fn has_command(name: &str) -> bool {
+    name != "script|debug" && OCHRE.commands.contains_key(&name.replace('|', " "))
+}
+
+fn users(connection: &mut Connection, _: &Target, findings: &mut Findings) -> Result<()> {
+    for user in connection.ask_line("ACL LIST")?.items().unwrap_or_default().iter().map(string) {
+        let name = user.split(' ').nth(1).unwrap_or_default();
+        let allowed = user.split([' ', '(', ')']).filter_map(|rule| rule.strip_prefix('+'));
+        let is_known = |rule: &&str| match rule.strip_prefix('@') {
+            Some(category) => {
+                category == "all" || OCHRE.categories.iter().any(|known| known == category)
+            }
+            None => has_command(rule.split('|').next().unwrap_or_default()),
+        };
+        for rule in allowed.filter(|rule| !is_known(rule)) {
+            findings.notes.insert(format!("The user {name} is allowed {rule}, which Ochre lacks"));
+        }
+    }
+    Ok(())
+}
+
+fn commands(connection: &mut Connection, _: &Target, findings: &mut Findings) -> Result<()> {
+    for (name, counters) in connection.fields("INFO commandstats")? {
+        let name = name.trim_start_matches("cmdstat_").to_lowercase();
+        let calls = counters.split([',', '=']).nth(1).unwrap_or_default();
+        if calls == "0" || INTERNAL.iter().any(|prefix| name.starts_with(prefix)) {
+            continue;
+        } else if !has_command(&name) {
+            findings.problems.insert(format!(
+                "The command {} is in use (calls: {calls})",
+                name.replace('|', " ").to_uppercase()
+            ));
+        } else if name.starts_with("eval") || name.starts_with("fcall") {
+            findings.notes.insert("Scripts are in use. Ochre runs them with Luau: docs/scripting.md lists the differences".into());
+        }
+    }
+    Ok(())
+}
+
+fn types(connection: &mut Connection, target: &Target, findings: &mut Findings) -> Result<()> {
+    let databases = connection.databases()?;
+    let bar = out::progress(databases.values().copied().fold(0, u64::saturating_add), "keys");
+    let mut foreign: BTreeMap<String, (u64, String)> = BTreeMap::new();
+    for db in databases.keys() {
+        connection.ask_line(&format!("SELECT {db}"))?;
+        let mut cursor = None;
+        while cursor != Some(0) {
+            let (next, keys) = connection.scan(cursor.unwrap_or(0), None, 1000)?;
+            bar.inc(keys.len() as u64);
+            for (key, kind) in
+                with_types(connection, keys)?.into_iter().filter(|(_, kind)| unit_of(kind) == "?")
+            {
+                foreign
+                    .entry(kind)
+                    .or_insert_with(|| (0, format!("{} in database {db}", quote(&key, false))))
+                    .0 += 1;
+            }
+            cursor = Some(next);
+        }
+    }
+    for (kind, (count, example)) in foreign {
+        let address = target.address();
+        findings.problems.insert(format!(
+            "Keys of the type {kind} on {address} cannot be loaded: {count}, such as {example}"
+        ));
+    }
+    Ok(())
+}

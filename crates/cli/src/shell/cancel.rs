@@ -1,0 +1,109 @@
+//! The time while a reply is awaited: a running clock, and Ctrl-C.
+//!
+//! Ctrl-C unblocks a blocking command, and offers to kill a script. Any other command cannot be
+//! stopped. The shell then gives up its connection, and says that the command goes on.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use ochre_resp::parse::Value;
+use rustix::termios::LocalModes;
+
+use super::{Messages, Side, pager};
+use crate::out::{self, TerminalMode};
+use crate::session::{Observer, Session};
+use crate::words::{Word, begins};
+use crate::{interrupt, warn};
+
+/// The clock appears after this time.
+const SLOW: Duration = Duration::from_millis(500);
+
+/// A server reads a kill only after `busy-reply-threshold`, which is 5 s by default.
+const KILL_PATIENCE: Duration = Duration::from_secs(10);
+
+const ERASE_LINE: &str = "\r\x1b[K";
+
+pub(super) struct Waiter<'a> {
+    messages: Messages<'a>,
+    side: &'a mut Side,
+    command: &'a [Word],
+    /// The connection's id, until a redirection replaces the connection.
+    id: Option<&'a String>,
+    /// Keeps typed keys and `^C` out of the clock's line.
+    quiet: Option<TerminalMode>,
+}
+
+impl<'a> Waiter<'a> {
+    pub(super) fn new(
+        messages: Messages<'a>,
+        side: &'a mut Side,
+        command: &'a [Word],
+        id: Option<&'a String>,
+    ) -> Self {
+        Waiter { messages, side, command, id, quiet: TerminalMode::without(LocalModes::ECHO) }
+    }
+
+    /// Removes the clock. Returns the output for what came before the reply.
+    pub(super) fn finish(self) -> Vec<u8> {
+        out::styled(ERASE_LINE);
+        drop(self.quiet);
+        self.messages.text
+    }
+
+    fn cancel(&mut self, session: &Session) -> Result<()> {
+        let kill = [
+            ("eval", "SCRIPT KILL"),
+            ("eval_ro", "SCRIPT KILL"),
+            ("evalsha", "SCRIPT KILL"),
+            ("evalsha_ro", "SCRIPT KILL"),
+            ("fcall", "FUNCTION KILL"),
+            ("fcall_ro", "FUNCTION KILL"),
+        ];
+        if let Some((_, kill)) = kill.iter().find(|(name, _)| begins(self.command, name)) {
+            if pager::ask_key(&format!("The script is still running. Send {kill}? [y/N] "))
+                == Some(b'y')
+            {
+                // The script's reply follows, or the user can press Ctrl-C again.
+                let killed = self.side.with(session, |it| {
+                    let usual = it.patience.replace(KILL_PATIENCE);
+                    it.ask_line(kill).map(|_| it.patience = usual)
+                });
+                killed.unwrap_or_else(|error| warn!("{error:#}"));
+                return Ok(());
+            }
+        } else if let Some(id) = self.id {
+            let unblocked = self.side.with(session, |it| it.call(&["CLIENT", "UNBLOCK", id]));
+            if unblocked.is_ok_and(|reply| reply.integer() == Some(1)) {
+                return Ok(());
+            }
+        }
+        bail!(
+            "Stopped waiting, and closed the connection. The server may go on with the command, and keep its keys busy."
+        )
+    }
+}
+
+impl Observer for Waiter<'_> {
+    fn message(&mut self, message: &Value) {
+        self.messages.message(message);
+    }
+
+    fn push(&mut self, push: &Value) {
+        self.messages.push(push);
+    }
+
+    fn redirected(&mut self, slot: &str, address: &str) {
+        self.id = None;
+        self.messages.redirected(slot, address);
+    }
+
+    fn waiting(&mut self, session: &Session, time: Duration) -> Result<()> {
+        if interrupt::take() {
+            out::styled(ERASE_LINE);
+            self.cancel(session)?;
+        } else if time >= SLOW {
+            out::styled(&format!("{ERASE_LINE}{:.1} s. Ctrl-C cancels.", time.as_secs_f64()));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,91 @@
+//! The modes whose output depends on time or chance.
+
+use std::io::{BufRead, BufReader};
+
+use ochre_testkit::{Folder, Program, Server};
+
+use crate::{CLI, cli, command, run};
+
+/// Runs a mode without an end until a line has `expected`. `then` runs after each other line.
+fn until_line(server: &Server, line: &str, expected: &str, mut then: impl FnMut()) {
+    let mut child = command(CLI, &format!("-p {} {line}", server.port())).spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().take(100);
+    let is_found = lines.any(|line| {
+        line.unwrap().contains(expected) || {
+            then();
+            false
+        }
+    });
+    child.kill().and_then(|()| child.wait()).unwrap();
+    assert!(is_found, "{line} never printed {expected}");
+}
+
+#[test]
+fn watching_modes_print_what_happens() {
+    let server =
+        Server::ochre(&["--repl-diskless-sync-delay", "0", "--repl-ping-replica-period", "1"]);
+    let write = || drop(server.client().line("MSET a 1 b 2"));
+    until_line(&server, "monitor", r#""MSET" "a" "1""#, write);
+    until_line(&server, "--stat -i 0.01", "2          ", write);
+    until_line(&server, "--replica", r#""MSET","a","1""#, write);
+    until_line(&server, "subscribe news", "hello", || {
+        drop(server.client().line("PUBLISH news hello"))
+    });
+    until_line(&server, "--latency-history -i 0.05", "seconds range", || ());
+    until_line(&server, "--latency-dist -i 0.05", "Q\x1b[48;5;0m?", || ());
+    until_line(&server, "--lru-test 100", "Gets/sec | Hits: ", || ());
+    assert_eq!(cli(&server, "--latency -i 0.05 --csv").ends(0, &[]).output.split(',').count(), 4);
+    cli(&server, "--intrinsic-latency 0.01").ends(0, &["total runs"]);
+}
+
+#[test]
+fn keys_are_ranked() {
+    let server = Server::ochre(&["--maxmemory-policy", "allkeys-lfu", "--lfu-log-factor", "0"]);
+    let fill = String::from_iter(
+        (0..3000).map(|key| format!("rpush list:{} {key}\r\nget hot\r\n", key % 1499)),
+    );
+    run(
+        &mut command(CLI, &format!("-p {} --pipe", server.port())),
+        format!("set hot 1\r\n{fill}rpush list:1 x").as_bytes(),
+    )
+    .ends(0, &["errors: 0, replies: 6002"]);
+    cli(&server, "--bigkeys").ends(
+        0,
+        &["Sampled 1500 keys", r#"found "list:1" has 4 items"#, "1499 lists with 3001 items"],
+    );
+    cli(&server, "--hotkeys --hotkeys-count 1").ends(0, &["counter: 255\tkeyname: \"hot\""]);
+    cli(&server, "--keystats").ends(0, &["Keys sampled: 1500", "100.0000%"]);
+    assert_eq!(cli(&server, "--scan").output.lines().count(), 1500);
+}
+
+#[test]
+fn a_snapshot_is_downloaded_whole_or_not_at_all() {
+    for (program, is_diskless) in
+        [(Program::Ochre, "yes"), (Program::Redis7, "yes"), (Program::Redis7, "no")]
+    {
+        let server = Server::start(
+            &program,
+            &["--repl-diskless-sync", is_diskless, "--repl-diskless-sync-delay", "0"],
+        );
+        let folder = Folder::new("cli-rdb");
+        let file = folder.join("dump.rdb").display().to_string();
+        server.client().line("SET a 1");
+        cli(&server, &format!("--rdb {file}")).ends(0, &["Transfer finished with success"]);
+        server.client().line("ACL SETUSER default -sync");
+        cli(&server, &format!("--rdb {file}")).ends(1, &["NOPERM"]);
+        let copy = Server::start(&Program::Redis7, &["--dir", folder.path().to_str().unwrap()]);
+        ochre_testkit::raw::wait_until("the copy has loaded", || {
+            (copy.client().shown("GET a") == "\"1\"").then_some(())
+        });
+    }
+}
+
+#[test]
+fn the_debugger_of_redis_can_be_used() {
+    let (server, folder) = (Server::start(&Program::Redis7, &[]), Folder::new("cli-ldb"));
+    std::fs::write(folder.join("a.lua"), "local x = 40 + 2\nreturn x + 1").unwrap();
+    let line =
+        format!("-p {} --ldb-sync-mode --eval {}", server.port(), folder.join("a.lua").display());
+    run(&mut command(CLI, &line), b"step\nprint x\ncontinue\n")
+        .ends(0, &["<value> 42", "43", "session ended"]);
+}

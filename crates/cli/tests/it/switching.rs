@@ -1,0 +1,124 @@
+//! `--compare` and `--switch-check`.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use ochre_testkit::{Program, Server};
+
+use crate::{address, cli};
+
+fn fill(server: &Server) {
+    let script = "for i = 1, 2500 do redis.call('rpush', 'list', i) redis.call('sadd', 'set', 'm' .. i) redis.call('hset', 'hash', i, i)
+        redis.call('zadd', 'zset', i / 10, i) redis.call('xadd', 'stream', i, 'f', i) redis.call('set', 'key' .. i, i) end";
+    let mut client = server.client();
+    client.cmd(&["EVAL", script, "0"]);
+    for line in ["XGROUP CREATE stream g 0", "EXPIREAT key1 4000000000", "SELECT 3", "SET far 1"] {
+        client.line(line);
+    }
+}
+
+#[test]
+fn every_kind_of_difference_is_found() {
+    let (ours, theirs) = (Server::ochre(&[]), Server::start(&Program::Redis7, &[]));
+    fill(&ours);
+    fill(&theirs);
+    let compare = || cli(&ours, &format!("--compare {}", address(&theirs)));
+    compare().ends(0, &["2506 keys are equal, 0 differ"]);
+    let changes = "LSET list 2400 x;SREM set m7;HSET hash 9 x;ZINCRBY zset 1e-9 5;XREADGROUP GROUP g c COUNT 1 STREAMS stream >;\
+        EXPIREAT key1 4000000100;EXPIRE key2 1000;SET key3 x;DEL key4 key5;SADD key5 a;SET new 1;SELECT 3;DEL far;SELECT 5;SET other 1";
+    let mut client = theirs.client();
+    changes.split(';').for_each(|line| drop(client.line(line)));
+    let found = [
+        "2495 keys are equal, 13 differ",
+        "\"key1\": the times to live differ",
+        "\"key5\": a string on the first, a set on the second",
+        "db 3 \"far\": only on the first",
+        "db 5 \"other\": only on the second",
+    ];
+    compare().ends(1, &found);
+}
+
+#[test]
+fn no_difference_hides_behind_a_summary_a_refusal_or_a_busy_key() {
+    let servers = [Server::ochre(&[]), Server::ochre(&[])];
+    for (server, acknowledged) in servers.iter().zip([2, 3]) {
+        let lines = format!(
+            "XADD s 1 f v;XADD s 2 f v;XADD s 3 f v;XADD s 4 f v;XGROUP CREATE s g 0;\
+             XREADGROUP GROUP g c STREAMS s >;XACK s g {acknowledged}"
+        );
+        lines.split(';').for_each(|line| drop(server.client().line(line)));
+    }
+    let compare = || cli(&servers[0], &format!("--compare {}", address(&servers[1])));
+    let (mut client, is_over) = (servers[0].client(), AtomicBool::new(false));
+    client.line("INCR busy");
+    let ran = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_over.load(Ordering::SeqCst) {
+                client.line("INCR busy");
+                std::thread::sleep(std::time::Duration::from_millis(1));
+            }
+        });
+        let ran = compare();
+        is_over.store(true, Ordering::SeqCst);
+        ran
+    });
+    ran.ends(1, &["\"busy\": only on the first", "the values of the stream differ"]);
+    client.line("ACL SETUSER default -xinfo");
+    assert!(compare().ends(1, &[]).errors.contains("NOPERM"));
+}
+
+#[test]
+fn a_replica_under_writes_is_no_difference() {
+    let theirs = Server::start(&Program::Redis7, &["--repl-diskless-sync-delay", "0"]);
+    let ours = Server::ochre(&["--replicaof", "127.0.0.1", &theirs.port().to_string()]);
+    let mut client = theirs.client();
+    fill(&theirs);
+    client.line("SET last 1");
+    ochre_testkit::raw::wait_until("the replica has all", || {
+        (client.integer("WAIT 1 100") == 1).then_some(())
+    });
+    let is_over = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_over.load(Ordering::SeqCst) {
+                for line in ["INCR counter", "LMOVE list list LEFT RIGHT", "SET brief 1 PX 2"] {
+                    client.line(line);
+                }
+                std::thread::sleep(std::time::Duration::from_millis(1));
+            }
+        });
+        let ran = cli(&theirs, &format!("--compare {}", address(&ours)));
+        is_over.store(true, Ordering::SeqCst);
+        ran.ends(0, &[" 0 differ"]);
+    });
+}
+
+#[test]
+fn the_check_names_what_ochre_lacks_and_what_it_could_not_see() {
+    let server = Server::start(&Program::Redis7, &[]);
+    fill(&server);
+    let check = || cli(&server, &format!("--switch-check {}", address(&server)));
+    let (mut client, changes) =
+        (server.client(), || server.client().info("persistence", "rdb_changes_since_last_save"));
+    let before = changes();
+    assert!(
+        !check()
+            .ends(0, &["Redis 7.0", "Nothing was found", "Luau"])
+            .output
+            .contains("Not checked")
+    );
+    assert_eq!(changes(), before);
+    client.line("SCRIPT DEBUG no");
+    client.line("ACL SETUSER default -config");
+    check().ends(1, &["SCRIPT DEBUG is in use", "Not checked:\n  - configuration"]);
+}
+
+#[test]
+fn every_peer_passes_the_check_with_its_defaults() {
+    let peers =
+        [Program::Ochre, Program::Valkey9, Program::Redis("redis62"), Program::Redis("redis88")];
+    for program in peers.iter().filter(|it| it.is_available()) {
+        let server = Server::start(program, &[]);
+        cli(&server, &format!("--switch-check {}", address(&server)))
+            .ends(0, &["Nothing was found"]);
+    }
+}
