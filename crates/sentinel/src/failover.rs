@@ -94,14 +94,21 @@ pub(crate) fn start(core: &mut Core, primary: &mut Primary, cause: Cause) {
     primary.failover.promoted = None;
     primary.failover.started_at = Some(core.now + core.desync());
     warn(core, primary, "+try-failover");
-    let step = if cause == Cause::Down { Step::WaitStart } else { Step::SelectReplica };
-    if cause != Cause::Down {
-        if core.simulated.after_election {
-            core.out.push(Output::Crash);
-        }
-        warn(core, primary, "+failover-state-select-slave");
+    // Nothing happens in TILT mode. An announcement would stop clients' writes for all that time.
+    if cause == Cause::Down || core.tilt_since.is_some() {
+        go(core, primary, Step::WaitStart);
+    } else {
+        announce(core, primary);
     }
-    go(core, primary, step);
+}
+
+/// Takes the first step of a leader.
+fn announce(core: &mut Core, primary: &mut Primary) {
+    if core.simulated.after_election {
+        core.out.push(Output::Crash);
+    }
+    warn(core, primary, "+failover-state-select-slave");
+    go(core, primary, Step::SelectReplica);
 }
 
 fn go(core: &Core, primary: &mut Primary, step: Step) {
@@ -141,6 +148,9 @@ pub(crate) fn give_up(core: &mut Core, primary: &mut Primary) {
 }
 
 fn wait_start(core: &mut Core, primary: &mut Primary) {
+    if primary.failover.cause != Cause::Down {
+        return announce(core, primary);
+    }
     let leader = election::leader(core, primary, primary.failover.epoch);
     let is_mine = leader.as_deref() == Some(core.globals.myid.as_str());
     if !is_mine && !core.has(Mutation::SkipElection) {
@@ -152,11 +162,7 @@ fn wait_start(core: &mut Core, primary: &mut Primary) {
         return;
     }
     warn(core, primary, "+elected-leader");
-    if core.simulated.after_election {
-        core.out.push(Output::Crash);
-    }
-    warn(core, primary, "+failover-state-select-slave");
-    go(core, primary, Step::SelectReplica);
+    announce(core, primary);
 }
 
 /// Delay between the announcement of a forced failover and the promotion. The old primary still

@@ -121,6 +121,20 @@ fn tilt() {
     assert!(one.tilt_ms().is_none());
 }
 
+/// Clients stop writing at the announcement, so it must not come while nothing can follow.
+#[test]
+fn a_forced_failover_is_announced_only_after_tilt() {
+    let mut one = sentinel();
+    one.tick(now(5000));
+    let primary = one.primaries.values_mut().next().unwrap();
+    crate::failover::start(&mut one.core, primary, crate::primary::Cause::Forced);
+    let is_announced = |ms: &u64| {
+        one.tick(now(*ms));
+        events(&mut one).iter().any(|event| event.starts_with("+failover-state-select-slave"))
+    };
+    assert_eq!((6000..37_000).step_by(1000).find(is_announced), Some(35_000));
+}
+
 /// Replicas rank by priority, offset and run ID. Priority 0 is never promoted.
 #[test]
 fn the_best_replica() {
