@@ -53,7 +53,7 @@ fn certificates_are_checked() {
     let files = ["good", "other"].map(|name| {
         let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         let [certificate, key] =
-            ["crt", "key"].map(|kind| folder.join(&format!("{name}.{kind}")).display().to_string());
+            ["crt", "key"].map(|kind| folder.join(format!("{name}.{kind}")).display().to_string());
         std::fs::write(&certificate, identity.cert.pem()).unwrap();
         std::fs::write(&key, identity.signing_key.serialize_pem()).unwrap();
         (certificate, key)

@@ -29,7 +29,7 @@ fn watching_modes_print_what_happens() {
     until_line(&server, "--stat -i 0.01", "2          ", write);
     until_line(&server, "--replica", r#""MSET","a","1""#, write);
     until_line(&server, "subscribe news", "hello", || {
-        drop(server.client().line("PUBLISH news hello"))
+        drop(server.client().line("PUBLISH news hello"));
     });
     until_line(&server, "--latency-history -i 0.05", "seconds range", || ());
     until_line(&server, "--latency-dist -i 0.05", "Q\x1b[48;5;0m?", || ());
