@@ -351,7 +351,10 @@ mod tests {
         for option in code.split('"').filter(|word| word.starts_with('-') && !word.contains(' ')) {
             let is_hidden =
                 ["--test_", "--rdma", "--vset", "-samples"].iter().any(|it| option.starts_with(it));
-            assert!(is_hidden || named.contains(&option), "{option} is not in the help");
+            assert!(
+                is_hidden || option == "-" || named.contains(&option),
+                "{option} is not in the help"
+            );
         }
     }
 }
