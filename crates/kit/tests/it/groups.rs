@@ -29,6 +29,15 @@ pub(crate) async fn kit_of(server: &Server) -> Kit {
 pub(crate) fn signal(pid: u32, name: &str) {
     let status = Command::new("kill").args(["-s", name, &pid.to_string()]).status();
     assert!(status.unwrap().success());
+    if name == "STOP" {
+        // The threads stop one by one. Until then the process may still answer.
+        ochre_testkit::raw::wait_until("all threads have stopped", || {
+            let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+            let mut states =
+                threads.filter_map(|it| std::fs::read_to_string(it.path().join("status")).ok());
+            states.all(|status| status.contains("State:\tT")).then_some(())
+        });
+    }
 }
 
 /// Whether the server's reply contains `expected`. A promotion may cut the connection.
