@@ -99,7 +99,7 @@ impl Session {
         observer: &mut impl Observer,
     ) -> Result<Option<Value>> {
         let is_any = |names: &[&str]| names.iter().any(|name| begins(command, name));
-        let is_end = is_any(&["exec", "discard", "unwatch"]);
+        let is_end = is_any(&["exec", "discard"]);
         if self.has_lost_transaction {
             self.has_lost_transaction = !is_end;
             let way_out = if is_end { "" } else { " DISCARD ends it." };

@@ -33,6 +33,7 @@ fn no_line_runs_without_its_lost_transaction_or_database() {
     let server = Server::ochre(&[]);
     for (before, after) in [
         ("multi\n", "set a 1\nset b 1\nexec\n"),
+        ("multi\n", "unwatch\nset a 1\nexec\n"),
         ("watch a\n", "get a\nmulti\nset a 1\nexec\n"),
         ("select 0\n", "multi\nset a 1\ndiscard\n"),
         ("select 0\n", "select 5\nset a 1\n"),
