@@ -4,8 +4,8 @@
 //! `options` parses the command line, `suite` has the built-in tests, and `template` turns a test
 //! into requests. `load` sends them and measures, and `report` prints the result.
 //!
-//! It differs from the peers in one point. With `--rps`, a request's latency counts from its planned
-//! start, so a server that stalls is charged for all requests that had to wait.
+//! A request's latency with `--rps` counts from its planned start, unlike in the peers. A server that
+//! stalls is then charged for all requests that had to wait.
 #![forbid(unsafe_code)]
 #![expect(
     clippy::disallowed_methods,

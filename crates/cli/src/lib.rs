@@ -1,7 +1,7 @@
 //! `ochre-cli`, a command-line client for Ochre, Redis and Valkey.
 //!
-//! Where its input or output is no terminal, it prints what redis-cli prints. On a terminal it is the
-//! `shell`. It needs nothing of the server's code: its command [`table`] is generated.
+//! The client prints redis-cli's output in a pipe, and runs the `shell` on a terminal. The crate does
+//! not link the server, because its command [`table`] is generated.
 //!
 //! - `options` parses the command line; [`target`] has the options for connections.
 //! - [`connection`] sends commands. `session` adds the state of a user's connection.

@@ -19,7 +19,7 @@ use crate::connection::{field, pairs, string};
 use crate::out::harmless;
 use crate::words::{Word, text};
 
-/// What Ochre has.
+/// Ochre's commands, directives and ACL categories.
 pub static OCHRE: LazyLock<Table> = LazyLock::new(|| Table::parse(include_str!("commands.txt")));
 
 /// Commands, directives and ACL categories.

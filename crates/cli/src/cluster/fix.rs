@@ -44,7 +44,7 @@ fn key_counts(cluster: &mut Cluster, slots: &[u16]) -> Result<Vec<(usize, Vec<u6
         .collect()
 }
 
-/// Makes a node claim slots with a new epoch, whoever has them in its view.
+/// Makes a node claim slots with a new epoch, even if it knows another owner.
 fn claim(cluster: &mut Cluster, index: usize, slots: &[u16]) -> Result<()> {
     let node = &mut cluster.nodes[index];
     for slot in slots {

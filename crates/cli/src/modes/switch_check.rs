@@ -94,7 +94,7 @@ fn modules(connection: &mut Connection, _: &Target, findings: &mut Findings) -> 
     for module in connection.ask_line("MODULE LIST")?.items().unwrap_or_default() {
         let [name, path] =
             ["name", "path"].map(|name| field(module, name).map(string).unwrap_or_default());
-        // Those without a file are built in. Their commands and keys are checked like all others.
+        // Modules without a file are built in. Their commands and keys are checked like all others.
         if !path.is_empty() && path != "lua" || field(module, "path").is_none() {
             findings.problems.insert(format!(
                 "The module {name} is loaded. Ochre loads no modules: remove its loadmodule line"

@@ -1,4 +1,4 @@
-//! The same command lines give the same output and exit code as redis-cli, against one server.
+//! Compares the client's output and exit code with redis-cli's, against one server.
 
 use std::path::Path;
 

@@ -1,6 +1,6 @@
 //! A circuit breaker for a cache's source.
 //!
-//! It opens after a number of failed loads in a row. While it is open, one load per pause gets
+//! The breaker opens after a number of failed loads in a row. While it is open, one load per pause gets
 //! through as a probe. Any successful load closes it.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -59,7 +59,7 @@ impl<T> Job<T> {
     /// The job's id, which is the same in every attempt. To do a job exactly once, store the id in
     /// the transaction that has the job's effect, and skip ids that are stored.
     ///
-    /// It is the id of [`send_with_id`](crate::Queue::send_with_id). Other jobs get a random one at
+    /// A job from [`send_with_id`](crate::Queue::send_with_id) has the given id. Other jobs get a random one at
     /// their first delivery, and another one if a failover loses that delivery.
     pub fn id(&self) -> &str {
         &self.id
