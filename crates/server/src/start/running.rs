@@ -297,9 +297,12 @@ impl Running {
                 Worker::new(engine, index as u16, bin.clone(), seed ^ (index as u64) << 32);
             EventLoop::new(engine, shared, poll, worker).start()?;
         }
-        // The first watchdog.
-        let worker = Worker::new(engine, 0, bin, seed ^ u64::from(u32::MAX));
-        EventLoop::spare(engine, shared, worker).start()
+        // The watchdog, and its successor. Starting that one during the first slow command would
+        // take its memory from the keys of a full cache.
+        (1..=2).try_for_each(|spare| {
+            let worker = Worker::new(engine, 0, bin.clone(), seed ^ spare);
+            EventLoop::spare(engine, shared, worker).start()
+        })
     }
 }
 
