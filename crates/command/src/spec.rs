@@ -109,6 +109,8 @@ bitflags! {
         const ONE_COMMAND = 1 << 40;
         /// The directive that enables this protected command is `enable-module-command`.
         const MANAGES_MODULES = 1 << 41;
+        /// Outside a transaction or script, the handler decides whether the command waits for data.
+        const ADMITS_ITSELF = 1 << 42;
         /// The command's effects are not confined to the keys that it names.
         const BEYOND_KEYS = Self::ALL_KEYS.bits()
             | Self::WALKS_SHARDS.bits()

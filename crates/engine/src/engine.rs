@@ -1,6 +1,7 @@
 //! The state shared by all event loops: shards, log, command table, clients, mailboxes,
 //! configuration, statistics.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
@@ -10,8 +11,9 @@ use ochre_keyspace::log::ReplicationLog;
 use ochre_keyspace::notify::Interest;
 use ochre_keyspace::shard::Shard;
 use ochre_observe::latency::LatencyMonitor;
+use ochre_observe::report::Value;
 use ochre_observe::slowlog::CommandLog;
-use ochre_observe::stats::LoopStats;
+use ochre_observe::stats::{Histogram, LoopStats};
 use ochre_pubsub::Channels;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -21,12 +23,13 @@ use crate::state::cluster::Cluster;
 use crate::state::config::RuntimeConfig;
 use crate::state::failover::Failover;
 use crate::state::hotkeys::HotKeys;
+use crate::state::key_counts::KeyCounts;
 use crate::state::loading::Loading;
 use crate::state::mailbox::{Mailbox, Message};
 use crate::state::migrations::Migrations;
 use crate::state::pause::{Holder, Pause, Pauses};
 use crate::state::primary_link::PrimaryLink;
-use crate::state::registry::Registry;
+use crate::state::registry::{Registry, Row, RowId};
 use crate::state::replicas::Replicas;
 use crate::state::shutdown::Shutdown;
 use crate::state::snapshots::SnapshotStatus;
@@ -111,6 +114,10 @@ pub struct Engine {
     pub mailboxes: Vec<Mailbox>,
     /// Statistics per event loop. Locked by the loop to flush its counts, and by INFO and similar.
     stats: Vec<Mutex<LoopStats>>,
+    /// The last counts of each shard. Each mutex is a leaf.
+    pub(crate) key_counts: Vec<Mutex<KeyCounts>>,
+    /// The percentiles that INFO showed last, with the calls, time and settings that they are of.
+    pub(crate) percentiles: Mutex<BTreeMap<RowId, ([u64; 3], Value)>>,
     /// The configuration's values, for CONFIG.
     pub config: Mutex<Config>,
     /// The command logs, by [`LogKind`].
@@ -201,9 +208,12 @@ impl Engine {
             usize::try_from(runtime.settings.backlog_bytes).unwrap_or(usize::MAX),
         );
         log.set_unlinks(runtime.settings.compat == Compat::Valkey9);
+        let shards = Shards::for_loops(loops);
         Self {
             acl: crate::state::acl::Acl::new(registry, &runtime.settings),
-            shards: Shards::for_loops(loops),
+            key_counts: shards.ids().map(|_| Mutex::default()).collect(),
+            percentiles: Mutex::default(),
+            shards,
             memory_max: host.facts().memory_max.unwrap_or(usize::MAX),
             log,
             clients: Clients::default(),
@@ -353,7 +363,7 @@ impl Engine {
         self.stats[usize::from(event_loop)].lock()
     }
 
-    /// The sum of all loops' statistics. Merging the histograms of the commands takes milliseconds.
+    /// The sum of all loops' counters, with those of single commands.
     pub fn all_stats(&self) -> LoopStats {
         self.sum_stats(self.registry.rows().len())
     }
@@ -361,6 +371,13 @@ impl Engine {
     /// The sum of all loops' counters, without the statistics of single commands.
     pub fn counters(&self) -> LoopStats {
         self.sum_stats(0)
+    }
+
+    /// The sum of all loops' precise histograms of one command.
+    pub(crate) fn histogram(&self, row: &Row) -> Option<Histogram> {
+        let mut sum = None;
+        self.stats.iter().for_each(|stats| stats.lock().add_histogram(row.id.into(), &mut sum));
+        sum
     }
 
     fn sum_stats(&self, commands: usize) -> LoopStats {

@@ -278,8 +278,7 @@ impl Worker {
         stats.total_commands += self.calls.len() as u64;
         stats.command_us += self.calls.iter().map(|(_, time_ns)| time_ns).sum::<u64>() / 1000;
         for (row, time_ns) in self.calls.drain(..) {
-            stats.commands[usize::from(row)]
-                .record(time_ns, self.runtime.settings.latency_tracking);
+            stats.record(row.into(), time_ns, self.runtime.settings.latency_tracking);
         }
         for (row, rejected, code) in self.errors.drain(..) {
             if !code.is_empty() {

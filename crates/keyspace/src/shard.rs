@@ -105,6 +105,8 @@ pub struct Shard {
     watches: KeyMap<Vec<WatchFlag>>,
     /// Tracking clients by key name, across all databases.
     readers: HashMap<Box<[u8]>, Vec<Reader>, BuildHasherDefault<KeyHasher>>,
+    /// Number of registrations in `readers`.
+    registrations: usize,
     /// Keys currently detached by slow commands.
     pub(crate) missing: Vec<Missing>,
     /// Changed keys; recorded only in a private shard.
@@ -261,6 +263,7 @@ impl Shard {
     pub fn track(&mut self, key: &[u8], reader: Reader) -> (bool, bool) {
         let Some(readers) = self.readers.get_mut(key) else {
             self.readers.insert(key.into(), vec![reader]);
+            self.registrations += 1;
             return (true, true);
         };
         match readers.iter_mut().find(|known| known.client == reader.client) {
@@ -270,6 +273,7 @@ impl Shard {
             }
             None => {
                 readers.push(reader);
+                self.registrations += 1;
                 (false, true)
             }
         }
@@ -277,15 +281,18 @@ impl Shard {
 
     /// Removes and returns the clients that track a key.
     pub fn take_readers(&mut self, key: &[u8]) -> Vec<Reader> {
-        match self.readers.is_empty() {
-            true => Vec::new(),
-            false => self.readers.remove(key).unwrap_or_default(),
+        if self.readers.is_empty() {
+            return Vec::new();
         }
+        let readers = self.readers.remove(key).unwrap_or_default();
+        self.registrations -= readers.len();
+        readers
     }
 
     /// Registers the tracking clients of a key that has moved here, and has none yet.
     pub(crate) fn put_readers(&mut self, key: &[u8], readers: Vec<Reader>) {
         if !readers.is_empty() {
+            self.registrations += readers.len();
             self.readers.insert(key.into(), readers);
         }
     }
@@ -297,12 +304,12 @@ impl Shard {
 
     /// Clears all tracking registrations of the shard.
     pub fn forget_readers(&mut self) {
-        self.readers = HashMap::default();
+        (self.readers, self.registrations) = (HashMap::default(), 0);
     }
 
     /// Number of tracked keys, and total number of registrations.
     pub fn tracked(&self) -> (usize, usize) {
-        (self.readers.len(), self.readers.values().map(Vec::len).sum())
+        (self.readers.len(), self.registrations)
     }
 
     /// Whether any client is blocked on a key of this shard.

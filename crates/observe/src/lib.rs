@@ -6,5 +6,6 @@
 #![forbid(unsafe_code)]
 
 pub mod latency;
+pub mod report;
 pub mod slowlog;
 pub mod stats;

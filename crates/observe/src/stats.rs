@@ -1,13 +1,28 @@
 //! Per-event-loop statistics: calls and time by command, errors by code, traffic.
+//!
+//! Counters are small and cheap to merge. The precise histograms for percentiles take 12 KB for each
+//! command, so they are kept apart and merged one command at a time.
 
 use std::collections::BTreeMap;
 
-use hdrhistogram::Histogram;
+/// A histogram of times in nanoseconds, precise to 1 %.
+pub type Histogram = hdrhistogram::Histogram<u32>;
 
 /// Highest latency tracked, in nanoseconds: one second, as in Redis and Valkey.
 const LATENCY_NS_MAX: u64 = 1_000_000_000;
 
-/// One command's statistics.
+/// Number of latency buckets. Bucket `i` counts the calls of at most 2^`i` microseconds that no
+/// earlier bucket counts. The last one has no upper bound.
+pub const BUCKETS: usize = 22;
+
+/// The latency bucket of a call.
+#[inline]
+pub fn bucket_of(time_ns: u64) -> usize {
+    let bits = u64::BITS - (time_ns.saturating_sub(1) / 1000).leading_zeros();
+    (bits as usize).min(BUCKETS - 1)
+}
+
+/// One command's counters.
 #[derive(Debug, Clone, Default)]
 pub struct CommandStats {
     /// Number of calls executed.
@@ -18,45 +33,19 @@ pub struct CommandStats {
     pub rejected: u64,
     /// Number of executed calls that returned an error.
     pub failed: u64,
-    /// Histogram of call latencies in nanoseconds, allocated on first use.
-    pub latency: Option<Box<Histogram<u32>>>,
+    /// Calls by latency bucket, allocated on first use.
+    pub buckets: Option<Box<[u64; BUCKETS]>>,
 }
 
 impl CommandStats {
-    /// Counts one call.
-    #[inline]
-    pub fn record(&mut self, time_ns: u64, track_latency: bool) {
-        self.calls += 1;
-        self.time_ns += time_ns;
-        if track_latency {
-            self.record_latency(time_ns);
-        }
-    }
-
-    #[inline]
-    fn record_latency(&mut self, time_ns: u64) {
-        if let Some(latency) = &mut self.latency {
-            latency.saturating_record(time_ns.clamp(1, LATENCY_NS_MAX));
-            return;
-        }
-        // Bounds and precision are constants that the constructor accepts.
-        if let Ok(mut latency) = Histogram::new_with_bounds(1, LATENCY_NS_MAX, 2) {
-            latency.saturating_record(time_ns.clamp(1, LATENCY_NS_MAX));
-            self.latency = Some(Box::new(latency));
-        }
-    }
-
-    /// Adds another event loop's statistics to these.
-    pub fn merge(&mut self, other: &Self) {
+    fn merge(&mut self, other: &Self) {
         self.calls += other.calls;
         self.time_ns += other.time_ns;
         self.rejected += other.rejected;
         self.failed += other.failed;
-        let Some(theirs) = &other.latency else { return };
-        match &mut self.latency {
-            // Adding cannot fail, because both histograms have the same bounds.
-            Some(mine) => drop(mine.add(&**theirs)),
-            None => self.latency = Some(theirs.clone()),
+        if let Some(theirs) = &other.buckets {
+            let mine = self.buckets.get_or_insert_default();
+            mine.iter_mut().zip(theirs.iter()).for_each(|(mine, theirs)| *mine += theirs);
         }
     }
 }
@@ -72,6 +61,10 @@ const ERRORS_OVERFLOW: &str = "ERRORSTATS_OVERFLOW";
 pub struct LoopStats {
     /// Statistics by command table index.
     pub commands: Vec<CommandStats>,
+    /// Precise histograms by command table index. [`LoopStats::merge`] leaves them out.
+    histograms: Vec<Option<Box<Histogram>>>,
+    /// Time of the slowest call since the recorder's last sample, in nanoseconds.
+    pub slowest_ns: u64,
     /// Number of error replies per error code.
     pub errors: BTreeMap<String, u64>,
     /// Total number of error replies.
@@ -158,6 +151,43 @@ impl LoopStats {
         Self { commands: vec![CommandStats::default(); rows], ..Self::default() }
     }
 
+    /// Counts one call of command `row`. With `is_precise`, its histogram gets the time too.
+    #[inline]
+    pub fn record(&mut self, row: usize, time_ns: u64, is_precise: bool) {
+        let command = &mut self.commands[row];
+        command.calls += 1;
+        command.time_ns += time_ns;
+        command.buckets.get_or_insert_default()[bucket_of(time_ns)] += 1;
+        self.slowest_ns = self.slowest_ns.max(time_ns);
+        if is_precise {
+            let time_ns = time_ns.clamp(1, LATENCY_NS_MAX);
+            match self.histograms.get_mut(row) {
+                Some(Some(histogram)) => histogram.saturating_record(time_ns),
+                _ => self.begin_histogram(row, time_ns),
+            }
+        }
+    }
+
+    #[cold]
+    fn begin_histogram(&mut self, row: usize, time_ns: u64) {
+        self.histograms.resize(self.commands.len(), None);
+        // Bounds and precision are constants that the constructor accepts.
+        if let Ok(mut histogram) = Histogram::new_with_bounds(1, LATENCY_NS_MAX, 2) {
+            histogram.saturating_record(time_ns);
+            self.histograms[row] = Some(Box::new(histogram));
+        }
+    }
+
+    /// Adds the precise histogram of command `row` to `sum`.
+    pub fn add_histogram(&self, row: usize, sum: &mut Option<Histogram>) {
+        let Some(Some(mine)) = self.histograms.get(row) else { return };
+        match sum {
+            // Adding cannot fail, because both histograms have the same bounds.
+            Some(sum) => drop(sum.add(&**mine)),
+            None => *sum = Some((**mine).clone()),
+        }
+    }
+
     /// Counts an error reply by its error code. Only the codes of scripts are limited.
     pub fn record_error(&mut self, code: &str, is_of_script: bool) {
         self.error_replies += 1;
@@ -227,17 +257,28 @@ mod tests {
     fn merging_adds() {
         let mut a = LoopStats::new(2);
         let mut b = LoopStats::new(2);
-        a.commands[1].record(1_000, true);
-        b.commands[1].record(3_000, true);
-        b.commands[0].record(5, false);
+        a.record(1, 1_000, true);
+        b.record(1, 3_000, true);
+        b.record(0, 5, false);
         b.record_error("ERR", false);
         b.net_in = 7;
         a.merge(&b);
         assert_eq!((a.commands[1].calls, a.commands[1].time_ns), (2, 4_000));
-        assert_eq!(a.commands[1].latency.as_ref().map(|h| h.len()), Some(2));
+        assert_eq!(a.commands[1].buckets.as_ref().unwrap()[..3], [1, 0, 1]);
+        let mut sums = [None, None];
+        for (row, sum) in sums.iter_mut().enumerate() {
+            [&a, &b].iter().for_each(|stats| stats.add_histogram(row, sum));
+        }
+        assert_eq!(sums.map(|sum| sum.map(|sum| sum.len())), [None, Some(2)]);
         assert_eq!((a.commands[0].calls, a.errors["ERR"], a.net_in), (1, 1, 7));
         a.reset();
         assert_eq!((a.commands.len(), a.commands[1].calls), (2, 0));
+    }
+
+    #[test]
+    fn a_bucket_includes_its_upper_bound() {
+        let times_ns = [0, 1000, 1001, 2000, 2001, 1000 << 20, (1000 << 20) + 1, u64::MAX];
+        assert_eq!(times_ns.map(bucket_of), [0, 0, 1, 1, 2, 20, 21, 21]);
     }
 
     #[test]

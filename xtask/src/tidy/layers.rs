@@ -10,7 +10,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["engine", "host", "worker", "session", "context", "docs"],
             &["actions"],
             &["request", "maintenance", "cluster"],
-            &["commands"],
+            &["commands", "report"],
             &["testing"],
         ],
     ),

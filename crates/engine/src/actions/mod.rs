@@ -13,5 +13,6 @@ pub mod replication;
 pub mod shutdown;
 pub mod slowlog;
 mod statistics;
+pub mod survey;
 pub mod tracking;
 pub(crate) mod transaction;

@@ -13,18 +13,17 @@
 //! for frequent polling, and leaves this one out beyond [`KEYS_MAX`] keys. Streams and sketches
 //! have no line. Source: documentation of INFO of Redis 8.0.
 
-use std::fmt::Write;
-
 use ochre_base::num::{I64_TEXT_MAX, format_i64};
 use ochre_keyspace::db::{Db, Text};
 use ochre_keyspace::entry::Entry;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
+use ochre_observe::report::{Report, Value};
 
 use crate::context::Context;
 
 /// Key count above which INFO ALL omits this section.
-const KEYS_MAX: usize = 100_000;
+pub(super) const KEYS_MAX: usize = 100_000;
 /// Home buckets scanned per lock acquisition.
 const STEPS: usize = 32;
 /// Number of histogram buckets: one per power of two, plus one for size 0.
@@ -94,28 +93,20 @@ impl KeySizes {
         cursor
     }
 
-    /// Writes the `keysizes` section of INFO.
-    pub(super) fn write(&self, out: &mut String) {
-        out.push_str("# Keysizes\r\n");
+    /// Adds the section `keysizes` to a report.
+    pub(super) fn add_to(&self, report: &mut Report) {
+        report.begin("Keysizes");
         for (index, counts) in self.0.iter().enumerate() {
             for (name, counts) in TYPES.iter().zip(counts) {
                 let filled = counts.iter().enumerate().filter(|(_, count)| **count > 0);
-                let parts: Vec<String> =
-                    filled.map(|(bucket, count)| format!("{}={count}", label(bucket))).collect();
+                let part = |(bucket, count): (usize, &u64)| (label(bucket).into(), (*count).into());
+                let parts = Vec::from_iter(filled.map(part));
                 if !parts.is_empty() {
-                    // Writing to a string cannot fail.
-                    let _ = write!(out, "db{index}_distrib_{name}:{}\r\n", parts.join(","));
+                    report.add(format!("db{index}_distrib_{name}"), Value::Parts(parts));
                 }
             }
         }
     }
-}
-
-/// Whether there are few enough keys for a quick scan.
-pub(super) fn is_cheap(cx: &mut Context<'_>) -> bool {
-    let mut keys = 0;
-    cx.each_shard(|shard| keys += shard.dbs().map(|(_, db)| db.len()).sum::<usize>());
-    keys <= KEYS_MAX
 }
 
 /// Returns the histogram bucket for `size`, which is its bit length.

@@ -163,21 +163,19 @@ fn histogram(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
                 named == Some(row.id) || named.is_some() && named == row.parent
             })
     };
-    let rows: Vec<(&Row, &ochre_observe::stats::CommandStats)> = registry
-        .rows()
-        .iter()
-        .map(|row| (row, &stats.commands[usize::from(row.id)]))
-        .filter(|(row, stats)| stats.calls > 0 && stats.latency.is_some() && asked(row))
-        .collect();
+    let rows = registry.rows().iter().zip(&stats.commands);
+    let rows = rows.filter(|(row, stats)| stats.calls > 0 && asked(row));
+    let rows = Vec::from_iter(
+        rows.filter_map(|(row, stats)| Some((row, stats, cumulative(&cx.engine.histogram(row)?)))),
+    );
     let mut reply = cx.reply();
     reply.map(rows.len());
-    for (row, stats) in rows {
+    for (row, stats, buckets) in rows {
         reply.bulk(&row.full_name);
         reply.map(2);
         reply.bulk("calls");
         reply.integer(stats.calls as i64);
         reply.bulk("histogram_usec");
-        let buckets = cumulative(stats);
         reply.map(buckets.len());
         for (us, count) in buckets {
             reply.integer(us as i64);
@@ -189,8 +187,7 @@ fn histogram(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 
 /// Returns cumulative call counts at power-of-two latencies in microseconds, omitting empty
 /// buckets.
-fn cumulative(stats: &ochre_observe::stats::CommandStats) -> Vec<(u64, u64)> {
-    let Some(latency) = &stats.latency else { return Vec::new() };
+fn cumulative(latency: &ochre_observe::stats::Histogram) -> Vec<(u64, u64)> {
     let (mut buckets, mut last, mut us) = (Vec::new(), 0, 1u64);
     while last < latency.len() && us <= 1 << 20 {
         let count = latency.count_between(0, us * 1024);

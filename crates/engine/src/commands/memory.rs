@@ -11,6 +11,7 @@ use ochre_command::{Key, Result};
 use crate::commands::help;
 use crate::commands::table::SessionRow;
 use crate::context::Context;
+use crate::engine::Engine;
 use crate::request::admit::{self, Scope};
 use crate::state::registry::Row;
 
@@ -114,23 +115,23 @@ fn doctor(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 }
 
 /// Bytes held for clients and replication, as INFO and MEMORY STATS report them.
-pub(super) struct Buffers {
-    pub(super) normal: usize,
-    pub(super) replicas: usize,
+pub(crate) struct Buffers {
+    pub(crate) normal: usize,
+    pub(crate) replicas: usize,
     /// The retained log, and the part of it that counts as the backlog.
-    pub(super) log: usize,
-    pub(super) backlog: usize,
+    pub(crate) log: usize,
+    pub(crate) backlog: usize,
 }
 
 impl Buffers {
-    pub(super) fn of(cx: &Context<'_>) -> Self {
+    pub(crate) fn of(engine: &Engine) -> Self {
         let (mut normal, mut replicas) = (0, 0);
-        for info in cx.engine.clients.all() {
+        for info in engine.clients.all() {
             let is_replica = info.has_flag(crate::state::clients::FLAG_REPLICA);
             let sum = if is_replica { &mut replicas } else { &mut normal };
             *sum += info.memory.load(Ordering::Relaxed) as usize;
         }
-        let log = &cx.engine.log;
+        let log = &engine.log;
         let kept = if log.is_kept() { log.end().saturating_sub(log.start()) as usize } else { 0 };
         Self { normal, replicas, log: kept, backlog: kept.min(log.limit()) }
     }
@@ -138,7 +139,7 @@ impl Buffers {
 
 fn stats(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     let startup = cx.engine.host.facts().startup_memory;
-    let buffers = Buffers::of(cx);
+    let buffers = Buffers::of(cx.engine);
     let mut facts = cx.engine.host.memory_facts();
     let mut dbs: Vec<(usize, usize)> = Vec::new();
     cx.each_shard(|shard| {

@@ -38,7 +38,7 @@ pub(crate) fn allow_all(session: &mut Session) {
 /// running, so that full disks cannot leave the primary without replicas.
 #[cold]
 fn warn_of_disk(cx: &Context<'_>) {
-    if gate::disk_error(cx).is_some()
+    if gate::disk_error(cx.engine, &cx.runtime().settings).is_some()
         && cx.engine.saves.is_time_to_complain(cx.worker.now.steady_ms)
     {
         let text = "Replica is applying a command even though it is unable to write to disk.";

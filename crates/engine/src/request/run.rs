@@ -182,7 +182,9 @@ fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]], is_monitored: bo
         cx.session.info.last_row.store(row.id + 1, std::sync::atomic::Ordering::Relaxed);
     }
     let mut locked = match () {
-        () if flags.contains(Flags::RUNS_SCRIPT) => cx.engine.shards.lock_none(),
+        () if flags.intersects(Flags::RUNS_SCRIPT | Flags::ADMITS_ITSELF) => {
+            cx.engine.shards.lock_none()
+        }
         () if flags.contains(Flags::ALL_KEYS) => admit::command(cx, Scope::Exclusive)?,
         () if flags.contains(Flags::WALKS_SHARDS) => admit::command(cx, Scope::Walk)?,
         () if flags.contains(Flags::MAY_REPLICATE) => admit::command(cx, Scope::Read(&[]))?,
@@ -191,7 +193,9 @@ fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]], is_monitored: bo
             cx.engine.shards.lock_none()
         }
     };
-    if flags.intersects(Flags::ALL_KEYS | Flags::WALKS_SHARDS) {
+    if flags.intersects(Flags::ALL_KEYS | Flags::WALKS_SHARDS)
+        && !flags.contains(Flags::ADMITS_ITSELF)
+    {
         // The handler may go on long after it has released the data, as SAVE does.
         admit::end_wait(cx);
     }

@@ -9,6 +9,7 @@ pub mod cluster;
 pub mod config;
 pub mod failover;
 pub mod hotkeys;
+pub mod key_counts;
 pub mod loading;
 pub mod mailbox;
 pub mod migrate_round;

@@ -143,8 +143,8 @@ impl Host for NoProcess {
 
     fn takes_long(&self, _: u16) {}
 
-    fn sleep(&self, _: f64) {
-        unsupported()
+    fn sleep(&self, seconds: f64) {
+        std::thread::sleep(Duration::from_secs_f64(seconds));
     }
 
     fn log(&self, text: &str) {

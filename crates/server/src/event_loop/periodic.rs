@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use ochre_engine::actions::{failover, shutdown, tracking};
+use ochre_engine::actions::{failover, shutdown, survey, tracking};
 use ochre_engine::engine::Engine;
 use ochre_engine::worker::Worker;
 
@@ -23,6 +23,7 @@ impl EventLoop {
             self.tend_replicas();
             if self.worker.index == 0 {
                 self.engine.measure(self.worker.now.mono_us);
+                survey::renew(self.engine);
                 let tls = &self.worker.runtime.settings.tls;
                 self.shared.listening.tls.reload_when_due(tls, now_ms);
                 self.ping_replicas();

@@ -6,13 +6,14 @@
 use ochre_command::ReplyError;
 use ochre_command::outcome::{unknown_subcommand, wrong_arity};
 use ochre_command::spec::{Flags, Group};
-use ochre_config::Compat;
+use ochre_config::{Compat, Settings};
 use ochre_script::wording;
 
 use super::{Request, Stop, Verdict, holds};
 use crate::actions::acl;
 use crate::cluster::route;
 use crate::context::Context;
+use crate::engine::Engine;
 use crate::maintenance::eviction::make_room;
 use crate::request::handler;
 use crate::state::acl::is_one_command;
@@ -253,24 +254,23 @@ pub(super) fn disk_failure(cx: &mut Context<'_>, request: &Request<'_>) -> Verdi
         && request.script.is_none()
         && !cx.worker.follows;
     if is_probe || starts_writing(cx, request) {
-        disk_error(cx).map_or(Ok(()), Err)?;
+        disk_error(cx.engine, &cx.runtime().settings).map_or(Ok(()), Err)?;
     }
     Ok(())
 }
 
 /// The error that refuses writes after a failed save or AOF write, if one applies.
 #[cold]
-pub(crate) fn disk_error(cx: &Context<'_>) -> Option<ReplyError> {
-    let settings = &cx.worker.runtime.settings;
-    if !cx.engine.saves.has_trouble() {
+pub(crate) fn disk_error(engine: &Engine, settings: &Settings) -> Option<ReplyError> {
+    if !engine.saves.has_trouble() {
         return None;
     }
-    if let Some(why) = cx.engine.saves.aof_error() {
+    if let Some(why) = engine.saves.aof_error() {
         return Some(ReplyError::new(format!("MISCONF Errors writing to the AOF file: {why}")));
     }
     let stops = settings.stop_writes_on_save_error
         && !settings.save_points.is_empty()
-        && cx.engine.saves.has_failed();
+        && engine.saves.has_failed();
     stops.then_some(ReplyError::fixed(
         "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to \
          disk. Commands that may modify the data set are disabled, because this instance is \

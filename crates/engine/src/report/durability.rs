@@ -1,34 +1,34 @@
-//! The INFO sections about files and replicas.
+//! The sections about files and replicas.
 
-use std::fmt::Write;
 use std::sync::atomic::Ordering;
 
 use ochre_config::Compat;
+use ochre_observe::report::{Report, Value};
+use ochre_observe::{fields, parts};
 
-use super::{Numbers, fields};
+use super::Observed;
 use crate::request::gate;
 use crate::state::primary_link::{Divergence, Freshness, LinkState, LostHistory, Primary};
 
-pub(super) fn persistence(numbers: &Numbers<'_>, out: &mut String) {
-    let engine = numbers.cx.engine;
+pub(super) fn persistence(server: &Observed, out: &mut Report) {
+    let engine = server.engine;
     let (saves, under_way) = (engine.saves.state(), engine.saves.is_under_way());
-    let now_s = numbers.cx.worker.now.steady_ms / 1000;
+    let now_s = server.now.steady_ms / 1000;
     let aof = engine.host.aof_facts(engine);
     let (saved, keys) = if under_way { saves.progress } else { (0, 0) };
     let under_way = under_way && !saves.is_rewrite;
-    out.push_str("# Persistence\r\n");
     fields!(out,
-        "loading": u8::from(engine.loading.is_on()),
-        "async_loading": u8::from(engine.loading.is_aside()),
+        "loading": engine.loading.is_on(),
+        "async_loading": engine.loading.is_aside(),
         "current_cow_peak": 0,
         "current_cow_size": 0,
         "current_cow_size_age": 0,
-        "current_fork_perc": format!("{:.2}", 100.0 * saved as f64 / keys.max(1) as f64),
+        "current_fork_perc": Value::Real(100.0 * saved as f64 / keys.max(1) as f64, 2),
         "current_save_keys_processed": saved,
         "current_save_keys_total": keys,
         "rdb_changes_since_last_save": engine.unsaved_changes(),
-        "rdb_bgsave_in_progress": u8::from(under_way),
-        "rdb_last_save_time": numbers.cx.worker.now.date_s(saves.last_s),
+        "rdb_bgsave_in_progress": under_way,
+        "rdb_last_save_time": server.now.date_s(saves.last_s),
         "rdb_last_bgsave_status": if engine.saves.has_failed() { "err" } else { "ok" },
         "rdb_last_bgsave_time_sec": saves.took_s.unwrap_or(-1),
         "rdb_current_bgsave_time_sec": if under_way { now_s - saves.began_s } else { -1 },
@@ -36,9 +36,9 @@ pub(super) fn persistence(numbers: &Numbers<'_>, out: &mut String) {
         "rdb_last_cow_size": 0,
         "rdb_last_load_keys_expired": saves.expired_keys,
         "rdb_last_load_keys_loaded": saves.loaded_keys,
-        "aof_enabled": u8::from(aof.is_on),
-        "aof_rewrite_in_progress": u8::from(saves.is_rewrite),
-        "aof_rewrite_scheduled": u8::from(saves.rewrite_scheduled),
+        "aof_enabled": aof.is_on,
+        "aof_rewrite_in_progress": saves.is_rewrite,
+        "aof_rewrite_scheduled": saves.rewrite_scheduled,
         "aof_last_rewrite_time_sec": saves.rewrite_took_s.unwrap_or(-1),
         "aof_current_rewrite_time_sec": if saves.is_rewrite { now_s - saves.began_s } else { -1 },
         "aof_last_bgrewrite_status": if saves.failed_rewrites > 0 { "err" } else { "ok" },
@@ -51,8 +51,8 @@ pub(super) fn persistence(numbers: &Numbers<'_>, out: &mut String) {
     );
     let backup = &saves.backup;
     fields!(out,
-        "backup_enabled": u8::from(backup.enabled),
-        "backup_in_progress": u8::from(backup.in_progress),
+        "backup_enabled": backup.enabled,
+        "backup_in_progress": backup.in_progress,
         "backup_last_time": backup.last_s,
         "backup_last_status": if backup.error.is_empty() { "ok" } else { "err" },
         "backup_last_error": backup.error,
@@ -64,36 +64,35 @@ pub(super) fn persistence(numbers: &Numbers<'_>, out: &mut String) {
         fields!(out,
             "aof_current_size": aof.bytes,
             "aof_base_size": aof.base_bytes,
-            "aof_pending_rewrite": u8::from(saves.rewrite_scheduled),
+            "aof_pending_rewrite": saves.rewrite_scheduled,
             "aof_buffer_length": aof.unwritten_bytes,
-            "aof_pending_bio_fsync": u8::from(saves.is_syncing),
+            "aof_pending_bio_fsync": saves.is_syncing,
             "aof_delayed_fsync": saves.delayed_fsyncs,
         );
     }
     if let Some(progress) = engine.loading.progress() {
         fields!(out,
-            "loading_start_time": numbers.cx.worker.now.date_s(progress.began_s),
+            "loading_start_time": server.now.date_s(progress.began_s),
             "loading_total_bytes": progress.total_bytes,
             "loading_rdb_used_mem": progress.used_memory,
             "loading_loaded_bytes": progress.loaded_bytes,
-            "loading_loaded_perc": format!("{:.2}", progress.percent()),
+            "loading_loaded_perc": Value::Real(progress.percent(), 2),
             "loading_eta_seconds": progress.eta_s(now_s),
         );
     }
 }
 
-pub(super) fn replication(numbers: &Numbers<'_>, out: &mut String) {
-    let engine = numbers.cx.engine;
+pub(super) fn replication(server: &Observed, out: &mut Report) {
+    let engine = server.engine;
     let replicas = engine.replicas.all();
     let (start, end) = (engine.log.start(), engine.log.end());
-    let now_ms = numbers.cx.worker.now.steady_ms;
-    out.push_str("# Replication\r\n");
+    let now_ms = server.now.steady_ms;
     match engine.primary_link.primary() {
-        Some(primary) => primary_link(numbers, &primary, out),
-        None => out.push_str("role:master\r\n"),
+        Some(primary) => primary_link(server, &primary, out),
+        None => fields!(out, "role": "master"),
     }
     fields!(out, "connected_slaves": replicas.len(),);
-    let settings = &numbers.cx.runtime().settings;
+    let settings = &server.runtime.settings;
     if settings.min_replicas > 0 {
         let since = now_ms - settings.min_replicas_lag_ms;
         let good = replicas.iter().filter(|replica| replica.is_good(since)).count();
@@ -101,17 +100,17 @@ pub(super) fn replication(numbers: &Numbers<'_>, out: &mut String) {
     }
     for (at, replica) in replicas.iter().enumerate() {
         let lag_ms = now_ms - replica.acknowledged_ms.load(Ordering::Relaxed);
-        let state = replica.state();
-        // Writing to a string cannot fail.
-        let _ = write!(
-            out,
-            "slave{at}:ip={},port={},state={state},offset={},lag={}",
-            replica.ip,
-            replica.port.load(Ordering::Relaxed),
-            replica.acknowledged.load(Ordering::Relaxed),
-            lag_ms / 1000,
+        let mut line = parts!(
+            "ip": replica.ip,
+            "port": replica.port.load(Ordering::Relaxed),
+            "state": replica.state(),
+            "offset": replica.acknowledged.load(Ordering::Relaxed),
+            "lag": lag_ms / 1000,
         );
-        out.push_str(if settings.compat == Compat::Valkey9 { ",type=replica\r\n" } else { "\r\n" });
+        if let (Compat::Valkey9, Value::Parts(parts)) = (settings.compat, &mut line) {
+            parts.push(("type".into(), "replica".into()));
+        }
+        out.add(format!("slave{at}"), line);
     }
     let history = engine.replicas.history();
     let (before, until) = match history.before {
@@ -128,18 +127,18 @@ pub(super) fn replication(numbers: &Numbers<'_>, out: &mut String) {
         "master_replid2": before,
         "master_repl_offset": end,
         "second_repl_offset": until,
-        "repl_backlog_active": u8::from(engine.log.is_kept()),
+        "repl_backlog_active": engine.log.is_kept(),
         "repl_backlog_size": engine.log.limit(),
         "repl_backlog_first_byte_offset": if engine.log.is_kept() { start + 1 } else { 0 },
         "repl_backlog_histlen": end - start,
     );
 }
 
-/// Writes the INFO fields that describe the link to the primary.
-fn primary_link(numbers: &Numbers<'_>, primary: &Primary, out: &mut String) {
-    let engine = numbers.cx.engine;
-    let now_ms = numbers.cx.worker.now.steady_ms;
-    let (view, replica) = (engine.primary_link.view(), &numbers.cx.runtime().settings.replica);
+/// Adds the fields that describe the link to the primary.
+pub(super) fn primary_link(server: &Observed, primary: &Primary, out: &mut Report) {
+    let engine = server.engine;
+    let now_ms = server.now.steady_ms;
+    let (view, replica) = (engine.primary_link.view(), &server.runtime.settings.replica);
     let up = view.state == LinkState::Connected;
     // Sentinels promote the replica with the highest offset, which must not be an emptied one.
     let applied = if view.freshness == Freshness::Unrelated { 0 } else { engine.log.end() };
@@ -150,7 +149,7 @@ fn primary_link(numbers: &Numbers<'_>, primary: &Primary, out: &mut String) {
         "master_port": primary.port,
         "master_link_status": if up { "up" } else { "down" },
         "master_last_io_seconds_ago": if up { (now_ms - view.last_io_ms).max(0) / 1000 } else { -1 },
-        "master_sync_in_progress": u8::from(view.state == LinkState::Sync),
+        "master_sync_in_progress": view.state == LinkState::Sync,
         "slave_read_repl_offset": received,
         "slave_repl_offset": applied,
     );
@@ -161,7 +160,7 @@ fn primary_link(numbers: &Numbers<'_>, primary: &Primary, out: &mut String) {
             "master_sync_total_bytes": total,
             "master_sync_read_bytes": incoming.read_bytes,
             "master_sync_left_bytes": total as i64 - incoming.read_bytes as i64,
-            "master_sync_perc": format!("{:.2}", if total > 0 { percent } else { 0.0 }),
+            "master_sync_perc": Value::Real(if total > 0 { percent } else { 0.0 }, 2),
             "master_sync_last_io_seconds_ago": (now_ms - view.last_io_ms).max(0) / 1000,
         );
     }
@@ -172,7 +171,7 @@ fn primary_link(numbers: &Numbers<'_>, primary: &Primary, out: &mut String) {
     if let Some(lost) = view.lost_history {
         fields!(out, "master_lost_history": if lost == LostHistory::Yes { "yes" } else { "maybe" },);
     }
-    if gate::disk_error(numbers.cx).is_some() {
+    if gate::disk_error(engine, &server.runtime.settings).is_some() {
         // Unlike a primary, a replica keeps applying writes, so its copy on disk becomes stale.
         let why = engine.saves.aof_error().unwrap_or("the last snapshot failed".to_owned());
         fields!(out, "replica_disk_error": why,);
@@ -185,7 +184,7 @@ fn primary_link(numbers: &Numbers<'_>, primary: &Primary, out: &mut String) {
     let is_last_resort = divergence.is_some() && replica.priority != 0;
     fields!(out,
         "slave_priority": if is_last_resort { i32::MAX as _ } else { replica.priority },
-        "slave_read_only": u8::from(replica.read_only),
-        "replica_announced": u8::from(replica.announced),
+        "slave_read_only": replica.read_only,
+        "replica_announced": replica.announced,
     );
 }

@@ -1,0 +1,59 @@
+//! Sums the counts of all shards without waiting for a slow command.
+//!
+//! A script or a slow command can hold shards for long. The engine keeps each shard's last counts,
+//! whose numbers of keys are renewed every second. They stand in for a shard that stays busy.
+
+use ochre_keyspace::lock::{Locked, ShardId};
+use ochre_keyspace::shard::Shard;
+
+use crate::engine::Engine;
+use crate::state::key_counts::KeyCounts;
+
+/// The way in which a survey reaches the shards.
+#[derive(Debug, Clone, Copy)]
+pub enum Reach<'a> {
+    /// The caller holds all locks.
+    Held(&'a Locked<'static>),
+    /// No slow command holds a lock, so each wait is short.
+    Waiting,
+    /// Busy shards are tried again for this many milliseconds in all.
+    Within(u32),
+}
+
+/// Counts all shards. O(shards).
+pub fn survey(engine: &Engine, mut reach: Reach<'_>) -> KeyCounts {
+    let view = engine.cluster.handle().map(|handle| handle.view());
+    let (hidden, now_ms) = (view.as_ref().map(|view| &view.elsewhere), engine.host.now().unix_ms);
+    let mut sum = KeyCounts::default();
+    for (id, last) in (0..).zip(&engine.key_counts) {
+        // The shard's lock orders the counts, so an older one never replaces a newer one.
+        let count = |shard: &Shard| *last.lock() = KeyCounts::of(shard, hidden, now_ms);
+        visit(engine, &mut reach, id, count);
+        sum.add(&last.lock());
+    }
+    sum
+}
+
+/// Renews the numbers of keys of all shards that are free.
+pub fn renew(engine: &Engine) {
+    let view = engine.cluster.handle().map(|handle| handle.view());
+    let hidden = view.as_ref().map(|view| &view.elsewhere);
+    for (id, last) in (0..).zip(&engine.key_counts) {
+        engine.shards.try_lock_one(id, |shard| last.lock().renew(shard, hidden));
+    }
+}
+
+/// Calls `count` on a shard, unless it stays busy.
+fn visit(engine: &Engine, reach: &mut Reach<'_>, id: ShardId, count: impl Fn(&Shard)) {
+    match reach {
+        Reach::Held(locked) => count(locked.shard(u64::from(id))),
+        Reach::Waiting => engine.shards.visit(id, |shard| count(shard)),
+        Reach::Within(left_ms) => {
+            while engine.shards.try_lock_one(id, |shard| count(shard)).is_none() {
+                let Some(less) = left_ms.checked_sub(1) else { return };
+                *left_ms = less;
+                engine.host.sleep(0.001);
+            }
+        }
+    }
+}

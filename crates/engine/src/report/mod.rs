@@ -1,0 +1,118 @@
+//! Fills the typed report from the engine. INFO, the metrics and the findings read that report.
+//!
+//! Fields have Redis' names. Fields of missing subsystems have the value of an idle Redis, so that
+//! tools that read INFO keep working. Nothing here locks a shard: the caller brings the key counts
+//! ([`crate::actions::survey`]).
+
+mod activity;
+mod durability;
+mod process;
+
+use std::sync::Arc;
+
+use ochre_base::clock::Now;
+use ochre_observe::report::Report;
+use ochre_observe::stats::LoopStats;
+
+use crate::engine::Engine;
+use crate::host::Facts;
+use crate::state::config::RuntimeConfig;
+use crate::state::key_counts::KeyCounts;
+
+/// The sources of the sections, read once for a report.
+struct Observed {
+    engine: &'static Engine,
+    runtime: Arc<RuntimeConfig>,
+    runtime_version: u64,
+    now: Now,
+    /// Bytes in use before the report has allocated.
+    used: usize,
+    keys: KeyCounts,
+    facts: Facts,
+    stats: LoopStats,
+}
+
+/// A section needs the counts of the shards.
+const KEYS: u8 = 1;
+/// A section needs the facts of the process, which cost system calls.
+const FACTS: u8 = 2;
+/// A section needs the counters of each command.
+const COMMANDS: u8 = 4;
+
+/// One section of the report.
+#[derive(Debug)]
+pub struct Section {
+    /// The title. INFO takes it as the section's name, in any case.
+    pub title: &'static str,
+    /// The arguments with which INFO shows the section.
+    pub shown: Shown,
+    needs: u8,
+    fill: fn(&Observed, &mut Report),
+}
+
+/// The arguments with which INFO shows a section.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shown {
+    /// Without arguments, with `default`, with `all`, or by its name.
+    Default,
+    /// With `all`, or by its name.
+    All,
+}
+
+impl Section {
+    const fn new(
+        title: &'static str,
+        shown: Shown,
+        needs: u8,
+        fill: fn(&Observed, &mut Report),
+    ) -> Self {
+        Self { title, shown, needs, fill }
+    }
+
+    /// Whether the section shows counts of the shards.
+    pub fn needs_keys(&self) -> bool {
+        self.needs & KEYS != 0
+    }
+}
+
+/// All sections, in INFO's order.
+#[rustfmt::skip]
+pub const SECTIONS: &[Section] = &[
+    Section::new("Server",       Shown::Default, FACTS,        process::server),
+    Section::new("Clients",      Shown::Default, KEYS,         activity::clients),
+    Section::new("Memory",       Shown::Default, KEYS | FACTS, process::memory),
+    Section::new("Persistence",  Shown::Default, 0,            durability::persistence),
+    Section::new("Threads",      Shown::Default, 0,            activity::threads),
+    Section::new("Stats",        Shown::Default, KEYS,         activity::stats),
+    Section::new("Replication",  Shown::Default, 0,            durability::replication),
+    Section::new("CPU",          Shown::Default, FACTS,        process::cpu),
+    Section::new("Modules",      Shown::Default, 0,            process::modules),
+    Section::new("Commandstats", Shown::All,     COMMANDS,     activity::commandstats),
+    Section::new("Errorstats",   Shown::Default, 0,            activity::errorstats),
+    Section::new("Latencystats", Shown::All,     COMMANDS,     activity::latencystats),
+    Section::new("Cluster",      Shown::Default, KEYS,         activity::cluster),
+    Section::new("Keyspace",     Shown::Default, KEYS,         activity::keyspace),
+];
+
+/// Builds a report of these sections. `count_keys` is called if one of them shows key counts.
+pub fn build(
+    engine: &'static Engine,
+    now: Now,
+    sections: &[&Section],
+    count_keys: impl FnOnce() -> KeyCounts,
+) -> Report {
+    let used = ochre_base::memory::note_peak();
+    let needs = |source: u8| sections.iter().any(|section| section.needs & source != 0);
+    let mut stats = if needs(COMMANDS) { engine.all_stats() } else { engine.counters() };
+    stats.defrag = engine.stats(0).defrag;
+    let (runtime, runtime_version) = engine.runtime();
+    let keys = if needs(KEYS) { count_keys() } else { KeyCounts::default() };
+    let facts = if needs(FACTS) { engine.host.facts() } else { Facts::default() };
+    let observed = Observed { engine, runtime, runtime_version, now, used, keys, facts, stats };
+    let mut report = Report::default();
+    for section in sections {
+        report.begin(section.title);
+        (section.fill)(&observed, &mut report);
+    }
+    report
+}
