@@ -25,10 +25,12 @@ const FIRST_TIER: &[(&str, &str)] = &[
     ("c++", "g++"),
     ("make", "make"),
     ("tmux", "tmux"),
+    ("chromium", "chromium"),
 ];
 
 /// Programs that only the second tier runs, with their Debian packages.
-const SECOND_TIER: &[(&str, &str)] = &[("pg_lsclusters", "postgresql"), ("tclsh", "tcl")];
+const SECOND_TIER: &[(&str, &str)] =
+    &[("pg_lsclusters", "postgresql"), ("tclsh", "tcl"), ("promtool", "prometheus")];
 
 /// A peer's programs, without the `redis-` or `valkey-` prefix.
 pub(crate) const TOOLS: &[&str] =

@@ -36,6 +36,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "pubsub", "script", "cluster",
         ],
     ),
+    ("console", &[]),
     ("net", &["base", "resp"]),
     (
         "server",
@@ -57,6 +58,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "acl",
             "sentinel",
             "cluster",
+            "console",
         ],
     ),
     ("kit", &["server"]),

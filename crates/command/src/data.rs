@@ -381,12 +381,16 @@ impl<'a> Data<'a> {
 
     /// Deletes a live key. O(1), because large values are freed lazily.
     pub fn delete(&mut self, key: Key<'_>) -> bool {
-        let Some(entry_ref) = self.find(key) else {
-            return false;
-        };
+        self.delete_measured(key).is_some()
+    }
+
+    /// Like [`Data::delete`], but returns the heap bytes of the value: 0 if it was stored inline.
+    pub fn delete_measured(&mut self, key: Key<'_>) -> Option<usize> {
+        let entry_ref = self.find(key)?;
         let old = self.locked.db_mut(self.db, key).remove(entry_ref);
+        let bytes = old.as_ref().map_or(0, Value::heap_bytes);
         self.env.bin.free(old);
-        true
+        Some(bytes)
     }
 
     /// The absolute expiry of the key at `entry_ref`.

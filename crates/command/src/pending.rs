@@ -25,6 +25,55 @@ pub struct Counts {
     pub dirty: u64,
 }
 
+/// The reach of a flush.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Flush {
+    /// FLUSHDB.
+    Db,
+    /// FLUSHALL.
+    All,
+}
+
+/// The keys that DEL, UNLINK and flushes have removed since the last commit.
+#[derive(Debug, Default)]
+pub struct Deleted {
+    /// Number of keys. The other fields mean nothing while it is 0.
+    pub keys: u64,
+    /// Heap bytes of the large values that DEL and UNLINK have removed.
+    pub bytes: u64,
+    /// The database of the flush, or else of the first key.
+    pub db: DbIndex,
+    /// The widest flush, if there was one.
+    pub flush: Option<Flush>,
+    /// The start of the first key's name.
+    pub example: Vec<u8>,
+}
+
+impl Deleted {
+    /// The bytes of [`Deleted::example`] that are shown. One more is kept, to tell a longer name.
+    pub const EXAMPLE_MAX: usize = 64;
+
+    /// Counts a key that DEL or UNLINK has removed.
+    #[inline]
+    pub fn add_key(&mut self, db: DbIndex, name: &[u8], bytes: usize) {
+        if self.keys == 0 {
+            (self.bytes, self.db, self.flush) = (0, db, None);
+            self.example.clear();
+            self.example.extend_from_slice(&name[..name.len().min(Self::EXAMPLE_MAX + 1)]);
+        }
+        self.keys += 1;
+        self.bytes += bytes as u64;
+    }
+
+    /// Counts the keys that a flush has removed.
+    pub fn add_flush(&mut self, db: DbIndex, flush: Flush, keys: u64) {
+        if keys > 0 {
+            self.flush = self.flush.filter(|_| self.keys > 0).max(Some(flush));
+            (self.db, self.keys) = (db, self.keys + keys);
+        }
+    }
+}
+
 /// Something to tell subscribers or monitors.
 #[derive(Debug)]
 pub enum Notice {
@@ -85,6 +134,8 @@ pub struct PendingEffects {
     pub seen_expired: Vec<Vec<u8>>,
     /// Statistics for the event loop to collect.
     pub counts: Counts,
+    /// The deletions, which the commit may record as a mass deletion.
+    pub deleted: Deleted,
     /// Random number generator for sampling.
     pub rng: Rng,
     /// All databases were flushed; the RDB file must be updated before the reply.
@@ -121,6 +172,7 @@ impl PendingEffects {
             logged_to: 0,
             logged_bytes: 0,
             counts: Counts::default(),
+            deleted: Deleted::default(),
             rng: Rng::new(seed),
             blobs: Vec::new(),
             own_effects: false,
@@ -137,6 +189,7 @@ impl PendingEffects {
         self.effects.clear();
         self.ready.clear();
         self.raw.clear();
+        self.deleted.keys = 0;
         self.pushes = None;
     }
 

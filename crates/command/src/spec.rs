@@ -111,6 +111,8 @@ bitflags! {
         const MANAGES_MODULES = 1 << 41;
         /// Outside a transaction or script, the handler decides whether the command waits for data.
         const ADMITS_ITSELF = 1 << 42;
+        /// The event list records each successful call, as it does for a [`Flags::BARRIER`].
+        const RECORDED = 1 << 43;
         /// The command's effects are not confined to the keys that it names.
         const BEYOND_KEYS = Self::ALL_KEYS.bits()
             | Self::WALKS_SHARDS.bits()

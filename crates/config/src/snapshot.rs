@@ -9,11 +9,13 @@ mod cluster;
 mod read;
 mod replica;
 mod tls;
+mod web;
 
 pub use self::backup::BackupSettings;
 pub use self::cluster::{ClusterAnnounced, ClusterSettings, EndpointType};
 pub use self::replica::{DisklessLoad, ReplicaSettings};
 pub use self::tls::{TlsClients, TlsSettings, TlsUser};
+pub use self::web::{WebPort, WebSettings};
 use crate::defrag::DefragSettings;
 use crate::special::{EventClasses, OutputLimit, SavePoint};
 use crate::store::{Config, mismatch};
@@ -478,6 +480,8 @@ pub struct Settings {
     pub availability_zone: String,
     /// The backup and restore settings (`backup-*`, `restore-url`).
     pub backup: BackupSettings,
+    /// The settings of the metrics and the console (`metrics-*`, `console-*`).
+    pub web: WebSettings,
     /// The settings of the replica role (`replica-*`, `masterauth`, `masteruser`).
     pub replica: ReplicaSettings,
     /// Timeout of replication links (`repl-timeout`), in milliseconds.

@@ -27,7 +27,9 @@ use crate::state::key_counts::KeyCounts;
 use crate::state::loading::Loading;
 use crate::state::mailbox::{Mailbox, Message};
 use crate::state::migrations::Migrations;
+use crate::state::past::Past;
 use crate::state::pause::{Holder, Pause, Pauses};
+use crate::state::prefix_walk::PrefixWalk;
 use crate::state::primary_link::PrimaryLink;
 use crate::state::registry::{Registry, Row, RowId};
 use crate::state::replicas::Replicas;
@@ -124,6 +126,10 @@ pub struct Engine {
     pub(crate) logs: [Mutex<CommandLog>; 3],
     /// The latency monitor.
     pub(crate) latency: Mutex<LatencyMonitor>,
+    /// The recorder, the event list and the mass deletions.
+    pub past: Past,
+    /// The latest walks of MEMORY PREFIXES, one for each database.
+    pub(crate) walks: Mutex<Vec<Arc<PrefixWalk>>>,
     meter: Mutex<Meter>,
     /// The time for which memory has been above `maxmemory`, sampled by the maintenance.
     pub over_maxmemory: Mutex<Spells>,
@@ -224,6 +230,8 @@ impl Engine {
             config: Mutex::new(config),
             logs: Default::default(),
             latency: Mutex::default(),
+            past: Past::default(),
+            walks: Mutex::default(),
             meter: Mutex::default(),
             over_maxmemory: Mutex::default(),
             runtime: Mutex::new(Arc::new(runtime)),
@@ -353,6 +361,11 @@ impl Engine {
             *log.lock() = CommandLog::default();
         }
         *self.latency.lock() = LatencyMonitor::default();
+        *self.past.recorder.lock() = Default::default();
+        *self.past.events.lock() = Default::default();
+        *self.past.deletions.lock() = Default::default();
+        self.percentiles.lock().clear();
+        self.walks.lock().clear();
         for mailbox in &self.mailboxes {
             mailbox.clear();
         }

@@ -5,12 +5,15 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use ochre_acl::User;
 use ochre_base::clock::Now;
 use ochre_cluster::NodeId;
 use ochre_config::{Id, Settings};
+use ochre_observe::deletions::{Deletion, Hold};
 use ochre_resp::parse::Value;
 
 use crate::engine::Engine;
+use crate::state::clients::ClientInfo;
 use crate::state::migrate_round::Round;
 use crate::state::shutdown::LastSave;
 use crate::state::slot_migration::Move;
@@ -76,6 +79,23 @@ pub trait Host: Send + Sync {
 
     /// The replication offset up to which the append-only file is on disk; `None` when it is off.
     fn aof_synced(&self) -> Option<u64>;
+
+    /// Keeps the files that can undo a new mass deletion, if there are any. The caller holds the
+    /// deletion's shard locks.
+    fn hold_files(&self, settings: &Settings, deletion: &Deletion) -> Option<Hold>;
+
+    /// Removes the files that are held for a deletion.
+    fn release_files(&self, hold: &Hold);
+
+    /// Starts the job of a deletion on a background thread. It runs its commands as `user`, for the
+    /// client `asker`.
+    fn undo(
+        &self,
+        engine: &'static Engine,
+        deletion: Deletion,
+        user: Arc<User>,
+        asker: &ClientInfo,
+    ) -> Result<(), String>;
 
     /// Sends the keys of a MIGRATE round to its target, on a background thread, which then calls
     /// [`crate::commands::migrate::finish`].
@@ -152,6 +172,8 @@ pub struct Facts {
     pub memory_max: Option<usize>,
     /// Memory in use just after startup, in bytes.
     pub startup_memory: usize,
+    /// The end of the TLS certificate's validity, in Unix seconds.
+    pub certificate_expiry_s: Option<i64>,
     /// CPU time of the process in the kernel and in user mode, in seconds.
     pub cpu: (f64, f64),
 }

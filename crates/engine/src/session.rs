@@ -221,6 +221,8 @@ pub struct Session {
     pub(crate) was_slow: bool,
     /// Time at which the ticket was taken, in ticks.
     pub(crate) waiting_since_ns: u64,
+    /// The time for which the current command has waited with a ticket, in microseconds.
+    pub(crate) waited_us: u64,
     /// The client's connection, for a writer that is about to serve it.
     pub peer: Option<Arc<dyn Peer>>,
     /// The atomic slot migration of which this client is the source. Its commands get no replies.
@@ -273,6 +275,7 @@ impl Session {
             peer: None,
             import: None,
             waiting_since_ns: 0,
+            waited_us: 0,
             reply_mode: ReplyMode::On,
             close_after_reply: false,
             monitor: false,

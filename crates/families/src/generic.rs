@@ -101,8 +101,9 @@ fn del(ctx: &mut Ctx<'_>) -> Result {
     let mut deleted = 0;
     for name in &ctx.args[1..] {
         let key = ctx.data.key(name);
-        if ctx.data.delete(key) {
+        if let Some(bytes) = ctx.data.delete_measured(key) {
             ctx.data.changed(key, Class::Generic, "del");
+            ctx.data.work.deleted.add_key(ctx.data.db, name, bytes);
             deleted += 1;
         }
     }

@@ -11,6 +11,7 @@ use ochre_base::slot_set::SlotSet;
 use ochre_command::args::{Cursor, int, is};
 use ochre_command::data::type_of;
 use ochre_command::outcome::{BAD_CURSOR, DB_OUT_OF_RANGE, NOT_INTEGER, SYNTAX};
+use ochre_command::pending::Flush;
 use ochre_command::spec::{Categories, CommandSpec, Databases, Extent, Flags, Group};
 use ochre_command::{Ctx, ReplyError, Result};
 use ochre_keyspace::lock::ShardId;
@@ -304,27 +305,26 @@ fn is_async(ctx: &Ctx<'_>) -> Result<bool> {
 
 fn flushdb(ctx: &mut Ctx<'_>) -> Result {
     let lazy = is_async(ctx)?;
-    let db = ctx.db();
-    flush(ctx, |index| index == db, lazy)
+    flush(ctx, Flush::Db, lazy)
 }
 
 fn flushall(ctx: &mut Ctx<'_>) -> Result {
     let lazy = is_async(ctx)?;
-    flush(ctx, |_| true, lazy)?;
+    flush(ctx, Flush::All, lazy)?;
     ctx.data.work.flushed_all = true;
     ctx.data.env.server.flushed_all();
     Ok(())
 }
 
-fn flush(ctx: &mut Ctx<'_>, chosen: impl Fn(DbIndex) -> bool, lazy: bool) -> Result {
-    let now = ctx.now().unix_ms;
+fn flush(ctx: &mut Ctx<'_>, reach: Flush, lazy: bool) -> Result {
+    let (now, db) = (ctx.now().unix_ms, ctx.db());
     let mut removed = 0;
     let mut tables = Vec::new();
     let mut awaited = Vec::new();
     for shard in ctx.data.locked.each_mut() {
         shard.count_flush();
         for index in shard.numbers() {
-            if !chosen(index) || shard.db(index).is_empty() {
+            if (reach == Flush::Db && index != db) || shard.db(index).is_empty() {
                 continue;
             }
             shard.mark_db_changed(index, None, now);
@@ -340,6 +340,7 @@ fn flush(ctx: &mut Ctx<'_>, chosen: impl Fn(DbIndex) -> bool, lazy: bool) -> Res
     }
     ctx.data.work.ready.append(&mut awaited);
     ctx.data.work.pushes().flushed = true;
+    ctx.data.work.deleted.add_flush(db, reach, removed);
     for table in tables {
         if lazy {
             ctx.data.env.bin.free_db(table);

@@ -13,6 +13,9 @@
 //! all readers and sub-replicas. Such a log *follows*: local effects are ignored, and only
 //! [`ReplicationLog::append_raw`] adds to it. No SELECT can be inserted for a new reader, so
 //! [`ReplicationLog::begin_reader`] returns the selected database.
+//!
+//! **Marks.** The record of a mass deletion carries a number. The AOF learns where that record lies in
+//! its output, and so can tell later which bytes of a file to undo. No mark is in the bytes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -40,6 +43,8 @@ pub struct Effects {
     ends: Vec<(usize, DbIndex)>,
     /// At least one effect is a write; expirations alone need no MULTI.
     done: bool,
+    /// The number with which the record is marked for the AOF.
+    pub mark: Option<u64>,
 }
 
 impl Effects {
@@ -81,7 +86,7 @@ impl Effects {
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.ends.clear();
-        self.done = false;
+        (self.done, self.mark) = (false, None);
     }
 
     /// Each effect's bytes with its database.
@@ -97,6 +102,9 @@ fn write_bulk(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
     out.extend_from_slice(b"\r\n");
 }
+
+/// A marked record: its number, and its range of offsets.
+pub type Mark = (u64, Range<u64>);
 
 #[derive(Debug)]
 struct Window {
@@ -115,6 +123,8 @@ struct Window {
     pins: BTreeMap<u64, u64>,
     /// Ranges of offsets that replicas receive and the AOF omits, in ascending order.
     replica_only: VecDeque<Range<u64>>,
+    /// Marked records that the AOF may not have written yet, in ascending order.
+    marks: Vec<Mark>,
     /// The log mirrors a primary's stream.
     follows: bool,
     /// The bytes beyond the limit, which readers have pinned.
@@ -154,6 +164,7 @@ impl ReplicationLog {
                 selected: None,
                 pins: BTreeMap::new(),
                 replica_only: VecDeque::new(),
+                marks: Vec::new(),
                 follows: false,
                 pinned: Uncounted::default(),
             }),
@@ -235,16 +246,19 @@ impl ReplicationLog {
         let mut window = lock(&self.window);
         window.drop_chunks();
         window.replica_only.clear();
+        window.marks.clear();
         (window.start, window.end) = (offset, offset);
         window.selected = selected;
     }
 
     /// Appends bytes from the primary, after which database `selected` is current. The caller holds
     /// the locks of any shards they changed. Ignored unless the log mirrors a primary.
-    pub fn append_raw(&self, bytes: &[u8], selected: DbIndex) {
+    pub fn append_raw(&self, bytes: &[u8], selected: DbIndex, mark: Option<u64>) {
         let mut window = lock(&self.window);
         if window.follows {
+            let start = window.end;
             window.write(bytes);
+            window.mark(mark, start);
             window.selected = Some(selected);
             window.trim();
         }
@@ -328,7 +342,7 @@ impl ReplicationLog {
         if window.follows {
             return window.end;
         }
-        let wrap = effects.len() > 1 && effects.done;
+        let (wrap, start) = (effects.len() > 1 && effects.done, window.end);
         for (at, (db, bytes)) in effects.iter().enumerate() {
             if window.selected != Some(db) {
                 let mut text = Vec::with_capacity(32);
@@ -347,6 +361,7 @@ impl ReplicationLog {
         if wrap {
             window.write(b"*1\r\n$4\r\nEXEC\r\n");
         }
+        window.mark(effects.mark, start);
         window.trim();
         window.end
     }
@@ -377,19 +392,38 @@ impl ReplicationLog {
     }
 
     /// Appends all bytes from `offset` on to `out`, except the commands that only replicas receive.
-    /// Returns the end offset.
-    pub fn read_for_aof(&self, mut offset: u64, out: &mut Vec<u8>) -> Result<u64, ReadError> {
-        let window = lock(&self.window);
+    /// Returns the end offset, and the marked records with their ranges within the appended bytes.
+    pub fn read_for_aof(
+        &self,
+        offset: u64,
+        out: &mut Vec<u8>,
+    ) -> Result<(u64, Vec<Mark>), ReadError> {
+        let mut window = lock(&self.window);
+        window.marks.retain(|(_, record)| record.start >= offset);
         let first = window.replica_only.partition_point(|range| range.start < offset);
-        for omitted in window.replica_only.range(first..) {
-            window.read(offset, (omitted.start - offset) as usize, out)?;
-            offset = omitted.end;
+        let (omitted, mut next) = (window.replica_only.range(first..), offset);
+        for omitted in omitted.clone() {
+            window.read(next, (omitted.start - next) as usize, out)?;
+            next = omitted.end;
         }
-        window.read(offset, usize::MAX, out)
+        let marks = window.marks.iter().map(|(number, record)| {
+            let before = omitted.clone().filter(|range| range.start < record.start);
+            let shift = offset + before.map(|range| range.end - range.start).sum::<u64>();
+            (*number, record.start - shift..record.end - shift)
+        });
+        Ok((window.read(next, usize::MAX, out)?, marks.collect()))
     }
 }
 
 impl Window {
+    /// Marks the record from `start` to the end.
+    #[inline]
+    fn mark(&mut self, number: Option<u64>, start: u64) {
+        if let Some(number) = number {
+            self.marks.push((number, start..self.end));
+        }
+    }
+
     fn read(&self, offset: u64, max: usize, out: &mut Vec<u8>) -> Result<u64, ReadError> {
         if offset < self.start {
             return Err(ReadError::Lost);
@@ -473,16 +507,17 @@ mod tests {
         log.follow();
         log.append_for_replicas(b"ignored: not from the primary", false);
         log.append_for_replicas(b"12", true);
-        log.append_raw(b"ab", 0);
+        log.append_raw(b"ab", 0, None);
         log.append_for_replicas(b"34", true);
-        log.append_raw(b"cd", 0);
+        log.append_raw(b"cd", 0, Some(7));
         log.append_for_replicas(b"56", true);
         assert_eq!(read_all(&log), "12ab34cd56");
         for (offset, wanted) in [(0, "abcd"), (2, "abcd"), (4, "cd"), (8, ""), (10, "")] {
             let mut out = Vec::new();
-            assert_eq!((log.read_for_aof(offset, &mut out), out), (Ok(10), wanted.into()));
+            let marks = Vec::from_iter(wanted.find("cd").map(|at| (7, at as u64..at as u64 + 2)));
+            assert_eq!((log.read_for_aof(offset, &mut out), out), (Ok((10, marks)), wanted.into()));
         }
-        (0..3).for_each(|_| log.append_raw(&vec![0; LIMIT_MIN], 0));
+        (0..3).for_each(|_| log.append_raw(&vec![0; LIMIT_MIN], 0, None));
         assert!(lock(&log.window).replica_only.is_empty());
     }
 
@@ -527,10 +562,10 @@ mod tests {
         assert_eq!(log.append(&effects), 1000);
         assert_eq!(log.append_control(&[b"PING"]), 1000);
         assert_eq!(log.begin_reader(), (1000, 3));
-        log.append_raw(b"*1\r\n$4\r\nPING\r\n", 5);
+        log.append_raw(b"*1\r\n$4\r\nPING\r\n", 5, None);
         assert_eq!(log.begin_reader(), (1014, 5));
         assert_eq!(log.lead(), 1014);
-        log.append_raw(b"late", 5);
+        log.append_raw(b"late", 5, None);
         effects.clear();
         effects.push(5, ["DEL", "b"].iter());
         log.append(&effects);

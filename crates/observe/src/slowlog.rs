@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use crate::events::Who;
+
 /// The limits of a log.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
@@ -24,10 +26,21 @@ pub struct Entry {
     pub value: u64,
     /// The command's arguments, truncated.
     pub args: Vec<Vec<u8>>,
-    /// The client's address.
-    pub addr: String,
-    /// The client's name.
-    pub name: String,
+    /// The client and the circumstances.
+    pub call: Call,
+}
+
+/// The circumstances of a logged command.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Call {
+    /// The client.
+    pub who: Who,
+    /// The selected database.
+    pub db: u16,
+    /// The time for which the command waited for a slow command, in microseconds.
+    pub waited_us: u64,
+    /// The size of the reply in bytes.
+    pub reply_bytes: u64,
 }
 
 /// A bounded log of slow or large commands, newest first.
@@ -43,20 +56,13 @@ impl CommandLog {
         &mut self,
         (unix_s, value): (i64, u64),
         args: &[&[u8]],
-        (addr, name): (&str, &str),
+        call: Call,
         limits: Limits,
     ) {
         if limits.entries == 0 {
             return self.entries.clear();
         }
-        let entry = Entry {
-            id: self.next_id,
-            unix_s,
-            value,
-            args: shorten(args, limits),
-            addr: addr.to_owned(),
-            name: name.to_owned(),
-        };
+        let entry = Entry { id: self.next_id, unix_s, value, args: shorten(args, limits), call };
         self.next_id += 1;
         self.entries.push_front(entry);
         self.entries.truncate(limits.entries);
@@ -117,7 +123,7 @@ mod tests {
             log.push(
                 (1, n),
                 &many,
-                ("127.0.0.1:1", "me"),
+                Call::default(),
                 Limits { entries: 3, args: 32, arg_bytes: 128 },
             );
         }

@@ -113,6 +113,8 @@ pub struct LoopStats {
     pub output_limit_disconnections: u64,
     /// Number of event loop iterations.
     pub cycles: u64,
+    /// End of the last iteration, in steady milliseconds. Not merged.
+    pub turned_ms: i64,
     /// Time spent in event loop iterations, excluding sleep, in microseconds.
     pub cycle_us: u64,
     /// Time spent executing commands, in microseconds.
@@ -188,6 +190,12 @@ impl LoopStats {
         }
     }
 
+    /// Time for which the loop has worked, in microseconds. An iteration that another thread has
+    /// finished shows only in the time of its commands.
+    pub fn busy_us(&self) -> u64 {
+        self.cycle_us.max(self.command_us)
+    }
+
     /// Counts an error reply by its error code. Only the codes of scripts are limited.
     pub fn record_error(&mut self, code: &str, is_of_script: bool) {
         self.error_replies += 1;
@@ -245,7 +253,8 @@ impl LoopStats {
     /// Resets the statistics for CONFIG RESETSTAT, keeping one entry per command. Save points still
     /// need the count of changes.
     pub fn reset(&mut self) {
-        *self = Self { dirty: self.dirty, ..Self::new(self.commands.len()) };
+        *self =
+            Self { dirty: self.dirty, turned_ms: self.turned_ms, ..Self::new(self.commands.len()) };
     }
 }
 

@@ -1,7 +1,7 @@
 //! An in-memory data store that speaks the protocols of Redis, as a library: [`Ochre`] runs it in this process. The
 //! program `ochre-server` is the same server with a process of its own.
 //!
-//! The directories are layers. Each imports only those before it: `process`, `sockets`, `persist`,
+//! The directories are layers. Each imports only those before it: `process`, `sockets`, `web`, `persist`,
 //! `link`, `cluster`, `sentinel`, `check`, `event_loop`, `start`.
 
 mod check;
@@ -15,6 +15,7 @@ mod sockets;
 mod start;
 #[cfg(test)]
 mod testing;
+mod web;
 
 pub use process::allocator::Allocator;
 pub use start::boot::run as run_program;

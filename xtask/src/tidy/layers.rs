@@ -19,6 +19,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         &[
             &["process", "jemalloc", "testing"],
             &["sockets"],
+            &["web"],
             &["persist"],
             &["link"],
             &["cluster"],

@@ -74,12 +74,15 @@ impl View {
         }
     }
 
+    /// Number of slots whose owner has this health.
+    pub fn slots_with(&self, health: Health) -> usize {
+        let nodes = self.nodes.iter().filter(|node| node.health == health);
+        nodes.flat_map(|node| node.ranges.iter()).map(|(a, b)| usize::from(b - a) + 1).sum()
+    }
+
     /// The reply of CLUSTER INFO: lines that end with CR and LF.
     pub fn info_text(&self) -> String {
-        let count = |health: Health| -> usize {
-            let nodes = self.nodes.iter().filter(|node| node.health == health);
-            nodes.flat_map(|node| node.ranges.iter()).map(|(a, b)| usize::from(b - a) + 1).sum()
-        };
+        let count = |health| self.slots_with(health);
         let assigned: usize =
             [Health::Up, Health::Suspected, Health::Failed].map(count).iter().sum();
         debug_assert!(assigned <= SLOTS);

@@ -24,6 +24,8 @@ pub struct BackupSettings {
     pub verify: bool,
     /// Backup to restore when the server starts without data (`restore-url`); empty for none.
     pub restore_url: String,
+    /// Time for which files are held after a mass deletion (`recovery-hold`), in seconds.
+    pub recovery_hold_s: i64,
 }
 
 impl BackupSettings {
@@ -40,6 +42,7 @@ impl BackupSettings {
             keep_weekly: count(const { id("backup-keep-weekly") }),
             verify: config.boolean(const { id("backup-verify") }),
             restore_url: text_of(config.text(const { id("restore-url") })),
+            recovery_hold_s: config.int(const { id("recovery-hold") }),
         }
     }
 }

@@ -27,6 +27,7 @@ impl Settings {
             maxclients: view.number(const { id("maxclients") }) as u32,
             accepts_per_turn: view.number(const { id("max-new-connections-per-cycle") }) as usize,
             tls: view.tls(),
+            web: view.web(),
             cluster: view.cluster(),
             requirepass: config.text(const { id("requirepass") }).to_vec(),
             aclfile: view.path(const { id("aclfile") }),

@@ -51,6 +51,13 @@ pub(super) const ROWS: &[Directive] = &[
     )
     .protected(),
     row(
+        "recovery-hold",
+        count(0, INT_MAX, "seconds"),
+        "3600",
+        "Time for which the data files from before a mass deletion are held, so that RECOVER can undo it; 0 \
+         for none.",
+    ),
+    row(
         "save-format",
         Kind::Choice(&[
             ("auto", -1),

@@ -1,6 +1,6 @@
-//! Observability directives: log, slow log, latency, notifications.
+//! Observability directives: log, slow log, latency, notifications, metrics and the console.
 
-use super::count;
+use super::{count, number};
 use crate::directive::{Directive, Kind, row};
 
 /// The words of `loglevel`, with the numbers of [`LogLevel`](crate::snapshot::LogLevel).
@@ -105,4 +105,44 @@ pub(super) const ROWS: &[Directive] = &[
     ),
     row("key-memory-histograms", Kind::Bool, "no", "Keep histograms of the keys' memory.")
         .inert("INFO keysizes is computed when it is asked for"),
+    row(
+        "metrics-port",
+        number(0, 65535),
+        "0",
+        "Port for `/metrics`, `/livez` and `/readyz`; 0 for none. redis_exporter's is 9121.",
+    ),
+    row(
+        "metrics-bind",
+        Kind::Bind,
+        "127.0.0.1 -::1",
+        "Addresses of `metrics-port`, as for `bind`.",
+    ),
+    row("metrics-latency", Kind::Bool, "yes", "Export a latency histogram for each command."),
+    row(
+        "metrics-prefixes",
+        Kind::Bool,
+        "no",
+        "Export the memory of the 50 largest key patterns. Their names become labels.",
+    ),
+    row(
+        "metrics-ready-max-lag",
+        count(1, super::INT_MAX, "seconds"),
+        "30",
+        "Silence of its primary after which a replica fails `/readyz`.",
+    ),
+    row("console-port", number(0, 65535), "0", "Port of the web console; 0 for none."),
+    row(
+        "console-bind",
+        Kind::Bind,
+        "127.0.0.1 -::1",
+        "Addresses of the console. Any but loopback needs `console-tls` and a password.",
+    ),
+    row("console-tls", Kind::Bool, "no", "Serve the console with the TLS settings of `tls-port`."),
+    row(
+        "console-hosts",
+        Kind::Text,
+        "",
+        "Host names by which browsers may reach the console, beside `localhost` and IP addresses.",
+    ),
+    row("console-label", Kind::Text, "", "Text in the console's header, such as `production`."),
 ];

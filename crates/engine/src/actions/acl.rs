@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ochre_acl::{Denied, Digest, Entry, Reason, Request, User, Users};
+use ochre_base::clock::Now;
 use ochre_command::keys::patterns;
 use ochre_command::{ReplyError, Result};
 use ochre_config::{Compat, Settings};
@@ -85,13 +86,7 @@ pub(crate) fn refresh(cx: &mut Context<'_>) {
 
 /// Authenticates the session for AUTH or HELLO AUTH. `word` is the command name as sent.
 pub(crate) fn log_in(cx: &mut Context<'_>, name: &[u8], password: &[u8], word: &[u8]) -> Result {
-    // Hash for unknown users too, so that timing does not reveal which users exist.
-    let digest = Digest::of(password);
-    let user = {
-        let users = cx.engine.acl.users();
-        users.find(name).filter(|user| user.accepts(&digest)).cloned()
-    };
-    let Some(user) = user else {
+    let Some(user) = find_user(cx.engine, name, password) else {
         let context = source(cx);
         note(cx, Reason::Auth, context, word, name);
         return Err(WRONG_PASSWORD);
@@ -99,6 +94,29 @@ pub(crate) fn log_in(cx: &mut Context<'_>, name: &[u8], password: &[u8], word: &
     become_user(cx.session, user);
     end_forbidden_subscriptions(cx);
     Ok(())
+}
+
+fn find_user(engine: &Engine, name: &[u8], password: &[u8]) -> Option<Arc<User>> {
+    // Hash for unknown users too, so that timing does not reveal which users exist.
+    let digest = Digest::of(password);
+    engine.acl.users().find(name).filter(|user| user.accepts(&digest)).cloned()
+}
+
+/// Checks a login to the console from `addr`. The ACL log records a failure, as it does for AUTH.
+pub fn log_in_browser(
+    engine: &Engine,
+    addr: &str,
+    name: &[u8],
+    password: &[u8],
+) -> Option<Arc<User>> {
+    let user = find_user(engine, name, password);
+    if user.is_none() {
+        let info = ClientInfo { addr: addr.to_owned(), ..ClientInfo::internal() };
+        info.change_names(|names| names.name = "console".to_owned());
+        let (now, runtime) = (engine.host.now(), engine.runtime().0);
+        note_of(engine, &info, (now, &runtime.settings), (Reason::Auth, "toplevel"), b"AUTH", name);
+    }
+    user
 }
 
 /// Ends the subscriptions that the session's new user may not have. They would otherwise survive
@@ -117,7 +135,7 @@ fn end_forbidden_subscriptions(cx: &mut Context<'_>) {
 
 /// Assigns an authenticated user to a session. The cached version is unchanged, so that the gate
 /// still notices a kill or pause since its last check.
-fn become_user(session: &mut Session, user: Arc<User>) {
+pub fn become_user(session: &mut Session, user: Arc<User>) {
     session.info.change_names(|names| names.user = Some(user.name.clone()));
     session.access = Access {
         version: session.access.version,
@@ -149,7 +167,8 @@ pub fn admit_certified(
         return Some(name);
     }
     let name = names.first().map_or(&b""[..], Vec::as_slice);
-    note_of(engine, session, worker, (Reason::TlsCert, "toplevel"), b"", name);
+    let moment = (worker.now, &worker.runtime.settings);
+    note_of(engine, &session.info, moment, (Reason::TlsCert, "toplevel"), b"", name);
     None
 }
 
@@ -201,24 +220,25 @@ fn note_denied(cx: &Context<'_>, denied: Denied, row: &Row, args: &[&[u8]], cont
 
 #[cold]
 fn note(cx: &Context<'_>, reason: Reason, context: &'static str, object: &[u8], username: &[u8]) {
-    note_of(cx.engine, cx.session, cx.worker, (reason, context), object, username);
+    let moment = (cx.worker.now, &cx.runtime().settings);
+    note_of(cx.engine, &cx.session.info, moment, (reason, context), object, username);
 }
 
 /// Counts a denial and adds it to the ACL log.
 #[cold]
 fn note_of(
     engine: &Engine,
-    session: &Session,
-    worker: &Worker,
+    info: &ClientInfo,
+    (now, settings): (Now, &Settings),
     (reason, context): (Reason, &'static str),
     object: &[u8],
     username: &[u8],
 ) {
     let acl = &engine.acl;
     acl.denied[reason as usize].fetch_add(1, Ordering::Relaxed);
-    let now = worker.now.unix_ms;
+    let now = now.unix_ms;
     let mut client = String::new();
-    describe(engine, &session.info, now / 1000, &mut client);
+    describe(engine, info, now / 1000, &mut client);
     let entry = Entry {
         count: 1,
         reason,
@@ -230,7 +250,7 @@ fn note_of(
         created_ms: now,
         updated_ms: now,
     };
-    acl.log().note(entry, worker.runtime.settings.acl_log_max);
+    acl.log().note(entry, settings.acl_log_max);
 }
 
 /// Checks a restricted user's command for the gate.

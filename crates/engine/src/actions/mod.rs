@@ -3,6 +3,7 @@
 pub mod acl;
 pub(crate) mod client_filter;
 pub(crate) mod digest;
+pub mod events;
 pub mod failover;
 pub(crate) mod hotkeys;
 pub mod inbox;

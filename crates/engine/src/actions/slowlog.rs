@@ -2,8 +2,9 @@
 
 use ochre_command::spec::Flags;
 use ochre_config::snapshot::CommandLog as Rule;
-use ochre_observe::slowlog::{CommandLog, Limits};
+use ochre_observe::slowlog::{Call, CommandLog, Limits};
 
+use crate::actions::events::who;
 use crate::context::Context;
 use crate::engine::LogKind;
 use crate::state::registry::Row;
@@ -51,20 +52,31 @@ fn note(
     let settings = &cx.worker.runtime.settings;
     let hidden = redacted(row, args);
     let shown = hidden.as_deref().unwrap_or(args);
-    if slow {
-        push(cx, LogKind::Slow, &settings.slowlog, shown, time_ns / 1000);
-    }
-    if large_request {
-        push(
-            cx,
+    let call = Call {
+        who: who(&cx.session.info),
+        db: cx.session.db,
+        waited_us: cx.session.waited_us,
+        reply_bytes: reply_bytes as u64,
+    };
+    let limits = |rule: &Rule| Limits {
+        entries: usize::try_from(rule.entries_max).unwrap_or(usize::MAX),
+        args: settings.slowlog_args_max,
+        arg_bytes: settings.slowlog_arg_bytes_max,
+    };
+    for (is_due, kind, rule, value) in [
+        (slow, LogKind::Slow, &settings.slowlog, time_ns / 1000),
+        (
+            large_request,
             LogKind::LargeRequest,
             &settings.large_requests,
-            shown,
             request_bytes(args) as u64,
-        );
-    }
-    if large_reply {
-        push(cx, LogKind::LargeReply, &settings.large_replies, shown, reply_bytes as u64);
+        ),
+        (large_reply, LogKind::LargeReply, &settings.large_replies, call.reply_bytes),
+    ] {
+        if is_due {
+            let entry = (cx.worker.now.unix_ms / 1000, value);
+            cx.engine.command_log(kind, |log| log.push(entry, shown, call.clone(), limits(rule)));
+        }
     }
 }
 
@@ -81,21 +93,6 @@ pub(crate) const NAME_BYTES: usize = 256;
 /// Truncates a text to at most `most` bytes.
 pub(crate) fn shortened(text: &str, most: usize) -> &str {
     &text[..text.floor_char_boundary(most)]
-}
-
-fn push(cx: &Context<'_>, kind: LogKind, rule: &Rule, args: &[&[u8]], value: u64) {
-    let names = cx.session.info.names();
-    let at = cx.worker.now.unix_ms / 1000;
-    let source = (cx.session.info.addr.as_str(), shortened(&names.name, NAME_BYTES));
-    let settings = &cx.worker.runtime.settings;
-    let limits = Limits {
-        entries: usize::try_from(rule.entries_max).unwrap_or(usize::MAX),
-        args: settings.slowlog_args_max,
-        arg_bytes: settings.slowlog_arg_bytes_max,
-    };
-    cx.engine.command_log(kind, |log: &mut CommandLog| {
-        log.push((at, value), args, source, limits);
-    });
 }
 
 impl crate::engine::Engine {

@@ -35,7 +35,7 @@ pub fn survey(engine: &Engine, mut reach: Reach<'_>) -> KeyCounts {
 }
 
 /// Renews the numbers of keys of all shards that are free.
-pub fn renew(engine: &Engine) {
+pub(crate) fn renew(engine: &Engine) {
     let view = engine.cluster.handle().map(|handle| handle.view());
     let hidden = view.as_ref().map(|view| &view.elsewhere);
     for (id, last) in (0..).zip(&engine.key_counts) {

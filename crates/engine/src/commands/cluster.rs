@@ -110,11 +110,11 @@ pub const COMMANDS: &[SessionRow] = &[
 ];
 
 const SUBCOMMANDS: &[SessionRow] = &[
-    sub("addslots", -3, MANAGES, "3.0.0", "Gives slots to this node.", "slot [slot ...]"),
+    sub("addslots", -3, MANAGES.union(Flags::RECORDED), "3.0.0", "Gives slots to this node.", "slot [slot ...]"),
     sub(
         "addslotsrange",
         -4,
-        MANAGES,
+        MANAGES.union(Flags::RECORDED),
         "7.0.0",
         "Gives ranges of slots to this node.",
         "start-slot end-slot [start-slot end-slot ...]",
@@ -122,7 +122,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub(
         "cancelslotmigrations",
         2,
-        MOVES,
+        MOVES.union(Flags::RECORDED),
         "9.0.0",
         "Cancels all atomic migrations from this node.",
         "",
@@ -138,11 +138,11 @@ const SUBCOMMANDS: &[SessionRow] = &[
     )
     .tips(CHANGES),
     sub("countkeysinslot", 3, COUNTS, "3.0.0", "Counts the keys of a slot.", "slot"),
-    sub("delslots", -3, MANAGES, "3.0.0", "Takes slots from this node.", "slot [slot ...]"),
+    sub("delslots", -3, MANAGES.union(Flags::RECORDED), "3.0.0", "Takes slots from this node.", "slot [slot ...]"),
     sub(
         "delslotsrange",
         -4,
-        MANAGES,
+        MANAGES.union(Flags::RECORDED),
         "7.0.0",
         "Takes ranges of slots from this node.",
         "start-slot end-slot [start-slot end-slot ...]",
@@ -150,7 +150,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub(
         "failover",
         -2,
-        MANAGES,
+        MANAGES.union(Flags::RECORDED),
         "3.0.0",
         "Makes this replica take its primary's place.",
         "[FORCE | TAKEOVER]",
@@ -158,13 +158,13 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub(
         "flushslot",
         -3,
-        MANAGES.union(Flags::WRITE),
+        MANAGES.union(Flags::RECORDED).union(Flags::WRITE),
         "9.0.0",
         "Deletes all keys of a slot, in all databases.",
         "slot [ASYNC | SYNC]",
     ).databases(Databases::All).with(Flags::IN_STREAM),
-    sub("flushslots", 2, MANAGES, "3.0.0", "Takes all slots from this node.", ""),
-    sub("forget", 3, MANAGES, "3.0.0", "Strikes a node off the list.", "node-id"),
+    sub("flushslots", 2, MANAGES.union(Flags::RECORDED), "3.0.0", "Takes all slots from this node.", ""),
+    sub("forget", 3, MANAGES.union(Flags::RECORDED), "3.0.0", "Strikes a node off the list.", "node-id"),
     sub("getkeysinslot", 4, COUNTS, "3.0.0", "Names some keys of a slot.", "slot count")
         .tips(CHANGES),
     sub(
@@ -183,7 +183,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub(
         "meet",
         -4,
-        MANAGES,
+        MANAGES.union(Flags::RECORDED),
         "3.0.0",
         "Makes two nodes know each other.",
         "ip port [cluster-bus-port]",
@@ -191,7 +191,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub(
         "migrateslots",
         -4,
-        MANAGES,
+        MANAGES.union(Flags::RECORDED),
         "9.0.0",
         "Moves slots to other nodes with all of their keys at once.",
         "SLOTSRANGE start-slot end-slot [start-slot end-slot ...] NODE node-id [SLOTSRANGE ...]",
@@ -220,7 +220,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub(
         "replicate",
         -3,
-        MANAGES,
+        MANAGES.union(Flags::RECORDED),
         "3.0.0",
         "Makes this node a replica of another, or an empty primary.",
         "node-id | NO ONE",
@@ -228,7 +228,7 @@ const SUBCOMMANDS: &[SessionRow] = &[
     sub(
         "reset",
         -2,
-        Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::STALE).union(Flags::ALL_KEYS),
+        Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::STALE).union(Flags::ALL_KEYS).union(Flags::RECORDED),
         "3.0.0",
         "Makes this node forget the cluster.",
         "[HARD | SOFT]",

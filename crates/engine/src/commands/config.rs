@@ -36,10 +36,10 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
             "parameter [parameter ...]",
         ),
         help::row("5.0.0", Group::Server),
-        SessionRow::new("resetstat", 2, FLAGS, Group::Server, resetstat)
+        SessionRow::new("resetstat", 2, FLAGS.union(Flags::RECORDED), Group::Server, resetstat)
             .docs("2.0.0", "Sets the statistics back to zero.", "O(1)", "")
             .tips(ALL_NODES),
-        SessionRow::new("rewrite", 2, FLAGS, Group::Server, rewrite)
+        SessionRow::new("rewrite", 2, FLAGS.union(Flags::RECORDED), Group::Server, rewrite)
             .docs("2.8.0", "Writes the values in force to the configuration file.", "O(1)", "")
             .tips(ALL_NODES),
         SessionRow::new("set", -4, FLAGS.union(Flags::BARRIER), Group::Server, set)

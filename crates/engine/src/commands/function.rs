@@ -78,7 +78,7 @@ const FUNCTION: &[SessionRow] = &[
     sub(
         "delete",
         3,
-        CHANGES,
+        CHANGES.union(Flags::RECORDED),
         delete,
         ("Deletes a library with its functions.", "O(1)", "library-name"),
     )
@@ -93,7 +93,7 @@ const FUNCTION: &[SessionRow] = &[
     sub(
         "flush",
         -2,
-        CHANGES,
+        CHANGES.union(Flags::RECORDED),
         flush,
         (
             "Deletes all libraries.",

@@ -38,6 +38,7 @@ fn info(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
             || match section.shown {
                 Shown::Default => all || default,
                 Shown::All => all,
+                Shown::ByName => false,
             }
     };
     let sections = Vec::from_iter(SECTIONS.iter().filter(is_wanted));

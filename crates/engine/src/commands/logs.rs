@@ -109,8 +109,8 @@ fn write(cx: &mut Context<'_>, kind: LogKind, count: i64) -> Result {
         for arg in &entry.args {
             reply.bulk(arg);
         }
-        reply.bulk(entry.addr);
-        reply.bulk(entry.name);
+        reply.bulk(entry.call.who.addr);
+        reply.bulk(entry.call.who.name);
     }
     Ok(())
 }

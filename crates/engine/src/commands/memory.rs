@@ -1,17 +1,18 @@
-//! MEMORY DOCTOR, MALLOC-STATS, PURGE, STATS, USAGE.
+//! MEMORY DOCTOR, MALLOC-STATS, PREFIXES, PURGE, STATS, USAGE.
 
 use std::sync::atomic::Ordering;
 
 use ochre_base::num::parse_i64;
 use ochre_command::args::is;
 use ochre_command::outcome::{NOT_INTEGER, SYNTAX};
-use ochre_command::spec::{Flags, Group, KeyFlags, KeySpec};
+use ochre_command::spec::{Categories, Flags, Group, KeyFlags, KeySpec};
 use ochre_command::{Key, Result};
 
 use crate::commands::help;
 use crate::commands::table::SessionRow;
 use crate::context::Context;
 use crate::engine::Engine;
+use crate::maintenance::prefixes;
 use crate::request::admit::{self, Scope};
 use crate::state::registry::Row;
 
@@ -29,6 +30,21 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
         SessionRow::new("malloc-stats", 2, Flags::LOADING, Group::Server, malloc_stats)
             .docs("4.0.0", "Gives the allocator's report.", "O(1)", "")
             .tips(TIPS),
+        SessionRow::new(
+            "prefixes",
+            2,
+            Flags::NOSCRIPT.union(Flags::NO_MULTI),
+            Group::Server,
+            by_prefix,
+        )
+        .also(Categories::KEYSPACE.union(Categories::DANGEROUS))
+        .docs(
+            "",
+            "Gives the memory of the database by key prefix.",
+            "O(1); a walk over all keys follows in the background",
+            "",
+        )
+        .tips(TIPS),
         SessionRow::new("purge", 2, Flags::LOADING, Group::Server, purge)
             .docs("4.0.0", "Gives unused memory back to the system.", "O(1)", "")
             .tips(&["request_policy:all_shards", "response_policy:all_succeeded"]),
@@ -72,6 +88,33 @@ fn usage(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     match bytes {
         Some(bytes) => cx.reply().integer(bytes as i64),
         None => cx.reply().null(),
+    }
+    Ok(())
+}
+
+fn by_prefix(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
+    /// Time for which a finished walk is shown before the next begins, in milliseconds.
+    const FRESH_MS: i64 = 60_000;
+    let (usage, keys) = prefixes::usage(cx.engine, cx.session.db, FRESH_MS);
+    let mut reply = cx.reply();
+    reply.map(5);
+    let is_complete = u64::from(usage.ended_ms.is_some());
+    for (name, number) in
+        [("keys", keys as u64), ("visited", usage.visited), ("complete", is_complete)]
+    {
+        reply.bulk(name);
+        reply.integer(number as i64);
+    }
+    for (name, groups) in [("prefixes", &usage.groups), ("largest", &usage.largest)] {
+        reply.bulk(name);
+        reply.array(groups.len());
+        for group in groups {
+            reply.array(4);
+            reply.bulk(&group.pattern);
+            reply.bulk(group.kind);
+            reply.integer(group.keys as i64);
+            reply.integer(group.bytes as i64);
+        }
     }
     Ok(())
 }

@@ -19,6 +19,7 @@ pub mod migrate;
 pub mod module;
 pub mod persistence;
 pub mod pubsub;
+pub mod recorder;
 pub mod replication;
 pub mod scripting;
 pub mod server;
@@ -47,6 +48,7 @@ pub const TABLES: &[&[SessionRow]] = &[
     module::COMMANDS,
     persistence::COMMANDS,
     pubsub::COMMANDS,
+    recorder::COMMANDS,
     scripting::COMMANDS,
     replication::COMMANDS,
     server::COMMANDS,

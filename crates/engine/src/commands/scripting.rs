@@ -155,7 +155,7 @@ const SCRIPT: &[SessionRow] = &[
     sub(
         "flush",
         -2,
-        ASK,
+        ASK.union(Flags::RECORDED),
         flush,
         (
             "2.6.0",

@@ -4,3 +4,5 @@ pub mod eviction;
 pub mod expiry;
 pub mod field_expiry;
 pub mod own_keys;
+pub mod prefixes;
+pub mod recording;

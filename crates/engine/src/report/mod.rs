@@ -6,6 +6,7 @@
 
 mod activity;
 mod durability;
+mod health;
 mod process;
 
 use std::sync::Arc;
@@ -18,6 +19,8 @@ use crate::engine::Engine;
 use crate::host::Facts;
 use crate::state::config::RuntimeConfig;
 use crate::state::key_counts::KeyCounts;
+
+pub use self::health::{findings, liveness, readiness, scrape};
 
 /// The sources of the sections, read once for a report.
 struct Observed {
@@ -57,6 +60,8 @@ pub enum Shown {
     Default,
     /// With `all`, or by its name.
     All,
+    /// Only by its name, because the peers have no such section.
+    ByName,
 }
 
 impl Section {
@@ -92,6 +97,7 @@ pub const SECTIONS: &[Section] = &[
     Section::new("Latencystats", Shown::All,     COMMANDS,     activity::latencystats),
     Section::new("Cluster",      Shown::Default, KEYS,         activity::cluster),
     Section::new("Keyspace",     Shown::Default, KEYS,         activity::keyspace),
+    Section::new("Health",       Shown::ByName,  FACTS,        health::section),
 ];
 
 /// Builds a report of these sections. `count_keys` is called if one of them shows key counts.

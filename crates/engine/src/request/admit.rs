@@ -252,6 +252,7 @@ pub(crate) fn end_wait(cx: &mut Context<'_>) {
     if cx.session.ticket.take().is_some() && !cx.worker.must_obey() {
         let waited_us =
             cx.engine.host.ticks_ns().saturating_sub(cx.session.waiting_since_ns) / 1000;
+        cx.session.waited_us = waited_us;
         let mut stats = cx.engine.stats(cx.worker.index);
         stats.held_up_commands += 1;
         stats.held_up_us += waited_us;

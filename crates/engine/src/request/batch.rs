@@ -313,7 +313,7 @@ fn run_all(
         if cx.counts_slots() {
             cx.count_for_slot(end_ns - start_ns, length, replied);
         }
-        cx.session.was_slow = end_ns - start_ns >= SLOW_NS;
+        (cx.session.was_slow, cx.session.waited_us) = (end_ns - start_ns >= SLOW_NS, 0);
         start_ns = end_ns;
         if cx.out.pending() >= cx.worker.runtime.reply_max {
             output_limit::consider(cx);

@@ -16,7 +16,7 @@ use ochre_command::pending::PendingEffects;
 use ochre_keyspace::lock::Locked;
 use ochre_keyspace::shard::DbIndex;
 
-use crate::actions::{pubsub, tracking};
+use crate::actions::{events, pubsub, tracking};
 use crate::engine::Engine;
 use crate::request::blocking;
 use crate::worker::{Caller, Worker};
@@ -29,6 +29,9 @@ pub(crate) fn commit(
     locked: &mut Locked<'static>,
     db: DbIndex,
 ) {
+    if worker.work.deleted.keys != 0 {
+        events::note_deletion(engine, worker);
+    }
     let work = &mut worker.work;
     if work.pushes.is_none() && work.ready.is_empty() && !locked.is_exclusive() {
         return log(engine, work, db);
@@ -73,8 +76,8 @@ fn commit_with_pushes(
 #[inline]
 pub(crate) fn log(engine: &Engine, work: &mut PendingEffects, db: DbIndex) {
     if !work.raw.is_empty() {
+        engine.log.append_raw(&work.raw, db, work.effects.mark);
         work.effects.clear();
-        engine.log.append_raw(&work.raw, db);
         work.raw.clear();
     } else if !work.effects.is_empty() {
         work.logged_to = engine.log.append(&work.effects);

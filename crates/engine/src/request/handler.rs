@@ -9,7 +9,7 @@ use ochre_keyspace::lock::Locked;
 use ochre_resp::Reply;
 use smallvec::SmallVec;
 
-use crate::actions::tracking;
+use crate::actions::{events, tracking};
 use crate::commands::table;
 use crate::context::Context;
 use crate::engine::Engine;
@@ -110,7 +110,12 @@ pub(crate) fn run_session(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Re
     let start = cx.out.buffer().len();
     let result = table::handler(cx.engine.registry, row)(cx, args, row);
     match result {
-        Ok(()) => cx.worker.needs_barrier |= row.spec.flags.contains(Flags::BARRIER),
+        Ok(()) => {
+            cx.worker.needs_barrier |= row.spec.flags.contains(Flags::BARRIER);
+            if row.spec.flags.intersects(Flags::BARRIER | Flags::RECORDED) {
+                events::note_command(cx, row, args);
+            }
+        }
         Err(_) => cx.out.buffer().truncate(start),
     }
     result

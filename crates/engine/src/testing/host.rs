@@ -6,13 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use ochre_acl::User;
 use ochre_base::clock::Now;
 use ochre_cluster::NodeId;
 use ochre_config::{Id, Settings};
+use ochre_observe::deletions::{Deletion, Hold};
 use ochre_resp::parse::Value;
 
 use crate::engine::Engine;
 use crate::host::{Facts, Host, MemoryFacts};
+use crate::state::clients::ClientInfo;
 use crate::state::mailbox::Wake;
 use crate::state::migrate_round::Round;
 use crate::state::shutdown::LastSave;
@@ -111,6 +114,22 @@ impl Host for NoProcess {
 
     fn aof_synced(&self) -> Option<u64> {
         None
+    }
+
+    fn hold_files(&self, _: &Settings, _: &Deletion) -> Option<Hold> {
+        None
+    }
+
+    fn release_files(&self, _: &Hold) {}
+
+    fn undo(
+        &self,
+        _: &'static Engine,
+        _: Deletion,
+        _: Arc<User>,
+        _: &ClientInfo,
+    ) -> Result<(), String> {
+        unsupported()
     }
 
     fn migrate(&self, _: &'static Engine, _: Box<Round>) {

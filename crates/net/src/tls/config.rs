@@ -36,7 +36,7 @@ use crate::client::reason;
 
 /// The TLS configuration for inbound connections. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Acceptor(pub(super) Arc<ServerConfig>);
+pub struct Acceptor(pub(super) Arc<ServerConfig>, Option<i64>);
 
 /// The TLS configuration for outbound connections. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -131,6 +131,7 @@ impl Acceptor {
                 builder.with_client_cert_verifier(clients.build().map_err(other)?)
             }
         };
+        let expiry_s = key.cert.first().and_then(|der| super::subject::expiry_s(der));
         let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
         config.ignore_client_order = options.prefer_server_ciphers;
         match options.sessions {
@@ -140,7 +141,12 @@ impl Acceptor {
                 config.send_tls13_tickets = 0;
             }
         }
-        Ok(Made { made: Self(Arc::new(config)), notices: allowed.notices })
+        Ok(Made { made: Self(Arc::new(config), expiry_s), notices: allowed.notices })
+    }
+
+    /// The end of the certificate's validity, in Unix seconds.
+    pub fn expiry_s(&self) -> Option<i64> {
+        self.1
     }
 }
 

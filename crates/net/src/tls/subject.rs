@@ -1,4 +1,4 @@
-//! The names in a client certificate that can select an ACL user.
+//! The names in a client certificate that can select an ACL user, and a certificate's expiry.
 //!
 //! rustls has verified the certificate before. One that cannot be parsed has no names. A name with
 //! a zero byte is ignored, because the tool that signed it may have seen only its first part.
@@ -35,6 +35,12 @@ pub fn uris(der: &[u8]) -> Vec<Vec<u8>> {
         _ => None,
     };
     names.iter().filter_map(uri).collect()
+}
+
+/// The end of a certificate's validity, in Unix seconds. `der` is the encoded certificate.
+pub fn expiry_s(der: &[u8]) -> Option<i64> {
+    let not_after = Certificate::from_der(der).ok()?.tbs_certificate().validity().not_after;
+    not_after.to_unix_duration().as_secs().try_into().ok()
 }
 
 #[cfg(test)]

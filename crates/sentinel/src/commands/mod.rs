@@ -239,40 +239,59 @@ impl Sentinel {
         }
     }
 
-    /// Returns the Sentinel section of INFO.
-    pub fn info(&self) -> String {
-        let tilt = self.tilt_ms();
-        let flags = u8::from(self.core.simulated.after_election)
-            + 2 * u8::from(self.core.simulated.after_promotion);
-        let scripts = self.scripts();
-        let mut out = format!(
-            "# Sentinel\r\nsentinel_masters:{}\r\nsentinel_tilt:{}\r\n\
-             sentinel_tilt_since_seconds:{}\r\nsentinel_running_scripts:{}\r\n\
-             sentinel_scripts_queue_length:{}\r\nsentinel_simulate_failure_flags:{flags}\r\n",
-            self.primaries.len(),
-            u8::from(tilt.is_some()),
-            tilt.map_or(-1, |ms| ms / 1000),
-            scripts.running(),
-            scripts.jobs().len(),
-        );
-        for (at, primary) in self.primaries.values().enumerate() {
-            let status = match (primary.odown_since, primary.node.is_down()) {
+    /// The state that INFO and the metrics show.
+    pub fn status(&self) -> Status {
+        let watched = |primary: &Primary| Watched {
+            name: primary.name.clone(),
+            state: match (primary.odown_since, primary.node.is_down()) {
                 (Some(_), _) => "odown",
                 (None, true) => "sdown",
                 (None, false) => "ok",
-            };
-            let addr = &primary.node.addr;
-            out.push_str(&format!(
-                "master{at}:name={},status={status},address={}:{},slaves={},sentinels={}\r\n",
-                primary.name,
-                self.core.shown(addr),
-                addr.port,
-                primary.replicas.len(),
-                primary.sentinels.len() + 1
-            ));
+            },
+            address: format!("{}:{}", self.core.shown(&primary.node.addr), primary.node.addr.port),
+            replicas: primary.replicas.len(),
+            sentinels: primary.sentinels.len() + 1,
+        };
+        let simulated = &self.core.simulated;
+        Status {
+            tilt_ms: self.tilt_ms(),
+            running_scripts: self.scripts().running(),
+            queued_scripts: self.scripts().jobs().len(),
+            simulated_failures: u32::from(simulated.after_election)
+                + 2 * u32::from(simulated.after_promotion),
+            primaries: self.primaries.values().map(watched).collect(),
         }
-        out
     }
+}
+
+/// A sentinel's state.
+#[derive(Debug)]
+pub struct Status {
+    /// The time spent in TILT mode so far, in milliseconds.
+    pub tilt_ms: Option<i64>,
+    /// Number of running scripts.
+    pub running_scripts: usize,
+    /// Number of running and waiting scripts.
+    pub queued_scripts: usize,
+    /// The bits of SENTINEL SIMULATE-FAILURE.
+    pub simulated_failures: u32,
+    /// The watched primaries.
+    pub primaries: Vec<Watched>,
+}
+
+/// A watched primary.
+#[derive(Debug)]
+pub struct Watched {
+    /// The name under which it is monitored.
+    pub name: String,
+    /// `ok`, `sdown` or `odown`.
+    pub state: &'static str,
+    /// Its host and port.
+    pub address: String,
+    /// Number of its known replicas.
+    pub replicas: usize,
+    /// Number of its known sentinels, this one included.
+    pub sentinels: usize,
 }
 
 fn check_quorum(primary: &Primary, reply: &mut Reply<'_>) {

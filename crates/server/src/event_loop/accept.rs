@@ -11,6 +11,7 @@
 //! [`HANDSHAKE_MS`]; Redis and Valkey apply only `timeout`.
 
 use std::io;
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
 
@@ -23,12 +24,14 @@ use ochre_engine::state::clients::{ClientInfo, FLAG_TLS};
 use ochre_engine::state::mailbox::Wake;
 use ochre_engine::worker::Worker;
 use ochre_net::socket::Socket;
+use ochre_resp::Protocol;
 use parking_lot::Mutex;
 
 use super::hand_off::Returned;
-use super::{EventLoop, LoopWaker};
+use super::{EventLoop, LoopWaker, Shared};
 use crate::event_loop::connection::Connection;
 use crate::process::reason;
+use crate::sockets::guest::{Entrance, Guest};
 use crate::sockets::tls::user_names;
 
 /// TLS handshake timeout in milliseconds. Allows for a distant client and a few retransmissions.
@@ -43,11 +46,14 @@ interface. To connect from other hosts, either set a password (directive require
 that nobody can reach this server from outside, disable protected mode: with 'CONFIG SET protected-mode no' \
 from the same host, followed by CONFIG REWRITE to keep it so, or with '--protected-mode no' at the start.\r\n";
 
+/// A new connection, with its identity if it comes from inside the process.
+pub(super) type Arrival = (Socket, Option<Guest>);
+
 /// An event loop's inbox of new sockets and of state returned by other threads, with its connection
 /// count.
 #[derive(Debug)]
 pub(crate) struct Intake {
-    queue: Mutex<(Vec<Socket>, Vec<Returned>)>,
+    queue: Mutex<(Vec<Arrival>, Vec<Returned>)>,
     waker: LoopWaker,
     /// Owned plus queued connections: the acceptor's measure of load.
     load: AtomicU32,
@@ -58,9 +64,9 @@ impl Intake {
         Self { queue: Mutex::default(), waker, load: AtomicU32::new(0) }
     }
 
-    pub(super) fn hand_over(&self, socket: Socket) {
+    pub(super) fn hand_over(&self, arrival: Arrival) {
         self.load.fetch_add(1, Ordering::Relaxed);
-        self.queue.lock().0.push(socket);
+        self.queue.lock().0.push(arrival);
         self.waker.wake();
     }
 
@@ -81,6 +87,25 @@ impl Intake {
     }
 }
 
+impl Shared {
+    /// Passes a connection to the event loop that has the fewest.
+    fn distribute(&self, arrival: Arrival) {
+        let least = self.intakes.iter().min_by_key(|intake| intake.load.load(Ordering::Relaxed));
+        if let Some(intake) = least {
+            intake.hand_over(arrival);
+        }
+    }
+}
+
+impl Entrance for Shared {
+    fn connect(&self, guest: Guest) -> io::Result<UnixStream> {
+        let (near, far) = UnixStream::pair()?;
+        far.set_nonblocking(true)?;
+        self.distribute((Socket::Unix(mio::net::UnixStream::from_std(far).into()), Some(guest)));
+        Ok(near)
+    }
+}
+
 impl EventLoop {
     pub(super) fn own_intake(&self) -> &'static Intake {
         &self.shared.intakes[usize::from(self.worker.index)]
@@ -96,13 +121,7 @@ impl EventLoop {
         };
         for _ in 0..share {
             match self.shared.listening.accept(token) {
-                Ok(Some(socket)) => {
-                    let intakes = self.shared.intakes.iter();
-                    let least = intakes.min_by_key(|intake| intake.load.load(Ordering::Relaxed));
-                    if let Some(intake) = least {
-                        intake.hand_over(socket);
-                    }
-                }
+                Ok(Some(socket)) => self.shared.distribute((socket, None)),
                 Ok(None) => return,
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
@@ -129,12 +148,12 @@ impl EventLoop {
 
     pub(super) fn take_intake(&mut self) {
         let intake = self.own_intake();
-        let (sockets, returned) = std::mem::take(&mut *intake.queue.lock());
+        let (arrivals, returned) = std::mem::take(&mut *intake.queue.lock());
         for returned in returned {
             self.take_back(returned);
         }
-        for socket in sockets {
-            if let Err(error) = self.admit(socket) {
+        for arrival in arrivals {
+            if let Err(error) = self.admit(arrival) {
                 intake.left();
                 crate::process::log::verbose(&format!(
                     "Dropped a client connection during setup: {error}"
@@ -143,20 +162,30 @@ impl EventLoop {
         }
     }
 
-    fn admit(&mut self, mut socket: Socket) -> io::Result<()> {
+    fn admit(&mut self, (mut socket, guest): Arrival) -> io::Result<()> {
         let settings = &self.worker.runtime.settings;
         socket.prepare(settings.tcp_keepalive_s)?;
         let is_tls = socket.is_tls();
-        if !is_tls && self.is_denied(&socket) {
+        let is_local = guest.as_ref().map_or_else(|| socket.is_local(), |guest| guest.is_local);
+        if !is_tls && is_denied(settings, self.engine.acl.needs_no_password(), is_local) {
             return self.turn_away(&mut socket, DENIED);
         }
         let (addr, laddr) = socket.addresses(&self.shared.unix_path);
-        let info = Arc::new(client_info(self.engine, &self.worker, &socket, addr, laddr));
+        let mut info = client_info(self.engine, &self.worker, &socket, addr, laddr);
+        if let Some(guest) = &guest {
+            ((info.addr, info.laddr), info.is_unix) = (guest.addresses.clone(), false);
+            info.change_names(|names| names.name = guest.name.to_owned());
+        }
+        let info = Arc::new(info);
         if !self.engine.clients.add(Arc::clone(&info), settings.maxclients as usize) {
             return self.turn_away(&mut socket, TOO_MANY);
         }
         let mut session = Session::new(info, false);
         ochre_engine::actions::acl::admit(self.engine, &mut session);
+        if let Some(guest) = guest {
+            ochre_engine::actions::acl::become_user(&mut session, guest.user);
+            session.set_protocol(Protocol::Resp3);
+        }
         let index = self.io.connections.next_index();
         if let Err(error) = socket.register(self.io.registry()?, Token(index)) {
             self.engine.clients.remove(session.id());
@@ -251,12 +280,6 @@ impl EventLoop {
             Some(_) => crate::process::log::verbose("TLS: the client's certificate names its user"),
             None => crate::process::log::verbose("TLS: the client's certificate names no user"),
         }
-    }
-
-    /// Whether protected mode rejects this client.
-    fn is_denied(&self, socket: &Socket) -> bool {
-        let open = self.engine.acl.needs_no_password();
-        is_denied(&self.worker.runtime.settings, open, socket.is_local())
     }
 
     fn turn_away(&self, socket: &mut Socket, line: &[u8]) -> io::Result<()> {

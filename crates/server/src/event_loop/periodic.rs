@@ -2,12 +2,14 @@
 
 use std::sync::atomic::Ordering;
 
-use ochre_engine::actions::{failover, shutdown, survey, tracking};
+use ochre_engine::actions::{failover, shutdown, tracking};
 use ochre_engine::engine::Engine;
+use ochre_engine::maintenance::recording;
 use ochre_engine::worker::Worker;
 
 use super::{EventLoop, INSPECTION_MS, Shared, ThreadResources, replicas};
 use crate::event_loop::maintenance::Maintenance;
+use crate::persist::aof::holds;
 use crate::persist::save;
 
 /// Tracked keys evicted per step when the tracking tables are full.
@@ -23,7 +25,7 @@ impl EventLoop {
             self.tend_replicas();
             if self.worker.index == 0 {
                 self.engine.measure(self.worker.now.mono_us);
-                survey::renew(self.engine);
+                recording::record(self.engine, self.worker.now);
                 let tls = &self.worker.runtime.settings.tls;
                 self.shared.listening.tls.reload_when_due(tls, now_ms);
                 self.ping_replicas();
@@ -35,6 +37,7 @@ impl EventLoop {
         let mut stats = self.engine.stats(self.worker.index);
         stats.own_keys = self.worker.own_keys.count() as u64;
         stats.cycles += 1;
+        stats.turned_ms = now_ms;
         stats.cycle_us += elapsed_us;
     }
 
@@ -83,6 +86,7 @@ fn keep_data(maintenance: &mut Maintenance, resources: &mut ThreadResources<'_>)
     if !loading {
         keep_aof(engine, shared, worker);
     }
+    holds::tend(engine, &shared.aof);
     replicas::keep_log(engine, shared, worker);
     if !loading && save::when_due(engine, now_ms / 1000) {
         // The snapshot's thread takes the cut, which may wait for a slow command. A failure is

@@ -8,6 +8,14 @@ pub(crate) fn system_memory() -> usize {
     (info.totalram as usize).saturating_mul(info.mem_unit as usize)
 }
 
+/// Memory that the machine can give without swapping, in bytes.
+pub(crate) fn available_memory() -> usize {
+    let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"));
+    let kb = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<usize>().ok());
+    kb.map_or_else(system_memory, |kb| kb.saturating_mul(1024))
+}
+
 /// Resident pages of this process, in bytes.
 pub(crate) fn resident() -> usize {
     let text = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();

@@ -11,13 +11,12 @@ use ochre_base::num::parse_i64;
 use ochre_command::args::is;
 use ochre_command::spec::Flags;
 use ochre_engine::state::registry::Row;
-use ochre_engine::version::{OCHRE, REPORTED};
+use ochre_engine::version::REPORTED;
 use ochre_resp::{Protocol, Reply};
 
 use super::acl::WRONG_PASSWORD;
 use super::client::{Client, Silence};
 use super::driver::Driver;
-use crate::process::usage::processor_time;
 
 /// Maximum channels and patterns of one client.
 const CHANNELS_MAX: usize = 10_000;
@@ -236,47 +235,7 @@ impl Driver {
                 |word: &&&[u8]| ["all", "default", "everything"].iter().any(|s| is(word, s));
             sections.is_empty() || sections.iter().any(|word| is(word, name) || general(&word))
         };
-        let now = self.now();
-        let uptime = now.mono_us / 1_000_000;
-        let mut out = Vec::new();
-        if wants("server") {
-            out.push(format!(
-                "# Server\r\nredis_version:{REPORTED}\r\nochre_version:{OCHRE}\r\nredis_mode:sentinel\r\n\
-                 arch_bits:{}\r\nprocess_id:{}\r\nrun_id:{}\r\ntcp_port:{}\r\nserver_time_usec:{}\r\n\
-                 uptime_in_seconds:{uptime}\r\nuptime_in_days:{}\r\nconfig_file:{}\r\n",
-                usize::BITS,
-                std::process::id(),
-                self.run_id,
-                self.machine.globals().port,
-                now.unix_us,
-                uptime / 86_400,
-                self.path.display()
-            ));
-        }
-        if wants("clients") {
-            out.push(format!(
-                "# Clients\r\nconnected_clients:{}\r\nmaxclients:{}\r\nblocked_clients:0\r\n",
-                self.clients.len(),
-                self.settings.maxclients
-            ));
-        }
-        if wants("cpu") {
-            let (system, user) = processor_time();
-            out.push(format!(
-                "# CPU\r\nused_cpu_sys:{system:.6}\r\nused_cpu_user:{user:.6}\r\n\
-                 used_cpu_sys_children:0.000000\r\nused_cpu_user_children:0.000000\r\n"
-            ));
-        }
-        if wants("stats") {
-            out.push(format!(
-                "# Stats\r\ntotal_connections_received:{}\r\ntotal_commands_processed:{}\r\n",
-                self.connections, self.commands
-            ));
-        }
-        if wants("sentinel") {
-            out.push(self.machine.info());
-        }
-        reply.verbatim(*b"txt", out.join("\r\n"));
+        reply.verbatim(*b"txt", self.report(wants).info_text());
     }
 
     fn command_command(&self, rest: &[&[u8]], reply: &mut Reply<'_>) {

@@ -27,19 +27,22 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::client::{Client, Request};
 use super::link::{Link, News};
+use super::report::Published;
 use super::scripts::Scripts;
 use super::{acl, file, start, table};
 use crate::process::clock::Clock;
 use crate::process::{log, open_files, reason};
 use crate::sockets::listening::{Early, FIRST_TOKEN, Listening};
 use crate::sockets::tls;
+use crate::web::metrics::Metrics;
+use crate::web::port::Port;
 
 /// File descriptors reserved for outbound links.
 const LINKS: u32 = 1000;
 
 /// Runs the sentinel state machine over real sockets, files and processes.
 pub(super) struct Driver {
-    pub(super) clock: Clock,
+    pub(super) clock: &'static Clock,
     pub(super) settings: Settings,
     pub(super) path: PathBuf,
     pub(super) machine: Sentinel,
@@ -63,6 +66,8 @@ pub(super) struct Driver {
     pub(super) run_id: String,
     pub(super) connections: u64,
     pub(super) commands: u64,
+    pub(super) published: Published,
+    metrics: Port,
 }
 
 /// The levels in the order of [`LOG_LEVELS`].
@@ -111,6 +116,7 @@ impl Driver {
             signal_hook::flag::register(signal, Arc::clone(&stop))
                 .map_err(|error| reason(&error))?;
         }
+        let clock: &'static Clock = Box::leak(Box::new(clock));
         let mut driver = Self {
             clock,
             settings,
@@ -132,7 +138,18 @@ impl Driver {
             run_id: start::random_hex(20)?,
             connections: 0,
             commands: 0,
+            published: Published { clock, latest: Arc::default() },
+            metrics: Port::default(),
         };
+        if driver.settings.web.console.port != 0 {
+            return Err(
+                "A sentinel has no console. Set console-port on the servers that it watches."
+                    .into(),
+            );
+        }
+        driver.publish_report();
+        let site = Metrics(driver.published.clone());
+        driver.metrics.change(&driver.settings.web.metrics, (clock, &listening.tls), site)?;
         driver.save();
         if driver.unsaved {
             return Err("The configuration file cannot be written. Exiting...".to_owned());
@@ -176,6 +193,7 @@ impl Driver {
                 next_tick = self.now_ms() + delay;
                 // An edge-triggered listener may still have pending connections.
                 self.accept_all();
+                self.publish_report();
                 self.close_idle();
                 self.close_overdue();
                 let steady_ms = self.now().steady_ms;

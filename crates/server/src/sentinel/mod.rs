@@ -6,6 +6,7 @@
 //! - [`start`]: arguments and configuration; - [`driver`]: the event loop; - [`link`](mod@link):
 //!   outbound links;
 //! - [`client`]: connections of clients; - [`commands`], [`acl`], [`table`]: commands;
+//! - [`report`]: INFO and the metrics;
 //! - [`scripts`]: child processes; - [`file`](mod@file): the configuration file, which holds the state.
 //!
 //! Failure: a configuration error is printed and exits with code 1. A failure to save the state is
@@ -17,6 +18,7 @@ mod commands;
 mod driver;
 mod file;
 mod link;
+mod report;
 mod scripts;
 mod start;
 mod table;

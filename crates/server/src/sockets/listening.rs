@@ -366,7 +366,7 @@ fn wanted(settings: &Settings) -> Result<Vec<Wanted<'_>>, CannotListen> {
 
 /// Whether a bind error is tolerated: the address is optional (`-`) and it or its family is
 /// unavailable. A port in use is never tolerated.
-fn forgiven(optional: bool, error: &io::Error) -> bool {
+pub(crate) fn forgiven(optional: bool, error: &io::Error) -> bool {
     use rustix::io::Errno;
     const MISSING: [Errno; 5] = [
         Errno::ADDRNOTAVAIL,

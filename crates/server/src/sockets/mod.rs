@@ -1,4 +1,5 @@
-//! The sockets that the server listens on, and its TLS settings.
+//! The sockets that the server listens on, its TLS settings, and connections from inside the process.
 
+pub(crate) mod guest;
 pub(crate) mod listening;
 pub(crate) mod tls;

@@ -189,6 +189,11 @@ impl Tls {
         Ok(Socket::Tls(Box::new(TlsStream::accept(stream, &acceptor)?)))
     }
 
+    /// The end of the server certificate's validity, in Unix seconds; `None` without a TLS port.
+    pub(crate) fn expiry_s(&self) -> Option<i64> {
+        self.state().made.acceptor.as_ref()?.expiry_s()
+    }
+
     /// The connector for outbound links. Available if any directive enables TLS for them.
     pub(crate) fn connector(&self) -> io::Result<Connector> {
         let connector = self.state().made.connector.clone();

@@ -10,11 +10,13 @@ use ochre_config::Settings;
 use ochre_engine::version::{OCHRE, REPORTED};
 
 use crate::check;
-use crate::persist::aof::recover::{self, Until};
+use crate::persist::aof::recover::{self, Recovery, Until};
+use crate::persist::aof::{self, undo};
 use crate::process::configuration::{defaults, load};
 use crate::process::huge_pages::HugePages;
+use crate::process::supervise::Manager;
 use crate::process::title;
-use crate::start::serve;
+use crate::start::{running, serve};
 
 const USAGE: &str = "\
 Usage: ochre-server [/path/to/redis.conf] [options] [-]
@@ -26,15 +28,18 @@ Usage: ochre-server [/path/to/redis.conf] [options] [-]
        ochre-server --check-aof [--fix | --truncate-to-timestamp SECONDS] FILE
        ochre-server [/path/to/redis.conf] [options] --recover-list
        ochre-server [/path/to/redis.conf] [options] --recover-until WHERE
+       ochre-server --recover-from DIRECTORY [--recover-until WHERE] [options]
 
 --sentinel watches primaries and fails over, as under the name ochre-sentinel; FILE holds its state.
+--console-port PORT starts the web console, and --metrics-port PORT the metrics for Prometheus.
 Options are directives of the configuration file with two dashes, and come after the file:
        ochre-server --port 7777 --maxmemory 2gb --save ''
        ochre-server /etc/redis/6379.conf --loglevel verbose -
 --recover-until loads the append-only file only up to WHERE, which is time:SECONDS (or a date as
 2026-11-22T16:00:00Z), offset:FILE:BYTES or before:'COMMAND [argument ...]', keeps the old files aside,
 and serves; name it for one start only. --recover-list shows what in the file removes much, and where, and
-with --recover-until what that would leave out; it changes nothing.
+with --recover-until what that would leave out; it changes nothing. --recover-from serves the data of an
+AOF directory, or of one under ochre-recovery, and writes no file; give it a port of its own.
 --check-rdb and --check-aof are what the program does under the names ochre-check-rdb and ochre-check-aof.
 ";
 
@@ -63,6 +68,7 @@ pub fn run() -> ExitCode {
             print!("{USAGE}");
             return ExitCode::SUCCESS;
         }
+        Some(undo::OPTION) => return extract(&args[1..]),
         #[cfg(feature = "in-process")]
         Some("--in-process") => return crate::start::in_process::run(&args[1..]),
         _ => {}
@@ -73,19 +79,23 @@ pub fn run() -> ExitCode {
     let bare = args.is_empty();
     // Loading the configuration changes the working directory.
     let folder = std::env::current_dir().unwrap_or_default();
+    let lists = args.extract_if(.., |arg| arg == "--recover-list").count() > 0;
     let started =
         take_recovery(&mut args).and_then(|recovery| Ok((recovery, load(defaults()?, &args)?)));
     match started {
-        Ok((Recovery { list: true, until }, (config, _))) => list(&Settings::of(&config), until),
-        Ok((Recovery { until, .. }, (config, notices))) => {
-            if until.is_some() && !Settings::of(&config).append_only {
+        Ok((recovery, (config, _))) if lists => list(&Settings::of(&config), recovery.until),
+        Ok((recovery, (config, notices))) => {
+            if recovery.until.is_some()
+                && recovery.from.is_none()
+                && !Settings::of(&config).append_only
+            {
                 eprintln!("--recover-until replays the AOF and requires 'appendonly yes'");
                 return ExitCode::FAILURE;
             }
             let mode = if Settings::of(&config).cluster.enabled { "[cluster]" } else { "" };
             title::take(&config, mode, &folder);
             crate::process::crash::install();
-            serve::serve(config, &notices, bare, until.as_ref(), &folder)
+            serve::serve(config, &notices, bare, &recovery, &folder)
         }
         Err(text) => {
             eprintln!("{}", text.trim_end());
@@ -94,29 +104,51 @@ pub fn run() -> ExitCode {
     }
 }
 
-/// Command-line options for point-in-time recovery.
-#[derive(Debug, Default)]
-struct Recovery {
-    list: bool,
-    until: Option<Until>,
+/// Runs as the second process of a recovery. The hold is the working directory.
+fn extract(args: &[OsString]) -> ExitCode {
+    // If memory runs out, the kernel should end this process and not the server.
+    drop(std::fs::write("/proc/self/oom_score_adj", "1000"));
+    let run = || {
+        let (config, _) = load(defaults()?, args)?;
+        let settings = Settings::of(&config);
+        let parts = running::assemble(config, &settings, &Manager::Nobody);
+        aof::extract::run(parts.map_err(|error| error.to_string())?.engine, &settings.dir)
+    };
+    run().inspect_err(|why| eprintln!("{why}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
 /// Removes the recovery options from `args`. They apply to this start only: as part of the
 /// configuration they could be written to a file and applied again.
 fn take_recovery(args: &mut Vec<OsString>) -> Result<Recovery, String> {
-    let mut recovery = Recovery::default();
-    if let Some(at) = args.iter().position(|arg| arg == "--recover-list") {
+    /// The server of `--recover-from` may share its directory with the one that owns the files.
+    const WRITES_NOTHING: [&str; 10] = [
+        "--appendonly",
+        "no",
+        "--save",
+        "",
+        "--dbfilename",
+        "recovered.rdb",
+        "--aof-load-truncated",
+        "no",
+        "--recovery-hold",
+        "0",
+    ];
+    let mut take = |option: &str, needs: &str| {
+        let Some(at) = args.iter().position(|arg| arg == option) else { return Ok(None) };
         args.remove(at);
-        recovery.list = true;
-    }
-    if let Some(at) = args.iter().position(|arg| arg == "--recover-until") {
-        args.remove(at);
-        if at >= args.len() {
-            return Err("--recover-until requires a target (time:, offset: or before:)".to_owned());
+        (at < args.len()).then(|| Some(args.remove(at))).ok_or(format!("{option} requires {needs}"))
+    };
+    let until = take("--recover-until", "a target (time:, offset: or before:)")?;
+    let until = until.map(|text| Until::parse(&text.to_string_lossy())).transpose()?;
+    let from = take("--recover-from", "a directory")?.map(std::path::absolute).transpose();
+    let from = from.map_err(|error| format!("--recover-from: {error}"))?;
+    if from.is_some() {
+        if args.first().is_some_and(|arg| !arg.as_encoded_bytes().starts_with(b"--")) {
+            return Err("--recover-from takes options, but no configuration file".to_owned());
         }
-        recovery.until = Some(Until::parse(&args.remove(at).to_string_lossy())?);
+        args.extend(WRITES_NOTHING.map(OsString::from));
     }
-    Ok(recovery)
+    Ok(Recovery { until, from })
 }
 
 /// Lists the recovery points without changing any file.

@@ -181,8 +181,14 @@ fn start(folder: &Path, options: &[&str]) -> Result<Running, String> {
     if let Some((id, why)) = refused_if_embedded(&settings) {
         return Err(format!("{}: {why}", id.directive().name));
     }
-    running::start(config, &settings, &Manager::Nobody, None, (Early::default(), || ()))
-        .map_err(|error| error.to_string())
+    running::start(
+        config,
+        &settings,
+        &Manager::Nobody,
+        &Default::default(),
+        (Early::default(), || ()),
+    )
+    .map_err(|error| error.to_string())
 }
 
 /// Builds the URL that clients connect to.

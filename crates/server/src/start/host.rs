@@ -9,23 +9,27 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use ochre_acl::User;
 use ochre_base::clock::Now;
 use ochre_cluster::NodeId;
 use ochre_config::snapshot::{OomMode, Supervised};
 use ochre_config::{Id, Settings, table};
+use ochre_engine::actions::events;
 use ochre_engine::engine::Engine;
 use ochre_engine::host::{Facts, Host, MemoryFacts};
+use ochre_engine::state::clients::ClientInfo;
 use ochre_engine::state::migrate_round::Round;
 use ochre_engine::state::shutdown::LastSave;
 use ochre_engine::state::slot_migration::Move;
 use ochre_engine::state::transfer::SyncRequest;
+use ochre_observe::deletions::{Deletion, Hold};
 use ochre_resp::parse::Value;
 use parking_lot::Mutex;
 
 use crate::event_loop::{Shared, ThreadPool};
 use crate::link::migrate::Movers;
-use crate::persist::aof::Aof;
 use crate::persist::aof::rewrite::After;
+use crate::persist::aof::{Aof, holds, undo};
 use crate::persist::sync::Syncs;
 use crate::persist::{load, save};
 use crate::process::clock::Clock;
@@ -33,8 +37,12 @@ use crate::process::oom_score::OomScore;
 use crate::process::supervise::Manager;
 use crate::process::usage::{memory_max, processor_time, system_memory};
 use crate::process::{enter_folder, files, instance, log, open_files, reason, text_file};
+use crate::sockets::guest::{Entrance, Guest};
 use crate::sockets::listening::Listening;
 use crate::sockets::tls::{self, Tls};
+use crate::web::console::Console;
+use crate::web::metrics::Metrics;
+use crate::web::port::Port;
 
 /// The server's implementation of the engine's `Host` interface.
 #[derive(Debug)]
@@ -61,6 +69,10 @@ pub(crate) struct Process {
     pub(crate) has_loaded: AtomicBool,
     /// Directory in use; `dir` may change it.
     folder: Mutex<PathBuf>,
+    /// The way into the event loops, for the console and for recovery.
+    entrance: &'static dyn Entrance,
+    metrics: Port,
+    console: Port,
     /// The service manager that started the process.
     manager: Manager,
 }
@@ -111,7 +123,30 @@ impl Process {
             has_loaded: AtomicBool::new(false),
             folder: Mutex::new(settings.dir.clone()),
             manager: manager.clone(),
+            entrance: shared,
+            metrics: Port::default(),
+            console: Port::default(),
         }
+    }
+
+    /// Opens, moves or closes the ports of the metrics and the console, as the settings say.
+    pub(crate) fn open_web(
+        &self,
+        engine: &'static Engine,
+        settings: &Settings,
+    ) -> Result<(), (Id, String)> {
+        let (metrics, console) = const { (table::id("metrics-port"), table::id("console-port")) };
+        let (web, around) = (&settings.web, (self.clock, &self.listening.tls));
+        self.metrics.change(&web.metrics, around, Metrics(engine)).map_err(|why| (metrics, why))?;
+        self.console
+            .change(&web.console, around, Console::new(engine, self.entrance))
+            .map_err(|why| (console, why))
+    }
+
+    /// Closes the ports of the metrics and the console.
+    pub(crate) fn close_web(&self) {
+        self.metrics.close();
+        self.console.close();
     }
 
     /// Stops the idle worker threads.
@@ -307,7 +342,16 @@ impl Host for Process {
     }
 
     fn apply(&self, settings: &Settings, changed: &[Id]) -> Result<(), (Id, String)> {
-        let result = self.apply_all(settings, changed);
+        let is_web =
+            |id: &Id| ["metrics-", "console-"].iter().any(|it| id.directive().name.starts_with(it));
+        let engine = self.engine.get().filter(|_| changed.iter().any(is_web));
+        let opened = engine.map_or(Ok(()), |engine| self.open_web(engine, settings));
+        let result = opened.and_then(|()| self.apply_all(settings, changed));
+        if let (Err(_), Some(engine)) = (&result, engine)
+            && let Err((_, why)) = self.open_web(engine, &engine.runtime().0.settings)
+        {
+            log::warning(&why);
+        }
         if let Err((id, _)) = &result {
             log::warning(&format!(
                 "Failed applying new configuration. Possibly related to new {} setting. \
@@ -340,6 +384,7 @@ impl Host for Process {
             listeners: self.listening.describe(),
             startup_memory: self.startup_memory,
             cpu: processor_time(),
+            certificate_expiry_s: self.listening.tls.expiry_s(),
             ..self.fixed.clone()
         }
     }
@@ -416,6 +461,27 @@ impl Host for Process {
 
     fn aof_synced(&self) -> Option<u64> {
         self.aof.synced()
+    }
+
+    fn hold_files(&self, settings: &Settings, deletion: &Deletion) -> Option<Hold> {
+        holds::begin(self.aof, settings, deletion)
+    }
+
+    fn release_files(&self, hold: &Hold) {
+        holds::remove(&hold.folder);
+    }
+
+    fn undo(
+        &self,
+        engine: &'static Engine,
+        deletion: Deletion,
+        user: Arc<User>,
+        asker: &ClientInfo,
+    ) -> Result<(), String> {
+        // The client has passed protected mode with its own connection.
+        let addresses = (asker.addr.clone(), asker.laddr.clone());
+        let guest = Guest { name: "recovery", addresses, is_local: true, user };
+        undo::start(engine, self.entrance, deletion, (guest, events::who(asker)))
     }
 
     fn migrate(&self, engine: &'static Engine, round: Box<Round>) {

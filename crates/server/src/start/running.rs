@@ -20,8 +20,8 @@ use ochre_keyspace::lazyfree::{self, LazyFree};
 
 use crate::cluster::driver::Driver;
 use crate::event_loop::{EventLoop, Intake, LoopPoll, Shared, ThreadPool};
-use crate::persist::aof::recover::Until;
-use crate::persist::aof::{self, Aof};
+use crate::persist::aof::recover::{self, Recovery};
+use crate::persist::aof::{self, Aof, holds};
 use crate::persist::backup::Backups;
 use crate::persist::{load, received, restore};
 use crate::process::clock::Clock;
@@ -131,7 +131,7 @@ pub(crate) fn start(
     config: Config,
     settings: &Settings,
     manager: &Manager,
-    until: Option<&Until>,
+    recovery: &Recovery,
     (early, listens): (Early, impl FnOnce()),
 ) -> anyhow::Result<Running> {
     let Parts { engine, shared, host, polls, seed } = assemble(config, settings, manager)?;
@@ -145,7 +145,7 @@ pub(crate) fn start(
     };
     let begun = running.listen(settings, early, polls.len()).and_then(|()| {
         listens();
-        running.begin(settings, until, (polls, seed))
+        running.begin(settings, recovery, (polls, seed))
     });
     if let Err(error) = begun {
         running.stop_loops();
@@ -170,6 +170,7 @@ impl Running {
     pub(crate) fn wait(self) -> anyhow::Result<()> {
         let (engine, shared) = (self.engine, self.shared);
         shared.pool.join();
+        self.host.close_web();
         self.backups.into_iter().for_each(Backups::finish);
         shared.aof.finish(engine);
         // There is such a file only if a background save is running.
@@ -190,6 +191,7 @@ impl Running {
         self.engine.stopping.store(true, Ordering::Relaxed);
         self.engine.send_to_all(|| Message::Wake);
         self.shared.pool.join();
+        self.host.close_web();
     }
 
     fn listen(&self, settings: &Settings, early: Early, loops: usize) -> anyhow::Result<()> {
@@ -210,7 +212,7 @@ impl Running {
     fn begin(
         &mut self,
         settings: &Settings,
-        until: Option<&Until>,
+        recovery: &Recovery,
         (mut polls, seed): (Vec<LoopPoll>, u64),
     ) -> anyhow::Result<()> {
         let (engine, shared) = (self.engine, self.shared);
@@ -233,7 +235,9 @@ impl Running {
         let has_aof = settings.append_only && aof::exists(settings);
         restore::at_start(engine, began.steady_ms / 1000)?;
         link::history::take_primary(engine);
+        holds::take_up(engine, settings);
         let bytes = match settings.append_only {
+            _ if recovery.from.is_some() => 1,
             true => shared.aof.find(engine)?,
             false => load::size_at_start(engine),
         };
@@ -245,9 +249,11 @@ impl Running {
         let now = || shared.clock.now();
         let busy = loading.as_ref().and_then(|_| self.manager.busy("Loading data"));
         let expired = load::Expired::default();
-        let loaded = match settings.append_only {
-            true => shared.aof.start(engine, &now, until),
-            false => load::at_start(engine, began, &now, &expired),
+        let until = recovery.until.as_ref();
+        let loaded = match &recovery.from {
+            Some(folder) => recover::load_copy(engine, folder, until).map_err(anyhow::Error::msg),
+            None if settings.append_only => shared.aof.start(engine, &now, until),
+            None => load::at_start(engine, began, &now, &expired),
         };
         drop(busy);
         // A shutdown during loading is not a load failure.
@@ -302,7 +308,9 @@ impl Running {
         (1..=2).try_for_each(|spare| {
             let worker = Worker::new(engine, 0, bin.clone(), seed ^ spare);
             EventLoop::spare(engine, shared, worker).start()
-        })
+        })?;
+        let settings = &engine.runtime().0.settings;
+        self.host.open_web(engine, settings).map_err(|(_, why)| io::Error::other(why))
     }
 }
 

@@ -13,7 +13,7 @@ use ochre_config::store::Notice;
 use ochre_config::{Config, Settings, Value, table};
 use ochre_engine::version::{OCHRE, REPORTED};
 
-use crate::persist::aof::recover::Until;
+use crate::persist::aof::recover::Recovery;
 use crate::process::background::{self, PidFile};
 use crate::process::supervise::Manager;
 use crate::process::{log, open_files};
@@ -21,15 +21,15 @@ use crate::sockets::listening::Early;
 use crate::start::running;
 
 /// Serves until shutdown and returns the exit code. `bare` means that no arguments were given;
-/// `until` is the recovery target; `folder` is the directory that the process was started in.
+/// `folder` is the directory that the process was started in.
 pub(crate) fn serve(
     config: Config,
     notices: &[Notice],
     bare: bool,
-    until: Option<&Until>,
+    recovery: &Recovery,
     folder: &Path,
 ) -> ExitCode {
-    let ended = run(config, notices, bare, until);
+    let ended = run(config, notices, bare, recovery);
     match ended.and_then(|restarts| if restarts { Err(restart(folder)) } else { Ok(()) }) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -55,7 +55,7 @@ fn run(
     mut config: Config,
     notices: &[Notice],
     bare: bool,
-    until: Option<&Until>,
+    recovery: &Recovery,
 ) -> anyhow::Result<bool> {
     let settings = Settings::of(&config);
     let manager = Manager::find(settings.supervised, |name| std::env::var(name).ok());
@@ -73,11 +73,12 @@ fn run(
     let settings = fit_clients(&mut config, settings);
     let mut pid_file = None;
     let listens = || pid_file = write_pid_file(&settings, background);
-    let result =
-        running::start(config, &settings, &manager, until, (early, listens)).and_then(|running| {
+    let result = running::start(config, &settings, &manager, recovery, (early, listens)).and_then(
+        |running| {
             let engine = running.engine;
             running.wait().map(|()| engine.shutdown.restarts.load(Ordering::Relaxed))
-        });
+        },
+    );
     if let Some(file) = pid_file {
         file.remove();
     }

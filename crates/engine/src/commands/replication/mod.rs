@@ -111,7 +111,7 @@ pub const COMMANDS: &[SessionRow] = &[
     row(
         "failover",
         -1,
-        ADMIN.union(Flags::STALE),
+        ADMIN.union(Flags::STALE).union(Flags::RECORDED),
         failover::failover,
         (
             "6.2.0",

@@ -253,7 +253,7 @@ impl Bench {
         let (socket, theirs) = UnixStream::pair().unwrap();
         [&socket, &theirs].iter().for_each(|end| end.set_nonblocking(true).unwrap());
         let theirs = Socket::Unix(Arc::new(mio::net::UnixStream::from_std(theirs)));
-        self.shared.intakes[event_loop].hand_over(theirs);
+        self.shared.intakes[event_loop].hand_over((theirs, None));
         self.clients.insert(name.to_owned(), Client { socket, input: Vec::new() });
         self.connected += 1;
     }

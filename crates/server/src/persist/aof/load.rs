@@ -328,7 +328,7 @@ struct Source<'a> {
     stop: Option<u64>,
 }
 
-fn read_all(
+pub(super) fn read_all(
     engine: &'static Engine,
     folder: &Path,
     manifest: &Manifest,

@@ -4,6 +4,7 @@
 //! - [`replay`]: its commands, run on several threads ([`lanes`]);
 //! - [`recover`]: point-in-time recovery;
 //! - [`candidates`]: finding recovery points;
+//! - [`holds`], [`extract`], [`undo`]: undoing a mass deletion while the server runs;
 //! - [`rewrite`]: writing a new base file from a snapshot.
 //!
 //! **Writing.** Commands append to the replication log, and the AOF is one of its readers. At the
@@ -22,11 +23,14 @@
 //! Lock order: shards, AOF mutex, log.
 
 pub(crate) mod candidates;
+pub(crate) mod extract;
+pub(crate) mod holds;
 mod lanes;
 pub(crate) mod load;
 pub(crate) mod recover;
 mod replay;
 pub(crate) mod rewrite;
+pub(crate) mod undo;
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -332,14 +336,16 @@ fn write_pending(state: &mut State, engine: &Engine, settings: &Settings) -> io:
     let head = scratch.len();
     let read = engine.log.read_for_aof(state.written, &mut scratch);
     let _uncounted = Uncounted::new(scratch.capacity());
-    let end =
+    let (end, marks) =
         read.map_err(|_| io::Error::other("unwritten data is missing from the replication log"))?;
     // The clock is read after the log, so that no command is dated before it ran. Recovery to a
     // point in time relies on that.
     let is_dated = settings.aof_timestamps && scratch.len() > head;
     let now_s = if is_dated { engine.host.now().unix_ms / 1000 } else { state.noted_s };
-    if now_s != state.noted_s {
-        scratch.splice(head..head, notes::time(now_s));
+    let note = if now_s == state.noted_s { Vec::new() } else { notes::time(now_s) };
+    let log_starts_at = state.file_bytes + (head + note.len()) as u64;
+    if !note.is_empty() {
+        scratch.splice(head..head, note);
     }
     let wait_us = engine.aof_flush_sleep_us.load(Ordering::Relaxed);
     if wait_us > 0 && scratch.len() > head {
@@ -358,6 +364,14 @@ fn write_pending(state: &mut State, engine: &Engine, settings: &Settings) -> io:
         }
         state.written = end;
         engine.log.pin(PIN, end);
+        for (id, record) in marks {
+            holds::mark(
+                state,
+                engine,
+                id,
+                log_starts_at + record.start..log_starts_at + record.end,
+            );
+        }
     } else if result.is_err() {
         // Remove any partial write, so that the retry starts at a record boundary.
         file.set_len(state.file_bytes)?;

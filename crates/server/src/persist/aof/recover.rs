@@ -16,7 +16,7 @@
 
 use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 use ochre_aof::manifest::{Entry, Manifest, Part};
@@ -25,8 +25,8 @@ use ochre_config::Settings;
 use ochre_engine::engine::Engine;
 
 use super::candidates::{self, Scan};
-use super::load::read_manifest;
-use super::{Aof, State, open_increment};
+use super::load::{read_all, read_manifest};
+use super::{Aof, State, holds, open_increment};
 use crate::persist::save;
 use crate::process::{files, log, reason};
 
@@ -44,6 +44,36 @@ pub(crate) enum Until {
     },
     /// `before:` keeps everything before the last command that starts with these arguments.
     Before(Vec<Vec<u8>>),
+}
+
+/// The options for recovery on the command line. They apply to one start only.
+#[derive(Debug, Default)]
+pub(crate) struct Recovery {
+    /// `--recover-until`.
+    pub(crate) until: Option<Until>,
+    /// `--recover-from`: an AOF directory that is only read.
+    pub(crate) from: Option<PathBuf>,
+}
+
+/// Loads the AOF in `folder` without changing it: up to `until`, or up to the deletion that it is held
+/// for, or whole.
+pub(crate) fn load_copy(
+    engine: &'static Engine,
+    folder: &Path,
+    until: Option<&Until>,
+) -> Result<(), String> {
+    let failed = |why: String| format!("Cannot recover from {}: {why}", folder.display());
+    let files = std::fs::read_dir(folder).map_err(|error| failed(reason(&error)))?;
+    let mut manifests = files.flatten().map(|file| file.path());
+    let path = manifests.find(|path| path.extension().is_some_and(|it| it == "manifest"));
+    let manifest = read_manifest(&path.ok_or_else(|| failed("it has no AOF manifest".into()))?)
+        .map_err(failed)?;
+    let first_mark = holds::read_marks(folder).map_err(failed)?.into_iter().next();
+    let marked = first_mark.map(|(file, record)| Until::Offset { file, offset: record.start });
+    let place = until.or(marked.as_ref()).map(|until| until.find(folder, &manifest)).transpose()?;
+    let settings = &engine.runtime().0.settings;
+    read_all(engine, folder, &manifest, settings, &|| engine.host.now(), place.as_ref())
+        .map_err(failed)
 }
 
 /// A record boundary in the AOF.

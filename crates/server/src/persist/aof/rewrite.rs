@@ -17,7 +17,7 @@ use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
 
 use super::load::{is_outdated, sizes};
-use super::{Aof, PIN, State, create_increment, write_pending};
+use super::{Aof, PIN, State, create_increment, holds, write_pending};
 use crate::persist::save;
 use crate::process::{fault, files, log, reason};
 
@@ -159,6 +159,7 @@ impl Aof {
             fault::point();
             if !is_first {
                 state.write_manifest()?;
+                holds::follow(&state, engine);
             }
             // Every return path below must reset this flag.
             state.writes_first = is_first;

@@ -1,0 +1,110 @@
+// Access: who may do what, who was refused, and the certificate.
+
+import { ask, infoOf, partsOf, plain, shown, split } from './api.js';
+import { button, date, dialog, dim, duration, field, h, heading, mono, notice, number, region, wide } from './dom.js';
+import { S, t } from './state.js';
+
+// A line of ACL LIST, in words. Password hashes are left out.
+function describe(line) {
+  const [, name, ...rules] = line.split(' ');
+  const own = rules.slice(0, rules.findIndex(it => it.startsWith('(')) >>> 0);
+  const all = (pattern, everything, words) => {
+    const found = own.filter(it => pattern.test(it));
+    return found.join() === everything ? words : found.length ? mono(found.join(' ')) : dim(t('none'));
+  };
+  const login = own.includes('off')
+    ? dim(t('disabled'))
+    : own.includes('nopass')
+      ? h('span', { class: 'red' }, t('no password'))
+      : own.some(it => it.startsWith('#'))
+        ? t('password')
+        : t('certificate only');
+  const selectors = rules.slice(own.length).join(' ');
+  return [
+    name,
+    login,
+    [all(/^[+-]/, '+@all', t('all')), selectors && h('div', {}, mono(selectors))],
+    all(/^[~%]/, '~*', t('all')),
+    all(/^&/, '&*', t('all')),
+  ];
+}
+
+function setUser(name = '') {
+  const [user, rules] = [
+    field(t('User'), { value: name, required: true }),
+    field(t('Rules to add, such as: on >password ~cache:* +@read'), { class: 'm', required: true }),
+  ];
+  const note = h('p', {}, t('A change ends the console sessions of that user.'));
+  return dialog('ACL SETUSER', [note, user, rules], t('Save'), () =>
+    ask(['ACL', 'SETUSER', user.input.value, ...split(rules.input.value)]),
+  );
+}
+
+async function refusals() {
+  const entries = plain((await ask(['ACL', 'LOG', 50]))[0]);
+  if (!entries.length) return notice(t('Nobody was refused'));
+  const reasons = { auth: t('login'), command: t('command'), key: t('key'), channel: t('channel') };
+  return wide(
+    t('Refusals'),
+    [t('Time'), t('User'), t('Refused'), t('Client'), [t('Count'), 'num']],
+    entries.map(it => [
+      h('time', {}, date(S.now - it['age-seconds'])),
+      shown(it.username),
+      [reasons[it.reason] ?? it.reason, ' ', mono(shown(it.object))],
+      dim(partsOf(it['client-info'], ' ').addr),
+      number(it.count),
+    ]),
+  );
+}
+
+async function certificate() {
+  const expiry = infoOf((await ask(['INFO', 'health']))[0]).certificate_expiry_time;
+  if (!expiry) return h('p', { class: 'dim' }, t('This server has no TLS port.'));
+  return h(
+    'p',
+    {},
+    expiry > S.now
+      ? t('The TLS certificate expires in {0}', duration(expiry - S.now))
+      : t('The TLS certificate has expired'),
+  );
+}
+
+export function access() {
+  const changed = isDone => isDone && users.reload();
+  const remove = name =>
+    dialog(t('Delete user {0}?', name), h('p', {}, t('Its connections are closed.')), t('Delete'), () =>
+      ask(['ACL', 'DELUSER', name]),
+    );
+  const users = region(async () =>
+    wide(
+      t('Users'),
+      [t('User'), t('Login'), t('Commands'), t('Keys'), t('Channels'), ['', 'tools']],
+      plain((await ask(['ACL', 'LIST']))[0])
+        .slice(0, 500)
+        .map(describe)
+        .map(([name, ...rest]) => [
+          h('b', {}, shown(name)),
+          ...rest,
+          [
+            button(t('Edit'), () => setUser(name).then(changed), ''),
+            name !== 'default' && button(t('Delete'), () => remove(name).then(changed), ''),
+          ],
+        ]),
+    ),
+  );
+  return h(
+    'div',
+    { class: 'page' },
+    heading(
+      'h1',
+      t('Users'),
+      '',
+      button(t('New user'), () => setUser().then(changed)),
+    ),
+    users,
+    heading('h2', t('Refusals')),
+    region(refusals, 10),
+    heading('h2', t('Certificate')),
+    region(certificate),
+  );
+}

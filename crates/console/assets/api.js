@@ -1,0 +1,185 @@
+// The way to the server. Commands and replies are RESP3, so names and values stay bytes.
+//
+// A reply is a Uint8Array (bulk string), a string (status), a number, a BigInt, null, an array, a
+// Pairs (map) or a Failure (error).
+
+const encoder = new TextEncoder();
+const lenient = new TextDecoder('utf-8', { ignoreBOM: true });
+
+export const bytesOf = word => (word instanceof Uint8Array ? word : encoder.encode(String(word)));
+export const text = value => (value instanceof Uint8Array ? lenient.decode(value) : value);
+
+// An error reply, or a refusal by the HTTP server. `command` is the command that failed.
+export class Failure extends Error {
+  constructor(message, status = 0) {
+    super(message);
+    this.status = status;
+    this.command = [];
+  }
+}
+
+// A map, as a list of [key, value].
+export class Pairs extends Array {}
+
+// A reply with texts for bytes and objects for maps.
+export function plain(value) {
+  if (value instanceof Pairs) return Object.fromEntries(Array.from(value, ([key, it]) => [text(key), plain(it)]));
+  return Array.isArray(value) ? value.map(plain) : text(value);
+}
+
+function encode(commands) {
+  const word = bytes => [`$${bytes.length}\r\n`, bytes, '\r\n'];
+  return new Blob(commands.flatMap(words => [`*${words.length}\r\n`, ...words.map(bytesOf).flatMap(word)]));
+}
+
+const INCOMPLETE = Symbol('incomplete');
+
+// Parses the complete replies at the start of `bytes`. Returns them, and the bytes after them.
+function parse(bytes) {
+  let at = 0;
+  function next() {
+    const end = bytes.indexOf(10, at);
+    if (end < 0) throw INCOMPLETE;
+    const [kind, line] = [String.fromCharCode(bytes[at]), text(bytes.subarray(at + 1, end - 1))];
+    const count = Number(line);
+    at = end + 1;
+    if (kind === '_' || (count < 0 && '$*'.includes(kind))) return null;
+    if ('$=!'.includes(kind)) {
+      if (at + count + 2 > bytes.length) throw INCOMPLETE;
+      const body = bytes.subarray(at, at + count);
+      at += count + 2;
+      return { $: () => body, '=': () => text(body.subarray(4)), '!': () => new Failure(text(body)) }[kind]();
+    }
+    if ('*~>%|'.includes(kind)) {
+      const items = '%|'.includes(kind) ? new Pairs() : [];
+      while (items.length < count) items.push(items instanceof Pairs ? [next(), next()] : next());
+      return kind === '|' ? next() : items;
+    }
+    if (kind === ':' || kind === '(') return Number.isSafeInteger(count) ? count : BigInt(line);
+    if (kind === ',') return Number(line.replace('inf', 'Infinity'));
+    if (kind === '#') return Number(line === 't');
+    return kind === '-' ? new Failure(line) : line;
+  }
+  const replies = [];
+  for (let start = 0; ; start = at) {
+    try {
+      replies.push(next());
+    } catch (error) {
+      if (error === INCOMPLETE) return [replies, bytes.subarray(start)];
+      throw error;
+    }
+  }
+}
+
+// The page sets these. `locked` asks the user to allow changes, and resolves to the answer.
+export const hooks = { loggedOut() {}, locked: async () => false };
+
+// Sends one request. A lost connection throws a TypeError, any other refusal a Failure.
+export async function post(action, commands = [], signal = undefined) {
+  const options = { method: 'POST', headers: { 'Ochre-Console': '1' }, body: encode(commands), signal };
+  const response = await fetch(`api/${action}`, options);
+  if (response.ok) return response;
+  const why = (await response.text()).trim();
+  if (response.status === 423 && (await hooks.locked(why))) return post(action, commands, signal);
+  if (response.status === 401) hooks.loggedOut();
+  throw new Failure(why, response.status);
+}
+
+export const repliesOf = async response => parse(new Uint8Array(await response.arrayBuffer()))[0];
+
+// Commands that the user may not run. Asking again every second would flood the ACL log.
+export const denied = new Map();
+
+// Runs commands on one connection. Each reply may be a Failure.
+export async function run(commands) {
+  const replies = await repliesOf(await post('commands', commands));
+  return commands.map((command, at) => {
+    const reply = at < replies.length ? replies[at] : new Failure('CUT');
+    return reply instanceof Failure ? Object.assign(reply, { command }) : reply;
+  });
+}
+
+// Like `run`, but throws the first Failure.
+export async function ask(...commands) {
+  const nameOf = command => command.slice(0, 2).map(text).join(' ');
+  const known = commands.map(command => denied.get(nameOf(command))).find(Boolean);
+  if (known) throw known;
+  const replies = await run(commands);
+  const failure = replies.flatMap(it => (Array.isArray(it) ? it : [it])).find(it => it instanceof Failure);
+  if (!failure) return replies;
+  if (/^NOPERM.* command$/.test(failure.message)) denied.set(nameOf(failure.command), failure);
+  throw failure;
+}
+
+// Runs a command that keeps replying, such as PSUBSCRIBE, until the server or `signal` ends it.
+export async function listen(command, signal, onReply) {
+  const reader = (await post('listen', [command], signal)).body.getReader();
+  let rest = new Uint8Array();
+  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+    const all = new Uint8Array(rest.length + chunk.value.length);
+    all.set(rest);
+    all.set(chunk.value, rest.length);
+    const [replies, after] = parse(all);
+    rest = after;
+    for (const reply of replies) {
+      if (reply instanceof Failure) throw Object.assign(reply, { command });
+      onReply(reply);
+    }
+  }
+}
+
+// Parses `a=1,b=2`, as in INFO, or with blanks, as in CLIENT LIST.
+export const partsOf = (line, separator = ',') =>
+  Object.fromEntries(line.split(separator).map(part => part.split(/=(.*)/s, 2)));
+
+// Parses the text of INFO into an object.
+export const infoOf = reply =>
+  Object.fromEntries(
+    text(reply)
+      .split('\r\n')
+      .filter(line => /^\w/.test(line))
+      .map(line => line.split(/:(.*)/s, 2)),
+  );
+
+// Splits a command line as ochre-cli does: quotes, and \n or \xff within double quotes.
+export function split(line) {
+  const words = line.match(/"(?:\\.|[^"\\])*"|'[^']*'|\S+/gs) ?? [];
+  const isQuoted = (word, quote) => word.length > 1 && word[0] === quote && word.at(-1) === quote;
+  return words.map(word => {
+    if (isQuoted(word, '"')) return unescaped(word.slice(1, -1));
+    return bytesOf(isQuoted(word, "'") ? word.slice(1, -1) : word);
+  });
+}
+
+// The bytes of a text with \xff, \n, \r, \t and \\.
+export function unescaped(escaped) {
+  const parts = escaped.split(/(\\x[0-9a-f]{2}|\\.)/isu).flatMap((part, at) => {
+    if (at % 2 === 0) return [...bytesOf(part)];
+    return part.length === 4
+      ? [parseInt(part.slice(2), 16)]
+      : [...bytesOf({ n: '\n', r: '\r', t: '\t' }[part[1]] ?? part.slice(1))];
+  });
+  return Uint8Array.from(parts);
+}
+
+// Bytes as text, if they are UTF-8 without control characters. Line feeds and tabs may be allowed.
+export function readable(bytes, hasLines = false) {
+  const decoded = text(bytes);
+  return /[\p{Cc}\p{Cf}\ufffd]/u.test(hasLines ? decoded.replace(/[\n\t]/g, '') : decoded) ? null : decoded;
+}
+
+// Bytes as ASCII that `unescaped` turns back.
+export const escaped = bytes =>
+  Array.from(bytes, byte => {
+    if (byte === 92 || byte === 34) return `\\${String.fromCharCode(byte)}`;
+    return byte >= 32 && byte < 127 ? String.fromCharCode(byte) : `\\x${byte.toString(16).padStart(2, '0')}`;
+  }).join('');
+
+// At most `most` bytes for display. A cut never splits a character.
+export function shown(value, most = 300, hasLines = false) {
+  const bytes = bytesOf(value);
+  let end = Math.min(bytes.length, most);
+  while (end > most - 3 && end < bytes.length && bytes[end] >> 6 === 2) end--;
+  const part = bytes.subarray(0, end);
+  return (readable(part, hasLines) ?? escaped(part)) + (end < bytes.length ? '…' : '');
+}

@@ -1,0 +1,228 @@
+// Elements, numbers, tables, dialogs and regions. Text only ever becomes text nodes.
+
+import { Failure, escaped, shown } from './api.js';
+import { S, t } from './state.js';
+
+export const $ = selector => document.querySelector(selector);
+const isThere = child => child != null && child !== false && child !== '';
+export const fill = (element, ...children) => element.replaceChildren(...children.flat(9).filter(isThere));
+
+// Creates an element. `css` sets styles, and `on...` adds a listener.
+export function h(tag, props, ...children) {
+  const element = document.createElement(tag);
+  for (const [name, value] of Object.entries(props ?? {})) {
+    if (value == null || value === false) continue;
+    if (name.startsWith('on')) element.addEventListener(name.slice(2), value);
+    else if (name === 'css') Object.entries(value).forEach(([key, it]) => element.style.setProperty(key, it));
+    else element.setAttribute(name, value === true && !name.startsWith('aria') ? '' : value);
+  }
+  fill(element, children);
+  return element;
+}
+
+const formats = [0, 1, 2].map(
+  digits => new Intl.NumberFormat('en-US', { minimumFractionDigits: digits, maximumFractionDigits: digits }),
+);
+export const number = (value, digits = 0) => formats[digits].format(value);
+
+export function big(value) {
+  if (S.lang === 'zh' && value >= 1e4) return `${number(value / 1e4, value < 1e6 ? 1 : 0)} 万`;
+  if (value >= 1e6) return `${number(value / 1e6, value < 1e7 ? 1 : 0)} M`;
+  return value >= 1e4 ? `${number(value / 1e3)} k` : number(value);
+}
+
+export function size(bytes) {
+  const power = Math.min(3, Math.max(0, Math.floor(Math.log2(bytes) / 10)));
+  const value = bytes / 1024 ** power;
+  return `${number(value, power === 3 ? 2 : Number(power > 0 && value < 10))} ${['B', 'KB', 'MB', 'GB'][power]}`;
+}
+
+export function micros(us) {
+  if (us < 1000) return `${number(us)} µs`;
+  return us < 1e6 ? `${number(us / 1000, us < 1e5 ? 1 : 0)} ms` : `${number(us / 1e6, 1)} s`;
+}
+
+export function duration(seconds) {
+  if (seconds < 120) return t('{0} s', number(seconds));
+  if (seconds < 7200) return t('{0} min', number(seconds / 60));
+  return seconds < 172800 ? t('{0} h', number(seconds / 3600)) : t('{0} d', number(seconds / 86400));
+}
+
+const iso = unix => new Date(unix * 1000).toISOString();
+export const clock = (unix, hasSeconds = true) => iso(unix).slice(11, hasSeconds ? 19 : 16);
+export const date = unix =>
+  iso(unix).slice(0, 10) === iso(S.now).slice(0, 10) ? clock(unix) : iso(unix).slice(0, 19).replace('T', ' ');
+
+export const mono = value => h('span', { class: 'm' }, value);
+export const dim = value => h('span', { class: 'dim' }, value);
+export const bar = share =>
+  h('span', { class: 'bar', role: 'img', 'aria-label': `${number(100 * share)} %`, css: { width: `${100 * share}%` } });
+export const chip = colour => h('i', { class: 'chip', css: { '--c': `var(--${colour})` } });
+export const button = (label, onclick, kind = 'alt') => h('button', { type: 'button', class: kind, onclick }, label);
+export const heading = (tag, title, note, ...tools) =>
+  h(
+    'div',
+    { class: 'hd' },
+    h(tag, {}, title),
+    note && h('p', {}, note),
+    tools.length > 0 && h('span', { class: 'sp' }),
+    tools,
+  );
+export const notice = (title, ...rest) => h('div', { class: 'state' }, h('p', {}, h('b', {}, title)), rest);
+export const by = ({ user, addr, name }) => (addr ? [name, user, addr].filter(Boolean).join(', ') : '');
+
+// A table. Each column is a title, or a title and a class.
+export function table(columns, rows) {
+  const all = columns.map(column => [column].flat());
+  const head = ([title, kind]) => (title ? h('th', { scope: 'col', class: kind }, title) : h('td', { class: kind }));
+  const row = cells =>
+    h(
+      'tr',
+      {},
+      cells.map((cell, at) => h('td', { class: all[at][1] }, cell)),
+    );
+  return h(
+    'table',
+    {},
+    all.some(([title]) => title) && h('thead', {}, h('tr', {}, all.map(head))),
+    h('tbody', {}, rows.map(row)),
+  );
+}
+
+// A table that scrolls sideways on a phone.
+export const wide = (label, columns, rows) =>
+  h('div', { class: 'scroll', role: 'group', tabindex: 0, 'aria-label': label }, table(columns, rows));
+
+// The state for a failed request. For a missing permission it names the ACL rule.
+export function failed(error) {
+  if (!(error instanceof Failure)) {
+    if (!isOffline(error)) throw error;
+    return notice(t('The server does not answer'));
+  }
+  if (!error.message.startsWith('NOPERM')) return notice(explain(error));
+  const command = error.message.match(/'([^']+)' command/)?.[1];
+  const key = error.command.find(word => word instanceof Uint8Array);
+  const rule = command
+    ? `+${command}`
+    : key && /key/.test(error.message)
+      ? `"%R~${escaped(key.subarray(0, 200))}"`
+      : null;
+  return notice(
+    t('You do not have permission for this'),
+    h('p', {}, error.message),
+    rule && [
+      h('p', {}, t('An administrator can grant it with:')),
+      h('code', { class: 'sh' }, `ACL SETUSER ${S.session?.user} ${rule}`),
+    ],
+  );
+}
+
+export const isOffline = error => error instanceof TypeError && /fetch|network|load failed/i.test(error.message);
+
+export function explain(error) {
+  const [code, , address] = error.message.split(' ');
+  if (code === 'CUT') return t('The reply was larger than 8 MB, or took longer than a minute.');
+  if (code === 'MOVED' || code === 'ASK') return t('Node {0} has this key.', address);
+  return isOffline(error) ? t('The server does not answer') : error.message;
+}
+
+const regions = new Set();
+
+// An element whose content comes from the server. It is loaded again after `seconds`, if given.
+export function region(load, seconds = 0) {
+  const element = h('div', { class: 'region', 'aria-busy': true }, h('p', { class: 'wait' }, t('Loading…')));
+  let turn = 0;
+  element.reload = async () => {
+    const mine = ++turn;
+    element.due = Infinity;
+    let wait = seconds;
+    const content = await load(element).catch(error => {
+      if (isOffline(error)) wait = 2;
+      // The last content stays while the connection is lost.
+      return isOffline(error) && !element.hasAttribute('aria-busy') ? [...element.childNodes] : failed(error);
+    });
+    if (mine !== turn) return;
+    const focus = element.contains(document.activeElement) && document.activeElement.id;
+    fill(element, content);
+    if (focus) document.getElementById(focus)?.focus();
+    element.removeAttribute('aria-busy');
+    element.due = wait ? performance.now() + 1000 * wait : Infinity;
+  };
+  regions.add(element);
+  element.reload();
+  return element;
+}
+
+// Reloads the regions that are due, but none in which the user is working.
+export function refreshRegions() {
+  for (const element of regions) {
+    const active = document.activeElement;
+    const isInUse =
+      (element.contains(active) && !active.id) ||
+      (!getSelection().isCollapsed && element.contains(getSelection().anchorNode));
+    if (!element.isConnected) regions.delete(element);
+    else if (element.due <= performance.now() && !isInUse) element.reload();
+  }
+}
+
+// A labelled input. `props.tag` selects a textarea or a select.
+export const field = (label, { tag = 'input', value = '', ...props } = {}, ...children) => {
+  const input = h(tag, { spellcheck: 'false', autocomplete: 'off', autocapitalize: 'off', ...props }, children);
+  if (tag !== 'select') input.value = value;
+  return Object.assign(h('label', { class: 'field' }, h('span', {}, label), input), { input });
+};
+
+// Opens a dialog. `act` runs on confirmation; if it fails, the dialog stays and shows why. Resolves
+// to whether it has succeeded.
+export function dialog(title, content, action, act = async () => {}) {
+  const id = `dialog-${document.querySelectorAll('dialog').length}`;
+  const error = h('p', { class: 'red', role: 'alert', hidden: true });
+  const confirm = h('button', { class: 'act' }, action);
+  async function onsubmit(event) {
+    event.preventDefault();
+    confirm.disabled = true;
+    try {
+      await act();
+      box.close('done');
+    } catch (failure) {
+      Object.assign(error, { hidden: false, textContent: explain(failure) });
+      confirm.disabled = false;
+    }
+  }
+  const box = h(
+    'dialog',
+    { 'aria-labelledby': id },
+    h(
+      'form',
+      { onsubmit },
+      h('h2', { id }, title),
+      content,
+      error,
+      h(
+        'div',
+        { class: 'more' },
+        button(t('Cancel'), () => box.close()),
+        confirm,
+      ),
+    ),
+  );
+  document.body.append(box);
+  box.showModal();
+  return new Promise(resolve =>
+    box.addEventListener('close', () => {
+      box.remove();
+      if (box.returnValue === 'done') $('#say').textContent = t('Done');
+      resolve(box.returnValue === 'done');
+    }),
+  );
+}
+
+// The command line for some words, as ochre-cli takes it.
+export const commandLine = words =>
+  words
+    .map(word =>
+      word instanceof Uint8Array && !/^[\w:.{}/@-]+$/.test(shown(word))
+        ? `"${escaped(word.subarray(0, 300))}"`
+        : shown(word),
+    )
+    .join(' ');

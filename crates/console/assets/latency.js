@@ -1,0 +1,204 @@
+// Latency: a heat map of all commands, and one lane for each group of slow ones.
+
+import { ask, escaped, plain, shown, text } from './api.js';
+import { by, commandLine, date, h, micros, region, size } from './dom.js';
+import { S, t } from './state.js';
+import { colour, label, lane, latencyScale, paint, range, series } from './timeline.js';
+
+const BUCKETS = 22;
+const GROUPS_MAX = 20;
+
+function heat(pen) {
+  const { g, width, height, x } = pen;
+  const data = series(width, 5);
+  const shades = ['l1', 'l2', 'l3', 'l4'].map(colour);
+  const top = Math.log(Math.max(10, ...data.map(it => Math.max(0, ...it.buckets) / (it.ms / 1000))) + 1);
+  for (const it of data) {
+    const start = x(it.time - it.ms / 1000);
+    it.buckets.forEach((count, at) => {
+      g.fillStyle = shades[Math.min(3, Math.floor((4 * Math.log(count / (it.ms / 1000) + 1)) / top))];
+      if (count)
+        g.fillRect(
+          start,
+          height - ((at + 1) * height) / BUCKETS,
+          Math.max(2, x(it.time) - start - 0.5),
+          height / BUCKETS - 1,
+        );
+    });
+  }
+  latencyScale(pen, [10, 100, 1000, 10000, 100000]);
+}
+
+// The reason why a command is slow, and the remedy. `hasKey` says that its first argument is a key.
+function advice(name) {
+  const advices = [
+    [
+      /^(SMEMBERS|HGETALL|HKEYS|HVALS)$/,
+      true,
+      t('It returns the whole value in one reply. Other commands on that key wait.'),
+      t('Read the value in pages, with SSCAN or HSCAN.'),
+    ],
+    [
+      /^(LRANGE|ZRANGE|ZREVRANGE|ZRANGEBYSCORE|XRANGE|XREVRANGE)$/,
+      true,
+      t('Its time grows with the number of elements that it returns.'),
+      t('Ask for a smaller range.'),
+    ],
+    [
+      /^(SORT|SORT_RO)$/,
+      true,
+      t('It sorts all elements on every call.'),
+      t('Keep the data in a sorted set, and read the top with ZRANGE.'),
+    ],
+    [
+      /^[SZ](UNION|INTER|DIFF)/,
+      false,
+      t('It visits every element of its inputs.'),
+      t('Store the result, and reuse it.'),
+    ],
+    [/^KEYS$/, false, t('It visits every key of the database.'), t('Use SCAN, or keep the names in a set.')],
+    [
+      /^(EVAL|FCALL)/,
+      false,
+      t('A script that does not declare all its keys makes every other command wait.'),
+      t('Declare its keys, or split it into shorter calls.'),
+    ],
+    [
+      /^FLUSH(ALL|DB)$/,
+      false,
+      t('It frees all keys before it replies.'),
+      t('Add ASYNC to free them in the background.'),
+    ],
+    [/^SAVE$/, false, t('It writes the snapshot before it replies.'), t('Use BGSAVE.')],
+  ];
+  return (
+    advices.find(([names]) => names.test(name))?.slice(1) ?? [
+      false,
+      t('It ran for longer than slowlog-log-slower-than.'),
+      t('A busy machine can make any command slow.'),
+    ]
+  );
+}
+
+function details(name, worst) {
+  const [hasKey, why, remedy] = advice(name);
+  const parts = [
+    [worst['waited-usec'], 'cool', t('waiting for another command')],
+    [worst.usec, 'l3', t('execution')],
+  ].filter(([us]) => us > 0);
+  const link = (href, words) => h('a', { class: 'go', href }, words);
+  return h(
+    'div',
+    { class: 'why' },
+    h(
+      'div',
+      {},
+      h('h3', {}, t('Where the time went')),
+      h('span', { class: 'dim' }, t('Slowest call, {0}', date(worst.time))),
+    ),
+    h(
+      'div',
+      {},
+      h(
+        'div',
+        { class: 'split' },
+        parts.map(([us, shade]) => h('span', { css: { flex: `${us} 1 0`, '--c': `var(--${shade})` } })),
+      ),
+      h(
+        'p',
+        { class: 'dim' },
+        [...parts.map(([us, , words]) => `${words} ${micros(us)}`), t('reply {0}', size(worst['reply-bytes']))].join(
+          ', ',
+        ),
+      ),
+      h('p', { class: 'm' }, commandLine(worst.words)),
+    ),
+    h(
+      'div',
+      {},
+      h('p', {}, why),
+      h('p', {}, remedy),
+      h(
+        'div',
+        { class: 'more' },
+        hasKey &&
+          worst.words[1] &&
+          link(`#keys?${new URLSearchParams({ db: worst.db, key: escaped(worst.words[1]) })}`, t('Open the key')),
+        name.startsWith('FLUSH') && link('#recovery', t('Open recovery')),
+        link('#nodes', t('See nodes and clients')),
+      ),
+    ),
+  );
+}
+
+export function latency() {
+  let open;
+  const slow = region(async element => {
+    const [from, to] = S.selection ?? range();
+    const entries = (await ask(['RECORDER', 'SLOW', 1000]))[0].map(it => ({
+      ...plain(it),
+      words: it.find(([name]) => text(name) === 'args')[1],
+    }));
+    // Numbers in a name are IDs, so such keys share a group.
+    const groupOf = it =>
+      `${shown(it.words[0], 30).toUpperCase()} ${it.words[1] ? shown(it.words[1], 60).replace(/\d+/g, '{id}') : ''}`;
+    const groups = [
+      ...Map.groupBy(
+        entries.filter(it => it.time >= from - 1 && it.time <= to + 1),
+        groupOf,
+      ),
+    ]
+      .map(([key, calls]) => ({ key, calls, worst: calls.reduce((a, b) => (b.usec > a.usec ? b : a)) }))
+      .sort((a, b) => b.worst.usec - a.worst.usec)
+      .slice(0, GROUPS_MAX);
+    if (open === undefined) open = groups[0]?.key;
+    requestAnimationFrame(paint);
+    if (!groups.length)
+      return [label(''), lane(() => {}, 60), h('div', { class: 'end' }, t('No slow commands in this period'))];
+    return groups.map(({ key, calls, worst }, at) => {
+      const [name, rest] = key.split(/ (.*)/s);
+      const onclick = () => {
+        open = open === key ? null : key;
+        element.reload();
+      };
+      const ticks = ({ g, height, x }) =>
+        calls.forEach(it => {
+          const length = 6 + ((height - 12) * it.usec) / groups[0].worst.usec;
+          g.fillStyle = colour(it.usec >= 1e5 ? 'l4' : 'l3');
+          g.fillRect(x(it.time) - 2, height - length, 3, length);
+        });
+      return [
+        h(
+          'div',
+          { class: `lab row${open === key ? ' on' : ''}`, onclick },
+          h('button', { class: 'n m', id: `slow-${at}`, 'aria-expanded': String(open === key) }, name),
+          h('div', { class: 's m' }, rest),
+        ),
+        lane(ticks, 46),
+        h(
+          'div',
+          { class: 'end' },
+          h('b', {}, t('max {0}', micros(worst.usec))),
+          ', ',
+          t('calls: {0}', calls.length),
+          h('div', { class: 'dim wrap' }, by(worst)),
+        ),
+        open === key && details(name, worst),
+      ];
+    });
+  }, 5);
+  return [
+    h('h1', { class: 'sr' }, t('Latency')),
+    h(
+      'section',
+      { class: 'rec lanes' },
+      label(t('Command latency')),
+      lane(heat, 176),
+      h('div', { class: 'end dim' }, t('Stronger colour means more commands.')),
+      h('div', { class: 'lab' }, h('h2', {}, t('Slow commands'))),
+      lane(() => {}, 34, { class: 'plot hide' }),
+      h('div', { class: 'end dim' }, t('From the slow log, grouped by command')),
+      slow,
+    ),
+  ];
+}

@@ -1,0 +1,358 @@
+// The console's frame: login, header, routing, and the poll that feeds the timeline.
+//
+// api.js speaks to the server, state.js holds what all screens share, and dom.js and timeline.js draw.
+// Each screen is one module with one function, which returns its elements. Parts that come from the
+// server are regions (dom.js), so a screen is never redrawn under the user's hands.
+
+import { access } from './access.js';
+import { Failure, ask, denied, hooks, infoOf, plain, post, repliesOf, text } from './api.js';
+import { $, button, clock, dialog, duration, explain, field, fill, h, isOffline, refreshRegions } from './dom.js';
+import { keys } from './keys.js';
+import { latency } from './latency.js';
+import { nodes } from './nodes.js';
+import { overview } from './overview.js';
+import { prompt, resetPrompt } from './prompt.js';
+import { recovery } from './recovery.js';
+import { settings } from './settings.js';
+import { S, chooseDb, go, store, t } from './state.js';
+import { streams } from './streams.js';
+import { paint, sampleOf, step, strip } from './timeline.js';
+
+// Findings, events and INFO are asked for in every fifth poll.
+const SLOW_EVERY = 5;
+const MAIN_SCREENS = 5;
+
+// Each screen's id, function, name, and short name for a phone.
+const screens = () => [
+  ['overview', overview, t('Overview')],
+  ['keys', keys, t('Keys')],
+  ['latency', latency, t('Latency')],
+  ['nodes', nodes, t('Nodes and clients'), t('Nodes')],
+  ['recovery', recovery, t('Recovery')],
+  ['streams', streams, t('Streams')],
+  ['settings', settings, t('Settings')],
+  ['access', access, t('Access')],
+  ['more', more, t('More')],
+];
+
+const changesLeft = () => Math.max(0, (S.session.changesUntil - performance.now()) / 1000);
+const changesLabel = () => (changesLeft() ? t('Changes allowed: {0}', duration(changesLeft())) : t('Allow changes'));
+const toggleChanges = () => loadSession(changesLeft() ? 'forbid-changes' : 'allow-changes').then(draw, showLost);
+
+function more() {
+  const links = screens()
+    .slice(MAIN_SCREENS, -1)
+    .map(([id, , name]) => h('a', { href: `#${id}` }, name));
+  const actions = [
+    button(t('Command line'), () => prompt(), ''),
+    button(changesLabel(), toggleChanges, ''),
+    button(t('Log out {0}', S.session.user), () => post('logout').then(() => login(), showLost), ''),
+  ];
+  return h(
+    'div',
+    { class: 'page' },
+    h('h1', { class: 'sr' }, t('More')),
+    h(
+      'ul',
+      { class: 'menu' },
+      [...links, ...actions].map(it => h('li', {}, it)),
+    ),
+  );
+}
+
+// Runs `change`, and gives the focus back to the element with the same id.
+function keepingFocus(change) {
+  const id = document.activeElement?.id;
+  change();
+  if (id && document.activeElement === document.body) document.getElementById(id)?.focus({ preventScroll: true });
+}
+
+function header() {
+  Object.assign(document.documentElement, { lang: S.lang === 'zh' ? 'zh-CN' : 'en' }).dataset.theme = S.theme;
+  $('#skip').textContent = t('Skip to content');
+  const canRestore = S.findings?.some(it => it.rule === 'mass-deletion' && it.severity === 'action');
+  const link =
+    isShort =>
+    ([id, , name, short], at) => {
+      const isExtra = at >= MAIN_SCREENS && id !== 'more';
+      return (
+        !(isShort && isExtra) &&
+        h(
+          'a',
+          {
+            href: `#${id}`,
+            id: `${isShort ? 'foot' : 'tab'}-${id}`,
+            class: isExtra && 'extra',
+            'aria-current': S.screen === id && 'page',
+          },
+          (isShort && short) || name,
+          id === 'recovery' && canRestore && h('i', { 'aria-hidden': true }),
+        )
+      );
+    };
+  const choice = (name, value, words, props) =>
+    h(
+      'button',
+      {
+        id: name,
+        ...props,
+        onclick: () => {
+          store(name, value);
+          S.session ? draw() : login();
+        },
+      },
+      words,
+    );
+  const { role, uptime_in_seconds: uptime, tcp_port: port } = S.info;
+  fill(
+    $('#top'),
+    h('span', { class: 'logo' }, h('img', { src: 'icon.svg', alt: '' }), 'Ochre'),
+    S.session
+      ? [
+          S.session.label && h('span', { class: 'label' }, S.session.label),
+          h(
+            'div',
+            { class: 'who' },
+            h('b', {}, port ? `${location.hostname}:${port}` : location.hostname),
+            role &&
+              h(
+                'span',
+                {},
+                role === 'master' ? t('primary, up {0}', duration(uptime)) : t('replica, up {0}', duration(uptime)),
+              ),
+          ),
+          h('nav', { class: 'tabs', 'aria-label': t('Sections') }, screens().map(link(false))),
+          h('span', { class: 'sp hide' }),
+          h(
+            'button',
+            { class: 'ask', id: 'ask', onclick: () => prompt() },
+            h('span', {}, t('Command or key')),
+            h('kbd', {}, '/'),
+          ),
+        ]
+      : h('span', { class: 'sp' }),
+    h(
+      'div',
+      { class: 'set' },
+      S.session &&
+        h(
+          'button',
+          { id: 'changes', class: changesLeft() ? 'wide armed' : 'wide', onclick: toggleChanges },
+          changesLabel(),
+        ),
+      S.lang === 'zh'
+        ? choice('lang', 'en', 'English', { lang: 'en' })
+        : choice('lang', 'zh', '中文', { lang: 'zh-CN' }),
+      S.theme === 'dark' ? choice('theme', 'light', t('Light')) : choice('theme', 'dark', t('Dark')),
+    ),
+  );
+  $('#foot').ariaLabel = t('Sections');
+  fill($('#foot'), screens().map(link(true)));
+  $('#foot').hidden = $('#strip').hidden = !S.session;
+}
+
+function drawScreen() {
+  const [, render, name] = screens().find(([id]) => id === S.screen);
+  document.title = `${name} - ${location.hostname} - Ochre`;
+  fill($('#main'), h('p', { class: 'lost', id: 'lost', role: 'alert', hidden: true }), render(draw));
+  showLost();
+}
+
+// The timeline has changed. Only two screens depend on it.
+function retime() {
+  keepingFocus(() => {
+    strip(!['overview', 'latency'].includes(S.screen), retime);
+    if (['overview', 'latency'].includes(S.screen)) {
+      const period = S.selection && `?from=${Math.floor(S.selection[0])}&to=${Math.ceil(S.selection[1])}`;
+      history.replaceState(null, '', `#${S.screen}${period || ''}`);
+      drawScreen();
+    }
+  });
+  paint();
+  if (!S.samples.length) poll(false);
+}
+
+function draw() {
+  keepingFocus(() => {
+    header();
+    strip(!['overview', 'latency'].includes(S.screen), retime);
+    drawScreen();
+  });
+  paint();
+}
+
+async function route() {
+  const [id, query] = location.hash.slice(1).split(/\?(.*)/s);
+  if (!S.session) return;
+  S.screen = screens().some(([known]) => known === id) ? id : 'overview';
+  S.query = new URLSearchParams(query);
+  const [from, to, db] = ['from', 'to', 'db'].map(name => parseInt(S.query.get(name)));
+  if (from < to && from > S.now - 172800 && from < S.now) {
+    const span = [900, 3600, 86400, 172800].find(it => it >= S.now - from);
+    Object.assign(S, { selection: [from, Math.min(to, S.now)] }, span !== S.span && { span, samples: [] });
+    await poll(false);
+  }
+  // A link to a database that the user may not select must not show the key of another one.
+  if (db >= 0) await chooseDb(db).catch(() => S.query.delete('key'));
+  if (!S.session) return;
+  draw();
+  scrollTo(0, 0);
+}
+
+function showLost(error) {
+  if (error && !isOffline(error) && !(error instanceof Failure)) throw error;
+  if (error) S.isLost = true;
+  document.body.classList.toggle('is-lost', S.isLost);
+  const banner = $('#lost');
+  const words = S.isLost
+    ? t('The server does not answer. Showing data from {0}, and trying again.', clock(S.now))
+    : (S.refusal ?? '');
+  if (banner && banner.textContent !== words) Object.assign(banner, { hidden: !words, textContent: words });
+}
+
+async function pollRecorder(isFull) {
+  // The newest sample may still be growing, so it is fetched again.
+  const [span, kept] = [S.span, S.samples.slice(0, -1)];
+  const since = Math.floor(kept.at(-1)?.time ?? (S.samples.length ? 0 : Math.max(0, S.now - span - 3600)));
+  const slow = isFull
+    ? [
+        ['RECORDER', 'FINDINGS'],
+        ['RECORDER', 'EVENTS', S.events.length ? 20 : 2000],
+      ]
+    : [];
+  const [{ now, samples }, findings, events] = plain(await ask(['RECORDER', 'SAMPLES', step(), since], ...slow));
+  S.now = now;
+  if (span === S.span) S.samples = [...kept, ...samples.map(sampleOf)].filter(it => it.time >= now - span - 60);
+  if (isFull)
+    [S.findings, S.events] = [
+      findings,
+      [...events, ...S.events.filter(it => it.id < events.at(-1)?.id)].slice(0, 2000),
+    ];
+}
+
+// Returns when the answers are in. A refusal, such as BUSY, is shown above the screen.
+async function poll(isFull) {
+  const steps = [
+    pollRecorder(isFull).then(
+      () => (S.recorderFailure = null),
+      error => {
+        if (!error.message.startsWith('NOPERM')) throw error;
+        [S.recorderFailure, S.now] = [error, Date.now() / 1000];
+      },
+    ),
+    isFull && ask(['INFO']).then(([reply]) => (S.info = infoOf(reply))),
+  ];
+  const errors = (await Promise.allSettled(steps))
+    .map(it => it.reason)
+    .filter(it => it && !it.message.startsWith('NOPERM'));
+  S.isLost = errors.some(error => !(error instanceof Failure) || error.message === 'CUT');
+  if (isFull) S.refusal = errors[0] && explain(errors[0]);
+  if (!S.session) return;
+  showLost(errors.find(error => !(error instanceof Failure)));
+  if (isFull) keepingFocus(header);
+  paint();
+}
+
+// Returns false if nobody is logged in, and then whether the server needs no password.
+async function loadSession(action = 'session') {
+  const response = await post(action);
+  if (response.headers.get('Content-Type').startsWith('text/'))
+    return [false, (await response.text()).trim() === 'open'];
+  const [[user, label, seconds]] = await repliesOf(response);
+  S.session = { user: text(user), label: text(label), changesUntil: performance.now() + 1000 * seconds };
+  return [true];
+}
+
+async function enter() {
+  await poll(true);
+  await route();
+}
+
+function login(message = '') {
+  Object.assign(S, { session: null, info: {}, samples: [], events: [], findings: null, db: 0 });
+  denied.clear();
+  resetPrompt();
+  document.querySelectorAll('dialog').forEach(it => it.close());
+  header();
+  const [user, password] = [
+    field(t('User'), { value: 'default', autocomplete: 'username' }),
+    field(t('Password'), { type: 'password', autocomplete: 'current-password' }),
+  ];
+  const error = h('p', { class: 'red', role: 'alert' }, message);
+  async function onsubmit(event) {
+    event.preventDefault();
+    try {
+      await post('login', [[user.input.value, password.input.value]]);
+      await loadSession();
+      await enter();
+    } catch (failure) {
+      error.textContent =
+        failure.status === 429
+          ? t('Too many logins have failed. Wait for a minute.')
+          : /password is wrong/.test(failure.message)
+            ? t('The user or the password is wrong, or the user is disabled.')
+            : explain(failure);
+    }
+  }
+  fill(
+    $('#main'),
+    h(
+      'form',
+      { class: 'login', onsubmit },
+      h('h1', {}, t('Log in')),
+      h('p', { class: 'dim' }, t('Use an ACL user of this server.')),
+      user,
+      password,
+      error,
+      h('button', { class: 'act' }, t('Log in')),
+    ),
+  );
+  password.input.focus();
+}
+
+hooks.loggedOut = () => S.session && login(t('The session has ended.'));
+hooks.locked = () =>
+  dialog(
+    t('Allow changes?'),
+    h('p', {}, t('The console only reads until you allow changes. That lasts for ten minutes.')),
+    t('Allow changes'),
+    () => loadSession('allow-changes').then(() => keepingFocus(header)),
+  );
+
+addEventListener('hashchange', route);
+addEventListener('resize', paint);
+$('#skip').onclick = event => {
+  event.preventDefault();
+  $('#main').focus();
+};
+addEventListener('keydown', event => {
+  if (
+    !S.session ||
+    event.ctrlKey ||
+    event.metaKey ||
+    event.altKey ||
+    event.target.matches('input, select, textarea') ||
+    $('dialog')
+  )
+    return;
+  if (event.key === '/' || event.key === ':') {
+    event.preventDefault();
+    prompt();
+  } else if (screens()[event.key - 1]) go(screens()[event.key - 1][0]);
+});
+document.fonts.ready.then(paint);
+
+try {
+  const [isIn, isOpen] = await loadSession();
+  if (isOpen) await post('login', [['default', '']]).then(() => loadSession());
+  if (isIn || isOpen) await enter();
+  else login();
+} catch (error) {
+  login(explain(error));
+}
+for (let turn = 1; ; turn++) {
+  await new Promise(resolve => setTimeout(resolve, 1000));
+  if (!S.session || document.hidden) continue;
+  await poll(turn % SLOW_EVERY === 0).catch(reportError);
+  if (!S.isLost) refreshRegions();
+}

@@ -1,0 +1,429 @@
+// The viewer and the editors of one key. A value is read in pages of 100 elements or 64 KB.
+
+import { Failure, bytesOf, escaped, plain, readable, shown, split, text, unescaped } from './api.js';
+import {
+  bar,
+  button,
+  chip,
+  commandLine,
+  dialog,
+  dim,
+  duration,
+  field,
+  h,
+  mono,
+  notice,
+  number,
+  region,
+  size,
+  table,
+} from './dom.js';
+import { askDb, runDb, t } from './state.js';
+
+const PAGE = 100;
+const PAGE_BYTES = 65536;
+
+export const typeNames = () => ({
+  string: t('string'),
+  hash: t('hash'),
+  list: t('list'),
+  set: t('set'),
+  zset: t('sorted set'),
+  stream: t('stream'),
+  sketch: t('sketch'),
+});
+export const kindOf = type => (Object.hasOwn(typeNames(), type) ? type : 'sketch');
+
+// An input for bytes. Bytes that are no plain text are edited as \xff.
+function bytesField(name, bytes = new Uint8Array(), hasLines = false) {
+  const asText = readable(bytes, hasLines);
+  const element = field(asText == null ? t('{0}, with escapes', name) : name, {
+    tag: hasLines ? 'textarea' : 'input',
+    class: 'm',
+    value: asText ?? escaped(bytes),
+  });
+  return Object.assign(element, { read: () => (asText == null ? unescaped : bytesOf)(element.input.value) });
+}
+
+const secondsField = ttl =>
+  field(t('Expires in seconds; empty for never'), { type: 'number', min: 1, value: ttl > 0 ? ttl : '' });
+const atomic = (...commands) => [['MULTI'], ...commands, ['EXEC']];
+const same = (a, b) => a != null && escaped(a) === escaped(b);
+const pairs = flat => Array.from({ length: flat.length / 2 }, (_, at) => flat.slice(2 * at, 2 * at + 2));
+const cell = bytes => mono(shown(bytes, 500));
+
+// Positions in a list move, so an edit first makes sure that its element is still there.
+async function atIndex(key, [index, value], commands) {
+  if (!same((await askDb(['LINDEX', key, index]))[0], value))
+    throw new Failure(t('The list has changed. Open the key again.'));
+  return commands;
+}
+
+// The collections. `read` gives the command of a page, `rows` its rows and the next cursor, `form` the
+// fields for a row and the commands that store them, and `remove` the commands that remove a row.
+const TYPES = {
+  hash: {
+    count: 'HLEN',
+    read: (key, cursor = 0) => ['HSCAN', key, cursor, 'COUNT', PAGE],
+    async rows([cursor, flat], key) {
+      const rows = pairs(flat);
+      const [ttls] = rows.length
+        ? await runDb([['HTTL', key, 'FIELDS', rows.length, ...rows.map(([name]) => name)]])
+        : [];
+      return [rows.map((row, at) => [...row, ttls[at]]), text(cursor) === '0' ? null : text(cursor)];
+    },
+    columns: () => [t('Field'), t('Value'), [t('Expires in'), 'num']],
+    cells: ([name, value, ttl]) => [cell(name), cell(value), ttl >= 0 && duration(ttl)],
+    form(key, row) {
+      const [name, value, ttl] = [
+        bytesField(t('Field'), row?.[0]),
+        bytesField(t('Value'), row?.[1], true),
+        secondsField(row?.[2]),
+      ];
+      const expiry = () => (ttl.input.value ? [['HEXPIRE', key, ttl.input.value, 'FIELDS', 1, name.read()]] : []);
+      const renamed = () => (row && !same(row[0], name.read()) ? [['HDEL', key, row[0]]] : []);
+      return [[name, value, ttl], () => atomic(['HSET', key, name.read(), value.read()], ...expiry(), ...renamed())];
+    },
+    remove: (key, [name]) => [['HDEL', key, name]],
+  },
+  list: {
+    count: 'LLEN',
+    read: (key, start = 0) => ['LRANGE', key, start, start + PAGE - 1],
+    rows: (values, key, start = 0) => [
+      values.map((value, at) => [start + at, value]),
+      values.length === PAGE ? start + PAGE : null,
+    ],
+    columns: () => [t('Index'), t('Value')],
+    cells: ([index, value]) => [dim(index), cell(value)],
+    form(key, row) {
+      const value = bytesField(t('Value'), row?.[1], true);
+      return [
+        [value],
+        () => (row ? atIndex(key, row, [['LSET', key, row[0], value.read()]]) : [['RPUSH', key, value.read()]]),
+      ];
+    },
+    remove(key, row) {
+      const marker = `ochre-console-removed-${Math.random()}`;
+      return atIndex(key, row, atomic(['LSET', key, row[0], marker], ['LREM', key, 1, marker]));
+    },
+  },
+  set: {
+    count: 'SCARD',
+    read: (key, cursor = 0) => ['SSCAN', key, cursor, 'COUNT', PAGE],
+    rows: ([cursor, members]) => [members.map(member => [member]), text(cursor) === '0' ? null : text(cursor)],
+    columns: () => [t('Member')],
+    cells: ([member]) => [cell(member)],
+    form(key, row) {
+      const member = bytesField(t('Member'), row?.[0]);
+      const renamed = () => (row && !same(row[0], member.read()) ? [['SREM', key, row[0]]] : []);
+      return [[member], () => atomic(['SADD', key, member.read()], ...renamed())];
+    },
+    remove: (key, [member]) => [['SREM', key, member]],
+  },
+  zset: {
+    count: 'ZCARD',
+    read: (key, start = 0) => ['ZRANGE', key, start, start + PAGE - 1, 'REV', 'WITHSCORES'],
+    rows: (rows, key, start = 0) => [rows, rows.length === PAGE ? start + PAGE : null],
+    columns: () => [t('Member'), [t('Score'), 'num'], ['', 'w hide']],
+    cells: ([member, score], [[, top]]) => [
+      cell(member),
+      String(score),
+      top > 0 && top < Infinity && score > 0 && bar(score / top),
+    ],
+    form(key, row) {
+      const [member, score] = [
+        bytesField(t('Member'), row?.[0]),
+        field(t('Score'), { required: true, value: String(row?.[1] ?? 0).replace('Infinity', 'inf') }),
+      ];
+      // A transaction rolls nothing back, so an invalid score must fail before the old member goes.
+      return [
+        [member, score],
+        async () => {
+          const add = ['ZADD', key, score.input.value, member.read()];
+          if (!row || same(row[0], member.read())) return [add];
+          await askDb(add);
+          return [['ZREM', key, row[0]]];
+        },
+      ];
+    },
+    remove: (key, [member]) => [['ZREM', key, member]],
+  },
+  stream: {
+    count: 'XLEN',
+    isAppendOnly: true,
+    read: (key, end = '+') => ['XREVRANGE', key, end, '-', 'COUNT', PAGE],
+    rows: rows => [rows, rows.length === PAGE ? `(${text(rows.at(-1)[0])}` : null],
+    columns: () => [t('Entry'), t('Value')],
+    cells: ([id, fields]) => [h('span', { class: 'm whole' }, text(id)), mono(commandLine(fields.slice(0, 40)))],
+    form(key) {
+      const fields = field(t('Fields and values, separated by blanks'), { class: 'm', required: true });
+      return [[fields], () => [['XADD', key, '*', ...split(fields.input.value)]]];
+    },
+    remove: (key, [id]) => [['XDEL', key, id]],
+  },
+};
+
+// The sketches, by the name that TYPE gives: the prefix of their commands, and the command that adds.
+const SKETCHES = {
+  'MBbloom--': ['BF', item => ['ADD', item]],
+  MBbloomCF: ['CF', item => ['ADD', item]],
+  'CMSk-TYPE': ['CMS', item => ['INCRBY', item, 1]],
+  'TopK-TYPE': ['TOPK', item => ['ADD', item]],
+  'TDIS-TYPE': ['TDIGEST', item => ['ADD', item]],
+};
+
+// Opens an editor. `commands` runs when the user confirms.
+const edit = (title, [fields, commands], action = t('Save')) =>
+  dialog(title, fields, action, async () => askDb(...(await commands())));
+
+function stringForm(key, bytes) {
+  const value = bytesField(t('Value'), bytes, true);
+  return [[value], () => [['SET', key, value.read(), ...(bytes ? ['XX', 'KEEPTTL'] : ['NX'])]]];
+}
+
+// Indents JSON without parsing its numbers, which could lose digits.
+function prettyJson(source) {
+  try {
+    if (typeof JSON.parse(source) !== 'object') return null;
+  } catch {
+    return null;
+  }
+  let depth = 0;
+  const newLine = change => `\n${'  '.repeat(Math.min(20, (depth += change)))}`;
+  const tokens = source.match(/"(?:\\.|[^"\\])*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:]+/g);
+  return tokens.map((token, at) => {
+    if (token === '{' || token === '[') return token + newLine(1);
+    if (token === '}' || token === ']') return newLine(-1) + token;
+    if (token === ',' || token === ':') return token === ',' ? `,${newLine(0)}` : ': ';
+    return tokens[at + 1] === ':' ? h('b', {}, token) : token[0] === '"' ? token : h('i', {}, token);
+  });
+}
+
+function stringValue(key, length, changed) {
+  let [start, asJson] = [0, true];
+  const element = region(async () => {
+    const command = ['GETRANGE', key, start, start + PAGE_BYTES - 1];
+    const [bytes] = await askDb(command);
+    const isWhole = start === 0 && bytes.length < PAGE_BYTES;
+    const json = isWhole && readable(bytes, true) != null && prettyJson(text(bytes));
+    const turn = (name, change) =>
+      button(
+        name,
+        () => {
+          change();
+          element.reload();
+        },
+        'go',
+      );
+    return [
+      h('pre', { tabindex: 0 }, (asJson && json) || shown(bytes, isWhole ? Infinity : bytes.length, true)),
+      !isWhole &&
+        h(
+          'p',
+          { class: 'dim more' },
+          t(
+            'Bytes {0} to {1} of {2}. A value of this size is not edited here.',
+            number(start),
+            number(start + bytes.length),
+            number(length),
+          ),
+        ),
+      h(
+        'div',
+        { class: 'more' },
+        isWhole && button(t('Edit'), () => edit(shown(key), stringForm(key, bytes)).then(changed), 'go'),
+        json && turn(asJson ? t('Show as text') : t('Show as JSON'), () => (asJson = !asJson)),
+        start > 0 && turn(t('Previous'), () => (start -= PAGE_BYTES)),
+        start + PAGE_BYTES < length && turn(t('Next'), () => (start += PAGE_BYTES)),
+      ),
+      h('code', { class: 'sh' }, commandLine(command)),
+    ];
+  });
+  return element;
+}
+
+function collection(key, type, count, changed) {
+  const cursors = [undefined];
+  const element = region(async () => {
+    const command = type.read(key, cursors.at(-1));
+    const [rows, next] = await type.rows((await askDb(command))[0], key, cursors.at(-1));
+    const tools = row => [
+      !type.isAppendOnly &&
+        row.every(it => !(it?.length > PAGE_BYTES)) &&
+        button(t('Edit'), () => edit(shown(key), type.form(key, row)).then(changed), ''),
+      button(
+        t('Remove'),
+        () =>
+          edit(
+            t('Remove this element?'),
+            [
+              h(
+                'p',
+                {},
+                type
+                  .cells(row, rows)
+                  .slice(0, 2)
+                  .flatMap(it => [it, ' ']),
+              ),
+              () => type.remove(key, row),
+            ],
+            t('Remove'),
+          ).then(changed),
+        '',
+      ),
+    ];
+    return [
+      table(
+        [...type.columns(), ['', 'tools']],
+        rows.map(row => [...type.cells(row, rows), tools(row)]),
+      ),
+      h(
+        'div',
+        { class: 'more' },
+        button(t('Add'), () => edit(shown(key), type.form(key), t('Add')).then(changed), 'go'),
+        cursors.length > 1 &&
+          button(
+            t('Previous'),
+            () => {
+              cursors.pop();
+              element.reload();
+            },
+            'go',
+          ),
+        next != null &&
+          button(
+            t('Next'),
+            () => {
+              cursors.push(next);
+              element.reload();
+            },
+            'go',
+          ),
+        rows.length < count && dim(t('{0} of {1} are shown.', number(rows.length), number(count))),
+      ),
+      h('code', { class: 'sh' }, commandLine(command)),
+    ];
+  });
+  return element;
+}
+
+async function sketch(key, type, changed) {
+  if (!SKETCHES[type]) return notice(t('The console cannot show this type'));
+  const [family, add] = SKETCHES[type];
+  const reply = plain((await askDb([`${family}.INFO`, key]))[0]);
+  const item = bytesField(t('Value'));
+  function commands() {
+    const [verb, ...rest] = add(item.read());
+    return [[`${family}.${verb}`, key, ...rest]];
+  }
+  return [
+    table(
+      ['', ['', 'num']],
+      (Array.isArray(reply) ? pairs(reply) : Object.entries(reply)).map(([name, value]) => [
+        name,
+        String(value ?? '-'),
+      ]),
+    ),
+    h(
+      'div',
+      { class: 'more' },
+      button(t('Add'), () => edit(shown(key), [[item], commands], t('Add')).then(changed), 'go'),
+    ),
+  ];
+}
+
+// A stream's consumer groups, with a warning for those that fall behind.
+export const groupTable = groups =>
+  table(
+    [
+      [t('Group'), 'wrap'],
+      [t('Consumers'), 'num'],
+      [t('Pending'), 'num'],
+      [t('Behind'), 'num'],
+    ],
+    groups.map(it => [
+      shown(it.name),
+      number(it.consumers),
+      number(it.pending),
+      it.lag == null ? '-' : h('span', { class: it.lag >= 1000 && 'red' }, number(it.lag)),
+    ]),
+  );
+
+// The view of a key. `onChange` gets the key's name after an edit, or null after its deletion.
+export function viewer(key, onChange) {
+  const changed = isDone => isDone && onChange(key);
+  return region(async () => {
+    const [type, ttl] = await askDb(['TYPE', key], ['TTL', key]);
+    const kind = kindOf(type);
+    const title = h('h2', {}, chip(type === 'none' ? 'line' : kind), shown(key, 1000) || '""');
+    if (type === 'none') return [title, notice(t('This key does not exist'))];
+    const facts = await runDb([
+      ['MEMORY', 'USAGE', key],
+      kind === 'sketch' ? ['EXISTS', key] : [TYPES[kind]?.count ?? 'STRLEN', key],
+    ]);
+    const [bytes, count] = facts.map(it => (it instanceof Failure ? null : it));
+    const fact = (name, value) => h('span', {}, `${name} `, h('b', {}, value));
+    function expire() {
+      const seconds = secondsField(ttl);
+      edit(shown(key), [
+        [seconds],
+        () => [seconds.input.value ? ['EXPIRE', key, seconds.input.value] : ['PERSIST', key]],
+      ]).then(changed);
+    }
+    function rename() {
+      const name = bytesField(t('Name'), key);
+      dialog(t('Rename'), name, t('Rename'), async () => {
+        if ((await askDb(['RENAMENX', key, name.read()]))[0] === 0)
+          throw new Failure(t('A key with this name exists.'));
+      }).then(isDone => isDone && onChange(name.read()));
+    }
+    const remove = () =>
+      edit(
+        t('Delete this key?'),
+        [h('p', {}, mono(shown(key)), bytes != null && ` (${size(bytes)})`), () => [['UNLINK', key]]],
+        t('Delete'),
+      ).then(isDone => isDone && onChange(null));
+    const groups = kind === 'stream' ? plain((await runDb([['XINFO', 'GROUPS', key]]))[0]) : [];
+    return [
+      title,
+      h(
+        'div',
+        { class: 'facts' },
+        h('span', {}, kind === 'sketch' ? type : typeNames()[kind]),
+        bytes != null && fact(t('in memory'), size(bytes)),
+        TYPES[kind] && count != null && fact(t('elements'), number(count)),
+        fact(t('expires in'), ttl < 0 ? t('never') : duration(ttl)),
+      ),
+      h(
+        'div',
+        { class: 'find' },
+        button(t('Set expiry'), expire),
+        button(t('Rename'), rename),
+        button(t('Delete'), remove),
+      ),
+      groups.length > 0 && [groupTable(groups), h('br')],
+      kind === 'string'
+        ? stringValue(key, count, changed)
+        : kind === 'sketch'
+          ? await sketch(key, type, changed)
+          : collection(key, TYPES[kind], count, changed),
+    ];
+  });
+}
+
+// Asks for a name and a type, and then for the first value. Resolves to the name, or to null.
+export async function createKey() {
+  const name = bytesField(t('Name'));
+  const type = field(
+    t('Type'),
+    { tag: 'select' },
+    Object.entries(typeNames())
+      .slice(0, -1)
+      .map(([value, words]) => h('option', { value }, words)),
+  );
+  const isNamed = await dialog(t('New key'), [name, type], t('Next'), async () => {
+    if ((await askDb(['EXISTS', name.read()]))[0]) throw new Failure(t('A key with this name exists.'));
+  });
+  const key = name.read();
+  return isNamed && (await edit(shown(key), TYPES[type.input.value]?.form(key) ?? stringForm(key))) ? key : null;
+}

@@ -1,0 +1,246 @@
+//! The rules that keep other pages and other people out of the console.
+//!
+//! | attack | rule |
+//! |---|---|
+//! | A page whose own name leads to this machine (DNS rebinding) | `Host` is an IP address, `localhost`, or listed |
+//! | A page of another origin sends a request | The API needs POST, a header of its own, and a matching `Origin` |
+//! | A stolen cookie | A session ends with its user's rules, after 30 idle minutes, and after 12 hours |
+//! | Guessed passwords | Ten failures a minute for each address |
+//! | A slip of the hand | Changes are allowed for ten minutes at a time |
+//!
+//! Times are steady milliseconds.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+
+use crate::http::{Request, Response};
+
+const MINUTE_MS: i64 = 60_000;
+const IDLE_MS: i64 = 30 * MINUTE_MS;
+const LIFE_MS: i64 = 12 * 60 * MINUTE_MS;
+const CHANGES_MS: i64 = 10 * MINUTE_MS;
+const SESSIONS_MAX: usize = 256;
+const FAILURES_MAX: u32 = 10;
+/// Addresses whose failed logins are counted. While all places are taken, other addresses wait too.
+const ADDRESSES_MAX: usize = 4096;
+
+/// The host of `host:port`, `[ip]:port` or `host`.
+fn without_port(authority: &str) -> &str {
+    let cut =
+        authority.rsplit_once(':').filter(|(_, port)| port.bytes().all(|it| it.is_ascii_digit()));
+    cut.map_or(authority, |(host, _)| host)
+}
+
+fn ip_of(host: &str) -> Option<IpAddr> {
+    host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(host).parse().ok()
+}
+
+/// Returns the request's host, unless it is a name that a stranger's DNS could control.
+pub fn check_host<'a>(request: &Request<'a>, listed: &str) -> Result<&'a str, Response> {
+    let host = without_port(request.header("host").unwrap_or_default());
+    let mut names = listed.split_ascii_whitespace().chain(["localhost"]);
+    match ip_of(host).is_some() || names.any(|name| name.eq_ignore_ascii_case(host)) {
+        true => Ok(host),
+        false => Err(Response::text(403, "This host name is not in the directive console-hosts.")),
+    }
+}
+
+/// Whether a host means the browser's own machine.
+pub fn is_loopback(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost") || ip_of(host).is_some_and(|ip| ip.is_loopback())
+}
+
+/// Whether a proxy says that it has passed the request on.
+pub fn is_forwarded(request: &Request<'_>) -> bool {
+    ["forwarded", "x-forwarded-for", "x-real-ip", "via"].iter().any(|name| request.has(name))
+}
+
+/// Fails unless the console's own page has sent this request. A proxy may have added TLS.
+pub fn check_origin(request: &Request<'_>) -> Result<(), Response> {
+    let origin = request.header("origin").and_then(|it| it.split_once("://")).map(|(_, rest)| rest);
+    let is_same = origin.is_some() && origin == request.header("host");
+    match request.method == "POST" && is_same && request.has("ochre-console") {
+        true => Ok(()),
+        false => Err(Response::text(403, "The request does not come from the console's page.")),
+    }
+}
+
+/// The session cookie. Its name has the port, because browsers share cookies between ports.
+#[derive(Debug)]
+pub struct Cookie {
+    name: String,
+    attributes: &'static str,
+}
+
+impl Cookie {
+    /// The cookie of the console on `port`.
+    pub fn new(port: u16, has_tls: bool) -> Self {
+        let attributes = match has_tls {
+            true => "Path=/; HttpOnly; SameSite=Strict; Secure",
+            false => "Path=/; HttpOnly; SameSite=Strict",
+        };
+        Self { name: format!("ochre-{port}"), attributes }
+    }
+
+    /// The token that a request carries.
+    pub fn token<'a>(&self, request: &Request<'a>) -> Option<&'a str> {
+        let mut pairs =
+            request.header("cookie")?.split(';').filter_map(|it| it.trim().split_once('='));
+        pairs.find(|(name, _)| *name == self.name).map(|(_, token)| token)
+    }
+
+    /// The value of `Set-Cookie` that stores a token.
+    pub fn set(&self, token: &str) -> String {
+        format!("{}={token}; {}", self.name, self.attributes)
+    }
+
+    /// The value of `Set-Cookie` that removes the cookie.
+    pub fn clear(&self) -> String {
+        format!("{}; Max-Age=0", self.set(""))
+    }
+}
+
+/// One login.
+#[derive(Debug)]
+pub struct Session<U> {
+    /// The user, as it was at the login.
+    pub user: U,
+    began_ms: i64,
+    used_ms: i64,
+    changes_until_ms: i64,
+}
+
+impl<U> Session<U> {
+    /// Begins or ends the time in which commands may change something.
+    pub fn allow_changes(&mut self, allowed: bool, now_ms: i64) {
+        self.changes_until_ms = now_ms + if allowed { CHANGES_MS } else { 0 };
+    }
+
+    /// The rest of that time.
+    pub fn changes_left_ms(&self, now_ms: i64) -> i64 {
+        (self.changes_until_ms - now_ms).max(0)
+    }
+}
+
+/// The sessions, by token.
+#[derive(Debug)]
+pub struct Sessions<U>(HashMap<String, Session<U>>);
+
+impl<U> Default for Sessions<U> {
+    fn default() -> Self {
+        Self(HashMap::new())
+    }
+}
+
+impl<U> Sessions<U> {
+    /// Begins a session and returns its token. The one that was idle longest may end for it.
+    pub fn begin(&mut self, user: U, random: [u8; 32], now_ms: i64) -> String {
+        let idlest = self.0.iter().min_by_key(|(_, it)| it.used_ms).map(|(token, _)| token.clone());
+        if let Some(token) = idlest.filter(|_| self.0.len() >= SESSIONS_MAX) {
+            self.end(&token);
+        }
+        let token = String::from_iter(random.map(|byte| format!("{byte:02x}")));
+        let session = Session { user, began_ms: now_ms, used_ms: now_ms, changes_until_ms: now_ms };
+        self.0.insert(token.clone(), session);
+        token
+    }
+
+    /// The session of a token. It ends here if it is too old, or if its user is not current.
+    pub fn find(
+        &mut self,
+        token: &str,
+        now_ms: i64,
+        is_current: impl Fn(&U) -> bool,
+    ) -> Option<&mut Session<U>> {
+        let it = self.0.get(token)?;
+        if now_ms - it.used_ms > IDLE_MS || now_ms - it.began_ms > LIFE_MS || !is_current(&it.user)
+        {
+            self.end(token);
+        }
+        let session = self.0.get_mut(token)?;
+        session.used_ms = now_ms;
+        Some(session)
+    }
+
+    /// Ends a session.
+    pub fn end(&mut self, token: &str) {
+        self.0.remove(token);
+    }
+}
+
+/// Failed logins by host: the time of the first in the current minute, and their number.
+#[derive(Debug, Default)]
+pub struct Attempts(HashMap<String, (i64, u32)>);
+
+impl Attempts {
+    /// Fails if `addr` has to wait before it tries again.
+    pub fn check(&mut self, addr: &str, now_ms: i64) -> Result<(), Response> {
+        self.0.retain(|_, (since_ms, _)| now_ms - *since_ms < MINUTE_MS);
+        let failures = self.0.get(without_port(addr)).map(|(_, failures)| *failures);
+        match failures.map_or(self.0.len() < ADDRESSES_MAX, |failures| failures < FAILURES_MAX) {
+            true => Ok(()),
+            false => Err(Response::text(429, "Too many logins have failed. Wait for a minute.")),
+        }
+    }
+
+    /// Counts a failed login.
+    pub fn failed(&mut self, addr: &str, now_ms: i64) {
+        self.0.entry(without_port(addr).to_owned()).or_insert((now_ms, 0)).1 += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::{Parsed, parse};
+
+    #[test]
+    fn only_addresses_and_listed_names_are_hosts() {
+        let is_allowed = |host: &&str| {
+            let input = format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n");
+            matches!(parse(input.as_bytes(), 0), Parsed::Complete(it) if check_host(&it, "a db.example").is_ok())
+        };
+        assert!(
+            ["localhost", "LOCALHOST:1", "10.0.0.1:80", "[::1]", "[::1]:8", "db.example:1"]
+                .iter()
+                .all(is_allowed)
+        );
+        let foreign = [
+            "",
+            "evil.example",
+            "localhost.evil.example",
+            "127.0.0.1.nip.io:1",
+            "localhost:1@x",
+            "a\r\nHost: a",
+        ];
+        assert!(!foreign.iter().any(is_allowed));
+    }
+
+    #[test]
+    fn a_session_ends_when_it_is_idle_old_or_its_user_has_changed() {
+        let mut sessions = Sessions::default();
+        let [idle, old, changed] = [1, 2, 3].map(|byte| sessions.begin((), [byte; 32], 0));
+        assert!(sessions.find(&idle, IDLE_MS + 1, |()| true).is_none());
+        assert!((1..=24).all(|step| sessions.find(&old, step * IDLE_MS, |()| true).is_some()));
+        assert!(sessions.find(&old, LIFE_MS + 1, |()| true).is_none());
+        let session = sessions.find(&changed, 5, |()| true).unwrap();
+        assert_eq!(session.changes_left_ms(5), 0);
+        session.allow_changes(true, 5);
+        assert_eq!([6, CHANGES_MS + 5].map(|ms| session.changes_left_ms(ms)), [CHANGES_MS - 1, 0]);
+        assert!(sessions.find(&changed, 6, |()| false).is_none() && sessions.0.is_empty());
+    }
+
+    #[test]
+    fn ten_failures_stop_one_host_for_a_minute() {
+        let mut attempts = Attempts::default();
+        for port in 0..10 {
+            assert!(attempts.check("[::1]:1", 0).is_ok());
+            attempts.failed(&format!("[::1]:{port}"), 0);
+        }
+        assert!(
+            attempts.check("[::1]:99", MINUTE_MS - 1).is_err()
+                && attempts.check("[::2]:1", 1).is_ok()
+        );
+        assert!(attempts.check("[::1]:99", MINUTE_MS).is_ok());
+    }
+}

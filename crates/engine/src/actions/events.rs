@@ -1,0 +1,100 @@
+//! Records who deleted many keys, and who ran an administrative command.
+
+use ochre_command::pending::{Deleted, Flush};
+use ochre_observe::deletions::{Deletion, MANY_BYTES, MANY_KEYS, Verb};
+use ochre_observe::events::{Kind, Who};
+use ochre_observe::phrase;
+use ochre_observe::words::shown;
+
+use crate::actions::slowlog::{NAME_BYTES, redacted, shortened};
+use crate::context::Context;
+use crate::engine::Engine;
+use crate::state::clients::ClientInfo;
+use crate::state::registry::Row;
+use crate::worker::{Source, Worker};
+
+/// The most arguments of a recorded command, and the most bytes of each.
+const ARGS_MAX: usize = 12;
+const ARG_BYTES_MAX: usize = 64;
+
+/// Describes a client for a record that outlives it.
+pub fn who(info: &ClientInfo) -> Who {
+    let name = shortened(&info.names.lock().name, NAME_BYTES).to_owned();
+    Who { user: shown(&info.user(), NAME_BYTES), addr: info.addr.clone(), name }
+}
+
+/// Adds an administrative command to the event list, without its secrets.
+#[cold]
+pub(crate) fn note_command(cx: &Context<'_>, row: &Row, args: &[&[u8]]) {
+    if cx.worker.source == Source::File || cx.worker.put_back.is_some() {
+        return;
+    }
+    let hidden = redacted(row, args);
+    let rest = &hidden.as_deref().unwrap_or(args)[1 + usize::from(row.parent.is_some())..];
+    let mut words = vec![row.full_name.replace('|', " ").to_uppercase()];
+    words.extend(rest.iter().take(ARGS_MAX).map(|arg| shown(arg, ARG_BYTES_MAX)));
+    words.extend((rest.len() > ARGS_MAX).then(|| "...".to_owned()));
+    let (unix_s, text) = (cx.worker.now.unix_ms / 1000, phrase!("{0}", words.join(" ")));
+    cx.engine.past.events.lock().add(unix_s, Kind::Command, text, who(&cx.session.info));
+}
+
+/// Looks at the deletions of a command that is about to commit, and records a mass deletion.
+///
+/// A primary also sends DEL for keys that have expired or moved. So only its flushes count.
+#[inline]
+pub(crate) fn note_deletion(engine: &Engine, worker: &mut Worker) {
+    let deleted = &worker.work.deleted;
+    let is_mass = match worker.source {
+        Source::File => false,
+        _ if deleted.flush.is_some() => true,
+        Source::Primary => false,
+        Source::Clients => deleted.keys >= MANY_KEYS || deleted.bytes >= MANY_BYTES,
+    };
+    if is_mass {
+        let is_logged = !worker.work.effects.is_empty() || !worker.work.raw.is_empty();
+        worker.work.effects.mark = list(engine, worker).filter(|_| is_logged);
+    }
+    worker.work.deleted.keys = 0;
+}
+
+/// Lists a mass deletion. Returns its ID if the AOF must learn the place of its record.
+#[cold]
+fn list(engine: &Engine, worker: &Worker) -> Option<u64> {
+    let (deleted, now) = (&worker.work.deleted, worker.now);
+    // A flush has freed its memory already.
+    let recorder = engine.past.recorder.lock();
+    let before = recorder.samples(1, now.steady_ms / 1000 - 3).map(|sample| sample.memory).max();
+    drop(recorder);
+    let new = Deletion {
+        id: now.unix_ms.unsigned_abs(),
+        last_s: now.unix_ms / 1000,
+        verb: match deleted.flush {
+            None => Verb::Del,
+            Some(Flush::Db) => Verb::FlushDb,
+            Some(Flush::All) => Verb::FlushAll,
+        },
+        db: deleted.db,
+        keys: deleted.keys,
+        example: shown(&deleted.example, Deleted::EXAMPLE_MAX),
+        who: engine.clients.by_id(worker.work.writer).map(|info| who(&info)).unwrap_or_default(),
+        memory: before.unwrap_or(0).max(ochre_base::memory::used() as u64),
+        ..Deletion::default()
+    };
+    let event = |deletion: &Deletion| {
+        let mut events = engine.past.events.lock();
+        events.add(deletion.last_s, Kind::Deletion, deletion.summary(), deletion.who.clone())
+    };
+    let mut deletions = engine.past.deletions.lock();
+    if !deletions.has_room_for(new.keys) {
+        event(&new);
+        return None;
+    }
+    let deletion = deletions.add(new);
+    if deletion.event == 0 {
+        deletion.event = event(deletion);
+        deletion.hold = engine.host.hold_files(&worker.runtime.settings, deletion);
+    } else {
+        engine.past.events.lock().reword(Kind::Deletion, deletion.event, deletion.summary());
+    }
+    deletion.hold.as_ref().filter(|hold| hold.snapshot_s.is_none()).map(|_| deletion.id)
+}

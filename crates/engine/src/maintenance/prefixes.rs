@@ -1,0 +1,168 @@
+//! Measures a database's memory by key prefix, with a slow walk over its keys.
+//!
+//! The walk takes a few buckets from each shard in turn. Keys lie in the order of their hashes, so the
+//! keys visited so far are a fair sample, and scaling them gives an estimate at any time. After
+//! [`QUICK_KEYS`] keys the walk uses a twentieth of a core. It never waits for a lock. It comes back to
+//! a shard that is busy or has detached keys, because those are often the largest.
+//!
+//! As with SCAN, a key that exists throughout is counted, and one that moves may be counted twice.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use ochre_keyspace::detach::type_of;
+use ochre_keyspace::lock::ShardId;
+use ochre_keyspace::shard::{DbIndex, Shard};
+use ochre_observe::prefixes::{Group, Prefixes};
+
+use crate::actions::survey::{Reach, survey};
+use crate::engine::Engine;
+use crate::state::prefix_walk::{PrefixWalk, Usage};
+
+/// Keys that are visited in one go, between two rests.
+const STRETCH_KEYS: u64 = 2000;
+/// Keys that are visited without a rest.
+const QUICK_KEYS: u64 = 40_000;
+/// The length of a rest, as a multiple of the work before it.
+const REST_FACTOR: f64 = 19.0;
+/// Buckets that are scanned under one hold of a lock.
+const BUCKETS: usize = 4;
+/// Time between two published estimates, in milliseconds.
+const PUBLISH_MS: i64 = 500;
+const GROUPS_MAX: usize = 500;
+const LARGEST_MAX: usize = 100;
+/// The longest name in the list of the largest keys, in bytes.
+const NAME_MAX: usize = 1024;
+/// Databases whose walks are kept.
+const WALKS_MAX: usize = 4;
+
+struct Walker {
+    db: DbIndex,
+    /// The unfinished shards with their cursors.
+    left: VecDeque<(ShardId, u64)>,
+    tree: Prefixes,
+    largest: Vec<Group>,
+    visited: u64,
+}
+
+/// The usage of a database, and its number of keys. Begins a walk unless one is running or has ended
+/// within `fresh_ms`.
+pub fn usage(engine: &'static Engine, db: DbIndex, fresh_ms: i64) -> (Usage, usize) {
+    let counts = survey(engine, Reach::Within(0));
+    let keys = counts.dbs.iter().find(|it| it.index == db).map_or(0, |it| it.keys);
+    let known = engine.walks.lock().iter().find(|walk| walk.db == db).cloned();
+    if let Some(walk) = known.filter(|walk| walk.keys.abs_diff(keys) <= walk.keys / 2) {
+        let usage = walk.usage.lock().clone();
+        if usage.ended_ms.is_none_or(|ended| engine.host.now().steady_ms - ended < fresh_ms) {
+            return (usage, keys);
+        }
+    }
+    let left = engine.shards.ids().map(|id| (id, 0)).collect();
+    let mut walker =
+        Walker { db, left, tree: Prefixes::default(), largest: Vec::new(), visited: 0 };
+    walker.stretch(engine);
+    let usage = walker.usage(engine, keys);
+    let mut walks = engine.walks.lock();
+    let oldest = walks.first().filter(|_| walks.len() >= WALKS_MAX).map(|walk| walk.db);
+    for walk in walks.extract_if(.., |walk| walk.db == db || Some(walk.db) == oldest) {
+        walk.is_cancelled.store(true, Relaxed);
+    }
+    if usage.ended_ms.is_none() {
+        let walk = PrefixWalk { db, keys, is_cancelled: false.into(), usage: usage.clone().into() };
+        let walk = Arc::new(walk);
+        let shared = Arc::clone(&walk);
+        match engine.host.run_aside("memory-walk", Box::new(move || walker.finish(engine, &shared)))
+        {
+            Ok(()) => walks.push(walk),
+            Err(error) => engine.host.log(&format!("Cannot start the walk over the keys: {error}")),
+        }
+    }
+    (usage, keys)
+}
+
+impl Walker {
+    fn finish(mut self, engine: &Engine, walk: &PrefixWalk) {
+        let mut published_ms = 0;
+        while !self.left.is_empty() && !walk.is_cancelled.load(Relaxed) && !engine.is_stopping() {
+            let (began_ns, before) = (engine.host.ticks_ns(), self.visited);
+            self.stretch(engine);
+            let (now_ms, is_quick) = (engine.host.now().steady_ms, self.visited < QUICK_KEYS);
+            if self.left.is_empty() || (!is_quick && now_ms - published_ms >= PUBLISH_MS) {
+                (*walk.usage.lock(), published_ms) = (self.usage(engine, walk.keys), now_ms);
+            }
+            if !is_quick || self.visited == before {
+                let worked_s = engine.host.ticks_ns().saturating_sub(began_ns) as f64 / 1e9;
+                engine.host.sleep((worked_s * REST_FACTOR).clamp(0.001, 0.1));
+            }
+        }
+    }
+
+    /// Visits about [`STRETCH_KEYS`] keys. Stops earlier if only busy shards are left.
+    fn stretch(&mut self, engine: &Engine) {
+        let (until, mut refused) = (self.visited + STRETCH_KEYS, 0);
+        while self.visited < until
+            && refused < self.left.len()
+            && let Some((id, cursor)) = self.left.pop_front()
+        {
+            match engine.shards.try_lock_one(id, |shard| self.scan(shard, cursor)).flatten() {
+                None => {
+                    refused += 1;
+                    self.left.push_back((id, cursor));
+                }
+                Some(next) => {
+                    refused = 0;
+                    self.left.extend((next != 0).then_some((id, next)));
+                }
+            }
+        }
+    }
+
+    /// Scans a few buckets. Returns the next cursor, or `None` if keys are detached.
+    fn scan(&mut self, shard: &Shard, mut cursor: u64) -> Option<u64> {
+        let db = shard.db(self.db);
+        if shard.detached(self.db).next().is_some() {
+            return None;
+        }
+        for _ in 0..BUCKETS {
+            cursor = db.scan(cursor, |entry| {
+                self.add(
+                    entry.key,
+                    type_of(&db.stored(&entry)).name(),
+                    db.entry_bytes(&entry) as u64,
+                );
+            });
+            if cursor == 0 {
+                break;
+            }
+        }
+        Some(cursor)
+    }
+
+    fn add(&mut self, name: &[u8], kind: &'static str, bytes: u64) {
+        self.visited += 1;
+        self.tree.add(name, kind, bytes);
+        let rank = self.largest.partition_point(|key| key.bytes >= bytes);
+        if rank < LARGEST_MAX
+            && name.len() <= NAME_MAX
+            && self.largest.iter().all(|key| key.pattern != name)
+        {
+            self.largest.truncate(LARGEST_MAX - 1);
+            self.largest.insert(rank, Group { pattern: name.to_vec(), kind, keys: 1, bytes });
+        }
+    }
+
+    fn usage(&self, engine: &Engine, keys: usize) -> Usage {
+        let ended_ms = self.left.is_empty().then(|| engine.host.now().steady_ms);
+        let mut groups = self.tree.groups();
+        let scale = (keys as f64 / self.visited.max(1) as f64).max(1.0);
+        // A pattern without an ID names one key, which stands for no others.
+        for group in groups.iter_mut().filter(|group| ended_ms.is_none() && group.keys > 1) {
+            group.keys = (group.keys as f64 * scale) as u64;
+            group.bytes = (group.bytes as f64 * scale) as u64;
+        }
+        groups.sort_by_key(|group| std::cmp::Reverse(group.bytes));
+        groups.truncate(GROUPS_MAX);
+        Usage { visited: self.visited, ended_ms, groups, largest: self.largest.clone() }
+    }
+}

@@ -1,0 +1,169 @@
+//! Feeds the recorder and the event list, once a second.
+//!
+//! A sample is the difference between two readings of the counters. An event is a difference between
+//! two readings of the server's state, so no other module has to report one. A state that lasts less
+//! than a second may go unnoticed. Nothing here waits for a shard.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use ochre_base::clock::Now;
+use ochre_cluster::view::Health;
+use ochre_command::spec::Flags;
+use ochre_observe::events::{Kind, Who};
+use ochre_observe::phrase;
+use ochre_observe::recorder::{Counter, LOOPS, Sample};
+use ochre_observe::words::Phrase;
+
+use crate::actions::survey;
+use crate::engine::Engine;
+use crate::state::past::{Situation, Totals};
+use crate::state::primary_link::LinkState;
+
+/// Adds a sample and the events since the last call.
+pub fn record(engine: &Engine, now: Now) {
+    survey::renew(engine);
+    let ((totals, slowest_ns), situation) = (totals(engine, now), situation(engine));
+    let before = engine.past.last.lock().take();
+    if let Some((totals_before, situation_before)) = before {
+        let slowest_us = u32::try_from(slowest_ns / 1000).unwrap_or(u32::MAX);
+        let sample = Sample { slowest_us, ..sample(engine, &totals_before, &totals) };
+        engine.past.recorder.lock().add(&sample);
+        for (kind, text) in changes(&situation_before, &situation) {
+            engine.past.events.lock().add(now.unix_ms / 1000, kind, text, Who::default());
+        }
+    }
+    *engine.past.last.lock() = Some((totals, situation));
+}
+
+/// Reads the counters, and takes the time of the slowest command in nanoseconds.
+fn totals(engine: &Engine, now: Now) -> (Totals, u64) {
+    let (mut totals, mut slowest_ns) =
+        (Totals { steady_ms: now.steady_ms, ..Totals::default() }, 0);
+    for index in 0..engine.mailboxes.len() as u16 {
+        let mut stats = engine.stats(index);
+        let mut writes = 0;
+        for (command, row) in stats.commands.iter().zip(engine.registry.rows()) {
+            let Some(buckets) = &command.buckets else { continue };
+            totals.buckets.iter_mut().zip(buckets.iter()).for_each(|(sum, count)| *sum += count);
+            writes += if row.spec.flags.contains(Flags::WRITE) { command.calls } else { 0 };
+        }
+        for (counter, count) in [
+            (Counter::Commands, stats.total_commands),
+            (Counter::Writes, writes),
+            (Counter::Hits, stats.keyspace_hits),
+            (Counter::Misses, stats.keyspace_misses),
+            (Counter::NetIn, stats.net_in),
+            (Counter::NetOut, stats.net_out),
+            (Counter::Evicted, stats.evicted_keys),
+            (Counter::Errors, stats.error_replies),
+        ] {
+            totals.counts[counter as usize] += count;
+        }
+        totals.busy_us.push(stats.busy_us());
+        slowest_ns = slowest_ns.max(std::mem::take(&mut stats.slowest_ns));
+    }
+    (totals, slowest_ns)
+}
+
+fn sample(engine: &Engine, before: &Totals, now: &Totals) -> Sample {
+    // CONFIG RESETSTAT sets the counters back.
+    let grown = |before: u64, now: u64| now.checked_sub(before).unwrap_or(now);
+    let mut busy_ms = [0; LOOPS];
+    for (at, (before, now)) in before.busy_us.iter().zip(&now.busy_us).enumerate() {
+        let ms = u16::try_from(grown(*before, *now) / 1000).unwrap_or(u16::MAX);
+        busy_ms[at % LOOPS] = ms.max(busy_ms[at % LOOPS]);
+    }
+    let replicas = engine.replicas.all();
+    let online = replicas.iter().filter(|replica| replica.has_loaded.load(Relaxed));
+    let acknowledged = online.map(|replica| replica.acknowledged.load(Relaxed)).min();
+    Sample {
+        end_s: now.steady_ms / 1000,
+        length_ms: u32::try_from(now.steady_ms - before.steady_ms).unwrap_or(u32::MAX),
+        counts: std::array::from_fn(|at| grown(before.counts[at], now.counts[at]) as f32),
+        buckets: std::array::from_fn(|at| grown(before.buckets[at], now.buckets[at]) as f32),
+        slowest_us: 0,
+        memory: ochre_base::memory::used() as u64,
+        clients: engine.clients.len().saturating_sub(replicas.len()) as u32,
+        blocked: engine.blocked.load(Relaxed),
+        lag_bytes: acknowledged.map_or(0, |offset| engine.log.end().saturating_sub(offset)),
+        busy_ms,
+    }
+}
+
+fn situation(engine: &Engine) -> Situation {
+    let (saves, replicas) = (engine.saves.state(), engine.replicas.all());
+    let online = replicas.iter().filter(|replica| replica.online.load(Relaxed));
+    let mut situation = Situation {
+        primary: engine.primary_link.primary().map(|it| format!("{}:{}", it.host, it.port)),
+        is_linked: engine.primary_link.view().state == LinkState::Connected,
+        replicas: online.map(|it| format!("{}:{}", it.ip, it.port.load(Relaxed))).collect(),
+        saves: saves.count,
+        rewrites: saves.rewrites,
+        backup_s: if saves.backup.last_bytes > 0 { saves.backup.last_s } else { 0 },
+        failures: [
+            engine.saves.has_failed(),
+            saves.failed_rewrites > 0,
+            engine.saves.aof_error().is_some(),
+            !saves.backup.error.is_empty(),
+        ],
+        ..Situation::default()
+    };
+    if let Some(view) = engine.cluster.handle().map(|handle| handle.view()) {
+        let failed = view.nodes.iter().filter(|node| node.health == Health::Failed);
+        situation.failed_nodes =
+            failed.map(|it| format!("{}:{}", it.ip, it.port.max(it.tls_port))).collect();
+        situation.slots = view.me().ranges.iter().map(|(a, b)| usize::from(b - a) + 1).sum();
+        situation.is_cluster_down = !view.is_ok;
+    }
+    situation
+}
+
+fn changes(before: &Situation, now: &Situation) -> Vec<(Kind, Phrase)> {
+    let mut events = Vec::new();
+    let mut add = |kind, text| events.push((kind, text));
+    match (&before.primary, &now.primary) {
+        (Some(_), None) => add(Kind::Replication, phrase!("This server became a primary")),
+        (old, Some(new)) if old.as_ref() != Some(new) => {
+            add(Kind::Replication, phrase!("This server became a replica of {0}", new));
+        }
+        (_, Some(primary)) if before.is_linked && !now.is_linked => {
+            add(Kind::Replication, phrase!("The link to {0} went down", primary));
+        }
+        _ => {}
+    }
+    if let (Some(primary), false, true) = (&now.primary, before.is_linked, now.is_linked) {
+        add(Kind::Replication, phrase!("The link to {0} came up", primary));
+    }
+    for replica in before.replicas.difference(&now.replicas) {
+        add(Kind::Replication, phrase!("Replica {0} disconnected", replica));
+    }
+    for replica in now.replicas.difference(&before.replicas) {
+        add(Kind::Replication, phrase!("Replica {0} came online", replica));
+    }
+    let has_failed = |at: usize| now.failures[at] && !before.failures[at];
+    let saves = [
+        (now.saves > before.saves, phrase!("A snapshot was saved")),
+        (now.rewrites > before.rewrites, phrase!("The AOF was rewritten")),
+        (now.backup_s > before.backup_s, phrase!("A backup was stored")),
+        (has_failed(0), phrase!("The last snapshot failed")),
+        (has_failed(1), phrase!("The last AOF rewrite failed")),
+        (has_failed(2), phrase!("The AOF cannot be written")),
+        (has_failed(3), phrase!("The last backup failed")),
+    ];
+    saves.into_iter().filter(|(happened, _)| *happened).for_each(|(_, text)| add(Kind::Save, text));
+    if now.slots != before.slots {
+        add(
+            Kind::Cluster,
+            phrase!("The slots of this node went from {0} to {1}", before.slots, now.slots),
+        );
+    }
+    for node in now.failed_nodes.difference(&before.failed_nodes) {
+        add(Kind::Cluster, phrase!("Node {0} failed", node));
+    }
+    match (before.is_cluster_down, now.is_cluster_down) {
+        (false, true) => add(Kind::Cluster, phrase!("The cluster is down")),
+        (true, false) => add(Kind::Cluster, phrase!("The cluster is up")),
+        _ => {}
+    }
+    events
+}

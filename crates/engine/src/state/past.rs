@@ -1,0 +1,54 @@
+//! The server's past: the recorder, the event list and the mass deletions.
+//!
+//! Lock order: shards, AOF, `deletions`, `events`. The other mutexes are leaves.
+
+use std::collections::BTreeSet;
+
+use ochre_observe::deletions::Deletions;
+use ochre_observe::events::Events;
+use ochre_observe::recorder::{COUNTERS, Recorder};
+use ochre_observe::stats::BUCKETS;
+use parking_lot::Mutex;
+
+/// The recorded past of one server.
+#[derive(Debug, Default)]
+pub struct Past {
+    /// The samples.
+    pub recorder: Mutex<Recorder>,
+    /// The event list.
+    pub events: Mutex<Events>,
+    /// The mass deletions.
+    pub deletions: Mutex<Deletions>,
+    /// The readings of a second ago. The next sample and its events are the difference to them.
+    pub(crate) last: Mutex<Option<(Totals, Situation)>>,
+}
+
+/// The server's counters at one time.
+#[derive(Debug, Default)]
+pub(crate) struct Totals {
+    pub(crate) steady_ms: i64,
+    pub(crate) counts: [u64; COUNTERS.len()],
+    pub(crate) buckets: [u64; BUCKETS],
+    /// The busy time of each event loop, in microseconds.
+    pub(crate) busy_us: Vec<u64>,
+}
+
+/// The states whose changes are events.
+#[derive(Debug, Default)]
+pub(crate) struct Situation {
+    /// The primary's address, on a replica.
+    pub(crate) primary: Option<String>,
+    pub(crate) is_linked: bool,
+    /// The addresses of the replicas that are online.
+    pub(crate) replicas: BTreeSet<String>,
+    pub(crate) saves: u64,
+    pub(crate) rewrites: u64,
+    pub(crate) backup_s: i64,
+    /// Whether the last snapshot, AOF rewrite, AOF write and backup have failed.
+    pub(crate) failures: [bool; 4],
+    pub(crate) is_cluster_down: bool,
+    /// The number of this node's slots.
+    pub(crate) slots: usize,
+    /// The addresses of the cluster nodes that have failed.
+    pub(crate) failed_nodes: BTreeSet<String>,
+}

@@ -1,0 +1,32 @@
+//! The state of one walk over a database's keys, for MEMORY PREFIXES.
+
+use std::sync::atomic::AtomicBool;
+
+use ochre_keyspace::shard::DbIndex;
+use ochre_observe::prefixes::Group;
+use parking_lot::Mutex;
+
+/// A walk that a background thread advances.
+#[derive(Debug)]
+pub struct PrefixWalk {
+    pub(crate) db: DbIndex,
+    /// Number of keys when the walk began.
+    pub(crate) keys: usize,
+    /// A newer walk has replaced this one.
+    pub(crate) is_cancelled: AtomicBool,
+    /// The result so far.
+    pub(crate) usage: Mutex<Usage>,
+}
+
+/// The memory of a database by name pattern.
+#[derive(Debug, Default, Clone)]
+pub struct Usage {
+    /// Number of keys that were visited.
+    pub visited: u64,
+    /// The end of the walk, in steady milliseconds; `None` while the groups are estimates.
+    pub ended_ms: Option<i64>,
+    /// The largest groups, in descending order.
+    pub groups: Vec<Group>,
+    /// The largest keys that were visited, in descending order. Each pattern is a key's name.
+    pub largest: Vec<Group>,
+}

@@ -1,0 +1,227 @@
+//! The latest mass deletions, with the files that can undo them.
+//!
+//! A mass deletion is a flush that removes a key, or a command, script or transaction whose DEL and
+//! UNLINK remove [`MANY_KEYS`] keys or [`MANY_BYTES`] bytes. `xargs` splits one mistake into many such
+//! commands, so those of one user and host in quick succession count as one deletion.
+
+use std::path::PathBuf;
+
+use crate::events::Who;
+use crate::phrase;
+use crate::words::{Phrase, count};
+
+/// Keys from which DEL and UNLINK make a mass deletion.
+pub const MANY_KEYS: u64 = 100;
+/// Bytes of large values from which DEL and UNLINK make a mass deletion.
+pub const MANY_BYTES: u64 = 1 << 20;
+/// Deletions that are listed.
+const KEPT: usize = 32;
+/// The longest pause within one deletion, and its longest duration, in seconds.
+const PAUSE_MAX_S: i64 = 10;
+const LENGTH_MAX_S: i64 = 600;
+
+/// The command of a deletion.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Verb {
+    /// DEL or UNLINK.
+    #[default]
+    Del,
+    /// FLUSHDB.
+    FlushDb,
+    /// FLUSHALL.
+    FlushAll,
+}
+
+impl Verb {
+    /// The command's name.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Del => "DEL",
+            Self::FlushDb => "FLUSHDB",
+            Self::FlushAll => "FLUSHALL",
+        }
+    }
+}
+
+/// The files that are held for a deletion.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Hold {
+    /// The directory with links to the files.
+    pub folder: PathBuf,
+    /// The Unix second of the snapshot, if only a snapshot is held.
+    pub snapshot_s: Option<i64>,
+    /// The files have every write up to now.
+    pub is_exact: bool,
+}
+
+/// The progress of a restore or a preview.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Job {
+    /// The job only counts.
+    pub is_preview: bool,
+    /// The outcome; `None` while the job runs.
+    pub outcome: Option<Result<(), String>>,
+    /// Keys that were restored, or that a restore would try.
+    pub restored: u64,
+    /// Keys that were left alone because they have been written since.
+    pub kept: u64,
+    /// Keys that the server has refused, for an ACL rule, a slot or their size.
+    pub refused: u64,
+    /// The error of the first refused key.
+    pub refusal: String,
+    /// The most frequent name patterns of the counted keys, with their numbers.
+    pub patterns: Vec<(Vec<u8>, u64)>,
+}
+
+/// One mass deletion.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Deletion {
+    /// The Unix millisecond of the first command, raised if needed to be unique.
+    pub id: u64,
+    /// The Unix second of the last command.
+    pub last_s: i64,
+    /// The command.
+    pub verb: Verb,
+    /// The database of DEL and FLUSHDB.
+    pub db: u16,
+    /// Number of keys removed.
+    pub keys: u64,
+    /// The name of one key that DEL has removed, as printable text.
+    pub example: String,
+    /// The client.
+    pub who: Who,
+    /// Memory in use before the deletion, in bytes. Loading the files takes about as much.
+    pub memory: u64,
+    /// The ID of the deletion's event; 0 after a restart.
+    pub event: u64,
+    /// The held files, if any.
+    pub hold: Option<Hold>,
+    /// The last job.
+    pub job: Option<Job>,
+}
+
+impl Deletion {
+    /// The Unix second of the first command.
+    pub fn began_s(&self) -> i64 {
+        (self.id / 1000) as i64
+    }
+
+    /// The deletion in one sentence.
+    pub fn summary(&self) -> Phrase {
+        let keys = count(self.keys);
+        match self.verb {
+            Verb::Del if self.keys == 1 => {
+                phrase!("DEL removed {0} from db {1}", self.example, self.db)
+            }
+            Verb::Del => phrase!(
+                "DEL removed {0} keys from db {1}, such as {2}",
+                keys,
+                self.db,
+                self.example
+            ),
+            Verb::FlushDb => phrase!("FLUSHDB removed {0} keys from db {1}", keys, self.db),
+            Verb::FlushAll => phrase!("FLUSHALL removed {0} keys", keys),
+        }
+    }
+
+    /// Whether a job is running.
+    pub fn is_busy(&self) -> bool {
+        self.job.as_ref().is_some_and(|job| job.outcome.is_none())
+    }
+
+    /// Whether a restore has ended without an error.
+    pub fn is_restored(&self) -> bool {
+        let is_whole = |job: &Job| job.outcome == Some(Ok(())) && job.refused == 0;
+        self.job.as_ref().is_some_and(|job| !job.is_preview && is_whole(job))
+    }
+
+    fn goes_on_with(&self, next: &Self) -> bool {
+        (self.verb, next.verb, self.db) == (Verb::Del, Verb::Del, next.db)
+            && (&self.who.user, self.who.host()) == (&next.who.user, next.who.host())
+            && next.last_s - self.last_s <= PAUSE_MAX_S
+            && next.last_s - self.began_s() <= LENGTH_MAX_S
+            && self.job.is_none()
+            && self.event != 0
+    }
+}
+
+/// The listed deletions, oldest first.
+#[derive(Debug, Default)]
+pub struct Deletions(Vec<Deletion>);
+
+impl Deletions {
+    /// Adds a deletion, or adds its keys to the one that it continues. Returns the listed entry.
+    pub fn add(&mut self, mut new: Deletion) -> &mut Deletion {
+        if let Some(at) = self.0.iter().rposition(|known| known.goes_on_with(&new)) {
+            let known = &mut self.0[at];
+            (known.last_s, known.keys) = (new.last_s, known.keys + new.keys);
+            return known;
+        }
+        new.id = new.id.max(self.0.last().map_or(0, |last| last.id + 1));
+        self.0.push_mut(new)
+    }
+
+    /// Whether a deletion of this many keys may be added. A storm of flushes must not outrun
+    /// [`Deletions::trim`], but the largest one always gets in.
+    pub fn has_room_for(&self, keys: u64) -> bool {
+        self.0.len() < 2 * KEPT || self.0.iter().all(|known| 2 * known.keys < keys)
+    }
+
+    /// Removes an entry if there are too many. The smallest one without files goes first, so that an
+    /// application's routine deletions do not push out a FLUSHALL. The newest one stays.
+    pub fn trim(&mut self) -> Option<Deletion> {
+        let older =
+            self.0.get(..self.0.len().saturating_sub(1)).filter(|older| older.len() >= KEPT)?;
+        let worth = |it: &Deletion| (it.is_busy(), it.hold.is_some(), it.keys.checked_ilog10());
+        let (at, _) = older.iter().enumerate().min_by_key(|(_, deletion)| worth(deletion))?;
+        Some(self.0.remove(at))
+    }
+
+    /// Lists deletions from before a restart. The list must be empty.
+    pub fn take_up(&mut self, mut earlier: Vec<Deletion>) {
+        earlier.sort_by_key(|deletion| deletion.id);
+        self.0 = earlier;
+    }
+
+    /// The deletion with this ID.
+    pub fn find(&mut self, id: u64) -> Option<&mut Deletion> {
+        self.0.iter_mut().find(|deletion| deletion.id == id)
+    }
+
+    /// All deletions, oldest first.
+    pub fn all(&self) -> &[Deletion] {
+        &self.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn del(last_s: i64, addr: &str, keys: u64) -> Deletion {
+        let who = Who { addr: addr.to_owned(), ..Who::default() };
+        Deletion { id: last_s as u64 * 1000, last_s, keys, who, event: 1, ..Deletion::default() }
+    }
+
+    #[test]
+    fn commands_of_one_host_in_quick_succession_are_one_deletion() {
+        let mut list = Deletions::default();
+        for (at, addr) in [(5, "a:1"), (5, "b:1"), (15, "a:2"), (26, "a:2")] {
+            list.add(del(at, addr, 100));
+        }
+        let listed = Vec::from_iter(list.all().iter().map(|it| (it.id, it.keys)));
+        assert_eq!(listed, [(5000, 200), (5001, 100), (26_000, 100)]);
+    }
+
+    #[test]
+    fn routine_deletions_do_not_push_a_large_one_out() {
+        let mut list = Deletions::default();
+        list.add(del(0, "a:1", 300_000));
+        for minute in 1..100 {
+            list.add(del(60 * minute, "a:1", 150));
+            list.trim();
+        }
+        assert_eq!((list.all().len(), list.all()[0].keys), (KEPT, 300_000));
+        assert_eq!(list.all()[1].last_s, 60 * (101 - KEPT as i64));
+    }
+}

@@ -1,0 +1,160 @@
+//! An HTTP port: its listening sockets, and the thread that serves them without blocking.
+//!
+//! Limits: [`CONNECTIONS_MAX`] connections. One more replaces the oldest that has not sent its whole
+//! request, so slow clients cannot lock others out.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mio::{Events, Poll, Token, Waker};
+use ochre_config::snapshot::WebPort;
+use ochre_net::listener::{BindAddr, Listener};
+use ochre_net::socket::Socket;
+use parking_lot::Mutex;
+
+use super::Site;
+use super::exchange::{Exchange, Progress};
+use crate::process::clock::Clock;
+use crate::process::{instance, log, reason};
+use crate::sockets::listening::forgiven;
+use crate::sockets::tls::Tls;
+
+const CONNECTIONS_MAX: usize = 64;
+const BACKLOG: u32 = 128;
+/// The longest sleep. Deadlines are checked, and failed accepts tried again, after it.
+const TICK: Duration = Duration::from_secs(1);
+/// All sockets share one token. There are so few that each wake-up looks at all of them.
+pub(super) const ANY: Token = Token(0);
+
+/// The listening sockets. The thread ends when they are gone.
+type Listeners = Arc<Mutex<Vec<Listener>>>;
+
+/// An HTTP port that can be opened, moved and closed.
+#[derive(Debug, Default)]
+pub(crate) struct Port(Mutex<Option<Open>>);
+
+#[derive(Debug)]
+struct Open {
+    place: WebPort,
+    listeners: Listeners,
+    waker: Arc<Waker>,
+}
+
+impl Drop for Open {
+    /// Frees the port at once. It does not wait for the thread, which may need the caller's locks.
+    fn drop(&mut self) {
+        self.listeners.lock().clear();
+        // Without this wake-up, the thread ends after its next tick.
+        drop(self.waker.wake());
+    }
+}
+
+impl Port {
+    /// Serves `site` at `place`, unless the port is open there already. On failure it is closed.
+    pub(crate) fn change<S: Site>(
+        &self,
+        place: &WebPort,
+        (clock, tls): (&'static Clock, &'static Tls),
+        site: S,
+    ) -> Result<(), String> {
+        let mut open = self.0.lock();
+        if open.as_ref().is_some_and(|open| open.place == *place) {
+            return Ok(());
+        }
+        *open = None;
+        if place.port == 0 {
+            return Ok(());
+        }
+        let failed =
+            |why: String| format!("Cannot serve the {} on port {}: {why}", S::NAME, place.port);
+        let (mut listeners, first) = listen(place, &site).map_err(failed)?;
+        let start = || {
+            let poll = Poll::new()?;
+            let waker = Arc::new(Waker::new(poll.registry(), ANY)?);
+            listeners
+                .iter_mut()
+                .try_for_each(|listener| listener.register(poll.registry(), ANY))?;
+            let listeners = Arc::new(Mutex::new(listeners));
+            let (tls, shared) =
+                (place.has_tls.then_some(tls), (Arc::clone(&listeners), Arc::clone(&waker)));
+            // The thread keeps the waker, because closing it would withdraw its last event.
+            instance::spawn(S::NAME, move || serve(poll, &shared, (clock, tls), site))?;
+            io::Result::Ok(Open { place: place.clone(), listeners, waker })
+        };
+        *open = Some(start().map_err(|error| failed(reason(&error)))?);
+        let scheme = if place.has_tls { "https" } else { "http" };
+        log::notice(&format!("Serving the {} at {scheme}://{first}{}", S::NAME, S::PATH));
+        Ok(())
+    }
+
+    /// Closes the port.
+    pub(crate) fn close(&self) {
+        *self.0.lock() = None;
+    }
+}
+
+/// Opens the sockets. Also returns the first one's address.
+fn listen(
+    place: &WebPort,
+    site: &impl Site,
+) -> Result<(Vec<Listener>, std::net::SocketAddr), String> {
+    let (mut listeners, mut first) = (Vec::new(), None);
+    for word in &place.bind {
+        let addr = match BindAddr::resolve(word) {
+            Some(addr) => addr,
+            None if BindAddr::is_optional(word) => continue,
+            None => return Err(format!("{word} is no address of this machine")),
+        };
+        if !addr.ip.is_loopback() {
+            site.may_be_public(place)?;
+        }
+        match Listener::tcp(addr.ip, place.port, BACKLOG) {
+            Ok(listener) => listeners.push(listener),
+            Err(error) if forgiven(addr.optional, &error) => continue,
+            Err(error) => return Err(format!("{word}: {}", reason(&error))),
+        }
+        first = first.or(Some((addr.ip, place.port).into()));
+    }
+    Ok((listeners, first.ok_or("none of its addresses is available")?))
+}
+
+fn serve<S: Site>(
+    mut poll: Poll,
+    (listeners, _): &(Listeners, Arc<Waker>),
+    (clock, tls): (&Clock, Option<&Tls>),
+    mut site: S,
+) {
+    let (mut events, mut exchanges) =
+        (Events::with_capacity(CONNECTIONS_MAX), Vec::<Exchange>::new());
+    let mut has_more = true;
+    while !listeners.lock().is_empty() {
+        match poll.poll(&mut events, Some(if has_more { Duration::ZERO } else { TICK })) {
+            Err(error) if error.kind() != io::ErrorKind::Interrupted => {
+                return log::warning(&format!("The {} stopped: {}", S::NAME, reason(&error)));
+            }
+            _ => {}
+        }
+        let now_ms = clock.now().steady_ms;
+        // One connection for each turn, so that a flood cannot replace requests before they are read.
+        let accepted = listeners.lock().iter().find_map(|listener| listener.accept().ok()?);
+        has_more = accepted.is_some();
+        let socket = accepted.map(|socket| match (socket, tls) {
+            (Socket::Tcp(stream), Some(tls)) => tls.accept(stream),
+            (socket, _) => Ok(socket),
+        });
+        // A connection that cannot be set up is closed, which its client sees.
+        if let Some(Ok(new)) = socket.map(|socket| Exchange::new(socket?, poll.registry(), now_ms))
+        {
+            if exchanges.len() == CONNECTIONS_MAX {
+                exchanges.remove(exchanges.iter().position(Exchange::is_reading).unwrap_or(0));
+            }
+            exchanges.push(new);
+        }
+        exchanges.retain_mut(|exchange| {
+            let progress = exchange.advance(&mut site, poll.registry(), now_ms);
+            has_more |= matches!(progress, Ok(Progress::More));
+            matches!(progress, Ok(Progress::More | Progress::Waiting))
+        });
+    }
+}
