@@ -1,4 +1,4 @@
-//! The command line: that of redis-cli 8.8 and valkey-cli 9.1, and two modes of our own.
+//! The command line: that of redis-cli 8.8 and valkey-cli 9.1, and some modes of our own.
 //!
 //! The grammar is the peers'. Digits are options, `-h` is help only as the last word, and the first
 //! word without a dash begins the command. A test checks that the help names every option.
@@ -42,6 +42,9 @@ pub(crate) enum Mode {
     Eval(PathBuf),
     Compare(String),
     SwitchCheck(String),
+    Doctor,
+    /// The deletion to undo; `None` lists them.
+    Recover(Option<String>),
     TestHint(String),
     TestHintFile(PathBuf),
 }
@@ -68,6 +71,10 @@ pub(crate) struct Options {
     /// `-2`.
     pub(crate) keeps_resp2: bool,
     pub(crate) is_verbose: bool,
+    /// `--dry-run`.
+    pub(crate) is_dry_run: bool,
+    /// `--inexact`.
+    pub(crate) accepts_inexact: bool,
     pub(crate) pattern: Option<Word>,
     pub(crate) count: Option<u32>,
     pub(crate) cursor: u64,
@@ -209,6 +216,9 @@ impl Options {
                 self.shows_pushes = matches!(args.value()?.first(), Some(b'y' | b'Y'));
             }
             "--mono" => out::disable_colors(),
+            "--dry-run" => self.is_dry_run = true,
+            "--inexact" => self.accepts_inexact = true,
+            "--only-deleted" => {}
             "--verbose" => self.is_verbose = true,
             "--pattern" => self.pattern = Some(args.value()?),
             "--quoted-pattern" => {
@@ -255,6 +265,11 @@ impl Options {
             "--eval" => Mode::Eval(args.path()?),
             "--compare" => Mode::Compare(args.parsed()?),
             "--switch-check" => Mode::SwitchCheck(args.parsed()?),
+            "--doctor" => Mode::Doctor,
+            "--recover" => {
+                let which = args.words.pop_front_if(|word| !word.starts_with(b"-"));
+                Mode::Recover(which.map(|word| text(&word)))
+            }
             "--test_hint" => Mode::TestHint(args.parsed()?),
             "--test_hint_file" => Mode::TestHintFile(args.path()?),
             _ => return Err(args.unrecognized()),

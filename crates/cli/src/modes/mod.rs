@@ -2,12 +2,14 @@
 
 mod compare;
 mod contents;
+mod doctor;
 mod eval;
 mod key_sizes;
 mod key_stats;
 pub(crate) mod keyspace;
 mod latency;
 mod pipe;
+mod recover;
 mod stat;
 mod switch_check;
 pub(crate) mod sync;
@@ -42,6 +44,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         Mode::Eval(path) => eval::run(options, path),
         Mode::Compare(other) => compare::run(options, other),
         Mode::SwitchCheck(server) => switch_check::run(options, server),
+        Mode::Doctor => doctor::run(options),
+        Mode::Recover(which) => recover::run(options, which.as_deref()),
         Mode::TestHint(line) => {
             say!("{}", hints::hint(&OCHRE, line));
             Ok(())

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod failures;
+mod incident;
 mod modes;
 mod same_output;
 mod switching;

@@ -1,0 +1,128 @@
+//! `--doctor`: prints a server's findings and its latest events.
+
+use anyhow::{Result, bail};
+use ochre_resp::parse::Value;
+
+use super::keyspace::primaries;
+use crate::connection::Connection;
+use crate::options::Options;
+use crate::target::Target;
+use crate::words::text;
+use crate::{Reported, say};
+
+/// Events that are asked for, and those of them that are printed. Saves are left out.
+const EVENTS_ASKED: &str = "1000";
+const EVENTS_SHOWN: usize = 10;
+
+/// A map in a reply of RECORDER or RECOVER.
+#[derive(Debug, Clone)]
+pub(super) struct Record(pub(super) Value);
+
+impl Record {
+    /// Runs a command that replies with a list of maps.
+    pub(super) fn list(connection: &mut Connection, command: &[&str]) -> Result<Vec<Record>> {
+        let reply = connection.ask(command).map_err(|error| match error.to_string() {
+            why if why.contains("unknown command") => {
+                anyhow::anyhow!("This mode needs an Ochre server that is no sentinel.")
+            }
+            _ => error,
+        })?;
+        let Some(items) = reply.items() else { bail!("Error: {} gave no list", command[0]) };
+        Ok(items.iter().cloned().map(Record).collect())
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&Value> {
+        let is_it = |key: &Value| key.bytes() == Some(name.as_bytes());
+        match &self.0 {
+            Value::Map(pairs) => pairs.iter().find(|(key, _)| is_it(key)).map(|(_, value)| value),
+            flat => flat.items()?.chunks_exact(2).find(|pair| is_it(&pair[0])).map(|pair| &pair[1]),
+        }
+    }
+
+    /// A text, or the English form of a sentence.
+    pub(super) fn text(&self, name: &str) -> String {
+        let value = self.get(name).map(|it| it.items().and_then(<[Value]>::first).unwrap_or(it));
+        text(value.and_then(Value::bytes).unwrap_or_default())
+    }
+
+    pub(super) fn number(&self, name: &str) -> i64 {
+        self.get(name).and_then(Value::integer).unwrap_or(0)
+    }
+
+    /// The client, as the end of a sentence; empty for the server itself.
+    pub(super) fn by(&self) -> String {
+        match [self.text("user"), self.text("addr"), self.text("name")] {
+            [_, addr, _] if addr.is_empty() => addr,
+            [user, addr, name] if name.is_empty() => format!(", by {user} from {addr}"),
+            [user, addr, name] => format!(", by {user} from {addr} ({name})"),
+        }
+    }
+}
+
+/// The time since a Unix second, by the server's clock.
+pub(super) fn ago(connection: &mut Connection) -> Result<impl Fn(i64) -> String + use<>> {
+    let micros =
+        connection.fields("INFO server")?.get("server_time_usec").and_then(|it| it.parse().ok());
+    let now_s: i64 = micros.unwrap_or(0) / 1_000_000;
+    Ok(move |unix_s: i64| match now_s.saturating_sub(unix_s).max(0) {
+        seconds @ ..120 => format!("{seconds} s ago"),
+        seconds @ ..7200 => format!("{} min ago", seconds / 60),
+        seconds => format!("{} h ago", seconds / 3600),
+    })
+}
+
+/// Runs `visit` on the server, or with `-c` on each primary. One that fails does not stop the others.
+pub(super) fn each_server(options: &Options, visit: impl Fn(&Target) -> Result<()>) -> Result<()> {
+    if !options.follows_redirects {
+        return visit(&options.target);
+    }
+    let mut result = Ok(());
+    for target in primaries(&options.target)? {
+        say!("== {}", target.address());
+        if crate::finish(visit(&target)) != std::process::ExitCode::SUCCESS {
+            result = Err(Reported.into());
+        }
+    }
+    result
+}
+
+/// Fails if a finding needs action.
+pub(super) fn run(options: &Options) -> Result<()> {
+    each_server(options, |target| {
+        let connection = &mut target.connect()?;
+        let findings = Record::list(connection, &["RECORDER", "FINDINGS"])?;
+        for finding in &findings {
+            let is_urgent = finding.text("severity") == "action";
+            say!(
+                "{}: {}",
+                if is_urgent { "NEEDS ACTION" } else { "Worth a look" },
+                finding.text("title")
+            );
+            say!("    {}", finding.text("detail"));
+            let link = finding.text("link");
+            match link.split_once('?').unwrap_or((&link, "")) {
+                ("recovery", query) if is_urgent && query.starts_with("id=") => {
+                    say!("    Next: ochre-cli --recover {}", &query[3..]);
+                }
+                ("latency", _) => say!("    Next: ochre-cli RECORDER SLOW 10"),
+                ("keys", _) => say!("    Next: ochre-cli MEMORY PREFIXES"),
+                _ => {}
+            }
+        }
+        if findings.is_empty() {
+            say!("No problems found.");
+        }
+        let mut events = Record::list(connection, &["RECORDER", "EVENTS", EVENTS_ASKED])?;
+        events.retain(|event| event.text("kind") != "save");
+        // During a long script INFO is refused, and the findings must still count.
+        if let (false, Ok(ago)) = (events.is_empty(), ago(connection)) {
+            say!("");
+            say!("Latest events:");
+            for event in events.iter().take(EVENTS_SHOWN) {
+                say!("{:>13}  {}{}", ago(event.number("time")), event.text("text"), event.by());
+            }
+        }
+        let needs_action = findings.iter().any(|finding| finding.text("severity") == "action");
+        if needs_action { Err(Reported.into()) } else { Ok(()) }
+    })
+}

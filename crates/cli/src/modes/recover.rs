@@ -1,0 +1,102 @@
+//! `--recover`: lists mass deletions, or has the server undo one and waits for the result.
+//!
+//! The server does the work, so it goes on after Ctrl-C.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use ochre_resp::parse::Value;
+
+use super::doctor::{Record, ago, each_server};
+use crate::connection::Connection;
+use crate::options::Options;
+use crate::say;
+use crate::words::text;
+
+const POLL: Duration = Duration::from_millis(200);
+
+pub(super) fn run(options: &Options, which: Option<&str>) -> Result<()> {
+    each_server(options, |target| {
+        let connection = &mut target.connect()?;
+        let deletions = Record::list(connection, &["RECOVER", "LIST"])?;
+        let ago = ago(connection)?;
+        let describe = |it: &Record| {
+            say!("{}  {}, {}{}", it.number("id"), it.text("text"), ago(it.number("time")), it.by());
+            match &*it.text("source") {
+                "aof" => say!("    The AOF has each key as it was at the deletion."),
+                "interrupted-aof" => {
+                    say!("    The AOF has been off since, so keys deleted later may return too.")
+                }
+                "snapshot" => say!(
+                    "    Only the snapshot from {} is held. Its values are that old.",
+                    ago(it.number("as-of"))
+                ),
+                _ => say!("    No files are held for it."),
+            }
+        };
+        let Some(which) = which else {
+            deletions.iter().for_each(describe);
+            if deletions.is_empty() {
+                say!("No mass deletion is known.");
+            }
+            return Ok(());
+        };
+        let is_meant = |it: &&Record| match which.strip_prefix("before:") {
+            Some(command) => it.text("command").eq_ignore_ascii_case(command),
+            None => which == "last" || which == it.number("id").to_string(),
+        };
+        let deletion = deletions.iter().find(is_meant);
+        let deletion = deletion
+            .with_context(|| format!("No deletion matches {which}. --recover alone lists them."))?;
+        describe(deletion);
+        let is_doubtful = matches!(&*deletion.text("source"), "snapshot" | "interrupted-aof");
+        ensure!(
+            !is_doubtful || options.accepts_inexact || options.is_dry_run,
+            "Add --inexact to restore from it."
+        );
+        let job = await_job(connection, deletion.number("id"), options.is_dry_run)?;
+        report(&job, options.is_dry_run)
+    })
+}
+
+fn await_job(connection: &mut Connection, id: i64, is_preview: bool) -> Result<Record> {
+    connection.ask(&["RECOVER", if is_preview { "PREVIEW" } else { "START" }, &id.to_string()])?;
+    let progress = crate::out::progress(0, "keys");
+    loop {
+        let deletions = Record::list(connection, &["RECOVER", "LIST"])?;
+        let deletion = deletions.iter().find(|it| it.number("id") == id);
+        let deletion = deletion.context("The server no longer lists the deletion.")?;
+        let job = Record(deletion.get("job").cloned().unwrap_or(Value::Null));
+        if job.text("state") != "running" {
+            progress.finish_and_clear();
+            return Ok(job);
+        }
+        progress.set_length(deletion.number("keys").unsigned_abs());
+        progress
+            .set_position(job.number("restored").saturating_add(job.number("kept")).unsigned_abs());
+        std::thread::sleep(POLL);
+    }
+}
+
+fn report(job: &Record, is_preview: bool) -> Result<()> {
+    let (restored, kept) = (job.number("restored"), job.number("kept"));
+    let verb = if is_preview { "Would restore" } else { "Restored" };
+    say!("{verb} {restored} keys. Left alone, because they have been written since: {kept}.");
+    for pattern in job.get("patterns").and_then(Value::items).unwrap_or_default() {
+        if let Some([name, Value::Integer(keys)]) = pattern.items() {
+            say!("{keys:>12}  {}", text(name.bytes().unwrap_or_default()));
+        }
+    }
+    match job.number("refused") {
+        _ if job.text("state") != "done" => {
+            bail!(
+                "The recovery stopped: {}. Running it again continues it.",
+                job.text("error").trim_end_matches('.')
+            )
+        }
+        0 => Ok(()),
+        refused => {
+            bail!("The server refused {refused} keys. The first error: {}", job.text("error"))
+        }
+    }
+}
