@@ -72,6 +72,11 @@ pub fn python_with(script: &str, ports: &[u16]) {
 
 /// Runs a Node.js script against the given ports.
 pub fn node_with(script: &str, ports: &[u16]) {
+    node(script, &Vec::from_iter(ports.iter().map(u16::to_string)));
+}
+
+/// Runs a Node.js script with any arguments.
+pub fn node(script: &str, args: &[String]) {
     let (dir, pinned) = (installed("node"), scripts().join("package-lock.json"));
     install_once(&dir, &pinned, || {
         for file in ["package.json", "package-lock.json"] {
@@ -88,7 +93,8 @@ pub fn node_with(script: &str, ports: &[u16]) {
     // Modules are looked up beside the script.
     let script = scripts().join(script);
     let copy = dir.join(script.file_name().unwrap());
-    fs::copy(script, &copy).unwrap();
-    let ports = ports.iter().map(u16::to_string);
-    run(Command::new("node").arg(copy).args(ports));
+    // Another test may be reading the same script.
+    let unfinished = copy.with_extension(format!("{:?}", std::thread::current().id()));
+    fs::copy(script, &unfinished).and_then(|_| fs::rename(&unfinished, &copy)).unwrap();
+    run(Command::new("node").arg(copy).args(args));
 }

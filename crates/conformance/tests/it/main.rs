@@ -14,6 +14,7 @@
 //! | [`sentinel`] | sentinels and their failovers |
 //! | [`cluster`] | cluster mode |
 //! | [`process`] | startup, shutdown, configuration, introspection |
+//! | [`observability`] | the recorder, metrics, the console |
 //! | [`concurrency`] | guarantees while many clients run at once |
 //! | [`peers`] | compatibility with Redis and Valkey as a whole |
 //!
@@ -32,6 +33,7 @@ mod clients;
 mod cluster;
 mod concurrency;
 mod keys;
+mod observability;
 mod peers;
 mod persistence;
 mod process;

@@ -13,3 +13,4 @@ mod recovery;
 mod restart;
 pub(crate) mod save_format;
 mod snapshot;
+mod undo;

@@ -272,7 +272,7 @@ impl TlsClient {
     }
 
     /// Reads until these bytes have come.
-    pub(super) fn until(&mut self, end: &[u8]) {
+    pub(crate) fn until(&mut self, end: &[u8]) {
         let mut got = Vec::new();
         while !got.ends_with(end) {
             let mut byte = [0];

@@ -1,0 +1,54 @@
+//! The console in Chromium. `clients/console.mjs` has the visits.
+
+use ochre_conformance::libraries::node;
+use ochre_testkit::server::in_path;
+use ochre_testkit::skip::may_use;
+use ochre_testkit::{Client, Program, Server, login};
+
+use super::open_port;
+use crate::cluster::nodes::Cluster;
+use crate::sentinel::watch::{Kind, Watcher};
+use crate::sentinel::{settled, three};
+
+fn visit(run: &str, mut client: Client, port: u16) {
+    let console = open_port(&mut client, "console-port");
+    let (user, _) = login(port).unwrap();
+    node("console.mjs", &[run.into(), port.to_string(), console.to_string(), user.into()]);
+}
+
+fn has_time() -> bool {
+    may_use("the whole tour in Chromium", in_path("chromium").is_some())
+}
+
+#[test]
+fn an_incident_is_seen_and_undone() {
+    let server = Server::ochre(&["--appendonly", "yes"]);
+    visit("quick", server.client(), server.port());
+}
+
+#[test]
+fn every_screen_in_every_state() {
+    if has_time() {
+        let server = Server::ochre(&["--appendonly", "yes"]);
+        visit("all", server.client(), server.port());
+    }
+}
+
+#[test]
+fn every_screen_of_a_sentinel_group() {
+    if has_time() {
+        let servers = three(&Program::Ochre);
+        let watchers = [(); 3].map(|()| Watcher::new(Kind::Ochre, servers[0].port(), 2, &[]));
+        settled(&watchers);
+        visit("sentinel", servers[0].client(), servers[0].port());
+    }
+}
+
+#[test]
+fn every_screen_of_a_cluster() {
+    if has_time() {
+        let lines = "requirepass sesame\nmasterauth sesame\nrepl-ping-replica-period 1";
+        let cluster = Cluster::start_with(&[&Program::Ochre; 6], 3, lines);
+        visit("cluster", cluster.0[0].client(), cluster.0[0].port());
+    }
+}

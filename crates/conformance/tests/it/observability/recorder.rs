@@ -1,0 +1,96 @@
+//! The history, the event list, and MEMORY PREFIXES.
+
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Server, Value};
+
+use crate::replication::replica::{await_link, follow, ochre};
+use crate::support::{debug_server, strings_of};
+
+/// The sum of one column over the samples of one second.
+fn recorded(client: &mut Client, column: &str) -> i64 {
+    let reply = client.line("RECORDER SAMPLES 1 0");
+    let Some([_, _, _, columns, _, samples]) = reply.items() else { panic!("{reply:?}") };
+    let at = strings_of(columns).iter().position(|name| name == column).unwrap();
+    let cell = |sample: &Value| sample.items().unwrap()[at].integer().unwrap();
+    samples.items().unwrap().iter().map(cell).sum()
+}
+
+fn await_event(client: &mut Client, text: &str) -> String {
+    wait_until(text, || Some(client.shown("RECORDER EVENTS 100")).filter(|it| it.contains(text)))
+}
+
+#[test]
+fn samples_add_up_to_what_happened_even_over_a_reset() {
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    for total in [300, 600] {
+        (0..300).for_each(|_| drop(client.line("GET missing")));
+        wait_until("a sample has them", || {
+            (recorded(&mut client, "misses") >= total).then_some(())
+        });
+        assert_eq!(recorded(&mut client, "misses"), total);
+        client.line("CONFIG RESETSTAT");
+        let before = recorded(&mut client, "ms");
+        wait_until("a later sample", || (recorded(&mut client, "ms") > before).then_some(()));
+    }
+}
+
+#[test]
+fn events_say_who_changed_what_without_secrets() {
+    let server = Server::ochre(&[]);
+    let (mut admin, mut eve) = (server.client(), server.client());
+    admin.line("ACL SETUSER eve on >hunter2 ~* +@all");
+    for command in [
+        "AUTH eve hunter2",
+        "CLIENT SETNAME deploy",
+        "CONFIG SET maxmemory 1gb",
+        "CONFIG SET masterauth hunter2",
+        "CONFIG SET hz nonsense",
+        "MSET a 1 b 2",
+        "FLUSHALL",
+        "BGSAVE",
+    ] {
+        eve.line(command);
+    }
+    let events = await_event(&mut admin, r#""kind", "save""#);
+    for text in ["CONFIG SET maxmemory 1gb", "ACL SETUSER", "FLUSHALL removed 2 keys"] {
+        assert!(events.contains(text), "{text} in {events}");
+    }
+    assert!(events.contains(r#""user", "eve""#) && events.contains(r#""name", "deploy""#));
+    assert!(!events.contains("hunter2") && !events.contains("nonsense"), "{events}");
+    admin.line("ACL SETUSER eve -@admin");
+    assert!(eve.shown("RECORDER EVENTS 1").contains("NOPERM"));
+}
+
+#[test]
+fn a_change_of_role_is_an_event() {
+    let (primary, replica) = (ochre(&[]), ochre(&[]));
+    let mut client = replica.client();
+    follow(&mut client, &primary);
+    await_link(&mut client);
+    await_event(&mut client, r#""kind", "replication""#);
+    await_event(&mut primary.client(), &replica.port().to_string());
+}
+
+#[test]
+fn a_slow_command_becomes_a_finding() {
+    let server = debug_server(&[]);
+    let mut client = server.client();
+    client.line("DEBUG SLEEP 0.6");
+    let finding = || Some(client.shown("RECORDER FINDINGS")).filter(|it| it.contains("DEBUG took"));
+    assert!(wait_until("the finding", finding).contains("by user"));
+    assert!(client.shown("RECORDER SLOW 10").contains(r#"["DEBUG", "SLEEP", "0.6"]"#));
+}
+
+#[test]
+fn memory_is_shown_by_name_pattern() {
+    let server = debug_server(&[]);
+    let mut client = server.client();
+    client.line("DEBUG POPULATE 3000 session 100");
+    (0..200).for_each(|id| drop(client.line(&format!("HSET cart:{id}:items a 1"))));
+    let groups = [r#""session:{id}""#, "3000", r#""cart:{id}:items""#, "3200"];
+    wait_until("the walk has ended", || {
+        let usage = client.shown("MEMORY PREFIXES");
+        groups.iter().all(|text| usage.contains(text)).then_some(())
+    });
+}

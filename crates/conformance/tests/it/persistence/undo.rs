@@ -1,0 +1,217 @@
+//! Undoing a mass deletion while the server runs: R4.6.
+
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Folder, Program, Server, Value};
+
+use crate::cluster::nodes::Cluster;
+use crate::replication::replica::{await_link, follow, ochre, same, write};
+use crate::support::text_of;
+
+const AOF: &[&str] = &["--appendonly", "yes", "--enable-debug-command", "yes"];
+
+fn run(client: &mut Client, commands: &str) {
+    for command in commands.split(';') {
+        let reply = client.line(command);
+        assert!(reply.error().is_none(), "{command}: {}", text_of(&reply));
+    }
+}
+
+/// `key:0 key:1 ...`, each followed by `after`.
+fn keys(range: std::ops::Range<usize>, after: &str) -> String {
+    String::from_iter(range.map(|id| format!(" key:{id}{after}")))
+}
+
+fn field(record: &Value, name: &str) -> Value {
+    let mut pairs = record.items().unwrap().chunks(2);
+    pairs.find(|pair| pair[0].bytes() == Some(name.as_bytes())).unwrap()[1].clone()
+}
+
+/// A field of the latest deletion.
+fn latest(client: &mut Client, name: &str) -> Value {
+    field(&client.line("RECOVER LIST").items().unwrap()[0], name)
+}
+
+/// Runs a job on the latest deletion. Returns the keys restored, kept and refused, and the error.
+fn job(client: &mut Client, verb: &str) -> ([i64; 3], String) {
+    let id = latest(client, "id").integer().unwrap();
+    run(client, &format!("RECOVER {verb} {id}"));
+    let ended =
+        || Some(latest(client, "job")).filter(|it| text_of(&field(it, "state")) != "running");
+    let job = wait_until("the job has ended", ended);
+    let counts = ["restored", "kept", "refused"].map(|name| field(&job, name).integer().unwrap());
+    (counts, text_of(&field(&job, "error")))
+}
+
+fn undo(client: &mut Client) -> [i64; 2] {
+    let ([restored, kept, refused], error) = job(client, "START");
+    assert_eq!((refused, &*error), (0, ""));
+    [restored, kept]
+}
+
+fn rewrite(client: &mut Client) {
+    run(client, "BGREWRITEAOF");
+    let is_idle = |client: &mut Client, field| client.info("persistence", field) == "0";
+    let fields = ["aof_rewrite_scheduled", "aof_rewrite_in_progress"];
+    wait_until("the rewrite has ended", || {
+        fields.iter().all(|it| is_idle(client, it)).then_some(())
+    });
+}
+
+/// Waits until the AOF has the latest deletion, which `everysec` may put off.
+fn await_files(client: &mut Client) -> String {
+    let folder = text_of(&latest(client, "folder"));
+    wait_until("the files are held", || std::fs::metadata(format!("{folder}/about")).ok());
+    folder
+}
+
+#[test]
+fn every_type_returns_as_it_was_on_the_primary_its_replica_and_its_disk() {
+    let folder = Folder::new("undo-all");
+    let (primary, replica) = (folder.server(AOF), ochre(&[]));
+    let (mut client, mut follower) = (primary.client(), replica.client());
+    follow(&mut follower, &primary);
+    await_link(&mut follower);
+    write(&mut client, 1, 1500);
+    rewrite(&mut client);
+    write(&mut client, 2, 1500);
+    // Keys that expire during the test would change the digest.
+    let persist = "for _, key in ipairs(redis.call('KEYS', '*')) do redis.call('PERSIST', key) end";
+    for db in (0..16).rev() {
+        run(&mut client, &format!("SELECT {db};EVAL \"{persist}\" 0"));
+    }
+    run(&mut client, "SET later 1 EXAT 4000000000");
+    let digest = client.line("DEBUG DIGEST");
+    run(&mut client, "FLUSHALL ASYNC");
+    rewrite(&mut client);
+    let ([would, ..], _) = job(&mut client, "PREVIEW");
+    assert_eq!(client.integer("DBSIZE"), 0);
+    assert_eq!(undo(&mut client), [would, 0]);
+    assert_eq!(client.line("DEBUG DIGEST"), digest);
+    assert_eq!(client.integer("EXPIRETIME later"), 4_000_000_000);
+    same(&mut client, &mut [&mut follower]);
+    run(&mut client, "WAITAOF 1 0 0");
+    drop(primary);
+    assert_eq!(folder.server(AOF).client().line("DEBUG DIGEST"), digest);
+}
+
+#[test]
+fn later_writes_win_even_over_rewrites_and_a_restart() {
+    let folder = Folder::new("undo-later");
+    let mut server = folder.server(AOF);
+    let mut client = server.client();
+    run(
+        &mut client,
+        &format!("SET other 1;SELECT 2;MSET{};SET brief 1 PX 1;DEL key:9", keys(0..10, " old")),
+    );
+    run(&mut client, "FLUSHDB;SET key:0 new;SET key:1 new;DEL key:1;SELECT 0;DEL other");
+    rewrite(&mut client);
+    run(&mut client, "SELECT 2;SET x new;RENAME x key:2;DEL key:2");
+    client.send(&["SHUTDOWN"]);
+    server.await_exit();
+    let server = folder.server(AOF);
+    let mut client = server.client();
+    run(&mut client, "SELECT 2;RPUSH key:3 new;LPOP key:3");
+    rewrite(&mut client);
+    assert_eq!(text_of(&latest(&mut client, "source")), "aof");
+    assert_eq!(undo(&mut client), [5, 4]);
+    let values = client.shown(&format!("MGET{} brief", keys(0..10, "")));
+    assert_eq!(
+        values,
+        r#"["new", (nil), (nil), (nil), "old", "old", "old", "old", "old", (nil), (nil)]"#
+    );
+    run(&mut client, "DEL key:4");
+    assert_eq!(undo(&mut client), [0, 9]);
+    run(&mut client, "SELECT 0");
+    assert_eq!(client.integer("DBSIZE"), 0);
+}
+
+#[test]
+fn deletions_by_many_commands_a_script_or_a_transaction_are_exact() {
+    let script = "redis.call('SET', 'key:0', 'last') \
+        for id = 0, 299 do redis.call('UNLINK', 'key:' .. id) end";
+    let (first, second) = (keys(0..150, ""), keys(150..300, ""));
+    for commands in [
+        format!("SET key:0 last;DEL{first};DEL key:300;UNLINK{second}"),
+        format!("EVAL \"{script}\" 0;DEL key:300"),
+        format!("MULTI;SET key:0 last;DEL{first};DEL{second};EXEC;DEL key:300"),
+    ] {
+        let server = Server::ochre(AOF);
+        let mut client = server.client();
+        run(&mut client, &format!("MSET{};{commands}", keys(0..400, " old")));
+        assert_eq!(undo(&mut client), [300, 0], "{commands}");
+        assert_eq!(client.shown("MGET key:0 key:299 key:300"), r#"["last", "old", (nil)]"#);
+    }
+}
+
+#[test]
+fn without_an_aof_the_last_snapshot_is_held() {
+    let server = Server::ochre(&["--save", "3600 1"]);
+    let mut client = server.client();
+    run(
+        &mut client,
+        "MSET a 1 b 1;SELECT 1;SET c 1;SAVE;DEL c;SELECT 0;SET a 2;FLUSHDB;SET b 3;SAVE",
+    );
+    assert_eq!(text_of(&latest(&mut client, "source")), "snapshot");
+    assert_eq!(undo(&mut client), [1, 1]);
+    assert_eq!(client.shown("MGET a b"), r#"["1", "3"]"#);
+    run(&mut client, "SELECT 1");
+    assert_eq!(client.integer("DBSIZE"), 0);
+}
+
+#[test]
+fn the_rules_of_the_user_and_maxmemory_apply() {
+    let server = Server::ochre(AOF);
+    let (mut client, mut eve) = (server.client(), server.client());
+    run(&mut client, "MSET mine 1 yours 2;FLUSHDB;ACL SETUSER eve on >pw ~mine +@all");
+    run(&mut eve, "AUTH eve pw");
+    let (counts, error) = job(&mut eve, "START");
+    assert!(counts == [1, 0, 1] && error.contains("NOPERM"), "{counts:?} {error}");
+    run(&mut client, "CONFIG SET maxmemory 1");
+    assert!(job(&mut client, "START").1.contains("OOM"));
+    run(&mut client, "CONFIG SET maxmemory 0");
+    assert_eq!(undo(&mut client), [1, 1]);
+}
+
+#[test]
+fn a_replica_can_undo_a_flush_after_its_promotion() {
+    let (primary, replica) = (ochre(&[]), ochre(AOF));
+    let (mut client, mut follower) = (primary.client(), replica.client());
+    follow(&mut follower, &primary);
+    await_link(&mut follower);
+    // After a full synchronization, the replica's AOF begins anew.
+    run(&mut client, "MSET a 1 b 2;WAITAOF 0 1 0;FLUSHALL;SET b 3;WAIT 1 0");
+    let id = latest(&mut follower, "id").integer().unwrap();
+    assert!(follower.shown(&format!("RECOVER START {id}")).contains("READONLY"));
+    run(&mut follower, "REPLICAOF NO ONE");
+    assert_eq!(undo(&mut follower), [1, 1]);
+    assert_eq!(follower.shown("MGET a b"), r#"["1", "3"]"#);
+}
+
+#[test]
+fn keys_of_a_slot_that_has_left_are_refused() {
+    let cluster = Cluster::start_with(&[&Program::Ochre; 2], 2, "appendonly yes");
+    let mut client = cluster.0[0].client();
+    // These keys are in the slots 3300 and 7365.
+    run(&mut client, "SET b 1;SET c 1;FLUSHALL");
+    cluster.move_slot(3300, 0, 1);
+    let (counts, error) = job(&mut client, "START");
+    assert!(counts == [1, 0, 1] && error.starts_with("MOVED 3300"), "{counts:?} {error}");
+}
+
+#[test]
+fn held_files_start_another_server_and_end_with_the_hold() {
+    let server = Server::ochre(AOF);
+    let mut client = server.client();
+    run(&mut client, "SET a 1;FLUSHALL;SET b 2");
+    let (held, elsewhere) = (await_files(&mut client), Folder::new("undo-elsewhere"));
+    let copy = elsewhere.server(&["--recover-from", &held]);
+    assert_eq!(copy.client().shown("KEYS *"), r#"["a"]"#);
+    let id = latest(&mut client, "id").integer().unwrap();
+    run(&mut client, &format!("RECOVER FORGET {id}"));
+    wait_until("the files are gone", || std::fs::metadata(&held).err());
+    assert!(client.shown(&format!("RECOVER START {id}")).contains("No files are held"));
+    run(&mut client, "FLUSHDB");
+    let held = await_files(&mut client);
+    run(&mut client, "CONFIG SET recovery-hold 1");
+    wait_until("the hold has ended", || std::fs::metadata(&held).err());
+}

@@ -1,0 +1,115 @@
+# Alert rules for Prometheus. The server evaluates the findings itself, so these alerts, the console and
+# `ochre-cli --doctor` agree. A level of 1 is worth a look, and a level of 2 needs action.
+groups:
+  - name: ochre
+    rules:
+      - alert: OchreDown
+        expr: up == 0 and on (job, instance) max_over_time(redis_up[1d])
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: '{{ $labels.instance }} does not answer'}
+      - alert: OchreMassDeletion
+        expr: ochre_finding_level{rule="mass-deletion"} > 0
+        for: 0m
+        labels: {severity: &severity '{{ if ge $value 2.0 }}critical{{ else }}warning{{ end }}'}
+        annotations:
+          summary: '{{ $labels.instance }} has lost many keys to one deletion'
+          description: &next 'ochre-cli --doctor gives the details.'
+      - alert: OchrePersistence
+        expr: ochre_finding_level{rule="persistence"} > 0
+        for: 1m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} cannot write its data to disk'
+          description: *next
+      - alert: OchreBackup
+        expr: ochre_finding_level{rule="backup"} > 0
+        for: 5m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} has a backup that failed or is late'
+          description: *next
+      - alert: OchreCluster
+        expr: ochre_finding_level{rule="cluster"} > 0
+        for: 1m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} is in a cluster that is down or cannot fail over'
+          description: *next
+      - alert: OchreReplication
+        expr: ochre_finding_level{rule="replication"} > 0
+        for: 1m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} has a replication link that is down, behind or diverged'
+          description: *next
+      - alert: OchreNoReplica
+        expr: ochre_finding_level{rule="no-replica"} > 0
+        for: 5m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} has no replica'
+          description: *next
+      - alert: OchreMemory
+        expr: ochre_finding_level{rule="memory"} > 0
+        for: 5m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} is running out of memory'
+          description: *next
+      - alert: OchreEvictions
+        expr: ochre_finding_level{rule="evictions"} > 0
+        for: 5m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} has begun to evict keys'
+          description: *next
+      - alert: OchreLatency
+        expr: ochre_finding_level{rule="latency"} > 0
+        for: 0m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} had ten times its usual latency'
+          description: *next
+      - alert: OchreSlowCommand
+        expr: ochre_finding_level{rule="slow-command"} > 0
+        for: 0m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} ran a slow command'
+          description: *next
+      - alert: OchreHitRatio
+        expr: ochre_finding_level{rule="hit-ratio"} > 0
+        for: 5m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} has a hit ratio that has fallen'
+          description: *next
+      - alert: OchreClients
+        expr: ochre_finding_level{rule="clients"} > 0
+        for: 1m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} is close to maxclients'
+          description: *next
+      - alert: OchreOutputBuffer
+        expr: ochre_finding_level{rule="output-buffer"} > 0
+        for: 1m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} has a client that does not read its replies'
+          description: *next
+      - alert: OchreCertificate
+        expr: ochre_finding_level{rule="certificate"} > 0
+        for: 1h
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} has a certificate that expires soon'
+          description: *next
+      - alert: OchreUnevenLoops
+        expr: ochre_finding_level{rule="uneven-loops"} > 0
+        for: 15m
+        labels: {severity: *severity}
+        annotations:
+          summary: '{{ $labels.instance }} has one event loop that does most of the work'
+          description: *next
