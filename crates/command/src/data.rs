@@ -421,7 +421,7 @@ impl<'a> Data<'a> {
     pub fn changed_quietly(&mut self, key: Key<'_>, count: u64) {
         if count > 0 {
             self.work.counts.dirty += count;
-            self.locked.shard(key.hash).note_export(self.db, key.name);
+            self.locked.shard(key.hash).note_change(self.db, key.name);
         }
     }
 

@@ -195,6 +195,8 @@ fn dump(ctx: &mut Ctx<'_>) -> Result {
 struct Options {
     replace: bool,
     absolute: bool,
+    /// The hidden option of a recovery: refuse a key that has been written since it began.
+    unwritten: bool,
     idle_s: Option<u64>,
     frequency: Option<u8>,
 }
@@ -209,6 +211,8 @@ impl Options {
                 given.replace = true;
             } else if cursor.take("absttl") {
                 given.absolute = true;
+            } else if cursor.take("unwritten") {
+                given.unwritten = true;
             } else if has_value && given.frequency.is_none() && cursor.take("idletime") {
                 given.idle_s = Some(u64::try_from(cursor.need_int()?).map_err(|_| BAD_IDLE)?);
             } else if has_value && given.idle_s.is_none() && cursor.take("freq") {
@@ -235,7 +239,7 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
     let given = Options::parse(ctx.args)?;
     let (key, now_ms) = (ctx.key(1), ctx.now().unix_ms);
     let is_there = ctx.data.find(key).is_some();
-    if is_there && !given.replace {
+    if (given.unwritten && is_written(ctx)?) || (is_there && !given.replace) {
         return Err(BUSY_KEY);
     }
     let ttl = int(ctx.args[2])?;
@@ -268,8 +272,8 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
         ctx.reply.ok();
         return Ok(());
     }
-    let is_timeless = ttl == 0 || given.absolute;
-    if ctx.data.env.log.is_on() && !(is_timeless && is_portable(payload, &value, ctx.data.env)) {
+    let is_replayable = (ttl == 0 || given.absolute) && !given.unwritten;
+    if ctx.data.env.log.is_on() && !(is_replayable && is_portable(payload, &value, ctx.data.env)) {
         log(ctx, &value, expiry, given);
     }
     let mut text = Vec::new();
@@ -280,8 +284,23 @@ fn restore(ctx: &mut Ctx<'_>) -> Result {
         ctx.data.db_mut(key).set_access(entry_ref, access);
     }
     ctx.data.changed(key, Class::Generic, "restore");
+    if let (true, Some(written)) = (given.unwritten, &ctx.data.locked.shard(key.hash).written) {
+        written.forget(ctx.data.db, key.name);
+    }
     ctx.reply.ok();
     Ok(())
+}
+
+/// Whether the key of RESTORE has been written during the running recovery.
+fn is_written(ctx: &Ctx<'_>) -> Result<bool> {
+    let key = ctx.key(1);
+    match &ctx.data.locked.shard(key.hash).written {
+        None => Err(outcome::SYNTAX),
+        Some(written) if written.has_flush() => {
+            Err(ReplyError::fixed("ERR a database was flushed or swapped during the recovery"))
+        }
+        Some(written) => Ok(written.contains(ctx.data.db, key.name)),
+    }
 }
 
 /// Whether every replica can read this payload, so that the command is logged as it is.

@@ -11,7 +11,7 @@
 //! - No other command creates a key while it is detached: a lock holder checks [`Shard::misses`]
 //!   first.
 //! - No key is detached while a command is exclusive, because the slow command's runner is shared.
-//!   Keys are not detached from a database that is being snapshotted.
+//!   Keys are not detached from a database that is being snapshotted, or during a recovery.
 //! - Tracking clients move with their key. Watching and blocked clients stay in the original shard:
 //!   the private shard records changed keys, and they are notified on reattachment.
 
@@ -108,8 +108,9 @@ impl<'k> Locked<'k> {
             runner.announce_slow(self.ids().next().is_some());
             return Err(self);
         }
-        let keeps_locks =
-            self.is_exclusive() || keys.len() > KEYS_MAX || self.each().any(is_captured);
+        let keeps_locks = self.is_exclusive()
+            || keys.len() > KEYS_MAX
+            || self.each().any(|shard| is_captured(shard) || shard.written.is_some());
         let owner = runner.announce_slow(keeps_locks);
         if keeps_locks {
             return Err(self);
@@ -181,7 +182,7 @@ impl<'k> DetachedKeys<'k> {
                 for index in source.numbers() {
                     if source.db(index).find(key).is_some() {
                         // The private shard does not record changes to consumer groups.
-                        shard.note_export(index, name);
+                        shard.note_change(index, name);
                     }
                     source.db_mut(index).move_to(shard.db_mut(index), key);
                 }

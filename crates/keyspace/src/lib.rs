@@ -21,3 +21,4 @@ pub mod notify;
 pub mod shard;
 pub mod snapshot;
 mod sync;
+pub mod written;

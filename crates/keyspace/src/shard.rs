@@ -19,6 +19,7 @@ use crate::detach::{Changed, Changes, Missing};
 use crate::key_hasher::KeyHasher;
 use crate::notify::Reader;
 use crate::snapshot::{Next, Place, Shared, Ticket};
+use crate::written::Written;
 
 /// The zero-based index of a database.
 pub type DbIndex = u16;
@@ -113,6 +114,8 @@ pub struct Shard {
     pub(crate) changes: Option<Changes>,
     /// Slots migrating to another node, and their keys changed since the migration began.
     exports: Option<Box<Exports>>,
+    /// The changes since a recovery began; `None` while none runs.
+    pub written: Option<Box<Written>>,
     /// Number of database flushes and swaps so far.
     flushes: Cell<u64>,
 }
@@ -255,7 +258,7 @@ impl Shard {
     #[inline]
     pub fn is_unobserved(&self) -> bool {
         let nobody = self.waiters.is_empty() && self.watches.is_empty() && self.readers.is_empty();
-        nobody && self.changes.is_none() && self.exports.is_none()
+        nobody && self.changes.is_none() && self.exports.is_none() && self.written.is_none()
     }
 
     /// Registers a tracking client for a key. Returns whether the key is newly tracked and whether
@@ -418,7 +421,7 @@ impl Shard {
                 changes.push((db, key.into()));
             }
         }
-        self.note_export(db, key);
+        self.note_change(db, key);
         if self.watches.is_empty() {
             return;
         }
@@ -471,6 +474,9 @@ impl Shard {
     /// Counts a flush or a swap. It ends the slot migrations that are running.
     pub fn count_flush(&self) {
         self.flushes.set(self.flushes.get() + 1);
+        if let Some(written) = &self.written {
+            written.note_flush();
+        }
     }
 
     /// Number of database flushes and swaps so far.
@@ -478,9 +484,12 @@ impl Shard {
         self.flushes.get()
     }
 
-    /// Records a change to a key in a migrating slot.
+    /// Records a change to a key, for a recovery or for the migration of its slot.
     #[inline]
-    pub fn note_export(&self, db: DbIndex, key: &[u8]) {
+    pub fn note_change(&self, db: DbIndex, key: &[u8]) {
+        if let Some(written) = &self.written {
+            written.note(db, key);
+        }
         if let Some(exports) = &self.exports
             && exports.slots.contains(&slot_of(key))
         {

@@ -2,7 +2,8 @@
 //!
 //! A mass deletion is a flush that removes a key, or a command, script or transaction whose DEL and
 //! UNLINK remove [`MANY_KEYS`] keys or [`MANY_BYTES`] bytes. `xargs` splits one mistake into many such
-//! commands, so those of one user and host in quick succession count as one deletion.
+//! commands, so those of one user and host in quick succession count as one deletion. Its last command
+//! is smaller than the others: see [`Deletions::takes_rest`].
 
 use std::path::PathBuf;
 
@@ -16,8 +17,9 @@ pub const MANY_KEYS: u64 = 100;
 pub const MANY_BYTES: u64 = 1 << 20;
 /// Deletions that are listed.
 const KEPT: usize = 32;
-/// The longest pause within one deletion, and its longest duration, in seconds.
-const PAUSE_MAX_S: i64 = 10;
+/// The longest pause within one deletion, in seconds.
+pub const PAUSE_MAX_S: i64 = 10;
+/// The longest duration of one deletion, in seconds.
 const LENGTH_MAX_S: i64 = 600;
 
 /// The command of a deletion.
@@ -90,6 +92,8 @@ pub struct Deletion {
     pub example: String,
     /// The client.
     pub who: Who,
+    /// The ID of the client of the last command; 0 if no further command can join this deletion.
+    pub client: u64,
     /// Memory in use before the deletion, in bytes. Loading the files takes about as much.
     pub memory: u64,
     /// The ID of the deletion's event; 0 after a restart.
@@ -141,7 +145,7 @@ impl Deletion {
             && next.last_s - self.last_s <= PAUSE_MAX_S
             && next.last_s - self.began_s() <= LENGTH_MAX_S
             && self.job.is_none()
-            && self.event != 0
+            && self.client != 0
     }
 }
 
@@ -155,10 +159,37 @@ impl Deletions {
         if let Some(at) = self.0.iter().rposition(|known| known.goes_on_with(&new)) {
             let known = &mut self.0[at];
             (known.last_s, known.keys) = (new.last_s, known.keys + new.keys);
+            known.client = new.client;
             return known;
         }
         new.id = new.id.max(self.0.last().map_or(0, |last| last.id + 1));
         self.0.push_mut(new)
+    }
+
+    /// Whether a DEL of few keys is the rest of a listed deletion, and not an application's daily work.
+    ///
+    /// A loop sends its rest on the same connection, and `xargs` on a new one. `commands` is the number
+    /// of commands that the connection has run before.
+    pub fn takes_rest(&self, rest: &Deletion, commands: u64) -> bool {
+        /// HELLO or AUTH, and SELECT.
+        const SET_UP: u64 = 2;
+        let known = self.0.iter().rfind(|known| known.goes_on_with(rest));
+        known.is_some_and(|known| match rest.client == known.client {
+            true => rest.keys > 1,
+            false => rest.client > known.client && commands <= SET_UP,
+        })
+    }
+
+    /// Lets no further command join the listed deletions, because their files cannot take it.
+    pub fn close(&mut self) {
+        self.0.iter_mut().for_each(|deletion| deletion.client = 0);
+    }
+
+    /// Takes the files away from a deletion.
+    pub fn take_hold(&mut self, id: u64) -> Option<Hold> {
+        let deletion = self.find(id)?;
+        deletion.client = 0;
+        deletion.hold.take()
     }
 
     /// Whether a deletion of this many keys may be added. A storm of flushes must not outrun
@@ -200,7 +231,7 @@ mod tests {
 
     fn del(last_s: i64, addr: &str, keys: u64) -> Deletion {
         let who = Who { addr: addr.to_owned(), ..Who::default() };
-        Deletion { id: last_s as u64 * 1000, last_s, keys, who, event: 1, ..Deletion::default() }
+        Deletion { id: last_s as u64 * 1000, last_s, keys, who, client: 1, ..Deletion::default() }
     }
 
     #[test]

@@ -1,7 +1,10 @@
 //! Records who deleted many keys, and who ran an administrative command.
 
+use std::sync::atomic::Ordering::Relaxed;
+
+use ochre_command::facts::REDACTED;
 use ochre_command::pending::{Deleted, Flush};
-use ochre_observe::deletions::{Deletion, MANY_BYTES, MANY_KEYS, Verb};
+use ochre_observe::deletions::{Deletion, MANY_BYTES, MANY_KEYS, PAUSE_MAX_S, Verb};
 use ochre_observe::events::{Kind, Who};
 use ochre_observe::phrase;
 use ochre_observe::words::shown;
@@ -29,8 +32,11 @@ pub(crate) fn note_command(cx: &Context<'_>, row: &Row, args: &[&[u8]]) {
     if cx.worker.source == Source::File || cx.worker.put_back.is_some() {
         return;
     }
-    let hidden = redacted(row, args);
-    let rest = &hidden.as_deref().unwrap_or(args)[1 + usize::from(row.parent.is_some())..];
+    let (hidden, first) = (redacted(row, args), 1 + usize::from(row.parent.is_some()));
+    let mut rest = hidden.as_deref().unwrap_or(args)[first..].to_vec();
+    // The first argument says what was changed: a user, a directive or a node. It is never a secret.
+    rest.iter_mut().take(1).for_each(|subject| *subject = args[first]);
+    rest.dedup_by(|next, last| [*next, *last] == [REDACTED; 2]);
     let mut words = vec![row.full_name.replace('|', " ").to_uppercase()];
     words.extend(rest.iter().take(ARGS_MAX).map(|arg| shown(arg, ARG_BYTES_MAX)));
     words.extend((rest.len() > ARGS_MAX).then(|| "...".to_owned()));
@@ -44,28 +50,32 @@ pub(crate) fn note_command(cx: &Context<'_>, row: &Row, args: &[&[u8]]) {
 #[inline]
 pub(crate) fn note_deletion(engine: &Engine, worker: &mut Worker) {
     let deleted = &worker.work.deleted;
-    let is_mass = match worker.source {
+    let may_be_mass = match worker.source {
         Source::File => false,
         _ if deleted.flush.is_some() => true,
         Source::Primary => false,
-        Source::Clients => deleted.keys >= MANY_KEYS || deleted.bytes >= MANY_BYTES,
+        Source::Clients => {
+            let may_be_rest = worker.now.unix_ms / 1000 <= engine.past.rest_until_s.load(Relaxed);
+            may_be_rest || is_large(deleted)
+        }
     };
-    if is_mass {
+    if may_be_mass {
         let is_logged = !worker.work.effects.is_empty() || !worker.work.raw.is_empty();
         worker.work.effects.mark = list(engine, worker).filter(|_| is_logged);
     }
     worker.work.deleted.keys = 0;
 }
 
-/// Lists a mass deletion. Returns its ID if the AOF must learn the place of its record.
+fn is_large(deleted: &Deleted) -> bool {
+    deleted.flush.is_some() || deleted.keys >= MANY_KEYS || deleted.bytes >= MANY_BYTES
+}
+
+/// Lists a mass deletion, or the rest of one. Returns its ID if the AOF must learn the place of its record.
 #[cold]
 fn list(engine: &Engine, worker: &Worker) -> Option<u64> {
     let (deleted, now) = (&worker.work.deleted, worker.now);
-    // A flush has freed its memory already.
-    let recorder = engine.past.recorder.lock();
-    let before = recorder.samples(1, now.steady_ms / 1000 - 3).map(|sample| sample.memory).max();
-    drop(recorder);
-    let new = Deletion {
+    let client = engine.clients.by_id(worker.work.writer);
+    let mut new = Deletion {
         id: now.unix_ms.unsigned_abs(),
         last_s: now.unix_ms / 1000,
         verb: match deleted.flush {
@@ -76,10 +86,28 @@ fn list(engine: &Engine, worker: &Worker) -> Option<u64> {
         db: deleted.db,
         keys: deleted.keys,
         example: shown(&deleted.example, Deleted::EXAMPLE_MAX),
-        who: engine.clients.by_id(worker.work.writer).map(|info| who(&info)).unwrap_or_default(),
-        memory: before.unwrap_or(0).max(ochre_base::memory::used() as u64),
+        who: client.as_deref().map(who).unwrap_or_default(),
+        client: worker.work.writer,
         ..Deletion::default()
     };
+    if worker.source == Source::Primary {
+        new.who.user = "(replicated)".to_owned();
+    }
+    if !is_large(deleted) {
+        engine
+            .past
+            .deletions
+            .lock()
+            .takes_rest(&new, client?.commands.load(Relaxed))
+            .then_some(())?;
+    } else if new.verb == Verb::Del {
+        engine.past.rest_until_s.store(new.last_s + PAUSE_MAX_S, Relaxed);
+    }
+    // A flush has freed its memory already.
+    let recorder = engine.past.recorder.lock();
+    let before = recorder.samples(1, now.steady_ms / 1000 - 3).map(|sample| sample.memory).max();
+    drop(recorder);
+    new.memory = before.unwrap_or(0).max(ochre_base::memory::used() as u64);
     let event = |deletion: &Deletion| {
         let mut events = engine.past.events.lock();
         events.add(deletion.last_s, Kind::Deletion, deletion.summary(), deletion.who.clone())

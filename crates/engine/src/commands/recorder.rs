@@ -293,11 +293,11 @@ const BUSY: ReplyError =
 
 fn forget(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
     let mut deletions = cx.engine.past.deletions.lock();
-    let deletion = deletions.find(number(args[2])?).ok_or(UNKNOWN)?;
-    if deletion.is_busy() {
+    let id = number(args[2])?;
+    if deletions.find(id).ok_or(UNKNOWN)?.is_busy() {
         return Err(BUSY);
     }
-    let hold = deletion.hold.take().ok_or(NO_FILES)?;
+    let hold = deletions.take_hold(id).ok_or(NO_FILES)?;
     drop(deletions);
     cx.engine.host.release_files(&hold);
     cx.reply().ok();
@@ -317,8 +317,6 @@ fn start(cx: &mut Context<'_>, args: &[&[u8]], _row: &Row) -> Result {
 
 fn begin(cx: &mut Context<'_>, id: u64, is_preview: bool) -> Result {
     let user = cx.session.access.user.as_ref().map(Arc::clone).ok_or(UNKNOWN)?;
-    // The AOF learns of a deletion when it writes its record, which may be in this client's batch.
-    cx.engine.host.write_log(cx.engine, &cx.worker.runtime.settings);
     let mut deletions = cx.engine.past.deletions.lock();
     if deletions.all().iter().any(Deletion::is_busy) {
         return Err(BUSY);

@@ -3,6 +3,7 @@
 //! Lock order: shards, AOF, `deletions`, `events`. The other mutexes are leaves.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicI64;
 
 use ochre_observe::deletions::Deletions;
 use ochre_observe::events::Events;
@@ -19,6 +20,8 @@ pub struct Past {
     pub events: Mutex<Events>,
     /// The mass deletions.
     pub deletions: Mutex<Deletions>,
+    /// The Unix second until which a small DEL may be the rest of a mass deletion.
+    pub(crate) rest_until_s: AtomicI64,
     /// The readings of a second ago. The next sample and its events are the difference to them.
     pub(crate) last: Mutex<Option<(Totals, Situation)>>,
 }

@@ -278,6 +278,13 @@ impl Registry {
         row.parent.map_or(row, |id| self.row(id)).spec.name
     }
 
+    /// The name by which clients call a top-level command; `None` if it is disabled.
+    pub fn called_name(&self, name: &'static str) -> Option<&[u8]> {
+        let id = self.find(name.as_bytes())?.id;
+        let mut names = [name.as_bytes()].into_iter().chain(self.renamed.keys().map(Vec::as_slice));
+        names.find(|name| self.find_called(name).is_some_and(|row| row.id == id))
+    }
+
     /// Whether a client can call the command by any name.
     pub fn is_callable(&self, row: &Row) -> bool {
         let top = row.parent.map_or(row, |id| self.row(id));

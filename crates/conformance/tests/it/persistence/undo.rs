@@ -5,7 +5,7 @@ use ochre_testkit::{Client, Folder, Program, Server, Value};
 
 use crate::cluster::nodes::Cluster;
 use crate::replication::replica::{await_link, follow, ochre, same, write};
-use crate::support::text_of;
+use crate::support::{await_blocked, text_of};
 
 const AOF: &[&str] = &["--appendonly", "yes", "--enable-debug-command", "yes"];
 
@@ -26,17 +26,25 @@ fn field(record: &Value, name: &str) -> Value {
     pairs.find(|pair| pair[0].bytes() == Some(name.as_bytes())).unwrap()[1].clone()
 }
 
-/// A field of the latest deletion.
-fn latest(client: &mut Client, name: &str) -> Value {
-    field(&client.line("RECOVER LIST").items().unwrap()[0], name)
+/// A field of the first deletion.
+fn first(client: &mut Client, name: &str) -> Value {
+    field(client.line("RECOVER LIST").items().unwrap().last().unwrap(), name)
 }
 
-/// Runs a job on the latest deletion. Returns the keys restored, kept and refused, and the error.
-fn job(client: &mut Client, verb: &str) -> ([i64; 3], String) {
-    let id = latest(client, "id").integer().unwrap();
+fn begin(client: &mut Client, verb: &str) {
+    let id = first(client, "id").integer().unwrap();
     run(client, &format!("RECOVER {verb} {id}"));
+}
+
+fn job(client: &mut Client, verb: &str) -> ([i64; 3], String) {
+    begin(client, verb);
+    await_job(client)
+}
+
+/// Returns the keys restored, kept and refused, and the error.
+fn await_job(client: &mut Client) -> ([i64; 3], String) {
     let ended =
-        || Some(latest(client, "job")).filter(|it| text_of(&field(it, "state")) != "running");
+        || Some(first(client, "job")).filter(|it| text_of(&field(it, "state")) != "running");
     let job = wait_until("the job has ended", ended);
     let counts = ["restored", "kept", "refused"].map(|name| field(&job, name).integer().unwrap());
     (counts, text_of(&field(&job, "error")))
@@ -57,9 +65,9 @@ fn rewrite(client: &mut Client) {
     });
 }
 
-/// Waits until the AOF has the latest deletion, which `everysec` may put off.
+/// Waits until the AOF has the first deletion, which `everysec` may put off.
 fn await_files(client: &mut Client) -> String {
-    let folder = text_of(&latest(client, "folder"));
+    let folder = text_of(&first(client, "folder"));
     wait_until("the files are held", || std::fs::metadata(format!("{folder}/about")).ok());
     folder
 }
@@ -112,7 +120,7 @@ fn later_writes_win_even_over_rewrites_and_a_restart() {
     let mut client = server.client();
     run(&mut client, "SELECT 2;RPUSH key:3 new;LPOP key:3");
     rewrite(&mut client);
-    assert_eq!(text_of(&latest(&mut client, "source")), "aof");
+    assert_eq!(text_of(&first(&mut client, "source")), "aof");
     assert_eq!(undo(&mut client), [5, 4]);
     let values = client.shown(&format!("MGET{} brief", keys(0..10, "")));
     assert_eq!(
@@ -127,19 +135,19 @@ fn later_writes_win_even_over_rewrites_and_a_restart() {
 
 #[test]
 fn deletions_by_many_commands_a_script_or_a_transaction_are_exact() {
-    let script = "redis.call('SET', 'key:0', 'last') \
-        for id = 0, 299 do redis.call('UNLINK', 'key:' .. id) end";
-    let (first, second) = (keys(0..150, ""), keys(150..300, ""));
+    let script = "redis.call('SET', 'key:0', 'unseen') redis.call('SET', 'lock', 1) \
+        redis.call('DEL', 'lock') for id = 0, 299 do redis.call('UNLINK', 'key:' .. id) end";
+    let (one, two, rest) = (keys(0..150, ""), keys(150..290, ""), keys(290..300, ""));
     for commands in [
-        format!("SET key:0 last;DEL{first};DEL key:300;UNLINK{second}"),
+        format!("DEL{one};DEL key:300;UNLINK{two};DEL{rest}"),
         format!("EVAL \"{script}\" 0;DEL key:300"),
-        format!("MULTI;SET key:0 last;DEL{first};DEL{second};EXEC;DEL key:300"),
+        format!("MULTI;DEL{one};SET key:0 unseen;DEL key:0{two}{rest};EXEC;DEL key:300"),
     ] {
         let server = Server::ochre(AOF);
         let mut client = server.client();
         run(&mut client, &format!("MSET{};{commands}", keys(0..400, " old")));
         assert_eq!(undo(&mut client), [300, 0], "{commands}");
-        assert_eq!(client.shown("MGET key:0 key:299 key:300"), r#"["last", "old", (nil)]"#);
+        assert_eq!(client.shown("MGET key:0 key:299 key:300"), r#"["old", "old", (nil)]"#);
     }
 }
 
@@ -151,7 +159,7 @@ fn without_an_aof_the_last_snapshot_is_held() {
         &mut client,
         "MSET a 1 b 1;SELECT 1;SET c 1;SAVE;DEL c;SELECT 0;SET a 2;FLUSHDB;SET b 3;SAVE",
     );
-    assert_eq!(text_of(&latest(&mut client, "source")), "snapshot");
+    assert_eq!(text_of(&first(&mut client, "source")), "snapshot");
     assert_eq!(undo(&mut client), [1, 1]);
     assert_eq!(client.shown("MGET a b"), r#"["1", "3"]"#);
     run(&mut client, "SELECT 1");
@@ -180,7 +188,7 @@ fn a_replica_can_undo_a_flush_after_its_promotion() {
     await_link(&mut follower);
     // After a full synchronization, the replica's AOF begins anew.
     run(&mut client, "MSET a 1 b 2;WAITAOF 0 1 0;FLUSHALL;SET b 3;WAIT 1 0");
-    let id = latest(&mut follower, "id").integer().unwrap();
+    let id = first(&mut follower, "id").integer().unwrap();
     assert!(follower.shown(&format!("RECOVER START {id}")).contains("READONLY"));
     run(&mut follower, "REPLICAOF NO ONE");
     assert_eq!(undo(&mut follower), [1, 1]);
@@ -206,12 +214,104 @@ fn held_files_start_another_server_and_end_with_the_hold() {
     let (held, elsewhere) = (await_files(&mut client), Folder::new("undo-elsewhere"));
     let copy = elsewhere.server(&["--recover-from", &held]);
     assert_eq!(copy.client().shown("KEYS *"), r#"["a"]"#);
-    let id = latest(&mut client, "id").integer().unwrap();
+    let id = first(&mut client, "id").integer().unwrap();
     run(&mut client, &format!("RECOVER FORGET {id}"));
     wait_until("the files are gone", || std::fs::metadata(&held).err());
     assert!(client.shown(&format!("RECOVER START {id}")).contains("No files are held"));
     run(&mut client, "FLUSHDB");
-    let held = await_files(&mut client);
+    let held = text_of(&field(&client.line("RECOVER LIST").items().unwrap()[0], "folder"));
+    wait_until("the files are held", || std::fs::metadata(&held).ok());
     run(&mut client, "CONFIG SET recovery-hold 1");
     wait_until("the hold has ended", || std::fs::metadata(&held).err());
+}
+
+#[test]
+fn the_last_batch_of_xargs_belongs_to_the_deletion() {
+    let server = Server::ochre(AOF);
+    let mut application = server.client();
+    run(&mut application, &format!("MSET{}", keys(0..300, " old")));
+    run(&mut server.client(), &format!("DEL{}", keys(0..200, "")));
+    run(&mut application, "DEL key:201 key:202");
+    run(&mut server.client(), "DEL key:200");
+    assert_eq!(undo(&mut application), [201, 0]);
+}
+
+#[test]
+fn a_deletion_does_not_join_one_whose_files_cannot_take_it() {
+    let server = Server::ochre(AOF);
+    let mut client = server.client();
+    run(&mut client, &format!("MSET{};DEL{}", keys(0..400, " old"), keys(0..100, "")));
+    await_files(&mut client);
+    run(&mut client, "CONFIG SET appendonly no;CONFIG SET appendonly yes");
+    wait_until("the AOF is whole", || client.shown("WAITAOF 1 0 10").contains('1').then_some(()));
+    run(&mut client, &format!("DEL{}", keys(100..250, "")));
+    let second = field(&client.line("RECOVER LIST").items().unwrap()[0], "id").integer().unwrap();
+    run(&mut client, &format!("RECOVER FORGET {second};DEL{}", keys(250..400, "")));
+    assert_eq!(client.line("RECOVER LIST").items().unwrap().len(), 3);
+    assert_eq!(undo(&mut client), [100, 0]);
+}
+
+#[test]
+fn writes_to_other_databases_count_where_they_land() {
+    let one = r#""\x00\xc0\x01\x0a\x00\x1e\x2a\x78\xe9\xaf\x99\xa1\x9e""#;
+    let server = Server::ochre(AOF);
+    let mut client = server.client();
+    run(&mut client, "DEBUG SET-SKIP-CHECKSUM-VALIDATION 1");
+    run(&mut client, "MSET copied old moved old restored old plain old;FLUSHDB");
+    run(&mut client, "SET from new;COPY from copied DB 1;SELECT 2;SET moved new;MOVE moved 0");
+    run(&mut client, &format!("SELECT 0;RESTORE restored 0 {one};FLUSHDB;SWAPDB 0 5"));
+    run(&mut client, "SET plain elsewhere");
+    assert_eq!(undo(&mut client), [2, 2]);
+    run(&mut client, "SELECT 5");
+    assert_eq!(client.shown("MGET copied moved restored plain"), r#"["old", (nil), (nil), "old"]"#);
+}
+
+/// Starts a recovery of `count` keys, and returns when its first RESTORE waits for a pause.
+fn paused_recovery(server: &Server, count: usize) -> Client {
+    let mut client = server.client();
+    run(&mut client, &format!("MSET{};FLUSHALL;CLIENT PAUSE 600000 WRITE", keys(0..count, " old")));
+    begin(&mut client, "START");
+    await_blocked(&mut client, 1);
+    client
+}
+
+#[test]
+fn a_key_that_is_written_and_deleted_during_the_job_stays_deleted() {
+    let server = Server::ochre(AOF);
+    let mut client = paused_recovery(&server, 20_000);
+    let script = "for id = 0, 19999 do redis.call('SET', 'key:' .. id, 'new') \
+        redis.call('GETDEL', 'key:' .. id) end";
+    let commands = format!("CLIENT UNPAUSE\r\nEVAL \"{script}\" 0\r\n");
+    client.send_raw(commands.as_bytes());
+    assert!(client.reply().error().is_none() && client.reply().error().is_none());
+    let ([restored, kept, _], error) = await_job(&mut client);
+    assert_eq!((restored + kept, &*error, client.integer("DBSIZE")), (20_000, "", 0));
+}
+
+#[test]
+fn a_flush_ends_the_job() {
+    let server = Server::ochre(AOF);
+    let mut client = paused_recovery(&server, 20_000);
+    client.send_raw(b"CLIENT UNPAUSE\r\nFLUSHALL\r\n");
+    assert!(client.reply().error().is_none() && client.reply().error().is_none());
+    assert!(await_job(&mut client).1.contains("flushed"));
+    assert_eq!(client.integer("DBSIZE"), 0);
+}
+
+#[test]
+fn a_recovery_evicts_no_newer_key_and_works_with_renamed_commands() {
+    let renamed = ["--rename-command", "RESTORE", "undump", "--maxmemory-policy", "allkeys-lru"];
+    let server = Server::ochre(&[AOF, &renamed].concat());
+    let mut client = server.client();
+    let fill =
+        "EVAL \"for id = 1, 10000 do redis.call('SET', ARGV[1] .. id, ('x'):rep(1000)) end\" 0";
+    run(&mut client, &format!("{fill} old;FLUSHALL;{fill} new"));
+    let [used, uncounted] = ["used_memory", "mem_not_counted_for_evict"]
+        .map(|name| client.info("memory", name).parse::<u64>().unwrap());
+    run(&mut client, &format!("CONFIG SET maxmemory {}", used - uncounted + 7_000_000));
+    assert!(job(&mut client, "START").1.contains("Raise maxmemory"));
+    assert_eq!(client.info("stats", "evicted_keys"), "0");
+    run(&mut client, "CONFIG SET maxmemory 0");
+    assert_eq!(undo(&mut client).iter().sum::<i64>(), 10_000);
+    assert_eq!(client.integer("DBSIZE"), 20_000);
 }

@@ -1,19 +1,19 @@
 //! The second process of a recovery: finds the deleted keys in a hold, and prints them.
 //!
-//! It loads the held files up to the first marked record. Then it replays command by command to the
-//! last one. Before each marked DEL or flush, it prints the keys that the command is about to remove.
-//! So each key has the value that it had at its own deletion, even inside a transaction.
+//! It loads the held files up to the first marked record, and replays them to the last one. Before each
+//! marked record, it prints the keys that the record's DELs and flushes name. A record is a command, a
+//! script or a transaction, so a key returns with a value that other clients could have seen.
 //!
-//! **Later writes win.** A key that any later command has written is reported as kept, even if it has
-//! been deleted again. The files of an exact hold keep growing, and are read again every
-//! [`CATCH_UP_KEYS`] keys. A DEL that found nothing to delete is in no file, and so is not seen.
+//! **Later writes win.** A key that a later record has written is reported as kept, even if it has been
+//! deleted again. A DEL that found nothing to delete is in no file, and so is not seen. Keys follow their
+//! database through SWAPDB.
 //!
 //! Output: one RESP array for each key: database, name, expiry or 0, and the payload of RESTORE. The
 //! payload of a kept key is empty. A key that has expired by now is left out. No file is changed.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
-use std::io::{BufWriter, Seek, SeekFrom, StdoutLock, Write};
+use std::io::{BufWriter, Write};
 use std::ops::Range;
 use std::path::Path;
 
@@ -38,31 +38,24 @@ use super::load::{read_all, read_manifest};
 use super::recover::Place;
 use crate::process::reason;
 
-/// Keys that are printed between two looks at the end of the AOF.
-const CATCH_UP_KEYS: u64 = 1000;
-
 /// The place of a command: the index of its incremental file, and its offset there.
 type Position = (usize, u64);
 
-/// A reader's place in one incremental file, outside any transaction.
-#[derive(Debug, Clone, Copy, Default)]
-struct Cursor {
-    offset: u64,
-    db: DbIndex,
-}
+/// The place after all files.
+const END: Position = (usize::MAX, 0);
 
-/// Calls `visit` with the offset, database and arguments of each command from `cursor` to `stop`.
-fn read_on(
+/// Calls `visit` with the offset, database and arguments of each command before `stop`. Returns the end
+/// of the last whole record.
+fn read_file(
     path: &Path,
-    (cursor, stop): (&mut Cursor, u64),
+    stop: u64,
     mut visit: impl FnMut(u64, DbIndex, &[&[u8]]) -> Result<(), String>,
-) -> Result<(), String> {
+) -> Result<u64, String> {
     let failed = |error| format!("{}: {}", path.display(), reason(&error));
-    let mut file = File::open(path).map_err(failed)?;
+    let file = File::open(path).map_err(failed)?;
     // The server may write faster than this reads, so the reading ends at the present size.
     let stop = stop.min(file.metadata().map_err(failed)?.len());
-    file.seek(SeekFrom::Start(cursor.offset)).map_err(failed)?;
-    let (mut walk, mut db) = (Walk::new(file, Vec::new(), cursor.offset).stop_at(stop), cursor.db);
+    let (mut walk, mut db) = (Walk::new(file, Vec::new(), 0).stop_at(stop), 0);
     loop {
         match walk.step(1).map_err(failed)? {
             Step::Commands => match Vec::from_iter(walk.args())[..] {
@@ -75,7 +68,7 @@ fn read_on(
                 ref args => visit(walk.offset(), db, args)?,
             },
             Step::Note(_) => {}
-            Step::End | Step::Cut => return Ok(()),
+            Step::End | Step::Cut => return Ok(walk.good()),
             Step::Broken(why) => {
                 return Err(format!(
                     "{} is corrupt at offset {}: {why}",
@@ -83,9 +76,6 @@ fn read_on(
                     walk.offset()
                 ));
             }
-        }
-        if walk.multi().is_none() {
-            *cursor = Cursor { offset: walk.good(), db };
         }
     }
 }
@@ -99,21 +89,87 @@ fn verb_of(args: &[&[u8]]) -> Option<Verb> {
     }
 }
 
+/// A database, by the number that it had at the first mark.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Origin(DbIndex);
+
+/// The keys that one marked record deletes.
+#[derive(Debug, Default)]
+struct Victims {
+    flushed: BTreeSet<Origin>,
+    named: BTreeSet<(Origin, Vec<u8>)>,
+}
+
+/// All that has happened from the first mark to the end of the files.
+#[derive(Debug, Default)]
+struct Later {
+    /// For each mark, its victims.
+    victims: Vec<Victims>,
+    /// The last write of each key.
+    written: HashMap<(Origin, Box<[u8]>), Position>,
+    swaps: Vec<(Position, [DbIndex; 2])>,
+}
+
+fn swapped(db: DbIndex, (_, [a, b]): &(Position, [DbIndex; 2])) -> DbIndex {
+    [(a, b), (b, a)].into_iter().find(|(from, _)| **from == db).map_or(db, |(_, to)| *to)
+}
+
+impl Later {
+    /// The origin of a database, after the swaps that have been read so far.
+    fn origin(&self, db: DbIndex) -> Origin {
+        Origin(self.swaps.iter().rfold(db, swapped))
+    }
+
+    /// The number that a database has before the command at `at`.
+    fn number(&self, origin: Origin, at: Position) -> DbIndex {
+        self.swaps.iter().take_while(|(place, _)| *place < at).fold(origin.0, swapped)
+    }
+
+    /// Notes one command. `mark` is the index of its record, if that is marked.
+    fn note(
+        &mut self,
+        engine: &Engine,
+        (at, mark): (Position, Option<usize>),
+        db: DbIndex,
+        args: &[&[u8]],
+    ) {
+        let origin = self.origin(db);
+        if let (Some(mark), Some(verb)) = (mark, verb_of(args)) {
+            let Victims { flushed, named } = &mut self.victims[mark];
+            return match verb {
+                Verb::Del => named.extend(args[1..].iter().map(|name| (origin, name.to_vec()))),
+                Verb::FlushDb => flushed.extend([origin]),
+                Verb::FlushAll => flushed.extend((0..engine.runtime().0.databases).map(Origin)),
+            };
+        }
+        let Some(row) = engine.registry.resolve(args) else { return };
+        let index = |at: usize| DbIndex::try_from(parse_i64(args.get(at)?)?).ok();
+        // Only these three commands name a database.
+        let mut origins = vec![origin];
+        match row.spec.name {
+            "swapdb" => self.swaps.extend(index(1).zip(index(2)).map(|(a, b)| (at, [a, b]))),
+            "move" => origins.extend(index(2).map(|db| self.origin(db))),
+            "copy" => {
+                let option = (3..args.len()).rfind(|at| args[*at].eq_ignore_ascii_case(b"db"));
+                origins[0] = self.origin(option.and_then(|at| index(at + 1)).unwrap_or(db));
+            }
+            _ => {}
+        }
+        each_key(&row.spec, args, |key, flags| {
+            if !flags.intersects(KeyFlags::RO | KeyFlags::NOT_KEY) {
+                self.written.extend(origins.iter().map(|origin| ((*origin, args[key].into()), at)));
+            }
+        });
+    }
+}
+
 struct Extractor<'a> {
     engine: &'static Engine,
     folder: &'a Path,
+    manifest: &'a Manifest,
     /// The marked records, in order.
     marks: &'a [Range<Position>],
-    /// The place up to which each incremental file has been searched for later writes.
-    cursors: Vec<Cursor>,
-    /// The last write of each key since the first mark.
-    written: HashMap<(DbIndex, Box<[u8]>), Position>,
-    printed: u64,
-    out: BufWriter<StdoutLock<'static>>,
-}
-
-fn is_marked(marks: &[Range<Position>], at: Position) -> bool {
-    marks.get(marks.partition_point(|mark| mark.end <= at)).is_some_and(|mark| mark.contains(&at))
+    later: Later,
 }
 
 /// Prints the deleted keys of the hold in `folder`. The engine must be empty.
@@ -134,132 +190,116 @@ pub(crate) fn run(engine: &'static Engine, folder: &Path) -> Result<(), String> 
     });
     let settings = &engine.runtime().0.settings;
     read_all(engine, folder, &manifest, settings, &|| engine.host.now(), until.as_ref())?;
-    let (out, written) = (BufWriter::new(std::io::stdout().lock()), HashMap::new());
-    let mut it = Extractor { engine, folder, marks, cursors: Vec::new(), written, printed: 0, out };
+    let mut it = Extractor { engine, folder, manifest: &manifest, marks, later: Later::default() };
+    let out = &mut BufWriter::new(std::io::stdout().lock());
     match (&marks[..], deletion.hold.and_then(|hold| hold.snapshot_s)) {
         ([], None) => return Err("the place of the deletion in the AOF is not known".into()),
-        ([], Some(_)) => it.print_victims(deletion.verb, deletion.db, &[], (0, 0))?,
-        ([first, ..], _) => it.replay(&manifest, first.start..marks[marks.len() - 1].end)?,
+        ([], Some(_)) => {
+            it.later.victims.push(Victims::default());
+            it.later.note(engine, (END, Some(0)), deletion.db, &[deletion.verb.name().as_bytes()]);
+            it.print_victims(&it.later.victims[0], &(END..END), out)?;
+        }
+        ([first, ..], _) => {
+            it.later = it.read_later(first.start)?;
+            it.replay(first.start..marks[marks.len() - 1].end, out)?;
+        }
     }
-    it.out.flush().map_err(|error| reason(&error))
+    out.flush().map_err(|error| reason(&error))
 }
 
 impl Extractor<'_> {
-    fn replay(&mut self, manifest: &Manifest, span: Range<Position>) -> Result<(), String> {
-        let mut replay = Replay::new(self.engine, LazyFree::inline(), self.engine.host.now());
-        let mut request = Vec::new();
-        for file in span.start.0..=span.end.0 {
-            let path = self.folder.join(&manifest.increments[file].name);
-            let (mut cursor, stop) =
-                (Cursor::default(), if file == span.end.0 { span.end.1 } else { u64::MAX });
-            read_on(&path, (&mut cursor, stop), |offset, db, args| {
+    /// Calls `visit` with the place, the mark, the database and the arguments of each command.
+    fn read(
+        &self,
+        span: Range<Position>,
+        mut visit: impl FnMut((Position, Option<usize>), DbIndex, &[&[u8]]) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let files = self.manifest.increments.iter().enumerate();
+        for (file, entry) in files.filter(|(file, _)| (span.start.0..=span.end.0).contains(file)) {
+            let path = self.folder.join(&entry.name);
+            let stop = if file == span.end.0 { span.end.1 } else { u64::MAX };
+            let end = read_file(&path, stop, |offset, db, args| {
                 let at = (file, offset);
-                if at < span.start {
-                    return Ok(());
-                }
-                if let Some(verb) = verb_of(args).filter(|_| is_marked(self.marks, at)) {
-                    self.print_victims(verb, db, &args[1..], at)?;
-                }
-                request.clear();
-                if replay.db() != db {
-                    push_command(&mut request, &["SELECT", &db.to_string()]);
-                }
-                push_command(&mut request, args);
-                replay.run(&mut request).map_err(|refusal| refusal.reason)
+                let next = self.marks.partition_point(|mark| mark.end <= at);
+                let mark = self.marks.get(next).is_some_and(|it| it.contains(&at)).then_some(next);
+                if at < span.start { Ok(()) } else { visit((at, mark), db, args) }
             })?;
-            if file == span.end.0 && cursor.offset != stop {
+            if file == span.end.0 && end != stop {
                 return Err(format!("{} does not have the deletion's record", path.display()));
             }
         }
         Ok(())
     }
 
-    /// Prints the keys that a command at `at` is about to remove.
+    fn read_later(&self, start: Position) -> Result<Later, String> {
+        let mut later = Later::default();
+        later.victims.resize_with(self.marks.len(), Victims::default);
+        self.read(start..END, |place, db, args| {
+            later.note(self.engine, place, db, args);
+            Ok(())
+        })?;
+        Ok(later)
+    }
+
+    fn replay(&self, span: Range<Position>, out: &mut impl Write) -> Result<(), String> {
+        let mut replay = Replay::new(self.engine, LazyFree::inline(), self.engine.host.now());
+        let (mut request, mut printed) = (Vec::new(), None);
+        self.read(span, |(_, mark), db, args| {
+            if let Some(mark) = mark.filter(|mark| printed.replace(*mark) != Some(*mark)) {
+                self.print_victims(&self.later.victims[mark], &self.marks[mark], out)?;
+            }
+            request.clear();
+            if replay.db() != db {
+                push_command(&mut request, &["SELECT", &db.to_string()]);
+            }
+            push_command(&mut request, args);
+            replay.run(&mut request).map_err(|refusal| refusal.reason)
+        })
+    }
+
+    /// Prints the keys that a record is about to remove.
     fn print_victims(
-        &mut self,
-        verb: Verb,
-        db: DbIndex,
-        names: &[&[u8]],
-        at: Position,
+        &self,
+        victims: &Victims,
+        record: &Range<Position>,
+        out: &mut impl Write,
     ) -> Result<(), String> {
-        let shards = &self.engine.shards;
-        if verb == Verb::Del {
-            let mut names = names.to_vec();
-            names.sort_unstable();
-            names.dedup();
-            return names.into_iter().map(Key::new).try_for_each(|key| {
-                shards.visit(shards.of(key.hash), |shard| {
-                    let data = shard.db(db);
-                    data.find(key)
-                        .map_or(Ok(()), |slot| self.print((db, data), &data.entry(slot), at))
-                })
-            });
+        let (shards, db) = (&self.engine.shards, |origin| self.later.number(origin, record.start));
+        let mut print = |origin, data: &Db, entry: &Entry<'_>| {
+            out.write_all(&self.line(origin, data, entry, record.end)).map_err(|it| reason(&it))
+        };
+        for (origin, name) in victims.named.iter().filter(|it| !victims.flushed.contains(&it.0)) {
+            let key = Key::new(name);
+            shards.visit(shards.of(key.hash), |shard| {
+                let data = shard.db(db(*origin));
+                data.find(key).map_or(Ok(()), |slot| print(*origin, data, &data.entry(slot)))
+            })?;
         }
         // One database after another, because each change costs the reader a round trip.
-        let dbs = if verb == Verb::FlushAll {
-            0..self.engine.runtime().0.databases
-        } else {
-            db..db.saturating_add(1)
-        };
-        dbs.flat_map(|db| shards.ids().map(move |id| (db, id))).try_for_each(|(db, id)| {
+        let mut parts = victims.flushed.iter().flat_map(|it| shards.ids().map(|id| (*it, id)));
+        parts.try_for_each(|(origin, id)| {
             shards.visit(id, |shard| {
-                let data = shard.db(db);
-                let mut entries = data.table().iter().map(|value| data.entry_of(value));
-                entries.try_for_each(|entry| self.print((db, data), &entry, at))
+                let data = shard.db(db(origin));
+                data.table().iter().try_for_each(|value| print(origin, data, &data.entry_of(value)))
             })
         })
     }
 
-    fn print(
-        &mut self,
-        (db, data): (DbIndex, &Db),
-        entry: &Entry<'_>,
-        at: Position,
-    ) -> Result<(), String> {
-        if !entry.is_live(self.engine.host.now().unix_ms) {
-            return Ok(());
+    /// The output for a key that the record up to `end` has deleted.
+    fn line(&self, origin: Origin, data: &Db, entry: &Entry<'_>, end: Position) -> Vec<u8> {
+        let mut line = Vec::new();
+        if entry.is_live(self.engine.host.now().unix_ms) {
+            let payload = match self.later.written.get(&(origin, entry.key.into())) {
+                Some(last) if *last >= end => Vec::new(),
+                _ => ochre_rdb::dump(
+                    value_ref(&data.stored(entry)),
+                    &Dialect::REDIS_8.compress(false),
+                ),
+            };
+            let db = self.later.number(origin, END).to_string();
+            let expiry = entry.expiry.unwrap_or(0).to_string();
+            push_command(&mut line, &[db.as_bytes(), entry.key, expiry.as_bytes(), &payload]);
         }
-        if self.printed.is_multiple_of(CATCH_UP_KEYS) {
-            self.catch_up()?;
-        }
-        self.printed += 1;
-        let is_kept = self.written.get(&(db, entry.key.into())).is_some_and(|last| *last > at);
-        let payload = match is_kept {
-            true => Vec::new(),
-            false => {
-                ochre_rdb::dump(value_ref(&data.stored(entry)), &Dialect::REDIS_8.compress(false))
-            }
-        };
-        let (db, expiry, mut line) =
-            (db.to_string(), entry.expiry.unwrap_or(0).to_string(), Vec::new());
-        push_command(&mut line, &[db.as_bytes(), entry.key, expiry.as_bytes(), &payload]);
-        self.out.write_all(&line).map_err(|error| reason(&error))
-    }
-
-    /// Reads the writes that have reached the files since the last call.
-    fn catch_up(&mut self) -> Result<(), String> {
-        let Self { engine, folder, marks, cursors, written, .. } = self;
-        let Some(first) = marks.first().map(|mark| mark.start) else { return Ok(()) };
-        let increments = read_manifest(&folder.join(MANIFEST))?.increments;
-        cursors.resize(increments.len(), Cursor::default());
-        for (file, (entry, cursor)) in increments.iter().zip(cursors).enumerate().skip(first.0) {
-            read_on(&folder.join(&entry.name), (cursor, u64::MAX), |offset, db, args| {
-                // One deletion may name a key twice. RESTORE is mostly this recovery's own work, and
-                // the server refuses to replace its keys anyway.
-                let at = (file, offset);
-                let is_own = (is_marked(marks, at) && verb_of(args).is_some())
-                    || args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"restore"));
-                if let Some(row) = engine.registry.resolve(args).filter(|_| at >= first && !is_own)
-                {
-                    each_key(&row.spec, args, |index, flags| {
-                        if !flags.intersects(KeyFlags::RO | KeyFlags::NOT_KEY) {
-                            written.insert((db, args[index].into()), at);
-                        }
-                    });
-                }
-                Ok(())
-            })?;
-        }
-        Ok(())
+        line
     }
 }

@@ -192,7 +192,7 @@ fn held(engine: &Engine) -> Vec<(Deletion, Hold)> {
 }
 
 fn take_hold(engine: &Engine, id: u64) -> Option<Hold> {
-    engine.past.deletions.lock().find(id)?.hold.take()
+    engine.past.deletions.lock().take_hold(id)
 }
 
 /// Adds the AOF's new incremental files to the holds that they continue.

@@ -257,6 +257,7 @@ impl Aof {
         }
         engine.log.unpin(PIN);
         engine.saves.aof_works();
+        engine.past.deletions.lock().close();
         state.file = None;
         state.file_bytes = 0;
         state.head.clear();

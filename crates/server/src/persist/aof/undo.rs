@@ -3,10 +3,14 @@
 //! A second process reads the held files ([`super::extract`]), because the key hash and the memory
 //! counters belong to a whole process. A thread here passes its keys to the server with RESTORE, as an
 //! ordinary client of the user who asked. So ACL rules, `maxmemory`, slots, replicas and the AOF all
-//! apply, and a key that exists is never replaced.
+//! apply.
 //!
-//! Failure: an error about one key is counted. Any other error ends the job. Starting it again
-//! continues it, because the keys that are back stay as they are.
+//! **Later writes win.** First every shard begins to record its writes (`ochre_keyspace::written`).
+//! Then the AOF is written out, and the second process starts. It finds the older writes in the files,
+//! and RESTORE's option UNWRITTEN checks the newer ones under the key's lock. No write falls between.
+//!
+//! Failure: an error about one key is counted. Any other error ends the job, and so do a flush and a
+//! lack of memory that would evict newer keys. Starting it again continues it.
 
 use std::io::Read;
 use std::os::fd::OwnedFd;
@@ -17,6 +21,7 @@ use std::time::Duration;
 
 use ochre_config::table;
 use ochre_engine::engine::Engine;
+use ochre_keyspace::evict::Policy;
 use ochre_net::client::{Client, Stream};
 use ochre_observe::deletions::{Deletion, Job};
 use ochre_observe::events::{Kind, Who};
@@ -68,23 +73,42 @@ pub(crate) fn start(
     let job = deletion.job.clone().unwrap_or_default();
     check_memory(deletion.memory as usize, job.is_preview)?;
     let failed = |error| format!("Cannot start the recovery: {}", reason(&error));
-    let (process, keys) = spawn(engine, &deletion).map_err(failed)?;
+    let called = |name| {
+        let why = format!("A recovery needs the command {name}, which rename-command has disabled");
+        engine.registry.called_name(name).ok_or(why)
+    };
+    let (restore, select) = (called("RESTORE")?, called("SELECT")?);
     let server = Client::new(Stream::Unix(entrance.connect(guest).map_err(failed)?));
     let mut transfer = Transfer {
         engine,
         id: deletion.id,
         job,
         server,
+        restore,
+        select,
         names: Prefixes::default(),
         batch: Vec::new(),
         sent: Vec::new(),
         db: b"0".into(),
     };
     let work = move || {
-        let outcome = transfer.run(process, Client::new(Stream::Unix(keys)));
+        record_writes(engine, !transfer.job.is_preview);
+        engine.host.write_log(engine, &engine.runtime().0.settings);
+        let outcome = spawn(engine, &deletion)
+            .map_err(|error| reason(&error))
+            .and_then(|(process, keys)| transfer.run(process, Client::new(Stream::Unix(keys))));
+        record_writes(engine, false);
         transfer.finish(outcome, who);
     };
     instance::spawn("recovery", work).map_err(failed)
+}
+
+fn record_writes(engine: &Engine, is_on: bool) {
+    for id in engine.shards.ids() {
+        let new = is_on.then(Box::default);
+        // The old record is freed after the lock is released.
+        drop(engine.shards.visit(id, |shard| std::mem::replace(&mut shard.written, new)));
+    }
 }
 
 /// Fails unless the machine has room for the old data in the second process, and for its return.
@@ -128,10 +152,13 @@ struct Transfer {
     id: u64,
     job: Job,
     server: Client,
+    /// The names of these two commands on this server.
+    restore: &'static [u8],
+    select: &'static [u8],
     names: Prefixes,
     batch: Vec<u8>,
-    /// For each command of the batch, whether it is a RESTORE.
-    sent: Vec<bool>,
+    /// For each command of the batch, its key; `None` for a SELECT.
+    sent: Vec<Option<Vec<u8>>>,
     /// The selected database.
     db: Vec<u8>,
 }
@@ -141,7 +168,11 @@ impl Transfer {
         loop {
             match keys.reply(STEP) {
                 Ok(Some(key)) => self.add(&key)?,
-                Ok(None) => self.flush()?,
+                Ok(None) => {
+                    // An empty line keeps `timeout` from closing the connection during a long load.
+                    self.batch.extend_from_slice(b"\r\n");
+                    self.flush()?;
+                }
                 Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => break,
                 Err(error) => return Err(reason(&error)),
             }
@@ -174,13 +205,13 @@ impl Transfer {
             if self.db != db {
                 // A refused SELECT must end the job before any key goes to the wrong database.
                 self.db = db.to_vec();
-                push_command(&mut self.batch, &[b"SELECT", db]);
-                self.sent.push(false);
+                push_command(&mut self.batch, &[self.select, db]);
+                self.sent.push(None);
                 self.flush()?;
             }
-            self.names.add(name, "", 1);
-            push_command(&mut self.batch, &[b"RESTORE", name, expiry, payload, b"ABSTTL"]);
-            self.sent.push(true);
+            let command = [self.restore, name, expiry, payload, b"ABSTTL", b"UNWRITTEN"];
+            push_command(&mut self.batch, &command);
+            self.sent.push(Some(name.to_vec()));
         }
         let counted = (self.job.restored + self.job.kept) as usize;
         let is_due = if self.job.is_preview {
@@ -201,9 +232,10 @@ impl Transfer {
     /// Sends the batch, counts its replies and publishes the progress.
     fn flush(&mut self) -> Result<(), String> {
         let lost = |error| format!("the connection to the server was closed: {}", reason(&error));
+        self.check_room()?;
         self.server.send(&std::mem::take(&mut self.batch)).map_err(lost)?;
         let mut failure = None;
-        for is_restore in std::mem::take(&mut self.sent) {
+        for key in std::mem::take(&mut self.sent) {
             let reply = loop {
                 self.check_running()?;
                 if let Some(reply) = self.server.reply(STEP).map_err(lost)? {
@@ -211,9 +243,12 @@ impl Transfer {
                 }
             };
             match reply.error().map(String::from_utf8_lossy) {
-                None => self.job.restored += u64::from(is_restore),
+                None => key.iter().for_each(|name| {
+                    self.names.add(name, "", 1);
+                    self.job.restored += 1;
+                }),
                 Some(error) if error.starts_with("BUSYKEY") => self.job.kept += 1,
-                Some(error) if is_restore && PER_KEY.iter().any(|it| error.starts_with(it)) => {
+                Some(error) if key.is_some() && PER_KEY.iter().any(|it| error.starts_with(it)) => {
                     self.refuse(&error);
                 }
                 Some(error) => failure = failure.or(Some(error.into_owned())),
@@ -221,6 +256,20 @@ impl Transfer {
         }
         self.publish();
         failure.map_or_else(|| self.check_running(), Err)
+    }
+
+    /// Fails if the batch might make the server evict keys, which could be newer ones.
+    fn check_room(&self) -> Result<(), String> {
+        /// The most by which a payload grows in memory, with the buffers that it passes.
+        const GROWTH: usize = 16;
+        let needed = ochre_base::memory::counted() + GROWTH * self.batch.len();
+        let runtime = self.engine.runtime().0;
+        match runtime.policy != Policy::NoEviction && !self.sent.is_empty() {
+            true if (1..needed).contains(&runtime.maxmemory) => {
+                Err("more keys would evict others. Raise maxmemory".into())
+            }
+            _ => Ok(()),
+        }
     }
 
     fn check_running(&self) -> Result<(), String> {
