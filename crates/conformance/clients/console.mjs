@@ -136,7 +136,7 @@ async function incident(page) {
   await sees(page, `deploy, ${admin}, 127.0.0.1`);
   await press(page, 'Preview');
   await sees(page, '299 keys would return. 1 have been written since');
-  await press(page, 'Restore 300 keys');
+  await press(page, 'Restore the deleted keys');
   page.isExpected = words => words.includes('423');
   await press(page, 'Restore');
   await sees(page, 'Allow changes?');

@@ -150,7 +150,7 @@ function readiness({ info, replicas, nodes, timeout }) {
       ['', ['', 'wrap']],
       [
         nodes
-          ? [t('Votes'), t('{0} of {1} primaries can vote', info.cluster_other_voters, info.cluster_size)]
+          ? [t('Votes'), t('{0} other primaries can vote, of {1} in all', info.cluster_other_voters, info.cluster_size)]
           : [t('Sentinels'), info.sentinels_watching],
         timeout > 0 && [t('Time to detect'), `${duration(timeout)} (cluster-node-timeout)`],
         [t('Last change of role'), change ? `${date(change.time)} ${say(change.text)}` : t('none since the start')],

@@ -124,7 +124,7 @@ function plan(it, view, reload) {
   const start = verb => ask(['RECOVER', verb, it.id]).then(reload);
   const restore = () =>
     dialog(
-      t('Restore {0} keys', number(it.keys)),
+      t('Restore the deleted keys'),
       h('p', {}, t('A second process loads the held files, and needs about {0} of memory.', size(it.memory))),
       t('Restore'),
       () => start('START'),
@@ -160,7 +160,7 @@ function plan(it, view, reload) {
       h(
         'div',
         { class: 'more' },
-        Object.assign(button(t('Restore {0} keys', number(it.keys)), restore, 'act'), { id: 'restore' }),
+        Object.assign(button(t('Restore the deleted keys'), restore, 'act'), { id: 'restore' }),
         Object.assign(
           button(t('Preview'), () => start('PREVIEW').catch(failure => (error.textContent = explain(failure)))),
           { id: 'preview' },

@@ -99,13 +99,14 @@ pub(super) fn run(options: &Options) -> Result<()> {
                 finding.text("title")
             );
             say!("    {}", finding.text("detail"));
+            let next = format!("    Next: ochre-cli -h {} -p {}", target.host, target.port);
             let link = finding.text("link");
             match link.split_once('?').unwrap_or((&link, "")) {
                 ("recovery", query) if is_urgent && query.starts_with("id=") => {
-                    say!("    Next: ochre-cli --recover {}", &query[3..]);
+                    say!("{next} --recover {}", &query[3..]);
                 }
-                ("latency", _) => say!("    Next: ochre-cli RECORDER SLOW 10"),
-                ("keys", _) => say!("    Next: ochre-cli MEMORY PREFIXES"),
+                ("latency", _) => say!("{next} RECORDER SLOW 10"),
+                ("keys", _) => say!("{next} MEMORY PREFIXES"),
                 _ => {}
             }
         }

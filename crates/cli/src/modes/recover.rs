@@ -8,6 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use ochre_resp::parse::Value;
 
 use super::doctor::{Record, ago, each_server};
+use super::keyspace::primaries;
 use crate::connection::Connection;
 use crate::options::Options;
 use crate::say;
@@ -15,7 +16,29 @@ use crate::words::text;
 
 const POLL: Duration = Duration::from_millis(200);
 
+/// The longest time between the deletions of one mistake on the nodes of a cluster, in seconds.
+const SPREAD_S: i64 = 60;
+
+/// The latest deletion that `which` names.
+fn choose<'a>(deletions: &'a [Record], which: &str) -> Option<&'a Record> {
+    deletions.iter().find(|it| match which.strip_prefix("before:") {
+        Some(unlink) if unlink.eq_ignore_ascii_case("unlink") => it.text("command") == "DEL",
+        Some(command) => it.text("command").eq_ignore_ascii_case(command),
+        None => which == "last" || which == it.number("id").to_string(),
+    })
+}
+
+/// The time of the latest deletion that `which` names on any primary. Fails unless all answer.
+fn latest_in_cluster(options: &Options, which: &str) -> Result<Option<i64>> {
+    primaries(&options.target)?.iter().try_fold(None, |latest, primary| {
+        let deletions = Record::list(&mut primary.connect()?, &["RECOVER", "LIST"])?;
+        Ok(latest.max(choose(&deletions, which).map(|it| it.number("time"))))
+    })
+}
+
 pub(super) fn run(options: &Options, which: Option<&str>) -> Result<()> {
+    let in_cluster = which.filter(|_| options.follows_redirects);
+    let latest_s = in_cluster.map(|it| latest_in_cluster(options, it)).transpose()?.flatten();
     each_server(options, |target| {
         let connection = &mut target.connect()?;
         let deletions = Record::list(connection, &["RECOVER", "LIST"])?;
@@ -31,7 +54,12 @@ pub(super) fn run(options: &Options, which: Option<&str>) -> Result<()> {
                     "    Only the snapshot from {} is held. Its values are that old.",
                     ago(it.number("as-of"))
                 ),
-                _ => say!("    No files are held for it."),
+                _ => say!("    No files are held: the AOF was off, or the hold has ended."),
+            }
+            let job = Record(it.get("job").cloned().unwrap_or(Value::Null));
+            if job.text("kind") == "restore" {
+                let (state, keys) = (job.text("state"), job.number("restored"));
+                say!("    Its last recovery is {state}, with {keys} keys restored.");
             }
         };
         let Some(which) = which else {
@@ -41,11 +69,11 @@ pub(super) fn run(options: &Options, which: Option<&str>) -> Result<()> {
             }
             return Ok(());
         };
-        let is_meant = |it: &&Record| match which.strip_prefix("before:") {
-            Some(command) => it.text("command").eq_ignore_ascii_case(command),
-            None => which == "last" || which == it.number("id").to_string(),
-        };
-        let deletion = deletions.iter().find(is_meant);
+        let deletion = choose(&deletions, which);
+        if latest_s.is_some_and(|at| deletion.is_none_or(|it| it.number("time") < at - SPREAD_S)) {
+            say!("This node had no such deletion at that time.");
+            return Ok(());
+        }
         let deletion = deletion
             .with_context(|| format!("No deletion matches {which}. --recover alone lists them."))?;
         describe(deletion);

@@ -12,7 +12,7 @@ fn the_doctor_names_a_flush_and_recover_undoes_it() {
     for command in ["MSET a 1 b 2 c 3", "FLUSHDB", "SET c 4"] {
         cli(&server, command).ends(0, &["OK"]);
     }
-    let next = ["NEEDS ACTION: FLUSHDB removed 3 keys", "by user", "Next: ochre-cli --recover"];
+    let next = ["NEEDS ACTION: FLUSHDB removed 3 keys", "by user", "Next: ochre-cli -h 127.0.0.1"];
     cli(&server, "--doctor").ends(1, &next);
     cli(&server, "--recover").ends(0, &["FLUSHDB removed 3 keys", "The AOF has each key"]);
     cli(&server, "--recover last --dry-run").ends(0, &["Would restore 2 keys"]);

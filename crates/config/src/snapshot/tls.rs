@@ -30,6 +30,8 @@ pub enum TlsUser {
 /// The TLS settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsSettings {
+    /// The console is on and uses TLS.
+    pub console: bool,
     /// Port for TLS connections (`tls-port`); 0 for none.
     pub port: u16,
     /// Whether replication and sentinel links use TLS (`tls-replication`).
@@ -81,6 +83,8 @@ impl View<'_> {
     pub(super) fn tls(&self) -> TlsSettings {
         let text = |id| text_of(self.0.text(id));
         TlsSettings {
+            console: self.0.boolean(const { id("console-tls") })
+                && self.number(const { id("console-port") }) != 0,
             port: self.number(const { id("tls-port") }) as u16,
             replication: self.0.boolean(const { id("tls-replication") }),
             cluster: self.0.boolean(const { id("tls-cluster") }),

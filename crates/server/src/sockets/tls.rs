@@ -69,7 +69,8 @@ pub(crate) struct CannotConfigure;
 pub(crate) fn concerns(id: Id) -> bool {
     let apart =
         const { [table::id("tls-auth-clients-user"), table::id("tls-auto-reload-interval")] };
-    id.directive().name.starts_with("tls-") && !apart.contains(&id)
+    let console = const { [table::id("console-tls"), table::id("console-port")] };
+    (id.directive().name.starts_with("tls-") && !apart.contains(&id)) || console.contains(&id)
 }
 
 /// Converts the settings to the TLS layer's options.
@@ -111,7 +112,10 @@ struct Wanted {
 }
 
 fn wanted(settings: &TlsSettings) -> Wanted {
-    Wanted { acceptor: settings.port != 0, connector: settings.replication || settings.cluster }
+    Wanted {
+        acceptor: settings.port != 0 || settings.console,
+        connector: settings.replication || settings.cluster,
+    }
 }
 
 /// Builds the TLS configuration from its files, logging any warnings.

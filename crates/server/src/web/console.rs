@@ -215,6 +215,8 @@ fn only_looks(row: &Row, args: &[&[u8]]) -> bool {
     let flags = row.spec.flags;
     match row.run {
         Run::Data => !flags.contains(Flags::WRITE),
+        // Even a read-only script may call CLUSTER DELSLOTS, or run for ever.
+        Run::Server if flags.contains(Flags::RUNS_SCRIPT) => false,
         Run::Server if flags.contains(Flags::READONLY) || row.spec.name == "help" => true,
         // ACL LOG RESET.
         Run::Server

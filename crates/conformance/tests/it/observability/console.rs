@@ -107,7 +107,8 @@ fn a_cookie_ends_with_its_user() {
 #[test]
 fn changes_need_the_switch_and_no_command_changes_the_user() {
     let (server, page) = logged_in();
-    for command in ["SET k v", "flushall", "EVAL 1 0", "CONFIG SET hz 5", "ACL LOG reset", "MULTI"]
+    for command in
+        ["SET k v", "flushall", "EVAL_RO 1 0", "CONFIG SET hz 5", "ACL LOG reset", "MULTI"]
     {
         assert_eq!(page.post("commands", &format!("PING\n{command}")).status, 423, "{command}");
     }
@@ -168,6 +169,7 @@ fn there_is_no_way_round_protected_mode() {
 fn the_console_speaks_tls() {
     let setup = Setup::new("console");
     let server = setup.server(&["--tls-auth-clients", "no", "--console-tls", "yes"]);
+    assert_eq!(server.plain.client().shown("CONFIG SET tls-port 0"), "OK");
     let port = Page::open(&server.plain).port;
     let mut browser = TlsClient::connect(port, &setup.client_config(None)).unwrap();
     browser.talk(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", b"HTTP/1.1 200");

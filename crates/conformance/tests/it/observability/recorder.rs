@@ -53,7 +53,9 @@ fn events_say_who_changed_what_without_secrets() {
         eve.line(command);
     }
     let events = await_event(&mut admin, r#""kind", "save""#);
-    for text in ["CONFIG SET maxmemory 1gb", "ACL SETUSER", "FLUSHALL removed 2 keys"] {
+    for text in
+        ["CONFIG SET maxmemory 1gb", "ACL SETUSER eve (redacted)", "FLUSHALL removed 2 keys"]
+    {
         assert!(events.contains(text), "{text} in {events}");
     }
     assert!(events.contains(r#""user", "eve""#) && events.contains(r#""name", "deploy""#));
