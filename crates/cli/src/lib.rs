@@ -87,6 +87,9 @@ pub(crate) fn variable(name: &str) -> Option<std::ffi::OsString> {
 pub fn run() -> Result<()> {
     let options = Options::parse(target::Arguments::of_process())?;
     match &options.mode {
+        Mode::Commands if options.command.first().is_some_and(|word| word == b"install-links") => {
+            modes::links::install(&options.command[1..])
+        }
         Mode::Commands if !options.command.is_empty() => batch::one_command(&options),
         Mode::Commands if shell::is_possible() => shell::run(&options),
         Mode::Commands => batch::lines(&options),

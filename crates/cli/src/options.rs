@@ -42,6 +42,8 @@ pub(crate) enum Mode {
     Eval(PathBuf),
     Compare(String),
     SwitchCheck(String),
+    /// The address of a sentinel.
+    HandOver(String),
     Doctor,
     /// The deletion to undo; `None` lists them.
     Recover(Option<String>),
@@ -162,6 +164,8 @@ impl Options {
         } else if options.target.password.is_none() {
             options.target.password = variable("AUTH").map(std::ffi::OsString::into_encoded_bytes);
         }
+        let recovers = matches!(options.mode, Mode::Recover(_));
+        ensure!(recovers || !options.is_dry_run, "--dry-run works only with --recover.");
         Ok(options)
     }
 
@@ -265,6 +269,7 @@ impl Options {
             "--eval" => Mode::Eval(args.path()?),
             "--compare" => Mode::Compare(args.parsed()?),
             "--switch-check" => Mode::SwitchCheck(args.parsed()?),
+            "--hand-over" => Mode::HandOver(args.parsed()?),
             "--doctor" => Mode::Doctor,
             "--recover" => {
                 let which = args.words.pop_front_if(|word| !word.starts_with(b"-"));

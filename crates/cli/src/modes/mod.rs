@@ -4,10 +4,12 @@ mod compare;
 mod contents;
 mod doctor;
 mod eval;
+mod hand_over;
 mod key_sizes;
 mod key_stats;
 pub(crate) mod keyspace;
 mod latency;
+pub(crate) mod links;
 mod pipe;
 mod recover;
 mod stat;
@@ -44,6 +46,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         Mode::Eval(path) => eval::run(options, path),
         Mode::Compare(other) => compare::run(options, other),
         Mode::SwitchCheck(server) => switch_check::run(options, server),
+        Mode::HandOver(sentinel) => hand_over::run(options, sentinel),
         Mode::Doctor => doctor::run(options),
         Mode::Recover(which) => recover::run(options, which.as_deref()),
         Mode::TestHint(line) => {

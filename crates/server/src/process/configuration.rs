@@ -8,7 +8,7 @@ use ochre_config::parse::{self, Files};
 use ochre_config::store::Notice;
 use ochre_config::{Config, Settings, Surroundings, Value, table};
 
-use crate::process::{enter_folder, log, reason, text_file};
+use crate::process::{container, enter_folder, log, reason, text_file};
 
 /// The file system, for `include` directives.
 pub(crate) struct Disk;
@@ -27,7 +27,11 @@ impl Files for Disk {
 pub(crate) fn defaults() -> Result<Config, String> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let folder = std::env::current_dir().map_err(|error| reason(&error))?;
-    Ok(Config::new(&Surroundings { cores, folder }))
+    let mut config = Config::new(&Surroundings { cores, folder });
+    if container::is_unprotected() {
+        config.replace(const { table::id("protected-mode") }, Value::Bool(false));
+    }
+    Ok(config)
 }
 
 /// Applies the file, stdin and options on top of the defaults, in that order. Also returns notices

@@ -4,6 +4,7 @@ pub(crate) mod allocator;
 pub(crate) mod background;
 pub(crate) mod clock;
 pub(crate) mod configuration;
+pub(crate) mod container;
 pub(crate) mod crash;
 pub(crate) mod fault;
 pub(crate) mod files;

@@ -15,33 +15,10 @@ use crate::persist::aof::{self, undo};
 use crate::process::configuration::{defaults, load};
 use crate::process::huge_pages::HugePages;
 use crate::process::supervise::Manager;
-use crate::process::title;
+use crate::process::{container, title};
 use crate::start::{running, serve};
 
-const USAGE: &str = "\
-Usage: ochre-server [/path/to/redis.conf] [options] [-]
-       ochre-server - (reads configuration from the standard input)
-       ochre-server -v or --version
-       ochre-server -h or --help
-       ochre-server FILE --sentinel [options]
-       ochre-server --check-rdb FILE
-       ochre-server --check-aof [--fix | --truncate-to-timestamp SECONDS] FILE
-       ochre-server [/path/to/redis.conf] [options] --recover-list
-       ochre-server [/path/to/redis.conf] [options] --recover-until WHERE
-       ochre-server --recover-from DIRECTORY [--recover-until WHERE] [options]
-
---sentinel watches primaries and fails over, as under the name ochre-sentinel; FILE holds its state.
---console-port PORT starts the web console, and --metrics-port PORT the metrics for Prometheus.
-Options are directives of the configuration file with two dashes, and come after the file:
-       ochre-server --port 7777 --maxmemory 2gb --save ''
-       ochre-server /etc/redis/6379.conf --loglevel verbose -
---recover-until loads the append-only file only up to WHERE, which is time:SECONDS (or a date as
-2026-11-22T16:00:00Z), offset:FILE:BYTES or before:'COMMAND [argument ...]', keeps the old files aside,
-and serves; name it for one start only. --recover-list shows what in the file removes much, and where, and
-with --recover-until what that would leave out; it changes nothing. --recover-from serves the data of an
-AOF directory, or of one under ochre-recovery, and writes no file; give it a port of its own.
---check-rdb and --check-aof are what the program does under the names ochre-check-rdb and ochre-check-aof.
-";
+const USAGE: &str = include_str!("help.txt");
 
 /// Runs `ochre-server` with the process arguments until shutdown. Takes over the process: changes
 /// the working directory, limits and signal handlers, and may exit or abort.
@@ -50,7 +27,7 @@ pub fn run() -> ExitCode {
     let mut args = title::arguments();
     // Run this before spawning threads, or their first allocations would get huge pages.
     HugePages::begin();
-    if let Some(code) = check::dispatch(&args) {
+    if let Some(code) = container::enter(&args).or_else(|| check::dispatch(&args)) {
         return code;
     }
     let as_sentinel = crate::sentinel::is_asked_for(&args);
@@ -72,6 +49,10 @@ pub fn run() -> ExitCode {
         #[cfg(feature = "in-process")]
         Some("--in-process") => return crate::start::in_process::run(&args[1..]),
         _ => {}
+    }
+    if let Err(text) = container::create_config(&args) {
+        eprintln!("{text}");
+        return ExitCode::FAILURE;
     }
     if as_sentinel {
         return crate::sentinel::run(&args);

@@ -321,6 +321,9 @@ impl Process {
         if changed.contains(&allocator_thread) && instance::owns_process() {
             crate::process::allocator::run_in_background(settings.allocator_thread);
         }
+        if changed.contains(&const { table::id("maxmemory") }) {
+            crate::process::container::check_maxmemory(settings.maxmemory);
+        }
         crate::process::crash::configure(settings.crash_log);
         log::configure(settings);
         if changed.contains(&const { table::id("aof-disable-auto-gc") }) {

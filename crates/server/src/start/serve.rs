@@ -16,7 +16,7 @@ use ochre_engine::version::{OCHRE, REPORTED};
 use crate::persist::aof::recover::Recovery;
 use crate::process::background::{self, PidFile};
 use crate::process::supervise::Manager;
-use crate::process::{log, open_files};
+use crate::process::{container, log, open_files};
 use crate::sockets::listening::Early;
 use crate::start::running;
 
@@ -69,6 +69,7 @@ fn run(
     for notice in notices {
         log::warning(&notice.to_string());
     }
+    container::check_maxmemory(settings.maxmemory);
     manager.begin();
     let settings = fit_clients(&mut config, settings);
     let mut pid_file = None;

@@ -3,6 +3,7 @@
 
 mod addresses;
 mod config;
+mod container;
 mod hotkeys;
 mod info;
 mod launch;

@@ -1,0 +1,44 @@
+//! `--hand-over`: has a sentinel move the primary's role to a replica, and waits for that.
+//!
+//! The failover is coordinated: the primary pauses writes until the replica has them all. The sentinel
+//! is reached with the same password and TLS options as the server.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use ochre_resp::parse::Value;
+
+use crate::connection::{field, string};
+use crate::options::Options;
+use crate::say;
+
+const POLL: Duration = Duration::from_millis(100);
+/// Polls before it gives up: 30 seconds.
+const POLLS: u32 = 300;
+
+pub(super) fn run(options: &Options, sentinel: &str) -> Result<()> {
+    let info = options.target.connect()?.fields("INFO server replication")?;
+    if info.get("role").is_none_or(|role| role != "master") {
+        say!("The server is no primary, so there is nothing to hand over.");
+        return Ok(());
+    }
+    let run_id = info.get("run_id").context("The server's INFO has no run_id.")?;
+    let sentinel = &mut options.target.at_address(sentinel)?.connect()?;
+    let text = |primary: &Value, name| field(primary, name).map(string).unwrap_or_default();
+    let primaries = sentinel.ask_line("SENTINEL MASTERS")?;
+    let before =
+        primaries.items().unwrap_or_default().iter().find(|it| text(it, "runid") == *run_id);
+    let before = before.context("The sentinel does not know this server as a primary.")?;
+    let name = text(before, "name");
+    sentinel.ask(&["SENTINEL", "FAILOVER", &name, "COORDINATED"])?;
+    let address = |primary: &Value| format!("{}:{}", text(primary, "ip"), text(primary, "port"));
+    for _ in 0..POLLS {
+        let now = address(&sentinel.ask(&["SENTINEL", "MASTER", &name])?);
+        if now != address(before) {
+            say!("The new primary is {now}.");
+            return Ok(());
+        }
+        std::thread::sleep(POLL);
+    }
+    bail!("The failover has not ended after 30 seconds. The sentinel's log has the reason.")
+}

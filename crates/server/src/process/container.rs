@@ -1,0 +1,76 @@
+//! What a container image without a shell needs from the server.
+//!
+//! | | |
+//! |---|---|
+//! | the program name `ochre-entrypoint` | runs the image's command line, as the official Redis image's script does |
+//! | `OCHRE_PROTECTED_MODE=no` | changes the default of `protected-mode`, as that image does |
+//! | `OCHRE_INITIAL_CONFIG=PATH` | a template for the configuration file, if that file does not exist yet |
+//!
+//! A sentinel, and a server that sentinels manage, keep their state in their configuration file. So the
+//! file must be in a volume, and only the first start may fill it.
+
+use std::ffi::OsString;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, ExitCode};
+
+use crate::process::usage::memory_max;
+use crate::process::{files, log, reason};
+
+/// Under the name `ochre-entrypoint`, replaces this process. Returns an exit code if that fails.
+pub(crate) fn enter(args: &[OsString]) -> Option<ExitCode> {
+    let (name, words) = args.split_first()?;
+    Path::new(name).file_name().filter(|name| *name == "ochre-entrypoint")?;
+    let is_for_server = |word: &[u8]| word.starts_with(b"-") || word.ends_with(b".conf");
+    let (program, words) = match words.split_first() {
+        Some((first, rest)) if !is_for_server(first.as_encoded_bytes()) => (first.clone(), rest),
+        _ => ("ochre-server".into(), words),
+    };
+    let error = Command::new(&program).args(words).exec();
+    eprintln!("Cannot run {}: {}. This image has no shell.", program.display(), reason(&error));
+    Some(ExitCode::from(127))
+}
+
+/// Whether the image has switched protected mode off by default.
+pub(crate) fn is_unprotected() -> bool {
+    std::env::var_os("OCHRE_PROTECTED_MODE").is_some_and(|value| value == "no")
+}
+
+/// Creates the configuration file that the arguments name from its template, unless it exists.
+pub(crate) fn create_config(args: &[OsString]) -> Result<(), String> {
+    let file = args.first().filter(|first| !first.as_encoded_bytes().starts_with(b"-"));
+    let file = file.map(Path::new).filter(|file| !files::may_exist(file));
+    let (Some(file), Some(template)) = (file, std::env::var_os("OCHRE_INITIAL_CONFIG")) else {
+        return Ok(());
+    };
+    let copy = || -> io::Result<()> {
+        // A crash must not leave half a file, because no later start would complete it.
+        let (text, temporary) = (std::fs::read(&template)?, file.with_extension("temp"));
+        let mut options = std::fs::OpenOptions::new();
+        let mut copy =
+            options.write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+        copy.write_all(&text)?;
+        copy.sync_all()?;
+        std::fs::rename(&temporary, file)
+    };
+    copy().map_err(|error| {
+        format!("Cannot create {} from {}: {}", file.display(), template.display(), reason(&error))
+    })
+}
+
+/// Warns if a full server would exceed the memory of its container or machine.
+pub(crate) fn check_maxmemory(maxmemory: u64) {
+    let (needed, limit) =
+        (maxmemory.saturating_add(maxmemory / 5 + (20 << 20)), memory_max() as u64);
+    if maxmemory > 0 && needed > limit {
+        log::warning(&format!(
+            "WARNING: maxmemory is {} MB, so a full server needs {} MB, but this process may use only \
+             {} MB. The kernel may kill it before it evicts. Lower maxmemory, or raise the limit.",
+            maxmemory >> 20,
+            needed >> 20,
+            limit >> 20
+        ));
+    }
+}
