@@ -47,6 +47,10 @@ const SECOND_TIER: &[Stage] = &[
     stage("databases", "the kit with SQLite, PostgreSQL and axum", databases),
     stage("miri", "the unsafe code under Miri", |tally| miri(UNSAFE_PARTS, tally)),
     stage("interleavings", "locks and queues under shuttle", interleavings),
+    stage("packages", "the Debian package, image, compose files and chart; needs root", |_| {
+        crate::dist::check()
+    }),
+    stage("crates", "the crates as they would be published", crates),
 ];
 
 /// Runs the first tier.
@@ -190,6 +194,14 @@ fn docs(tally: &mut Tally) -> Result<()> {
         cargo::command("doc --workspace --no-deps --quiet").env("RUSTDOCFLAGS", "-D warnings"),
     )?;
     count_tests(&mut cargo::command("test --workspace --doc --quiet"), tally)
+}
+
+/// `cargo package` builds each crate from its own archive, with the others as if from a registry.
+fn crates(_: &mut Tally) -> Result<()> {
+    let mut package = cargo::command("package --workspace --allow-dirty --quiet");
+    let private = "bench conformance features fuzz kit-integrations sim testkit".split(' ');
+    package.args(private.map(|name| format!("--exclude=ochre-{name}")));
+    succeed(package.arg("--exclude=xtask"))
 }
 
 fn dependencies(_: &mut Tally) -> Result<()> {

@@ -65,13 +65,40 @@ pub(crate) fn both_tiers() -> Result<()> {
             TOOLS.iter().map(|tool| (format!("{prefix}-{tool}"), format!("{family}-{tool}")));
         conda_package(&format!("{family}-server={version}"), links)?;
     }
-    conda_package("cargo-deny", [("cargo-deny".to_owned(), "cargo-deny".to_owned())])?;
+    conda_program("cargo-deny", "cargo-deny")?;
     for (prefix, family, release) in DEBIAN_PEERS {
         debian_peer(prefix, family, release)?;
     }
     let miri = ["component", "add", "--toolchain", "nightly", "miri", "rust-src"];
     output_of(Command::new("rustup").args(miri)).context("Miri needs a nightly toolchain")?;
     Ok(())
+}
+
+/// Installs what `cargo xtask dist` needs.
+pub(crate) fn release_tools() -> Result<()> {
+    let needed =
+        [("redis-benchmark", "redis-tools"), ("update-ca-certificates", "ca-certificates")];
+    debian_packages(&missing_packages(&needed))?;
+    conda_program("kubernetes-helm", "helm")?;
+    conda_program("mdbook", "mdbook")
+}
+
+/// Installs what `packaging/check` needs.
+pub(crate) fn package_testers() -> Result<()> {
+    debian_packages(&[
+        "buildah",
+        "debootstrap",
+        "iproute2",
+        "lintian",
+        "python3-yaml",
+        "redis-server",
+    ])?;
+    conda_program("docker-compose", "docker-compose")
+}
+
+fn conda_program(package: &str, program: &str) -> Result<()> {
+    fs::create_dir_all(peers_bin()?)?;
+    conda_package(package, [(program.to_owned(), program.to_owned())])
 }
 
 /// The directory with links to the programs of the second tier.

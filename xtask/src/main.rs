@@ -25,9 +25,9 @@ cargo xtask install           install the peers and the tools of both tiers
 cargo xtask upstream STAGE UNIT..  single units of a peer's own suite, such as: redis-drop-in unit/wait
 cargo xtask soak              long random runs, for a night
 cargo xtask fix               format, and apply what clippy can fix
-cargo xtask tidy              layers, features, file lengths, head comments, where unsafe may live
+cargo xtask tidy              layers, features, links, file lengths, head comments, where unsafe may live
 cargo xtask fuzz [SECONDS [TARGET..]]  libFuzzer on the targets of fuzz/, each for so long; needs a nightly compiler
-cargo xtask dist              the fastest server, in target/dist: built, taught by redis-benchmark, built again
+cargo xtask dist [--quick]    a release in target/dist: archive, Debian package, image, chart, book; --quick optimizes less
 cargo xtask codegen           write the documents that come from tables; tests check that they are up to date
 ";
 
@@ -51,7 +51,8 @@ fn main() -> ExitCode {
         ["fix"] => ci::fix(),
         ["tidy"] => tidy::run(),
         ["fuzz", ref words @ ..] => fuzz::run(words),
-        ["dist"] => dist::run(),
+        ["dist"] => dist::run(false),
+        ["dist", "--quick"] => dist::run(true),
         ["codegen"] => codegen(),
         _ => {
             eprint!("{USAGE}");

@@ -1,5 +1,6 @@
-//! docs/configuration.md is generated from the table of directives; this test fails when it is out
-//! of date. `OCHRE_UPDATE_DOCS=1 cargo test -p ochre-config --test documentation` regenerates it.
+//! docs/configuration.md and packaging/ochre.conf are generated from the table of directives. These
+//! tests fail when one is out of date.
+//! `OCHRE_UPDATE_DOCS=1 cargo test -p ochre-config --test documentation` regenerates it.
 
 use ochre_config::directive::{Directive, Kind, Status};
 use ochre_config::table::{RETIRED, TABLE};
@@ -43,10 +44,35 @@ redis-cli CONFIG REWRITE                                   # what is in force, i
 
 #[test]
 fn the_document_is_up_to_date() {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
-    let expected = document();
+    compare("docs/configuration.md", document());
+}
+
+#[test]
+fn the_annotated_configuration_is_up_to_date() {
+    compare("packaging/ochre.conf", annotated());
+}
+
+/// A configuration file with every working directive as a comment, in the table's order.
+fn annotated() -> String {
+    let mut out = "\
+# Ochre's configuration. Every directive is shown with its default. To change one, remove its '#'.
+# A file of Redis or Valkey works too. Sizes: 1k is 1000 bytes and 1kb is 1024; m, mb, g, gb likewise.
+#
+# Most servers need: bind, requirepass, appendonly, maxmemory and maxmemory-policy.
+"
+    .to_owned();
+    for row in TABLE.iter().filter(|row| matches!(row.status, Status::Live) && !row.hidden) {
+        let default = if row.default.is_empty() { "\"\"" } else { row.default };
+        let (doc, value) = (row.doc.replace('`', ""), value(row.kind).replace('`', ""));
+        out += &format!("\n## {doc}\n## Value: {value}.\n# {} {default}\n", row.name);
+    }
+    out
+}
+
+fn compare(name: &str, expected: String) {
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..").join(name);
     if std::env::var_os("OCHRE_UPDATE_DOCS").is_some() {
-        std::fs::write(&path, &expected).unwrap();
+        std::fs::write(&path, &expected).expect("the checkout is writable");
     }
     let found = std::fs::read_to_string(&path).unwrap_or_default();
     let difference = expected.lines().zip(found.lines()).find(|(want, have)| want != have);

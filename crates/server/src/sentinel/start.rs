@@ -34,7 +34,12 @@ pub(crate) fn is_asked_for(args: &[OsString]) -> bool {
 
 /// Runs a sentinel until shutdown. `args` excludes the program name.
 pub(crate) fn run(args: &[OsString]) -> ExitCode {
-    let args: Vec<OsString> = args.iter().filter(|arg| *arg != "--sentinel").cloned().collect();
+    // After the file, `--sentinel` with values is a directive, as in `--sentinel announce-ip HOST`.
+    let has_values = |at: usize| {
+        at > 0 && args.get(at + 1).is_some_and(|it| !it.as_encoded_bytes().starts_with(b"--"))
+    };
+    let kept = args.iter().enumerate().filter(|(at, arg)| *arg != "--sentinel" || has_values(*at));
+    let args = Vec::from_iter(kept.map(|(_, arg)| arg.clone()));
     // Loading the configuration changes the working directory.
     let folder = std::env::current_dir().unwrap_or_default();
     match load(&args) {

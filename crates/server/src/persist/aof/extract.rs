@@ -21,7 +21,7 @@ use ochre_aof::manifest::Manifest;
 use ochre_aof::walk::{Step, Walk};
 use ochre_base::num::parse_i64;
 use ochre_command::keys::each_key;
-use ochre_command::spec::KeyFlags;
+use ochre_command::spec::{Databases, KeyFlags};
 use ochre_engine::engine::Engine;
 use ochre_engine::request::replay::Replay;
 use ochre_families::dump::value_ref;
@@ -143,18 +143,15 @@ impl Later {
             };
         }
         let Some(row) = engine.registry.resolve(args) else { return };
-        let index = |at: usize| DbIndex::try_from(parse_i64(args.get(at)?)?).ok();
-        // Only these three commands name a database.
-        let mut origins = vec![origin];
-        match row.spec.name {
-            "swapdb" => self.swaps.extend(index(1).zip(index(2)).map(|(a, b)| (at, [a, b]))),
-            "move" => origins.extend(index(2).map(|db| self.origin(db))),
-            "copy" => {
-                let option = (3..args.len()).rfind(|at| args[*at].eq_ignore_ascii_case(b"db"));
-                origins[0] = self.origin(option.and_then(|at| index(at + 1)).unwrap_or(db));
-            }
-            _ => {}
-        }
+        let named = row.spec.databases.positions(args);
+        let named = Vec::from_iter(named.filter_map(|at| parse_i64(args[at])?.try_into().ok()));
+        // SWAPDB, MOVE and COPY.
+        let origins = match (row.spec.databases, &named[..]) {
+            (Databases::Arguments, &[a, b]) => return self.swaps.push((at, [a, b])),
+            (Databases::AlsoAt(_), &[other]) => vec![origin, self.origin(other)],
+            (Databases::AlsoOption(_), &[.., other]) => vec![self.origin(other)],
+            _ => vec![origin],
+        };
         each_key(&row.spec, args, |key, flags| {
             if !flags.intersects(KeyFlags::RO | KeyFlags::NOT_KEY) {
                 self.written.extend(origins.iter().map(|origin| ((*origin, args[key].into()), at)));

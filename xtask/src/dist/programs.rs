@@ -1,10 +1,10 @@
-//! `cargo xtask dist`: builds the release binary, in `target/dist`.
+//! Builds the static programs of a release.
 //!
-//! The build uses profile-guided optimization. An instrumented binary first serves redis-benchmark:
-//! small commands with and without pipelining, collections, scripts and a save. The final binary
-//! has `object-stores`, and uses less CPU time than that of `cargo build --release`.
+//! The server is built with profile-guided optimization. An instrumented binary first serves
+//! redis-benchmark: small commands with and without pipelining, collections, scripts and a save.
 //!
-//! The task stops at the first failed step.
+//! The programs link glibc statically. musl would need a C++ compiler of its own for the Lua
+//! interpreter, which Debian does not have. Since 2.34, static glibc resolves host names by itself.
 //!
 //! Source: the rustc book, profile-guided optimization.
 
@@ -16,9 +16,9 @@ use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
 
+use super::host;
 use crate::{root, succeed};
 
-const HOST: &str = "x86_64-unknown-linux-gnu";
 /// Maximum number of polls of a starting server, 100 ms apart.
 const LOOKS: u32 = 100;
 
@@ -35,9 +35,17 @@ const LESSONS: &[&str] = &[
     "-P 16 -r 100000 -n 100000 EVAL return(redis.call('get',KEYS[1])) 1 key:__rand_int__",
 ];
 
-/// Builds, profiles, and builds again.
-pub(crate) fn run() -> Result<()> {
-    let folder = root().join("target/dist");
+/// Builds all programs, and returns their directory. A quick build leaves out the profile and LTO.
+pub(super) fn build_all(folder: &Path, is_quick: bool) -> Result<PathBuf> {
+    let (profile, flags) = match is_quick {
+        true => ("release", String::new()),
+        false => ("dist", format!("-Cprofile-use={}", measure(folder)?.display())),
+    };
+    build(folder, (profile, &flags), &["ochre-server", "ochre-cli", "ochre-benchmark"])
+}
+
+/// Builds and trains an instrumented server. Returns the file of its profile.
+fn measure(folder: &Path) -> Result<PathBuf> {
     let counts = folder.join("counts");
     if counts.exists() {
         fs::remove_dir_all(&counts)?;
@@ -45,7 +53,8 @@ pub(crate) fn run() -> Result<()> {
     fs::create_dir_all(&counts)?;
     // Installed by name, like the toolchain.
     succeed(Command::new("rustup").args(["component", "add", "llvm-tools"]))?;
-    let binary = build(&folder, &format!("-Cprofile-generate={}", counts.display()))?;
+    let flags = format!("-Cprofile-generate={}", counts.display());
+    let binary = build(folder, ("dist", &flags), &["ochre-server"])?.join("ochre-server");
     for loops in ["1", "2"] {
         teach(&binary, &counts, loops)?;
     }
@@ -55,35 +64,30 @@ pub(crate) fn run() -> Result<()> {
     ensure!(!files.is_empty(), "the server left no counts");
     let sysroot = Command::new("rustc").args(["--print", "sysroot"]).output()?.stdout;
     let sysroot = String::from_utf8(sysroot)?;
-    let tool = Path::new(sysroot.trim()).join("lib/rustlib").join(HOST).join("bin/llvm-profdata");
+    let tool = Path::new(sysroot.trim()).join("lib/rustlib").join(host()).join("bin/llvm-profdata");
     succeed(Command::new(tool).args(["merge", "--sparse", "-o"]).arg(&merged).args(files))?;
-    let binary = build(&folder, &format!("-Cprofile-use={}", merged.display()))?;
-    let result = folder.join("ochre-server");
-    fs::copy(binary, &result)?;
-    println!("{}", result.display());
-    Ok(())
+    Ok(merged)
 }
 
-/// Builds the server with these flags. An explicit target keeps them from applying to build scripts
-/// and macros.
-fn build(folder: &Path, flags: &str) -> Result<PathBuf> {
+/// An explicit target keeps the flags from applying to build scripts and macros.
+fn build(folder: &Path, (profile, flags): (&str, &str), packages: &[&str]) -> Result<PathBuf> {
     let mut build = Command::new("cargo");
     build
         .args([
             "build",
+            "--locked",
             "--profile",
-            "dist",
-            "--package",
-            "ochre-server",
+            profile,
             "--features",
-            "object-stores",
+            "ochre-server/object-stores",
         ])
-        .args(["--target", HOST, "--target-dir"])
+        .args(packages.iter().flat_map(|package| ["--package", package]))
+        .args(["--target", &host(), "--target-dir"])
         .arg(folder)
         .current_dir(root())
-        .env("RUSTFLAGS", flags);
+        .env("RUSTFLAGS", format!("-Ctarget-feature=+crt-static {flags}"));
     succeed(&mut build)?;
-    Ok(folder.join(HOST).join("dist/ochre-server"))
+    Ok(folder.join(host()).join(profile))
 }
 
 /// Runs the training workloads against the instrumented server, with `folder` for its files.

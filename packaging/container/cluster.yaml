@@ -1,0 +1,51 @@
+# A cluster of three primaries and three replicas. Clients in this network begin at node-1:6379.
+# OCHRE_PASSWORD=replace-with-a-long-random-password docker compose -f cluster.yaml up
+#
+# Once, after the first start: docker compose -f cluster.yaml run --rm create
+x-ochre: &ochre
+  image: ochre
+  environment: {OCHRECLI_AUTH: "${OCHRE_PASSWORD:?Set OCHRE_PASSWORD}"}
+  configs: [{source: node, target: /ochre.conf}]
+  stop_grace_period: 5m
+  restart: unless-stopped
+services:
+  node-1:
+    <<: *ochre
+    command: [/ochre.conf, --cluster-announce-hostname, node-1]
+    volumes: [node-1:/data]
+  node-2:
+    <<: *ochre
+    command: [/ochre.conf, --cluster-announce-hostname, node-2]
+    volumes: [node-2:/data]
+  node-3:
+    <<: *ochre
+    command: [/ochre.conf, --cluster-announce-hostname, node-3]
+    volumes: [node-3:/data]
+  node-4:
+    <<: *ochre
+    command: [/ochre.conf, --cluster-announce-hostname, node-4]
+    volumes: [node-4:/data]
+  node-5:
+    <<: *ochre
+    command: [/ochre.conf, --cluster-announce-hostname, node-5]
+    volumes: [node-5:/data]
+  node-6:
+    <<: *ochre
+    command: [/ochre.conf, --cluster-announce-hostname, node-6]
+    volumes: [node-6:/data]
+  create:
+    <<: *ochre
+    profiles: [once]
+    restart: "no"
+    command: >-
+      ochre-cli --cluster create node-1:6379 node-2:6379 node-3:6379 node-4:6379 node-5:6379 node-6:6379
+      --cluster-replicas 1 --cluster-yes
+configs:
+  node:
+    content: |
+      appendonly yes
+      requirepass "${OCHRE_PASSWORD}"
+      masterauth "${OCHRE_PASSWORD}"
+      cluster-enabled yes
+      cluster-preferred-endpoint-type hostname
+volumes: {node-1: {}, node-2: {}, node-3: {}, node-4: {}, node-5: {}, node-6: {}}

@@ -1,0 +1,88 @@
+//! `cargo xtask dist`: makes everything that a release consists of, in `target/dist`. It uploads nothing.
+//!
+//! - [`programs`]: the static programs;
+//! - [`manual`]: man pages and completions;
+//! - [`packages`]: the archive, the Debian package, and the files of the image;
+//! - [`book`]: the book.
+//!
+//! The task stops at the first failed step. `packaging/check` tests the result.
+
+pub(crate) mod book;
+mod manual;
+mod packages;
+mod programs;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use crate::{install, output_of, root, succeed};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The programs, and the other names of the server.
+const PROGRAMS: [&str; 3] = ["ochre-server", "ochre-cli", "ochre-benchmark"];
+const SERVER_NAMES: [&str; 3] = ["ochre-sentinel", "ochre-check-rdb", "ochre-check-aof"];
+
+fn host() -> String {
+    format!("{}-unknown-linux-gnu", std::env::consts::ARCH)
+}
+
+/// Makes a release. A quick one has slower programs, and is for testing the packages.
+pub(crate) fn run(is_quick: bool) -> Result<()> {
+    install::release_tools()?;
+    let programs = programs::build_all(&root().join("target/static"), is_quick)?;
+    let (dist, work) = (empty("target/dist")?, empty("target/dist-work")?);
+    let tree = packages::archive(&programs, &work, &dist)?;
+    packages::debian(&tree, &work, &dist)?;
+    packages::image(&tree, &dist)?;
+    let mut helm = Command::new(install::peers_bin()?.join("helm"));
+    helm.args(["package", "--version", VERSION, "--app-version", VERSION, "--destination"]);
+    succeed(helm.arg(&dist).arg(root().join("packaging/helm/ochre")))?;
+    book::build(&work, &dist.join("book"))?;
+    let mut sums = Command::new("sh");
+    let sums = output_of(sums.args(["-c", "sha256sum ochre[-_]*"]).current_dir(&dist))?;
+    fs::write(dist.join("SHA256SUMS"), &sums)?;
+    print!("{} has the image's files, the book, and:\n{sums}", dist.display());
+    Ok(())
+}
+
+/// Makes a quick release, and tests its packages. It must run as root.
+pub(crate) fn check() -> Result<()> {
+    run(true)?;
+    install::package_testers()?;
+    let tools =
+        [install::peers_bin()?.into_os_string(), std::env::var_os("PATH").unwrap_or_default()];
+    let path = tools.join(std::ffi::OsStr::new(":"));
+    for script in ["debian.sh", "containers.py"] {
+        let mut check = Command::new(root().join("packaging/check").join(script));
+        succeed(check.arg(root().join("target/dist")).env("PATH", &path))?;
+    }
+    Ok(())
+}
+
+/// Creates a directory of the checkout anew.
+fn empty(name: &str) -> Result<PathBuf> {
+    let folder = root().join(name);
+    if folder.exists() {
+        fs::remove_dir_all(&folder)?;
+    }
+    fs::create_dir_all(&folder)?;
+    Ok(folder)
+}
+
+/// Creates the directory that `path` is to be in.
+fn make_parent(path: &Path) -> Result<&Path> {
+    fs::create_dir_all(path.parent().context("the path has no parent")?)?;
+    Ok(path)
+}
+
+/// Copies a file or a directory with its links and modes. A relative `from` is in the checkout.
+fn copy(from: impl AsRef<Path>, to: &Path) -> Result<()> {
+    succeed(Command::new("cp").arg("-aT").arg(root().join(from)).arg(make_parent(to)?))
+}
+
+fn write(path: &Path, text: &str) -> Result<()> {
+    Ok(fs::write(make_parent(path)?, text)?)
+}
