@@ -48,7 +48,7 @@ pub(super) fn run(options: &Options, which: Option<&str>) -> Result<()> {
             match &*it.text("source") {
                 "aof" => say!("    The AOF has each key as it was at the deletion."),
                 "interrupted-aof" => {
-                    say!("    The AOF has been off since, so keys deleted later may return too.")
+                    say!("    The AOF has been off since, so keys deleted later may return too.");
                 }
                 "snapshot" => say!(
                     "    Only the snapshot from {} is held. Its values are that old.",

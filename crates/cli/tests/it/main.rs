@@ -1,6 +1,7 @@
 //! Tests of the `ochre-cli` program against real servers: R9.1.
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
+mod book;
 mod cluster;
 mod failures;
 mod incident;

@@ -1,0 +1,98 @@
+//! Runs the `console` blocks of the book's first chapters. `cargo xtask tidy` checks its links.
+//!
+//! Each command must succeed, and print the lines that the page shows. It is repeated until it does,
+//! as a reader would. The ports 6379 and 6380 stand for those of the test's servers.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Folder, Program, Server};
+
+use crate::{CLI, cli, command, run};
+
+fn docs() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")
+}
+
+fn follow_page(path: &Path, ports: [u16; 2]) {
+    let page = std::fs::read_to_string(path).unwrap();
+    let blocks = page.split("```console").skip(1).map(|rest| rest.split("```").next().unwrap());
+    let steps = Vec::from_iter(blocks.flat_map(|block| block.split("\n$ ").skip(1)));
+    assert!(!steps.is_empty(), "{} has no command", path.display());
+    for step in steps {
+        let step = step.replace("6379", "{0}").replace("6380", &ports[1].to_string());
+        let step = step.replace("{0}", &ports[0].to_string());
+        let (line, shown) = step.split_once('\n').unwrap_or((&step, ""));
+        let line = line.replace("ochre-cli", &format!("{CLI} --no-raw -p {}", ports[0]));
+        let mut shell = command("bash", "-o pipefail -c");
+        shell.arg(&line);
+        wait_until(&format!("{}: {step}", path.display()), || {
+            let ran = run(&mut shell, b"");
+            let is_printed = |line: &str| line == "..." || ran.output.contains(line);
+            (ran.code == Some(0) && shown.lines().all(is_printed)).then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_live_server_is_replaced_and_put_back_without_a_lost_write() {
+    let peers = [Program::Redis7, Program::Redis("redis88")];
+    let pages = ["switch.md", "switch.zh-CN.md"];
+    for (peer, page) in
+        peers.iter().filter(|it| it.is_available()).flat_map(|it| pages.map(|page| (it, page)))
+    {
+        let options = ["--appendonly", "yes", "--repl-diskless-sync-delay", "0"];
+        let servers = [Server::start(peer, &options), Server::ochre(&options)];
+        let mut writers = servers.each_ref().map(|server| {
+            let mut client = server.client();
+            client.line("ACL SETUSER shop on >secret ~orders +incr");
+            client.line("AUTH shop secret");
+            client
+        });
+        // The application turns to the other server when its own refuses a write.
+        let (is_over, mut at) = (AtomicBool::new(false), 0);
+        let accepted = std::thread::scope(|scope| {
+            let writer = scope.spawn(|| {
+                let mut accepted = 0;
+                while !is_over.load(Ordering::SeqCst) {
+                    match writers[at].line("INCR orders").integer() {
+                        Some(_) => accepted += 1,
+                        None => at = 1 - at,
+                    }
+                    std::thread::sleep(std::time::Duration::from_millis(2));
+                }
+                accepted
+            });
+            let ports = servers.each_ref().map(Server::port);
+            let followed = std::panic::catch_unwind(|| follow_page(&docs().join(page), ports));
+            is_over.store(true, Ordering::SeqCst);
+            followed.unwrap();
+            writer.join().unwrap()
+        });
+        assert_eq!(servers[0].client().shown("GET orders"), format!("\"{accepted}\""));
+    }
+}
+
+#[test]
+fn the_commands_for_the_night_run() {
+    let pages = std::fs::read_dir(docs().join("at-3am")).unwrap().map(|it| it.unwrap().path());
+    for page in pages.chain(["start.md", "start.zh-CN.md"].map(|name| docs().join(name))) {
+        let server = Server::ochre(&["--appendonly", "yes"]);
+        follow_page(&page, [server.port(); 2]);
+    }
+}
+
+#[test]
+fn links_get_the_names_of_a_peer_and_replace_nothing() {
+    let (folder, server) = (Folder::new("links"), Server::ochre(&[]));
+    let install =
+        |family| cli(&server, &format!("install-links --as {family} {}", folder.path().display()));
+    install("redis").ends(0, &["redis-server -> "]);
+    install("redis").ends(0, &[]);
+    let mut ping = command(folder.join("redis-cli"), &format!("-p {} PING", server.port()));
+    run(&mut ping, b"").ends(0, &["PONG"]);
+    std::fs::write(folder.join("valkey-cli"), "mine").unwrap();
+    install("valkey").ends(1, &["valkey-cli exists"]);
+    assert!(!folder.join("valkey-server").exists());
+}
