@@ -55,8 +55,8 @@ class Container:
         for path, text in (files or {}).items():
             (self.root / path[1:]).parent.mkdir(parents=True, exist_ok=True)
             (self.root / path[1:]).write_text(text)
-        (self.root / "proc").mkdir(exist_ok=True)
-        run("mount", "-t", "proc", "proc", self.root / "proc")
+        for name in ("dev", "proc"):
+            run("mount", "--mkdir", "--bind", f"/{name}", self.root / name)
         Container.all.append(self)
 
     def connect(self):
