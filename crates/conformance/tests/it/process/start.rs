@@ -89,7 +89,9 @@ fn what_keeps_the_server_from_starting_is_said_with_exit_code_1() {
         assert_eq!(output.status.code(), Some(1), "{args:?}");
         assert!(text(&output).contains(expected), "{args:?}: {}", text(&output));
     }
-    for (args, expected) in [(["--version"], "Ochre server v=7.2.4 "), (["--help"], "Usage:")] {
+    for (args, expected) in
+        [(["--version"], "Ochre server v=7.2.4 "), (["--help"], "ochre-server: ")]
+    {
         let output = ochre(&folder, &args).output().unwrap();
         assert_eq!(output.status.code(), Some(0));
         assert!(String::from_utf8_lossy(&output.stdout).starts_with(expected));
