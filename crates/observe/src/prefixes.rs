@@ -1,10 +1,10 @@
 //! Memory by key prefix: a tree of name parts that learns which parts are IDs.
 //!
-//! Names are split at `:`. When a node gets more than [`WIDTH`] children, those with a digit are merged
+//! Names are split at `:`. When a node gets more than `WIDTH` children, those with a digit are merged
 //! into one child, `{id}`, and later ones go there at once. If too many words remain, they are IDs as
 //! well, except the heavy ones.
 //!
-//! Limits: [`NODES_MAX`] nodes and [`DEPTH`] levels. A key that would exceed them is counted at its
+//! Limits: `NODES_MAX` nodes and `DEPTH` levels. A key that would exceed them is counted at its
 //! deepest node, under the pattern `*`. Every key is counted exactly once.
 
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 //!
 //! The walk takes a few buckets from each shard in turn. Keys lie in the order of their hashes, so the
 //! keys visited so far are a fair sample, and scaling them gives an estimate at any time. After
-//! [`QUICK_KEYS`] keys the walk uses a twentieth of a core. It never waits for a lock. It comes back to
+//! `QUICK_KEYS` keys the walk uses a twentieth of a core. It never waits for a lock. It comes back to
 //! a shard that is busy or has detached keys, because those are often the largest.
 //!
 //! As with SCAN, a key that exists throughout is counted, and one that moves may be counted twice.
