@@ -51,7 +51,7 @@ pub struct Evidence<'a> {
     pub deletions: &'a [Deletion],
     /// The time in Unix seconds.
     pub unix_s: i64,
-    /// The same time in steady seconds, as the recorder has it.
+    /// The time in steady seconds, which the recorder uses.
     pub steady_s: i64,
 }
 

@@ -1,4 +1,4 @@
-//! What a container image without a shell needs from the server.
+//! The entry point and the defaults of the container image, which has no shell.
 //!
 //! | | |
 //! |---|---|

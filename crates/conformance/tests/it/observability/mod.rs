@@ -1,4 +1,4 @@
-//! What a server shows of itself: the recorder, metrics and the console. R9.2.
+//! Tests of the recorder, metrics and the console. R9.2.
 
 mod browser;
 mod console;

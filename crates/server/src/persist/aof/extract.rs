@@ -1,6 +1,6 @@
 //! The second process of a recovery: finds the deleted keys in a hold, and prints them.
 //!
-//! It loads the held files up to the first marked record, and replays them to the last one. Before each
+//! The process loads the held files up to the first marked record, and replays them to the last one. Before each
 //! marked record, it prints the keys that the record's DELs and flushes name. A record is a command, a
 //! script or a transaction, so a key returns with a value that other clients could have seen.
 //!
