@@ -286,7 +286,7 @@ pub struct Watched {
     pub name: String,
     /// `ok`, `sdown` or `odown`.
     pub state: &'static str,
-    /// Its host and port.
+    /// The primary's host and port.
     pub address: String,
     /// Number of its known replicas.
     pub replicas: usize,
