@@ -51,6 +51,10 @@ const COMMANDS: &[(&str, &[&[&str]])] = &[
     ("EXEC with SUNIONSTORE", &[&["MULTI"], &["SUNIONSTORE", "to", "set", "set"], &["EXEC"]]),
 ];
 
+/// A heavy query on [`DOCUMENTS`] hashes. It runs last, and only on a server with search.
+const QUERY: &str = "FT.AGGREGATE docs * LOAD 1 @text GROUPBY 1 @n REDUCE COUNT_DISTINCT 1 @text TIMEOUT 0 LIMIT 0 1";
+const DOCUMENTS: u64 = 300_000;
+
 const NOTES: &str = "40 clients GET random keys, one at a time each, while another client runs the command on values of a \
     million elements. Slices: those of 10 ms in which any of the 40 got a reply. Served: clients that got one while the \
     command ran. Worst: the longest wait of any of them. Both servers with two threads for clients. DEBUG SLEEP is not \
@@ -82,9 +86,14 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     ]);
     let ms = |time: Duration| format!("{:.0}", time.as_secs_f64() * 1000.0);
     let mut bars = Vec::new();
-    for (((name, _), a), b) in COMMANDS.iter().zip(&ours).zip(&theirs) {
-        let mut row = vec![(*name).to_owned()];
-        for seen in [a, b] {
+    let names = COMMANDS.iter().map(|(name, _)| *name).chain(["FT.AGGREGATE"]);
+    for (at, (name, a)) in names.zip(&ours).enumerate() {
+        let mut row = vec![name.to_owned()];
+        for seen in [Some(a), theirs.get(at)] {
+            let Some(seen) = seen else {
+                row.extend(["-"; 4].map(String::from));
+                continue;
+            };
             let (got, all) = seen.slices;
             row.extend([
                 ms(seen.took),
@@ -94,8 +103,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             ]);
         }
         table.row(&row);
+        let Some(b) = theirs.get(at) else { continue };
         let value = a.worst.as_secs_f64() / b.worst.as_secs_f64().max(1e-6);
-        bars.push(Bar { label: (*name).to_owned(), value, quartiles: None, tick: Some(1.0) });
+        bars.push(Bar { label: name.to_owned(), value, quartiles: None, tick: Some(1.0) });
     }
     let chart = chart::svg("Longest wait of another client, A/B", "lower is better", &bars);
     report::write(options, "slow", "Slow commands", &table, NOTES, &chart)
@@ -105,7 +115,18 @@ fn measure(program: &Program, threads: &str) -> Result<Vec<Seen>> {
     let server =
         Server::start(program, &[threads, "2", "--save", "", "--busy-reply-threshold", "60000"]);
     fill(&server)?;
-    COMMANDS.iter().map(|(_, commands)| watch(&server, commands)).collect()
+    let all = COMMANDS.iter().map(|(_, commands)| watch(&server, commands));
+    let mut seen = all.collect::<Result<Vec<_>>>()?;
+    if server.client().shown("FT.CREATE docs PREFIX 1 doc: SCHEMA text TEXT n NUMERIC") == "OK" {
+        load(&server, 0, DOCUMENTS, |i| {
+            let line = format!("HSET doc:{i} text w{} n {}", scrambled(i), i % 1000);
+            line.split(' ').map(String::from).collect()
+        })?;
+        // This query waits until the documents are indexed.
+        server.client().line("FT.SEARCH docs * LIMIT 0 0");
+        seen.push(watch(&server, &[&Vec::from_iter(QUERY.split(' '))])?);
+    }
+    Ok(seen)
 }
 
 fn fill(server: &Server) -> Result<()> {

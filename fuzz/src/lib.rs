@@ -11,6 +11,7 @@ pub mod cluster_message;
 pub mod config_file;
 pub mod glob;
 mod host;
+pub mod json;
 pub mod lua_libraries;
 pub mod lua_source;
 pub mod nodes_conf;
@@ -30,6 +31,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("cluster_message", cluster_message::check),
     ("config_file", config_file::check),
     ("glob", glob::check),
+    ("json", json::check),
     ("lua_libraries", lua_libraries::check),
     ("lua_source", lua_source::check),
     ("nodes_conf", nodes_conf::check),

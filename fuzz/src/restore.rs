@@ -6,6 +6,7 @@ use ochre_types::limits::Limits;
 
 /// Restores the input and checks that the value round-trips.
 pub fn check(data: &[u8]) {
+    ochre_modules::register_types();
     let Some((&version, body)) = data.split_first() else { return };
     let version: u16 = [6, 9, 10, 11, 12, 80][usize::from(version) % 6];
     let mut payload = body.to_vec();

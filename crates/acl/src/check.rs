@@ -8,9 +8,11 @@
 
 use ochre_base::glob::{Case, matches};
 use ochre_command::keys::each_key;
+use ochre_command::module::Rights;
 use ochre_command::spec::{Channels, CommandSpec, Databases, Flags, KeyFlags};
 
 use crate::commands::RowId;
+use crate::selector::KeyPattern;
 use crate::selector::{ON_DATABASE, Selector};
 use crate::user::User;
 
@@ -69,7 +71,48 @@ impl User {
     }
 }
 
+/// A user's rights while one command runs. Only the selectors that allow this command count.
+#[derive(Debug, Clone, Copy)]
+pub struct Grant<'a> {
+    /// The caller.
+    pub user: &'a User,
+    /// The command.
+    pub row: RowId,
+}
+
+impl Grant<'_> {
+    fn any(&self, allows: impl Fn(&Selector) -> bool) -> bool {
+        self.user.all_selectors().any(|it| it.allows_row(self.row) && allows(it))
+    }
+}
+
+impl Rights for Grant<'_> {
+    fn reads(&self, name: &[u8]) -> bool {
+        self.any(|it| it.all_keys || it.allows_key(name, KeyFlags::ACCESS))
+    }
+
+    fn reads_prefix(&self, prefix: &[u8]) -> bool {
+        self.any(|selector| selector.allows_prefix(prefix, |pattern| pattern.read))
+    }
+
+    fn writes_prefix(&self, prefix: &[u8]) -> bool {
+        self.any(|selector| selector.allows_prefix(prefix, |pattern| pattern.write))
+    }
+}
+
 impl Selector {
+    /// Whether one pattern covers all keys with this prefix: it matches the prefix, and ends in a
+    /// wildcard.
+    fn allows_prefix(&self, prefix: &[u8], grants: fn(&KeyPattern) -> bool) -> bool {
+        let is_open = |glob: &[u8]| {
+            let head = glob.strip_suffix(b"*");
+            head.is_some_and(|head| !head.ends_with(b"\\") && !head.contains(&b'['))
+        };
+        let covers = |glob: &[u8]| glob == b"*" || matches(glob, prefix, Case::Sensitive);
+        self.all_keys
+            || self.keys.iter().any(|it| grants(it) && is_open(&it.glob) && covers(&it.glob))
+    }
+
     /// Checks whether this selector permits a whole command.
     pub fn check(&self, request: &Request<'_>) -> Result<(), Denied> {
         let Request { row, spec, args, .. } = *request;

@@ -33,6 +33,7 @@ pub const CATEGORIES: &[(Categories, &str)] = &[
     (Categories::LIST, "list"),
     (Categories::HASH, "hash"),
     (Categories::STRING, "string"),
+    (Categories::ARRAY, "array"),
     (Categories::BITMAP, "bitmap"),
     (Categories::HYPERLOGLOG, "hyperloglog"),
     (Categories::GEO, "geo"),
@@ -51,22 +52,23 @@ pub const CATEGORIES: &[(Categories, &str)] = &[
     (Categories::CMS, "cms"),
     (Categories::TOPK, "topk"),
     (Categories::TDIGEST, "tdigest"),
+    (Categories::JSON, "json"),
+    (Categories::SEARCH, "search"),
+    (Categories::TIMESERIES, "timeseries"),
+    (Categories::VECTORSET, "vectorset"),
 ];
 
-/// Categories of Redis 8 whose commands this server lacks.
-const ABSENT_CATEGORIES: &str = "@array @json @search @timeseries @vectorset";
-/// Commands of Redis 6.2 to 8.8 that this server lacks.
+/// Commands of Redis 6.2 to 8.8 that this server lacks, or can be built without.
 const ABSENT_COMMANDS: &str = "arcount ardel ardelrange arget argetrange argrep arinfo arinsert \
     arlastitems arlen armget armset arnext arop arring arscan arseek arset cluster|migration stralgo \
     trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim";
-/// Prefixes of the commands of modules that Redis 8 bundles and this server lacks.
+/// Prefixes of the commands of modules that Redis 8 bundles.
 const ABSENT_PREFIXES: [&str; 6] = ["json.", "ft.", "_ft.", "search.", "ts.", "timeseries."];
 
-/// Whether a peer has this command or `@category`, and this server lacks it. The name is in lower case.
+/// Whether a peer has this command, which this server lacks. The name is in lower case.
 /// A rule for such a name is kept and has no effect, so that a peer's users can be loaded.
 pub fn is_absent(name: &[u8]) -> bool {
-    let mut names = ABSENT_CATEGORIES.split(' ').chain(ABSENT_COMMANDS.split(' '));
-    names.any(|absent| absent.as_bytes() == name)
+    ABSENT_COMMANDS.split(' ').any(|absent| absent.as_bytes() == name)
         || name.iter().all(u8::is_ascii_graphic)
             && ABSENT_PREFIXES.iter().any(|prefix| name.starts_with(prefix.as_bytes()))
 }

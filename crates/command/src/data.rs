@@ -23,6 +23,7 @@ use ochre_types::limits::Limits;
 use ochre_types::table::EntryRef;
 use ochre_types::value::{Type, Value};
 
+use crate::module::Rights;
 use crate::outcome::{Result, WRONG_TYPE};
 use crate::pending::{Notice, PendingEffects};
 use crate::server::Server;
@@ -74,6 +75,9 @@ pub struct Env<'a> {
     pub hidden: Option<&'a SlotSet>,
     /// The enabled change notifications.
     pub interest: Interest,
+    /// The caller's rights, for commands that read keys which they do not name. `None` for the
+    /// server itself.
+    pub user: Option<&'a dyn Rights>,
     /// The server around the keyspace.
     pub server: &'a dyn Server,
 }

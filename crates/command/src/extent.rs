@@ -29,6 +29,8 @@ pub enum Extent {
     Count(u8),
     /// As many as the option COUNT says, or a few without it.
     CountOption,
+    /// The whole value with this option, and otherwise as [`Extent::CountOption`].
+    WholeWith(&'static str),
 }
 
 impl Extent {
@@ -55,7 +57,10 @@ impl Extent {
                 Some(count) if count < -(FEW as i64) => return true,
                 count => count.is_some_and(|count| count > FEW as i64),
             },
-            Self::CountOption => count().is_some_and(|count| count.unsigned_abs() > FEW),
+            Self::WholeWith(name) if option(name).is_some() => true,
+            Self::CountOption | Self::WholeWith(_) => {
+                count().is_some_and(|count| count.unsigned_abs() > FEW)
+            }
         };
         asks_for_many && is_large()
     }

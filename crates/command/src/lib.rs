@@ -12,6 +12,7 @@ pub mod data;
 mod extent;
 pub mod facts;
 pub mod keys;
+pub mod module;
 pub mod outcome;
 pub mod pending;
 pub mod server;

@@ -2,11 +2,28 @@
 
 use ochre_base::compat::Predecessor;
 
+use crate::module::{Module, Service};
+
 /// The server as a handler sees it. Called under shard locks, so an implementation takes leaf locks
 /// only. The defaults are those of a server without subscribers, for tests.
 pub trait Server: Sync {
     /// The number of the newest subscription to a channel or pattern; 0 if there is none.
     fn newest_subscription(&self) -> u64 {
+        0
+    }
+
+    /// The families that are crates of their own.
+    fn modules(&self) -> &'static [&'static Module] {
+        &[]
+    }
+
+    /// The services of those families.
+    fn services(&self) -> &[Box<dyn Service>] {
+        &[]
+    }
+
+    /// A reading of the monotonic clock in nanoseconds, for time limits within a command.
+    fn ticks_ns(&self) -> u64 {
         0
     }
 

@@ -113,6 +113,10 @@ bitflags! {
         const ADMITS_ITSELF = 1 << 42;
         /// The event list records each successful call, as it does for a [`Flags::BARRIER`].
         const RECORDED = 1 << 43;
+        /// The command may use the companions of its keys' values, such as a compaction's target.
+        const COMPANIONS = 1 << 44;
+        /// The command searches the keyspace. Only a few such commands run at a time.
+        const QUERY = 1 << 45;
         /// The command's effects are not confined to the keys that it names.
         const BEYOND_KEYS = Self::ALL_KEYS.bits()
             | Self::WALKS_SHARDS.bits()
@@ -177,6 +181,16 @@ bitflags! {
         const TOPK = 1 << 24;
         /// The `@tdigest` ACL category.
         const TDIGEST = 1 << 25;
+        /// The `@array` ACL category.
+        const ARRAY = 1 << 26;
+        /// The `@json` ACL category.
+        const JSON = 1 << 27;
+        /// The `@search` ACL category.
+        const SEARCH = 1 << 28;
+        /// The `@timeseries` ACL category.
+        const TIMESERIES = 1 << 29;
+        /// The `@vectorset` ACL category.
+        const VECTORSET = 1 << 30;
     }
 }
 
@@ -246,6 +260,8 @@ pub enum Group {
     Stream,
     /// Bitmap commands.
     Bitmap,
+    /// Array commands.
+    Array,
     /// Commands for types that Redis and Valkey implement as modules.
     Module,
 }
@@ -270,6 +286,7 @@ impl Group {
             Self::Geo => "geo",
             Self::Stream => "stream",
             Self::Bitmap => "bitmap",
+            Self::Array => "array",
             Self::Module => "module",
         }
     }
@@ -598,6 +615,7 @@ impl CommandSpec {
             Group::Geo => Categories::GEO,
             Group::Stream => Categories::STREAM,
             Group::Bitmap => Categories::BITMAP,
+            Group::Array => Categories::ARRAY,
             Group::Module => self.module_category(),
             Group::Server | Group::Cluster => Categories::empty(),
         }
@@ -611,6 +629,9 @@ impl CommandSpec {
             Some(("cms", _)) => Categories::CMS,
             Some(("topk", _)) => Categories::TOPK,
             Some(("tdigest", _)) => Categories::TDIGEST,
+            Some(("json", _)) => Categories::JSON,
+            Some(("ft" | "_ft", _)) => Categories::SEARCH,
+            Some(("ts", _)) => Categories::TIMESERIES,
             _ => Categories::empty(),
         }
     }

@@ -146,6 +146,8 @@ impl EventClasses {
     pub const STREAM: EventClasses = EventClasses(1 << 10);
     /// `m`: lookups of missing keys; not part of `A`.
     pub const KEY_MISS: EventClasses = EventClasses(1 << 11);
+    /// Array commands: `a`.
+    pub const ARRAY: EventClasses = EventClasses(1 << 12);
     /// `d`: module types.
     pub const MODULE: EventClasses = EventClasses(1 << 13);
     /// `n`: keys that were created; not part of `A`.
@@ -159,7 +161,7 @@ impl EventClasses {
     /// `V`: publish subkey events on `__subkeyspaceevent@<db>__:<event>|<key>`.
     pub const SUBKEYSPACEEVENT: EventClasses = EventClasses(1 << 19);
     /// `A`: shorthand for the classes `g$lshzxetd`.
-    pub const ALL: EventClasses = EventClasses(0b10_0111_1111_1100);
+    pub const ALL: EventClasses = EventClasses(0b11_0111_1111_1100);
 
     /// Whether all of `other`'s classes are on.
     #[inline]
@@ -185,7 +187,7 @@ impl EventClasses {
 
     /// All flag characters except `A`, in display order. Flags from index [`Self::BESIDE_ALL`] on
     /// are not implied by `A`.
-    const LETTERS: [(u8, EventClasses); 18] = [
+    const LETTERS: [(u8, EventClasses); 19] = [
         (b'g', Self::GENERIC),
         (b'$', Self::STRING),
         (b'l', Self::LIST),
@@ -196,6 +198,7 @@ impl EventClasses {
         (b'e', Self::EVICTED),
         (b't', Self::STREAM),
         (b'd', Self::MODULE),
+        (b'a', Self::ARRAY),
         // Redis and Valkey omit `n` when they show `A`, but a rewritten file would then lose it.
         (b'n', Self::NEW),
         (b'K', Self::KEYSPACE),
@@ -206,7 +209,7 @@ impl EventClasses {
         (b'V', Self::SUBKEYSPACEEVENT),
         (b'm', Self::KEY_MISS),
     ];
-    const BESIDE_ALL: usize = 10;
+    const BESIDE_ALL: usize = 11;
 
     /// Formats the classes as the shortest string of flag characters.
     pub fn show(self) -> Vec<u8> {
@@ -308,7 +311,7 @@ mod tests {
             ("Kg$", "g$K"),
             ("gxE$lshzdtmn", "g$lshzxtdnEm"),
             ("KEAn", "AnKE"),
-            ("g$lshzxetd", "A"),
+            ("g$lshzxetda", "A"),
         ] {
             let classes = EventClasses::parse(given.as_bytes()).unwrap();
             assert_eq!(classes.show(), shown.as_bytes());

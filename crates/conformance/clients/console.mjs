@@ -193,7 +193,15 @@ async function editors(page) {
   await press(view, 'Delete').then(() => answer(page, {}, 'Delete'));
   assert.equal(await redis.exists('newer', 'new'), 0);
   await redis.set('huge', Buffer.alloc(100e6, 'x'));
+  await redis.call('JSON.SET', 'document', '$', '{"title":"Moby-Dick"}');
+  await redis.call('TS.ADD', 'series', 86400000, 21.5);
+  await redis.call('VADD', 'vectors', 'VALUES', 2, 1, 0, 'alien', 'SETATTR', '{"year":1979}');
+  await redis.call('ARSET', 'seats', '18446744073709551614', 'grace');
   for (const [key, words] of [
+    ['document', 'Moby-Dick'],
+    ['series', '1970-01-02'],
+    ['vectors', '1979'],
+    ['seats', '18446744073709551614'],
     ['huge', 'of 100,000,000'],
     ['product:1', '12345678901234567890'],
     ['seen', 'Capacity'],

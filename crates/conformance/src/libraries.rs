@@ -34,10 +34,11 @@ fn install_once(dir: &Path, pinned: &Path, install: impl FnOnce()) {
     }
 }
 
-fn run(command: &mut Command) {
+/// Returns the standard output.
+fn run(command: &mut Command) -> String {
     let what = format!("{command:?}");
     match command.output() {
-        Ok(output) if output.status.success() => {}
+        Ok(output) if output.status.success() => String::from_utf8_lossy(&output.stdout).into(),
         Ok(output) => panic!(
             "{what}: {}\n{}{}",
             output.status,
@@ -63,11 +64,16 @@ pub fn python_programs(name: &str, requirements: &str) -> PathBuf {
 
 /// Runs a Python script against the given ports.
 pub fn python_with(script: &str, ports: &[u16]) {
-    run(Command::new(python_programs("python", "requirements.txt").join("python"))
+    python_in(&python_programs("python", "requirements.txt"), script, ports);
+}
+
+/// Like [`python_with`], in the environment of [`python_programs`]. Returns the standard output.
+pub fn python_in(programs: &Path, script: &str, ports: &[u16]) -> String {
+    run(Command::new(programs.join("python"))
         .arg(scripts().join(script))
         .args(ports.iter().map(u16::to_string))
         // Keep bytecode files out of the source tree.
-        .env("PYTHONDONTWRITEBYTECODE", "1"));
+        .env("PYTHONDONTWRITEBYTECODE", "1"))
 }
 
 /// Runs a Node.js script against the given ports.

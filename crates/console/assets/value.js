@@ -30,7 +30,7 @@ export const typeNames = () => ({
   set: t('set'),
   zset: t('sorted set'),
   stream: t('stream'),
-  sketch: t('sketch'),
+  sketch: t('other types'),
 });
 export const kindOf = type => (Object.hasOwn(typeNames(), type) ? type : 'sketch');
 
@@ -50,6 +50,8 @@ const secondsField = ttl =>
 const atomic = (...commands) => [['MULTI'], ...commands, ['EXEC']];
 const same = (a, b) => a != null && escaped(a) === escaped(b);
 const pairs = flat => Array.from({ length: flat.length / 2 }, (_, at) => flat.slice(2 * at, 2 * at + 2));
+// Splits off the row after a page. Its first cell is the next cursor.
+const firstPage = rows => [rows.slice(0, PAGE), rows[PAGE]?.[0] ?? null];
 const cell = bytes => mono(shown(bytes, 500));
 
 // Positions in a list move, so an edit first makes sure that its element is still there.
@@ -161,6 +163,50 @@ const TYPES = {
     },
     remove: (key, [id]) => [['XDEL', key, id]],
   },
+  array: {
+    count: 'ARCOUNT',
+    read: (key, start = 0) => ['ARSCAN', key, start, '18446744073709551614', 'LIMIT', PAGE + 1],
+    rows: rows => firstPage(rows),
+    columns: () => [t('Index'), t('Value')],
+    cells: ([index, value]) => [dim(String(index)), cell(value)],
+    form(key, row) {
+      const index = field(t('Index'), { required: true, readonly: row != null, value: String(row?.[0] ?? '') });
+      const value = bytesField(t('Value'), row?.[1], true);
+      return [[index, value], () => [['ARSET', key, index.input.value, value.read()]]];
+    },
+    remove: (key, [index]) => [['ARDEL', key, index]],
+  },
+  'TSDB-TYPE': {
+    isAppendOnly: true,
+    read: (key, end = '+') => ['TS.REVRANGE', key, '-', end, 'COUNT', PAGE + 1],
+    rows: rows => firstPage(rows),
+    columns: () => [t('Time'), [t('Value'), 'num']],
+    cells: ([time, value]) => [mono(new Date(Number(time)).toJSON() ?? String(time)), String(value)],
+    form(key) {
+      const time = field(t('Milliseconds since 1970; * for now'), { required: true, value: '*' });
+      const value = field(t('Value'), { required: true });
+      return [[time, value], () => [['TS.ADD', key, time.input.value, value.input.value]]];
+    },
+    remove: (key, [time]) => [['TS.DEL', key, time, time]],
+  },
+  vectorset: {
+    count: 'VCARD',
+    isAppendOnly: true,
+    read: (key, start) => ['VRANGE', key, start ? new Uint8Array([...bytesOf('['), ...start]) : '-', '+', PAGE + 1],
+    async rows(names, key) {
+      const attributes = names.length ? await askDb(...names.map(name => ['VGETATTR', key, name])) : [];
+      return firstPage(names.map((name, at) => [name, attributes[at]]));
+    },
+    columns: () => [t('Member'), t('Attributes')],
+    cells: ([name, attributes]) => [cell(name), attributes && cell(attributes)],
+    form(key) {
+      const name = bytesField(t('Member'));
+      const vector = field(t('Vector: numbers, separated by blanks'), { class: 'm', required: true });
+      const values = () => split(vector.input.value);
+      return [[name, vector], () => [['VADD', key, 'VALUES', values().length, ...values(), name.read()]]];
+    },
+    remove: (key, [name]) => [['VREM', key, name]],
+  },
 };
 
 // The sketches, by the name that TYPE gives: the prefix of their commands, and the command that adds.
@@ -240,6 +286,29 @@ function stringValue(key, length, changed) {
     ];
   });
   return element;
+}
+
+// A JSON document. A path selects a part, which is how a large document is read.
+function jsonValue(key, bytes, changed) {
+  const path = field(t('Path'), { class: 'm', value: bytes < PAGE_BYTES ? '$' : '', onchange: () => element.reload() });
+  const element = region(async () => {
+    if (!path.input.value) return [];
+    const command = ['JSON.GET', key, path.input.value];
+    const [found] = await askDb(command);
+    // The reply to a path that begins with `$` is a list of the matches.
+    const isWhole = path.input.value === '$' && found?.length < PAGE_BYTES;
+    const part = isWhole ? found.subarray(1, -1) : (found ?? new Uint8Array());
+    function change() {
+      const value = bytesField(t('Value'), part, true);
+      edit(shown(key), [[value], () => [['JSON.SET', key, '$', value.read(), 'XX']]]).then(changed);
+    }
+    return [
+      h('pre', { tabindex: 0 }, (part.length < PAGE_BYTES && prettyJson(text(part))) || shown(part, PAGE_BYTES, true)),
+      isWhole && h('div', { class: 'more' }, button(t('Edit'), change, 'go')),
+      h('code', { class: 'sh' }, commandLine(command)),
+    ];
+  });
+  return [path, element];
 }
 
 function collection(key, type, count, changed) {
@@ -359,7 +428,7 @@ export function viewer(key, onChange) {
     if (type === 'none') return [title, notice(t('This key does not exist'))];
     const facts = await runDb([
       ['MEMORY', 'USAGE', key],
-      kind === 'sketch' ? ['EXISTS', key] : [TYPES[kind]?.count ?? 'STRLEN', key],
+      [type === 'string' ? 'STRLEN' : (TYPES[type]?.count ?? 'EXISTS'), key],
     ]);
     const [bytes, count] = facts.map(it => (it instanceof Failure ? null : it));
     const fact = (name, value) => h('span', {}, `${name} `, h('b', {}, value));
@@ -383,6 +452,11 @@ export function viewer(key, onChange) {
         [h('p', {}, mono(shown(key)), bytes != null && ` (${size(bytes)})`), () => [['UNLINK', key]]],
         t('Delete'),
       ).then(isDone => isDone && onChange(null));
+    function value() {
+      if (type === 'string') return stringValue(key, count, changed);
+      if (type === 'ReJSON-RL') return jsonValue(key, bytes, changed);
+      return TYPES[type] ? collection(key, TYPES[type], count, changed) : sketch(key, type, changed);
+    }
     const groups = kind === 'stream' ? plain((await runDb([['XINFO', 'GROUPS', key]]))[0]) : [];
     return [
       title,
@@ -391,7 +465,7 @@ export function viewer(key, onChange) {
         { class: 'facts' },
         h('span', {}, kind === 'sketch' ? type : typeNames()[kind]),
         bytes != null && fact(t('in memory'), size(bytes)),
-        TYPES[kind] && count != null && fact(t('elements'), number(count)),
+        TYPES[type]?.count && count != null && fact(t('elements'), number(count)),
         fact(t('expires in'), ttl < 0 ? t('never') : duration(ttl)),
       ),
       h(
@@ -402,11 +476,7 @@ export function viewer(key, onChange) {
         button(t('Delete'), remove),
       ),
       groups.length > 0 && [groupTable(groups), h('br')],
-      kind === 'string'
-        ? stringValue(key, count, changed)
-        : kind === 'sketch'
-          ? await sketch(key, type, changed)
-          : collection(key, TYPES[kind], count, changed),
+      await value(),
     ];
   });
 }

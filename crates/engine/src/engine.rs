@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
+use ochre_command::module::{Module, Service, Work};
 use ochre_config::{Compat, Config};
 use ochre_keyspace::lock::{ShardId, Shards};
 use ochre_keyspace::log::ReplicationLog;
@@ -33,6 +34,7 @@ use crate::state::prefix_walk::PrefixWalk;
 use crate::state::primary_link::PrimaryLink;
 use crate::state::registry::{Registry, Row, RowId};
 use crate::state::replicas::Replicas;
+use crate::state::services::Services;
 use crate::state::shutdown::Shutdown;
 use crate::state::snapshots::SnapshotStatus;
 use crate::state::tracking::TrackingTables;
@@ -141,6 +143,8 @@ pub struct Engine {
     pub acl: crate::state::acl::Acl,
     /// The cached scripts and function libraries.
     pub scripts: crate::state::scripts::ScriptEngine,
+    /// The families' state outside the keys, such as search indexes.
+    pub services: Services,
     /// Removals of spent waiters and watches whose shards were busy, by key hash.
     leftovers: Mutex<Vec<(u64, Tidy)>>,
     /// Number of blocked clients.
@@ -208,6 +212,7 @@ impl Engine {
         registry: &'static Registry,
         host: &'static dyn Host,
     ) -> Self {
+        ochre_modules::register_types();
         let loops = mailboxes.len();
         let interest = AtomicU32::new(runtime.settings.notify_events.0);
         let log = ReplicationLog::new(
@@ -219,6 +224,7 @@ impl Engine {
             acl: crate::state::acl::Acl::new(registry, &runtime.settings),
             key_counts: shards.ids().map(|_| Mutex::default()).collect(),
             percentiles: Mutex::default(),
+            services: Services::new(&shards),
             shards,
             memory_max: host.facts().memory_max.unwrap_or(usize::MAX),
             log,
@@ -354,6 +360,10 @@ impl Engine {
         }
         self.log.free();
         self.scripts.free();
+        self.services.clear();
+        for service in self.services.all() {
+            while service.work(&self.shards) == Work::Done {}
+        }
         for stats in &self.stats {
             *stats.lock() = LoopStats::default();
         }
@@ -493,6 +503,18 @@ impl Engine {
 impl ochre_command::server::Server for Engine {
     fn newest_subscription(&self) -> u64 {
         self.channels.newest()
+    }
+
+    fn modules(&self) -> &'static [&'static Module] {
+        ochre_modules::all()
+    }
+
+    fn services(&self) -> &[Box<dyn Service>] {
+        self.services.all()
+    }
+
+    fn ticks_ns(&self) -> u64 {
+        self.host.ticks_ns()
     }
 
     fn flushed_all(&self) {

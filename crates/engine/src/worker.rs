@@ -124,18 +124,19 @@ pub(crate) struct PutBack {
 
 /// The facts about a command's caller that its handler sees.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Caller {
+pub(crate) struct Caller<'a> {
     pub(crate) db: DbIndex,
     /// Reads do not update access clocks.
     pub(crate) no_touch: bool,
     /// Reply size at which the handler may stop writing.
     pub(crate) reply_max: usize,
+    pub(crate) user: Option<ochre_acl::Grant<'a>>,
 }
 
-impl Caller {
+impl Caller<'_> {
     /// The server itself, working in database `db`.
     pub(crate) fn server(db: DbIndex) -> Self {
-        Self { db, no_touch: true, reply_max: usize::MAX }
+        Self { db, no_touch: true, reply_max: usize::MAX, user: None }
     }
 }
 
@@ -219,7 +220,7 @@ impl Worker {
         &mut self,
         engine: &'static Engine,
         locked: &mut Locked<'static>,
-        caller: Caller,
+        caller: Caller<'_>,
         with: impl FnOnce(&mut Data<'_>) -> R,
     ) -> R {
         let settings = &self.runtime.settings;
@@ -244,6 +245,7 @@ impl Worker {
             save_format: settings.save_format,
             hidden: self.cluster_view.as_ref().map(|view| &view.elsewhere),
             interest: engine.interest(),
+            user: caller.user.as_ref().map(|grant| grant as _),
             server: engine,
         };
         with(&mut Data { locked, db: caller.db, env: &env, work: &mut self.work, keys: &[] })

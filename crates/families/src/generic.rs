@@ -70,6 +70,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         .keys(&[KeySpec::one(1, KeyFlags::RO)])
         .docs("1.0.0", "Names the type of the value under a key.", "O(1)", "key"),
     CommandSpec::new("rename", 3, Flags::WRITE, Group::Generic, rename)
+        .with(Flags::COMPANIONS)
         .keys(&[SOURCE, TARGET])
         .docs(
             "1.0.0",
@@ -78,6 +79,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             "key newkey",
         ),
     CommandSpec::new("renamenx", 3, WRITE_FAST, Group::Generic, renamenx)
+        .with(Flags::COMPANIONS)
         .keys(&[SOURCE, KeySpec::one(2, KeyFlags::OW.union(KeyFlags::INSERT))])
         .docs("1.0.0", "Gives a key another name if no key has it.", "O(1)", "key newkey"),
     CommandSpec::new("copy", -3, Flags::WRITE.union(Flags::DENYOOM), Group::Generic, copy)
@@ -183,6 +185,12 @@ fn move_name(ctx: &mut Ctx<'_>, overwrite: Overwrite) -> Result<bool> {
     ctx.data.changed(source, Class::Generic, "rename_from");
     give(&mut ctx.data, target, taken);
     ctx.data.changed(target, Class::Generic, "rename_to");
+    if let Some(kind) = ctx.data.db_of(target).module_value(target).map(|it| it.module_type()) {
+        let owners = ctx.data.env.server.modules().iter().filter(|it| it.types.contains(&kind));
+        owners
+            .filter_map(|it| it.renamed)
+            .for_each(|renamed| renamed(&mut ctx.data, source, target));
+    }
     Ok(true)
 }
 

@@ -338,6 +338,9 @@ fn flush(ctx: &mut Ctx<'_>, reach: Flush, lazy: bool) -> Result {
             tables.push(table);
         }
     }
+    if reach == Flush::All || db == 0 {
+        ctx.data.env.server.services().iter().for_each(|service| service.clear());
+    }
     ctx.data.work.ready.append(&mut awaited);
     ctx.data.work.pushes().flushed = true;
     ctx.data.work.deleted.add_flush(db, reach, removed);
@@ -378,6 +381,9 @@ fn swapdb(ctx: &mut Ctx<'_>) -> Result {
             let awaited = shard.waiters().filter(|(db, _, _)| *db == a || *db == b);
             // A key that disappears also unblocks consumer group readers.
             ready.extend(awaited.map(|(db, name, _)| (db, name.to_vec())));
+        }
+        if a == 0 || b == 0 {
+            ctx.data.env.server.services().iter().for_each(|service| service.rebuild());
         }
         ctx.data.work.ready.append(&mut ready);
         ctx.data.work.counts.dirty += 1;

@@ -84,6 +84,7 @@ pub fn encoding_name(stored: &Stored<'_>, compat: Compat) -> &'static str {
         Stored::Inline(Kind::Int, _) => "int",
         Stored::Inline(Kind::Bytes, bytes) if bytes.len() <= EMBSTR_MAX => "embstr",
         Stored::Object(Value::Stream(_)) => "stream",
+        Stored::Object(Value::Module(value)) => value.module_type().encoding,
         _ => {
             let list = || stored.list().map(ListRef::encoding);
             let hash = || stored.hash().map(HashRef::encoding);

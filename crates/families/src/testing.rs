@@ -115,6 +115,7 @@ impl Bench {
             save_format: None,
             hidden: None,
             interest: ochre_keyspace::notify::Interest::default(),
+            user: None,
             server: &(),
         };
         let mut out = Vec::new();

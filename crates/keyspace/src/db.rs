@@ -14,6 +14,7 @@
 
 mod defrag;
 mod due;
+mod labels;
 mod prefetching;
 mod slots;
 mod walk;
@@ -137,6 +138,7 @@ pub struct Db {
     scratch: Vec<u8>,
     /// Index of hashes with expiring fields.
     field_expiries: FieldExpiries,
+    labels: labels::Labels,
     /// The mark of entries that the last snapshot has captured, or that came after its cut.
     mark: bool,
     /// The snapshot in progress.
@@ -154,6 +156,7 @@ impl Default for Db {
             objects: Pool::new(),
             scratch: Vec::new(),
             field_expiries: FieldExpiries::default(),
+            labels: labels::Labels::default(),
             mark: false,
             walk: None,
             opens: None,
@@ -308,8 +311,11 @@ impl Db {
             ),
             None => {
                 value.shrink_to_fit();
+                let labels = labels::of(&value);
                 let object = self.objects.add(value);
-                self.write_object(key, slot, object, expiry, access)
+                let old = self.write_object(key, slot, object, expiry, access);
+                self.labels.add(key.name, labels);
+                old
             }
         }
     }
@@ -366,7 +372,11 @@ impl Db {
         }
         let index = old_object?;
         let kept = parts.kind == Kind::Object && parts.value == index.to_le_bytes();
-        if kept { None } else { self.take_object(index) }
+        if kept {
+            return None;
+        }
+        self.labels.remove(parts.key, self.objects.get(index));
+        self.take_object(index)
     }
 
     #[cold]
@@ -515,6 +525,9 @@ impl Db {
         let entry = Entry::parse(self.arena.bytes(block));
         let (size, expires) = (entry.bytes.len(), entry.expiry.is_some());
         let object = (entry.kind == Kind::Object).then(|| entry.object());
+        if let Some(index) = object {
+            self.labels.remove(entry.key, self.objects.get(index));
+        }
         if expires {
             self.table.drop_deadline(slot);
         }

@@ -12,6 +12,7 @@
 //!   first.
 //! - No key is detached while a command is exclusive, because the slow command's runner is shared.
 //!   Keys are not detached from a database that is being snapshotted, or during a recovery.
+//! - A key that a query finds without its name is not detached: see `Shard::is_queried`.
 //! - Tracking clients move with their key. Watching and blocked clients stay in the original shard:
 //!   the private shard records changed keys, and they are notified on reattachment.
 
@@ -110,7 +111,8 @@ impl<'k> Locked<'k> {
         }
         let keeps_locks = self.is_exclusive()
             || keys.len() > KEYS_MAX
-            || self.each().any(|shard| is_captured(shard) || shard.written.is_some());
+            || self.each().any(|shard| is_captured(shard) || shard.written.is_some())
+            || keys.iter().any(|key| self.shard(key.hash).is_queried(*key, before.is_some()));
         let owner = runner.announce_slow(keeps_locks);
         if keeps_locks {
             return Err(self);
@@ -216,6 +218,17 @@ impl Shard {
         self.missing.iter().flat_map(move |missing| {
             let here = missing.places.iter().filter(move |(index, ..)| *index == db);
             here.map(|&(_, kind, expiry)| (&*missing.name, kind, expiry))
+        })
+    }
+
+    /// Whether a key has labels, or may be in a follower's index. After a script has written, the
+    /// key's present type does not tell.
+    fn is_queried(&self, key: Key<'_>, has_written: bool) -> bool {
+        self.dbs().any(|(index, db)| {
+            let kind = || Some(type_of(&db.stored(&db.entry(db.find(key)?))));
+            let is_followed = self.follower.as_ref().is_some_and(|it| it.follows(index, key.name));
+            is_followed && (has_written || matches!(kind(), Some(Type::Hash | Type::Module(_))))
+                || db.has_labels() && db.module_value(key).is_some_and(|it| !it.labels().is_empty())
         })
     }
 

@@ -33,6 +33,8 @@ pub enum Class {
     Stream = 1 << 10,
     /// `m`: a lookup missed.
     KeyMiss = 1 << 11,
+    /// Array commands: `a`.
+    Array = 1 << 12,
     /// `d`: types that Redis implements as modules.
     Module = 1 << 13,
     /// `n`: a key was created.
@@ -48,7 +50,7 @@ impl Interest {
     /// subkeys.
     pub const PARTS: u32 = 0b1111 << 16;
     /// The bits of all classes.
-    const CLASSES: u32 = 0b0110_1111_1111_1100;
+    const CLASSES: u32 = 0b0111_1111_1111_1100;
     /// The bit for broadcast (prefix) tracking, which needs every change.
     pub const PREFIXES: u32 = 1 << 31;
 

@@ -33,6 +33,16 @@ pub trait Peer: std::fmt::Debug + Send + Sync {
     fn has_hung_up(&self) -> bool;
 }
 
+/// Derived data that follows the changes of a shard's keys, such as search indexes. It is called
+/// under the shard's lock, so it takes leaf locks only.
+pub trait Follower: std::fmt::Debug + Send + Sync {
+    /// Whether the key is of interest, by its name.
+    fn follows(&self, db: DbIndex, name: &[u8]) -> bool;
+
+    /// Records that a followed key was written or deleted.
+    fn note(&self, name: &[u8]);
+}
+
 /// A client that waits in one or more keys' queues.
 #[derive(Debug)]
 pub struct Waiter {
@@ -116,6 +126,8 @@ pub struct Shard {
     exports: Option<Box<Exports>>,
     /// The changes since a recovery began; `None` while none runs.
     pub written: Option<Box<Written>>,
+    /// Gets the names of changed keys. Flushes, swaps and loads do not reach it.
+    pub follower: Option<Arc<dyn Follower>>,
     /// Number of database flushes and swaps so far.
     flushes: Cell<u64>,
 }
@@ -258,7 +270,8 @@ impl Shard {
     #[inline]
     pub fn is_unobserved(&self) -> bool {
         let nobody = self.waiters.is_empty() && self.watches.is_empty() && self.readers.is_empty();
-        nobody && self.changes.is_none() && self.exports.is_none() && self.written.is_none()
+        let records = self.changes.is_some() || self.exports.is_some() || self.written.is_some();
+        nobody && !records && self.follower.is_none()
     }
 
     /// Registers a tracking client for a key. Returns whether the key is newly tracked and whether
@@ -484,9 +497,12 @@ impl Shard {
         self.flushes.get()
     }
 
-    /// Records a change to a key, for a recovery or for the migration of its slot.
+    /// Records a change to a key, for a follower, a recovery or the migration of its slot.
     #[inline]
     pub fn note_change(&self, db: DbIndex, key: &[u8]) {
+        if let Some(follower) = self.follower.as_ref().filter(|it| it.follows(db, key)) {
+            follower.note(key);
+        }
         if let Some(written) = &self.written {
             written.note(db, key);
         }

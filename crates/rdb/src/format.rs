@@ -122,7 +122,7 @@ pub mod kind {
     pub const STREAM_4: u8 = 26;
     /// A stream in the Redis 8.8 format, with pending entries that no consumer owns.
     pub const STREAM_5: u8 = 27;
-    /// An array of Redis 8.8; unsupported.
+    /// An array of Redis 8.8. See `array.rs` for the layout.
     pub const ARRAY: u8 = 28;
 }
 

@@ -18,6 +18,7 @@
 
 #![forbid(unsafe_code)]
 
+mod array;
 pub mod checksum;
 pub mod dump;
 pub mod error;

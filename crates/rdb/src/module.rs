@@ -12,7 +12,9 @@
 
 use std::io::Read;
 
-use ochre_types::module::{Corrupt, MODULE_TYPES, ModuleType, ModuleValue, Part, RdbName};
+use ochre_types::module::{
+    Corrupt, ModuleAux, ModuleType, ModuleValue, Part, RdbName, module_types,
+};
 
 use crate::error::{LoadError, Result};
 use crate::format::{Dialect, kind};
@@ -43,12 +45,15 @@ pub(crate) fn name_in(id: u64) -> String {
 
 /// The registered type with this ID.
 pub(crate) fn find(id: u64) -> Result<&'static ModuleType> {
-    let found = MODULE_TYPES.iter().find(|known| id_of(known.rdb) == id);
-    found.copied().ok_or_else(|| LoadError::Module(name_in(id)))
+    let found = module_types().find(|known| id_of(known.rdb) == id && known.rdb != RdbName::ARRAY);
+    found.ok_or_else(|| LoadError::Module(name_in(id)))
 }
 
 /// Appends a value and returns its type byte.
 pub(crate) fn save(out: &mut Vec<u8>, value: &dyn ModuleValue, dialect: &Dialect) -> u8 {
+    if value.module_type().rdb == RdbName::ARRAY {
+        return crate::array::save(out, value, dialect);
+    }
     put_len(out, id_of(value.module_type().rdb));
     value.save(&mut |part| put_part(out, &part, dialect));
     put_len(out, END);
@@ -76,32 +81,52 @@ fn put_part(out: &mut Vec<u8>, part: &Part<'_>, dialect: &Dialect) {
     }
 }
 
-fn read_part<R: Read>(input: &mut Input<R>) -> Result<Part<'static>> {
-    Ok(match input.len()? {
+/// Reads a part; `None` at the end mark.
+fn read_part<R: Read>(input: &mut Input<R>) -> Result<Option<Part<'static>>> {
+    Ok(Some(match input.len()? {
+        END => return Ok(None),
         SIGNED | UNSIGNED => Part::Integer(input.len()?),
         FLOAT => Part::Float(f32::from_le_bytes(input.array()?)),
         DOUBLE => Part::Double(f64::from_le_bytes(input.array()?)),
         STRING => Part::String(input.string()?.into()),
         _ => return Err(BROKEN),
-    })
+    }))
 }
 
 /// Loads the value that comes next, from its ID on.
 pub(crate) fn load<R: Read>(input: &mut Input<R>) -> Result<Box<dyn ModuleValue>> {
     let known = find(input.len()?)?;
+    let value = load_parts(known, || read_part(input)?.ok_or(BROKEN))?;
+    if input.len()? == END { Ok(value) } else { Err(BROKEN) }
+}
+
+/// Runs a type's loader on the parts that `next` reads.
+pub(crate) fn load_parts(
+    known: &ModuleType,
+    mut next: impl FnMut() -> Result<Part<'static>>,
+) -> Result<Box<dyn ModuleValue>> {
     // An error of the input says more than the loader's.
     let mut failure = BROKEN;
     let loaded = (known.load)(&mut || {
-        read_part(input).map_err(|error| {
+        next().map_err(|error| {
             failure = error;
             Corrupt
         })
     });
-    let value = loaded.map_err(|Corrupt| failure)?;
-    if input.len()? == END { Ok(value) } else { Err(BROKEN) }
+    loaded.map_err(|Corrupt| failure)
 }
 
-/// Skips the parts of a value, or of a module's auxiliary data.
+/// Reads a module's auxiliary data, from its ID on.
+pub(crate) fn load_aux<R: Read>(input: &mut Input<R>) -> Result<ModuleAux> {
+    let id = input.len()?;
+    let mut parts = Vec::new();
+    while let Some(part) = read_part(input)? {
+        parts.push(part);
+    }
+    Ok(ModuleAux { name: name_in(id), version: (id & 0x3FF) as u16, parts })
+}
+
+/// Skips the parts of a value.
 pub(crate) fn skip_parts<R: Read>(input: &mut Input<R>) -> Result<()> {
     loop {
         match input.len()? {
@@ -135,7 +160,7 @@ mod tests {
 
     #[test]
     fn ids_have_the_names() {
-        for known in MODULE_TYPES {
+        for known in module_types() {
             assert_eq!(name_in(id_of(known.rdb)), known.rdb.name);
         }
     }
@@ -152,7 +177,7 @@ mod tests {
         parts.iter().for_each(|part| put_part(&mut bytes, part, &Dialect::REDIS_7_2));
         put_len(&mut bytes, END);
         let mut input = Input::of_slice(&bytes);
-        parts.iter().for_each(|part| assert_eq!(&read_part(&mut input).unwrap(), part));
+        parts.iter().for_each(|part| assert_eq!(&read_part(&mut input).unwrap().unwrap(), part));
         let mut input = Input::of_slice(&bytes);
         skip_parts(&mut input).unwrap();
         assert!(input.is_done());

@@ -14,6 +14,7 @@
 use std::io::Read;
 
 use ochre_types::limits::Limits;
+use ochre_types::module::ModuleAux;
 use ochre_types::stream::Idempotence;
 use ochre_types::value::Value;
 
@@ -99,8 +100,8 @@ pub enum Item {
     },
     /// The source code of a function library.
     Function(Vec<u8>),
-    /// Skipped auxiliary data of the named module.
-    ModuleAux(String),
+    /// A module's auxiliary data.
+    ModuleAux(ModuleAux),
     /// A decoded key with its value.
     Key(Loaded),
     /// End of file, after any checksum verification.
@@ -499,12 +500,7 @@ impl<R: Read> RdbReader<R> {
             }
             opcode::FUNCTION => Item::Function(input.string()?),
             opcode::FUNCTION_PRE_RELEASE => return Err(LoadError::PreReleaseFunction),
-            opcode::MODULE_AUX => {
-                let name = module::name_in(input.len()?);
-                // The module's "when" field is a tagged number, like the other fields.
-                module::skip_parts(input)?;
-                Item::ModuleAux(name)
-            }
+            opcode::MODULE_AUX => Item::ModuleAux(module::load_aux(input)?),
             // Redis 8.6 uses this opcode for the metadata that modules attach to keys.
             opcode::SLOT_IMPORT if self.family == Family::Valkey => self.slot_import()?,
             other => return Err(LoadError::UnknownType(other)),

@@ -69,7 +69,7 @@ pub(crate) fn value<R: Read>(input: &mut Input<R>, kind: u8, family: Family) -> 
         kind::STREAM_1 | kind::STREAM_2 | kind::STREAM_3 | kind::STREAM_4 | kind::STREAM_5 => {
             stream(input, kind)
         }
-        kind::ARRAY => Err(LoadError::Array),
+        kind::ARRAY => crate::array::skip(input),
         kind::MODULE => module_value(input),
         kind::MODULE_PRE_RELEASE => Err(LoadError::Module("of a release candidate".to_owned())),
         other => Err(LoadError::UnknownType(other)),

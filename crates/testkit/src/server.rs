@@ -46,7 +46,8 @@ pub enum Program {
     Valkey9,
     /// `redis8-server`, from the directory of peer binaries.
     Redis8,
-    /// Another version of Redis, from the directory of peer binaries: `redis62`, `redis72` or `redis88`.
+    /// Another version of Redis, from the directory of peer binaries: `redis62`, `redis72`, `redis88`
+    /// or `redis-stack`.
     Redis(&'static str),
     /// Any other server binary, by path.
     At(PathBuf),

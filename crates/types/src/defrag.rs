@@ -107,7 +107,7 @@ impl<'a> Defrag<'a> {
     }
 
     /// Calls `visit` for each index from `*next` up to `len`.
-    pub(crate) fn each(
+    pub fn each(
         &mut self,
         next: &mut usize,
         len: usize,
@@ -156,7 +156,7 @@ impl<'a> Defrag<'a> {
     }
 
     /// Moves a boxed slice out of a sparse slab.
-    pub(crate) fn slice<T: Clone>(&mut self, slice: &mut Box<[T]>) {
+    pub fn slice<T: Clone>(&mut self, slice: &mut Box<[T]>) {
         if self.should_move(slice.as_ptr(), size_of_val::<[T]>(slice)) {
             *slice = slice.clone();
         }
@@ -171,7 +171,8 @@ impl<'a> Defrag<'a> {
         }
     }
 
-    fn string(&mut self, string: &mut Arc<Vec<u8>>) {
+    /// Moves a reference-counted buffer, unless it is shared.
+    pub fn string(&mut self, string: &mut Arc<Vec<u8>>) {
         let Some(bytes) = Arc::get_mut(string) else { return };
         self.vec(bytes);
         if self.should_move(&raw const *bytes, size_of::<Vec<u8>>()) {
@@ -181,7 +182,7 @@ impl<'a> Defrag<'a> {
 }
 
 /// Bytes that trimming a buffer releases. A large buffer keeps its normal growth headroom.
-pub(crate) fn spare(len: usize, capacity: usize) -> usize {
+pub fn spare(len: usize, capacity: usize) -> usize {
     let is_kept = len > COPY_MAX && capacity <= 2 * len;
     if is_kept { 0 } else { class(capacity) - class(len) }
 }

@@ -1,27 +1,43 @@
 //! Value types beyond the six core types. Redis and Valkey have them in modules.
 //!
-//! A type joins by implementing [`ModuleValue`] and by a row in [`MODULE_TYPES`]. That gives it TYPE,
+//! A type joins by implementing [`ModuleValue`] and by being [`register`]ed. That gives it TYPE,
 //! COPY, DUMP and RESTORE, snapshots, slot moves, DEBUG DIGEST, memory accounting, lazy freeing and
-//! defragmentation: no code outside this crate names the type, but its own commands.
+//! defragmentation: no code names the type, but its own commands.
 //!
 //! A value is saved as a sequence of [`Part`]s, which is what the RDB format offers to modules.
 
 use std::any::Any;
 use std::borrow::Cow;
 use std::fmt::Debug;
+use std::sync::OnceLock;
 
 use crate::defrag::{Cursor, Defrag, Progress};
 use crate::sketch;
 
-/// All registered types. If several have the same [`RdbName`], the first one loads them all.
-pub static MODULE_TYPES: &[&ModuleType] =
+/// The types of this crate.
+const SKETCHES: &[&ModuleType] =
     &[&sketch::BLOOM, &sketch::CUCKOO, &sketch::CMS, &sketch::TOP_K, &sketch::T_DIGEST];
+
+/// The types of other crates. They are fixed at compile time, so all servers of a process share them.
+static REGISTERED: OnceLock<Vec<&ModuleType>> = OnceLock::new();
+
+/// Makes the types of other crates loadable. Only the first call has an effect.
+pub fn register(types: impl Iterator<Item = &'static ModuleType>) {
+    REGISTERED.get_or_init(|| types.collect());
+}
+
+/// All known types. If several have the same [`RdbName`], the first one loads them all.
+pub fn module_types() -> impl Iterator<Item = &'static ModuleType> {
+    SKETCHES.iter().chain(REGISTERED.get().into_iter().flatten()).copied()
+}
 
 /// The facts about a value type.
 #[derive(Debug)]
 pub struct ModuleType {
     /// The name that TYPE reports.
     pub name: &'static str,
+    /// The name that OBJECT ENCODING reports.
+    pub encoding: &'static str,
     /// The name and version that values are saved under.
     pub rdb: RdbName,
     /// Whether Redis and Valkey have a module that loads what [`ModuleValue::save`] writes.
@@ -47,6 +63,17 @@ pub struct RdbName {
     pub version: u16,
 }
 
+impl RdbName {
+    /// Stands for the array, which has a type byte of its own in Redis 8.8. Its parts are:
+    ///
+    /// ```text
+    /// count   0, or 1 and the index of the last insertion   (index  value)..
+    /// ```
+    ///
+    /// A value is saved as a string. It may be loaded as an integer or a double.
+    pub const ARRAY: Self = Self { name: "array----", version: 0 };
+}
+
 /// One field of a saved value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Part<'a> {
@@ -60,6 +87,44 @@ pub enum Part<'a> {
     String(Cow<'a, [u8]>),
 }
 
+impl Part<'_> {
+    /// Copies a borrowed string.
+    pub fn into_owned(self) -> Part<'static> {
+        match self {
+            Self::Integer(n) => Part::Integer(n),
+            Self::Float(x) => Part::Float(x),
+            Self::Double(x) => Part::Double(x),
+            Self::String(bytes) => Part::String(bytes.into_owned().into()),
+        }
+    }
+
+    /// The part as an integer.
+    pub fn integer(self) -> Result<u64, Corrupt> {
+        if let Self::Integer(n) = self { Ok(n) } else { Err(Corrupt) }
+    }
+
+    /// The part as a double.
+    pub fn double(self) -> Result<f64, Corrupt> {
+        if let Self::Double(x) = self { Ok(x) } else { Err(Corrupt) }
+    }
+
+    /// The part as a string.
+    pub fn string(self) -> Result<Vec<u8>, Corrupt> {
+        if let Self::String(bytes) = self { Ok(bytes.into_owned()) } else { Err(Corrupt) }
+    }
+}
+
+/// Data that a module saves beside the keys, such as the definitions of indexes.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ModuleAux {
+    /// The name that it is saved under, such as `ft_index0`.
+    pub name: String,
+    /// The version of its encoding.
+    pub version: u16,
+    /// Its fields. In a peer's file, the first says whether it precedes the keys (1) or follows them (2).
+    pub parts: Vec<Part<'static>>,
+}
+
 /// Returns the next part of a saved value. Fails after the last one.
 pub type NextPart<'a> = &'a mut dyn FnMut() -> Result<Part<'static>, Corrupt>;
 
@@ -67,7 +132,7 @@ pub type NextPart<'a> = &'a mut dyn FnMut() -> Result<Part<'static>, Corrupt>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Corrupt;
 
-/// A value of a type in [`MODULE_TYPES`].
+/// A value of one of the [`module_types`].
 pub trait ModuleValue: Any + Debug + Send + Sync {
     /// The value's type.
     fn module_type(&self) -> &'static ModuleType;
@@ -83,6 +148,23 @@ pub trait ModuleValue: Any + Debug + Send + Sync {
 
     /// Passes the value's parts to `put`, in order. Equal values must give equal parts.
     fn save(&self, put: &mut dyn FnMut(Part<'_>));
+
+    /// Passes the parts that DEBUG DIGEST covers. A type leaves out what a replica may hold differently.
+    fn digest(&self, put: &mut dyn FnMut(Part<'_>)) {
+        self.save(put);
+    }
+
+    /// The numbers by which the database lists the value's key, so that a command finds it without
+    /// its name. They must not change while the value is stored: put it anew instead.
+    fn labels(&self) -> Vec<u64> {
+        Vec::new()
+    }
+
+    /// Other keys that a command on this value may use. The engine locks them too, if the value has
+    /// labels and the command's row has the flag `COMPANIONS`.
+    fn companions(&self) -> Vec<&[u8]> {
+        Vec::new()
+    }
 
     /// Defragments the value, resuming at the cursor.
     fn defrag(&mut self, _: &mut Cursor, _: &mut Defrag<'_>) -> Progress {
@@ -113,30 +195,22 @@ mod tests {
 
     fn parts(value: &dyn ModuleValue) -> Vec<Part<'static>> {
         let mut parts = Vec::new();
-        value.save(&mut |part| {
-            parts.push(match part {
-                Part::String(bytes) => Part::String(bytes.into_owned().into()),
-                Part::Integer(n) => Part::Integer(n),
-                Part::Float(x) => Part::Float(x),
-                Part::Double(x) => Part::Double(x),
-            });
-        });
+        value.save(&mut |part| parts.push(part.into_owned()));
         parts
     }
 
-    /// A new type adds its samples here.
     fn samples() -> Vec<Box<dyn ModuleValue>> {
         sketch::tests::samples().iter().map(ModuleValue::share).collect()
     }
 
     #[test]
     fn every_type_comes_back_from_its_parts() {
-        for kind in MODULE_TYPES {
+        for kind in SKETCHES {
             assert!(kind.rdb.name.len() == 9 && kind.rdb.version < 1024, "{}", kind.name);
             let sample = samples().into_iter().find(|value| value.module_type() == *kind);
             let sample = sample.unwrap_or_else(|| panic!("{} has no sample", kind.name));
             let saved = parts(&*sample);
-            let first = MODULE_TYPES.iter().find(|other| other.rdb == kind.rdb).unwrap();
+            let first = SKETCHES.iter().find(|other| other.rdb == kind.rdb).unwrap();
             let load = |parts: &[Part<'static>]| {
                 let mut parts = parts.iter().cloned();
                 (first.load)(&mut || parts.next().ok_or(Corrupt))

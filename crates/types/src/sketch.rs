@@ -55,7 +55,7 @@ pub struct TooLarge;
 /// servers then report the unknown type instead of misreading it.
 const fn sketch_type(name: &'static str) -> ModuleType {
     let rdb = RdbName { name: "ochre-skt", version: 0 };
-    ModuleType { name, rdb, is_portable: false, load }
+    ModuleType { name, encoding: "raw", rdb, is_portable: false, load }
 }
 
 /// The type of Bloom filters.

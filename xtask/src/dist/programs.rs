@@ -79,7 +79,7 @@ fn build(folder: &Path, (profile, flags): (&str, &str), packages: &[&str]) -> Re
             "--profile",
             profile,
             "--features",
-            "ochre-server/object-stores",
+            "ochre-server/object-stores,ochre-server/chinese,ochre-server/shapes",
         ])
         .args(packages.iter().flat_map(|package| ["--package", package]))
         .args(["--target", &host(), "--target-dir"])

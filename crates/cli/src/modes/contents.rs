@@ -15,6 +15,8 @@ use crate::words::{Word, text};
 
 /// Elements per page.
 const PAGE: usize = 1000;
+/// The highest index of an array.
+const ARRAY_END: u64 = u64::MAX - 1;
 
 /// The state of one key.
 #[derive(Debug, Clone, PartialEq)]
@@ -30,7 +32,9 @@ pub(super) struct Contents {
 impl Contents {
     /// Whether the value is compared by its DUMP, which other families encode differently.
     pub(super) fn is_opaque(&self) -> bool {
-        !["none", "string", "list", "set", "zset", "hash", "stream"].contains(&&*self.kind)
+        let read =
+            ["none", "string", "list", "set", "zset", "hash", "stream", "array", "TSDB-TYPE"];
+        !read.contains(&&*self.kind)
     }
 }
 
@@ -77,6 +81,8 @@ impl Reading<'_> {
             "zset" => format!("ZSCAN KEY {next} COUNT {PAGE}"),
             "hash" => format!("HSCAN KEY {next} COUNT {PAGE}"),
             "stream" => format!("XRANGE KEY {next} + COUNT {PAGE}"),
+            "TSDB-TYPE" => format!("TS.RANGE KEY {next} + COUNT {PAGE}"),
+            "array" => format!("ARSCAN KEY {next} {ARRAY_END} LIMIT {PAGE}"),
             _ => "DUMP KEY".into(),
         };
         self.command(&words, &[])
@@ -109,6 +115,12 @@ impl Reading<'_> {
                     items.last().and_then(Value::items).and_then(<[Value]>::first).map(string);
                 self.next =
                     (items.len() == PAGE).then(|| format!("({}", last_id.unwrap_or_default()));
+            }
+            // Pairs of a time or an index, and a value. The next page repeats the last pair.
+            "TSDB-TYPE" | "array" => {
+                self.elements.extend(items.iter().map(deep_hash));
+                let last = items.get(PAGE - 1).and_then(Value::items).and_then(<[Value]>::first);
+                self.next = last.map(string);
             }
             // The footer has the format's version and a checksum.
             _ => self

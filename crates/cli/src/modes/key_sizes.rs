@@ -20,6 +20,22 @@ const TYPES: [(&str, &str, &str); 6] = [
     ("zset", "ZCARD", "members"),
 ];
 
+/// The types of Redis 8 that Ochre can load. They are printed only if there are such keys.
+/// A document and a time series have no command that returns a length.
+const NEWER_TYPES: [(&str, &str, &str); 5] = [
+    ("array", "ARCOUNT", "elements"),
+    ("vectorset", "VCARD", "elements"),
+    ("trietype0", "FT.SUGLEN", "suggestions"),
+    ("ReJSON-RL", "TYPE", "?"),
+    ("TSDB-TYPE", "TYPE", "?"),
+];
+
+/// The command for a type's length, and the unit; `None` for a type that Ochre cannot load.
+pub(super) fn measure_of(kind: &str) -> Option<(&'static str, &'static str)> {
+    let found = TYPES.iter().chain(&NEWER_TYPES).find(|(name, ..)| *name == kind);
+    found.map(|(_, command, unit)| (*command, *unit))
+}
+
 /// The sum and the maximum of one measure over the keys of one type.
 #[derive(Default)]
 pub(super) struct Tally {
@@ -58,7 +74,7 @@ impl<T: Default> ByType<T> {
 }
 
 pub(super) fn unit_of(kind: &str) -> &'static str {
-    TYPES.iter().find(|(name, ..)| *name == kind).map_or("?", |(.., unit)| unit)
+    measure_of(kind).map_or("?", |(_, unit)| unit)
 }
 
 /// Pairs keys with their types. Keys that are gone are left out.
@@ -82,9 +98,7 @@ pub(super) fn with_types(
 
 /// The keys' lengths; 0 for a type without a known length.
 pub(super) fn lengths(connection: &mut Connection, keys: &[(Word, String)]) -> Result<Vec<u64>> {
-    let command = |kind: &str| {
-        TYPES.iter().find(|(name, ..)| *name == kind).map_or("TYPE", |(_, command, _)| command)
-    };
+    let command = |kind: &str| measure_of(kind).map_or("TYPE", |(command, _)| command);
     sizes(connection.pipeline(keys.iter().map(|(key, kind)| [command(kind).as_bytes(), key]))?)
 }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use ochre_base::num::parse_memory;
 
-use super::key_sizes::{unit_of, with_types};
+use super::key_sizes::{measure_of, with_types};
 use super::keyspace::primaries;
 use crate::connection::{Connection, field, pairs, string};
 use crate::options::Options;
@@ -23,6 +23,20 @@ const NEWEST: [(&str, &str, (u32, u32)); 2] =
 
 /// Commands that the counters show although no application sends them.
 const INTERNAL: [&str; 3] = ["search.", "_ft.", "timeseries."];
+
+/// The modules whose commands Ochre has built in.
+const BUILT_IN: [&str; 4] = ["ReJSON", "search", "timeseries", "bf"];
+
+/// Commands that read the keys of all nodes. Ochre refuses them in a cluster.
+const NOT_IN_CLUSTER: [&str; 7] = [
+    "ft.create",
+    "ft.search",
+    "ft.aggregate",
+    "ts.mget",
+    "ts.mrange",
+    "ts.mrevrange",
+    "ts.queryindex",
+];
 
 #[derive(Default)]
 struct Findings {
@@ -94,8 +108,19 @@ fn modules(connection: &mut Connection, _: &Target, findings: &mut Findings) -> 
     for module in connection.ask_line("MODULE LIST")?.items().unwrap_or_default() {
         let [name, path] =
             ["name", "path"].map(|name| field(module, name).map(string).unwrap_or_default());
-        // Modules without a file are built in. Their commands and keys are checked like all others.
-        if !path.is_empty() && path != "lua" || field(module, "path").is_none() {
+        if name == "search"
+            && connection.ask_line("FT._LIST")?.items().is_some_and(|it| !it.is_empty())
+        {
+            findings.notes.insert("Indexes are in use. After the copy, compare FT._LIST on both servers: docs/types/search.md".into());
+        }
+        // The commands and keys of built-in modules are checked like all others.
+        if BUILT_IN.contains(&name.as_str()) {
+            if field(module, "args").and_then(|it| it.items()).is_some_and(|it| !it.is_empty()) {
+                findings.problems.insert(format!(
+                    "The module {name} is loaded with arguments. Ochre has it built in, and takes none"
+                ));
+            }
+        } else if !path.is_empty() && path != "lua" || field(module, "path").is_none() {
             findings.problems.insert(format!(
                 "The module {name} is loaded. Ochre loads no modules: remove its loadmodule line"
             ));
@@ -154,12 +179,14 @@ fn users(connection: &mut Connection, _: &Target, findings: &mut Findings) -> Re
 }
 
 fn commands(connection: &mut Connection, _: &Target, findings: &mut Findings) -> Result<()> {
+    let is_cluster =
+        connection.fields("INFO cluster")?.get("cluster_enabled").is_some_and(|it| it == "1");
     for (name, counters) in connection.fields("INFO commandstats")? {
         let name = name.trim_start_matches("cmdstat_").to_lowercase();
         let calls = counters.split([',', '=']).nth(1).unwrap_or_default();
         if calls == "0" || INTERNAL.iter().any(|prefix| name.starts_with(prefix)) {
             continue;
-        } else if !has_command(&name) {
+        } else if !has_command(&name) || is_cluster && NOT_IN_CLUSTER.contains(&name.as_str()) {
             findings.problems.insert(format!(
                 "The command {} is in use (calls: {calls})",
                 name.replace('|', " ").to_uppercase()
@@ -181,8 +208,9 @@ fn types(connection: &mut Connection, target: &Target, findings: &mut Findings) 
         while cursor != Some(0) {
             let (next, keys) = connection.scan(cursor.unwrap_or(0), None, 1000)?;
             bar.inc(keys.len() as u64);
-            for (key, kind) in
-                with_types(connection, keys)?.into_iter().filter(|(_, kind)| unit_of(kind) == "?")
+            for (key, kind) in with_types(connection, keys)?
+                .into_iter()
+                .filter(|(_, kind)| measure_of(kind).is_none())
             {
                 foreign
                     .entry(kind)

@@ -75,8 +75,9 @@ fn a_live_server_is_replaced_and_put_back_without_a_lost_write() {
 }
 
 #[test]
-fn the_commands_for_the_night_run() {
-    let pages = std::fs::read_dir(docs().join("at-3am")).unwrap().map(|it| it.unwrap().path());
+fn the_commands_for_the_night_and_the_examples_of_types_run() {
+    let files = ["at-3am", "types"].map(|folder| std::fs::read_dir(docs().join(folder)).unwrap());
+    let pages = files.into_iter().flatten().map(|it| it.unwrap().path());
     for page in pages.chain(["start.md", "start.zh-CN.md"].map(|name| docs().join(name))) {
         let server = Server::ochre(&["--appendonly", "yes"]);
         follow_page(&page, [server.port(); 2]);

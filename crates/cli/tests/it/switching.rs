@@ -38,6 +38,19 @@ fn every_kind_of_difference_is_found() {
 }
 
 #[test]
+fn time_series_and_arrays_are_compared_by_their_elements() {
+    let servers = [Server::ochre(&[]), Server::ochre(&[])];
+    let fill = "for i = 1, 2500 do redis.call('ts.add', 'series', i, i) redis.call('arset', 'array', i * 9, i) end";
+    servers.iter().for_each(|server| drop(server.client().cmd(&["EVAL", fill, "0"])));
+    let compare = || cli(&servers[0], &format!("--compare {}", address(&servers[1])));
+    compare().ends(0, &["2 keys are equal"]);
+    for line in ["TS.ADD series 2400 0 ON_DUPLICATE LAST", "ARSET array 22500 x"] {
+        servers[1].client().line(line);
+    }
+    compare().ends(1, &["0 keys are equal, 2 differ"]);
+}
+
+#[test]
 fn no_difference_hides_behind_a_summary_a_refusal_or_a_busy_key() {
     let servers = [Server::ochre(&[]), Server::ochre(&[])];
     for (server, acknowledged) in servers.iter().zip([2, 3]) {
@@ -110,6 +123,22 @@ fn the_check_names_what_ochre_lacks_and_what_it_could_not_see() {
     client.line("SCRIPT DEBUG no");
     client.line("ACL SETUSER default -config");
     check().ends(1, &["SCRIPT DEBUG is in use", "Not checked:\n  - configuration"]);
+}
+
+#[test]
+fn the_check_tells_bundled_types_that_load_from_those_that_do_not() {
+    let stack = Program::Redis("redis-stack");
+    if !stack.is_available() {
+        return;
+    }
+    let server = Server::start(&stack, &[]);
+    let check = || cli(&server, &format!("--switch-check {}", address(&server)));
+    for line in ["JSON.SET j $ 1", "TS.ADD t 1 1", "FT.CREATE i SCHEMA a TEXT", "FT.SUGADD s a 1"] {
+        server.client().line(line);
+    }
+    check().ends(0, &["Nothing was found"]);
+    server.client().line("BF.ADD b 1");
+    check().ends(1, &["Keys of the type MBbloom--"]);
 }
 
 #[test]

@@ -92,6 +92,8 @@ fn errors_as_the_peer_reports_them() {
         ("rename-command GET", 1, "Bad directive or wrong number of arguments"),
         ("user", 1, "Bad directive or wrong number of arguments"),
         ("include a b", 1, "Bad directive or wrong number of arguments"),
+        ("loadmodule /opt/rejson.so\nloadmodule /opt/my.so", 2, "modules cannot be loaded"),
+        ("loadmodule redisearch.so A 1", 1, "this module is built in, and takes no arguments"),
         ("sentinel monitor a", 1, "sentinel directive while not in sentinel mode"),
         ("dbfilename a/b", 1, "dbfilename can't be a path, just a filename"),
         ("appenddirname a/b", 1, "appenddirname can't be a path, just a dirname"),

@@ -6,6 +6,7 @@
 //! | directory | subject |
 //! |---|---|
 //! | [`types`] | commands on values |
+//! | [`modules`] | JSON, search, vector sets, time series, arrays |
 //! | [`keys`] | commands on keys of any type, expiry, eviction |
 //! | [`clients`] | connections, ACLs, TLS, blocking, Pub/Sub, transactions, client libraries |
 //! | [`scripts`] | Lua scripts and functions |
@@ -33,6 +34,7 @@ mod clients;
 mod cluster;
 mod concurrency;
 mod keys;
+mod modules;
 mod observability;
 mod peers;
 mod persistence;

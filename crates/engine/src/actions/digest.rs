@@ -143,7 +143,7 @@ fn add_value(sum: &mut Sum, shard: &Shard, index: DbIndex, entry: &Entry<'_>, no
         }
         Type::Module(_) => {
             if let Stored::Object(Value::Module(value)) = stored {
-                value.save(&mut |part| match part {
+                value.digest(&mut |part| match part {
                     Part::Integer(n) => sum.mix(&n.to_le_bytes()),
                     Part::Float(x) => sum.mix(&x.to_le_bytes()),
                     Part::Double(x) => sum.mix(&x.to_le_bytes()),

@@ -261,7 +261,7 @@ impl Exporter {
                     // An expired key is sent, too. Its deletion follows as a change.
                     let table = data.db_of(*key);
                     let stored = table.find(*key).map(|at| table.stored(&table.entry(at)));
-                    is_large = matches!(stored, Some(Stored::Object(v)) if v.heap_bytes() > LARGE);
+                    is_large = matches!(stored, Some(Stored::Object(value)) if can_follow(value));
                     if is_large || out.bytes.len() >= BATCH_BYTES {
                         break;
                     }
@@ -304,4 +304,11 @@ impl Drop for Exporter {
             shards.visit(id as u16, |shard| shard.end_export(|slot| self.job.has(slot)));
         }
     }
+}
+
+/// Whether a value is sent once, and then followed by its logged commands. A value with companions
+/// is not: commands that do not name it change it, and its own commands change others.
+fn can_follow(value: &ochre_types::value::Value) -> bool {
+    use ochre_types::value::Value::Module;
+    value.heap_bytes() > LARGE && !matches!(value, Module(it) if !it.companions().is_empty())
 }

@@ -144,6 +144,7 @@ pub(crate) const CATEGORY_NAMES: &[(Categories, &str)] = &[
     (Categories::LIST, "@list"),
     (Categories::HASH, "@hash"),
     (Categories::STRING, "@string"),
+    (Categories::ARRAY, "@array"),
     (Categories::BITMAP, "@bitmap"),
     (Categories::HYPERLOGLOG, "@hyperloglog"),
     (Categories::GEO, "@geo"),
@@ -162,6 +163,10 @@ pub(crate) const CATEGORY_NAMES: &[(Categories, &str)] = &[
     (Categories::CMS, "@cms"),
     (Categories::TOPK, "@topk"),
     (Categories::TDIGEST, "@tdigest"),
+    (Categories::JSON, "@json"),
+    (Categories::SEARCH, "@search"),
+    (Categories::TIMESERIES, "@timeseries"),
+    (Categories::VECTORSET, "@vectorset"),
 ];
 
 /// Key flags and their names in COMMAND INFO.

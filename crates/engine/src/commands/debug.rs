@@ -322,6 +322,7 @@ fn flush_all(cx: &mut Context<'_>) {
     }
     tracking::invalidate_all(engine, &mut locked);
     engine.scripts.clear_libraries();
+    engine.services.clear();
 }
 
 /// Maximum number of 10 ms waits of DEBUG LOADAOF for a running snapshot.

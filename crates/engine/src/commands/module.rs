@@ -1,7 +1,7 @@
 //! MODULE: the supported modules' commands are built in, and no module can be loaded.
 //!
 //! Clients and consoles use MODULE LIST to detect features, so it lists the modules whose commands
-//! are built in (`BUILT_IN`). LOAD and similar are refused as Redis and Valkey refuse them by
+//! are built in (`built_in`). LOAD and similar are refused as Redis and Valkey refuse them by
 //! default, and with enable-module-command they fail as they do for a library that cannot be
 //! loaded. Source: documentation of MODULE of Redis 7.2; texts as redis-server 7.0.15.
 
@@ -54,7 +54,10 @@ pub const COMMANDS: &[SessionRow] = &[SessionRow::container(
 )];
 
 /// Name and version number of each module whose commands are built in.
-pub(crate) const BUILT_IN: &[(&str, i64)] = &[("bf", 20_807)];
+pub(crate) fn built_in() -> Vec<(&'static str, i64)> {
+    let others = ochre_modules::all().iter().filter_map(|module| module.listed);
+    [("bf", 20_807)].into_iter().chain(others).collect()
+}
 
 fn list(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
     write_list(&mut cx.reply());
@@ -63,13 +66,14 @@ fn list(cx: &mut Context<'_>, _args: &[&[u8]], _row: &Row) -> Result {
 
 /// Writes the module list for MODULE LIST and HELLO.
 pub(crate) fn write_list(reply: &mut Reply<'_>) {
-    reply.array(BUILT_IN.len());
-    for (name, version) in BUILT_IN {
+    let modules = built_in();
+    reply.array(modules.len());
+    for (name, version) in modules {
         reply.map(4);
         reply.bulk("name");
         reply.bulk(name);
         reply.bulk("ver");
-        reply.integer(*version);
+        reply.integer(version);
         reply.bulk("path");
         reply.bulk("");
         reply.bulk("args");

@@ -100,7 +100,8 @@ fn build() -> Registry {
     let rows = TABLES.iter().copied().flatten();
     let specs: Vec<_> =
         rows.map(|row| (spec(row), row.subcommands.iter().map(spec).collect())).collect();
-    Registry::new(ochre_families::TABLES, &specs)
+    let modules = ochre_modules::all().iter().flat_map(|module| module.commands);
+    Registry::new(&Vec::from_iter(ochre_families::TABLES.iter().chain(modules).copied()), &specs)
 }
 
 /// The command table without renames. All servers of a process share it.

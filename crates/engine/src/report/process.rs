@@ -7,7 +7,7 @@ use ochre_observe::{fields, parts};
 
 use super::Observed;
 use crate::commands::memory::Buffers;
-use crate::commands::module::BUILT_IN;
+use crate::commands::module::built_in;
 use crate::engine::Engine;
 
 pub(super) fn server(server: &Observed, out: &mut Report) {
@@ -168,9 +168,9 @@ pub(super) fn cpu(server: &Observed, out: &mut Report) {
 }
 
 pub(super) fn modules(_: &Observed, out: &mut Report) {
-    for (name, version) in BUILT_IN {
+    for (name, version) in built_in() {
         let module = parts!(
-            "name": *name, "ver": *version, "api": 1, "filters": 0,
+            "name": name, "ver": version, "api": 1, "filters": 0,
             "usedby": "[]", "using": "[]", "options": "[]",
         );
         out.add("module", module);

@@ -11,7 +11,8 @@
 //! [`Message::Resume`] to the client's event loop. A thread without clients blocks instead.
 //!
 //! **Destinations.** A write may serve a blocked BLMOVE, which writes another key. So a writer locks
-//! the destinations of its keys' waiters too, and theirs in turn.
+//! the destinations of its keys' waiters too, and theirs in turn. The companions of a value, such as the
+//! targets of a time series' compactions, are locked in the same way.
 
 use std::sync::Arc;
 use std::task::{Wake, Waker};
@@ -21,6 +22,7 @@ use ochre_keyspace::admission::queue::{Need, Wait as Request};
 use ochre_keyspace::admission::{Obstacle, Refusal};
 use ochre_keyspace::detach::KEYS_MAX;
 use ochre_keyspace::lock::Locked;
+use ochre_keyspace::shard::Shard;
 
 use crate::context::Context;
 use crate::engine::Engine;
@@ -89,9 +91,39 @@ pub(crate) fn sequence(cx: &mut Context<'_>, scope: Scope<'_>) -> Option<Locked<
     {
         return put_back(cx, ticket.into(), scope);
     }
-    let locked = command(cx, scope)?;
+    let mut locked = command(cx, scope)?;
+    if let Scope::Read(keys) | Scope::Write(keys) = scope {
+        locked = add_companions(cx, locked, keys)?;
+    }
     read_clock(cx.engine, cx.worker, &locked);
     Some(locked)
+}
+
+/// Admits a command that may use the companions of its keys. Returns `None` if it was put back.
+#[cold]
+pub(crate) fn with_companions(cx: &mut Context<'_>, keys: &[Key<'_>]) -> Option<Locked<'static>> {
+    let locked = command(cx, Scope::Write(keys))?;
+    add_companions(cx, locked, keys)
+}
+
+fn add_companions(
+    cx: &mut Context<'_>,
+    locked: Locked<'static>,
+    keys: &[Key<'_>],
+) -> Option<Locked<'static>> {
+    let has_labels = |shard: &Shard| shard.dbs().any(|(_, db)| db.has_labels());
+    if locked.is_exclusive() || !locked.each().any(has_labels) {
+        return Some(locked);
+    }
+    match lock_destinations(cx.engine, cx.worker, locked, keys) {
+        Ok(locked) => {
+            if !locked.stamp(cx.worker.now.unix_ms) {
+                read_clock(cx.engine, cx.worker, &locked);
+            }
+            Some(locked)
+        }
+        Err(refusal) => put_back(cx, refusal, Scope::Write(keys)),
+    }
 }
 
 /// Admits work of a thread that owns no event loop, and blocks until it has its locks. `may_run` is
@@ -186,16 +218,20 @@ fn lock_destinations(
     }
 }
 
-/// The keys that serving the waiters of `keys` may write, as far as the locked shards show them.
-/// Stops after more than [`KEYS_MAX`].
+/// The companions of `keys`, and the keys that serving their waiters may write, as far as the locked
+/// shards show them. Stops after more than [`KEYS_MAX`].
 pub(crate) fn destinations(locked: &Locked<'_>, keys: &[Key<'_>]) -> Vec<Vec<u8>> {
     let add = |found: &mut Vec<Vec<u8>>, key: Key<'_>| {
-        let waiters = locked.holds(key.hash).then(|| locked.shard(key.hash).waiters_of(key.name));
-        for name in waiters.into_iter().flatten().flat_map(|waiter| &waiter.command.also) {
+        let Some(shard) = locked.holds(key.hash).then(|| locked.shard(key.hash)) else { return };
+        let written = shard.waiters_of(key.name).flat_map(|waiter| &waiter.command.also);
+        let labelled = shard.dbs().filter(|(_, db)| db.has_labels());
+        let companions =
+            labelled.filter_map(|(_, db)| db.module_value(key)).flat_map(|it| it.companions());
+        for name in written.map(Vec::as_slice).chain(companions) {
             if found.len() > KEYS_MAX {
                 return;
-            } else if !found.contains(name) {
-                found.push(name.clone());
+            } else if !found.iter().any(|known| known == name) {
+                found.push(name.to_vec());
             }
         }
     };
@@ -272,7 +308,8 @@ pub(crate) fn await_barrier(engine: &'static Engine, session: &mut Session, vers
     }
 }
 
-fn waker(engine: &'static Engine, session: &Session) -> Waker {
+/// A waker that resumes the client.
+pub(crate) fn waker(engine: &'static Engine, session: &Session) -> Waker {
     let resume = Resume { engine, event_loop: session.info.event_loop, client: session.id() };
     Waker::from(Arc::new(resume))
 }

@@ -104,6 +104,7 @@ pub fn empty(engine: &'static Engine, bin: &LazyFree, now: Now, lazy: bool) {
         }
         tracking::invalidate_all(engine, &mut locked);
         engine.scripts.clear_libraries();
+        engine.services.clear();
     }
     for table in tables {
         if lazy {
@@ -136,6 +137,7 @@ pub fn exchange(
         }
         tracking::invalidate_all(engine, &mut locked);
         engine.scripts.clear_libraries();
+        engine.services.clear();
         engine.log.restart_at(offset, Some(db));
         engine.replicas.join_history(id);
         engine.primary_link.end_divergence();

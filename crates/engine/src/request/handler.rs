@@ -1,5 +1,6 @@
 //! Runs a handler. Clients, transactions, scripts and slow commands all come through here.
 
+use ochre_acl::Grant;
 use ochre_command::ctx::Block;
 use ochre_command::data::Data;
 use ochre_command::keys::each_key;
@@ -71,7 +72,8 @@ pub(crate) fn run_data(
     call: Call<'_>,
     (reply, reply_max): (Reply<'_>, usize),
 ) -> Result<Option<Box<Block>>> {
-    let caller = Caller { db: session.db, no_touch: session.no_touch, reply_max };
+    let user = session.access.user.as_deref().map(|user| Grant { user, row: call.row.id });
+    let caller = Caller { db: session.db, no_touch: session.no_touch, reply_max, user };
     let result = worker.with_data(engine, locked, caller, |data| call_handler(data, call, reply));
     if worker.follows && !worker.must_obey() && call.row.spec.flags.contains(Flags::WRITE) {
         worker.own_keys.remember(worker.role_version, locked, call.keys);

@@ -27,3 +27,4 @@ pub mod prefetch;
 pub mod replay;
 pub mod run;
 pub(crate) mod script;
+pub mod services;

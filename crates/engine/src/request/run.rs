@@ -13,7 +13,7 @@ use crate::request::admit::{self, Scope};
 use crate::request::commit::commit;
 use crate::request::gate::{self, Gate, Request, Stop};
 use crate::request::handler::{self, Call};
-use crate::request::{blocking, detach, obey};
+use crate::request::{blocking, detach, obey, services};
 use crate::session::{Queued, ReplyMode, Session, Wait};
 use crate::state::mailbox::Message;
 use crate::state::registry::{Row, Run};
@@ -89,6 +89,10 @@ fn attempt<'a>(
     if let Err(reason) = verdict {
         return stop(cx, Some(row), args, reason);
     }
+    let _permit = match services::has_say(cx, row).then(|| services::admit(cx, row, args)) {
+        Some(None) => return Some(Step::Wait),
+        admitted => admitted,
+    };
     let start = cx.out.buffer().len();
     cx.worker.imports = cx.session.imports;
     let is_monitored = monitor::is_on(cx.engine);
@@ -226,6 +230,7 @@ fn run_data<'a>(
 ) -> Option<()> {
     let (engine, writes) = (cx.engine, row.spec.flags.contains(Flags::WRITE));
     let mut locked = match handler::goes_beyond(row, keys) {
+        false if row.spec.flags.contains(Flags::COMPANIONS) => admit::with_companions(cx, keys)?,
         false => admit::command(cx, Scope::of(keys, writes))?,
         true => admit_beyond_keys(cx, row)?,
     };

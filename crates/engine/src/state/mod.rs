@@ -22,6 +22,7 @@ pub mod primary_link;
 pub mod registry;
 pub mod replicas;
 pub mod scripts;
+pub mod services;
 pub mod shutdown;
 pub mod slot_migration;
 pub(crate) mod slot_stats;

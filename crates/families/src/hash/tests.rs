@@ -600,6 +600,7 @@ fn expired_fields_are_dropped_in_portions() {
             save_format: None,
             hidden: None,
             interest: ochre_keyspace::notify::Interest::default(),
+            user: None,
             server: &(),
         };
         let mut data = Data { locked: &mut locked, db: 0, env: &env, work: &mut work, keys: &[] };

@@ -8,12 +8,12 @@
 //! in those servers, and Ochre matches that.
 
 use ochre_command::data::Class;
+use ochre_command::module::value_as;
 use ochre_command::outcome::{ReplyError, Result, WRONG_TYPE};
 use ochre_command::spec::{CommandSpec, Flags, Group, Handler, KeyFlags, KeySpec};
 use ochre_command::{Ctx, Data, Key};
-use ochre_keyspace::db::{NewValue, Stored};
+use ochre_keyspace::db::Stored;
 use ochre_types::sketch::{Bloom, Cms, Cuckoo, Sketch, TDigest, TopK};
-use ochre_types::value::Value;
 
 pub mod bloom;
 pub mod cms;
@@ -94,10 +94,7 @@ kinds!(Bloom, Cms, Cuckoo, TDigest, TopK);
 
 /// Views a stored value as this kind of sketch, or fails with WRONGTYPE.
 fn as_kind<K: Kind>(stored: Stored<'_>) -> Result<&K> {
-    match stored {
-        Stored::Object(Value::Module(value)) => value.get().and_then(K::of).ok_or(WRONG_TYPE),
-        _ => Err(WRONG_TYPE),
-    }
+    K::of(value_as(stored)?).ok_or(WRONG_TYPE)
 }
 
 /// Looks up the sketch at `key` for reading; `None` if the key is absent.
@@ -116,19 +113,12 @@ fn edit<K: Kind, R>(
     key: Key<'_>,
     change: impl FnOnce(&mut K) -> Result<R>,
 ) -> Result<Option<R>> {
-    let edited = data.edit(key, None, |value, _, _| match value {
-        Value::Module(value) => change(value.get_mut().and_then(K::of_mut).ok_or(WRONG_TYPE)?),
-        _ => Err(WRONG_TYPE),
-    })?;
-    Ok(edited.map(|(result, _)| result))
+    data.edit_module(key, |sketch| change(K::of_mut(sketch).ok_or(WRONG_TYPE)?))
 }
 
 /// Stores a sketch under a key, keeping its TTL, and reports the change.
 fn put<K: Kind>(data: &mut Data<'_>, key: Key<'_>, sketch: K, event: &'static str) {
-    let entry_ref = data.find(key);
-    let expiry = entry_ref.and_then(|entry_ref| data.expiry_at(key, entry_ref));
-    let value = Value::Module(Box::new(sketch.whole()));
-    data.put(key, entry_ref, NewValue::Whole(value), expiry);
+    data.put_module(key, sketch.whole());
     data.changed(key, Class::Module, event);
 }
 

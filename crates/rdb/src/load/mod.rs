@@ -82,7 +82,7 @@ pub(crate) fn value<R: Read>(
         kind::MODULE_PRE_RELEASE => {
             return Err(LoadError::Module("of a release candidate".to_owned()));
         }
-        kind::ARRAY => return Err(LoadError::Array),
+        kind::ARRAY => Value::Module(crate::array::load(input)?),
         other => return Err(LoadError::UnknownType(other)),
     };
     if whole.is_empty() { Err(LoadError::Empty) } else { Ok(LoadedValue::Whole(whole)) }

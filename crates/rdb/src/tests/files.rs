@@ -199,7 +199,7 @@ fn rare_opcodes() {
     for part in [
         "SlotInfo { slot: 5, keys: 2, expires: 1 }",
         "ranges: [(100, 16383)]",
-        "ModuleAux(\"_________\")",
+        "ModuleAux(ModuleAux { name: \"_________\"",
         "value: Int(7), meta: KeyMeta { expire_at_ms: Some(2000), idle_s: None, frequency: None }",
         "value: Text([]), meta: KeyMeta { expire_at_ms: None",
     ] {

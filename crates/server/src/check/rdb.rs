@@ -136,8 +136,8 @@ fn count<W: Write>(
             String::from_utf8_lossy(&value)
         )),
         Item::Select(db) => report.line(&format!("[offset {offset}] Selecting DB ID {db}")),
-        Item::ModuleAux(name) => {
-            report.line(&format!("[offset {offset}] MODULE AUX for: {name}"));
+        Item::ModuleAux(aux) => {
+            report.line(&format!("[offset {offset}] MODULE AUX for: {}", aux.name));
         }
         Item::Function(_) => counts.functions += 1,
         Item::Key(loaded) => {

@@ -74,6 +74,7 @@ fn keep_data(maintenance: &mut Maintenance, resources: &mut ThreadResources<'_>)
         return;
     }
     engine.revisit_shards();
+    ochre_engine::request::services::start_threads(engine);
     if engine.failover.is_on() {
         failover::tick(engine, now_ms);
     }

@@ -265,6 +265,7 @@ fn swap(
         Ok((counts, _)) => source.drain().map(|()| counts),
         Err(why) => Err(source.failure.take().unwrap_or_else(|| failed_to_load(&why))),
     };
+    let definitions = std::mem::take(&mut *aside.definitions.lock());
     let (fresh, functions) = aside.into_parts();
     let counts = match result {
         Ok(counts) => counts,
@@ -279,6 +280,7 @@ fn swap(
     log::notice("MASTER <-> REPLICA sync: Swapping active DB with loaded DB");
     *talk.resumable = false;
     apply::exchange(engine, (&bin, lazy), now, fresh, (id, offset, db));
+    load::load_definitions(engine, &definitions);
     let loaded = functions.iter().try_for_each(|source| load_functions(engine, now, source));
     engine.loading.set_incomplete(loaded.is_err());
     drop(loading);

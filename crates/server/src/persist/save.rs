@@ -152,6 +152,8 @@ pub(super) struct Cut {
     sizes: Sizes,
     /// The source code of the function libraries at the cut.
     libraries: Vec<Vec<u8>>,
+    /// The aux fields of the families' services.
+    definitions: Vec<(&'static str, Vec<u8>)>,
     /// The dirty counter at the cut.
     dirty: u64,
     /// The AOF was disabled before the cut, so this snapshot is newer.
@@ -208,9 +210,11 @@ impl Cut {
         let timer = Clock::new();
         let began_ns = timer.ticks_ns();
         let (mut libraries, predecessor) = (Vec::new(), engine.saves.predecessor());
+        let mut definitions = Vec::new();
         let (walker, (records, form, origin, dirty)) = snapshot::cut(&engine.shards, |locked| {
             let mut dbs = locked.each().flat_map(Shard::dbs);
             libraries = engine.scripts.sources();
+            definitions.extend(engine.services.all().iter().filter_map(|service| service.save()));
             let has_field_expiry = dbs.any(|(_, db)| db.has_field_expiry());
             let content = Content { has_field_expiry, has_functions: !libraries.is_empty() };
             let form = Form::of(settings, predecessor, reader, content);
@@ -251,6 +255,7 @@ impl Cut {
             cut_ns,
             sizes,
             libraries,
+            definitions,
             dirty,
             now,
             form,
@@ -309,6 +314,9 @@ impl Cut {
         let origin = self.origin.as_ref().filter(|_| !is_aof_base);
         let mut result = header(self.form, self.now, (is_aof_base, origin), writer)
             .and_then(|()| self.libraries.iter().try_for_each(|source| writer.function(source)));
+        for (name, value) in &self.definitions {
+            result = result.and_then(|()| writer.aux(name.as_bytes(), value));
+        }
         let (mut sections, mut synced) = (Sections::default(), 0);
         let mut share = Share::new(&self.clock);
         let holds = self.walker.walk(&engine.shards, &|| self.clock.ticks_ns(), || {

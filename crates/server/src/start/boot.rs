@@ -27,6 +27,7 @@ pub fn run() -> ExitCode {
     let mut args = title::arguments();
     // Run this before spawning threads, or their first allocations would get huge pages.
     HugePages::begin();
+    ochre_modules::register_types();
     if let Some(code) = container::enter(&args).or_else(|| check::dispatch(&args)) {
         return code;
     }

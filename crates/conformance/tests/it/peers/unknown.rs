@@ -16,10 +16,10 @@ fn rdb(version: &str, records: &[u8]) -> Vec<u8> {
 }
 
 const STRING: &[u8] = b"\0\x01k\x01v";
-/// The key `doc`, as RedisJSON saves the document `1`.
-const JSON: &[u8] = b"\x07\x03doc\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\xc0\x01\0";
-/// The key `arr`, as Redis 8.8 saves an array.
-const ARRAY: &[u8] = b"\x1c\x03arr\x01\0\0\x03\x01a";
+/// The key `doc`, as a RedisJSON with the unknown encoding 99 might save the document `1`.
+const JSON: &[u8] = b"\x07\x03doc\x81\x45\xe2\x52\x38\xdf\x91\x2c\x63\x05\xc0\x01\0";
+/// The key `new`, of a type that no server has yet.
+const NEW_TYPE: &[u8] = b"\x63\x03new\x01a";
 
 /// Plays a primary: accepts a replica, and gives it this snapshot.
 fn serve(listener: &TcpListener, snapshot: &[u8]) -> TcpStream {
@@ -74,8 +74,8 @@ fn keys_of_unknown_types_are_named_and_skipped_only_on_request() {
     let with_json = rdb("0012", &[JSON, STRING].concat());
     let _link = serve(&listener, &with_json);
     await_log(&replica, "1 of module type 'ReJSON-RL' ('doc' in DB 0)");
-    let _link = serve(&listener, &rdb("0014", ARRAY));
-    await_log(&replica, "of key 'arr': the value is an array of Redis 8.8");
+    let _link = serve(&listener, &rdb("0014", NEW_TYPE));
+    await_log(&replica, "unknown type or opcode 99");
 
     // Each attempt costs the primary a snapshot, so the delay doubles.
     assert_eq!(replica.client().shown("CONFIG SET unknown-module-data skip"), "OK");
@@ -115,10 +115,10 @@ fn a_replica_that_lacks_a_write_says_so_and_is_not_counted() {
             .then_some(())
     });
     let (good, rest) =
-        (command("SET a 1"), [command("ARSET arr 0 x"), command("SET b 1")].concat());
+        (command("SET a 1"), [command("GRAPH.QUERY g x"), command("SET b 1")].concat());
     link.write_all(&[&good[..], &rest].concat()).unwrap();
     assert_eq!(acknowledged(&mut link, &mut client, &mut (good.len() + rest.len())), good.len());
-    assert!(client.info("replication", "replica_diverged_reason").contains("ARSET"));
+    assert!(client.info("replication", "replica_diverged_reason").contains("GRAPH.QUERY"));
     assert_eq!(client.info("replication", "slave_priority"), i32::MAX.to_string());
     assert_eq!(client.info("stats", "unexpected_error_replies"), "1");
     assert_ne!(client.info("stats", "total_net_repl_input_bytes"), "0");
@@ -140,9 +140,9 @@ fn propagation_error_behavior_can_end_the_replica() {
     let options = ["--propagation-error-behavior", "panic-on-replicas", "--replicaof", "127.0.0.1"];
     let mut replica = Server::ochre(&[&NO_PASSWORD[..], &options, &[&port]].concat());
     let mut link = serve(&listener, &rdb("0014", STRING));
-    link.write_all(&command("JSON.SET doc $ 1")).unwrap();
+    link.write_all(&command("GRAPH.QUERY g x")).unwrap();
     assert_eq!(replica.await_exit(), Some(1));
-    assert!(replica.log().contains("JSON.SET"), "{}", replica.log());
+    assert!(replica.log().contains("GRAPH.QUERY"), "{}", replica.log());
 }
 
 #[test]

@@ -291,7 +291,7 @@ impl<'scope, 'env> Router<'scope, 'env> {
     }
 
     fn target(&self, args: &[&[u8]]) -> Target {
-        const ALONE: Flags = Flags::BEYOND_KEYS.union(Flags::BLOCKING);
+        const ALONE: Flags = Flags::BEYOND_KEYS.union(Flags::BLOCKING).union(Flags::COMPANIONS);
         let registry = self.engine.registry;
         let found = registry.resolve(args).or_else(|| registry.resolve_called(args));
         let Some(row) = found else { return Target::Alone };

@@ -7,6 +7,7 @@
 use ochre_keyspace::db::Db;
 use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::Shard;
+use ochre_types::module::ModuleAux;
 use parking_lot::{Mutex, MutexGuard};
 
 /// A temporary keyspace for `repl-diskless-load swapdb`.
@@ -14,13 +15,15 @@ use parking_lot::{Mutex, MutexGuard};
 pub(crate) struct Aside {
     shards: Vec<Mutex<Shard>>,
     functions: Mutex<Vec<Vec<u8>>>,
+    /// The modules' data, such as the definitions of indexes.
+    pub(crate) definitions: Mutex<Vec<ModuleAux>>,
 }
 
 impl Aside {
     /// Creates `shards` empty shards.
     pub(crate) fn new(shards: usize) -> Self {
         let shards = (0..shards).map(|_| Mutex::default()).collect();
-        Self { shards, functions: Mutex::default() }
+        Self { shards, functions: Mutex::default(), definitions: Mutex::default() }
     }
 
     /// Locks a shard. Every shard ID of the live keyspace is valid.

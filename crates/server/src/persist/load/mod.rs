@@ -26,6 +26,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ochre_base::clock::{Now, has_expired};
 use ochre_base::compat::Predecessor;
+use ochre_command::module::AUX_PREFIX;
 use ochre_engine::engine::Engine;
 use ochre_engine::request::replay::Replay;
 use ochre_families::dump::new_value;
@@ -36,6 +37,7 @@ use ochre_keyspace::lock::ShardId;
 use ochre_keyspace::shard::{DbIndex, Shard};
 use ochre_rdb::{Dialect, Family, Item, LoadError, Loaded, Piece, RdbReader, ReadOptions, Records};
 use ochre_types::limits::Limits;
+use ochre_types::module::{ModuleAux, Part};
 use ochre_types::table::Lines;
 
 use self::foreign::ForeignKeys;
@@ -221,9 +223,15 @@ pub(crate) fn load_into<R: Read>(
         Twice::Refused => std::thread::available_parallelism().map_or(1, usize::from),
     };
     let take = |batch| decoder.take(batch);
+    let mut definitions = Vec::new();
     with_workers(workers.min(WORKERS_MAX), take, |feeder| {
-        feed(engine, &mut reader, how, runtime.databases, &decoder, feeder)
+        definitions = feed(engine, &mut reader, how, runtime.databases, &decoder, feeder)?;
+        Ok(())
     })?;
+    match aside {
+        Some(aside) => *aside.definitions.lock() = definitions,
+        None => load_definitions(engine, &definitions),
+    }
     let counts = Counts {
         keys: decoder.keys.into_inner(),
         expired: decoder.expired.into_inner(),
@@ -232,7 +240,7 @@ pub(crate) fn load_into<R: Read>(
     Ok((counts, reader.into_rest()))
 }
 
-/// Reads the whole RDB and passes its key records to the workers.
+/// Reads the whole RDB and passes its key records to the workers. Returns the modules' data.
 fn feed<R: Read, F>(
     engine: &'static Engine,
     reader: &mut RdbReader<R>,
@@ -240,11 +248,11 @@ fn feed<R: Read, F>(
     databases: DbIndex,
     decoder: &Decoder<'_>,
     mut feeder: Feeder<'_, '_, Batch, F>,
-) -> Result<(), String>
+) -> Result<Vec<ModuleAux>, String>
 where
     F: Fn(Batch) -> Result<(), String> + Sync,
 {
-    let mut pace = Pace::new(engine);
+    let (mut pace, mut definitions) = (Pace::new(engine), Vec::new());
     let (mut batch, mut foreign) = (Batch::new(0), ForeignKeys::default());
     // The family of the format says nothing: an Ochre primary sends field TTLs in Valkey's.
     let is_old = reader.version() <= Dialect::REDIS_6.version();
@@ -272,7 +280,9 @@ where
             Piece::Foreign(key) => foreign.note(batch.db, key),
             Piece::Item(Item::End) => {
                 foreign.judge(engine.runtime().0.settings.skips_unknown_modules)?;
-                return feeder.finish(batch).inspect(|()| succeed(engine, predecessor));
+                feeder.finish(batch)?;
+                succeed(engine, predecessor);
+                return Ok(definitions);
             }
             Piece::Item(Item::Select(index)) => {
                 let db = DbIndex::try_from(index)
@@ -293,6 +303,15 @@ where
                 Some(aside) => aside.keep_function(source),
                 None => load_functions(engine, how.now, &source)?,
             },
+            Piece::Item(Item::ModuleAux(aux)) => definitions.push(aux),
+            Piece::Item(Item::Aux { name, value }) if name.starts_with(AUX_PREFIX.as_bytes()) => {
+                let name = String::from_utf8_lossy(&name).into_owned();
+                definitions.push(ModuleAux {
+                    name,
+                    version: 0,
+                    parts: vec![Part::String(value.into())],
+                });
+            }
             Piece::Item(item) => {
                 if matches!(&item, Item::Aux { name, .. } if name == b"valkey-ver") {
                     predecessor = Predecessor::Valkey;
@@ -320,15 +339,8 @@ pub(crate) fn succeed(engine: &Engine, predecessor: Predecessor) {
 
 /// Handles an RDB metadata item, such as an aux field.
 fn fact(engine: &Engine, now: Now, family: Family, item: Item) {
-    let (name, value) = match item {
-        Item::Aux { name, value } => (name, value),
-        Item::ModuleAux(name) => {
-            log::warning(&format!("Skipping RDB data of module {name}: modules are not supported"));
-            return;
-        }
-        // Size hints are ignored, and keys never reach this function.
-        _ => return,
-    };
+    // Size hints are ignored, and keys never reach this function.
+    let Item::Aux { name, value } = item else { return };
     let text = String::from_utf8_lossy(&value);
     match (&name[..], text.parse::<i64>()) {
         (b"redis-ver", _) if family == Family::Valkey => {}
@@ -500,6 +512,24 @@ fn explain(batch: &Batch, records: &Records<'_>, error: &LoadError) -> String {
             format!("at offset {offset}, reading key '{key}' of type {kind}: {error}")
         }
         None => format!("at offset {offset}: {error}"),
+    }
+}
+
+/// Gives the services the modules' data of a file whose keys are in place.
+pub(crate) fn load_definitions(engine: &Engine, definitions: &[ModuleAux]) {
+    let services = engine.services.all();
+    services.iter().for_each(|service| service.rebuild());
+    for aux in definitions {
+        match services.iter().map(|service| service.load(aux)).find(|taken| *taken != Ok(false)) {
+            Some(Ok(_)) => {}
+            Some(Err(why)) => {
+                log::warning(&format!("Skipping RDB data of module {}: {why}", aux.name));
+            }
+            None => log::warning(&format!(
+                "Skipping RDB data of module {}: modules are not supported",
+                aux.name
+            )),
+        }
     }
 }
 

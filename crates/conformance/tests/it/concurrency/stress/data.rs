@@ -172,6 +172,10 @@ fn read_command(key: &str, type_name: &str) -> String {
         "hash" => format!("HGETALL {key}"),
         "zset" => format!("ZRANGE {key} 0 -1 WITHSCORES"),
         "stream" => format!("XRANGE {key} - +"),
+        "ReJSON-RL" => format!("JSON.GET {key}"),
+        "TSDB-TYPE" => format!("TS.RANGE {key} - +"),
+        "vectorset" => format!("VRANGE {key} - +"),
+        "array" => format!("ARSCAN {key} 0 1000"),
         _ => format!("GET {key}"),
     }
 }

@@ -41,6 +41,7 @@ mod connection;
 mod data;
 mod delivery;
 mod disturbances;
+mod families;
 
 use crate::{PrintSeed, seed};
 use actor::{Actor, Kind, Progress, Round};
@@ -111,7 +112,7 @@ fn planted_violations_are_reported() {
 }
 
 fn clients() -> impl Iterator<Item = &'static Kind> {
-    atomicity::CLIENTS.iter().chain(delivery::CLIENTS)
+    atomicity::CLIENTS.iter().chain(delivery::CLIENTS).chain(families::CLIENTS)
 }
 
 fn is_client(kind: &Kind) -> bool {

@@ -1,0 +1,152 @@
+//! The registration of a family that is a crate of its own, such as JSON or search.
+//!
+//! A family states its value types and its commands in a [`Module`]. The crate `ochre-modules` lists
+//! all of them. No other code names a family.
+//!
+//! A family whose state is not in keys also has a [`Service`].
+
+use std::any::Any;
+
+use ochre_keyspace::db::{Key, NewValue, Stored};
+use ochre_keyspace::lock::Shards;
+use ochre_types::module::{ModuleAux, ModuleType, ModuleValue};
+use ochre_types::value::Value;
+
+use crate::data::Data;
+use crate::outcome::{Result, WRONG_TYPE};
+use crate::spec::CommandSpec;
+
+/// A family of commands with its value types.
+#[derive(Debug)]
+pub struct Module {
+    /// The name and version in MODULE LIST; `None` for a family that is no module in Redis.
+    pub listed: Option<(&'static str, i64)>,
+    /// Its value types.
+    pub types: &'static [&'static ModuleType],
+    /// Its command tables.
+    pub commands: &'static [&'static [CommandSpec]],
+    /// Called after RENAME has moved a value of one of its types.
+    pub renamed: Option<Renamed>,
+    /// Creates its state for one server.
+    pub service: Option<NewService>,
+}
+
+/// Creates a family's state for the server with these shards.
+pub type NewService = fn(&Shards) -> Box<dyn Service>;
+
+/// Gets the old and the new name of a key. The value's companions are locked.
+pub type Renamed = fn(&mut Data<'_>, Key<'_>, Key<'_>);
+
+impl Module {
+    /// A family without content, to build others from.
+    pub const EMPTY: Self =
+        Self { listed: None, types: &[], commands: &[], renamed: None, service: None };
+}
+
+/// The outcome of [`Service::work`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Work {
+    /// There is no work until a command changes the definitions.
+    Off,
+    /// There is no work now. Writes may bring some.
+    Idle,
+    /// Some work was done, and more may be left.
+    Done,
+}
+
+/// A family's state outside the keys: definitions, and data that is derived from the keys.
+///
+/// Commands change the definitions under all locks and log the change, so a snapshot's cut sees
+/// them as it sees keys.
+pub trait Service: Any + Send + Sync {
+    /// The name and content of the aux field that holds the definitions; `None` if there are none.
+    /// The name begins with [`AUX_PREFIX`].
+    fn save(&self) -> Option<(&'static str, Vec<u8>)>;
+
+    /// Takes over the definitions of a file whose keys were loaded. An aux field arrives as one
+    /// string. Returns false if they belong to another module, or why they cannot be read.
+    fn load(&self, aux: &ModuleAux) -> std::result::Result<bool, String>;
+
+    /// Forgets the definitions, because database 0 was flushed.
+    fn clear(&self);
+
+    /// Derives all data anew, because the keys of database 0 were replaced.
+    fn rebuild(&self);
+
+    /// Whether there is a use for [`Service::work`].
+    fn is_on(&self) -> bool;
+
+    /// Does about a millisecond of work. Background threads call it, without any lock.
+    fn work(&self, shards: &Shards) -> Work;
+
+    /// Whether so much work is left that writers should wait.
+    fn is_behind(&self) -> bool;
+
+    /// Whether a write to this key causes work.
+    fn follows(&self, name: &[u8]) -> bool;
+
+    /// Whether a command with the flag `QUERY` can run without a long wait for background work.
+    fn is_ready(&self, spec: &CommandSpec, args: &[&[u8]]) -> bool;
+}
+
+/// The start of the names of the aux fields that services save.
+pub const AUX_PREFIX: &str = "ochre-module-";
+
+/// The keys that a command's caller may read.
+pub trait Rights {
+    /// Whether the caller may read this key.
+    fn reads(&self, name: &[u8]) -> bool;
+
+    /// Whether the caller may read every key that begins with `prefix`.
+    fn reads_prefix(&self, prefix: &[u8]) -> bool;
+
+    /// Whether the caller may delete every key that begins with `prefix`.
+    fn writes_prefix(&self, prefix: &[u8]) -> bool;
+}
+
+/// Views a stored value as a `T`, or fails with WRONGTYPE.
+pub fn value_as<T: ModuleValue>(stored: Stored<'_>) -> Result<&T> {
+    match stored {
+        Stored::Object(Value::Module(value)) => value.get().ok_or(WRONG_TYPE),
+        _ => Err(WRONG_TYPE),
+    }
+}
+
+/// Typed access to values of module types. Each function fails with WRONGTYPE for another type.
+impl<'a> Data<'a> {
+    /// Reads a value, like [`Data::stored`].
+    pub fn module<T: ModuleValue>(&mut self, key: Key<'_>) -> Result<Option<&T>> {
+        self.stored(key).map(value_as).transpose()
+    }
+
+    /// Reads a value without counting an access, like [`Data::peek`].
+    pub fn peek_module<T: ModuleValue>(&mut self, key: Key<'_>) -> Result<Option<&T>> {
+        self.peek(key).map(value_as).transpose()
+    }
+
+    /// Edits a value; `None` if the key is absent. The caller must call [`Data::changed`].
+    pub fn edit_module<T: ModuleValue, R>(
+        &mut self,
+        key: Key<'_>,
+        change: impl FnOnce(&mut T) -> Result<R>,
+    ) -> Result<Option<R>> {
+        let edited = self.edit(key, None, |value, _, _| match value {
+            Value::Module(value) => change(value.get_mut().ok_or(WRONG_TYPE)?),
+            _ => Err(WRONG_TYPE),
+        })?;
+        Ok(edited.map(|(result, _)| result))
+    }
+
+    /// Stores a value in place of any other, and keeps the TTL. The caller must call [`Data::changed`].
+    pub fn put_module(&mut self, key: Key<'_>, value: impl ModuleValue) {
+        let entry_ref = self.find(key);
+        let expiry = entry_ref.and_then(|entry_ref| self.expiry_at(key, entry_ref));
+        self.put(key, entry_ref, NewValue::Whole(Value::Module(Box::new(value))), expiry);
+    }
+
+    /// The server's service of type `S`.
+    pub fn service<S: Service>(&self) -> Option<&'a S> {
+        let mut all = self.env.server.services().iter();
+        all.find_map(|service| (&**service as &dyn Any).downcast_ref())
+    }
+}

@@ -1,0 +1,107 @@
+//! JSON documents over a socket, compared with RedisJSON 2.8.
+
+use ochre_base::rng::Rng;
+use ochre_testkit::oracle::{Pair, Resp};
+
+use super::STACK;
+use crate::{PrintSeed, both_protocols, check_pinned, seed};
+
+#[test]
+fn pinned_replies() {
+    check_pinned(
+        Resp::Two,
+        r#"
+        JSON.SET d $ '{"a":[1,2.5],"b":{"a":"x"},"c":9223372036854775807}' ==> OK
+        TYPE d ==> ReJSON-RL
+        JSON.ARRAPPEND d $..a 3 ==> [(int) 3, (nil)]
+        JSON.GET d '$.a[?(@>2)]' ==> "[2.5,3]"
+        JSON.STRLEN d .b.a ==> (int) 1
+        JSON.SET d $..z 1 ==> (err) Err wrong static path
+        # An integer that overflows becomes a float, and a deletion keeps the order.
+        JSON.NUMINCRBY d .c 1 ==> "9.223372036854776e18"
+        JSON.DEL d $.a ==> (int) 1
+        JSON.OBJKEYS d ==> ["b", "c"]
+        JSON.MSET e $ 1 d $..z 1 ==> (err) Err wrong static path
+        EXISTS e ==> (int) 0
+        "#,
+    );
+}
+
+#[test]
+fn edits_cannot_exceed_the_limits() {
+    let server = ochre_testkit::Server::ochre(&["--proto-max-bulk-len", "1mb"]);
+    let (mut client, deep) = (server.client(), "[".repeat(100) + &"]".repeat(100));
+    client.cmd(&["JSON.SET", "d", "$", &deep]);
+    let large = format!("\"{}\"", "x".repeat(100_000));
+    for (command, error) in [
+        (&["JSON.ARRAPPEND", "d", "$..*", &deep][..], "recursion limit"),
+        (&["JSON.ARRAPPEND", "d", "$..*", &large], "maximum allowed size"),
+        (&["JSON.GET", "d", "INDENT", &large], "maximum allowed size"),
+        (&["JSON.GET", "d", "$..*..*..*..*..*..*"], "too many values"),
+    ] {
+        let reply = ochre_testkit::line::show(&client.cmd(command));
+        assert!(
+            reply.starts_with("(err)") && reply.contains(error),
+            "{}: {reply:.200}",
+            command[0]
+        );
+    }
+    assert_eq!(client.line("JSON.GET d").bytes(), Some(deep.as_bytes()));
+}
+
+#[test]
+fn commands_and_errors_are_those_of_the_reference() {
+    if STACK.is_available() {
+        let mut pair = Pair::start(&STACK, &[]);
+        both_protocols(&mut pair, &include_str!("json.txt").replace(" ;; ", "\n"), "");
+        pair.finish();
+    }
+}
+
+fn pick<'a>(rng: &mut Rng, choices: &'a str) -> &'a str {
+    let all = Vec::from_iter(choices.split(' '));
+    all[rng.next_u64() as usize % all.len()]
+}
+
+fn value(rng: &mut Rng, depth: u32) -> String {
+    let count = rng.next_u64() as usize % 4;
+    match rng.next_u64() % if depth == 0 { 1 } else { 4 } {
+        0 => pick(rng, r#"null true 0 1 -7 2.5 "x" "é\n" 1e21"#).to_owned(),
+        1 => format!("[{}]", Vec::from_iter((0..count).map(|_| value(rng, depth - 1))).join(",")),
+        _ => {
+            let members = ["a", "b", "c"][..count].iter();
+            let members = members.map(|name| format!("\"{name}\":{}", value(rng, depth - 1)));
+            format!("{{{}}}", Vec::from_iter(members).join(","))
+        }
+    }
+}
+
+/// Each write starts from a new document, because a deletion reorders the reference's members.
+#[test]
+fn random_commands_give_the_replies_of_the_reference() {
+    if !STACK.is_available() {
+        return;
+    }
+    let (mut rng, _seed, mut pair) =
+        (Rng::new(seed()), PrintSeed(seed()), Pair::start(&STACK, &[]));
+    for _ in 0..1500 {
+        pair.run(&["JSON.SET", "d", "$", &value(&mut rng, 3)], &[]);
+        let mut path = pick(&mut rng, "$ $ $.a $.b .a").to_owned();
+        for _ in 0..rng.next_u64() % 3 {
+            path += pick(&mut rng, ".a .b .c .* [0] [-1] [1:] [*] [?(@.a==1)] [?(@>0)]");
+        }
+        let read = format!("{path}{}", pick(&mut rng, "..a ..* ..[0] .a"));
+        pair.run(&[pick(&mut rng, "JSON.GET JSON.TYPE JSON.ARRLEN JSON.OBJKEYS"), "d", &read], &[]);
+        let new = value(&mut rng, 1);
+        let write = pick(
+            &mut rng,
+            "SET:v ARRAPPEND:v ARRINSERT:0:v ARRINDEX:v ARRPOP ARRTRIM:1:-1 CLEAR TOGGLE NUMINCRBY:2 \
+             STRAPPEND:\"y\"",
+        );
+        let mut words = write.split(':').map(|word| if word == "v" { &new } else { word });
+        let name = format!("JSON.{}", words.next().unwrap());
+        pair.run(&Vec::from_iter([&*name, "d", &path].into_iter().chain(words)), &[]);
+        pair.run(&["JSON.GET", "d"], &[]);
+    }
+    pair.finish();
+}

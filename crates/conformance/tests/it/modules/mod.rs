@@ -1,0 +1,14 @@
+//! The data types that Redis 8 bundles. They are compared with Redis Stack 7.4 and Redis 8.8.
+
+mod array;
+mod frameworks;
+mod json;
+mod search;
+mod settling;
+mod timeseries;
+mod together;
+mod vector;
+
+use ochre_testkit::Program;
+
+const STACK: Program = Program::Redis("redis-stack");

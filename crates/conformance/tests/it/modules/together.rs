@@ -1,0 +1,212 @@
+//! Every bundled data type beside the features that move, copy or drop whole values.
+
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Folder, Program, Server};
+
+use super::STACK;
+use crate::cluster::atomic::migrate;
+use crate::cluster::nodes::Cluster;
+use crate::support::debug_server;
+
+/// A key of one type. `#` in `write` is a rising number. All keys are in slot 15891.
+struct Sample {
+    key: &'static str,
+    create: &'static [&'static str],
+    write: &'static str,
+    read: &'static str,
+    /// The reference that has this type.
+    peer: Program,
+}
+
+const SAMPLES: [Sample; 5] = [
+    Sample {
+        key: "{t}json",
+        create: &["JSON.SET {t}json $ []"],
+        write: "JSON.ARRAPPEND {t}json $ '{\"number\":#.5,\"text\":\"a line of some length\"}'",
+        read: "JSON.GET {t}json",
+        peer: STACK,
+    },
+    Sample {
+        key: "{t}series",
+        create: &[
+            "TS.CREATE {t}series LABELS kind raw",
+            "TS.CREATE {t}sums UNCOMPRESSED",
+            "TS.CREATERULE {t}series {t}sums AGGREGATION sum 1",
+        ],
+        write: "TS.ADD {t}series # #",
+        read: "TS.RANGE {t}sums - +",
+        peer: STACK,
+    },
+    Sample {
+        key: "{t}words",
+        create: &[],
+        write: "FT.SUGADD {t}words word# #",
+        read: "FT.SUGGET {t}words wo",
+        peer: STACK,
+    },
+    Sample {
+        key: "{t}vectors",
+        create: &[],
+        write: "VADD {t}vectors VALUES 3 # 1#.5 7 element# EF 20",
+        read: "VRANGE {t}vectors - +",
+        peer: Program::Redis("redis88"),
+    },
+    Sample {
+        key: "{t}array",
+        create: &[],
+        write: "ARSET {t}array #0 a-value-that-makes-the-array-large-#",
+        read: "ARSCAN {t}array 0 999999999",
+        peer: Program::Redis("redis88"),
+    },
+];
+
+const SLOT: u16 = 15_891;
+
+impl Sample {
+    fn fill(&self, client: &mut Client, numbers: std::ops::Range<u32>) {
+        let create = self.create.iter().filter(|_| numbers.start == 0).map(|line| line.to_string());
+        let lines = Vec::from_iter(
+            create.chain(numbers.clone().map(|n| self.write.replace('#', &(n + 1).to_string()))),
+        );
+        lines.iter().for_each(|line| client.send(&ochre_testkit::line::words(line)));
+        lines.iter().for_each(|line| assert_eq!(client.reply().error(), None, "{line}"));
+    }
+}
+
+fn fill(client: &mut Client, numbers: std::ops::Range<u32>) {
+    SAMPLES.iter().for_each(|sample| sample.fill(client, numbers.clone()));
+}
+
+fn answers(client: &mut Client) -> Vec<String> {
+    SAMPLES.iter().map(|sample| client.shown(sample.read)).collect()
+}
+
+fn follow(replica: &Server, primary: &Server) -> Client {
+    let mut client = replica.client();
+    client.line(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    wait_until("the link is up", || {
+        (client.info("replication", "master_link_status") == "up").then_some(())
+    });
+    client
+}
+
+#[test]
+fn a_snapshot_has_the_values_of_its_cut() {
+    let folder = Folder::new("cut");
+    let mut server = folder.server(&["--rdb-key-save-delay", "100000", "--save", ""]);
+    let mut client = server.client();
+    fill(&mut client, 0..600);
+    let expected = answers(&mut client);
+    client.line("BGSAVE");
+    fill(&mut client, 600..700);
+    wait_until("it has saved", || {
+        (client.info("persistence", "rdb_bgsave_in_progress") == "0").then_some(())
+    });
+    server.kill();
+    assert!(answers(&mut folder.server(&[]).client()) == expected);
+}
+
+#[test]
+fn replicas_files_and_copies_have_the_same_digest() {
+    let options =
+        ["--appendonly", "yes", "--repl-diskless-sync-delay", "0", "--activedefrag", "yes"];
+    let (primary, replica) =
+        (debug_server(&options), debug_server(&["--repl-diskless-load", "swapdb"]));
+    let mut client = primary.client();
+    fill(&mut client, 0..600);
+    assert_eq!(client.shown("FT.CREATE all ON JSON SCHEMA $[*].text AS text TEXT"), "OK");
+    let mut follower = follow(&replica, &primary);
+    assert_eq!(client.shown("DEBUG SLOW-COMMANDS 1"), "OK");
+    fill(&mut client, 600..650);
+    let state = |client: &mut Client| {
+        ["DEBUG DIGEST", "FT.SEARCH all line NOCONTENT", "TS.QUERYINDEX kind=raw"]
+            .map(|it| client.shown(it))
+    };
+    let expected = state(&mut client);
+    assert!(expected[1].contains("{t}json") && expected[2].contains("{t}series"), "{expected:?}");
+    wait_until("the replica has it all", || (state(&mut follower) == expected).then_some(()));
+    for reload in ["DEBUG LOADAOF", "DEBUG RELOAD"] {
+        assert_eq!((client.shown(reload), state(&mut client)), ("OK".into(), expected.clone()));
+    }
+    for Sample { key, .. } in &SAMPLES {
+        let payload = client.cmd(&["DUMP", key]);
+        client.cmd(&[b"RESTORE", &b"restored"[..], b"0", payload.bytes().unwrap(), b"REPLACE"]);
+        client.cmd(&["COPY", key, "copied", "REPLACE"]);
+        let digests = [key, "restored", "copied"]
+            .map(|name| client.shown(&format!("DEBUG DIGEST-VALUE {name}")));
+        assert!(digests.iter().all(|digest| *digest == digests[0]), "{key}: {digests:?}");
+    }
+}
+
+#[test]
+fn the_references_are_primaries_and_replicas() {
+    for sample in SAMPLES.iter().filter(|sample| sample.peer.is_available()) {
+        for programs in [[&sample.peer, &Program::Ochre], [&Program::Ochre, &sample.peer]] {
+            let [primary, replica] =
+                programs.map(|it| Server::start(it, &["--repl-diskless-sync-delay", "0"]));
+            let mut client = primary.client();
+            sample.fill(&mut client, 0..600);
+            let mut follower = follow(&replica, &primary);
+            sample.fill(&mut client, 600..650);
+            let expected = client.shown(sample.read);
+            let what = format!("{} has {}", replica.name(), sample.key);
+            wait_until(&what, || (follower.shown(sample.read) == expected).then_some(()));
+        }
+    }
+}
+
+/// The values are large enough to be sent once, and then to be followed by their commands.
+#[test]
+fn both_kinds_of_slot_move_carry_them() {
+    let (cluster, model) = (Cluster::start(&[&Program::Ochre; 2], 2), Server::ochre(&[]));
+    assert_eq!(cluster.0[0].client().integer("CLUSTER KEYSLOT {t}"), i64::from(SLOT));
+    let mut source = cluster.0[1].client();
+    fill(&mut source, 0..5000);
+    fill(&mut model.client(), 0..5000);
+    std::thread::scope(|scope| {
+        let moving = scope.spawn(|| migrate(&cluster, &format!("{SLOT} {SLOT}"), 1, 0));
+        let (mut expected, mut target) = (model.client(), cluster.0[0].client());
+        for n in (5001..).take_while(|_| !moving.is_finished()) {
+            for line in SAMPLES.iter().map(|sample| sample.write.replace('#', &n.to_string())) {
+                expected.line(&line);
+                wait_until(&line, || {
+                    [&mut source, &mut target]
+                        .into_iter()
+                        .find_map(|it| it.line(&line).error().is_none().then_some(()))
+                });
+            }
+        }
+    });
+    let expected = answers(&mut model.client());
+    assert!(answers(&mut cluster.0[0].client()) == expected);
+    cluster.move_slot(SLOT, 0, 1);
+    assert!(answers(&mut source) == expected);
+    assert!(source.shown("FT.CREATE i SCHEMA t TEXT").contains("not supported in cluster mode"));
+}
+
+#[test]
+fn eviction_frees_documents_and_their_index() {
+    let server = Server::ochre(&["--maxmemory-policy", "allkeys-lru"]);
+    let mut client = server.client();
+    client.line("FT.CREATE docs ON JSON SCHEMA $.text AS text TEXT");
+    let used = |client: &mut Client| client.info("memory", "used_memory").parse::<u64>().unwrap();
+    let limit = used(&mut client) + (3 << 20);
+    client.line(&format!("CONFIG SET maxmemory {limit}"));
+    for n in 0..10_000 {
+        let words = String::from_iter((0..10).map(|at| format!("w{} ", n * 10 + at)));
+        client.send(&[
+            "JSON.SET",
+            &format!("doc:{n}"),
+            "$",
+            &format!("{{\"text\":\"all {words}\"}}"),
+        ]);
+    }
+    (0..10_000).for_each(|_| drop(client.reply()));
+    wait_until("the index has the keys that are left", || {
+        let found = client.line("FT.SEARCH docs all LIMIT 0 0").items()?[0].integer()?;
+        (found == client.integer("DBSIZE")
+            && found < 10_000
+            && used(&mut client) < limit + (1 << 20))
+            .then_some(())
+    });
+}

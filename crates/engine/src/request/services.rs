@@ -1,0 +1,111 @@
+//! Admits queries, slows writers down, and runs the background threads of the services.
+//!
+//! The threads exist while a service is on. Writers do not wake them: that would cost a system call.
+//! They look for work every [`IDLE`], and a query does what is left itself.
+
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::time::Duration;
+
+use ochre_command::Key;
+use ochre_command::module::Work;
+use ochre_command::spec::Flags;
+
+use crate::context::Context;
+use crate::engine::Engine;
+use crate::request::{admit, handler};
+use crate::session::Wait;
+use crate::state::registry::Row;
+use crate::state::services::Permit;
+
+/// The sleep of a background thread that has found no work.
+const IDLE: Duration = Duration::from_millis(10);
+/// Most background threads. More would wait for each other at an index's lock.
+const THREADS_MAX: usize = 8;
+
+/// Whether [`admit`] must see this command.
+#[inline(always)]
+pub(crate) fn has_say(cx: &Context<'_>, row: &Row) -> bool {
+    row.spec.flags.contains(Flags::QUERY) || cx.engine.services.is_behind.load(Relaxed)
+}
+
+/// Lets a command go on, a query with its permit. Returns `None` if its client waits now.
+#[cold]
+pub(crate) fn admit(
+    cx: &mut Context<'_>,
+    row: &Row,
+    args: &[&[u8]],
+) -> Option<Option<Permit<'static>>> {
+    let (services, flags) = (&cx.engine.services, row.spec.flags);
+    let waker = || admit::waker(cx.engine, cx.session);
+    let has_followed = |row: &Row, args: &[&[u8]]| {
+        let is_followed = |key: &Key<'_>| services.all().iter().any(|it| it.follows(key.name));
+        row.spec.flags.intersects(Flags::WRITE | Flags::RUNS_SCRIPT)
+            && handler::keys_of(row, args).iter().any(is_followed)
+    };
+    let adds_work = || match &cx.session.multi {
+        Some(multi) if flags.contains(Flags::RUNS_QUEUE) => multi.queue.iter().any(|queued| {
+            let args = Vec::from_iter(queued.args.iter().map(Vec::as_slice));
+            has_followed(cx.engine.registry.row(queued.row), &args)
+        }),
+        _ => has_followed(row, args),
+    };
+    if cx.worker.must_obey() {
+        return Some(None);
+    } else if flags.contains(Flags::QUERY) {
+        start_threads(cx.engine);
+        if let Some(permit) = services.permit(|it| it.is_ready(&row.spec, args), waker) {
+            return Some(Some(permit));
+        }
+    } else if !adds_work() || !services.hold_writer(waker) {
+        return Some(None);
+    }
+    // A ticket would hold others back meanwhile.
+    admit::end_wait(cx);
+    cx.session.wait = Some(Wait::Turn);
+    None
+}
+
+/// Starts the background threads if a service needs them. Call it a few times a second.
+pub fn start_threads(engine: &'static Engine) {
+    let (services, count) = (&engine.services, engine.mailboxes.len().min(THREADS_MAX));
+    if services.threads.load(Relaxed) != 0
+        || engine.loading.is_on()
+        || !services.all().iter().any(|service| service.is_on())
+        || services.threads.compare_exchange(0, count, SeqCst, SeqCst).is_err()
+    {
+        return;
+    }
+    for _ in 0..count {
+        if engine.host.run_aside("indexer", Box::new(move || work(engine))).is_err() {
+            end_thread(engine);
+        }
+    }
+}
+
+fn work(engine: &'static Engine) {
+    let services = &engine.services;
+    let mut woken_ns = 0;
+    while !engine.is_stopping() {
+        let work = services.all().iter().map(|service| service.work(&engine.shards)).max();
+        let is_behind = services.all().iter().any(|service| service.is_behind());
+        let was_behind = services.is_behind.swap(is_behind, SeqCst);
+        let now_ns = engine.host.ticks_ns();
+        let is_due = now_ns.saturating_sub(woken_ns) > IDLE.as_nanos() as u64;
+        if work != Some(Work::Done) || is_due || (was_behind && !is_behind) {
+            services.wake_clients();
+            woken_ns = now_ns;
+        }
+        match work {
+            Some(Work::Done) => {}
+            Some(Work::Idle) => services.sleep(IDLE),
+            Some(Work::Off) | None => break,
+        }
+    }
+    end_thread(engine);
+}
+
+fn end_thread(engine: &Engine) {
+    engine.services.is_behind.store(false, SeqCst);
+    engine.services.threads.fetch_sub(1, SeqCst);
+    engine.services.wake_clients();
+}

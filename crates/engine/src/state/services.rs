@@ -1,0 +1,117 @@
+//! The services of the families ([`Service`]), and the clients that wait for them.
+//!
+//! No thread waits here. A client leaves a waker and is put back, in three cases:
+//!
+//! - [`QUERIES_MAX`] queries are running. A slow query occupies a spare thread, and the other
+//!   commands must find one too.
+//! - Its query needs an index that is still being built.
+//! - It would add to the work of a service that is behind.
+//!
+//! The mutex is a leaf, but for the services' own locks. A condition is tested under it, and whoever
+//! ends a condition takes it afterwards. So no waker is lost.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::Waker;
+
+use ochre_command::module::Service;
+use ochre_keyspace::lock::Shards;
+use parking_lot::{Condvar, Mutex};
+
+/// Queries that may run at a time. There are 16 spare threads.
+const QUERIES_MAX: usize = 12;
+
+/// The services of one server.
+pub struct Services {
+    all: Vec<Box<dyn Service>>,
+    state: Mutex<State>,
+    /// A service is behind. Only a running background thread sets it.
+    pub(crate) is_behind: AtomicBool,
+    /// Number of background threads.
+    pub(crate) threads: AtomicUsize,
+    /// Background threads sleep on it.
+    news: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    queries: usize,
+    waiting: Vec<Waker>,
+}
+
+/// The right to run a query. Dropping it lets the next one run.
+pub(crate) struct Permit<'a>(&'a Services);
+
+impl Drop for Permit<'_> {
+    fn drop(&mut self) {
+        self.0.state.lock().queries -= 1;
+        self.0.wake_clients();
+    }
+}
+
+impl std::fmt::Debug for Services {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Services").field("count", &self.all.len()).finish_non_exhaustive()
+    }
+}
+
+impl Services {
+    pub(crate) fn new(shards: &Shards) -> Self {
+        let makers = ochre_modules::all().iter().filter_map(|module| module.service);
+        Self {
+            all: makers.map(|make| make(shards)).collect(),
+            state: Mutex::default(),
+            is_behind: AtomicBool::new(false),
+            threads: AtomicUsize::new(0),
+            news: Condvar::new(),
+        }
+    }
+
+    /// All services.
+    pub fn all(&self) -> &[Box<dyn Service>] {
+        &self.all
+    }
+
+    /// Forgets all definitions.
+    pub(crate) fn clear(&self) {
+        self.all.iter().for_each(|service| service.clear());
+    }
+
+    /// Admits a query if there is room and `is_ready` holds. Otherwise keeps the waker.
+    pub(crate) fn permit(
+        &self,
+        is_ready: impl Fn(&dyn Service) -> bool,
+        waker: impl FnOnce() -> Waker,
+    ) -> Option<Permit<'_>> {
+        let mut state = self.state.lock();
+        // Without a background thread, the query does the work itself.
+        let is_helped = self.threads.load(Ordering::SeqCst) > 0;
+        if state.queries < QUERIES_MAX && (!is_helped || self.all.iter().all(|it| is_ready(&**it)))
+        {
+            state.queries += 1;
+            return Some(Permit(self));
+        }
+        state.waiting.push(waker());
+        self.news.notify_all();
+        None
+    }
+
+    /// Keeps the waker if a service is still behind, and returns whether it did.
+    pub(crate) fn hold_writer(&self, waker: impl FnOnce() -> Waker) -> bool {
+        let mut state = self.state.lock();
+        let is_behind = self.is_behind.load(Ordering::SeqCst);
+        state.waiting.extend(is_behind.then(waker));
+        is_behind
+    }
+
+    /// Lets all waiting clients try again.
+    pub(crate) fn wake_clients(&self) {
+        let waiting = std::mem::take(&mut self.state.lock().waiting);
+        waiting.into_iter().for_each(Waker::wake);
+    }
+
+    /// Blocks a background thread until a query waits, or for `time` at most.
+    pub(crate) fn sleep(&self, time: std::time::Duration) {
+        let mut state = self.state.lock();
+        self.news.wait_for(&mut state, time);
+    }
+}

@@ -1,0 +1,243 @@
+//! Commands that store, merge and delete values: JSON.SET, JSON.MSET, JSON.MERGE, JSON.DEL, JSON.CLEAR.
+
+use std::collections::BTreeMap;
+
+use ochre_command::args::is;
+use ochre_command::data::Class;
+use ochre_command::outcome::{ReplyError, Result, SYNTAX, wrong_arity};
+use ochre_command::spec::{CommandSpec, KeySpec};
+use ochre_command::{Ctx, Key};
+
+use super::{
+    LINEAR, SINCE, UPDATE, change_each, changes, commit, grows, path_text, peek, value, write_count,
+};
+use crate::document::{Edits, Json};
+use crate::merge;
+use crate::node::{self, Kind, Node, Number};
+use crate::path::{Addition, Path};
+
+/// Specs of the commands in this file.
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    grows("json.set", -4, set).docs(
+        SINCE,
+        "Stores a JSON value at a path.",
+        LINEAR,
+        "key path value [NX | XX]",
+    ),
+    grows("json.mset", -4, mset).keys(&[KeySpec::range(1, -1, 3, UPDATE)]).docs(
+        SINCE,
+        "Stores several JSON values, or none.",
+        LINEAR,
+        "key path value [key path value ...]",
+    ),
+    grows("json.merge", -4, merge).docs(
+        SINCE,
+        "Applies a JSON Merge Patch at a path.",
+        LINEAR,
+        "key path value",
+    ),
+    changes("json.del", -2, del).docs(SINCE, "Deletes the values at a path.", LINEAR, "key [path]"),
+    changes("json.forget", -2, del).docs(SINCE, "Does what JSON.DEL does.", LINEAR, "key [path]"),
+    changes("json.clear", -2, clear).docs(
+        SINCE,
+        "Empties arrays and objects, and sets numbers to 0.",
+        LINEAR,
+        "key [path]",
+    ),
+];
+
+const NOT_AT_ROOT: ReplyError = ReplyError::fixed("ERR new objects must be created at the root");
+
+/// The values that a command may store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Condition {
+    Any,
+    /// NX.
+    New,
+    /// XX.
+    Existing,
+}
+
+fn set(ctx: &mut Ctx<'_>) -> Result {
+    let condition = match ctx.args[4..] {
+        [] => Condition::Any,
+        [word] if is(word, "nx") => Condition::New,
+        [word] if is(word, "xx") => Condition::Existing,
+        _ => return Err(SYNTAX),
+    };
+    let (key, max) = (ctx.key(1), ctx.data.env.string_max);
+    let old = peek(&mut ctx.data, key)?;
+    let (new, path) = (value(ctx.args[3])?, Path::parse(ctx.args[2])?);
+    match (old, condition) {
+        (None, Condition::Existing) => ctx.reply.null(),
+        (None, _) if !path.is_root() => return Err(NOT_AT_ROOT),
+        (Some(_), Condition::New) if path.is_root() => ctx.reply.null(),
+        (Some(old), _) if !path.is_root() => {
+            let edits = plan(old, (&path, condition), &new, max)?;
+            if edits.is_empty() {
+                ctx.reply.null();
+            } else {
+                ctx.reply.ok();
+            }
+            commit(&mut ctx.data, key, edits, "json.set")?;
+        }
+        _ => {
+            ctx.data.put_module(key, new);
+            ctx.data.changed(key, Class::Module, "json.set");
+            ctx.reply.ok();
+        }
+    }
+    Ok(())
+}
+
+/// The edits that store `new` at a path.
+fn plan<'a>(
+    old: &Json,
+    (path, condition): (&Path, Condition),
+    new: &'a Json,
+    max: usize,
+) -> Result<Edits<'a>> {
+    let (mut edits, height) = (Edits::new(old, max), new.root().height());
+    let nodes = path.select(old.root())?;
+    if nodes.is_empty() && condition != Condition::Existing {
+        add_member(old, path, new.root(), &mut edits)?;
+    } else if condition != Condition::New {
+        for node in nodes {
+            Edits::check_depth(node.depth(), height)?;
+            edits.replace(node, new.root().bytes())?;
+        }
+    } else {
+        path.addition()?;
+    }
+    Ok(edits)
+}
+
+/// Adds the member that a path without a match names, if its object exists.
+fn add_member(old: &Json, path: &Path, new: Node<'_>, edits: &mut Edits<'_>) -> Result {
+    let Addition::Member(parent, name) = path.addition()? else {
+        return Err(ReplyError::fixed("ERR array index out of range"));
+    };
+    if std::str::from_utf8(name).is_err() {
+        return Err(ReplyError::fixed("ERR the path is not UTF-8"));
+    }
+    let objects = parent.select(old.root())?.into_iter();
+    for object in objects.filter(|node| matches!(node.kind(), Kind::Object(_))) {
+        Edits::check_depth(object.depth() + 1, new.height())?;
+        let mut member = Vec::new();
+        node::put_string(&mut member, name);
+        member.extend_from_slice(new.bytes());
+        edits.splice(object.at(), object.end()..object.end(), (member, 1))?;
+    }
+    Ok(())
+}
+
+/// The paths are judged by the documents as they were before the command, as in RedisJSON. It is
+/// logged as one JSON.SET for each value, so that a slot migration can follow a large document.
+fn mset(ctx: &mut Ctx<'_>) -> Result {
+    let (triples, []) = ctx.args[1..].as_chunks::<3>() else {
+        return Err(wrong_arity("json.mset"));
+    };
+    let max = ctx.data.env.string_max;
+    let (mut documents, mut stored) = (BTreeMap::<&[u8], Json>::new(), Vec::new());
+    for triple @ [name, path, text] in triples {
+        let old = peek(&mut ctx.data, Key::new(name))?;
+        let (path, new) = (Path::parse(path)?, value(text)?);
+        if path.is_root() {
+            documents.insert(name, new);
+            stored.push(triple);
+            continue;
+        }
+        let old = old.ok_or(NOT_AT_ROOT)?;
+        if plan(old, (&path, Condition::Any), &new, max)?.is_empty() {
+            continue;
+        }
+        let document = documents.entry(name).or_insert_with(|| old.clone());
+        let edits = plan(document, (&path, Condition::Any), &new, max)?;
+        stored.extend((!edits.is_empty()).then_some(triple));
+        document.apply(edits);
+    }
+    for (name, document) in documents {
+        ctx.data.put_module(Key::new(name), document);
+    }
+    for [name, path, text] in stored {
+        ctx.data.changed(Key::new(name), Class::Module, "json.mset");
+        ctx.data.effect([&b"JSON.SET"[..], name, path, text].into_iter());
+    }
+    ctx.reply.ok();
+    Ok(())
+}
+
+fn merge(ctx: &mut Ctx<'_>) -> Result {
+    if ctx.args.len() > 4 {
+        return Err(SYNTAX);
+    }
+    let (key, max) = (ctx.key(1), ctx.data.env.string_max);
+    let old = peek(&mut ctx.data, key)?;
+    let (patch, path) = (value(ctx.args[3])?, Path::parse(ctx.args[2])?);
+    let Some(old) = old else {
+        path.is_root().then_some(()).ok_or(NOT_AT_ROOT)?;
+        ctx.data.put_module(key, patch);
+        ctx.data.changed(key, Class::Module, "json.merge");
+        ctx.reply.ok();
+        return Ok(());
+    };
+    let (mut edits, height) = (Edits::new(old, max), patch.root().height());
+    let mut nodes = path.select(old.root())?;
+    if nodes.is_empty() {
+        add_member(old, &path, patch.root(), &mut edits)?;
+    }
+    // Only the outermost matches count. Each one is copied, so the others are left out at once.
+    nodes.sort_by_key(|node| node.at());
+    nodes.dedup_by(|inner, outer| inner.at() < outer.end());
+    for node in nodes {
+        Edits::check_depth(node.depth(), height)?;
+        let mut merged = Vec::new();
+        merge::merge(&mut merged, Some(node), patch.root());
+        edits.replace(node, merged)?;
+    }
+    if edits.is_empty() {
+        ctx.reply.null();
+    } else {
+        ctx.reply.ok();
+    }
+    commit(&mut ctx.data, key, edits, "json.merge")
+}
+
+fn del(ctx: &mut Ctx<'_>) -> Result {
+    let (key, path) = (ctx.key(1), Path::parse(path_text(ctx, 2))?);
+    let Some(json) = peek(&mut ctx.data, key)? else {
+        ctx.reply.integer(0);
+        return Ok(());
+    };
+    if path.is_root() {
+        ctx.data.delete(key);
+        ctx.data.changed(key, Class::Module, "json.del");
+        ctx.reply.integer(1);
+        return Ok(());
+    }
+    let mut edits = Edits::new(json, 0);
+    path.select(json.root())?.into_iter().try_for_each(|node| edits.remove(node))?;
+    write_count(&mut ctx.reply, edits.count());
+    commit(&mut ctx.data, key, edits, "json.del")
+}
+
+fn clear(ctx: &mut Ctx<'_>) -> Result {
+    let path = Path::parse(path_text(ctx, 2))?;
+    let mut cleared = change_each(ctx, (&path, "json.clear"), |node, edits| {
+        let mut empty = Vec::new();
+        match node.kind() {
+            Kind::Array(1..) => drop(node::open(&mut empty, node::ARRAY)),
+            Kind::Object(1..) => drop(node::open(&mut empty, node::OBJECT)),
+            Kind::Number(number) if number.to_f64() != 0.0 => Number::Int(0).put(&mut empty),
+            _ => return Ok(None),
+        }
+        edits.replace(node, empty)?;
+        Ok(Some((node.at(), node.end())))
+    })?;
+    cleared.retain(Option::is_some);
+    cleared.sort_unstable();
+    cleared
+        .dedup_by(|inner, outer| inner.zip(*outer).is_some_and(|(inner, outer)| inner.0 < outer.1));
+    write_count(&mut ctx.reply, cleared.len());
+    Ok(())
+}

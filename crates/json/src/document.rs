@@ -1,0 +1,245 @@
+//! A stored document, and changes to it.
+//!
+//! A command collects [`Edits`] while it reads the document, and applies them at once. They are
+//! checked first, so a refused command has changed nothing. Applying costs the bytes behind the
+//! first edit, however many edits there are. An edit inside a range that another replaces is dropped.
+//!
+//! A document is saved as its text, as RedisJSON and valkey-json save it.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::ops::Range;
+use std::sync::Arc;
+
+use ochre_base::memory::occupied;
+use ochre_command::outcome::{ReplyError, Result};
+use ochre_types::defrag::{self, Cursor, Defrag, Progress};
+use ochre_types::module::{Corrupt, ModuleType, ModuleValue, NextPart, Part, RdbName};
+
+use crate::node::{self, DEPTH_MAX, HEADER, Kind, Node};
+use crate::{parse, print};
+
+/// The type of documents.
+pub(crate) static TYPE: ModuleType = ModuleType {
+    name: "ReJSON-RL",
+    encoding: "raw",
+    rdb: RdbName { name: "ReJSON-RL", version: 3 },
+    is_portable: true,
+    load,
+};
+
+/// Largest document in bytes, whatever the configuration. Offsets have 32 bits.
+pub(crate) const BYTES_MAX: usize = 512 << 20;
+
+pub(crate) const TOO_LARGE: ReplyError =
+    ReplyError::fixed("ERR document exceeds maximum allowed size (proto-max-bulk-len)");
+const TOO_DEEP: ReplyError = ReplyError::fixed("ERR recursion limit exceeded");
+
+/// A JSON document. A clone shares its bytes.
+#[derive(Debug, Clone)]
+pub struct Json(Arc<Vec<u8>>);
+
+impl Json {
+    /// Parses a document. The error is the parser's text, without an error code.
+    pub fn parse(text: &[u8]) -> std::result::Result<Self, String> {
+        let mut bytes = parse::parse(text)?;
+        if bytes.len() > BYTES_MAX {
+            return Err(TOO_LARGE.to_string());
+        }
+        bytes.shrink_to_fit();
+        Ok(Self(Arc::new(bytes)))
+    }
+
+    /// The top-level value.
+    pub fn root(&self) -> Node<'_> {
+        Node::root(&self.0)
+    }
+
+    /// Applies edits that were made for this document.
+    pub(crate) fn apply(&mut self, edits: Edits<'_>) {
+        let mut edits = edits.outermost();
+        let bytes = Arc::make_mut(&mut self.0);
+        edits.sort_by_key(|edit| edit.parent);
+        let inner = edits.partition_point(|edit| edit.parent.is_none());
+        if inner < edits.len() {
+            update_headers(bytes, 0, &edits[inner..]);
+        }
+        edits.sort_by_key(Edit::order);
+        let growth: isize = edits.iter().map(Edit::growth).sum();
+        let len = bytes.len().saturating_add_signed(growth);
+        if len > bytes.capacity() {
+            // An eighth of room makes a run of appends cost O(1) each.
+            bytes.reserve_exact(len - bytes.len() + len / 8);
+        }
+        if growth == 0 && edits.iter().all(|edit| edit.growth() == 0) {
+            edits.iter().for_each(|edit| bytes[edit.range.clone()].copy_from_slice(&edit.bytes));
+        } else if let Some(from) = edits.first().map(|edit| edit.range.start) {
+            let (old, mut done) = (bytes[from..].to_vec(), 0);
+            bytes.truncate(from);
+            for edit in &edits {
+                bytes.extend_from_slice(&old[done..edit.range.start - from]);
+                bytes.extend_from_slice(&edit.bytes);
+                done = edit.range.end - from;
+            }
+            bytes.extend_from_slice(&old[done..]);
+        }
+        if bytes.capacity() / 2 > len {
+            bytes.shrink_to_fit();
+        }
+    }
+}
+
+/// Gives the container at `at`, and those within, the headers that they need after the edits. All
+/// edits lie within it, and are sorted by their container.
+fn update_headers(bytes: &mut [u8], at: usize, edits: &[Edit<'_>]) {
+    let container = Node::at_offset(bytes, at);
+    let (Kind::Array(count) | Kind::Object(count)) = container.kind() else { return };
+    let size = container.bytes().len() - HEADER;
+    let (own, mut deeper) = edits.split_at(edits.partition_point(|edit| edit.parent == Some(at)));
+    let mut inner = Vec::new();
+    for child in container.children() {
+        if deeper.is_empty() {
+            break;
+        }
+        let within;
+        (within, deeper) =
+            deeper.split_at(deeper.partition_point(|it| it.parent < Some(child.end())));
+        inner.extend((!within.is_empty()).then_some((child.at(), within)));
+    }
+    let size = size.saturating_add_signed(edits.iter().map(Edit::growth).sum());
+    let count = count.saturating_add_signed(own.iter().map(|edit| edit.children).sum());
+    node::set_header(bytes, at, size, count);
+    inner.into_iter().for_each(|(at, within)| update_headers(bytes, at, within));
+}
+
+/// The replacement of a range of bytes.
+#[derive(Debug)]
+struct Edit<'a> {
+    /// Offset of the container whose children change; `None` for the root itself.
+    parent: Option<usize>,
+    range: Range<usize>,
+    bytes: Cow<'a, [u8]>,
+    /// The change in the container's number of children.
+    children: isize,
+}
+
+impl Edit<'_> {
+    fn growth(&self) -> isize {
+        self.bytes.len() as isize - self.range.len() as isize
+    }
+
+    /// The order in the new document. An inner container ends before the outer one does.
+    fn order(&self) -> (usize, Reverse<Option<usize>>, usize) {
+        (self.range.start, Reverse(self.parent), self.range.end)
+    }
+}
+
+/// The changes of one command to one document. Each method fails if a limit would be exceeded.
+#[derive(Debug)]
+pub(crate) struct Edits<'a> {
+    edits: Vec<Edit<'a>>,
+    /// Bytes by which the document may still grow.
+    room: usize,
+}
+
+impl<'a> Edits<'a> {
+    /// Begins edits that keep the document within `max` bytes.
+    pub(crate) fn new(document: &Json, max: usize) -> Self {
+        Self { edits: Vec::new(), room: max.min(BYTES_MAX).saturating_sub(document.0.len()) }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.edits.is_empty()
+    }
+
+    /// Fails unless a value of this height fits into `depth` containers.
+    pub(crate) fn check_depth(depth: usize, height: usize) -> Result {
+        if depth + height > DEPTH_MAX { Err(TOO_DEEP) } else { Ok(()) }
+    }
+
+    fn push(&mut self, edit: Edit<'a>) -> Result {
+        // A range may be named twice, so what an edit frees does not count for the others.
+        self.room = self.room.checked_sub(edit.growth().max(0) as usize).ok_or(TOO_LARGE)?;
+        self.edits.push(edit);
+        Ok(())
+    }
+
+    /// Replaces a value by a packed one.
+    pub(crate) fn replace(&mut self, old: Node<'_>, new: impl Into<Cow<'a, [u8]>>) -> Result {
+        let range = old.at()..old.end();
+        self.push(Edit { parent: old.parent(), range, bytes: new.into(), children: 0 })
+    }
+
+    /// Replaces the bytes of some children of a container, which then has `children` more.
+    pub(crate) fn splice(
+        &mut self,
+        container: usize,
+        range: Range<usize>,
+        (bytes, children): (impl Into<Cow<'a, [u8]>>, isize),
+    ) -> Result {
+        self.push(Edit { parent: Some(container), range, bytes: bytes.into(), children })
+    }
+
+    /// Removes a value from its container. The root stays.
+    pub(crate) fn remove(&mut self, old: Node<'_>) -> Result {
+        let Some(container) = old.parent() else { return Ok(()) };
+        self.splice(container, old.start()..old.end(), (&[][..], -1))
+    }
+
+    /// The number of edits that will have an effect.
+    pub(crate) fn count(&mut self) -> usize {
+        self.edits = Self { edits: std::mem::take(&mut self.edits), room: 0 }.outermost();
+        self.edits.len()
+    }
+
+    /// The edits, without repetitions and without those inside a range that another replaces.
+    fn outermost(mut self) -> Vec<Edit<'a>> {
+        self.edits.sort_by_key(Edit::order);
+        self.edits.dedup_by_key(|edit| edit.order());
+        let mut replaced = 0..0;
+        self.edits.retain(|edit| {
+            let is_kept = !edit.parent.is_some_and(|parent| replaced.contains(&parent));
+            if is_kept && !edit.range.is_empty() {
+                replaced = edit.range.clone();
+            }
+            is_kept
+        });
+        self.edits
+    }
+}
+
+fn load(next: NextPart<'_>) -> std::result::Result<Box<dyn ModuleValue>, Corrupt> {
+    Ok(Box::new(Json::parse(&next()?.string()?).map_err(|_| Corrupt)?))
+}
+
+impl ModuleValue for Json {
+    fn module_type(&self) -> &'static ModuleType {
+        &TYPE
+    }
+
+    fn heap_bytes(&self) -> usize {
+        let shared = 2 * size_of::<usize>() + size_of::<Vec<u8>>();
+        occupied(size_of::<Self>()) + occupied(shared) + occupied(self.0.capacity())
+    }
+
+    fn free_effort(&self) -> usize {
+        1
+    }
+
+    fn share(&self) -> Box<dyn ModuleValue> {
+        Box::new(self.clone())
+    }
+
+    fn save(&self, put: &mut dyn FnMut(Part<'_>)) {
+        put(Part::String(print::text(self.root()).into()));
+    }
+
+    fn defrag(&mut self, _: &mut Cursor, step: &mut Defrag<'_>) -> Progress {
+        step.string(&mut self.0);
+        Ok(())
+    }
+
+    fn spare_bytes(&self) -> usize {
+        defrag::spare(self.0.len(), self.0.capacity())
+    }
+}

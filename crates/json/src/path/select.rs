@@ -1,0 +1,168 @@
+//! Runs the steps of a path over a document.
+//!
+//! Each step turns the list of nodes into the next one. Every node that is looked at costs one unit
+//! of a budget, which grows with the document. So no path takes much more than linear time or memory.
+
+use std::cmp::Ordering;
+
+use ochre_command::outcome::{ReplyError, Result};
+
+use super::{Step, Term, Test, compile};
+use crate::node::{Kind, Node};
+
+/// The budget for the smallest document, in nodes.
+const VISITS_MIN: usize = 1_000_000;
+/// The further budget for each byte of the document.
+const VISITS_PER_BYTE: usize = 4;
+/// The cost of compiling a regular expression that comes from the document.
+const PATTERN_VISITS: usize = 200;
+
+const TOO_MANY: ReplyError = ReplyError::fixed("ERR the path visits too many values");
+
+pub(super) fn select<'a>(steps: &[Step], root: Node<'a>) -> Result<Vec<Node<'a>>> {
+    let budget = VISITS_MIN + VISITS_PER_BYTE * root.bytes().len();
+    Selection { root, budget }.run(steps, root)
+}
+
+struct Selection<'a> {
+    root: Node<'a>,
+    budget: usize,
+}
+
+impl<'a> Selection<'a> {
+    fn spend(&mut self, visits: usize) -> Result {
+        self.budget = self.budget.checked_sub(visits).ok_or(TOO_MANY)?;
+        Ok(())
+    }
+
+    fn run(&mut self, steps: &[Step], from: Node<'a>) -> Result<Vec<Node<'a>>> {
+        let (mut nodes, mut next) = (vec![from], Vec::new());
+        for step in steps {
+            self.spend(1 + nodes.len())?;
+            nodes.drain(..).try_for_each(|node| self.step(step, node, &mut next))?;
+            std::mem::swap(&mut nodes, &mut next);
+        }
+        Ok(nodes)
+    }
+
+    fn step(&mut self, step: &Step, node: Node<'a>, out: &mut Vec<Node<'a>>) -> Result {
+        let from_start = |index: i64, len: usize| match index {
+            0.. => index as usize,
+            _ => len.saturating_sub(index.unsigned_abs() as usize),
+        };
+        match (step, node.kind()) {
+            (Step::Names(names), Kind::Object(_)) => {
+                for name in names {
+                    let mut members =
+                        node.children().inspect(|_| self.budget = self.budget.saturating_sub(1));
+                    out.extend(members.find(|member| member.name() == name));
+                    self.spend(1)?;
+                }
+            }
+            (Step::Indices(indices), Kind::Array(len)) if indices.len() == 1 => {
+                let index = from_start(indices[0], len).min(len);
+                self.spend(index)?;
+                out.extend(node.children().nth(index));
+            }
+            (Step::Indices(indices), Kind::Array(len)) => {
+                self.spend(len + indices.len())?;
+                let elements = Vec::from_iter(node.children());
+                out.extend(indices.iter().filter_map(|at| elements.get(from_start(*at, len))));
+            }
+            (&Step::Slice { start, end, step }, Kind::Array(len)) => {
+                let end = from_start(end, len).min(len);
+                self.spend(end)?;
+                out.extend(node.children().take(end).skip(from_start(start, len)).step_by(step));
+            }
+            (Step::Children, Kind::Array(len) | Kind::Object(len)) => {
+                self.spend(len)?;
+                out.extend(node.children());
+            }
+            (Step::Descendants, _) => self.descend(node, out)?,
+            (Step::Filter(test), Kind::Array(_) | Kind::Object(_)) => {
+                for child in node.children() {
+                    out.extend(self.passes(test, child)?.then_some(child));
+                }
+            }
+            (Step::Filter(test), _) => out.extend(self.passes(test, node)?.then_some(node)),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Collects the containers at and below a node. No step selects anything in another value.
+    fn descend(&mut self, node: Node<'a>, out: &mut Vec<Node<'a>>) -> Result {
+        let (Kind::Array(len) | Kind::Object(len)) = node.kind() else { return Ok(()) };
+        self.spend(len)?;
+        out.push(node);
+        node.children().try_for_each(|child| self.descend(child, out))
+    }
+
+    fn passes(&mut self, test: &Test, node: Node<'a>) -> Result<bool> {
+        let text = |node: Option<Node<'a>>| match node?.kind() {
+            Kind::String(text) => Some(text),
+            _ => None,
+        };
+        Ok(match test {
+            Test::Any(tests) | Test::All(tests) => {
+                let decisive = matches!(test, Test::Any(_));
+                for test in tests {
+                    if self.passes(test, node)? == decisive {
+                        return Ok(decisive);
+                    }
+                }
+                !decisive
+            }
+            Test::Exists(Term::Literal(_)) => true,
+            Test::Exists(term) => self.one(term, node)?.is_some(),
+            Test::Compare(a, orders, b) => {
+                self.order(a, b, node)?.is_some_and(|it| orders.contains(&it))
+            }
+            Test::Differ(a, b) => self.order(a, b, node)? != Some(Ordering::Equal),
+            Test::Matches(term, pattern) => {
+                let text = text(self.one(term, node)?);
+                self.spend(text.map_or(0, |text| text.len() / 16))?;
+                text.zip(pattern.as_ref()).is_some_and(|(text, pattern)| pattern.is_match(text))
+            }
+            Test::MatchesTerm(term, pattern) => {
+                let (text, pattern) = (text(self.one(term, node)?), text(self.one(pattern, node)?));
+                let Some((text, pattern)) = text.zip(pattern) else { return Ok(false) };
+                self.spend(PATTERN_VISITS + text.len() / 16 + pattern.len())?;
+                compile(pattern).is_some_and(|pattern| pattern.is_match(text))
+            }
+        })
+    }
+
+    /// The node that a path in a filter selects; `None` unless it is exactly one.
+    fn one(&mut self, term: &Term, node: Node<'a>) -> Result<Option<Node<'a>>> {
+        self.spend(1)?;
+        let nodes = match term {
+            Term::Literal(_) => return Ok(None),
+            Term::Current(steps) => self.run(steps, node)?,
+            Term::Root(steps) => self.run(steps, self.root)?,
+        };
+        Ok(if let [one] = nodes[..] { Some(one) } else { None })
+    }
+
+    fn value<'t>(&mut self, term: &'t Term, node: Node<'a>) -> Result<Option<Node<'t>>>
+    where
+        'a: 't,
+    {
+        match term {
+            Term::Literal(packed) => Ok(Some(Node::root(packed))),
+            _ => self.one(term, node),
+        }
+    }
+
+    /// The order of two terms; `None` if they have none.
+    fn order(&mut self, a: &Term, b: &Term, node: Node<'a>) -> Result<Option<Ordering>> {
+        let Some((a, b)) = self.value(a, node)?.zip(self.value(b, node)?) else { return Ok(None) };
+        self.spend(1 + a.bytes().len().min(b.bytes().len()) / 16)?;
+        Ok(match (a.kind(), b.kind()) {
+            (Kind::Number(a), Kind::Number(b)) => a.compare(b),
+            (Kind::String(a), Kind::String(b)) => Some(a.cmp(b)),
+            (Kind::Bool(a), Kind::Bool(b)) => Some(a.cmp(&b)),
+            _ => a.equals(b).then_some(Ordering::Equal),
+        })
+    }
+}

@@ -1,0 +1,149 @@
+//! Turns packed values into JSON text.
+
+use ochre_base::num::format_i64;
+
+use crate::node::{Kind, Node, Number};
+
+/// The text of a value, without white space.
+pub fn text(node: Node<'_>) -> Vec<u8> {
+    let mut printer = Printer::new(Style::default(), usize::MAX);
+    printer.value(node);
+    printer.out
+}
+
+/// The text of an array of these values, without white space.
+pub fn array_text(nodes: &[Node<'_>]) -> Vec<u8> {
+    let mut printer = Printer::new(Style::default(), usize::MAX);
+    printer.array(nodes.iter().copied());
+    printer.out
+}
+
+/// The white space of JSON.GET.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Style<'a> {
+    /// Printed once for each level at the start of a line.
+    pub(crate) indent: &'a [u8],
+    /// Printed at the end of a line.
+    pub(crate) newline: &'a [u8],
+    /// Printed after a colon.
+    pub(crate) space: &'a [u8],
+}
+
+/// Collects text. It stops soon after `max` bytes.
+pub(crate) struct Printer<'a> {
+    out: Vec<u8>,
+    style: Style<'a>,
+    level: usize,
+    max: usize,
+}
+
+impl<'a> Printer<'a> {
+    pub(crate) fn new(style: Style<'a>, max: usize) -> Self {
+        Self { out: Vec::with_capacity(128), style, level: 0, max }
+    }
+
+    /// The text; `None` if it is too long.
+    pub(crate) fn finish(self) -> Option<Vec<u8>> {
+        (!self.is_full()).then_some(self.out)
+    }
+
+    fn is_full(&self) -> bool {
+        self.out.len() > self.max
+    }
+
+    pub(crate) fn value(&mut self, node: Node<'_>) {
+        match node.kind() {
+            Kind::Null => self.out.extend_from_slice(b"null"),
+            Kind::Bool(true) => self.out.extend_from_slice(b"true"),
+            Kind::Bool(false) => self.out.extend_from_slice(b"false"),
+            Kind::Number(number) => put_number(&mut self.out, number),
+            Kind::String(text) => put_string(&mut self.out, text),
+            Kind::Array(_) => self.array(node.children()),
+            Kind::Object(_) => self.object(node.children().map(|it| (it.name(), it)), Self::value),
+        }
+    }
+
+    pub(crate) fn array<'n>(&mut self, nodes: impl Iterator<Item = Node<'n>>) {
+        self.container(*b"[]", nodes, Self::value);
+    }
+
+    pub(crate) fn object<'n, T>(
+        &mut self,
+        members: impl Iterator<Item = (&'n [u8], T)>,
+        print: impl Fn(&mut Self, T),
+    ) {
+        self.container(*b"{}", members, |printer, (name, value)| {
+            put_string(&mut printer.out, name);
+            printer.out.push(b':');
+            printer.out.extend_from_slice(printer.style.space);
+            print(printer, value);
+        });
+    }
+
+    fn container<T>(
+        &mut self,
+        [open, close]: [u8; 2],
+        items: impl Iterator<Item = T>,
+        print: impl Fn(&mut Self, T),
+    ) {
+        self.out.push(open);
+        self.level += 1;
+        let mut is_empty = true;
+        for item in items {
+            if self.is_full() {
+                break;
+            }
+            if !std::mem::take(&mut is_empty) {
+                self.out.push(b',');
+            }
+            self.line();
+            print(self, item);
+        }
+        self.level -= 1;
+        if !is_empty {
+            self.line();
+        }
+        self.out.push(close);
+    }
+
+    fn line(&mut self) {
+        let indents = if self.style.indent.is_empty() { 0 } else { self.level };
+        for count in 0..=indents {
+            if !self.is_full() {
+                let piece = if count == 0 { self.style.newline } else { self.style.indent };
+                self.out.extend_from_slice(piece);
+            }
+        }
+    }
+}
+
+/// Appends a number. A float has a point or an exponent, and the exponent has no plus sign.
+pub(crate) fn put_number(out: &mut Vec<u8>, number: Number) {
+    match number {
+        Number::Int(n) => out.extend_from_slice(format_i64(n, &mut [0; 20])),
+        Number::Large(n) => out.extend_from_slice(n.to_string().as_bytes()),
+        Number::Float(x) => {
+            out.extend(zmij::Buffer::new().format_finite(x).bytes().filter(|byte| *byte != b'+'));
+        }
+    }
+}
+
+fn put_string(out: &mut Vec<u8>, mut text: &[u8]) {
+    out.push(b'"');
+    while let Some(at) = text.iter().position(|byte| matches!(byte, ..0x20 | b'"' | b'\\')) {
+        out.extend_from_slice(&text[..at]);
+        out.push(b'\\');
+        match text[at] {
+            0x08 => out.push(b'b'),
+            0x0C => out.push(b'f'),
+            b'\n' => out.push(b'n'),
+            b'\r' => out.push(b'r'),
+            b'\t' => out.push(b't'),
+            control @ ..0x20 => out.extend_from_slice(format!("u{control:04x}").as_bytes()),
+            quoted => out.push(quoted),
+        }
+        text = &text[at + 1..];
+    }
+    out.extend_from_slice(text);
+    out.push(b'"');
+}

@@ -1,0 +1,67 @@
+//! The pipelines that wait for FT.CURSOR READ. They belong to one server, and are not saved.
+//!
+//! A cursor is taken out while a client reads it, so two clients never run the same pipeline.
+
+use std::collections::BTreeMap;
+
+use ochre_base::clock::Millis;
+use ochre_command::outcome::Result;
+use parking_lot::Mutex;
+
+use super::Pipeline;
+use super::parse::Paging;
+use crate::words::error;
+
+/// Most cursors of one index.
+pub(crate) const CURSORS_MAX: usize = 128;
+/// Most memory in all cursors, in bytes.
+const BYTES_MAX: usize = 1 << 30;
+
+#[derive(Debug)]
+pub(crate) struct Waiting {
+    pub(crate) pipeline: Pipeline,
+    pub(crate) paging: Paging,
+    /// The steady time of the last read.
+    pub(crate) used_ms: Millis,
+}
+
+/// The cursors by the name of their index and their id.
+#[derive(Debug, Default)]
+pub(crate) struct Cursors(Mutex<BTreeMap<(Vec<u8>, u64), Waiting>>);
+
+impl Cursors {
+    /// Keeps a cursor, unless there are too many.
+    pub(crate) fn put(&self, id: u64, cursor: Waiting) -> Result {
+        let (name, mut all) = (cursor.pipeline.request.index.name.clone(), self.0.lock());
+        let bytes: usize = all.values().chain([&cursor]).map(|it| it.pipeline.weight()).sum();
+        if bytes > BYTES_MAX
+            || all.keys().filter(|(index, _)| *index == name).count() >= CURSORS_MAX
+        {
+            return Err(error!("Too many cursors allocated for index"));
+        }
+        all.insert((name, id), cursor);
+        Ok(())
+    }
+
+    pub(crate) fn take(&self, index: &[u8], id: u64) -> Option<Waiting> {
+        self.0.lock().remove(&(index.to_vec(), id))
+    }
+
+    /// The number of all cursors, and of those of one index.
+    pub(crate) fn counts(&self, index: &[u8]) -> (usize, usize) {
+        let all = self.0.lock();
+        (all.len(), all.keys().filter(|(name, _)| name == index).count())
+    }
+
+    /// Drops the cursors that have been idle for too long.
+    pub(crate) fn expire(&self, now_ms: Millis) {
+        self.drop_if(|_, cursor| now_ms - cursor.used_ms > cursor.paging.idle_max_ms);
+    }
+
+    /// Drops the cursors that pass a test, which gets the name of their index.
+    pub(crate) fn drop_if(&self, test: impl Fn(&[u8], &Waiting) -> bool) {
+        let dropped =
+            Vec::from_iter(self.0.lock().extract_if(.., |(index, _), it| test(index, it)));
+        drop(dropped);
+    }
+}

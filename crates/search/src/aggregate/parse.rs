@@ -1,0 +1,326 @@
+//! Parses the arguments of FT.AGGREGATE into a pipeline.
+//!
+//! A name gets a column where it is first used. Until the first GROUPBY, a field of the schema is
+//! loaded by being named: from the index if it is sortable, and else from the document.
+
+use std::sync::Arc;
+
+use ochre_command::Cursor;
+use ochre_command::outcome::Result;
+
+use super::expression::Expression;
+use super::reduce::Reducer;
+use super::{Arrange, Group, Input, Pipeline, Step};
+use crate::catalog::Index;
+use crate::commands::options::QueryOptions;
+use crate::query::Query;
+use crate::query::run::Stored;
+use crate::schema::{Flag, KEY, Kind, Place, Schema};
+use crate::words::{Words, bare, error, keyword, shown};
+
+/// Most steps and most columns of a pipeline.
+const STEPS_MAX: usize = 256;
+const COLUMNS_MAX: usize = 1024;
+/// The name of the score, with ADDSCORES.
+const SCORE: &[u8] = b"__score";
+
+/// The options of WITHCURSOR.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Paging {
+    /// Rows in one reply.
+    pub(crate) count: usize,
+    pub(crate) idle_max_ms: i64,
+}
+
+/// A step as it was written. Its names are resolved once the query's own are known.
+enum Written<'a> {
+    Load(&'a [&'a [u8]]),
+    Apply(&'a [u8], &'a [u8]),
+    Filter(&'a [u8]),
+    Sort(&'a [&'a [u8]], Option<usize>),
+    Limit(usize, usize),
+    Group(&'a [&'a [u8]], Vec<Reduction<'a>>),
+}
+
+/// A reducer's name, arguments and alias.
+type Reduction<'a> = (&'a [u8], &'a [&'a [u8]], Option<&'a [u8]>);
+
+/// Parses what follows the query `text`.
+pub(crate) fn parse<'a>(
+    index: &Arc<Index>,
+    text: &[u8],
+    mut args: Cursor<'a>,
+    mut options: QueryOptions<'a>,
+) -> Result<(Pipeline, Option<Paging>)> {
+    let (mut written, mut paging, mut loads_all, mut adds_scores) =
+        (Vec::new(), None, false, false);
+    let first = args.position();
+    while let Some(word) = args.take_next() {
+        match &*keyword(word) {
+            "LOAD" if args.take("*") => loads_all = true,
+            "ADDSCORES" => adds_scores = true,
+            "WITHCURSOR" => paging = Some(cursor_options(&mut args)?),
+            name => match step(name, &mut args)? {
+                Some(_) if written.len() >= STEPS_MAX => return Err(error!("Too many steps")),
+                Some(step) => written.push(step),
+                None => options.parse(word, &mut args, first)?,
+            },
+        }
+    }
+    let query = options.query(index, text)?;
+    let mut builder =
+        Builder { schema: &index.schema, query: &query, loads_all, columns: Columns::default() };
+    for name in query.yields.iter().map(Vec::as_slice).chain(adds_scores.then_some(SCORE)) {
+        builder.column(name, "")?;
+    }
+    // Loads come first, wherever they were written.
+    let grouped = written.iter().position(|step| matches!(step, Written::Group(..)));
+    let end = grouped.unwrap_or(written.len());
+    written[..end].sort_by_key(|step| !matches!(step, Written::Load(_)));
+    written.into_iter().try_for_each(|step| builder.add(step))?;
+    let Columns { names, inputs, stored, loaded, steps, .. } = builder.columns;
+    let is_scored = stored.contains(&Stored::Score);
+    let request = options.request(index, query, is_scored, stored);
+    let (hits, output, budget, total, warning) = Default::default();
+    let dialect = options.dialect;
+    Ok((
+        Pipeline {
+            request,
+            dialect,
+            inputs,
+            loaded,
+            loads_all,
+            steps,
+            names,
+            hits,
+            output,
+            budget,
+            total,
+            warning,
+        },
+        paging,
+    ))
+}
+
+fn cursor_options(args: &mut Cursor<'_>) -> Result<Paging> {
+    const DEFAULT: Paging = Paging { count: 1000, idle_max_ms: 300_000 };
+    let mut paging = DEFAULT;
+    loop {
+        if args.take("count") {
+            paging.count = args.count("COUNT")?.max(1);
+        } else if args.take("maxidle") {
+            paging.idle_max_ms = (args.count("MAXIDLE")? as i64).clamp(1, DEFAULT.idle_max_ms);
+        } else {
+            return Ok(paging);
+        }
+    }
+}
+
+fn step<'a>(name: &str, args: &mut Cursor<'a>) -> Result<Option<Written<'a>>> {
+    let alias = |args: &mut Cursor<'a>| args.take("as").then(|| args.word("AS")).transpose();
+    Ok(Some(match name {
+        "LOAD" => Written::Load(args.list("LOAD")?),
+        "APPLY" => {
+            let text = args.word("APPLY")?;
+            Written::Apply(text, alias(args)?.unwrap_or(text))
+        }
+        "FILTER" => Written::Filter(args.word("FILTER")?),
+        "SORTBY" => Written::Sort(
+            args.list("SORTBY")?,
+            args.take("max").then(|| args.count("MAX")).transpose()?,
+        ),
+        "LIMIT" => Written::Limit(args.count("LIMIT")?, args.count("LIMIT")?),
+        "GROUPBY" => {
+            let (keys, mut reductions) = (args.list("GROUPBY")?, Vec::new());
+            while args.take("reduce") {
+                reductions.push((args.word("REDUCE")?, args.list("REDUCE")?, alias(args)?));
+            }
+            Written::Group(keys, reductions)
+        }
+        _ => return Ok(None),
+    }))
+}
+
+#[derive(Default)]
+struct Columns {
+    /// The columns after the steps so far.
+    names: Vec<Vec<u8>>,
+    inputs: Vec<(usize, Input)>,
+    stored: Vec<Stored>,
+    loaded: Vec<Place>,
+    steps: Vec<Step>,
+    is_grouped: bool,
+}
+
+impl Columns {
+    /// The column of a name, which is added if it is new.
+    fn declare(&mut self, name: &[u8]) -> Result<usize> {
+        if let Some(known) = self.names.iter().position(|known| known == name) {
+            return Ok(known);
+        } else if self.names.len() >= COLUMNS_MAX {
+            return Err(error!("Too many properties"));
+        }
+        self.names.push(name.to_vec());
+        Ok(self.names.len() - 1)
+    }
+}
+
+struct Builder<'a> {
+    schema: &'a Schema,
+    query: &'a Query,
+    loads_all: bool,
+    columns: Columns,
+}
+
+impl Builder<'_> {
+    /// The column of a name that a step reads. `lacks` ends the error text.
+    fn column(&mut self, name: &[u8], lacks: &str) -> Result<usize> {
+        if let Some(known) = self.columns.names.iter().position(|known| known == name) {
+            return Ok(known);
+        }
+        let field = self.schema.position(name);
+        let stored = match self.query.yields.iter().position(|known| known == name) {
+            Some(at) => Some(Stored::Distance(at)),
+            None if name == SCORE && field.is_none() => Some(Stored::Score),
+            None => field
+                .filter(|at| self.schema.fields[*at].is_stored() && !self.loads_all)
+                .map(Stored::Field),
+        };
+        if self.columns.is_grouped
+            || !(stored.is_some() || field.is_some() || name == KEY || self.loads_all)
+        {
+            return Err(match lacks {
+                "" => error!("No such property `{}`", shown(name)),
+                _ => error!("Property `{}` not loaded nor in {lacks}", shown(name)),
+            });
+        }
+        self.load(name, name, stored)
+    }
+
+    fn load(&mut self, name: &[u8], alias: &[u8], stored: Option<Stored>) -> Result<usize> {
+        let columns = &mut self.columns;
+        let (count, column) = (columns.names.len(), columns.declare(alias)?);
+        if column == count {
+            let input = match stored {
+                Some(_) => Input::Stored(columns.stored.len()),
+                None if name == KEY => Input::Key,
+                None => Input::Loaded(columns.loaded.len()),
+            };
+            columns.stored.extend(stored);
+            columns
+                .loaded
+                .extend(matches!(input, Input::Loaded(_)).then(|| self.schema.place(name)));
+            columns.inputs.push((column, input));
+        }
+        Ok(column)
+    }
+
+    fn add(&mut self, written: Written<'_>) -> Result {
+        let step = match written {
+            Written::Load(_) if self.columns.is_grouped => {
+                return Err(error!("LOAD cannot be applied after projectors or reducers"));
+            }
+            Written::Load(names) => {
+                let mut names = Cursor::new(names, 0);
+                while let Some(name) = names.take_next().map(bare) {
+                    let alias = if names.take("as") { names.word("AS")? } else { name };
+                    // Only then does the index have the value as the document has it.
+                    let is_exact = |at: &usize| {
+                        let field = &self.schema.fields[*at];
+                        field.has(Flag::Unf) && field.kind != Kind::Geo && !self.schema.is_json
+                    };
+                    self.load(
+                        name,
+                        alias,
+                        self.schema.position(name).filter(is_exact).map(Stored::Field),
+                    )?;
+                }
+                return Ok(());
+            }
+            Written::Apply(text, alias) => {
+                Step::Apply(self.expression(text)?, self.columns.declare(alias)?)
+            }
+            Written::Filter(text) => Step::Filter(self.expression(text)?),
+            Written::Sort(words, max) => return self.sort(words, max),
+            Written::Limit(skipped, count) => {
+                let mut page = self.take_arrangement();
+                (page.1.skipped, page.1.count) = (skipped, Some(count));
+                self.columns.steps.insert(page.0, Step::Arrange(page.1));
+                return Ok(());
+            }
+            Written::Group(keys, reductions) => self.group(keys, &reductions)?,
+        };
+        self.columns.steps.push(step);
+        Ok(())
+    }
+
+    fn expression(&mut self, text: &[u8]) -> Result<Expression> {
+        Expression::parse(text, &mut |name| self.column(name, "pipeline"))
+    }
+
+    /// Removes the SORTBY or LIMIT since the last GROUPBY, or makes one. Returns it with its position.
+    /// Both are one step, as in RediSearch.
+    fn take_arrangement(&mut self) -> (usize, Arrange) {
+        let steps = &mut self.columns.steps;
+        let last = steps.iter().rposition(|step| matches!(step, Step::Arrange(_) | Step::Group(_)));
+        match last.map(|at| (at, &mut steps[at])) {
+            Some((at, Step::Arrange(known))) => {
+                let known = std::mem::take(known);
+                steps.remove(at);
+                (at, known)
+            }
+            _ => (steps.len(), Arrange::default()),
+        }
+    }
+
+    fn sort(&mut self, words: &[&[u8]], max: Option<usize>) -> Result {
+        let (_, mut sort) = self.take_arrangement();
+        if !sort.keys.is_empty() {
+            return Err(error!(
+                "Multiple SORTBY steps are not allowed. Sort multiple fields in a single step"
+            ));
+        }
+        for word in words {
+            match (word.strip_prefix(b"@"), &*keyword(word), sort.keys.last_mut()) {
+                (Some(name), ..) => sort.keys.push((self.column(name, "schema")?, false)),
+                (None, order @ ("ASC" | "DESC"), Some(key)) => key.1 = order == "DESC",
+                _ => return Err(error!("MISSING ASC or DESC after sort field ({})", shown(word))),
+            }
+        }
+        sort.count = max.filter(|max| *max > 0).or(sort.count);
+        self.columns.steps.push(Step::Arrange(sort));
+        Ok(())
+    }
+
+    fn group(&mut self, names: &[&[u8]], reductions: &[Reduction<'_>]) -> Result<Step> {
+        let (mut group, mut outputs) =
+            (Group { keys: Vec::new(), reducers: Vec::new(), groups: [].into() }, Vec::new());
+        for name in names {
+            let Some(name) = name.strip_prefix(b"@") else {
+                let name = shown(name);
+                return Err(error!(
+                    "Bad arguments for GROUPBY: Unknown property `{name}`. Did you mean `@{name}`?"
+                ));
+            };
+            group.keys.push(self.column(name, "")?);
+            outputs.push(name.to_vec());
+        }
+        for (name, words, alias) in reductions {
+            group.reducers.push(Reducer::parse(name, words, &mut |name| {
+                self.column(bare(name), "pipeline")
+            })?);
+            let generated = || {
+                let words = Vec::from_iter(words.iter().map(|word| bare(word))).join(&b',');
+                [b"__generated_alias", *name, &words].concat().to_ascii_lowercase()
+            };
+            outputs.push(alias.map_or_else(generated, <[u8]>::to_vec));
+        }
+        (self.columns.names, self.columns.is_grouped) = (Vec::new(), true);
+        for (at, name) in outputs.iter().enumerate() {
+            if self.columns.declare(name)? != at {
+                return Err(error!("Property `{}` specified more than once", shown(name)));
+            }
+        }
+        Ok(Step::Group(group))
+    }
+}

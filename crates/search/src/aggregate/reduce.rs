@@ -1,0 +1,174 @@
+//! The reducers of GROUPBY. All are exact. They skip rows without a value.
+
+use std::collections::BTreeSet;
+
+use ochre_base::num::{parse_f64, parse_u64};
+use ochre_base::rng::Rng;
+use ochre_command::outcome::Result;
+
+use super::Row;
+use crate::value::Value;
+use crate::words::{error, keyword, shown};
+
+/// Largest sample.
+const SAMPLE_MAX: u64 = 1000;
+
+/// A reducer, and the column that it reads.
+#[derive(Debug)]
+pub(super) struct Reducer(Kind, usize);
+
+#[derive(Debug, Clone, Copy)]
+enum Kind {
+    Count,
+    CountDistinct,
+    Sum,
+    Min,
+    Max,
+    Average,
+    Deviation,
+    Quantile(f64),
+    List,
+    /// The first value; or that of the row that sorts first by a column, descending or not.
+    First(Option<(usize, bool)>),
+    Sample(usize),
+}
+
+/// What a reducer knows of one group.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    count: usize,
+    /// The sum, the extreme or the mean.
+    number: f64,
+    /// The sum of the squared distances to the mean (Welford).
+    squares: f64,
+    values: Vec<Value>,
+    distinct: BTreeSet<Value>,
+}
+
+impl Reducer {
+    /// `column` resolves the name of a property.
+    pub(super) fn parse(
+        name: &[u8],
+        words: &[&[u8]],
+        column: &mut dyn FnMut(&[u8]) -> Result<usize>,
+    ) -> Result<Self> {
+        let upper = keyword(name);
+        let bad = || error!("Bad arguments for {upper}");
+        let kind = match (&*upper, words) {
+            ("COUNT", []) => return Ok(Self(Kind::Count, 0)),
+            ("COUNT_DISTINCT" | "COUNT_DISTINCTISH", [_]) => Kind::CountDistinct,
+            ("SUM", [_]) => Kind::Sum,
+            ("MIN", [_]) => Kind::Min,
+            ("MAX", [_]) => Kind::Max,
+            ("AVG", [_]) => Kind::Average,
+            ("STDDEV", [_]) => Kind::Deviation,
+            ("TOLIST", [_]) => Kind::List,
+            ("QUANTILE", [_, share] | [_, share, _]) => {
+                let share = parse_f64(share).filter(|share| (0.0..=1.0).contains(share));
+                Kind::Quantile(
+                    share.ok_or_else(|| error!("Percentage must be between 0.0 and 1.0"))?,
+                )
+            }
+            ("RANDOM_SAMPLE", [_, size]) => Kind::Sample(
+                parse_u64(size).filter(|size| *size <= SAMPLE_MAX).ok_or_else(bad)? as usize,
+            ),
+            ("FIRST_VALUE", [_]) => Kind::First(None),
+            ("FIRST_VALUE", [_, by, key, order @ ..])
+                if keyword(by) == "BY" && order.len() <= 1 =>
+            {
+                Kind::First(Some((
+                    column(key)?,
+                    order.iter().any(|order| keyword(order) == "DESC"),
+                )))
+            }
+            (
+                "COUNT" | "COUNT_DISTINCT" | "COUNT_DISTINCTISH" | "SUM" | "MIN" | "MAX" | "AVG"
+                | "STDDEV" | "TOLIST" | "QUANTILE" | "RANDOM_SAMPLE" | "FIRST_VALUE",
+                _,
+            ) => return Err(bad()),
+            _ => return Err(error!("No such reducer: {}", shown(name))),
+        };
+        Ok(Self(kind, column(words[0])?))
+    }
+
+    /// Adds a row. Returns the bytes by which the state has grown.
+    pub(super) fn add(&self, state: &mut State, row: &Row) -> usize {
+        let value = row.get(self.1);
+        let items = match value {
+            Value::Array(items) => &items[..],
+            _ if value.is_absent() => &[],
+            _ => std::slice::from_ref(value),
+        };
+        let held = state.values.len();
+        match self.0 {
+            Kind::Count => state.count += 1,
+            Kind::First(by) => {
+                let key = by.map_or(&Value::Null, |(column, _)| row.get(column));
+                let is_descending = by.is_some_and(|(_, is_descending)| is_descending);
+                if state
+                    .values
+                    .get(1)
+                    .is_none_or(|best| key.sort_order(best, is_descending).is_lt())
+                {
+                    state.values = vec![value.clone(), key.clone()];
+                }
+            }
+            Kind::Sample(_) if value.is_absent() => {}
+            Kind::Sample(size) => {
+                state.count += 1;
+                let place = (Rng::new(state.count as u64).next_u64() % state.count as u64) as usize;
+                match state.values.get_mut(place) {
+                    Some(old) if held == size => *old = value.clone(),
+                    _ => state.values.extend((held < size).then(|| value.clone())),
+                }
+            }
+            Kind::CountDistinct | Kind::List => {
+                let new = items.iter().filter(|item| state.distinct.insert((*item).clone()));
+                state.values.extend(new.cloned());
+            }
+            _ => items.iter().filter_map(Value::number).for_each(|x| self.add_number(state, x)),
+        }
+        state.values[held..].iter().map(|value| 2 * value.weight()).sum()
+    }
+
+    fn add_number(&self, state: &mut State, x: f64) {
+        state.count += 1;
+        match self.0 {
+            Kind::Min | Kind::Max if state.count == 1 => state.number = x,
+            Kind::Min => state.number = state.number.min(x),
+            Kind::Max => state.number = state.number.max(x),
+            Kind::Quantile(_) => state.values.push(Value::Number(x)),
+            Kind::Deviation => {
+                let before = x - state.number;
+                state.number += before / state.count as f64;
+                state.squares += before * (x - state.number);
+            }
+            _ => state.number += x,
+        }
+    }
+
+    pub(super) fn finish(&self, mut state: State) -> Value {
+        let count = state.count as f64;
+        Value::Number(match self.0 {
+            Kind::Count => count,
+            Kind::CountDistinct => state.values.len() as f64,
+            Kind::Sum | Kind::Min | Kind::Max => state.number,
+            Kind::Average => state.number / count.max(1.0),
+            Kind::Deviation => (state.squares / (count - 1.0).max(1.0)).sqrt(),
+            Kind::Quantile(_) if state.count == 0 => 0.0,
+            Kind::Quantile(share) => {
+                let rank = ((share * count).ceil() as usize).clamp(1, state.count);
+                return state.values.select_nth_unstable(rank - 1).1.clone();
+            }
+            Kind::List | Kind::Sample(_) => return Value::Array(state.values.into()),
+            Kind::First(_) => {
+                return state
+                    .values
+                    .into_iter()
+                    .next()
+                    .filter(|it| !it.is_absent())
+                    .unwrap_or(Value::Null);
+            }
+        })
+    }
+}

@@ -1,0 +1,101 @@
+//! FT.AGGREGATE and FT.CURSOR.
+
+use ochre_base::num::parse_u64;
+use ochre_command::outcome::Result;
+use ochre_command::spec::CommandSpec;
+use ochre_command::{Ctx, Cursor};
+
+use super::options::{self, QueryOptions};
+use super::{SINCE, UNKNOWN, find, queried, queries, service, walks};
+use crate::aggregate::Pipeline;
+use crate::aggregate::cursors::Waiting;
+use crate::aggregate::parse::{Paging, parse};
+use crate::query::profile::Profile;
+use crate::words::{Words, error, keyword};
+
+/// Specs of the commands in this file.
+pub(super) const COMMANDS: &[CommandSpec] = &[
+    queries("ft.aggregate", -3, aggregate).docs(
+        SINCE,
+        "Groups, computes and sorts the results of a query.",
+        "O(N) in the number of matches",
+        "index query [LOAD count field [field ...]] [APPLY expression AS name] [FILTER expression] \
+         [GROUPBY count property [property ...] [REDUCE function count arg [arg ...] [AS name]]] \
+         [SORTBY count property [property ...] [MAX num]] [LIMIT offset num] [WITHCURSOR [COUNT count]] \
+         [PARAMS count name value [name value ...]] [DIALECT dialect]",
+    ),
+    walks("ft.cursor", -4, cursor).docs(
+        SINCE,
+        "Reads the next rows of an aggregation, or ends it.",
+        "O(N) in the number of rows",
+        "<READ | DEL> index cursor [COUNT count]",
+    ),
+];
+
+/// Parses the query in argument `at` with its steps, and finds its matches.
+fn begin(
+    ctx: &mut Ctx<'_>,
+    at: usize,
+    profile: &mut Option<Profile>,
+) -> Result<(Pipeline, Option<Paging>)> {
+    service(ctx)?.cursors.expire(ctx.now().steady_ms);
+    let (mut pipeline, paging) =
+        parse(&queried(ctx)?, ctx.arg(at), Cursor::new(ctx.args, at + 1), QueryOptions::new(ctx)?)?;
+    pipeline.begin(options::find(ctx, &pipeline.request, profile)?);
+    Ok((pipeline, paging))
+}
+
+fn aggregate(ctx: &mut Ctx<'_>) -> Result {
+    let (mut pipeline, paging) = begin(ctx, 2, &mut None)?;
+    let Some(paging) = paging else { return write_all(ctx, &mut pipeline, 0) };
+    // The id is random, so that a client finds no other's cursor by accident. Scripts have 53 bits.
+    let id = ctx.data.work.rng.next_u64() >> 12 | 1;
+    write_page(ctx, id, Waiting { pipeline, paging, used_ms: 0 })
+}
+
+/// Runs FT.AGGREGATE for FT.PROFILE, with the query in argument `at`.
+pub(super) fn profiled(ctx: &mut Ctx<'_>, at: usize, profile: &mut Option<Profile>) -> Result {
+    match begin(ctx, at, profile)? {
+        (mut pipeline, None) => write_all(ctx, &mut pipeline, 1),
+        (_, Some(_)) => Err(error!("FT.PROFILE does not support cursor")),
+    }
+}
+
+fn write_all(ctx: &mut Ctx<'_>, pipeline: &mut Pipeline, more: usize) -> Result {
+    pipeline.advance(&mut ctx.data, usize::MAX)?;
+    pipeline.write(&mut ctx.reply, usize::MAX, more);
+    Ok(())
+}
+
+fn write_page(ctx: &mut Ctx<'_>, id: u64, mut cursor: Waiting) -> Result {
+    cursor.pipeline.advance(&mut ctx.data, cursor.paging.count)?;
+    ctx.reply.array(2);
+    cursor.pipeline.write(&mut ctx.reply, cursor.paging.count, 0);
+    if cursor.pipeline.is_done() {
+        ctx.reply.integer(0);
+        return Ok(());
+    }
+    ctx.reply.integer(id as i64);
+    service(ctx)?.cursors.put(id, Waiting { used_ms: ctx.now().steady_ms, ..cursor })
+}
+
+fn cursor(ctx: &mut Ctx<'_>) -> Result {
+    let (cursors, index) = (&service(ctx)?.cursors, find(ctx, ctx.arg(2))?.ok_or(UNKNOWN)?);
+    let id = parse_u64(ctx.arg(3)).ok_or_else(|| error!("Bad cursor ID"))?;
+    cursors.expire(ctx.now().steady_ms);
+    match &*keyword(ctx.arg(1)) {
+        "READ" => {
+            let mut args = Cursor::new(ctx.args, 4);
+            let count = args.take("count").then(|| args.count("COUNT")).transpose()?;
+            let mut cursor =
+                cursors.take(&index.name, id).ok_or_else(|| error!("Cursor not found"))?;
+            cursor.paging.count = count.filter(|count| *count > 0).unwrap_or(cursor.paging.count);
+            write_page(ctx, id, cursor)
+        }
+        "DEL" => cursors
+            .take(&index.name, id)
+            .map(|_| ctx.reply.ok())
+            .ok_or_else(|| error!("Cursor does not exist")),
+        _ => Err(error!("Unknown subcommand")),
+    }
+}

@@ -1,0 +1,298 @@
+//! Commands that create, change and drop indexes, aliases and synonyms.
+//!
+//! They hold all shards, so a snapshot has a definition exactly if it has the log up to its command.
+//! They are logged under the names that RediSearch logs, which do not fail if they are repeated.
+
+use std::sync::Arc;
+
+use ochre_command::args::is;
+use ochre_command::data::Class;
+use ochre_command::outcome::{ReplyError, Result};
+use ochre_command::spec::{Categories, CommandSpec, Flags};
+use ochre_command::{Ctx, Cursor, Key};
+
+use super::{NO_RIGHT, SINCE, UNKNOWN, changed, check_rights, defines, find, looks, service};
+use crate::catalog::Index;
+use crate::schema::Schema;
+use crate::text;
+use crate::words::error;
+
+const GROWS: Flags = Flags::DENYOOM;
+const SCANS: &str = "O(1), and a scan of the keys in the background";
+const DROPS: &str = "O(1), or O(N) if the documents are deleted";
+const CREATE: &str = "index [ON <HASH | JSON>] [PREFIX count prefix [prefix ...]] [FILTER filter] \
+    [LANGUAGE language] [STOPWORDS count word [word ...]] [SKIPINITIALSCAN] SCHEMA field [field ...]";
+const ALTER: &str = "index [SKIPINITIALSCAN] SCHEMA ADD field [field ...]";
+const REPEATABLE: &str = "The form for the replication stream, which may be repeated.";
+
+/// Specs of the commands in this file.
+pub(super) const COMMANDS: &[CommandSpec] = &[
+    defines("ft.create", -5, |ctx| create(ctx, Repeated::Fails)).with(GROWS).docs(
+        SINCE,
+        "Creates an index.",
+        SCANS,
+        CREATE,
+    ),
+    defines("ft._createifnx", -5, |ctx| create(ctx, Repeated::Passes))
+        .with(GROWS)
+        .docs(SINCE, REPEATABLE, SCANS, CREATE),
+    defines("ft.alter", -5, |ctx| alter(ctx, Repeated::Fails)).with(GROWS).docs(
+        SINCE,
+        "Adds fields to an index.",
+        SCANS,
+        ALTER,
+    ),
+    defines("ft._alterifnx", -5, |ctx| alter(ctx, Repeated::Passes))
+        .with(GROWS)
+        .docs(SINCE, REPEATABLE, SCANS, ALTER),
+    drops("ft.dropindex", |ctx| drop_index(ctx, Repeated::Fails, "dd")).docs(
+        SINCE,
+        "Drops an index. DD deletes its documents too.",
+        DROPS,
+        "index [DD]",
+    ),
+    drops("ft._dropindexifx", |ctx| drop_index(ctx, Repeated::Passes, "dd")).docs(
+        SINCE,
+        REPEATABLE,
+        DROPS,
+        "index [DD]",
+    ),
+    drops("ft.drop", |ctx| drop_index(ctx, Repeated::Fails, "")).docs(
+        SINCE,
+        "Drops an index, and deletes its documents.",
+        DROPS,
+        "index [KEEPDOCS]",
+    ),
+    drops("ft._dropifx", |ctx| drop_index(ctx, Repeated::Passes, "")).docs(
+        SINCE,
+        REPEATABLE,
+        DROPS,
+        "index [KEEPDOCS]",
+    ),
+    defines("ft.aliasadd", 3, |ctx| add_alias(ctx, Repeated::Fails)).with(GROWS).docs(
+        SINCE,
+        "Gives an index a second name.",
+        "O(1)",
+        "alias index",
+    ),
+    defines("ft._aliasaddifnx", 3, |ctx| add_alias(ctx, Repeated::Passes)).with(GROWS).docs(
+        SINCE,
+        REPEATABLE,
+        "O(1)",
+        "alias index",
+    ),
+    defines("ft.aliasupdate", 3, set_alias).with(GROWS).docs(
+        SINCE,
+        "Makes an alias name another index.",
+        "O(1)",
+        "alias index",
+    ),
+    defines("ft.aliasdel", 2, |ctx| remove_alias(ctx, Repeated::Fails)).docs(
+        SINCE,
+        "Removes an alias.",
+        "O(1)",
+        "alias",
+    ),
+    defines("ft._aliasdelifx", 2, |ctx| remove_alias(ctx, Repeated::Passes))
+        .docs(SINCE, REPEATABLE, "O(1)", "alias"),
+    defines("ft.synupdate", -4, add_synonyms).with(GROWS).docs(
+        SINCE,
+        "Adds words to a group of synonyms.",
+        SCANS,
+        "index group [SKIPINITIALSCAN] term [term ...]",
+    ),
+    looks("ft.syndump", 2, list_synonyms).docs(
+        SINCE,
+        "Lists the synonym groups of each word.",
+        "O(N)",
+        "index",
+    ),
+    looks("ft._list", -1, list).docs(SINCE, "Lists the indexes.", "O(N)", ""),
+];
+
+const fn drops(name: &'static str, run: ochre_command::spec::Handler) -> CommandSpec {
+    defines(name, -2, run).also(Categories::DANGEROUS)
+}
+
+const INDEXES_MAX: usize = 1000;
+
+/// What a command does if its effect is there already.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Repeated {
+    Fails,
+    Passes,
+}
+
+impl Repeated {
+    fn reply(self, ctx: &mut Ctx<'_>, error: ReplyError) -> Result {
+        ctx.reply.ok();
+        if self == Self::Passes { Ok(()) } else { Err(error) }
+    }
+}
+
+/// Logs the command under another name, and replies.
+fn done(ctx: &mut Ctx<'_>, logged: &str, args: &[&[u8]]) -> Result {
+    changed(ctx);
+    ctx.data.effect([&[logged.as_bytes()], args].concat().into_iter());
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Puts an empty index in place of any of its name. The scan of a shard is done at once if there is
+/// nothing to find, or if it is not wanted.
+fn install(ctx: &mut Ctx<'_>, index: &Arc<Index>, skips_scan: bool) -> Result {
+    let search = service(ctx)?;
+    search.change(|catalog| catalog.indexes.insert(index.name.clone(), Arc::clone(index)));
+    let catalog = search.catalog();
+    for (id, shard) in (0..).zip(ctx.data.locked.each_mut()) {
+        search.follow(&catalog, id, shard);
+        if skips_scan || shard.db(0).is_empty() {
+            index.advance(id, 0);
+        }
+    }
+    Ok(())
+}
+
+fn create(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
+    let (name, catalog) = (ctx.arg(1), service(ctx)?.catalog());
+    if ctx.db() != 0 {
+        return Err(error!("Cannot create index on db != 0"));
+    } else if catalog.indexes.contains_key(name) {
+        return repeated.reply(ctx, error!("Index already exists"));
+    } else if catalog.indexes.len() >= INDEXES_MAX && !ctx.data.env.is_obeyed {
+        return Err(error!("There are {INDEXES_MAX} indexes already"));
+    }
+    let schema = Schema::parse(&ctx.args[2..])?;
+    check_rights(ctx, &schema)?;
+    let skips_scan = schema.skips_scan;
+    if skips_scan {
+        service(ctx)?.settle(&mut ctx.data, None, || false);
+    }
+    install(
+        ctx,
+        &Index::new(name, schema.into(), Arc::default(), ctx.data.env.shards.count()),
+        skips_scan,
+    )?;
+    done(ctx, "FT._CREATEIFNX", &ctx.args[1..])
+}
+
+/// The index is built anew, with or without SKIPINITIALSCAN.
+fn alter(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
+    let (old, mut args) = (find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?, Cursor::new(ctx.args, 2));
+    args.take("skipinitialscan");
+    if !args.take("schema") {
+        return Err(error!("ALTER must be followed by SCHEMA"));
+    } else if !args.take("add") {
+        return Err(error!("Unknown action passed to ALTER SCHEMA"));
+    } else if args.left() == 0 {
+        return Err(error!("No fields provided"));
+    }
+    let words = old.schema.words.iter().map(Vec::as_slice).chain(args.rest().iter().copied());
+    let schema = match Schema::parse(&Vec::from_iter(words)) {
+        Err(error) if error.0.starts_with("Duplicate field") => return repeated.reply(ctx, error),
+        schema => schema?,
+    };
+    install(
+        ctx,
+        &Index::new(&old.name, schema.into(), old.synonyms(), ctx.data.env.shards.count()),
+        false,
+    )?;
+    done(ctx, "FT._ALTERIFNX", &ctx.args[1..])
+}
+
+/// The documents are deleted if argument 2 is `deletes`. Each deletion is logged, because a replica's
+/// index may not be complete.
+fn drop_index(ctx: &mut Ctx<'_>, repeated: Repeated, deletes: &str) -> Result {
+    let Some(index) = find(ctx, ctx.arg(1))? else {
+        return repeated.reply(ctx, error!("Unknown Index name"));
+    };
+    let (search, option) = (service(ctx)?, ctx.args.get(2).copied().unwrap_or_default());
+    if ctx.args.len() > 3
+        || !["", "dd", "keepdocs", "_forcekeepdocs"].iter().any(|known| is(option, known))
+    {
+        return Err(error!("Unknown argument"));
+    }
+    if is(option, deletes) {
+        let user = ctx.data.env.user.filter(|_| !ctx.data.env.is_obeyed);
+        if user.is_some_and(|user| !index.schema.prefixes.iter().all(|it| user.writes_prefix(it))) {
+            return Err(NO_RIGHT);
+        }
+        search.settle(&mut ctx.data, Some(&index), || true);
+        let names = Vec::from_iter(index.contents.read().ids.keys().cloned());
+        for key in names.iter().map(|name| Key::new(name)) {
+            if let Some(bytes) = ctx.data.delete_measured(key) {
+                ctx.data.work.deleted.add_key(0, key.name, bytes);
+                ctx.data.changed(key, Class::Generic, "del");
+                ctx.data.effect([ctx.data.env.log.deletion(), key.name].into_iter());
+            }
+        }
+    }
+    search.change(|catalog| catalog.indexes.remove(&index.name));
+    done(ctx, "FT._DROPINDEXIFX", &[&index.name])
+}
+
+fn add_alias(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
+    if find(ctx, ctx.arg(1))?.is_some() {
+        return repeated.reply(ctx, error!("Alias already exists"));
+    }
+    set_alias(ctx)
+}
+
+fn set_alias(ctx: &mut Ctx<'_>) -> Result {
+    let (alias, name) = (ctx.arg(1), ctx.arg(2));
+    find(ctx, alias)?;
+    let index = find(ctx, name)?.filter(|index| index.name == name);
+    index.ok_or_else(|| error!("Unknown index name (or name is an alias itself)"))?;
+    service(ctx)?.change(|catalog| catalog.aliases.insert(alias.to_vec(), name.to_vec()));
+    done(ctx, "FT.ALIASUPDATE", &[alias, name])
+}
+
+fn remove_alias(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
+    let (search, alias) = (service(ctx)?, ctx.arg(1));
+    if find(ctx, alias)?.is_none() || !search.catalog().aliases.contains_key(alias) {
+        return repeated.reply(ctx, error!("Alias does not exist"));
+    }
+    search.change(|catalog| catalog.aliases.remove(alias));
+    done(ctx, "FT._ALIASDELIFX", &[alias])
+}
+
+fn add_synonyms(ctx: &mut Ctx<'_>) -> Result {
+    let (index, group, mut args) =
+        (find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?, ctx.arg(2), Cursor::new(ctx.args, 3));
+    let skips_scan = args.take("skipinitialscan");
+    if skips_scan {
+        service(ctx)?.settle(&mut ctx.data, None, || false);
+    }
+    for term in args.rest() {
+        let mut synonyms = index.synonyms.lock();
+        let groups = Arc::make_mut(&mut synonyms).entry(text::lower(term)).or_default();
+        if groups.iter().all(|known| known != group) {
+            groups.push(group.to_vec());
+        }
+    }
+    if !skips_scan {
+        install(ctx, &index.anew(), false)?;
+    }
+    done(ctx, "FT.SYNUPDATE", &ctx.args[1..])
+}
+
+fn list_synonyms(ctx: &mut Ctx<'_>) -> Result {
+    let synonyms = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?.synonyms();
+    ctx.reply.map(synonyms.len());
+    for (term, groups) in synonyms.iter() {
+        ctx.reply.bulk(term);
+        ctx.reply.array(groups.len());
+        groups.iter().for_each(|group| ctx.reply.bulk(group));
+    }
+    Ok(())
+}
+
+fn list(ctx: &mut Ctx<'_>) -> Result {
+    let catalog = service(ctx)?.catalog();
+    let names = Vec::from_iter(
+        catalog.indexes.keys().filter(|name| matches!(find(ctx, name), Ok(Some(_)))),
+    );
+    ctx.reply.set(names.len());
+    names.into_iter().for_each(|name| ctx.reply.status(name));
+    Ok(())
+}

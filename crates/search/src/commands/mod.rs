@@ -1,0 +1,98 @@
+//! The FT.* commands, and what they share.
+//!
+//! Indexes belong to database 0. A user needs the right to read all prefixes of an index for any
+//! command that names it. Cluster mode has no indexes, because a query would see one node only.
+
+mod aggregate;
+mod definitions;
+mod documents;
+mod info;
+mod item;
+pub(crate) mod options;
+mod profile;
+pub(crate) mod results;
+mod search;
+pub(crate) mod settings;
+mod spelling;
+mod suggest;
+
+use std::sync::Arc;
+
+use ochre_command::Ctx;
+use ochre_command::outcome::{ReplyError, Result};
+use ochre_command::spec::{CommandSpec, Extent, Flags, Group, Handler};
+
+use crate::catalog::Index;
+use crate::schema::Schema;
+use crate::service::Search;
+use crate::words::{error, shown};
+
+/// All command tables.
+pub(crate) const TABLES: &[&[CommandSpec]] = &[
+    aggregate::COMMANDS,
+    definitions::COMMANDS,
+    documents::COMMANDS,
+    info::COMMANDS,
+    profile::COMMANDS,
+    search::COMMANDS,
+    settings::COMMANDS,
+    spelling::COMMANDS,
+    suggest::COMMANDS,
+];
+
+const SINCE: &str = "8.0.0";
+const UNKNOWN: ReplyError = ReplyError::fixed("Unknown index name");
+const NOT_IN_CLUSTER: &str = "ERR search indexes are not supported in cluster mode";
+const NO_RIGHT: ReplyError =
+    ReplyError::fixed("NOPERM User does not have the required permissions to query the index");
+
+/// The row of a command that reads only definitions.
+const fn looks(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
+    CommandSpec::new(name, arity, Flags::READONLY, Group::Module, run).extent(Extent::Arguments)
+}
+
+/// The row of a command that reads an index, and may visit shards.
+const fn walks(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
+    looks(name, arity, run)
+        .with(Flags::WALKS_SHARDS.union(Flags::QUERY))
+        .cluster_error(NOT_IN_CLUSTER)
+}
+
+/// The row of a query. Its extent makes it wait until the index in argument 1 is complete.
+const fn queries(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
+    walks(name, arity, run).extent(Extent::Whole)
+}
+
+/// The row of a command that changes definitions. It holds all shards.
+const fn defines(name: &'static str, arity: i32, run: Handler) -> CommandSpec {
+    CommandSpec::new(name, arity, Flags::WRITE.union(Flags::ALL_KEYS), Group::Module, run)
+        .extent(Extent::Arguments)
+        .cluster_error(NOT_IN_CLUSTER)
+}
+
+fn service<'a>(ctx: &Ctx<'a>) -> Result<&'a Search> {
+    ctx.data.service().ok_or(ReplyError::fixed("ERR this server has no search"))
+}
+
+/// Fails unless the caller may read all keys that a schema covers.
+fn check_rights(ctx: &Ctx<'_>, schema: &Schema) -> Result {
+    let user = ctx.data.env.user.filter(|_| !ctx.data.env.is_obeyed);
+    let may_read = user.is_none_or(|user| schema.prefixes.iter().all(|it| user.reads_prefix(it)));
+    if may_read { Ok(()) } else { Err(NO_RIGHT) }
+}
+
+/// The index with this name or alias, if there is one.
+fn find(ctx: &Ctx<'_>, name: &[u8]) -> Result<Option<Arc<Index>>> {
+    let index = service(ctx)?.catalog().find(name).filter(|_| ctx.db() == 0).cloned();
+    index.map(|index| check_rights(ctx, &index.schema).map(|()| index)).transpose()
+}
+
+/// The index that argument 1 names, with the error text of queries.
+fn queried(ctx: &Ctx<'_>) -> Result<Arc<Index>> {
+    find(ctx, ctx.arg(1))?.ok_or_else(|| error!("{}: no such index", shown(ctx.arg(1))))
+}
+
+/// Counts a change of the definitions, so that the command is logged and saved.
+fn changed(ctx: &mut Ctx<'_>) {
+    ctx.data.work.counts.dirty += 1;
+}

@@ -1,0 +1,177 @@
+//! The options that FT.SEARCH, FT.AGGREGATE and their kin share.
+
+use std::sync::Arc;
+
+use ochre_base::compat::Compat;
+use ochre_command::outcome::{ReplyError, Result};
+use ochre_command::{Ctx, Cursor};
+
+use super::service;
+use super::settings::Settings;
+use crate::catalog::Index;
+use crate::hits::Request;
+use crate::query::profile::Profile;
+use crate::query::run::{Found, Limits, Stored, TIMED_OUT, Wanted};
+use crate::query::score::Scorer;
+use crate::query::{self, Clause, Grammar, Query, Window};
+use crate::schema::FieldMask;
+use crate::text::Language;
+use crate::words::{Words, error, keyword, shown};
+
+/// Most parameters of a query.
+const PARAMETERS_MAX: usize = 4096;
+
+#[derive(Debug)]
+pub(crate) struct QueryOptions<'a> {
+    pub(crate) settings: Settings,
+    pub(crate) dialect: u8,
+    parameters: &'a [[&'a [u8]; 2]],
+    pub(crate) language: Option<Language>,
+    pub(crate) is_verbatim: bool,
+    keeps_stop_words: bool,
+    fields: Option<&'a [&'a [u8]]>,
+    keys: Option<&'a [&'a [u8]]>,
+    window: Window,
+    scorer: Scorer,
+    payload: &'a [u8],
+}
+
+impl<'a> QueryOptions<'a> {
+    /// The defaults of this server.
+    pub(crate) fn new(ctx: &Ctx<'_>) -> Result<Self> {
+        let settings = *service(ctx)?.settings.lock();
+        Ok(Self {
+            settings,
+            dialect: settings.dialect as u8,
+            parameters: &[],
+            language: None,
+            is_verbatim: false,
+            keeps_stop_words: false,
+            fields: None,
+            keys: None,
+            window: Window::default(),
+            scorer: if ctx.data.env.compat == Compat::Redis8 {
+                Scorer::Bm25Std
+            } else {
+                Scorer::TfIdf
+            },
+            payload: &[],
+        })
+    }
+
+    /// Takes the option `word`, or fails. The options begin at argument `first`.
+    pub(crate) fn parse(&mut self, word: &[u8], args: &mut Cursor<'a>, first: usize) -> Result {
+        match &*keyword(word) {
+            "DIALECT" => {
+                let dialect =
+                    args.count("DIALECT").ok().filter(|dialect| (1..=4).contains(dialect));
+                let bad = || error!("DIALECT requires a non negative integer >=1 and <= 4");
+                self.dialect = dialect.ok_or_else(bad)? as u8;
+            }
+            "PARAMS" => self.parameters = parameters(args.list("PARAMS")?)?,
+            "LANGUAGE" => {
+                self.language = Some(
+                    Language::named(args.word("LANGUAGE")?)
+                        .ok_or_else(|| error!("No such language"))?,
+                );
+            }
+            "SCORER" => {
+                let name = args.word("SCORER")?;
+                self.scorer =
+                    Scorer::named(name).ok_or_else(|| error!("No such scorer {}", shown(name)))?;
+            }
+            "SLOP" if args.take("-1") => self.window.slop = None,
+            "SLOP" => self.window.slop = Some(args.count("SLOP")?.min(u32::MAX as usize) as u32),
+            "INORDER" => self.window.in_order = true,
+            "VERBATIM" => self.is_verbatim = true,
+            "NOSTOPWORDS" => self.keeps_stop_words = true,
+            "INFIELDS" => self.fields = Some(args.list("INFIELDS")?),
+            "INKEYS" => self.keys = Some(args.list("INKEYS")?),
+            "TIMEOUT" => self.settings.timeout_ms = args.count("TIMEOUT")? as u64,
+            "PAYLOAD" => self.payload = args.word("PAYLOAD")?,
+            // There is one expander, and the count is always exact.
+            "EXPANDER" => drop(args.word("EXPANDER")?),
+            "WITHCOUNT" | "WITHOUTCOUNT" => {}
+            _ => {
+                let at = args.position() - first;
+                return Err(error!(
+                    "Unknown argument `{}` at position {at} for <main>",
+                    shown(word)
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Parses a query under these options.
+    pub(crate) fn query(&self, index: &Index, text: &[u8]) -> Result<Query> {
+        let schema = &*index.schema;
+        let bit = |name: &&[u8]| schema.position(name).map_or(0, |at| schema.fields[at].bit());
+        let named = self.fields.filter(|names| !names.is_empty());
+        let grammar = Grammar {
+            schema,
+            synonyms: &index.synonyms(),
+            dialect: self.dialect,
+            parameters: self.parameters,
+            language: (!self.is_verbatim).then(|| self.language.unwrap_or(schema.language)),
+            keeps_stop_words: self.keeps_stop_words,
+            fields: named
+                .map_or(FieldMask::MAX, |names| names.iter().fold(0, |all, name| all | bit(name))),
+            window: self.window,
+        };
+        let mut query = query::parse(text, grammar)?;
+        if let Some(keys) = self.keys {
+            query.restrict(Clause::Keys(keys.iter().map(|key| key.to_vec()).collect()).into());
+        }
+        Ok(query)
+    }
+
+    /// A request for all results of a query, in the order of their writes.
+    pub(crate) fn request(
+        &self,
+        index: &Arc<Index>,
+        query: Query,
+        is_scored: bool,
+        values: Vec<Stored>,
+    ) -> Request {
+        let Settings { prefix_min, expansions_max, timeout_ms, .. } = self.settings;
+        index.statistics.lock().queries[usize::from(self.dialect) - 1] += 1;
+        let wanted = Wanted {
+            scorer: is_scored.then_some(self.scorer),
+            explains: false,
+            payload: self.payload.to_vec(),
+            limits: Limits {
+                prefix_min: prefix_min as usize,
+                expansions_max: expansions_max as usize,
+            },
+            values,
+            order: None,
+            page: (0, usize::MAX),
+        };
+        Request { index: Arc::clone(index), query, wanted, timeout_ms }
+    }
+}
+
+/// Runs a request. Fails if it is late, and the server is set to fail then.
+pub(super) fn find(
+    ctx: &mut Ctx<'_>,
+    request: &Request,
+    profile: &mut Option<Profile>,
+) -> Result<Found> {
+    let search = service(ctx)?;
+    let found = request.find(search, &mut ctx.data, profile.as_mut());
+    let fails = found.warning == Some(TIMED_OUT) && search.settings.lock().fails_on_timeout != 0;
+    if fails { Err(ReplyError::fixed(TIMED_OUT)) } else { Ok(found) }
+}
+
+fn parameters<'a>(words: &'a [&'a [u8]]) -> Result<&'a [[&'a [u8]; 2]]> {
+    let (pairs @ [_, ..], []) = words.as_chunks::<2>() else {
+        return Err(error!("Parameters must be specified in PARAM VALUE pairs"));
+    };
+    if pairs.len() > PARAMETERS_MAX {
+        return Err(error!("Too many parameters"));
+    }
+    let repeated =
+        (0..pairs.len()).find(|at| pairs[..*at].iter().any(|pair| pair[0] == pairs[*at][0]));
+    repeated.map_or(Ok(pairs), |at| Err(error!("Duplicate parameter `{}`", shown(pairs[at][0]))))
+}

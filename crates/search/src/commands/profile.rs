@@ -1,0 +1,89 @@
+//! FT.PROFILE: runs FT.SEARCH or FT.AGGREGATE, and adds where the time went, in milliseconds.
+//!
+//! "Pipeline creation time" is the wait for earlier writes to be indexed.
+
+use ochre_command::Ctx;
+use ochre_command::outcome::Result;
+use ochre_command::spec::CommandSpec;
+
+use super::item::Item::{self, Count, List, Map, Real};
+use super::item::{flat, word};
+use super::{SINCE, aggregate, queries, results, search};
+use crate::query::profile::{Part, Profile};
+use crate::words::{error, keyword};
+
+/// Specs of the commands in this file.
+pub(super) const COMMANDS: &[CommandSpec] = &[queries("ft.profile", -5, profile).docs(
+    SINCE,
+    "Runs a query, and reports the time and work of its parts.",
+    "O(N) in the number of matches",
+    "index <SEARCH | AGGREGATE> [LIMITED] QUERY query",
+)];
+
+fn profile(ctx: &mut Ctx<'_>) -> Result {
+    let is_limited = keyword(ctx.arg(3)) == "LIMITED";
+    let at = if is_limited { 5 } else { 4 };
+    if keyword(ctx.arg(at - 1)) != "QUERY" || ctx.args.len() <= at {
+        return Err(error!("The QUERY keyword is expected"));
+    }
+    let (began_ns, is_resp3) = (ctx.data.env.server.ticks_ns(), ctx.reply.is_resp3());
+    if !is_resp3 {
+        ctx.reply.array(2);
+    }
+    let mut profile = Some(Profile::default());
+    match &*keyword(ctx.arg(2)) {
+        "SEARCH" => search::search(ctx, at, &mut profile)?,
+        "AGGREGATE" => aggregate::profiled(ctx, at, &mut profile)?,
+        _ => return Err(error!("No `SEARCH` or `AGGREGATE` provided")),
+    }
+    let (Profile { parsed_ns, settled_ns, root }, ended_ns) =
+        (profile.unwrap_or_default(), ctx.data.env.server.ticks_ns());
+    let rest_ns =
+        (ended_ns - settled_ns).saturating_sub(root.as_ref().map_or(0, |root| root.time_ns));
+    let roots = Vec::from_iter(root.map(|root| part(root, is_limited, is_resp3)));
+    let pairs = vec![
+        ("Total profile time", time(ended_ns - began_ns)),
+        ("Parsing time", time(parsed_ns - began_ns)),
+        ("Pipeline creation time", time(settled_ns - parsed_ns)),
+        ("Result processing time", time(rest_ns)),
+    ];
+    results::label(&mut ctx.reply, "profile");
+    let item = if is_resp3 {
+        Map(pairs.into_iter().chain([("Iterators profile", List(roots))]).collect())
+    } else {
+        let times = pairs.into_iter().map(|(name, time)| List(vec![word(name), time]));
+        List(
+            times
+                .chain([List([word("Iterators profile")].into_iter().chain(roots).collect())])
+                .collect(),
+        )
+    };
+    item.write(&mut ctx.reply);
+    Ok(())
+}
+
+fn time(ns: u64) -> Item {
+    Real(ns as f64 / 1e6)
+}
+
+/// With `is_limited`, the words of a pattern are only counted.
+fn part(cursor: Part, is_limited: bool, is_resp3: bool) -> Item {
+    let mut pairs = vec![("Type", word(cursor.name))];
+    pairs.extend(cursor.union_of.map(|name| ("Query type", word(name))));
+    pairs.extend(cursor.term.as_ref().map(|(text, _)| ("Term", word(text))));
+    pairs.extend([("Time", time(cursor.time_ns)), ("Counter", Count(cursor.matches))]);
+    pairs.extend(cursor.term.map(|(_, size)| ("Size", Count(size))));
+    let count = cursor.children.len();
+    let children = cursor.children.into_iter().map(|child| part(child, is_limited, is_resp3));
+    if is_limited && cursor.union_of.is_some_and(|name| name != "UNION") {
+        pairs.push((
+            "Child iterators",
+            word(format!("The number of iterators in the union is {count}")),
+        ));
+    } else if count > 0 && is_resp3 {
+        pairs.push(("Child iterators", List(children.collect())));
+    } else if count > 0 {
+        return List(flat(pairs).chain([word("Child iterators")]).chain(children).collect());
+    }
+    Map(pairs)
+}

@@ -1,0 +1,61 @@
+//! The shape of the results of FT.SEARCH and FT.AGGREGATE.
+//!
+//! ```text
+//! RESP2   [total, the elements of each result..]
+//! RESP3   {attributes, total_results, format, results: [{.., extra_attributes, values}..], warning}
+//! ```
+
+use ochre_command::Reply;
+
+use crate::value::Value;
+
+/// Begins a reply of `count` results. Each has `elements` in RESP2. `more` pairs follow in RESP3.
+pub(crate) fn begin(
+    reply: &mut Reply<'_>,
+    total: usize,
+    (count, elements): (usize, usize),
+    more: usize,
+) {
+    if !reply.is_resp3() {
+        reply.array(1 + count * elements);
+        return reply.integer(total as i64);
+    }
+    reply.map(5 + more);
+    reply.status("attributes");
+    reply.empty_array();
+    reply.status("total_results");
+    reply.integer(total as i64);
+    ["format", "STRING", "results"].into_iter().for_each(|word| reply.status(word));
+    reply.array(count);
+}
+
+/// Writes the name of a result's element. RESP2 has none.
+pub(crate) fn label(reply: &mut Reply<'_>, name: &str) {
+    if reply.is_resp3() {
+        reply.status(name);
+    }
+}
+
+/// Ends a result with its fields, if it shows any.
+pub(crate) fn fields(reply: &mut Reply<'_>, pairs: Option<&[(&Vec<u8>, &Value)]>) {
+    if let Some(pairs) = pairs {
+        label(reply, "extra_attributes");
+        reply.map(pairs.len());
+        for (name, value) in pairs {
+            reply.bulk(name);
+            value.write(reply);
+        }
+    }
+    if reply.is_resp3() {
+        reply.status("values");
+        reply.empty_array();
+    }
+}
+
+pub(crate) fn end(reply: &mut Reply<'_>, warning: Option<&str>) {
+    if reply.is_resp3() {
+        reply.status("warning");
+        reply.array(warning.iter().len());
+        warning.into_iter().for_each(|warning| reply.status(warning));
+    }
+}

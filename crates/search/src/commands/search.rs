@@ -1,0 +1,376 @@
+//! FT.SEARCH and FT.EXPLAIN.
+
+use std::sync::Arc;
+
+use ochre_command::outcome::{ReplyError, Result};
+use ochre_command::spec::CommandSpec;
+use ochre_command::{Ctx, Cursor, Reply};
+
+use super::options::{self, QueryOptions};
+use super::{SINCE, looks, queried, queries, results};
+use crate::catalog::Index;
+use crate::highlight::{self, Highlighter};
+use crate::hits::{CHUNK, Request};
+use crate::query::explain::explain;
+use crate::query::profile::Profile;
+use crate::query::run::{Found, Hit, Stored};
+use crate::query::{self, Clause, Query};
+use crate::schema::{Kind, Place, Schema};
+use crate::source::{Extra, Source};
+use crate::value::{Value, significant};
+use crate::words::{Words, bare, error, keyword, shown};
+
+/// Specs of the commands in this file.
+pub(super) const COMMANDS: &[CommandSpec] = &[
+    queries("ft.search", -3, |ctx| search(ctx, 2, &mut None)).docs(
+        SINCE,
+        "Finds the documents that match a query.",
+        "O(N) in the number of matches",
+        "index query [NOCONTENT] [VERBATIM] [WITHSCORES] [RETURN count field [field ...]] [SCORER scorer] \
+         [SORTBY field [ASC | DESC]] [LIMIT offset num] [TIMEOUT timeout] \
+         [PARAMS count name value [name value ...]] [DIALECT dialect]",
+    ),
+    looks("ft.explain", -3, |ctx| plan(ctx).map(|plan| ctx.reply.bulk(plan))).docs(
+        SINCE,
+        "Shows how a query is understood.",
+        "O(1)",
+        "index query [DIALECT dialect]",
+    ),
+    looks("ft.explaincli", -3, explain_in_lines).docs(
+        SINCE,
+        "Shows how a query is understood, as an array of lines.",
+        "O(1)",
+        "index query [DIALECT dialect]",
+    ),
+];
+
+/// Most fields of RETURN.
+const RETURNED_MAX: usize = 1024;
+/// Most bytes in the documents of one reply.
+const REPLY_MAX: usize = 1 << 30;
+
+/// The options that only FT.SEARCH has.
+#[derive(Default)]
+struct Options<'a> {
+    /// The fields of RETURN, each with its name in the reply. Empty with NOCONTENT.
+    returned: Option<Vec<(&'a [u8], &'a [u8])>>,
+    with_scores: bool,
+    explains: bool,
+    with_payloads: bool,
+    with_sort_keys: bool,
+    /// A field, and whether it descends.
+    sort: Option<(&'a [u8], bool)>,
+    page: (usize, usize),
+    highlight: highlight::Options<'a>,
+}
+
+/// Parses the query in argument `at` with its options.
+fn parse<'a>(
+    ctx: &Ctx<'a>,
+    index: &Index,
+    at: usize,
+) -> Result<(Query, QueryOptions<'a>, Options<'a>)> {
+    let (mut common, mut own) =
+        (QueryOptions::new(ctx)?, Options { page: (0, 10), ..Options::default() });
+    let (mut args, mut conditions, mut has_no_content) =
+        (Cursor::new(ctx.args, at + 1), Vec::new(), false);
+    let field =
+        |name, kind| index.schema.position(name).filter(|at| index.schema.fields[*at].kind == kind);
+    while let Some(word) = args.take_next() {
+        match &*keyword(word) {
+            "NOCONTENT" => has_no_content = true,
+            "WITHSCORES" => own.with_scores = true,
+            "EXPLAINSCORE" => own.explains = true,
+            "WITHPAYLOADS" => own.with_payloads = true,
+            "WITHSORTKEYS" => own.with_sort_keys = true,
+            "RETURN" => own.returned = Some(returned(args.list("RETURN")?)?),
+            "SORTBY" => {
+                own.sort =
+                    Some((bare(args.word("SORTBY")?), !args.take("asc") && args.take("desc")));
+            }
+            "LIMIT" => own.page = (args.count("LIMIT")?, args.count("LIMIT")?),
+            "HIGHLIGHT" => own.highlight.parse_highlight(&mut args)?,
+            "SUMMARIZE" => own.highlight.parse_summary(&mut args)?,
+            "FILTER" => {
+                let (name, low, high) =
+                    (args.word("FILTER")?, args.word("FILTER")?, args.word("FILTER")?);
+                let low = query::range_bound(low)
+                    .ok_or_else(|| error!("Bad lower range: {}", shown(low)))?;
+                let high = query::range_bound(high)
+                    .ok_or_else(|| error!("Bad upper range: {}", shown(high)))?;
+                conditions.push(
+                    field(name, Kind::Numeric)
+                        .map_or(Clause::Nothing, |at| Clause::Range(at, low, high)),
+                );
+            }
+            "GEOFILTER" => {
+                let Ok(&[name, x, y, radius, unit]) = args.take_slice(5) else {
+                    return Err(error!("GEOFILTER requires 5 arguments"));
+                };
+                let circle =
+                    field(name, Kind::Geo).map(|at| query::circle(at, [x, y, radius, unit]));
+                conditions.push(circle.transpose()?.unwrap_or(Clause::Nothing));
+            }
+            _ => common.parse(word, &mut args, at + 1)?,
+        }
+    }
+    let max = common.settings.results_max as usize;
+    if own.page.1 > max {
+        return Err(error!("LIMIT exceeds maximum of {max}"));
+    } else if own.page.0 > max {
+        return Err(error!("OFFSET exceeds maximum of {max}"));
+    } else if own.explains && !own.with_scores {
+        return Err(error!("EXPLAINSCORE must be accompanied with WITHSCORES"));
+    } else if own.highlight.is_on()
+        && ["NOHL", "NOOFFSETS"].iter().any(|it| index.schema.options.contains(it))
+    {
+        return Err(error!(
+            "Cannot use highlight/summarize because NOOFSETS was specified at index level"
+        ));
+    } else if conditions.len() > RETURNED_MAX {
+        return Err(error!("Too many filters"));
+    }
+    let mut named =
+        Vec::from_iter(own.highlight.named().take(RETURNED_MAX).map(|name| (name, name)));
+    named.sort_unstable();
+    named.dedup();
+    own.returned =
+        has_no_content.then(Vec::new).or(own.returned).or(Some(named).filter(|it| !it.is_empty()));
+    let mut query = common.query(index, ctx.arg(at))?;
+    conditions.into_iter().for_each(|condition| query.restrict(condition.into()));
+    Ok((query, common, own))
+}
+
+fn returned<'a>(words: &'a [&'a [u8]]) -> Result<Vec<(&'a [u8], &'a [u8])>> {
+    let (mut words, mut all) = (Cursor::new(words, 0), Vec::new());
+    while let Some(name) = words.take_next() {
+        let alias = if words.take("as") { words.take_next() } else { Some(name) };
+        let alias =
+            alias.ok_or_else(|| error!("RETURN path AS name - must be accompanied with NAME"))?;
+        if all.len() >= RETURNED_MAX {
+            return Err(error!("Too many fields in RETURN"));
+        } else if all.iter().all(|(_, known)| *known != alias) {
+            all.push((name, alias));
+        }
+    }
+    Ok(all)
+}
+
+/// A result, ready to be written.
+struct Shown {
+    hit: Hit,
+    sort_key: Value,
+    payload: Option<Vec<u8>>,
+    fields: Vec<(Vec<u8>, Value)>,
+}
+
+/// What is returned of each document.
+struct Projection<'a> {
+    schema: &'a Schema,
+    dialect: u8,
+    /// The names in the reply. Each is one of the hit's values, or one of `places`.
+    computed: Vec<(&'a [u8], usize)>,
+    loaded: Vec<&'a [u8]>,
+    places: Vec<Place>,
+    shows_all: bool,
+    highlighter: Option<Highlighter<'a>>,
+}
+
+impl Projection<'_> {
+    fn fields(&self, hit: &Hit, source: &Source) -> Result<Vec<(Vec<u8>, Value)>> {
+        let computed =
+            self.computed.iter().map(|(name, at)| (name.to_vec(), hit.values[*at].clone()));
+        let values = source.values(&hit.key, &self.places, self.dialect)?;
+        let loaded = self.loaded.iter().map(|name| name.to_vec()).zip(values);
+        let mut fields = Vec::from_iter(computed.chain(loaded));
+        if self.shows_all {
+            let mut rest = source.everything(self.schema, self.dialect);
+            rest.retain(|(name, _)| fields.iter().all(|(known, _)| known != name));
+            fields.extend(rest);
+        }
+        fields.retain(|(_, value)| !matches!(value, Value::Missing));
+        for (name, value) in &mut fields {
+            let is_it =
+                |field: &crate::schema::Field| field.name == *name || field.place.name == *name;
+            if let (Some(highlighter), Value::Text(text)) = (&self.highlighter, &*value)
+                && self.schema.any_text(!0, is_it)
+            {
+                *value = Value::text(highlighter.apply(name, text));
+            }
+        }
+        Ok(fields)
+    }
+}
+
+/// Runs FT.SEARCH with the query in argument `at`. Fills in the profile, if there is one.
+pub(super) fn search(ctx: &mut Ctx<'_>, at: usize, profile: &mut Option<Profile>) -> Result {
+    let index = queried(ctx)?;
+    let (query, common, options) = parse(ctx, &index, at)?;
+    let (schema, synonyms) = (&*index.schema, index.synonyms());
+    // The hits have the distances, and then the sort key.
+    let values = Vec::from_iter((0..query.yields.len()).map(Stored::Distance));
+    let is_scored = options.page.1 > 0 && (options.with_scores || options.sort.is_none());
+    let mut request = common.request(&index, query, is_scored, values);
+    request.wanted.explains = options.explains;
+    let mut found = find(ctx, &mut request, &options, profile)?;
+
+    let yields = &request.query.yields;
+    let sorted_field =
+        options.sort.map(|(name, _)| name).filter(|name| schema.position(name).is_some());
+    let defaults = yields.iter().map(Vec::as_slice).chain(sorted_field).map(|name| (name, name));
+    let returned = options.returned.clone().unwrap_or_else(|| defaults.collect());
+    let distance = |name: &[u8]| yields.iter().position(|known| known == name);
+    let loaded = returned.iter().filter(|(name, _)| distance(name).is_none());
+    let language = common.language.unwrap_or(schema.language);
+    let projection = Projection {
+        schema,
+        dialect: common.dialect,
+        computed: returned
+            .iter()
+            .filter_map(|(name, alias)| Some((*alias, distance(name)?)))
+            .collect(),
+        loaded: loaded.clone().map(|(_, alias)| *alias).collect(),
+        places: loaded.map(|(name, _)| schema.place(name)).collect(),
+        shows_all: options.returned.is_none(),
+        highlighter: Highlighter::new(&options.highlight, &request.query, &synonyms, language),
+    };
+    let has_content = projection.shows_all || !returned.is_empty();
+    let mut shown =
+        show(ctx, &request, &mut found, &projection, has_content || options.with_payloads)?;
+    if let Some((_, is_descending)) = options.sort {
+        // A document that has changed since the match may have another place.
+        shown.iter_mut().for_each(|it| it.sort_key = it.hit.values.pop().unwrap_or_default());
+        shown.sort_by(|a, b| a.sort_key.sort_order(&b.sort_key, is_descending));
+    }
+    let extras = [options.with_scores, options.with_payloads, options.with_sort_keys, has_content];
+    let elements = 1 + extras.iter().filter(|is_shown| **is_shown).count();
+    results::begin(&mut ctx.reply, found.total, (shown.len(), elements), profile.is_some().into());
+    for one in &shown {
+        if ctx.reply.is_resp3() {
+            ctx.reply.map(elements + 1);
+        }
+        write(&mut ctx.reply, one, &options, has_content);
+    }
+    results::end(&mut ctx.reply, found.warning);
+    Ok(())
+}
+
+/// Finds the page of results. With SORTBY, each hit's last value is its sort key.
+fn find(
+    ctx: &mut Ctx<'_>,
+    request: &mut Request,
+    options: &Options<'_>,
+    profile: &mut Option<Profile>,
+) -> Result<Found> {
+    let (schema, (skipped, count)) = (Arc::clone(&request.index.schema), options.page);
+    let Some((name, is_descending)) = options.sort else {
+        (request.wanted.order, request.wanted.page) = (Some((Stored::Score, true)), options.page);
+        return options::find(ctx, request, profile);
+    };
+    let stored = match (
+        request.query.yields.iter().position(|known| known == name),
+        schema.position(name),
+    ) {
+        (Some(at), _) => Some(Stored::Distance(at)),
+        (None, Some(at)) => schema.fields[at].is_stored().then_some(Stored::Field(at)),
+        (None, None) => return Err(error!("Property `{}` not loaded nor in schema", shown(name))),
+    };
+    if let Some(stored) = stored {
+        (request.wanted.order, request.wanted.page) = (Some((stored, is_descending)), options.page);
+        request.wanted.values.push(stored);
+        return options::find(ctx, request, profile);
+    }
+    // The field is not sortable, so every match is read.
+    let (mut found, place) = (options::find(ctx, request, profile)?, schema.place(name));
+    let mut rest = std::mem::take(&mut found.hits).into_iter();
+    while rest.len() > 0 && count > 0 {
+        for (mut hit, source) in
+            request.read(&mut ctx.data, rest.by_ref().take(CHUNK).collect(), Extra::These(&[]))
+        {
+            hit.values.push(source.value(&hit.key, &place, 1));
+            found.hits.push(hit);
+        }
+        let end = skipped.saturating_add(count);
+        if found.hits.len() > end.saturating_mul(2) || rest.len() == 0 {
+            let key = |hit: &Hit| hit.values.last().cloned().unwrap_or_default();
+            found.hits.sort_by(|a, b| key(a).sort_order(&key(b), is_descending));
+            found.hits.truncate(end);
+        }
+    }
+    found.hits.drain(..skipped.min(found.hits.len()));
+    Ok(found)
+}
+
+/// Reads the documents of the results, if the reply needs them.
+fn show(
+    ctx: &mut Ctx<'_>,
+    request: &Request,
+    found: &mut Found,
+    projection: &Projection<'_>,
+    reads: bool,
+) -> Result<Vec<Shown>> {
+    let mut rest = std::mem::take(&mut found.hits).into_iter();
+    let plain = |hit| Shown { hit, sort_key: Value::Missing, payload: None, fields: Vec::new() };
+    if !reads {
+        return Ok(rest.map(plain).collect());
+    }
+    let extra = if projection.shows_all { Extra::All } else { Extra::These(&projection.places) };
+    let (mut all, mut bytes, count) = (Vec::new(), 0, rest.len());
+    while rest.len() > 0 {
+        for (hit, source) in request.read(&mut ctx.data, rest.by_ref().take(CHUNK).collect(), extra)
+        {
+            let payload =
+                projection.schema.payload_field.iter().flat_map(|place| source.raw(place)).next();
+            let payload = payload.and_then(|raw| raw.text()).map(<[u8]>::to_vec);
+            let fields = projection.fields(&hit, &source)?;
+            bytes += fields.iter().map(|(name, value)| name.len() + value.weight()).sum::<usize>();
+            if bytes > REPLY_MAX {
+                return Err(ReplyError::fixed(
+                    "The reply would be longer than 1 GB. Use a smaller LIMIT.",
+                ));
+            }
+            all.push(Shown { payload, fields, ..plain(hit) });
+        }
+    }
+    found.total -= count - all.len();
+    Ok(all)
+}
+
+fn write(reply: &mut Reply<'_>, shown: &Shown, options: &Options<'_>, has_content: bool) {
+    results::label(reply, "id");
+    reply.bulk(&shown.hit.key);
+    if options.with_scores {
+        results::label(reply, "score");
+        if shown.hit.explanation.is_some() {
+            reply.array(2);
+        }
+        reply.double(shown.hit.score);
+        shown.hit.explanation.iter().for_each(|explanation| explanation.write(reply));
+    }
+    if options.with_payloads {
+        results::label(reply, "payload");
+        shown.payload.as_ref().map_or(Value::Null, Value::text).write(reply);
+    }
+    if options.with_sort_keys {
+        results::label(reply, "sortkey");
+        match &shown.sort_key {
+            Value::Number(x) => reply.bulk(format!("#{}", significant(*x, 17))),
+            Value::Text(text) => reply.bulk([b"$", &text[..]].concat()),
+            _ => reply.null(),
+        }
+    }
+    let pairs = Vec::from_iter(shown.fields.iter().map(|(name, value)| (name, value)));
+    results::fields(reply, has_content.then_some(&pairs));
+}
+
+fn plan(ctx: &Ctx<'_>) -> Result<String> {
+    let index = queried(ctx)?;
+    Ok(explain(&parse(ctx, &index, 2)?.0, &index.schema))
+}
+
+fn explain_in_lines(ctx: &mut Ctx<'_>) -> Result {
+    let plan = plan(ctx)?;
+    ctx.reply.array(plan.split('\n').count());
+    plan.split('\n').for_each(|line| ctx.reply.status(line));
+    Ok(())
+}

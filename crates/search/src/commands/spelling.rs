@@ -1,0 +1,176 @@
+//! FT.SPELLCHECK with its dictionaries, and FT.TAGVALS: commands on the terms of an index.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ochre_command::outcome::Result;
+use ochre_command::spec::{CommandSpec, Flags};
+use ochre_command::{Ctx, Cursor, Reply};
+
+use super::options::QueryOptions;
+use super::{SINCE, UNKNOWN, changed, defines, find, looks, queries, service};
+use crate::contents::Contents;
+use crate::query::Clause;
+use crate::schema::{FieldMask, Kind};
+use crate::text::{self, Distance};
+use crate::words::{Words, error, keyword, shown};
+
+/// Specs of the commands in this file.
+pub(super) const COMMANDS: &[CommandSpec] = &[
+    queries("ft.spellcheck", -3, check).docs(
+        SINCE,
+        "Suggests corrections for the words of a query that no document has.",
+        "O(N) in the number of terms",
+        "index query [DISTANCE distance] [TERMS <INCLUDE | EXCLUDE> dictionary] [DIALECT dialect]",
+    ),
+    queries("ft.tagvals", 3, tags).docs(SINCE, "Lists the tags of a field.", "O(N)", "index field"),
+    defines("ft.dictadd", -3, |ctx| edit(ctx, |terms, term| terms.insert(term.to_vec())))
+        .with(Flags::DENYOOM)
+        .docs(SINCE, "Adds words to a dictionary.", "O(N)", "dictionary term [term ...]"),
+    defines("ft.dictdel", -3, |ctx| edit(ctx, |terms, term| terms.remove(term))).docs(
+        SINCE,
+        "Removes words from a dictionary.",
+        "O(N)",
+        "dictionary term [term ...]",
+    ),
+    looks("ft.dictdump", 2, dump).docs(
+        SINCE,
+        "Lists the words of a dictionary.",
+        "O(N)",
+        "dictionary",
+    ),
+];
+
+/// Most unknown words of a query that are corrected. Each costs a scan of the terms.
+const CORRECTED_MAX: usize = 64;
+
+type Dictionary = BTreeSet<Vec<u8>>;
+
+fn edit(ctx: &mut Ctx<'_>, change: fn(&mut Dictionary, &[u8]) -> bool) -> Result {
+    let (name, terms) = (ctx.arg(1), &ctx.args[2..]);
+    let count = service(ctx)?.change(|catalog| {
+        let dictionary = Arc::make_mut(catalog.dictionaries.entry(name.to_vec()).or_default());
+        let count = terms.iter().filter(|term| change(dictionary, term)).count();
+        catalog.dictionaries.retain(|_, dictionary| !dictionary.is_empty());
+        count
+    });
+    if count > 0 {
+        changed(ctx);
+    }
+    ctx.reply.integer(count as i64);
+    Ok(())
+}
+
+fn dump(ctx: &mut Ctx<'_>) -> Result {
+    let terms = service(ctx)?.catalog().dictionaries.get(ctx.arg(1)).cloned().unwrap_or_default();
+    ctx.reply.set(terms.len());
+    terms.iter().for_each(|term| ctx.reply.bulk(term));
+    Ok(())
+}
+
+fn tags(ctx: &mut Ctx<'_>) -> Result {
+    let index = find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?;
+    let at = index.schema.position(ctx.arg(2)).ok_or_else(|| error!("No such field"))?;
+    if !matches!(index.schema.fields[at].kind, Kind::Tag { .. }) {
+        return Err(error!("Not a tag field"));
+    }
+    service(ctx)?.settle(&mut ctx.data, Some(&index), || true);
+    let contents = index.contents.read();
+    let tags =
+        Vec::from_iter(contents.columns[at].tags.iter().filter(|(_, it)| contents.count(it) > 0));
+    ctx.reply.set(tags.len());
+    tags.into_iter().for_each(|(tag, _)| ctx.reply.bulk(tag));
+    Ok(())
+}
+
+fn check(ctx: &mut Ctx<'_>) -> Result {
+    let (search, index) = (service(ctx)?, find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?);
+    let (catalog, mut options, mut args) =
+        (search.catalog(), QueryOptions::new(ctx)?, Cursor::new(ctx.args, 3));
+    let (mut distance, mut included, mut excluded) = (1, Vec::new(), Vec::new());
+    while let Some(word) = args.take_next() {
+        match &*keyword(word) {
+            "DISTANCE" => {
+                let given =
+                    args.count("DISTANCE").ok().filter(|distance| (1..=4).contains(distance));
+                distance = given.ok_or_else(|| {
+                    error!("bad distance given, distance must be a natural number between 1 to 4")
+                })?;
+            }
+            "TERMS" => {
+                let list = match &*keyword(args.word("TERMS")?) {
+                    "INCLUDE" => &mut included,
+                    "EXCLUDE" => &mut excluded,
+                    _ => return Err(error!("bad format, exclude/include operation was not given")),
+                };
+                let name = args.word("TERMS")?;
+                let found = catalog.dictionaries.get(name);
+                list.push(&**found.ok_or_else(|| error!("Dict does not exist: {}", shown(name)))?);
+            }
+            _ => options.parse(word, &mut args, 3)?,
+        }
+    }
+    options.is_verbatim = true;
+    let (query, mut words) = (options.query(&index, ctx.arg(2))?, Vec::new());
+    query.root.each_wanted(&mut |clause| {
+        if let Clause::Term { text, fields, .. } = clause {
+            words.push((&text[..], *fields));
+        }
+    });
+    search.settle(&mut ctx.data, Some(&index), || true);
+    let contents = index.contents.read();
+    words.retain(|(word, fields)| {
+        share(&contents, word, *fields) == 0.0
+            && !excluded.iter().any(|terms| terms.contains(*word))
+    });
+    words.truncate(CORRECTED_MAX);
+    if ctx.reply.is_resp3() {
+        ctx.reply.map(1);
+        ctx.reply.status("results");
+        ctx.reply.map(words.len());
+    } else {
+        ctx.reply.array(words.len());
+    }
+    for (word, fields) in words {
+        let mut measure = Distance::new(word, distance);
+        let mut is_near = |term: &&[u8]| measure.to(term).0.is_some();
+        let known = contents.terms.keys().map(|term| &**term).filter(|term| text::is_word(term));
+        let known = known.filter(&mut is_near).map(|term| (term, share(&contents, term, fields)));
+        let mut near = BTreeMap::from_iter(known.filter(|(_, share)| *share > 0.0));
+        for term in included.iter().copied().flatten().map(Vec::as_slice).filter(is_near) {
+            near.entry(term).or_insert(0.0);
+        }
+        let mut near = Vec::from_iter(near);
+        near.sort_by(|a, b| b.1.total_cmp(&a.1));
+        write_corrections(&mut ctx.reply, word, &near);
+    }
+    Ok(())
+}
+
+/// The share of the documents that have a term in one of these fields.
+fn share(contents: &Contents, term: &[u8], fields: FieldMask) -> f64 {
+    let postings = contents.terms.get(term).into_iter().flat_map(|postings| postings.iter());
+    let count =
+        postings.filter(|(id, it)| it.fields & fields != 0 && contents.doc(*id).is_some()).count();
+    count as f64 / contents.ids.len().max(1) as f64
+}
+
+fn write_corrections(reply: &mut Reply<'_>, word: &[u8], near: &[(&[u8], f64)]) {
+    if !reply.is_resp3() {
+        reply.array(3);
+        reply.status("TERM");
+    }
+    reply.bulk(word);
+    reply.array(near.len());
+    for (term, share) in near {
+        if reply.is_resp3() {
+            reply.map(1);
+            reply.bulk(term);
+            reply.double(*share);
+        } else {
+            reply.array(2);
+            reply.double(*share);
+            reply.bulk(term);
+        }
+    }
+}

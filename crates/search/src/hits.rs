@@ -1,0 +1,112 @@
+//! From a query to documents: settles the index, runs the query, and reads the results' keys.
+//!
+//! No lock is held from the match to the read, so a document may have changed in between. Its
+//! fingerprint shows that. The query is then run on an index of that one copy. So a returned document
+//! matches the query as it is returned. One that is gone or no longer matches is left out.
+
+use std::sync::Arc;
+
+use ochre_command::{Data, Key};
+
+use crate::analysis::analyse;
+use crate::catalog::Index;
+use crate::contents::{Contents, Version};
+use crate::query::profile::Profile;
+use crate::query::run::{self, Found, Hit, Stored, Wanted};
+use crate::query::{Query, Timer};
+use crate::service::Search;
+use crate::source::{Extra, Source};
+
+/// Results whose documents are in memory at a time.
+pub(crate) const CHUNK: usize = 1024;
+
+/// A query with its index.
+#[derive(Debug)]
+pub(crate) struct Request {
+    pub(crate) index: Arc<Index>,
+    pub(crate) query: Query,
+    pub(crate) wanted: Wanted,
+    /// The time limit for finding the matches, in milliseconds; 0 for none.
+    pub(crate) timeout_ms: u64,
+}
+
+impl Request {
+    /// Finds the results among all writes that were acknowledged so far.
+    pub(crate) fn find(
+        &self,
+        search: &Search,
+        data: &mut Data<'_>,
+        mut profile: Option<&mut Profile>,
+    ) -> Found {
+        let server = data.env.server;
+        profile.iter_mut().for_each(|profile| profile.parsed_ns = server.ticks_ns());
+        search.settle(data, Some(&self.index), || true);
+        let contents = self.index.contents.read();
+        profile.iter_mut().for_each(|profile| profile.settled_ns = server.ticks_ns());
+        let clock = || server.ticks_ns();
+        let timer = Timer::new(&clock, self.timeout_ms, profile.is_some());
+        run::run(
+            (&self.index.schema, &contents),
+            (&self.query, &self.wanted),
+            data.env.expiry_now,
+            (&timer, profile),
+        )
+    }
+
+    /// Copies the documents of some results, with one lock for each shard.
+    pub(crate) fn read(
+        &self,
+        data: &mut Data<'_>,
+        hits: Vec<Hit>,
+        extra: Extra<'_>,
+    ) -> Vec<(Hit, Source)> {
+        let (schema, now, shards) = (&*self.index.schema, data.env.expiry_now, data.env.shards);
+        let mut keys = Vec::from_iter(hits.iter().map(|hit| Key::new(&hit.key)).enumerate());
+        keys.sort_unstable_by_key(|(_, key)| shards.of(key.hash));
+        let mut sources = Vec::from_iter(hits.iter().map(|_| None));
+        for group in keys.chunk_by(|a, b| shards.of(a.1.hash) == shards.of(b.1.hash)) {
+            data.with_shard(shards.of(group[0].1.hash), |shard| {
+                for (at, key) in group {
+                    sources[*at] = Source::copy(shard.db(0), *key, schema, extra, (now, now));
+                }
+            });
+        }
+        let checked = |(hit, source): (Hit, Option<Source>)| match source? {
+            source if source.fingerprint(schema) == hit.fingerprint => Some((hit, source)),
+            source => Some((self.match_again(hit, &source)?, source)),
+        };
+        hits.into_iter().zip(sources).filter_map(checked).collect()
+    }
+
+    /// Tests a changed document. It keeps its score, which depends on the other documents.
+    fn match_again(&self, mut hit: Hit, source: &Source) -> Option<Hit> {
+        let schema = &*self.index.schema;
+        let analysis = analyse(schema, &self.index.synonyms(), &hit.key, source).ok()??;
+        let mut contents = Contents::new(schema);
+        contents.insert(Arc::clone(&hit.key), Version::default(), analysis);
+        let (values, limits) = (self.wanted.values.clone(), self.wanted.limits);
+        let wanted = Wanted {
+            scorer: None,
+            explains: false,
+            payload: Vec::new(),
+            limits,
+            values,
+            order: None,
+            page: (0, 1),
+        };
+        let new = run::run(
+            (schema, &contents),
+            (&self.query, &wanted),
+            0,
+            (&Timer::new(&|| 0, 0, false), None),
+        )
+        .hits
+        .pop()?;
+        for ((old, new), stored) in hit.values.iter_mut().zip(new.values).zip(&wanted.values) {
+            if *stored != Stored::Score {
+                *old = new;
+            }
+        }
+        Some(hit)
+    }
+}

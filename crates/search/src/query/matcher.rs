@@ -1,0 +1,220 @@
+//! A tree of cursors that finds a query's documents in the order of their ids.
+//!
+//! Every node can seek: it moves to its first match at or after an id. An intersection lets its rarest
+//! child lead. Nodes may match dead ids; the caller leaves those out.
+//!
+//! Once the [`Timer`] has run out, every seek returns [`END`], and the current match is not valid.
+
+use std::cell::Cell;
+
+use super::Window;
+use crate::contents::{DocId, END};
+use crate::postings::Reader;
+use crate::schema::FieldMask;
+
+/// The time limit of a query.
+pub(crate) struct Timer<'a> {
+    /// Monotonic nanoseconds.
+    pub(super) clock: &'a dyn Fn() -> u64,
+    deadline_ns: u64,
+    /// Each seek is timed, for FT.PROFILE.
+    measures: bool,
+    /// Steps until the clock is read again.
+    steps: Cell<u32>,
+    is_over: Cell<bool>,
+}
+
+impl<'a> Timer<'a> {
+    const STEPS: u32 = 10_000;
+
+    /// Starts the timer. A limit of 0 never runs out.
+    pub(crate) fn new(clock: &'a dyn Fn() -> u64, limit_ms: u64, measures: bool) -> Self {
+        let limit_ns = if limit_ms == 0 { u64::MAX } else { limit_ms.saturating_mul(1_000_000) };
+        let deadline_ns = clock().saturating_add(limit_ns);
+        Self {
+            clock,
+            deadline_ns,
+            measures,
+            steps: Cell::new(Self::STEPS),
+            is_over: Cell::new(false),
+        }
+    }
+
+    /// Counts a small step. Returns whether there is time for it.
+    #[inline]
+    pub(super) fn step(&self) -> bool {
+        self.steps.set(self.steps.get() - 1);
+        if self.steps.get() == 0 {
+            self.steps.set(Self::STEPS);
+            return self.check();
+        }
+        !self.is_over.get()
+    }
+
+    /// Reads the clock before a long step. Returns whether there is time for it.
+    pub(super) fn check(&self) -> bool {
+        self.is_over.set(self.is_over.get() || (self.clock)() > self.deadline_ns);
+        !self.is_over.get()
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
+        self.is_over.get()
+    }
+}
+
+pub(super) struct Matcher<'a> {
+    pub(super) kind: Kind<'a>,
+    pub(super) weight: f64,
+    /// The current match; 0 before the first seek.
+    pub(super) id: DocId,
+    /// At least as many as it has matches.
+    pub(super) estimate: usize,
+    /// For FT.PROFILE: its type, its matches so far, and the time of its seeks.
+    pub(super) name: &'static str,
+    pub(super) matches: usize,
+    pub(super) time_ns: u64,
+}
+
+pub(super) enum Kind<'a> {
+    /// Every id before this one.
+    All(DocId),
+    /// A term or a tag. `idf` is its rarity, as the query's scorer measures it.
+    Term {
+        text: &'a [u8],
+        reader: Reader<'a>,
+        fields: FieldMask,
+        idf: f64,
+    },
+    /// Ascending ids. Each counts `frequency` for the score.
+    Ids {
+        ids: std::iter::Peekable<std::vec::IntoIter<DocId>>,
+        frequency: u32,
+    },
+    /// The ids before `end` that pass a test.
+    Scan {
+        test: Box<dyn Fn(DocId) -> bool + 'a>,
+        end: DocId,
+    },
+    And(Vec<Matcher<'a>>, Window),
+    /// With `true`, only the first child that matches counts for the score.
+    Or(Vec<Matcher<'a>>, bool),
+    Not(Box<Matcher<'a>>, DocId),
+    Optional(Box<Matcher<'a>>, DocId),
+}
+
+impl<'a> Matcher<'a> {
+    pub(super) fn new(kind: Kind<'a>, estimate: usize) -> Self {
+        Self { kind, weight: 1.0, id: 0, estimate, name: "", matches: 0, time_ns: 0 }
+    }
+
+    /// Moves to the first match at or after `target`, and returns it or [`END`].
+    #[inline]
+    pub(super) fn seek(&mut self, target: DocId, timer: &Timer<'_>) -> DocId {
+        if self.id < target {
+            let began_ns = timer.measures.then(timer.clock);
+            self.id = if timer.step() { self.find(target, timer) } else { END };
+            self.matches += usize::from(self.id != END);
+            self.time_ns += began_ns.map_or(0, |began_ns| (timer.clock)() - began_ns);
+        }
+        self.id
+    }
+
+    fn find(&mut self, mut target: DocId, timer: &Timer<'_>) -> DocId {
+        let first = |end: DocId, test: &mut dyn FnMut(DocId) -> bool| {
+            (target..end).take_while(|_| timer.step()).find(|id| test(*id)).unwrap_or(END)
+        };
+        match &mut self.kind {
+            Kind::All(end) => {
+                if target < *end {
+                    target
+                } else {
+                    END
+                }
+            }
+            Kind::Term { reader, fields, .. } => loop {
+                target = reader.seek(target);
+                if target == END || reader.posting.fields & *fields != 0 {
+                    return target;
+                }
+                target += 1;
+            },
+            Kind::Ids { ids, .. } => {
+                while ids.next_if(|id| *id < target).is_some() {}
+                ids.peek().copied().unwrap_or(END)
+            }
+            Kind::Scan { test, end } => first(*end, &mut |id| test(id)),
+            Kind::Or(children, _) => {
+                children.iter_mut().map(|child| child.seek(target, timer)).min().unwrap_or(END)
+            }
+            Kind::Not(child, end) => first(*end, &mut |id| child.seek(id, timer) != id),
+            Kind::Optional(child, end) => first(*end, &mut |id| child.seek(id, timer) >= id),
+            Kind::And(children, window) => loop {
+                match children
+                    .iter_mut()
+                    .map(|child| child.seek(target, timer))
+                    .find(|id| *id != target)
+                {
+                    Some(END) => return END,
+                    Some(later) => target = later,
+                    None if fits(children, *window) => return target,
+                    None => target += 1,
+                }
+            },
+        }
+    }
+
+    /// The children that count for the current match.
+    pub(super) fn matching(&self) -> impl Iterator<Item = &Self> + Clone {
+        let (children, count) = match &self.kind {
+            Kind::Or(children, true) => (&children[..], 1),
+            Kind::And(children, _) | Kind::Or(children, false) => (&children[..], usize::MAX),
+            Kind::Optional(child, _) => (std::slice::from_ref(&**child), 1),
+            _ => (&[][..], 0),
+        };
+        children.iter().filter(|child| child.id == self.id).take(count)
+    }
+
+    /// Appends the word numbers of the current match.
+    fn add_positions(&self, out: &mut Vec<u32>) {
+        match &self.kind {
+            Kind::Term { reader, .. } => out.extend(reader.posting.positions()),
+            Kind::Or(children, _) => {
+                children.iter().filter(|it| it.id == self.id).for_each(|it| it.add_positions(out));
+            }
+            _ => self.matching().for_each(|child| child.add_positions(out)),
+        }
+    }
+
+    /// The word numbers of the current match in order; `None` if it is not a match of words.
+    pub(super) fn positions(&self) -> Option<Vec<u32>> {
+        let mut all = Vec::new();
+        self.add_positions(&mut all);
+        all.sort_unstable();
+        (!all.is_empty()).then_some(all)
+    }
+}
+
+/// Whether the words that the children have matched are close enough.
+fn fits(children: &[Matcher<'_>], window: Window) -> bool {
+    if window.slop.is_none() && !window.in_order {
+        return true;
+    }
+    let lists = Vec::from_iter(children.iter().filter_map(Matcher::positions));
+    let Some((first, others @ [_, ..])) = lists.split_first() else { return true };
+    let span_max = window.slop.unwrap_or(u32::MAX).saturating_add(others.len() as u32);
+    let from = |list: &[u32], start: u32| list.get(list.partition_point(|at| *at < start)).copied();
+    if window.in_order {
+        let end =
+            |start| others.iter().try_fold(start, |at: u32, list| from(list, at.checked_add(1)?));
+        return first.iter().any(|start| end(*start).is_some_and(|end| end - start <= span_max));
+    }
+    lists.iter().enumerate().any(|(leader, starts)| {
+        let others = lists.iter().enumerate().filter(|(at, _)| *at != leader);
+        let end = |start: u32| {
+            others
+                .clone()
+                .try_fold(start, |end, (_, list)| Some(end.max(from(list, start.checked_add(1)?)?)))
+        };
+        starts.iter().any(|start| end(*start).is_some_and(|end| end - start <= span_max))
+    })
+}

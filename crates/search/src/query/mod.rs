@@ -1,0 +1,181 @@
+//! The query language: from text to ranked documents.
+//!
+//! `parse` builds the tree of this file, with fields and parameters resolved, and words expanded to
+//! their stems, sounds and synonyms. The tree does not depend on an index's data. `plan` turns it into
+//! a tree of cursors over one index (`matcher`), `score` rates each match, and `run` keeps the best.
+
+pub(crate) mod explain;
+mod field;
+mod matcher;
+mod parse;
+mod plan;
+pub(crate) mod profile;
+pub(crate) mod run;
+pub(crate) mod score;
+
+use std::ops::Bound;
+
+use ochre_base::glob::{self, Case};
+use ochre_types::geohash::Position;
+
+pub(crate) use self::field::{circle, range_bound};
+pub(crate) use self::matcher::Timer;
+pub(crate) use self::parse::{Grammar, parse};
+use crate::schema::FieldMask;
+use crate::shapes::{Relation, Shape};
+use crate::text::Distance;
+
+/// A parsed query.
+#[derive(Debug)]
+pub(crate) struct Query {
+    pub(crate) root: Node,
+    /// Keeps only this many matches: those nearest to a vector.
+    pub(crate) knn: Option<(usize, Near)>,
+    /// The names under which distances are returned.
+    pub(crate) yields: Vec<Vec<u8>>,
+}
+
+/// A part of a query, with the factor for its score.
+#[derive(Debug)]
+pub(crate) struct Node {
+    pub(crate) clause: Clause,
+    pub(crate) weight: f64,
+}
+
+impl From<Clause> for Node {
+    fn from(clause: Clause) -> Self {
+        Self { clause, weight: 1.0 }
+    }
+}
+
+/// A condition on documents. A field is a position in the schema.
+#[derive(Debug)]
+pub(crate) enum Clause {
+    /// Matches nothing, as an unknown field does.
+    Nothing,
+    All,
+    /// A word in some TEXT fields. An expansion was not written by the client.
+    Term {
+        text: Vec<u8>,
+        fields: FieldMask,
+        is_expansion: bool,
+    },
+    /// The words that fit a pattern.
+    Words(Pattern, FieldMask),
+    And(Vec<Node>, Window),
+    Or(Vec<Node>),
+    Not(Box<Node>),
+    /// Matches everything, and adds to the score of what its child matches.
+    Optional(Box<Node>),
+    /// The documents with any of these tags.
+    Tags(usize, Vec<Pattern>),
+    Range(usize, Bound<f64>, Bound<f64>),
+    Circle {
+        field: usize,
+        center: Position,
+        meters: f64,
+    },
+    Shape(usize, Relation, Box<Shape>),
+    Missing(usize),
+    /// The vectors within a radius.
+    Within(f64, Near),
+    /// The documents with these keys.
+    Keys(Vec<Vec<u8>>),
+}
+
+/// How close the words of an intersection must be.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Window {
+    /// Most other words between them; `None` for any number.
+    pub(crate) slop: Option<u32>,
+    pub(crate) in_order: bool,
+    /// It was written in quotes, so its words are not expanded.
+    pub(crate) is_phrase: bool,
+}
+
+/// The vector of a KNN or range clause.
+#[derive(Debug)]
+pub(crate) struct Near {
+    /// `None` if the field is no vector field. Nothing matches then.
+    pub(crate) field: Option<usize>,
+    pub(crate) blob: Vec<u8>,
+    /// The name of the parameter that holds the blob.
+    pub(crate) parameter: Vec<u8>,
+    pub(crate) ef_runtime: Option<usize>,
+    pub(crate) epsilon: Option<f64>,
+    /// All distances are computed, without the graph.
+    pub(crate) is_exact: bool,
+    /// The position in [`Query::yields`], if the distance is returned.
+    pub(crate) yields: Option<usize>,
+}
+
+/// A set of words or tags.
+#[derive(Debug, Clone)]
+pub(crate) enum Pattern {
+    Exact(Vec<u8>),
+    Prefix(Vec<u8>),
+    Suffix(Vec<u8>),
+    Infix(Vec<u8>),
+    /// A glob with `*` and `?`.
+    Wildcard(Vec<u8>),
+    /// The words within a Levenshtein distance.
+    Fuzzy(Vec<u8>, usize),
+}
+
+impl Pattern {
+    /// The text that every match begins with.
+    pub(crate) fn head(&self) -> &[u8] {
+        match self {
+            Self::Exact(text) | Self::Prefix(text) => text,
+            Self::Wildcard(glob) => {
+                glob.split(|byte| b"*?\\".contains(byte)).next().unwrap_or(glob)
+            }
+            _ => &[],
+        }
+    }
+
+    /// Returns the test for a word or tag.
+    pub(crate) fn tester(&self) -> impl FnMut(&[u8]) -> bool {
+        let mut distance = match self {
+            Self::Fuzzy(word, max) => Some(Distance::new(word, *max)),
+            _ => None,
+        };
+        move |term| match self {
+            Self::Exact(text) => term == text,
+            Self::Prefix(text) => term.starts_with(text),
+            Self::Suffix(text) => term.ends_with(text),
+            Self::Infix(text) => term.windows(text.len().max(1)).any(|part| part == text),
+            Self::Wildcard(glob) => glob::matches(glob, term, Case::Sensitive),
+            Self::Fuzzy(..) => {
+                distance.as_mut().is_some_and(|distance| distance.to(term).0.is_some())
+            }
+        }
+    }
+}
+
+impl Node {
+    /// Visits this node and all below it, but for negated ones.
+    pub(crate) fn each_wanted<'a>(&'a self, visit: &mut impl FnMut(&'a Clause)) {
+        visit(&self.clause);
+        match &self.clause {
+            Clause::And(children, _) | Clause::Or(children) => {
+                children.iter().for_each(|child| child.each_wanted(visit));
+            }
+            Clause::Optional(child) => child.each_wanted(visit),
+            _ => {}
+        }
+    }
+}
+
+impl Query {
+    /// Adds a condition that all results must meet.
+    pub(crate) fn restrict(&mut self, condition: Node) {
+        match &mut self.root.clause {
+            Clause::And(children, window) if !window.is_phrase => children.push(condition),
+            _ => {
+                let root = std::mem::replace(&mut self.root, Clause::Nothing.into());
+                self.root = Clause::And(vec![root, condition], Window::default()).into();
+            }
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! What FT.PROFILE reports of a query: times, and the work of each cursor.
+
+use super::matcher::{Kind, Matcher};
+use super::{Clause, Pattern};
+
+#[derive(Debug, Default)]
+pub(crate) struct Profile {
+    /// The monotonic times at which the query was parsed, and the index was settled.
+    pub(crate) parsed_ns: u64,
+    pub(crate) settled_ns: u64,
+    pub(crate) root: Option<Part>,
+}
+
+/// One cursor.
+#[derive(Debug)]
+pub(crate) struct Part {
+    /// Its type, as RediSearch names it.
+    pub(crate) name: &'static str,
+    /// For a union, the type of its clause.
+    pub(crate) union_of: Option<&'static str>,
+    /// A term or tag, with the number of its postings.
+    pub(crate) term: Option<(Vec<u8>, usize)>,
+    pub(crate) matches: usize,
+    /// The time of its seeks, with those of its children.
+    pub(crate) time_ns: u64,
+    pub(crate) children: Vec<Part>,
+}
+
+impl Part {
+    pub(super) fn of(matcher: &Matcher<'_>) -> Self {
+        let Matcher { name, matches, time_ns, .. } = *matcher;
+        let mut part =
+            Self { name, union_of: None, term: None, matches, time_ns, children: Vec::new() };
+        match &matcher.kind {
+            Kind::Term { text, reader, .. } => {
+                // Only words have positions.
+                let is_tag = name.is_empty() && matches > 0 && reader.posting.positions.is_empty();
+                part.name = if is_tag { "TAG" } else { "TEXT" };
+                part.term = Some((text.to_vec(), matcher.estimate));
+            }
+            Kind::Or(children, _) => {
+                (part.name, part.union_of) = ("UNION", Some(name));
+                part.children.extend(children.iter().map(Self::of));
+            }
+            Kind::And(children, _) => part.children.extend(children.iter().map(Self::of)),
+            Kind::Not(child, _) | Kind::Optional(child, _) => part.children.push(Self::of(child)),
+            Kind::All(_) | Kind::Ids { .. } | Kind::Scan { .. } => {}
+        }
+        part
+    }
+
+    /// The part for a KNN clause.
+    pub(super) fn nearest(matches: usize, time_ns: u64, filter: Option<Self>) -> Self {
+        Self {
+            name: "VECTOR",
+            union_of: None,
+            term: None,
+            matches,
+            time_ns,
+            children: Vec::from_iter(filter),
+        }
+    }
+}
+
+pub(super) fn name(clause: &Clause) -> &'static str {
+    match clause {
+        Clause::Nothing => "EMPTY",
+        Clause::All => "WILDCARD",
+        Clause::Term { .. } => "TEXT",
+        Clause::Words(Pattern::Fuzzy(..), _) => "FUZZY",
+        Clause::Words(..) => "PREFIX",
+        Clause::And(..) => "INTERSECT",
+        Clause::Or(_) => "UNION",
+        Clause::Not(_) => "NOT",
+        Clause::Optional(_) => "OPTIONAL",
+        Clause::Tags(..) => "TAG",
+        Clause::Range(..) => "NUMERIC",
+        Clause::Circle { .. } => "GEO",
+        Clause::Shape(..) => "GEOSHAPE",
+        Clause::Missing(_) => "MISSING",
+        Clause::Within(..) => "VECTOR",
+        Clause::Keys(_) => "ID-LIST",
+    }
+}

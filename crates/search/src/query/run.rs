@@ -1,0 +1,290 @@
+//! Runs a query on an index, under its read lock: finds the matches, and keeps the best.
+//!
+//! The result names keys and has copies of values. So it stays valid after the lock is released.
+//! Equal results are in the order of their last writes, and then of their names.
+
+use std::cmp::Ordering;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use ochre_base::clock::{Millis, has_expired};
+
+use super::matcher::{Matcher, Timer};
+use super::plan::Planner;
+use super::profile::{Part, Profile};
+use super::score::{Explanation, Rating, Scorer};
+use super::{Clause, Near, Query};
+use crate::contents::{Contents, Doc, DocId, END};
+use crate::schema::Schema;
+use crate::value::Value;
+
+/// A KNN query computes all distances if its filter leaves at most this many documents, or at most
+/// one in [`EXACT_SHARE`]. A walk of the graph would pass more nodes than that.
+const EXACT_COUNT: usize = 1000;
+const EXACT_SHARE: usize = 20;
+
+/// The limits on patterns.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    /// Shortest prefix, suffix or infix in bytes. A shorter one matches nothing.
+    pub(crate) prefix_min: usize,
+    /// Most words that one pattern stands for.
+    pub(crate) expansions_max: usize,
+}
+
+/// A value that the index has for each result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stored {
+    /// A sortable field, by its position in the schema.
+    Field(usize),
+    /// A distance, by its position in [`Query::yields`].
+    Distance(usize),
+    Score,
+}
+
+/// What the caller needs of a query's results.
+#[derive(Debug)]
+pub(crate) struct Wanted {
+    /// `None` leaves all scores 0.
+    pub(crate) scorer: Option<Scorer>,
+    pub(crate) explains: bool,
+    pub(crate) payload: Vec<u8>,
+    pub(crate) limits: Limits,
+    pub(crate) values: Vec<Stored>,
+    /// The value to sort by, and whether it descends.
+    pub(crate) order: Option<(Stored, bool)>,
+    /// The number of results to skip, and the most to keep after them.
+    pub(crate) page: (usize, usize),
+}
+
+/// One result.
+#[derive(Debug)]
+pub(crate) struct Hit {
+    pub(crate) key: Arc<[u8]>,
+    pub(crate) fingerprint: u64,
+    pub(crate) score: f64,
+    /// One for each of [`Wanted::values`].
+    pub(crate) values: Vec<Value>,
+    pub(crate) explanation: Option<Box<Explanation>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Found {
+    /// Number of all results.
+    pub(crate) total: usize,
+    pub(crate) hits: Vec<Hit>,
+    /// The reason why results may be missing.
+    pub(crate) warning: Option<&'static str>,
+}
+
+pub(crate) const TIMED_OUT: &str = "Timeout limit was reached";
+
+/// A match, with the value that it is sorted by.
+struct Match {
+    id: DocId,
+    write: u64,
+    score: f64,
+    order: Value,
+}
+
+/// Runs a query. Documents that have expired by `now` are left out.
+pub(crate) fn run(
+    (schema, contents): (&Schema, &Contents),
+    (query, wanted): (&Query, &Wanted),
+    now: Millis,
+    (timer, profile): (&Timer<'_>, Option<&mut Profile>),
+) -> Found {
+    let (scorer, limits, distances) =
+        (wanted.scorer, wanted.limits, vec![HashMap::new(); query.yields.len()]);
+    let planner = Planner {
+        schema,
+        contents,
+        scorer,
+        limits,
+        timer,
+        distances,
+        is_cut_short: false,
+        readers: 0,
+    };
+    let mut run = Run { planner, wanted, now, root: None };
+    let began_ns = (timer.clock)();
+    let mut matches = match &query.knn {
+        Some((count, near)) if matches!(query.root.clause, Clause::All) => {
+            run.nearest(*count, near, None)
+        }
+        Some((count, near)) => {
+            let all = run.matches(query);
+            run.nearest(*count, near, Some(all))
+        }
+        None => run.matches(query),
+    };
+    let total = matches.len();
+    if let Some(profile) = profile {
+        let (time_ns, filter) = ((timer.clock)() - began_ns, run.root.as_ref().map(Part::of));
+        profile.root =
+            if query.knn.is_some() { Some(Part::nearest(total, time_ns, filter)) } else { filter };
+    }
+    run.rank(&mut matches);
+    let mut hits = Vec::from_iter(matches.iter().filter_map(|found| run.hit(found)));
+    if wanted.explains {
+        run.explain(query, &matches, &mut hits);
+    }
+    let cut_short = run.planner.is_cut_short.then_some("Max prefix expansions limit was reached");
+    Found { total, hits, warning: timer.is_over().then_some(TIMED_OUT).or(cut_short) }
+}
+
+struct Run<'a, 't> {
+    planner: Planner<'a, 't>,
+    wanted: &'a Wanted,
+    now: Millis,
+    /// The cursors that have found the matches.
+    root: Option<Matcher<'a>>,
+}
+
+impl<'a> Run<'a, '_> {
+    fn live(&self, id: DocId) -> Option<&'a Doc> {
+        let is_live = |doc: &&Doc| !doc.version.expiry.is_some_and(|at| has_expired(at, self.now));
+        self.planner.contents.doc(id).filter(is_live)
+    }
+
+    fn score(&self, root: &Matcher<'_>, doc: &Doc, note: Option<&mut Explanation>) -> f64 {
+        let Some(scorer) = self.wanted.scorer else { return 0.0 };
+        let contents = self.planner.contents;
+        let average_len = contents.total_len as f64 / contents.ids.len() as f64;
+        Rating { scorer, doc, average_len, payload: &self.wanted.payload }.score(root, note)
+    }
+
+    /// All matches, in the order of their ids.
+    fn matches(&mut self, query: &'a Query) -> Vec<Match> {
+        let (mut root, timer, mut all) =
+            (self.planner.plan(&query.root), self.planner.timer, Vec::new());
+        while root.seek(root.id + 1, timer) != END && !timer.is_over() {
+            if let Some(doc) = self.live(root.id) {
+                let score = self.score(&root, doc, None);
+                all.push(Match {
+                    id: root.id,
+                    write: doc.version.write,
+                    score,
+                    order: Value::Missing,
+                });
+            }
+        }
+        if self.wanted.scorer == Some(Scorer::Bm25Norm) {
+            let best = all.iter().map(|found| found.score).fold(f64::MIN_POSITIVE, f64::max);
+            all.iter_mut().for_each(|found| found.score /= best);
+        }
+        self.root = Some(root);
+        all
+    }
+
+    /// The `count` documents that are nearest to a vector, among `matches` or among all.
+    fn nearest(&mut self, count: usize, near: &Near, matches: Option<Vec<Match>>) -> Vec<Match> {
+        let contents = self.planner.contents;
+        let Some((field, vector)) = self.planner.vector(near) else { return Vec::new() };
+        let column = &contents.columns[field];
+        let Some(vectors) = &column.vectors else { return Vec::new() };
+        let (query, count) = (vectors.query(&near.blob), count.min(vectors.len()));
+        let among = |all: &[Match], id| all.binary_search_by_key(&id, |found| found.id).ok();
+        let few = EXACT_COUNT.max(vectors.len() / EXACT_SHARE).max(count);
+        let mut found = Vec::new();
+        if let Some(all) = matches.as_ref().filter(|all| near.is_exact || all.len() <= few) {
+            for Match { id, .. } in all {
+                let distances = column.cells[*id as usize]
+                    .nodes()
+                    .iter()
+                    .map(|it| vectors.distance(&query, *it));
+                found.extend(distances.reduce(f64::min).map(|distance| (*id, distance)));
+            }
+        } else {
+            let accepts = |node| match (column.owners[node as usize], &matches) {
+                (id, Some(all)) => among(all, id).is_some(),
+                (id, None) => self.live(id).is_some(),
+            };
+            // A document may have several vectors.
+            let (mut nodes_wanted, mut has_more) = (count, true);
+            while has_more && found.len() < count {
+                let ef = near.ef_runtime.unwrap_or(vector.ef_runtime).max(nodes_wanted);
+                let nodes = vectors.nearest(&query, nodes_wanted, ef, &accepts);
+                has_more = nodes.len() == nodes_wanted;
+                found = Vec::from_iter(self.planner.by_document(field, nodes));
+                nodes_wanted *= 2;
+            }
+        }
+        let age = |id| contents.doc(id).map(|doc| (doc.version.write, &doc.key));
+        keep_first(&mut found, count, |a, b| {
+            a.1.total_cmp(&b.1).then_with(|| age(a.0).cmp(&age(b.0)))
+        });
+        let score =
+            |id| matches.as_ref().and_then(|all| Some(all[among(all, id)?].score)).unwrap_or(0.0);
+        let kept = found.iter().map(|(id, _)| Match {
+            id: *id,
+            write: age(*id).map_or(0, |age| age.0),
+            score: score(*id),
+            order: Value::Missing,
+        });
+        let kept = kept.collect();
+        if let Some(at) = near.yields {
+            self.planner.distances[at] = found.into_iter().collect();
+        }
+        kept
+    }
+
+    fn value(&self, stored: Stored, found: &Match) -> Value {
+        match stored {
+            Stored::Field(at) => self.planner.contents.columns[at].cells[found.id as usize].value(),
+            Stored::Distance(at) => self.planner.distances[at]
+                .get(&found.id)
+                .map_or(Value::Missing, |it| Value::Number(*it)),
+            Stored::Score => Value::Number(found.score),
+        }
+    }
+
+    /// Sorts the matches, and keeps the wanted page.
+    fn rank(&self, matches: &mut Vec<Match>) {
+        let (skipped, count) = self.wanted.page;
+        let is_descending = self.wanted.order.is_some_and(|(_, is_descending)| is_descending);
+        if let Some((stored, _)) = self.wanted.order.filter(|_| count > 0) {
+            matches.iter_mut().for_each(|found| found.order = self.value(stored, found));
+        }
+        let key = |found: &Match| self.planner.contents.doc(found.id).map(|doc| &doc.key);
+        keep_first(matches, if count == 0 { 0 } else { skipped.saturating_add(count) }, |a, b| {
+            let order = a.order.sort_order(&b.order, is_descending);
+            order.then(a.write.cmp(&b.write)).then_with(|| key(a).cmp(&key(b)))
+        });
+        matches.drain(..skipped.min(matches.len()));
+    }
+
+    fn hit(&self, found: &Match) -> Option<Hit> {
+        let doc = self.planner.contents.doc(found.id)?;
+        Some(Hit {
+            key: Arc::clone(&doc.key),
+            fingerprint: doc.version.fingerprint,
+            score: found.score,
+            values: self.wanted.values.iter().map(|stored| self.value(*stored, found)).collect(),
+            explanation: None,
+        })
+    }
+
+    /// Matches the results once more, to explain their scores.
+    fn explain(&mut self, query: &'a Query, matches: &[Match], hits: &mut [Hit]) {
+        let mut pairs = Vec::from_iter(matches.iter().map(|found| found.id).zip(hits));
+        pairs.sort_by_key(|(id, _)| *id);
+        self.planner.readers = 0;
+        let mut root = self.planner.plan(&query.root);
+        for (id, hit) in pairs {
+            let note = hit.explanation.insert(Box::default());
+            if let Some(doc) = self.live(id).filter(|_| root.seek(id, self.planner.timer) == id) {
+                self.score(&root, doc, Some(note));
+            }
+        }
+    }
+}
+
+/// Keeps the first `count` items, sorted. O(n + count log count).
+fn keep_first<T>(items: &mut Vec<T>, count: usize, order: impl Fn(&T, &T) -> Ordering) {
+    if count < items.len() {
+        items.select_nth_unstable_by(count, &order);
+        items.truncate(count);
+    }
+    items.sort_by(order);
+}

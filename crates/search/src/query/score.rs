@@ -1,0 +1,244 @@
+//! Rates a match. With N documents, of which n contain a term that has frequency f in this one:
+//!
+//! ```text
+//! TFIDF    sum of f * floor(log2(1 + (N+1)/n)), by the highest frequency in the document, by the slop
+//! BM25STD  sum of ln(1 + (N-n+0.5)/(n+0.5)) * f(k+1) / (f + k(1 - b + b * length/average length))
+//! BM25     RediSearch's older form: no k+1, the average length in place of the ratio, by the slop
+//! DISMAX   f; the sum in an intersection, and the largest in a union
+//! ```
+//!
+//! k is 1.2 and b is 0.5. All but DISMAX multiply by the document's own score. The slop measures how
+//! far apart the matched words are.
+//!
+//! Source: EXPLAINSCORE of RediSearch 2.10.5. BM25STD.NORM and BM25STD.TANH: the documentation of Redis 8.
+
+use ochre_command::Reply;
+
+use super::matcher::{Kind, Matcher};
+use crate::contents::Doc;
+use crate::words::{keyword, shown};
+
+/// The reference computes with this constant in single precision.
+const K: f64 = 1.2_f32 as f64;
+const B: f64 = 0.5;
+/// The score at which BM25STD.TANH gives tanh(1).
+const TANH_SCALE: f64 = 4.0;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scorer {
+    TfIdf,
+    /// TFIDF, divided by the document's length.
+    DocNorm,
+    Bm25,
+    Bm25Std,
+    /// BM25STD, divided by the best score.
+    Bm25Norm,
+    Bm25Tanh,
+    DisMax,
+    DocScore,
+    /// By the bits in which the query's payload differs from the document's.
+    Hamming,
+}
+
+/// One line of EXPLAINSCORE, with the lines that it is made of.
+#[derive(Debug, Default)]
+pub(crate) struct Explanation(String, Vec<Explanation>);
+
+impl Explanation {
+    pub(crate) fn write(&self, reply: &mut Reply<'_>) {
+        if self.1.is_empty() {
+            return reply.status(&self.0);
+        }
+        reply.array(2);
+        reply.status(&self.0);
+        reply.array(self.1.len());
+        self.1.iter().for_each(|child| child.write(reply));
+    }
+}
+
+impl Scorer {
+    pub(crate) fn named(name: &[u8]) -> Option<Self> {
+        Some(match &*keyword(name) {
+            "TFIDF" => Self::TfIdf,
+            "TFIDF.DOCNORM" => Self::DocNorm,
+            "BM25" => Self::Bm25,
+            "BM25STD" => Self::Bm25Std,
+            "BM25STD.NORM" => Self::Bm25Norm,
+            "BM25STD.TANH" => Self::Bm25Tanh,
+            "DISMAX" => Self::DisMax,
+            "DOCSCORE" => Self::DocScore,
+            "HAMMING" => Self::Hamming,
+            _ => return None,
+        })
+    }
+
+    fn is_standard(self) -> bool {
+        matches!(self, Self::Bm25Std | Self::Bm25Norm | Self::Bm25Tanh)
+    }
+
+    /// The rarity of a term that `with_term` of `all` documents contain.
+    pub(super) fn idf(self, all: usize, with_term: usize) -> f64 {
+        let (all, with_term) = (all as f64, with_term.max(1) as f64);
+        match self.is_standard() {
+            true => ((all - with_term + 0.5) / (with_term + 0.5)).ln_1p(),
+            false => (1.0 + (all + 1.0) / with_term).log2().floor(),
+        }
+    }
+}
+
+/// The rating of one document.
+pub(super) struct Rating<'a> {
+    pub(super) scorer: Scorer,
+    pub(super) doc: &'a Doc,
+    pub(super) average_len: f64,
+    /// The query's PAYLOAD.
+    pub(super) payload: &'a [u8],
+}
+
+impl Rating<'_> {
+    /// The score of the matcher's current match. Fills in the explanation if there is one.
+    pub(super) fn score(&self, root: &Matcher<'_>, note: Option<&mut Explanation>) -> f64 {
+        let (own, mut words) = (f64::from(self.doc.score), Explanation::default());
+        let sum = self.sum(root, note.is_some().then_some(&mut words));
+        let (name, norm, slop) = match self.scorer {
+            Scorer::TfIdf => ("TFIDF", Some(self.doc.frequency_max), Some(slop(root))),
+            Scorer::DocNorm => ("TFIDF", Some(self.doc.len), Some(slop(root))),
+            Scorer::Bm25 => ("BM25", None, Some(slop(root))),
+            Scorer::Bm25Std | Scorer::Bm25Norm | Scorer::Bm25Tanh => ("BM25", None, None),
+            Scorer::DisMax => {
+                note.into_iter().for_each(|note| *note = std::mem::take(&mut words));
+                return sum;
+            }
+            Scorer::DocScore => {
+                return noted(note, own, || format!("Document's score is {own:.2}"));
+            }
+            Scorer::Hamming => {
+                let own = self.doc.payload.as_deref().filter(|own| own.len() == self.payload.len());
+                let bits =
+                    own.map(|own| own.iter().zip(self.payload).map(|(a, b)| (a ^ b).count_ones()));
+                let score = bits.map_or(0.0, |bits| 1.0 / (1.0 + bits.map(f64::from).sum::<f64>()));
+                return noted(note, score, || format!("Hamming score is {score:.2}"));
+            }
+        };
+        if let Some(note) = note {
+            let divisors = [("norm", norm), ("slop", slop)];
+            let divisors =
+                divisors.iter().filter_map(|(name, by)| Some(format!(" / {name} {}", (*by)?)));
+            let head = format!("Final {name} : words {name} {sum:.2} * document score {own:.2}");
+            *note = Explanation(head + &String::from_iter(divisors), vec![words]);
+        }
+        match (own * sum / f64::from(norm.unwrap_or(1)) / f64::from(slop.unwrap_or(1)), self.scorer)
+        {
+            _ if norm == Some(0) => 0.0,
+            (score, Scorer::Bm25Tanh) => (score / TANH_SCALE).tanh(),
+            (score, _) => score,
+        }
+    }
+
+    fn sum(&self, node: &Matcher<'_>, mut note: Option<&mut Explanation>) -> f64 {
+        let (term, frequency) = match &node.kind {
+            Kind::Term { text, reader, idf, .. } => (Some((*text, *idf)), reader.posting.frequency),
+            Kind::All(_) => (self.scorer.is_standard().then_some((&b"*"[..], 1.0)), 1),
+            Kind::Ids { frequency, .. } => (None, *frequency),
+            Kind::Scan { .. } => (None, 1),
+            Kind::Optional(child, _) if child.id == node.id => {
+                return node.weight * self.sum(child, note);
+            }
+            Kind::Not(..) | Kind::Optional(..) => (None, 0),
+            Kind::And(..) | Kind::Or(..) => {
+                let scores = node.matching().map(|child| {
+                    let note = note.as_mut().map(|note| note.1.push_mut(Explanation::default()));
+                    self.sum(child, note)
+                });
+                let is_largest = self.scorer == Scorer::DisMax && matches!(node.kind, Kind::Or(..));
+                let sum: f64 = if is_largest { scores.fold(0.0, f64::max) } else { scores.sum() };
+                let weight = node.weight;
+                return noted(note, weight * sum, || match self.scorer {
+                    Scorer::DisMax => {
+                        format!(
+                            "{:.2} = Weight {weight:.2} * children DISMAX {sum:.2}",
+                            weight * sum
+                        )
+                    }
+                    Scorer::TfIdf | Scorer::DocNorm => {
+                        format!("(Weight {weight:.2} * total children TFIDF {sum:.2})")
+                    }
+                    _ => format!("(Weight {weight:.2} * children BM25 {sum:.2})"),
+                });
+            }
+        };
+        self.leaf(term, frequency, node.weight, note)
+    }
+
+    /// The score of a term with its text and rarity, or of another condition.
+    fn leaf(
+        &self,
+        term: Option<(&[u8], f64)>,
+        count: u32,
+        weight: f64,
+        note: Option<&mut Explanation>,
+    ) -> f64 {
+        let (f, average, len) = (f64::from(count), self.average_len, self.doc.len);
+        let idf = term.map_or(1.0, |(_, idf)| idf);
+        match (self.scorer, term) {
+            (Scorer::DisMax, _) => noted(note, weight * f, || {
+                format!("DISMAX {:.2} = Weight {weight:.2} * Frequency {f}", weight * f)
+            }),
+            (Scorer::Bm25, _) => {
+                let score = weight * idf * f / (f + K * (1.0 - B + B * average));
+                noted(note, score, || {
+                    format!(
+                        "({score:.2} = IDF {idf:.2} * F {f} / (F {f} + k1 1.2 * (1 - b 0.5 + b 0.5 * Average Len {average:.2})))"
+                    )
+                })
+            }
+            (scorer, Some((text, _))) if scorer.is_standard() => {
+                let ratio = if average > 0.0 { f64::from(len) / average } else { 0.0 };
+                let score = weight * idf * f * (K + 1.0) / (f + K * (1.0 - B + B * ratio));
+                noted(note, score, || {
+                    format!(
+                        "{}: ({score:.2} = IDF {idf:.2} * (F {f:.2} * (k1 1.2 + 1)) / (F {f:.2} + k1 1.2 * \
+                         (1 - b 0.5 + b 0.5 * Doc Len {len} / Average Doc Len {average:.2})))",
+                        shown(text)
+                    )
+                })
+            }
+            (scorer, _) if scorer.is_standard() => {
+                noted(note, 0.0, || "Irrelevant token -> score is 0".into())
+            }
+            (_, Some(_)) => noted(note, weight * f * idf, || {
+                format!(
+                    "(TFIDF {:.2} = Weight {weight:.2} * TF {f} * IDF {idf:.2})",
+                    weight * f * idf
+                )
+            }),
+            (_, None) => noted(note, weight * f, || {
+                format!("(TFIDF {:.2} = Weight {weight:.2} * Frequency {f})", weight * f)
+            }),
+        }
+    }
+}
+
+fn noted(note: Option<&mut Explanation>, score: f64, text: impl FnOnce() -> String) -> f64 {
+    if let Some(note) = note {
+        note.0 = text();
+    }
+    score
+}
+
+/// The root of the summed squares of the least distances between the words of neighbouring parts.
+fn slop(root: &Matcher<'_>) -> u32 {
+    let count = root.matching().count() as u32;
+    if count <= 1 {
+        return 1;
+    }
+    let lists = Vec::from_iter(root.matching().filter_map(Matcher::positions));
+    let least = |a: &[u32], b: &[u32]| {
+        let around =
+            |at: u32| b.iter().skip(b.partition_point(|it| *it < at).saturating_sub(1)).take(2);
+        a.iter().flat_map(|at| around(*at).map(|other| at.abs_diff(*other))).min().unwrap_or(0)
+    };
+    let squares: f64 =
+        lists.windows(2).map(|pair| f64::from(least(&pair[0], &pair[1])).powi(2)).sum();
+    if squares > 0.0 { squares.sqrt() as u32 } else { count - 1 }
+}

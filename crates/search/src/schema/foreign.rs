@@ -1,0 +1,186 @@
+//! Reads the definitions in a file of Redis Stack 7.4: the module data `ft_index0`, version 23.
+//!
+//! ```text
+//! when  count  index..
+//! index   name flags count field..  type  count prefix..  filter? language_field? score_field?
+//!         payload_field?  score language  [count stop_word..]  [count (term count group..)..]
+//!         timeout  count alias..
+//! field   name path? type options sort_index, then by type:
+//!         TEXT: id weight      TAG: flags separator      GEOSHAPE: system
+//!         VECTOR: bytes algorithm [algorithm threshold] type dim metric multi capacity,
+//!                 then block_size, or m ef_construction ef_runtime
+//! ```
+//!
+//! `x?` is 0, or 1 and x. Strings end with a NUL, but for stop words and separators. The result is
+//! the records that Ochre saves itself: see [`crate::catalog`].
+//!
+//! Source: files of RediSearch 2.10.5.
+
+use ochre_types::module::{Corrupt, Part};
+
+use super::{Flag, Vector};
+use crate::catalog::{self, Record};
+use crate::text::Language;
+
+/// The name of the module data, and the one version that is known.
+pub(crate) const NAME: &str = "ft_index0";
+pub(crate) const VERSION: u16 = 23;
+
+/// The name of the module data with the spelling dictionaries.
+pub(crate) const DICTIONARIES: &str = "scdtype00";
+
+const HAS_STOP_WORDS: u64 = 0x08;
+const HAS_SYNONYMS: u64 = 0x100;
+/// Options that clear a bit of an index's flags.
+const CLEARED: [(u64, &str); 4] =
+    [(1, "NOOFFSETS"), (2, "NOFIELDS"), (0x10, "NOFREQS"), (0x40, "NOHL")];
+const FIELD_FLAGS: [(u64, Flag); 7] = [
+    (1, Flag::Sortable),
+    (2, Flag::NoStem),
+    (4, Flag::NoIndex),
+    (32, Flag::Unf),
+    (64, Flag::WithSuffixTrie),
+    (256, Flag::IndexEmpty),
+    (512, Flag::IndexMissing),
+];
+const PHONETIC: u64 = 8;
+
+type Result<T> = std::result::Result<T, Corrupt>;
+
+/// Translates the module data into records.
+pub(crate) fn records(parts: &[Part<'static>]) -> Result<Vec<Record>> {
+    let (mut input, mut records) = (Input(parts.iter()), Vec::new());
+    input.integer()?;
+    for _ in 0..input.integer()? {
+        input.index(&mut records)?;
+    }
+    if input.0.next().is_none() { Ok(records) } else { Err(Corrupt) }
+}
+
+/// Translates the dictionaries: `when [count (name count (term score)..)..]`.
+pub(crate) fn dictionaries(parts: &[Part<'static>]) -> Result<Vec<Record>> {
+    let (mut input, mut records) = (Input(parts.iter()), Vec::new());
+    input.integer()?;
+    for _ in 0..if parts.len() > 1 { input.integer()? } else { 0 } {
+        let mut record = vec![catalog::DICTIONARY.to_vec(), input.string()?];
+        for _ in 0..input.integer()? {
+            record.push(input.string()?);
+            input.part()?.double()?;
+        }
+        records.push(record);
+    }
+    Ok(records)
+}
+
+fn push(words: &mut Record, text: &str) {
+    words.extend(text.split(' ').map(Vec::from));
+}
+
+struct Input<'a>(std::slice::Iter<'a, Part<'static>>);
+
+impl Input<'_> {
+    fn part(&mut self) -> Result<Part<'static>> {
+        self.0.next().cloned().ok_or(Corrupt)
+    }
+
+    fn integer(&mut self) -> Result<u64> {
+        self.part()?.integer()
+    }
+
+    fn string(&mut self) -> Result<Vec<u8>> {
+        let mut bytes = self.part()?.string()?;
+        bytes.pop_if(|last| *last == 0);
+        Ok(bytes)
+    }
+
+    fn optional(&mut self) -> Result<Option<Vec<u8>>> {
+        (self.integer()? != 0).then(|| self.string()).transpose()
+    }
+
+    fn strings(&mut self) -> Result<Record> {
+        (0..self.integer()?).map(|_| self.string()).collect()
+    }
+
+    /// Copies a counted list behind its option.
+    fn list(&mut self, option: &str, words: &mut Record) -> Result<()> {
+        let all = self.strings()?;
+        push(words, &format!("{option} {}", all.len()));
+        words.extend(all);
+        Ok(())
+    }
+
+    fn index(&mut self, records: &mut Vec<Record>) -> Result<()> {
+        let (name, flags, mut fields) = (self.string()?, self.integer()?, Record::new());
+        (0..self.integer()?).try_for_each(|_| self.field(&mut fields))?;
+        let mut words = vec![catalog::INDEX.to_vec(), name.clone(), b"ON".to_vec(), self.string()?];
+        self.list("PREFIX", &mut words)?;
+        for option in ["FILTER", "LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD"] {
+            words.extend(self.optional()?.into_iter().flat_map(|value| [option.into(), value]));
+        }
+        let (score, language) = (self.part()?.double()?, self.integer()?);
+        let language = Language::numbered(language).ok_or(Corrupt)?.name();
+        push(&mut words, &format!("SCORE {score} LANGUAGE {language}"));
+        CLEARED.iter().filter(|(bit, _)| flags & bit == 0).for_each(|(_, it)| push(&mut words, it));
+        if flags & HAS_STOP_WORDS != 0 {
+            self.list("STOPWORDS", &mut words)?;
+        }
+        push(&mut words, "SCHEMA");
+        records.push([words, fields].concat());
+        for _ in 0..if flags & HAS_SYNONYMS != 0 { self.integer()? } else { 0 } {
+            let head = vec![catalog::SYNONYM.to_vec(), name.clone(), self.string()?];
+            records.push([head, self.strings()?].concat());
+        }
+        self.integer()?;
+        let aliases = self.strings()?.into_iter();
+        records.extend(aliases.map(|alias| vec![catalog::ALIAS.to_vec(), alias, name.clone()]));
+        Ok(())
+    }
+
+    fn field(&mut self, words: &mut Record) -> Result<()> {
+        let name = self.string()?;
+        words.extend(self.optional()?.into_iter().flat_map(|path| [path, b"AS".to_vec()]));
+        words.push(name);
+        let (kind, options, _) = (self.integer()?, self.integer()?, self.integer()?);
+        match kind {
+            1 => {
+                let (_, weight) = (self.integer()?, self.part()?.double()?);
+                let phonetic = if options & PHONETIC != 0 { " PHONETIC dm:en" } else { "" };
+                push(words, &format!("TEXT WEIGHT {weight}{phonetic}"));
+            }
+            2 => push(words, "NUMERIC"),
+            4 => push(words, "GEO"),
+            8 => {
+                push(words, if self.integer()? & 1 != 0 { "TAG CASESENSITIVE" } else { "TAG" });
+                let separator = Some(self.string()?).filter(|separator| !separator.is_empty());
+                words.extend(separator.into_iter().flat_map(|it| [b"SEPARATOR".to_vec(), it]));
+            }
+            16 => push(words, &self.vector()?),
+            32 => push(words, if self.integer()? == 0 { "GEOSHAPE FLAT" } else { "GEOSHAPE" }),
+            _ => return Err(Corrupt),
+        }
+        let flags = FIELD_FLAGS.iter().filter(|(bit, _)| options & bit != 0);
+        flags.for_each(|(_, flag)| push(words, &flag.name()));
+        Ok(())
+    }
+
+    fn integers<const N: usize>(&mut self) -> Result<[u64; N]> {
+        let all = (0..N).map(|_| self.integer()).collect::<Result<Vec<_>>>()?;
+        all.try_into().map_err(|_| Corrupt)
+    }
+
+    fn vector(&mut self) -> Result<String> {
+        let is_flat = self.integers::<2>()?[1] == 0;
+        if !is_flat {
+            self.integers::<2>()?;
+        }
+        let [element, dim, metric, _, _] = self.integers()?;
+        let element = Vector::ELEMENTS.get(element as usize).ok_or(Corrupt)?.0;
+        let metric = Vector::METRICS.get(metric as usize).ok_or(Corrupt)?.0;
+        let space = format!("TYPE {element} DIM {dim} DISTANCE_METRIC {metric}");
+        if is_flat {
+            return self.integer().map(|_| format!("VECTOR FLAT 6 {space}"));
+        }
+        let [m, build, run] = self.integers()?;
+        Ok(format!("VECTOR HNSW 12 {space} M {m} EF_CONSTRUCTION {build} EF_RUNTIME {run}"))
+    }
+}

@@ -1,0 +1,174 @@
+//! The definition of an index: which keys it covers, and how it treats their fields.
+//!
+//! A schema keeps the arguments of FT.CREATE that it was parsed from. They are its saved form, and
+//! FT.ALTER appends to them. So there is one parser for clients, files and peers' files.
+
+pub(crate) mod foreign;
+mod parse;
+
+use std::collections::BTreeSet;
+
+use ochre_json::path::Path;
+use ochre_vector::index::{GraphOptions, Space};
+
+use crate::aggregate::expression::Expression;
+use crate::text::Language;
+
+/// A set of TEXT fields, one bit each.
+pub(crate) type FieldMask = u128;
+
+/// The definition of an index.
+#[derive(Debug, Default)]
+pub(crate) struct Schema {
+    /// The arguments of FT.CREATE after the name.
+    pub(crate) words: Vec<Vec<u8>>,
+    pub(crate) is_json: bool,
+    pub(crate) prefixes: Vec<Vec<u8>>,
+    pub(crate) filter: Option<Filter>,
+    pub(crate) language: Language,
+    pub(crate) language_field: Option<Place>,
+    /// The score of a document without a score field, from 0 to 1.
+    pub(crate) score: f64,
+    pub(crate) score_field: Option<Place>,
+    pub(crate) payload_field: Option<Place>,
+    pub(crate) stop_words: BTreeSet<Vec<u8>>,
+    pub(crate) has_own_stop_words: bool,
+    /// The options that FT.INFO lists, such as NOOFFSETS. They save memory in RediSearch only.
+    pub(crate) options: Vec<&'static str>,
+    pub(crate) skips_scan: bool,
+    pub(crate) fields: Vec<Field>,
+}
+
+/// The FILTER of an index.
+#[derive(Debug)]
+pub(crate) struct Filter {
+    pub(crate) text: Vec<u8>,
+    pub(crate) expression: Expression,
+    /// The source of each of the expression's columns.
+    pub(crate) inputs: Vec<Place>,
+}
+
+/// Where a value is in a document, and how it is read.
+#[derive(Debug, Clone)]
+pub(crate) struct Place {
+    /// The name of a hash's field, or a JSON path.
+    pub(crate) name: Vec<u8>,
+    /// The parsed path; `None` for hashes, and for a path that is invalid and so finds nothing.
+    pub(crate) path: Option<Path>,
+    /// Text is read as a number.
+    pub(crate) is_numeric: bool,
+}
+
+/// The name under which queries and filters see a document's key.
+pub(crate) const KEY: &[u8] = b"__key";
+
+/// A field of an index.
+#[derive(Debug)]
+pub(crate) struct Field {
+    /// The name in queries.
+    pub(crate) name: Vec<u8>,
+    pub(crate) place: Place,
+    pub(crate) kind: Kind,
+    /// Its options without a value.
+    pub(crate) flags: Vec<Flag>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Kind {
+    Text { weight: f64, bit: FieldMask, is_phonetic: bool },
+    Tag { separator: Option<u8> },
+    Numeric,
+    Geo,
+    Vector(Vector),
+    Shape { is_flat: bool },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct Vector {
+    pub(crate) algorithm: &'static str,
+    pub(crate) space: Space,
+    /// `None` for FLAT.
+    pub(crate) graph: Option<GraphOptions>,
+    /// The default length of a query's candidate list.
+    pub(crate) ef_runtime: usize,
+    /// The default margin by which a range query walks beyond its radius.
+    pub(crate) epsilon: f64,
+}
+
+/// An option of a field. The order is that of FT.INFO.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Flag {
+    CaseSensitive,
+    Sortable,
+    /// The sortable value keeps its case.
+    Unf,
+    NoStem,
+    NoIndex,
+    /// Accepted without effect: suffixes are found by a scan of the terms.
+    WithSuffixTrie,
+    IndexEmpty,
+    IndexMissing,
+}
+
+impl Flag {
+    /// The keyword.
+    pub(crate) fn name(self) -> String {
+        format!("{self:?}").to_uppercase()
+    }
+}
+
+impl Field {
+    pub(crate) fn has(&self, flag: Flag) -> bool {
+        self.flags.contains(&flag)
+    }
+
+    /// The bit of a TEXT field; 0 for others.
+    pub(crate) fn bit(&self) -> FieldMask {
+        if let Kind::Text { bit, .. } = self.kind { bit } else { 0 }
+    }
+
+    /// Whether the index has the field's value, so that sorting reads no document.
+    pub(crate) fn is_stored(&self) -> bool {
+        self.has(Flag::Sortable) || self.kind == Kind::Numeric
+    }
+}
+
+impl Schema {
+    /// The position of the field with this name in queries.
+    pub(crate) fn position(&self, name: &[u8]) -> Option<usize> {
+        self.fields.iter().position(|field| field.name == name)
+    }
+
+    pub(crate) fn covers(&self, key: &[u8]) -> bool {
+        self.prefixes.iter().any(|prefix| key.starts_with(prefix))
+    }
+
+    /// Whether any TEXT field in `mask` passes the test.
+    pub(crate) fn any_text(&self, mask: FieldMask, test: impl Fn(&Field) -> bool) -> bool {
+        self.fields.iter().any(|field| field.bit() & mask != 0 && test(field))
+    }
+
+    /// The place of a field of the schema, or else of any hash field or JSON path.
+    pub(crate) fn place(&self, name: &[u8]) -> Place {
+        match self.position(name) {
+            Some(at) => self.fields[at].place.clone(),
+            None => self.raw_place(name),
+        }
+    }
+
+    fn raw_place(&self, name: &[u8]) -> Place {
+        let path = if self.is_json { Path::parse(name).ok() } else { None };
+        Place { name: name.to_vec(), path, is_numeric: false }
+    }
+
+    /// Every place that indexing reads.
+    pub(crate) fn places(&self) -> impl Iterator<Item = &Place> + Clone {
+        let special = [&self.language_field, &self.score_field, &self.payload_field];
+        let filter = self.filter.iter().flat_map(|filter| &filter.inputs);
+        self.fields
+            .iter()
+            .map(|field| &field.place)
+            .chain(special.into_iter().flatten())
+            .chain(filter)
+    }
+}

@@ -1,0 +1,268 @@
+//! Parses the arguments of FT.CREATE.
+
+use ochre_command::Cursor;
+use ochre_command::outcome::Result;
+use ochre_vector::index::{Element, GraphOptions, Metric, Space};
+
+use super::{Field, FieldMask, Filter, Flag, Kind, Place, Schema, Vector};
+use crate::aggregate::expression::Expression;
+use crate::text::{self, Language};
+use crate::words::{Words, error, keyword, shown};
+
+const FIELDS_MAX: usize = 1024;
+const PREFIXES_MAX: usize = 1024;
+const DIM_MAX: usize = 32_768;
+const M_MAX: usize = 512;
+
+impl Vector {
+    /// Longest candidate list.
+    pub(crate) const EF_MAX: usize = 4096;
+
+    /// The element types by their names, in the order of their numbers in RediSearch's files.
+    pub(crate) const ELEMENTS: [(&str, Element); 6] = [
+        ("FLOAT32", Element::F32),
+        ("FLOAT64", Element::F64),
+        ("BFLOAT16", Element::Bf16),
+        ("FLOAT16", Element::F16),
+        ("INT8", Element::I8),
+        ("UINT8", Element::U8),
+    ];
+
+    /// The metrics, likewise.
+    pub(crate) const METRICS: [(&str, Metric); 3] =
+        [("L2", Metric::L2), ("IP", Metric::Ip), ("COSINE", Metric::Cosine)];
+}
+
+impl Schema {
+    /// Parses the arguments of FT.CREATE after the name.
+    pub(crate) fn parse(words: &[&[u8]]) -> Result<Self> {
+        let mut schema = Self {
+            words: words.iter().map(|word| word.to_vec()).collect(),
+            prefixes: vec![Vec::new()],
+            score: 1.0,
+            stop_words: text::STOP_WORDS.split(' ').map(Vec::from).collect(),
+            ..Self::default()
+        };
+        let mut args = Cursor::new(words, 0);
+        let (mut filter, mut special) = (None, [None; 3]);
+        loop {
+            let word = args.take_next().ok_or_else(|| error!("No schema found"))?;
+            match &*keyword(word) {
+                "SCHEMA" => break,
+                "FILTER" => filter = Some(args.word("FILTER")?),
+                "LANGUAGE_FIELD" => special[0] = Some(args.word("LANGUAGE_FIELD")?),
+                "SCORE_FIELD" => special[1] = Some(args.word("SCORE_FIELD")?),
+                "PAYLOAD_FIELD" => special[2] = Some(args.word("PAYLOAD_FIELD")?),
+                _ => schema.option(word, &mut args)?,
+            }
+        }
+        [schema.language_field, schema.score_field, schema.payload_field] =
+            special.map(|name| name.map(|name| schema.raw_place(name)));
+        if args.left() == 0 {
+            return Err(error!("Fields arguments are missing"));
+        }
+        while let Some(identifier) = args.take_next() {
+            let field = schema.field(identifier, &mut args)?;
+            schema.fields.push(field);
+        }
+        if let Some(text) = filter {
+            let mut inputs = Vec::new();
+            let expression = Expression::parse(text, &mut |name| {
+                inputs.push(schema.place(name));
+                Ok(inputs.len() - 1)
+            })?;
+            schema.filter = Some(Filter { text: text.to_vec(), expression, inputs });
+        }
+        Ok(schema)
+    }
+
+    fn option(&mut self, word: &[u8], args: &mut Cursor<'_>) -> Result {
+        match &*keyword(word) {
+            "ON" => {
+                self.is_json = match &*keyword(args.word("ON")?) {
+                    "HASH" => false,
+                    "JSON" => true,
+                    _ => return Err(error!("Invalid rule type")),
+                }
+            }
+            "PREFIX" => match args.list("PREFIX")? {
+                [] => {}
+                all if all.len() > PREFIXES_MAX => return Err(error!("Too many prefixes")),
+                all => self.prefixes = all.iter().map(|prefix| prefix.to_vec()).collect(),
+            },
+            "LANGUAGE" => {
+                let language = Language::named(args.word("LANGUAGE")?);
+                self.language = language.ok_or_else(|| error!("Invalid language"))?;
+            }
+            "SCORE" => {
+                let score = args.number("SCORE").ok().filter(|score| (0.0..=1.0).contains(score));
+                self.score = score.ok_or_else(|| error!("Invalid score"))?;
+            }
+            "STOPWORDS" => {
+                self.stop_words =
+                    args.list("STOPWORDS")?.iter().map(|it| text::lower(it)).collect();
+                self.has_own_stop_words = true;
+            }
+            "SKIPINITIALSCAN" => self.skips_scan = true,
+            "TEMPORARY" => {
+                return Err(error!("TEMPORARY is not supported: use FT.DROPINDEX with DD"));
+            }
+            "ASYNC" => {}
+            other => {
+                let known = ["NOFREQS", "NOFIELDS", "NOOFFSETS", "NOHL", "MAXTEXTFIELDS"];
+                let option = known.into_iter().find(|known| *known == other);
+                self.options
+                    .push(option.ok_or_else(|| error!("Unknown argument `{}`", shown(word)))?);
+            }
+        }
+        Ok(())
+    }
+
+    fn field(&self, identifier: &[u8], args: &mut Cursor<'_>) -> Result<Field> {
+        let name = if args.take("as") { args.word("AS")? } else { identifier };
+        let shown = shown(name);
+        if self.position(name).is_some() {
+            return Err(error!("Duplicate field in schema - {shown}"));
+        } else if self.fields.len() >= FIELDS_MAX {
+            return Err(error!("Schema is limited to {FIELDS_MAX} fields"));
+        }
+        let kind =
+            args.take_next().ok_or_else(|| error!("Field `{shown}` does not have a type"))?;
+        let mut kind = match &*keyword(kind) {
+            "TEXT" => {
+                let texts = self.fields.iter().filter(|field| field.bit() != 0).count();
+                let bit = FieldMask::checked_shl(1, texts as u32);
+                let bit = bit.ok_or_else(|| error!("Schema is limited to {texts} TEXT fields"))?;
+                Kind::Text { weight: 1.0, bit, is_phonetic: false }
+            }
+            "TAG" => Kind::Tag { separator: (!self.is_json).then_some(b',') },
+            "NUMERIC" => Kind::Numeric,
+            "GEO" => Kind::Geo,
+            "VECTOR" => Kind::Vector(vector(args)?),
+            "GEOSHAPE" if cfg!(feature = "shapes") => {
+                Kind::Shape { is_flat: !args.take("spherical") && args.take("flat") }
+            }
+            "GEOSHAPE" => return Err(error!("This server was built without GEOSHAPE fields")),
+            _ => return Err(error!("Invalid field type for field `{shown}`")),
+        };
+        let mut flags = Vec::new();
+        while field_option(&mut kind, &mut flags, args)? {}
+        if flags.contains(&Flag::NoIndex) && flags.contains(&Flag::IndexMissing) {
+            return Err(error!(
+                "'Field `{shown}` cannot be defined with both `NOINDEX` and `INDEXMISSING`'"
+            ));
+        }
+        if flags.contains(&Flag::Sortable) && (kind == Kind::Numeric || self.is_json) {
+            flags.push(Flag::Unf);
+        }
+        flags.sort();
+        flags.dedup();
+        let place = Place { is_numeric: kind == Kind::Numeric, ..self.raw_place(identifier) };
+        Ok(Field { name: name.to_vec(), place, kind, flags })
+    }
+}
+
+/// Takes the next option of a field, if there is one.
+fn field_option(kind: &mut Kind, flags: &mut Vec<Flag>, args: &mut Cursor<'_>) -> Result<bool> {
+    use Flag::*;
+    let allowed: &[Flag] = match kind {
+        Kind::Text { weight, .. } if args.take("weight") => {
+            *weight = args.number("WEIGHT")?;
+            return Ok(true);
+        }
+        Kind::Text { is_phonetic, .. } if args.take("phonetic") => {
+            *is_phonetic =
+                matches!(args.word("PHONETIC")?, b"dm:en" | b"dm:fr" | b"dm:pt" | b"dm:es");
+            return is_phonetic.then_some(true).ok_or_else(|| {
+                error!("Matcher Format: <2 chars algorithm>:<2 chars language>. Use dm:en, dm:fr, dm:pt or dm:es")
+            });
+        }
+        Kind::Tag { separator } if args.take("separator") => {
+            let given = args.word("SEPARATOR")?;
+            let &[byte] = given else {
+                return Err(error!(
+                    "Tag separator must be a single character. Got `{}`",
+                    shown(given)
+                ));
+            };
+            *separator = Some(byte);
+            return Ok(true);
+        }
+        Kind::Text { .. } => {
+            &[Sortable, Unf, NoIndex, IndexMissing, NoStem, WithSuffixTrie, IndexEmpty]
+        }
+        Kind::Tag { .. } => {
+            &[Sortable, Unf, NoIndex, IndexMissing, CaseSensitive, WithSuffixTrie, IndexEmpty]
+        }
+        Kind::Numeric | Kind::Geo => &[Sortable, Unf, NoIndex, IndexMissing],
+        Kind::Vector(_) | Kind::Shape { .. } => &[NoIndex, IndexMissing],
+    };
+    let flag = allowed.iter().find(|flag| args.take(&flag.name()));
+    flags.extend(flag);
+    Ok(flag.is_some())
+}
+
+fn vector(args: &mut Cursor<'_>) -> Result<Vector> {
+    let given = keyword(args.word("vector similarity algorithm")?);
+    let algorithm = ["FLAT", "HNSW", "SVS-VAMANA"].into_iter().find(|known| *known == given);
+    let algorithm = algorithm
+        .ok_or_else(|| error!("Bad arguments for vector similarity algorithm: Unknown argument"))?;
+    let mut pairs = Cursor::new(args.list("vector similarity number of parameters")?, 0);
+    let (mut element, mut metric, mut dim) = (None, None, None);
+    let mut graph = GraphOptions { m: 16, ef_construction: 200 };
+    let (mut ef_runtime, mut epsilon) = (10, 0.01);
+    while let Some(word) = pairs.take_next() {
+        let name = keyword(word);
+        let option = format!("vector similarity {algorithm} index {name}");
+        let unknown = || error!("Bad arguments for {option}: Unknown argument");
+        let mut up_to = |max: usize| match pairs.count(&option)? {
+            count if (1..=max).contains(&count) => Ok(count),
+            _ => Err(error!("Bad arguments for {option}: Value is outside acceptable bounds")),
+        };
+        match (algorithm, &*name) {
+            (_, "DIM") => dim = Some(up_to(DIM_MAX)?),
+            ("HNSW", "M") => graph.m = up_to(M_MAX)?.max(2),
+            ("SVS-VAMANA", "GRAPH_MAX_DEGREE") => graph.m = (up_to(2 * M_MAX)? / 2).max(2),
+            ("HNSW", "EF_CONSTRUCTION") | ("SVS-VAMANA", "CONSTRUCTION_WINDOW_SIZE") => {
+                graph.ef_construction = up_to(Vector::EF_MAX)?;
+            }
+            ("HNSW", "EF_RUNTIME") | ("SVS-VAMANA", "SEARCH_WINDOW_SIZE") => {
+                ef_runtime = up_to(Vector::EF_MAX)?;
+            }
+            ("HNSW" | "SVS-VAMANA", "EPSILON") => epsilon = pairs.number(&option)?,
+            (_, "TYPE") => {
+                element = Some(named(&Vector::ELEMENTS, pairs.word(&option)?).ok_or_else(unknown)?);
+            }
+            (_, "DISTANCE_METRIC") => {
+                metric = Some(named(&Vector::METRICS, pairs.word(&option)?).ok_or_else(unknown)?);
+            }
+            // They tune another implementation's memory.
+            (_, "INITIAL_CAP" | "BLOCK_SIZE")
+            | ("SVS-VAMANA", "COMPRESSION" | "TRAINING_THRESHOLD" | "REDUCE") => {
+                pairs.word(&option)?;
+            }
+            _ => return Err(error!("Bad arguments for algorithm {algorithm}: {}", shown(word))),
+        }
+    }
+    let lacks = |name: &str| {
+        error!(
+            "Missing mandatory parameter: cannot create {algorithm} index without specifying {name} argument"
+        )
+    };
+    let space = Space {
+        element: element.ok_or_else(|| lacks("TYPE"))?,
+        dim: dim.ok_or_else(|| lacks("DIM"))?,
+        metric: metric.ok_or_else(|| lacks("DISTANCE_METRIC"))?,
+    };
+    Ok(Vector {
+        algorithm,
+        space,
+        graph: (algorithm != "FLAT").then_some(graph),
+        ef_runtime,
+        epsilon,
+    })
+}
+
+fn named<T: Copy>(table: &[(&str, T)], word: &[u8]) -> Option<T> {
+    table.iter().find(|(name, _)| ochre_command::args::is(word, name)).map(|(_, value)| *value)
+}

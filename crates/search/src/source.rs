@@ -1,0 +1,216 @@
+//! A copy of a hash or a JSON document. It is made under the shard's lock, and read without it.
+
+use std::collections::BTreeSet;
+
+use ochre_base::clock::Millis;
+use ochre_base::hash::hash;
+use ochre_base::num::parse_f64;
+use ochre_command::Key;
+use ochre_command::module::value_as;
+use ochre_command::outcome::{ReplyError, Result};
+use ochre_json::node::{Kind, Node};
+use ochre_json::{Json, print};
+use ochre_keyspace::db::Db;
+
+use crate::schema::{KEY, Place, Schema};
+use crate::value::Value;
+
+/// Most bytes in the values that a query takes from one document.
+const VALUES_MAX: usize = 512 << 20;
+const TOO_LARGE: ReplyError = ReplyError::fixed("The fields of one result need more than 512 MB");
+
+/// A document at one moment.
+#[derive(Debug)]
+pub(crate) struct Source {
+    content: Content,
+    pub(crate) expiry: Option<Millis>,
+    /// No field of the copy expires before this time. `None` if none has a TTL.
+    pub(crate) field_expiry: Option<Millis>,
+}
+
+#[derive(Debug)]
+enum Content {
+    /// Names and values.
+    Hash(Vec<(Bytes, Bytes)>),
+    Json(Json),
+}
+
+type Bytes = Box<[u8]>;
+
+/// The fields of a hash that a copy has, besides those that the schema reads.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Extra<'a> {
+    These(&'a [Place]),
+    All,
+}
+
+/// A value as the document has it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Raw<'a> {
+    Field(&'a [u8]),
+    Node(Node<'a>),
+}
+
+impl Source {
+    /// Copies a key, if it is of the schema's type and live at `now`. Fields must be live at `fields_now`.
+    pub(crate) fn copy(
+        db: &Db,
+        key: Key<'_>,
+        schema: &Schema,
+        extra: Extra<'_>,
+        (now, fields_now): (Millis, Millis),
+    ) -> Option<Self> {
+        let entry = Some(db.entry(db.find(key)?)).filter(|entry| entry.is_live(now))?;
+        let (stored, expiry) = (db.stored(&entry), entry.expiry);
+        if schema.is_json {
+            return Some(Self {
+                content: Content::Json(value_as::<Json>(stored).ok()?.clone()),
+                expiry,
+                field_expiry: None,
+            });
+        }
+        let (view, now) = (stored.hash()?, fields_now as u64);
+        let copy = |entry: ochre_types::packed::Entry<'_>| Box::from(entry.text(&mut [0; 20]));
+        let fields = match extra {
+            Extra::All => view.iter(now).map(|it| (copy(it.name), copy(it.value))).collect(),
+            Extra::These(more) => {
+                let names = schema.places().chain(more).map(|place| &place.name[..]);
+                // Many places may name one field.
+                BTreeSet::from_iter(names)
+                    .into_iter()
+                    .filter_map(|name| Some((name.into(), copy(view.value(name, now)?))))
+                    .collect()
+            }
+        };
+        let field_expiry = match view.earliest_expiry() {
+            Some(at) if at < now => view.iter(now).filter_map(|field| field.expire_at_ms).min(),
+            earliest => earliest,
+        };
+        let field_expiry = field_expiry.map(|at| at as Millis);
+        (view.live_len(now) > 0).then_some(Self {
+            content: Content::Hash(fields),
+            expiry,
+            field_expiry,
+        })
+    }
+
+    /// Bytes of the copy, or of the document that it shares.
+    pub(crate) fn len(&self) -> usize {
+        match &self.content {
+            Content::Hash(fields) => {
+                fields.iter().map(|(name, value)| name.len() + value.len()).sum()
+            }
+            Content::Json(json) => json.root().bytes().len(),
+        }
+    }
+
+    /// The values at a place: one field, or the matches of a path.
+    pub(crate) fn raw(&self, place: &Place) -> Vec<Raw<'_>> {
+        match &self.content {
+            Content::Hash(fields) => {
+                let field = fields.iter().find(|(name, _)| **name == *place.name);
+                Vec::from_iter(field.map(|(_, value)| Raw::Field(value)))
+            }
+            Content::Json(json) => {
+                let nodes = place.path.as_ref().and_then(|path| path.select(json.root()).ok());
+                nodes.into_iter().flatten().map(Raw::Node).collect()
+            }
+        }
+    }
+
+    /// A hash of all that the schema reads. If it is the same, so is the document's part of the index.
+    pub(crate) fn fingerprint(&self, schema: &Schema) -> u64 {
+        let mut parts = Vec::new();
+        for place in schema.places() {
+            let values = self.raw(place);
+            parts.extend(values.len().to_le_bytes());
+            parts.extend(values.iter().flat_map(|value| hash(value.bytes()).to_le_bytes()));
+        }
+        hash(&parts)
+    }
+
+    /// The [`Source::value`] of each place. Fails above [`VALUES_MAX`], which places that name one
+    /// large value many times can reach.
+    pub(crate) fn values(&self, key: &[u8], places: &[Place], dialect: u8) -> Result<Vec<Value>> {
+        let mut bytes = 0;
+        let checked = |place| {
+            let value = self.value(key, place, dialect);
+            bytes += value.weight();
+            if bytes > VALUES_MAX { Err(TOO_LARGE) } else { Ok(value) }
+        };
+        places.iter().map(checked).collect()
+    }
+
+    /// The value that a query gets for a place. From dialect 3 on, a path gives an array of all matches.
+    pub(crate) fn value(&self, key: &[u8], place: &Place, dialect: u8) -> Value {
+        if place.name == KEY {
+            return Value::text(key);
+        }
+        let values = self.raw(place);
+        match values.first() {
+            None => Value::Missing,
+            Some(Raw::Field(text)) if place.is_numeric => {
+                parse_f64(text).map_or_else(|| Value::text(text), Value::Number)
+            }
+            Some(Raw::Field(text)) => Value::text(text),
+            Some(Raw::Node(_)) if dialect >= 3 => {
+                Value::text(print::array_text(&Vec::from_iter(values.iter().filter_map(Raw::node))))
+            }
+            Some(Raw::Node(node)) => match node.kind() {
+                Kind::Null => Value::Null,
+                Kind::Bool(is_true) => Value::Number(f64::from(u8::from(is_true))),
+                Kind::Number(number) => Value::Number(number.to_f64()),
+                Kind::String(text) => Value::text(text),
+                Kind::Array(_) | Kind::Object(_) => Value::text(print::text(*node)),
+            },
+        }
+    }
+
+    /// All content: a hash's fields but the special ones, or a document under the name `$`.
+    pub(crate) fn everything(&self, schema: &Schema, dialect: u8) -> Vec<(Vec<u8>, Value)> {
+        let special = [&schema.language_field, &schema.score_field, &schema.payload_field];
+        let is_special = |name: &[u8]| special.iter().copied().flatten().any(|it| it.name == name);
+        match &self.content {
+            Content::Hash(fields) => {
+                let shown = fields.iter().filter(|(name, _)| !is_special(name));
+                shown.map(|(name, value)| (name.to_vec(), Value::text(value))).collect()
+            }
+            Content::Json(json) if dialect >= 3 => {
+                vec![(b"$".to_vec(), Value::text(print::array_text(&[json.root()])))]
+            }
+            Content::Json(json) => vec![(b"$".to_vec(), Value::text(print::text(json.root())))],
+        }
+    }
+}
+
+impl<'a> Raw<'a> {
+    /// The bytes of a field, or the packed bytes of a node.
+    pub(crate) fn bytes(&self) -> &'a [u8] {
+        match self {
+            Self::Field(bytes) => bytes,
+            Self::Node(node) => node.bytes(),
+        }
+    }
+
+    pub(crate) fn node(&self) -> Option<Node<'a>> {
+        if let Self::Node(node) = self { Some(*node) } else { None }
+    }
+
+    /// A field's bytes, or a JSON string.
+    pub(crate) fn text(&self) -> Option<&'a [u8]> {
+        match self.node().map(Node::kind) {
+            None => Some(self.bytes()),
+            Some(Kind::String(text)) => Some(text),
+            Some(_) => None,
+        }
+    }
+
+    /// A field that is a number, or a JSON number.
+    pub(crate) fn number(&self) -> Option<f64> {
+        match self.node().map(Node::kind) {
+            None => parse_f64(self.bytes()),
+            Some(Kind::Number(number)) => Some(number.to_f64()),
+            Some(_) => None,
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! The value of FT.SUGADD: texts with scores, found by a prefix in any case.
+//!
+//! A snapshot shares the whole map, and the first write after its cut copies it.
+//!
+//! Saved as RediSearch saves it: a count, then for each text the text, its score and its payload.
+//! Strings end with a NUL. The payload is only that NUL if there is none.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ochre_base::memory::occupied;
+use ochre_types::module::{Corrupt, ModuleType, ModuleValue, NextPart, Part, RdbName};
+
+use crate::text::{Distance, lower};
+
+pub(crate) static TYPE: ModuleType = ModuleType {
+    name: "trietype0",
+    encoding: "raw",
+    rdb: RdbName { name: "trietype0", version: 1 },
+    is_portable: true,
+    load,
+};
+
+/// The score of a text that equals the prefix.
+const EXACT_SCORE: f32 = 2_147_483_648.0;
+
+/// A text in lower case, and as it was given.
+type Name = (Box<[u8]>, Box<[u8]>);
+
+#[derive(Debug, Clone)]
+struct Entry {
+    score: f32,
+    payload: Box<[u8]>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Suggestions {
+    entries: Arc<BTreeMap<Name, Entry>>,
+    /// Heap bytes of the entries.
+    bytes: usize,
+}
+
+/// A text, its score for a prefix, and its payload.
+pub(crate) type Suggestion<'a> = (&'a [u8], f32, &'a [u8]);
+
+fn name(text: &[u8]) -> Name {
+    (lower(text).into(), text.into())
+}
+
+/// Heap bytes of an entry. The map's nodes are about two thirds full.
+fn size((folded, text): &Name, entry: &Entry) -> usize {
+    let strings = [folded, text, &entry.payload].map(|string| occupied(string.len()));
+    size_of::<(Name, Entry)>() * 3 / 2 + strings.iter().sum::<usize>()
+}
+
+impl Suggestions {
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Stores a text. `score` gets its old score, or 0. Without a new payload the old one stays.
+    pub(crate) fn add(&mut self, text: &[u8], score: impl FnOnce(f32) -> f32, payload: &[u8]) {
+        let old = self.take(text);
+        let score = score(old.as_ref().map_or(0.0, |old| old.score));
+        let payload =
+            old.filter(|_| payload.is_empty()).map_or_else(|| payload.into(), |old| old.payload);
+        let (name, entry) = (name(text), Entry { score, payload });
+        self.bytes += size(&name, &entry);
+        Arc::make_mut(&mut self.entries).insert(name, entry);
+    }
+
+    pub(crate) fn remove(&mut self, text: &[u8]) -> bool {
+        self.take(text).is_some()
+    }
+
+    fn take(&mut self, text: &[u8]) -> Option<Entry> {
+        let (name, entry) = Arc::make_mut(&mut self.entries).remove_entry(&name(text))?;
+        self.bytes -= size(&name, &entry);
+        Some(entry)
+    }
+
+    /// The best texts for a prefix. A score falls with the text's extra length, and with each typing
+    /// error. O(texts with the prefix), or O(all) if `is_fuzzy`.
+    pub(crate) fn best(&self, prefix: &[u8], is_fuzzy: bool, count: usize) -> Vec<Suggestion<'_>> {
+        let (folded, mut distance) = (lower(prefix), Distance::new(&lower(prefix), 1));
+        let head = if is_fuzzy { &[][..] } else { &folded };
+        let range = self.entries.range((head.into(), Box::default())..);
+        let characters = |text| String::from_utf8_lossy(text).chars().count();
+        let rated = range.take_while(|((it, _), _)| it.starts_with(head)).filter_map(
+            |((it, text), entry)| {
+                let errors = if it.starts_with(&folded) { 0 } else { distance.to(it).1? };
+                let score = if **text == *prefix { EXACT_SCORE } else { entry.score };
+                let extra = characters(text).abs_diff(characters(prefix));
+                let score = (f64::from(score) * (-2.0 * errors as f64).exp()) as f32;
+                Some((
+                    &**text,
+                    (f64::from(score) / (1.0 + extra as f64).sqrt()) as f32,
+                    &*entry.payload,
+                ))
+            },
+        );
+        let mut all = Vec::from_iter(rated);
+        all.sort_by(|a, b| b.1.total_cmp(&a.1));
+        all.truncate(count);
+        all
+    }
+}
+
+fn load(next: NextPart<'_>) -> Result<Box<dyn ModuleValue>, Corrupt> {
+    let mut all = Suggestions::default();
+    for _ in 0..next()?.integer()? {
+        let (mut text, score, mut payload) =
+            (next()?.string()?, next()?.double()?, next()?.string()?);
+        text.pop().and(payload.pop()).ok_or(Corrupt)?;
+        all.add(&text, |_| score as f32, &payload);
+    }
+    Ok(Box::new(all))
+}
+
+impl ModuleValue for Suggestions {
+    fn module_type(&self) -> &'static ModuleType {
+        &TYPE
+    }
+
+    fn heap_bytes(&self) -> usize {
+        occupied(size_of::<Self>()) + self.bytes
+    }
+
+    fn free_effort(&self) -> usize {
+        self.len()
+    }
+
+    fn share(&self) -> Box<dyn ModuleValue> {
+        Box::new(self.clone())
+    }
+
+    fn save(&self, put: &mut dyn FnMut(Part<'_>)) {
+        put(Part::Integer(self.len() as u64));
+        for ((_, text), entry) in self.entries.iter() {
+            put(Part::String([text, &[0][..]].concat().into()));
+            put(Part::Double(entry.score.into()));
+            put(Part::String([&entry.payload, &[0][..]].concat().into()));
+        }
+    }
+}

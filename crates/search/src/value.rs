@@ -1,0 +1,150 @@
+//! The values that queries sort by, compute with and return.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use ochre_base::num::parse_f64;
+use ochre_command::Reply;
+
+/// A value in a row.
+#[derive(Debug, Clone, Default)]
+pub(crate) enum Value {
+    /// The document has no such field. A reply leaves it out.
+    #[default]
+    Missing,
+    Null,
+    Number(f64),
+    Text(Arc<[u8]>),
+    Array(Arc<[Value]>),
+}
+
+impl Value {
+    pub(crate) fn text(bytes: impl AsRef<[u8]>) -> Self {
+        Self::Text(bytes.as_ref().into())
+    }
+
+    pub(crate) fn is_absent(&self) -> bool {
+        matches!(self, Self::Missing | Self::Null)
+    }
+
+    /// The number, also of a text that is one.
+    pub(crate) fn number(&self) -> Option<f64> {
+        match self {
+            Self::Number(x) => Some(*x),
+            Self::Text(text) => parse_f64(text),
+            _ => None,
+        }
+    }
+
+    /// The text, also of a number.
+    pub(crate) fn to_text(&self) -> Option<Arc<[u8]>> {
+        match self {
+            Self::Text(text) => Some(Arc::clone(text)),
+            Self::Number(x) => Some(number_text(*x).as_bytes().into()),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is_true(&self) -> bool {
+        match self {
+            Self::Missing | Self::Null => false,
+            Self::Number(x) => *x != 0.0,
+            Self::Text(text) => !text.is_empty(),
+            Self::Array(items) => !items.is_empty(),
+        }
+    }
+
+    /// Bytes of memory, about. Shared texts count each time.
+    pub(crate) fn weight(&self) -> usize {
+        size_of::<Self>()
+            + match self {
+                Self::Text(text) => text.len(),
+                Self::Array(items) => items.iter().map(Self::weight).sum(),
+                _ => 0,
+            }
+    }
+
+    /// The order for SORTBY. Absent values come last in both directions.
+    pub(crate) fn sort_order(&self, other: &Self, is_descending: bool) -> Ordering {
+        let order = if is_descending { other.cmp(self) } else { self.cmp(other) };
+        self.is_absent().cmp(&other.is_absent()).then(order)
+    }
+
+    pub(crate) fn write(&self, reply: &mut Reply<'_>) {
+        match self {
+            Self::Missing | Self::Null => reply.null(),
+            Self::Number(x) => reply.bulk(number_text(*x)),
+            Self::Text(text) => reply.bulk(text),
+            Self::Array(items) => {
+                reply.array(items.len());
+                items.iter().for_each(|item| item.write(reply));
+            }
+        }
+    }
+
+    fn rank(&self) -> u8 {
+        match self {
+            Self::Missing | Self::Null => 0,
+            Self::Number(_) => 1,
+            Self::Text(_) => 2,
+            Self::Array(_) => 3,
+        }
+    }
+}
+
+/// A total order: absent values, numbers, texts, arrays.
+impl Ord for Value {
+    fn cmp(&self, other: &Self) -> Ordering {
+        match (self, other) {
+            // Adding 0 makes -0 equal to 0.
+            (Self::Number(a), Self::Number(b)) => (a + 0.0).total_cmp(&(b + 0.0)),
+            (Self::Text(a), Self::Text(b)) => a.cmp(b),
+            (Self::Array(a), Self::Array(b)) => a.cmp(b),
+            _ => self.rank().cmp(&other.rank()),
+        }
+    }
+}
+
+impl PartialOrd for Value {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Value {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Value {}
+
+/// A whole number in full, and any other with 12 digits.
+pub(crate) fn number_text(x: f64) -> String {
+    if x as i64 as f64 == x { (x as i64).to_string() } else { significant(x, 12) }
+}
+
+/// A number as C's `%g` prints it.
+pub(crate) fn significant(x: f64, digits: usize) -> String {
+    let scientific = format!("{x:.*e}", digits - 1);
+    let Some((mantissa, exponent)) = scientific.split_once('e') else {
+        return scientific.to_lowercase();
+    };
+    let trimmed = |text: &str| match text.contains('.') {
+        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
+        false => text.to_owned(),
+    };
+    match exponent.parse::<i32>().unwrap_or(0) {
+        power if power < -4 || power >= digits as i32 => {
+            format!("{}e{power:+03}", trimmed(mantissa))
+        }
+        power => trimmed(&format!("{x:.*}", (digits as i32 - 1 - power) as usize)),
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn numbers_are_printed_as_in_c() {
+    let numbers = [3.0, 40.0 / 3.0, 1e21, 1.5e-7, -0.25, f64::NAN, f64::NEG_INFINITY];
+    assert_eq!(numbers.map(number_text).join(" "), "3 13.3333333333 1e+21 1.5e-07 -0.25 nan -inf");
+}

@@ -1,0 +1,127 @@
+//! Parsing of the bounds and options of a range.
+//!
+//! Options are checked in the order of RedisTimeSeries, so that the same mistake is reported first.
+
+use ochre_base::num::{parse_f64, parse_i64};
+use ochre_command::args::is;
+use ochre_command::{Ctx, ReplyError, Result};
+
+use super::options::{Options, error, time, unparsable};
+use crate::aggregate::Aggregator;
+use crate::query::{Aggregation, Allowance, Order, Query, TooManyEmpty};
+use crate::sample::{Grid, Time};
+
+/// The timestamps of FILTER_BY_TS that RedisTimeSeries reads. It ignores the others.
+const TIMES_MAX: usize = 128;
+
+/// The empty buckets that one command may report. They take about 30 MB.
+pub(super) const EMPTY_ALLOWANCE: Allowance = Allowance(1_000_000);
+
+/// No sample takes fewer bytes in a reply.
+const SAMPLE_REPLY_BYTES_MIN: usize = 12;
+
+impl From<TooManyEmpty> for ReplyError {
+    fn from(_: TooManyEmpty) -> Self {
+        error(&format!("the reply would have more than {} empty buckets", EMPTY_ALLOWANCE.0))
+    }
+}
+
+/// Parses two bounds, which may be `-` and `+`.
+pub(super) fn bounds(from: &[u8], to: &[u8]) -> Result<(Time, Time)> {
+    let from = if from == b"-" { Some(0) } else { time(from) };
+    let to = if to == b"+" { Some(Time::MAX) } else { time(to) };
+    let from = from.ok_or_else(|| error("wrong fromTimestamp"))?;
+    Ok((from, to.ok_or_else(|| error("wrong toTimestamp"))?))
+}
+
+/// Parses a range whose bounds start at argument `at`.
+pub(super) fn query(ctx: &Ctx<'_>, at: usize, order: Order) -> Result<Query> {
+    let (from, to) = bounds(ctx.arg(at), ctx.arg(at + 1))?;
+    let options = Options::new(ctx, at + 2);
+    // A longer reply would be cut off with its connection.
+    let count = count(options)?.min(ctx.data.env.reply_max / SAMPLE_REPLY_BYTES_MIN + 1);
+    let mut aggregation = aggregation(options)?;
+    if let Some(word) = options.word("ALIGN")? {
+        let align = match word {
+            _ if word == b"-" || is(word, "start") => (ctx.arg(at) != b"-")
+                .then_some(from)
+                .ok_or("start alignment can only be used with explicit start timestamp"),
+            _ if word == b"+" || is(word, "end") => (ctx.arg(at + 1) != b"+")
+                .then_some(to)
+                .ok_or("end alignment can only be used with explicit end timestamp"),
+            _ => Ok(time(word).ok_or_else(|| error("unknown ALIGN parameter"))?),
+        };
+        let Some(aggregation) = &mut aggregation else {
+            return Err(error("ALIGN parameter can only be used with AGGREGATION"));
+        };
+        aggregation.grid.align = align.map_err(error)?;
+    }
+    let values = options.after("FILTER_BY_VALUE").map(values).transpose()?;
+    let times = options.after("FILTER_BY_TS").map(times).transpose()?;
+    Ok(Query { from, to, order, count, times, values, aggregation })
+}
+
+fn count(options: Options<'_>) -> Result<usize> {
+    let words = options.words;
+    // The word is also the name of an aggregator.
+    let is_name =
+        |at: usize| at > 0 && ["aggregation", "reduce"].iter().any(|it| is(words[at - 1], it));
+    let Some(at) = (0..words.len()).find(|at| is(words[*at], "count") && !is_name(*at)) else {
+        return Ok(usize::MAX);
+    };
+    let word = words.get(at + 1).ok_or_else(|| error("COUNT argument is missing"))?;
+    match parse_i64(word).ok_or_else(|| unparsable("COUNT"))? {
+        count @ 1.. => Ok(usize::try_from(count).unwrap_or(usize::MAX)),
+        _ => Err(error("Invalid COUNT value")),
+    }
+}
+
+/// Parses the two words after AGGREGATION. The buckets are aligned to 0.
+pub(super) fn buckets(words: &[&[u8]]) -> Result<(Aggregator, Grid)> {
+    let width =
+        words.get(1).and_then(|it| parse_i64(it)).ok_or_else(|| unparsable("AGGREGATION"))?;
+    let aggregator =
+        Aggregator::parse(words[0]).ok_or_else(|| error("Unknown aggregation type"))?;
+    if width <= 0 {
+        return Err(error("bucketDuration must be greater than zero"));
+    }
+    Ok((aggregator, Grid { width, align: 0 }))
+}
+
+fn aggregation(options: Options<'_>) -> Result<Option<Aggregation>> {
+    let Some(at) = options.position("AGGREGATION") else { return Ok(None) };
+    let (aggregator, grid) = buckets(&options.words[at + 1..])?;
+    let empty = options.position("EMPTY");
+    if empty.is_some_and(|it| it != at + 3 && it != at + 5) {
+        return Err(error("EMPTY flag should be the 3rd or 5th flag after AGGREGATION flag"));
+    }
+    if options.position("BUCKETTIMESTAMP").is_some_and(|it| it != at + 3 && it != at + 4) {
+        return Err(error(
+            "BUCKETTIMESTAMP flag should be the 3rd or 4th flag after AGGREGATION flag",
+        ));
+    }
+    let offset = match options.word("BUCKETTIMESTAMP")?.unwrap_or(b"-") {
+        word if word == b"-" || is(word, "start") => 0,
+        word if word == b"~" || is(word, "mid") => grid.width / 2,
+        word if word == b"+" || is(word, "end") => grid.width,
+        _ => return Err(error("unknown BUCKETTIMESTAMP parameter")),
+    };
+    Ok(Some(Aggregation { aggregator, grid, offset, reports_empty: empty.is_some() }))
+}
+
+fn values(words: &[&[u8]]) -> Result<(f64, f64)> {
+    let [min, max, ..] = words else {
+        return Err(error("FILTER_BY_VALUE one or more arguments are missing"));
+    };
+    let min = parse_f64(min).ok_or_else(|| unparsable("MIN"))?;
+    Ok((min, parse_f64(max).ok_or_else(|| unparsable("MAX"))?))
+}
+
+fn times(words: &[&[u8]]) -> Result<Vec<Time>> {
+    let mut times: Vec<_> = words.iter().map_while(|word| time(word)).take(TIMES_MAX).collect();
+    if times.is_empty() {
+        return Err(error("FILTER_BY_TS one or more arguments are missing"));
+    }
+    times.sort_unstable();
+    Ok(times)
+}

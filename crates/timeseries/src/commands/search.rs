@@ -1,0 +1,321 @@
+//! Commands that find series by their labels: TS.QUERYINDEX, TS.MGET, TS.MRANGE and TS.MREVRANGE.
+//!
+//! They lock one shard at a time, test labels, and take shares of the blocks that they need. Ranges
+//! are computed afterwards, without a lock. Each series is therefore seen at one moment, but not all
+//! at the same one. Replies are sorted by key, or by the value of GROUPBY.
+//!
+//! Failure: a command fails as a whole if its user may not read one of the matching keys.
+
+use std::collections::BTreeMap;
+
+use ochre_base::clock::Millis;
+use ochre_base::slot::slot_of;
+use ochre_command::args::is;
+use ochre_command::{Ctx, Data, Key, Reply, ReplyError, Result};
+use ochre_keyspace::db::Db;
+
+use super::options::{Options, error};
+use super::range::{self, EMPTY_ALLOWANCE};
+use super::replies::{self, Label};
+use crate::aggregate::Aggregator;
+use crate::labels::{Filter, Labels};
+use crate::query::{Allowance, Input, Order, Query, Reduction};
+use crate::rule::Name;
+use crate::sample::{Sample, Time};
+use crate::samples::Samples;
+use crate::series::Series;
+
+const NOT_ALLOWED: ReplyError =
+    ReplyError::fixed("NOPERM TSDB: no permission to read a key that matches the filter");
+
+/// The most names that RedisTimeSeries takes after SELECTED_LABELS.
+const SELECTED_MAX: usize = 50;
+
+/// The keywords that end the names after SELECTED_LABELS.
+const SELECTED_ENDS: &[&str] =
+    &["filter", "count", "aggregation", "groupby", "reduce", "filter_by_ts", "filter_by_value"];
+
+/// Candidates of each matcher that are counted in a shard, to find the most selective one.
+const CANDIDATES_COUNTED: usize = 64;
+
+/// A matching series, with what the command took from it.
+struct Found<T> {
+    name: Vec<u8>,
+    labels: Labels,
+    /// The source that the series names, which may be stale.
+    source: Option<Name>,
+    /// The open bucket of its source, after [`add_latest`].
+    latest: Option<Sample>,
+    taken: T,
+}
+
+/// Finds the matching series of the current database, sorted by key.
+fn find<T>(
+    data: &mut Data<'_>,
+    expressions: &[&[u8]],
+    take: impl Fn(&Series) -> T,
+) -> Result<Vec<Found<T>>> {
+    let filter = Filter::parse(expressions).ok_or_else(|| error("failed parsing labels"))?;
+    let matchers = filter.matchers();
+    if matchers.is_empty() {
+        return Err(error("please provide at least one matcher"));
+    }
+    let (env, db) = (data.env, data.db);
+    let mut found = Vec::new();
+    for id in env.shards.ids() {
+        data.with_shard(id, |shard| {
+            let db = shard.db(db);
+            for name in candidates(db, &matchers) {
+                if let Some(series) = live_series(db, name, env.expiry_now)
+                    && filter.accepts(&series.labels)
+                    && env.hidden.is_none_or(|hidden| !hidden.contains(slot_of(name)))
+                {
+                    let Series { labels, links, .. } = series;
+                    let source = links.source().filter(|_| links.name() == name).cloned();
+                    let (name, labels) = (name.to_vec(), labels.clone());
+                    found.push(Found { name, labels, source, latest: None, taken: take(series) });
+                }
+            }
+        });
+    }
+    if env.user.is_some_and(|user| !found.iter().all(|it| user.reads(&it.name))) {
+        return Err(NOT_ALLOWED);
+    }
+    found.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+    Ok(found)
+}
+
+/// The keys that the most selective matcher leads to, each one once.
+fn candidates<'d>(db: &'d Db, matchers: &[Vec<u64>]) -> Vec<&'d [u8]> {
+    let listed = |at: usize| matchers[at].iter().flat_map(|hash| db.labelled(*hash));
+    let best = (0..matchers.len()).min_by_key(|at| listed(*at).take(CANDIDATES_COUNTED).count());
+    let mut names = Vec::from_iter(best.into_iter().flat_map(listed));
+    names.sort_unstable();
+    names.dedup();
+    names
+}
+
+fn live_series<'d>(db: &'d Db, name: &[u8], now: Millis) -> Option<&'d Series> {
+    let key = Key::new(name);
+    let is_live = db.entry(db.find(key)?).is_live(now);
+    db.module_value(key).filter(|_| is_live)?.get()
+}
+
+/// Fetches the open buckets of the sources, for LATEST.
+fn add_latest<T>(data: &mut Data<'_>, found: &mut [Found<T>]) {
+    let (env, db) = (data.env, data.db);
+    for series in found {
+        let Some(source) = &series.source else { continue };
+        series.latest = data.with_shard(env.shards.of(Key::new(source).hash), |shard| {
+            let links = &live_series(shard.db(db), source, env.expiry_now)?.links;
+            links.rule_for(source, &series.name)?.latest()
+        });
+    }
+}
+
+/// The labels that a reply shows.
+#[derive(Clone, Copy, Debug)]
+enum Shown<'a> {
+    None,
+    All,
+    Selected(&'a [&'a [u8]]),
+}
+
+impl<'a> Shown<'a> {
+    fn parse(options: Options<'a>) -> Result<Self> {
+        let rest = match (options.has("WITHLABELS"), options.after("SELECTED_LABELS")) {
+            (false, None) => return Ok(Self::None),
+            (true, None) => return Ok(Self::All),
+            (false, Some(rest)) => rest,
+            (true, Some(_)) => {
+                return Err(error("cannot accept WITHLABELS and SELECT_LABELS together"));
+            }
+        };
+        match rest.iter().take_while(|word| !SELECTED_ENDS.iter().any(|end| is(word, end))).count()
+        {
+            0 => Err(error("SELECT_LABELS should have at least 1 parameter")),
+            count @ ..=SELECTED_MAX => Ok(Self::Selected(&rest[..count])),
+            _ => Err(error("reached max size for SELECT_LABELS")),
+        }
+    }
+
+    fn write<'l>(self, reply: &mut Reply<'_>, labels: impl Iterator<Item = (&'l [u8], &'l [u8])>) {
+        let labels = labels.map(|(name, value)| (name, Some(value)));
+        match self {
+            Self::None => replies::labels(reply, &[]),
+            Self::All => replies::labels(reply, &Vec::from_iter(labels)),
+            Self::Selected(names) => {
+                let all = Vec::from_iter(labels);
+                // Unlike filters, this option ignores the case of names.
+                let selected = names.iter().map(|name| -> Label<'_> {
+                    let found = all.iter().find(|(other, _)| other.eq_ignore_ascii_case(name));
+                    found.copied().unwrap_or((name, None))
+                });
+                replies::labels(reply, &Vec::from_iter(selected));
+            }
+        }
+    }
+}
+
+pub(super) fn queryindex(ctx: &mut Ctx<'_>) -> Result {
+    let found = find(&mut ctx.data, &ctx.args[1..], |_| ())?;
+    ctx.reply.set(found.len());
+    found.iter().for_each(|series| ctx.reply.bulk(&series.name));
+    Ok(())
+}
+
+pub(super) fn mget(ctx: &mut Ctx<'_>) -> Result {
+    let options = Options::new(ctx, 1);
+    let expressions = options.after("FILTER").ok_or_else(|| options.wrong_arity())?;
+    let shown = Shown::parse(options)?;
+    let mut found = find(&mut ctx.data, expressions, |series| series.samples().last())?;
+    if options.has("LATEST") {
+        add_latest(&mut ctx.data, &mut found);
+    }
+    each_entry(ctx, found, |reply, series| {
+        replies::entry(reply, &series.name, 2);
+        shown.write(reply, series.labels.iter());
+        replies::newest(reply, series.latest.or(series.taken));
+        Ok(())
+    })
+}
+
+/// Writes a reply with an entry for each item. Stops where the client's limit is exceeded.
+fn each_entry<T>(
+    ctx: &mut Ctx<'_>,
+    items: Vec<T>,
+    mut write: impl FnMut(&mut Reply<'_>, T) -> Result,
+) -> Result {
+    let start = ctx.reply.len();
+    replies::entries(&mut ctx.reply, items.len());
+    for item in items {
+        if ctx.reply.len() - start >= ctx.data.env.reply_max {
+            break;
+        }
+        write(&mut ctx.reply, item).inspect_err(|_| ctx.reply.truncate(start))?;
+    }
+    Ok(())
+}
+
+/// The samples that a range needs, and the floor of their series.
+type Excerpt = (Samples, Time);
+
+impl Found<Excerpt> {
+    fn input(&self) -> Input<'_> {
+        let (samples, floor) = &self.taken;
+        Input { samples, floor: *floor, latest: self.latest }
+    }
+}
+
+/// GROUPBY and REDUCE.
+#[derive(Clone, Copy, Debug)]
+struct Grouping<'a> {
+    label: &'a [u8],
+    reducer: Aggregator,
+}
+
+impl<'a> Grouping<'a> {
+    fn parse(options: Options<'a>) -> Result<Option<Self>> {
+        use Aggregator::{First, Last, Twa};
+        match options.after("GROUPBY") {
+            None => Ok(None),
+            Some([label, keyword, name]) if is(keyword, "reduce") => {
+                let reducer =
+                    Aggregator::parse(name).filter(|it| !matches!(it, First | Last | Twa));
+                let reducer = reducer.ok_or_else(|| error("Invalid reducer type"))?;
+                Ok(Some(Self { label, reducer }))
+            }
+            Some(_) => Err(options.wrong_arity()),
+        }
+    }
+}
+
+pub(super) fn mrange(ctx: &mut Ctx<'_>, order: Order) -> Result {
+    let (query, options) = (range::query(ctx, 1, order)?, Options::new(ctx, 3));
+    let start = 1 + options.position("FILTER").ok_or_else(|| error("missing FILTER argument"))?;
+    let shown = Shown::parse(options)?;
+    let end = options.position("GROUPBY").unwrap_or(options.words.len());
+    let expressions = match options.words.get(start..end) {
+        None => return Err(error("GROUPBY should always come after filter")),
+        Some([]) => return Err(error("missing labels for filter argument")),
+        Some(expressions) => expressions,
+    };
+    let grouping = Grouping::parse(options)?;
+    let excerpt = |it: &Series| (it.samples().excerpt(query.from, query.to), it.floor());
+    let mut found = find(&mut ctx.data, expressions, excerpt)?;
+    if options.has("LATEST") {
+        add_latest(&mut ctx.data, &mut found);
+    }
+    let mut ranges = Ranges { query, shown, allowance: EMPTY_ALLOWANCE };
+    let Some(grouping) = grouping else {
+        return each_entry(ctx, found, |reply, series| ranges.write_series(reply, &series));
+    };
+    let mut groups: BTreeMap<&[u8], Vec<_>> = BTreeMap::new();
+    for series in &found {
+        if let Some((_, value)) = series.labels.iter().find(|(name, _)| *name == grouping.label) {
+            groups.entry(value).or_default().push(series);
+        }
+    }
+    each_entry(ctx, Vec::from_iter(groups), |reply, (value, members)| {
+        ranges.write_group(reply, grouping, value, &members)
+    })
+}
+
+/// The writer of the entries of TS.MRANGE.
+struct Ranges<'a> {
+    query: Query,
+    shown: Shown<'a>,
+    allowance: Allowance,
+}
+
+impl Ranges<'_> {
+    fn write_series(&mut self, reply: &mut Reply<'_>, series: &Found<Excerpt>) -> Result {
+        replies::entry(reply, &series.name, if reply.is_resp3() { 3 } else { 2 });
+        self.shown.write(reply, series.labels.iter());
+        let aggregator = self.query.aggregation.map(|it| it.aggregator.name());
+        write_resp3_list(reply, "aggregators", aggregator.as_slice());
+        replies::samples(reply, &self.query.run(series.input(), &mut self.allowance)?);
+        Ok(())
+    }
+
+    fn write_group(
+        &mut self,
+        reply: &mut Reply<'_>,
+        Grouping { label, reducer }: Grouping<'_>,
+        value: &[u8],
+        members: &[&Found<Excerpt>],
+    ) -> Result {
+        let mut query = self.query.clone();
+        if query.order == Order::Reverse && query.aggregation.is_some() {
+            // RedisTimeSeries aggregates the members of a group forward, which `last` shows.
+            (query.order, query.count) = (Order::Forward, usize::MAX);
+        }
+        let mut reduction = Reduction::new(reducer);
+        for series in members {
+            reduction.add(&query.run(series.input(), &mut self.allowance)?);
+        }
+        let sources = Vec::from_iter(members.iter().map(|series| series.name.as_slice()));
+        let joined = sources.join(&b',');
+        let labels: [(&[u8], &[u8]); 3] =
+            [(label, value), (b"__reducer__", reducer.name().as_bytes()), (b"__source__", &joined)];
+        // RESP3 has fields for the last two, and shows them as labels only if they are selected.
+        let count = if reply.is_resp3() && matches!(self.shown, Shown::All) { 1 } else { 3 };
+        let name = [label, b"=", value].concat();
+        replies::entry(reply, &name, if reply.is_resp3() { 4 } else { 2 });
+        self.shown.write(reply, labels.into_iter().take(count));
+        write_resp3_list(reply, "reducers", &[reducer.name()]);
+        write_resp3_list(reply, "sources", &sources);
+        replies::samples(reply, &reduction.finish(&self.query));
+        Ok(())
+    }
+}
+
+/// Writes a map with one list, which only RESP3 has.
+fn write_resp3_list(reply: &mut Reply<'_>, name: &str, items: &[impl AsRef<[u8]>]) {
+    if reply.is_resp3() {
+        reply.map(1);
+        reply.bulk(name);
+        reply.array(items.len());
+        items.iter().for_each(|item| reply.bulk(item));
+    }
+}

@@ -1,0 +1,197 @@
+//! Compaction rules, and the links between the two series of a rule.
+//!
+//! A rule belongs to its source. It holds the open bucket, which is that of the source's newest
+//! sample. Each earlier bucket is a sample of the destination. A rule does not touch its
+//! destination: it returns [`Change`]s, which the command applies.
+//!
+//! No code runs when a key is deleted, evicted, copied or restored, so a link may be stale at any
+//! time. It counts only while both ends name each other, and both are stored under their own names.
+
+use std::sync::Arc;
+
+use ochre_base::memory::occupied;
+
+use crate::aggregate::Accumulator;
+use crate::block::ARC_BYTES;
+use crate::sample::{Bucket, Grid, Sample, Time};
+use crate::samples::Samples;
+
+/// The name of a key.
+pub(crate) type Name = Arc<[u8]>;
+
+/// What a rule does to its destination.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Change {
+    Put(Sample),
+    /// Removes the samples between two times, both included.
+    Remove(Time, Time),
+}
+
+/// A compaction rule.
+#[derive(Clone, Debug)]
+pub(crate) struct Rule {
+    pub(crate) destination: Name,
+    pub(crate) grid: Grid,
+    /// `None` until the source gets a sample.
+    pub(crate) open: Option<Bucket>,
+    /// The state of the open bucket.
+    pub(crate) state: Accumulator,
+}
+
+/// The source of a rule after a change.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Source<'a> {
+    pub(crate) samples: &'a Samples,
+    /// Samples before this time have left the retention period.
+    pub(crate) floor: Time,
+}
+
+impl Rule {
+    /// The value of the open bucket so far.
+    pub(crate) fn latest(&self) -> Option<Sample> {
+        Some(Sample { time: self.open?.first, value: self.state.value() })
+    }
+
+    /// Takes the source's newest sample. Returns the bucket that this closes. O(1).
+    pub(crate) fn appended(&mut self, sample: Sample) -> Option<Change> {
+        let mut closed = None;
+        if !self.open.is_some_and(|open| open.contains(sample.time)) {
+            let previous = self.state.line_end();
+            if let (Some(open), Some(previous)) = (self.open, previous) {
+                self.state.add_edge(open.end(), previous, || Some(sample));
+            }
+            closed = self.latest();
+            let bucket = self.grid.bucket(sample.time);
+            (self.open, self.state) = (Some(bucket), Accumulator::new(self.state.aggregator()));
+            self.state.add_edge(bucket.first, sample, || previous);
+        }
+        self.state.add(sample);
+        closed.map(Change::Put)
+    }
+
+    /// Computes the bucket of `time` anew, after a late sample or an update. O(N) in its samples.
+    pub(crate) fn updated(&mut self, source: Source<'_>, time: Time) -> Option<Change> {
+        let bucket = self.grid.bucket(time);
+        if source.samples.last().is_some_and(|last| last.time > bucket.last) {
+            return Some(self.rewrite(source, bucket));
+        }
+        self.reopen(source);
+        None
+    }
+
+    /// Follows the removal of the samples from `from` to `to`. `newest` was the last time before it.
+    pub(crate) fn removed(
+        &mut self,
+        source: Source<'_>,
+        (from, to): (Time, Time),
+        newest: Time,
+    ) -> Vec<Change> {
+        let [first, last, open] = [from, to, newest].map(|time| self.grid.bucket(time));
+        let mut changes = Vec::new();
+        if first.first > open.first {
+            return changes;
+        }
+        if first != open {
+            changes.push(self.rewrite(source, first));
+            changes.push(Change::Remove(first.end(), last.first - 1));
+        }
+        if last.first >= open.first {
+            self.reopen(source);
+            // If the open bucket has lost all its samples, an earlier one takes its place.
+            let reopened = self.open.filter(|bucket| *bucket != open);
+            changes.extend(reopened.map(|bucket| Change::Remove(bucket.first, bucket.first)));
+        } else if last != first {
+            changes.push(self.rewrite(source, last));
+        }
+        changes
+    }
+
+    /// Makes the bucket of the newest sample the open one.
+    fn reopen(&mut self, source: Source<'_>) {
+        self.open = source.samples.last().map(|last| self.grid.bucket(last.time));
+        let state = self.open.map(|bucket| self.gather(source, bucket));
+        self.state = state.unwrap_or(Accumulator::new(self.state.aggregator()));
+    }
+
+    /// Computes a closed bucket.
+    fn rewrite(&self, source: Source<'_>, bucket: Bucket) -> Change {
+        let mut state = self.gather(source, bucket);
+        if state.is_empty() {
+            return Change::Remove(bucket.first, bucket.first);
+        }
+        if let Some(last) = state.line_end() {
+            state.add_edge(bucket.end(), last, || source.samples.first_from(bucket.end()));
+        }
+        Change::Put(Sample { time: bucket.first, value: state.value() })
+    }
+
+    fn gather(&self, Source { samples, floor }: Source<'_>, bucket: Bucket) -> Accumulator {
+        let mut state = Accumulator::new(self.state.aggregator());
+        samples.each(bucket.first.max(floor), bucket.last, |sample| {
+            if state.is_empty() {
+                let before = || samples.last_within(floor, bucket.first - 1);
+                state.add_edge(bucket.first, sample, before);
+            }
+            state.add(sample);
+        });
+        state
+    }
+}
+
+/// The names that tie a series to others.
+#[derive(Clone, Debug)]
+pub(crate) struct Links {
+    /// The key that the links were made for. A copy under another key keeps it until its first write.
+    name: Name,
+    source: Option<Name>,
+    rules: Box<[Rule]>,
+    heap_bytes: usize,
+}
+
+impl Links {
+    pub(crate) fn new(name: &[u8], source: Option<Name>, rules: Vec<Rule>) -> Self {
+        let others = source.iter().chain(rules.iter().map(|rule| &rule.destination));
+        let lengths = others.map(|other| other.len()).chain([name.len()]);
+        let name_bytes: usize = lengths.map(|length| occupied(ARC_BYTES + length)).sum();
+        let heap_bytes = name_bytes + occupied(size_of_val(rules.as_slice()));
+        Self { name: name.into(), source, rules: rules.into(), heap_bytes }
+    }
+
+    pub(crate) fn name(&self) -> &[u8] {
+        &self.name
+    }
+
+    pub(crate) fn source(&self) -> Option<&Name> {
+        self.source.as_ref()
+    }
+
+    pub(crate) fn rules(&self) -> &[Rule] {
+        &self.rules
+    }
+
+    /// The rules, to change their buckets. Their destinations must stay.
+    pub(crate) fn rules_mut(&mut self) -> &mut [Rule] {
+        &mut self.rules
+    }
+
+    /// The rule that writes `destination`, if this series is stored under `key`.
+    pub(crate) fn rule_for(&self, key: &[u8], destination: &[u8]) -> Option<&Rule> {
+        self.rules.iter().find(|rule| *rule.destination == *destination && *self.name == *key)
+    }
+
+    /// Whether this series, stored under `key`, is a destination of `source`.
+    pub(crate) fn has_source(&self, key: &[u8], source: &[u8]) -> bool {
+        *self.name == *key && self.source.as_deref() == Some(source)
+    }
+
+    /// Changes the source and the rules.
+    pub(crate) fn edit(&mut self, change: impl FnOnce(&mut Option<Name>, &mut Vec<Rule>)) {
+        let (mut source, mut rules) = (self.source.take(), std::mem::take(&mut self.rules).into());
+        change(&mut source, &mut rules);
+        *self = Self::new(&self.name, source, rules);
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.heap_bytes
+    }
+}
