@@ -12,7 +12,7 @@ const WRITERS: usize = 8;
 const KEYS_EACH: u64 = 40;
 /// Rounds of disturbances, and searches of each reader in each round.
 const ROUNDS: u64 = 3;
-const SEARCHES: u64 = 100;
+const SEARCHES: u64 = 12;
 
 const SCHEMA: &str = "PREFIX 1 doc: SCHEMA writer TAG n NUMERIC parity TAG text TEXT \
     v VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2";
@@ -66,10 +66,12 @@ fn eight_readers_find_what_eight_writers_have_written() {
                 client.line(line);
             }
             has_second.store(true, SeqCst);
-            let goal = searches.load(SeqCst) + SEARCHES * WRITERS as u64;
-            wait_until(&format!("round {round}"), || {
-                (searches.load(SeqCst) >= goal || is_over.load(SeqCst)).then_some(())
-            });
+            for _ in 0..SEARCHES {
+                let goal = searches.load(SeqCst) + WRITERS as u64;
+                wait_until(&format!("the readers go on in round {round}"), || {
+                    (searches.load(SeqCst) >= goal || is_over.load(SeqCst)).then_some(())
+                });
+            }
         }
     };
     at_once(

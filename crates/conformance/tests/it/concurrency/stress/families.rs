@@ -71,6 +71,6 @@ fn use_vectors(me: &mut Actor, c: &mut Connection) -> Outcome {
 
 fn use_array(me: &mut Actor, c: &mut Connection) -> Outcome {
     let Some(n) = next(me) else { return Ok(()) };
-    c.call(&format!("ARRING ring 600 {n}"))?;
-    expect(c, "ARLASTITEMS ring 1", &[n.to_string()])
+    c.call(&format!("ARRING array 600 {n}"))?;
+    expect(c, "ARLASTITEMS array 1", &[n.to_string()])
 }
