@@ -41,6 +41,10 @@ fn document() -> String {
             None if name == "sentinel" => true,
             // The command only answers that there is no debugger.
             Some(("script", "debug")) => false,
+            // These commands parse their subcommands themselves.
+            Some((command @ ("json.debug" | "ft.config" | "ft.cursor"), _)) => {
+                registry.by_full_name(command.as_bytes()).is_some()
+            }
             _ => row.is_some(),
         };
         all += 1;

@@ -158,6 +158,8 @@ fn configuration(connection: &mut Connection, _: &Target, findings: &mut Finding
 
 /// Whether Ochre has a command, by a name such as `config|get`.
 fn has_command(name: &str) -> bool {
+    // The table has no rows for the subcommands of modules.
+    let name = name.split_once('|').map(|it| it.0).filter(|it| it.contains('.')).unwrap_or(name);
     name != "script|debug" && OCHRE.commands.contains_key(&name.replace('|', " "))
 }
 
