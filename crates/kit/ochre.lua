@@ -263,12 +263,13 @@ local function queue_next(KEYS, ARGV)
     return tonumber(string.sub(record, 1, space - 1)), string.sub(record, space + 1)
   end
 
-  -- A job without an id gets that of its first delivery.
+  -- A job without an id gets that of its first delivery, and the token: a late run of this script can hand
+  -- out a second job under the id of one delivery.
   local function deliver(attempt, job)
-    local job_id, body = id, job
+    local token = next_token(KEYS[5], 86400000)
+    local job_id, body = id .. '.' .. token, job
     local length, start = string.match(job, '^@(%d%d?%d?%d?%d?):()')
     if length then job_id, body = string.sub(job, start, start + length - 1), string.sub(job, start + length) end
-    local token = next_token(KEYS[5], 86400000)
     redis.call('ZADD', due, text(now + ARGV[2]), id)
     redis.call('HSET', jobs, id, attempt .. ' ' .. with_id(job_id, body))
     return {1, attempt, token, body, job_id}
@@ -338,12 +339,15 @@ local function queue_done(KEYS, ARGV)
   -- Ends a delivery.
   -- KEYS: 1 jobs, 2 due, 3 dead letters
   -- ARGV: 1 id of the delivery, 2 DONE, DEAD, RETRY or UNDO (as if it had never been taken), 3 ms until the
-  --       next try, 4 tries, 5 channel, 6 PUBLISH or SPUBLISH
+  --       next try, 4 tries, 5 channel, 6 PUBLISH or SPUBLISH, 7 id of the job, if the worker knows it
   -- Returns 1, or 0 if the delivery is over. A second run finds it over.
   local record = redis.call('HGET', KEYS[1], ARGV[1])
   if not record then return 0 end
   local space = string.find(record, ' ', 1, true)
   local attempt, body = tonumber(string.sub(record, 1, space - 1)), string.sub(record, space + 1)
+  -- Between two runs, a delayed queue_next may have put another job under this delivery.
+  local head = ARGV[7] and with_id(ARGV[7], '') or ''
+  if string.sub(body, 1, #head) ~= head then return 0 end
   if ARGV[2] == 'UNDO' then
     -- A second run finds the job due, and must not subtract another try.
     if tonumber(redis.call('ZSCORE', KEYS[2], ARGV[1]) or 0) <= now_ms() then return 0 end

@@ -157,7 +157,9 @@ impl Lease<'_> {
         caller: oneshot::Sender<Result<Delivery<T>>>,
     ) {
         let Taken { attempt, token, mut since, .. } = *taken;
-        let job = Job { value: Arc::new(value), id: taken.id.as_str().into(), attempt, token };
+        let (id, held) =
+            (String::from_utf8_lossy(&taken.id).into(), (self.id, Some(&taken.id[..])));
+        let job = Job { value: Arc::new(value), id, attempt, token };
         let (end, ended) = oneshot::channel();
         let is_received = Arc::new(AtomicBool::new(false));
         // If the caller is gone, the delivery is dropped.
@@ -173,10 +175,10 @@ impl Lease<'_> {
                 (true, true) => End::Dead,
                 (true, false) => End::Retry(pause_after(attempt)),
             };
-            return self.source.end_quietly(self.id, end, self.tries).await;
+            return self.source.end_quietly(held, end, self.tries).await;
         };
         let patience = self.source.kit.patience(PATIENCE);
-        let answer = match self.source.end(self.id, end, self.tries, patience).await {
+        let answer = match self.source.end(held, end, self.tries, patience).await {
             // A retried command finds the delivery already ended. That is harmless within the lease.
             Ok(false) if since.elapsed() >= reliable(LEASE) => Err(Error::Lost),
             other => other.map(drop),
@@ -185,7 +187,7 @@ impl Lease<'_> {
         // The caller may have been cancelled.
         drop(caller.send(answer));
         if retries {
-            self.source.end_quietly(self.id, end, self.tries).await;
+            self.source.end_quietly(held, end, self.tries).await;
         }
     }
 

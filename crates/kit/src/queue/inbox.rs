@@ -152,7 +152,7 @@ impl<T: Value> Inbox<T> {
             let id = request_id();
             let taken = tokio::select! {
                 taken = source.next(&id, tries) => taken,
-                () = caller.closed() => return source.end_quietly(&id, End::Undo, tries).await,
+                () = caller.closed() => return source.end_quietly((&id, None), End::Undo, tries).await,
             };
             let taken = match taken {
                 Ok(taken) => taken,
@@ -171,8 +171,8 @@ impl<T: Value> Inbox<T> {
                 }
                 Err(error) => error,
             };
-            source.end_quietly(&id, End::Dead, tries).await;
-            let (name, job) = (&source.name, taken.id);
+            source.end_quietly((&id, Some(&taken.id)), End::Dead, tries).await;
+            let (name, job) = (&source.name, String::from_utf8_lossy(&taken.id).into_owned());
             if !source.is_dead_letters {
                 tracing::error!(%error, name, job, "failed to decode a job; it is a dead letter now");
             } else if !undecodable.insert(job.clone()) {

@@ -35,9 +35,12 @@ pub(super) struct Source {
     turn: Mutex<()>,
 }
 
+/// The id of a delivery, and that of its job if the reply has arrived.
+pub(super) type Held<'a> = (&'a str, Option<&'a [u8]>);
+
 /// A job as the server hands it out.
 pub(super) struct Taken {
-    pub(super) id: String,
+    pub(super) id: Vec<u8>,
     pub(super) attempt: u32,
     pub(super) token: u64,
     pub(super) body: Vec<u8>,
@@ -110,7 +113,6 @@ impl Source {
                 self.kit.shared.values.run(&call, self.kit.patience(PATIENCE)).await?;
             if reply.as_sequence().is_some_and(|items| items.len() == 5) {
                 let (_, attempt, token, body, id): (i64, _, _, _, Vec<u8>) = parse(reply)?;
-                let id = String::from_utf8_lossy(&id).into_owned();
                 return Ok(Taken { id, attempt, token, body, since });
             }
             let (_, due_in_ms): (i64, i64) = parse(reply)?;
@@ -131,7 +133,7 @@ impl Source {
     /// Ends a delivery. Returns false if it had already ended.
     pub(super) async fn end(
         &self,
-        delivery: &str,
+        (delivery, job): Held<'_>,
         end: End,
         tries: u32,
         patience: Patience,
@@ -146,7 +148,7 @@ impl Source {
         let call = call.key(self.dead_key()).arg(delivery).arg(how).arg(delay.as_millis() as u64);
         let call =
             call.arg(tries).arg(self.kit.names().channel(&self.name)).arg(self.kit.publish());
-        let (reply, _) = self.kit.shared.values.run(&call, patience).await?;
+        let (reply, _) = self.kit.shared.values.run(&call.arg(job), patience).await?;
         count!("ochre_kit_jobs_total", "queue" => self.name.clone(), "end" => how.to_ascii_lowercase());
         Ok(reply == Reply::Int(1))
     }
@@ -154,14 +156,14 @@ impl Source {
     /// Gives back the job that an unanswered command may take, whenever a stopped server runs it.
     pub(super) async fn undo_unanswered(&self, delivery: &str, tries: u32) {
         let patience = Patience::in_background(Duration::from_secs(3600));
-        if let Err(error) = self.end(delivery, End::Undo, tries, patience).await {
+        if let Err(error) = self.end((delivery, None), End::Undo, tries, patience).await {
             tracing::warn!(%error, "failed to give a job back; it may have lost one attempt");
         }
     }
 
     /// Ends a delivery that no caller waits for. If that fails, the job comes again after its lease.
-    pub(super) async fn end_quietly(&self, delivery: &str, end: End, tries: u32) {
-        if let Err(error) = self.end(delivery, end, tries, Patience::in_background(LEASE)).await {
+    pub(super) async fn end_quietly(&self, held: Held<'_>, end: End, tries: u32) {
+        if let Err(error) = self.end(held, end, tries, Patience::in_background(LEASE)).await {
             tracing::warn!(%error, "failed to end a job's delivery; the job comes again when its lease expires");
         }
     }

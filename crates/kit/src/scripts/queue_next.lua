@@ -15,12 +15,13 @@ local function parse(record)
   return tonumber(string.sub(record, 1, space - 1)), string.sub(record, space + 1)
 end
 
--- A job without an id gets that of its first delivery.
+-- A job without an id gets that of its first delivery, and the token: a late run of this script can hand
+-- out a second job under the id of one delivery.
 local function deliver(attempt, job)
-  local job_id, body = id, job
+  local token = next_token(KEYS[5], 86400000)
+  local job_id, body = id .. '.' .. token, job
   local length, start = string.match(job, '^@(%d%d?%d?%d?%d?):()')
   if length then job_id, body = string.sub(job, start, start + length - 1), string.sub(job, start + length) end
-  local token = next_token(KEYS[5], 86400000)
   redis.call('ZADD', due, text(now + ARGV[2]), id)
   redis.call('HSET', jobs, id, attempt .. ' ' .. with_id(job_id, body))
   return {1, attempt, token, body, job_id}

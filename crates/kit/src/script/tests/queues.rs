@@ -185,3 +185,19 @@ fn a_repeated_undo_subtracts_one_try() {
     world.run(&undo.arg(0).arg(TRIES).arg("channel").arg("PUBLISH"), true);
     assert_eq!(world.run(&next("second"), false).0[1], "1");
 }
+
+#[test]
+fn a_repeated_done_spares_the_job_that_a_delayed_fetch_has_taken() {
+    let mut world = World::new();
+    world.client.integer("RPUSH queue same same");
+    let next = Call::new(&QUEUE_NEXT).key("queue").key("jobs").key("due").key("dead").key("token");
+    let next = next.arg("delivery").arg(lease_ms(2)).arg(TRIES).arg("");
+    let job = world.run(&next, false).0[4].clone();
+    let done =
+        Call::new(&QUEUE_DONE).key("jobs").key("due").key("dead").arg("delivery").arg("DONE");
+    let done = done.arg(0).arg(TRIES).arg("channel").arg("PUBLISH").arg(job);
+    for call in [&done, &next, &done] {
+        world.run(call, false);
+    }
+    assert_eq!(world.client.integer("HLEN jobs"), 1);
+}
