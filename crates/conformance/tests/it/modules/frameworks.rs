@@ -1,7 +1,7 @@
 //! Python frameworks and a semantic search, unchanged from PyPI, on Ochre and on Redis Stack.
 
 use ochre_conformance::libraries::{python_in, python_programs};
-use ochre_testkit::Server;
+use ochre_testkit::{NO_PASSWORD, Server};
 
 use super::STACK;
 
@@ -10,7 +10,7 @@ fn python(script: &str, ports: &[u16]) -> String {
 }
 
 fn servers() -> Option<[Server; 2]> {
-    STACK.is_available().then(|| [Server::ochre(&[]), Server::start(&STACK, &[])])
+    STACK.is_available().then(|| [Server::ochre(&NO_PASSWORD), Server::start(&STACK, &NO_PASSWORD)])
 }
 
 #[test]
