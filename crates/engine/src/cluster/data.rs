@@ -246,6 +246,10 @@ pub fn drop_some(engine: &'static Engine, worker: &mut Worker) -> bool {
 /// Deletes some keys of the first slot in the queue, and removes it from there once it is done.
 fn drop_of_slot(engine: &'static Engine, worker: &mut Worker, slot: u16) {
     let Some(handle) = engine.cluster.handle() else { return };
+    // An election's view is published before the promotion has ended. The slot waits for that.
+    if worker.follows && !handle.view().me().is_replica {
+        return;
+    }
     let id = stretch(slot).map_or(0, |at| engine.shards.of(at.hash));
     let Ok(mut locked) = worker.runner.lock_shards(id..id + 1) else { return };
     // This node may own the slot again, and a replica receives deletions from its primary. An import
