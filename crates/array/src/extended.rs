@@ -176,7 +176,7 @@ mod tests {
         Extended::parse(text.as_bytes()).unwrap()
     }
 
-    /// The same number in the core's software `long double`.
+    /// Converts a number to the core's software `long double`.
     fn model(n: Extended) -> Option<LongDouble> {
         let sign = if n.is_negative { "-" } else { "" };
         LongDouble::parse(

@@ -21,9 +21,9 @@ use crate::spec::CommandSpec;
 pub struct Module {
     /// The name and version in MODULE LIST; `None` for a family that is no module in Redis.
     pub listed: Option<(&'static str, i64)>,
-    /// Its value types.
+    /// The family's value types.
     pub types: &'static [&'static ModuleType],
-    /// Its command tables.
+    /// The family's command tables.
     pub commands: &'static [&'static [CommandSpec]],
     /// Called after RENAME has moved a value of one of its types.
     pub renamed: Option<Renamed>,

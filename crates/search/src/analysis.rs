@@ -56,7 +56,7 @@ impl Occurrences {
     }
 }
 
-/// What the index keeps of one field. The words of a text are in [`Analysis::terms`].
+/// The indexed form of one field. The words of a text are in [`Analysis::terms`].
 #[derive(Debug)]
 pub(crate) enum FieldValue {
     Missing,

@@ -3,7 +3,7 @@
 //! A catalog is never changed in place. A command copies it, changes the copy, and installs that
 //! while it holds all shards.
 //!
-//! Its saved form is a list of records. A record is a count and that many words, and a word is a
+//! A saved catalog is a list of records. A record is a count and that many words, and a word is a
 //! length and its bytes. Counts and lengths have four bytes, little-endian.
 //!
 //! ```text

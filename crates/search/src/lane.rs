@@ -68,7 +68,7 @@ impl Lane {
     }
 }
 
-/// What a shard calls after a write.
+/// A shard's follower, which lists written keys in the shard's lane.
 #[derive(Debug)]
 pub(crate) struct Listener {
     pub(crate) lane: Arc<Lane>,

@@ -7,8 +7,8 @@
 //! - Its query needs an index that is still being built.
 //! - It would add to the work of a service that is behind.
 //!
-//! The mutex is a leaf, but for the services' own locks. A condition is tested under it, and whoever
-//! ends a condition takes it afterwards. So no waker is lost.
+//! Only the services' own locks are taken under the state's mutex. A client tests its condition under
+//! that mutex, and the thread that ends the condition takes it afterwards. So no waker is lost.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Waker;

@@ -33,7 +33,7 @@ enum Kind {
     Sample(usize),
 }
 
-/// What a reducer knows of one group.
+/// A reducer's state for one group.
 #[derive(Debug, Default)]
 pub(super) struct State {
     count: usize,

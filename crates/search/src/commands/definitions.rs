@@ -116,7 +116,7 @@ const fn drops(name: &'static str, run: ochre_command::spec::Handler) -> Command
 
 const INDEXES_MAX: usize = 1000;
 
-/// What a command does if its effect is there already.
+/// The outcome of a command whose effect is there already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Repeated {
     Fails,

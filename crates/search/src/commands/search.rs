@@ -164,7 +164,7 @@ struct Shown {
     fields: Vec<(Vec<u8>, Value)>,
 }
 
-/// What is returned of each document.
+/// The fields that a reply has for each document.
 struct Projection<'a> {
     schema: &'a Schema,
     dialect: u8,

@@ -83,13 +83,13 @@ pub(crate) enum Clause {
     Keys(Vec<Vec<u8>>),
 }
 
-/// How close the words of an intersection must be.
+/// The required distance and order of the words in an intersection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Window {
     /// Most other words between them; `None` for any number.
     pub(crate) slop: Option<u32>,
     pub(crate) in_order: bool,
-    /// It was written in quotes, so its words are not expanded.
+    /// Whether the words stood in quotes. Such words are not expanded.
     pub(crate) is_phrase: bool,
 }
 

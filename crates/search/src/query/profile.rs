@@ -1,4 +1,4 @@
-//! What FT.PROFILE reports of a query: times, and the work of each cursor.
+//! The profile of a query for FT.PROFILE: times, and the work of each cursor.
 
 use super::matcher::{Kind, Matcher};
 use super::{Clause, Pattern};
@@ -14,7 +14,7 @@ pub(crate) struct Profile {
 /// One cursor.
 #[derive(Debug)]
 pub(crate) struct Part {
-    /// Its type, as RediSearch names it.
+    /// The cursor's type, as RediSearch names it.
     pub(crate) name: &'static str,
     /// For a union, the type of its clause.
     pub(crate) union_of: Option<&'static str>,

@@ -2,7 +2,7 @@
 //!
 //! The two servers build different graphs and sum floats in different orders. So links are compared
 //! only for a set that one side has restored from the other, and scores within a tolerance.
-//! The same double may be printed with another 17th digit, which `~float` allows.
+//! Two servers may print a double with different 17th digits, which `~float` allows.
 
 use std::collections::BTreeMap;
 
