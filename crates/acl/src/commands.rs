@@ -67,10 +67,13 @@ const ABSENT_PREFIXES: [&str; 6] = ["json.", "ft.", "_ft.", "search.", "ts.", "t
 
 /// Whether a peer has this command, which this server lacks. The name is in lower case.
 /// A rule for such a name is kept and has no effect, so that a peer's users can be loaded.
-pub fn is_absent(name: &[u8]) -> bool {
-    ABSENT_COMMANDS.split(' ').any(|absent| absent.as_bytes() == name)
-        || name.iter().all(u8::is_ascii_graphic)
-            && ABSENT_PREFIXES.iter().any(|prefix| name.starts_with(prefix.as_bytes()))
+pub fn is_absent(name: &[u8], commands: &dyn Commands) -> bool {
+    let command = name.split(|byte| *byte == b'|').next().unwrap_or(name);
+    let is_listed = ABSENT_COMMANDS.split(' ').any(|absent| absent.as_bytes() == name);
+    let has_prefix = name.iter().all(u8::is_ascii_graphic)
+        && ABSENT_PREFIXES.iter().any(|prefix| name.starts_with(prefix.as_bytes()));
+    is_listed && commands.by_name(name).is_none()
+        || has_prefix && commands.by_name(command).is_none()
 }
 
 /// Looks up a category by its case-insensitive name, without `@`. Also returns the canonical name.

@@ -137,7 +137,7 @@ impl Selector {
                 [b'%', rest @ ..] => return self.add_key_permission(rest),
                 [b'&', glob @ ..] => return self.add_channel(glob),
                 [sign @ (b'+' | b'-'), name @ ..]
-                    if crate::commands::is_absent(&name.to_ascii_lowercase()) =>
+                    if crate::commands::is_absent(&name.to_ascii_lowercase(), commands) =>
                 {
                     self.note(*sign, &name.to_ascii_lowercase());
                 }
