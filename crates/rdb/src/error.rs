@@ -36,8 +36,8 @@ pub enum LoadError {
     /// A value of an unsupported module type, with the type's name.
     #[error("the value belongs to module type '{0}', which is not there")]
     Module(String),
-    /// An array of Redis 8.8.
-    #[error("the value is an array of Redis 8.8, which is not supported")]
+    /// An array, in a build without the feature `arrays`.
+    #[error("the value is an array, and this program was built without arrays")]
     Array,
     /// A function library in the unsupported format of Redis 7.0 release candidates.
     #[error("pre-release function format not supported")]

@@ -105,7 +105,7 @@ pub fn forget_cached(bytes: &mut [u8]) {
 /// An element's register index and register value.
 #[inline]
 pub fn place(element: &[u8]) -> (usize, u8) {
-    let hash = murmur(element, SEED);
+    let hash = crate::sketch::hash::murmur64(element, SEED);
     let run = hash >> INDEX_BITS | 1 << RUN_BITS;
     (hash as usize % REGISTERS, run.trailing_zeros() as u8 + 1)
 }
@@ -233,24 +233,4 @@ impl Registers {
         dense::write(&mut bytes[HEADER..], &self.0);
         Ok(())
     }
-}
-
-/// MurmurHash64A of Austin Appleby, little-endian.
-fn murmur(bytes: &[u8], seed: u64) -> u64 {
-    const FACTOR: u64 = 0xc6a4_a793_5bd1_e995;
-    const SHIFT: u32 = 47;
-    let mut hash = seed ^ (bytes.len() as u64).wrapping_mul(FACTOR);
-    let (words, rest) = bytes.as_chunks::<8>();
-    for word in words {
-        let mut word = u64::from_le_bytes(*word).wrapping_mul(FACTOR);
-        word = (word ^ word >> SHIFT).wrapping_mul(FACTOR);
-        hash = (hash ^ word).wrapping_mul(FACTOR);
-    }
-    if !rest.is_empty() {
-        let mut last = [0; 8];
-        last[..rest.len()].copy_from_slice(rest);
-        hash = (hash ^ u64::from_le_bytes(last)).wrapping_mul(FACTOR);
-    }
-    hash = (hash ^ hash >> SHIFT).wrapping_mul(FACTOR);
-    hash ^ hash >> SHIFT
 }

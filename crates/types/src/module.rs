@@ -26,7 +26,7 @@ pub fn register(types: impl Iterator<Item = &'static ModuleType>) {
     REGISTERED.get_or_init(|| types.collect());
 }
 
-/// All known types. If several have the same [`RdbName`], the first one loads them all.
+/// All known types.
 pub fn module_types() -> impl Iterator<Item = &'static ModuleType> {
     SKETCHES.iter().chain(REGISTERED.get().into_iter().flatten()).copied()
 }
@@ -40,7 +40,7 @@ pub struct ModuleType {
     pub encoding: &'static str,
     /// The name and version that values are saved under.
     pub rdb: RdbName,
-    /// Whether Redis and Valkey have a module that loads what [`ModuleValue::save`] writes.
+    /// Whether Redis has a module that loads what [`ModuleValue::save`] writes.
     pub is_portable: bool,
     /// Reads what [`ModuleValue::save`] has written. Any input either fails or gives a usable value.
     pub load: fn(NextPart<'_>) -> Result<Box<dyn ModuleValue>, Corrupt>,
@@ -186,39 +186,5 @@ impl dyn ModuleValue {
     /// The mutable value, if it is a `T`.
     pub fn get_mut<T: ModuleValue>(&mut self) -> Option<&mut T> {
         (self as &mut dyn Any).downcast_mut()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn parts(value: &dyn ModuleValue) -> Vec<Part<'static>> {
-        let mut parts = Vec::new();
-        value.save(&mut |part| parts.push(part.into_owned()));
-        parts
-    }
-
-    fn samples() -> Vec<Box<dyn ModuleValue>> {
-        sketch::tests::samples().iter().map(ModuleValue::share).collect()
-    }
-
-    #[test]
-    fn every_type_comes_back_from_its_parts() {
-        for kind in SKETCHES {
-            assert!(kind.rdb.name.len() == 9 && kind.rdb.version < 1024, "{}", kind.name);
-            let sample = samples().into_iter().find(|value| value.module_type() == *kind);
-            let sample = sample.unwrap_or_else(|| panic!("{} has no sample", kind.name));
-            let saved = parts(&*sample);
-            let first = SKETCHES.iter().find(|other| other.rdb == kind.rdb).unwrap();
-            let load = |parts: &[Part<'static>]| {
-                let mut parts = parts.iter().cloned();
-                (first.load)(&mut || parts.next().ok_or(Corrupt))
-            };
-            let loaded = load(&saved).unwrap();
-            assert_eq!((loaded.module_type(), parts(&*loaded)), (*kind, saved.clone()));
-            assert!((0..saved.len()).all(|count| load(&saved[..count]).is_err()));
-            assert!(load(&[Part::Float(f32::NAN)]).is_err());
-        }
     }
 }

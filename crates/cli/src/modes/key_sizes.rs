@@ -21,13 +21,18 @@ const TYPES: [(&str, &str, &str); 6] = [
 ];
 
 /// The types of Redis 8 that Ochre can load. They are printed only if there are such keys.
-/// A document and a time series have no command that returns a length.
-const NEWER_TYPES: [(&str, &str, &str); 5] = [
+/// Those with TYPE have no command that returns a length.
+const NEWER_TYPES: [(&str, &str, &str); 10] = [
     ("array", "ARCOUNT", "elements"),
     ("vectorset", "VCARD", "elements"),
     ("trietype0", "FT.SUGLEN", "suggestions"),
     ("ReJSON-RL", "TYPE", "?"),
     ("TSDB-TYPE", "TYPE", "?"),
+    ("MBbloom--", "TYPE", "?"),
+    ("MBbloomCF", "TYPE", "?"),
+    ("CMSk-TYPE", "TYPE", "?"),
+    ("TopK-TYPE", "TYPE", "?"),
+    ("TDIS-TYPE", "TYPE", "?"),
 ];
 
 /// The command for a type's length, and the unit; `None` for a type that Ochre cannot load.

@@ -305,10 +305,12 @@ fn del(ctx: &mut Ctx<'_>) -> Result {
 
 fn compact(ctx: &mut Ctx<'_>) -> Result {
     let key = ctx.key(1);
-    let moved = edit(&mut ctx.data, key, |cuckoo: &mut Cuckoo| Ok(cuckoo.compact()))?;
-    if moved.ok_or(NOTHING_TO_COMPACT)? {
-        ctx.data.changed(key, Class::Module, "cf.compact");
-    }
+    let compacted = edit(&mut ctx.data, key, |cuckoo: &mut Cuckoo| {
+        cuckoo.compact();
+        Ok(())
+    })?;
+    compacted.ok_or(NOTHING_TO_COMPACT)?;
+    ctx.data.changed(key, Class::Module, "cf.compact");
     ctx.reply.ok();
     Ok(())
 }

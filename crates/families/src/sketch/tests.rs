@@ -126,7 +126,7 @@ fn cuckoo_filters() {
         CF.RESERVE d 99 EXPANSION -1 => -EXPANSION: value must be an integer between 0 and 32768, inclusive.|
         CF.RESERVE d 9223372036854775807 => -Could not create filter|
         CF.RESERVE d 4 BUCKETSIZE 1 MAXITERATIONS 5 EXPANSION 0 => +OK|
-        CF.INSERT d ITEMS a a a => *3|:1|:1|:-1|
+        CF.INSERT d ITEMS a a => *2|:1|:-1|
         CF.ADD d a => -Filter is full|
         CF.INFO none => -ERR not found|
         ",

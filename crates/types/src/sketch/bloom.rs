@@ -10,22 +10,12 @@
 //! A layer for `n` items at rate `e` has `n * ln(1/e) / ln(2)^2` bits, rounded up to 64, and sets
 //! `log2(1/e)` of them, rounded up, for an item: 1.44 log2(1/e) bits for each item (Bloom, 1970).
 //!
-//! The header of a dump, little-endian; the bits of all layers follow, first layer first:
-//!
-//! ```text
-//! 0   f64  error            0 < error < 1
-//! 8   f64  tightening       0 < tightening < 1
-//! 16  u32  expansion        0: does not scale
-//! 20  u32  layers           1 ..= LAYERS_MAX
-//! 24  40 bytes for each:    u64 capacity >= 1, u64 items, u64 bits (a multiple of 64),
-//!                           f64 error, u32 hashes 1 ..= HASHES_MAX, u32 zero
-//! ```
-//!
 //! Invariants: there is at least one layer; only the newest takes items; the layers together hold
 //! at most [`BYTES_MAX`]. Costs: O(hashes * layers) for a lookup and for an addition.
 
-use super::codec::Reader;
-use super::hash::Hash128;
+mod saved;
+
+use super::hash::{FACTOR_64, murmur64};
 use super::pages::Pages;
 use super::{BYTES_MAX, Corrupt, TooLarge};
 
@@ -33,8 +23,28 @@ use super::{BYTES_MAX, Corrupt, TooLarge};
 const LAYERS_MAX: usize = 1024;
 /// Maximum hashes of a layer: the smallest positive double is 2^-1074.
 const HASHES_MAX: u32 = 1100;
-/// Bytes of a layer in the header.
-const LAYER_BYTES: usize = 40;
+/// ln(2) and its square, to the digits that give the sizes of Redis's filters.
+#[expect(clippy::approx_constant, reason = "the exact value gives other sizes")]
+const LN_2: (f64, f64) = (0.693_147_180_559_945, 0.480_453_013_918_201);
+
+/// The bits that each item needs at this rate of false positives.
+fn bits_each(error: f64) -> f64 {
+    -error.ln() / LN_2.1
+}
+
+/// An item's two hashes. Its n-th bit is at `first + n * step` (Kirsch and Mitzenmacher, 2006).
+#[derive(Clone, Copy)]
+struct Hashes {
+    first: u64,
+    step: u64,
+}
+
+impl Hashes {
+    fn of(item: &[u8]) -> Self {
+        let first = murmur64(item, FACTOR_64);
+        Self { first, step: murmur64(item, first) }
+    }
+}
 
 /// Parameters of a Bloom filter.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -96,12 +106,11 @@ impl Layer {
     fn new(capacity: u64, error: f64, bytes_left: usize) -> Result<Self, TooLarge> {
         // If tightening made the rate underflow to zero, use the smallest positive double.
         let error = error.max(f64::from_bits(1));
-        let bits_each = -error.ln() / (std::f64::consts::LN_2 * std::f64::consts::LN_2);
-        let words = (capacity as f64 * bits_each / 64.0).ceil().max(1.0);
+        let words = ((capacity as f64 * bits_each(error)).floor() / 64.0).ceil().max(1.0);
         if words * 8.0 > bytes_left as f64 {
             return Err(TooLarge);
         }
-        let hashes = (-error.log2()).ceil().clamp(1.0, f64::from(HASHES_MAX)) as u32;
+        let hashes = (LN_2.0 * bits_each(error)).ceil().clamp(1.0, f64::from(HASHES_MAX)) as u32;
         Ok(Self { bits: Pages::new(words as usize), capacity, items: 0, error, hashes })
     }
 
@@ -110,19 +119,19 @@ impl Layer {
     }
 
     /// The words and masks of an item's bits.
-    fn places(&self, item: Hash128) -> impl Iterator<Item = (usize, u64)> + use<> {
+    fn places(&self, item: Hashes) -> impl Iterator<Item = (usize, u64)> + use<> {
         let range = self.bit_count();
         (0..u64::from(self.hashes)).map(move |n| {
-            let at = item.place(n, range);
+            let at = item.first.wrapping_add(n.wrapping_mul(item.step)) % range;
             ((at / 64) as usize, 1 << (at % 64))
         })
     }
 
-    fn contains(&self, item: Hash128) -> bool {
+    fn contains(&self, item: Hashes) -> bool {
         self.places(item).all(|(word, mask)| self.bits.cell(word) & mask != 0)
     }
 
-    fn set(&mut self, item: Hash128) {
+    fn set(&mut self, item: Hashes) {
         for (word, mask) in self.places(item) {
             // Skip bits that are already set, to avoid copying a shared page.
             if self.bits.cell(word) & mask == 0 {
@@ -153,7 +162,7 @@ impl Bloom {
 
     /// Adds an item. Returns false if it is probably already present.
     pub fn add(&mut self, item: &[u8]) -> Result<bool, AddError> {
-        let hash = Hash128::of(item);
+        let hash = Hashes::of(item);
         // Probe the newest layer first, because it is the largest.
         if self.layers.iter().rev().any(|layer| layer.contains(hash)) {
             return Ok(false);
@@ -188,7 +197,7 @@ impl Bloom {
 
     /// Whether the item may have been added. False positives are possible.
     pub fn contains(&self, item: &[u8]) -> bool {
-        let hash = Hash128::of(item);
+        let hash = Hashes::of(item);
         self.layers.iter().rev().any(|layer| layer.contains(hash))
     }
 
@@ -263,57 +272,6 @@ impl Bloom {
         self.layers.capacity() * size_of::<Layer>() + bits
     }
 
-    /// The header of a dump: everything but the bits.
-    pub fn header(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(24 + LAYER_BYTES * self.layers.len());
-        out.extend_from_slice(&self.error.to_le_bytes());
-        out.extend_from_slice(&self.tightening.to_le_bytes());
-        out.extend_from_slice(&self.expansion.to_le_bytes());
-        out.extend_from_slice(&(self.layers.len() as u32).to_le_bytes());
-        for layer in &self.layers {
-            out.extend_from_slice(&layer.capacity.to_le_bytes());
-            out.extend_from_slice(&layer.items.to_le_bytes());
-            out.extend_from_slice(&layer.bit_count().to_le_bytes());
-            out.extend_from_slice(&layer.error.to_le_bytes());
-            out.extend_from_slice(&layer.hashes.to_le_bytes());
-            out.extend_from_slice(&[0; 4]);
-        }
-        out
-    }
-
-    /// Creates a filter from a dump header, with all bits clear.
-    pub fn from_header(bytes: &[u8]) -> Result<Self, Corrupt> {
-        let mut from = Reader::new(bytes);
-        let bloom = Self::read_header(&mut from)?;
-        if from.is_empty() { Ok(bloom) } else { Err(Corrupt) }
-    }
-
-    fn read_header(from: &mut Reader<'_>) -> Result<Self, Corrupt> {
-        let inside = |x: f64| (x > 0.0 && x < 1.0).then_some(x).ok_or(Corrupt);
-        let (error, tightening) = (inside(from.f64()?)?, inside(from.f64()?)?);
-        let (expansion, count) = (from.u32()?, from.u32()? as usize);
-        if count == 0 || count > LAYERS_MAX {
-            return Err(Corrupt);
-        }
-        let (mut layers, mut left) = (Vec::with_capacity(count), BYTES_MAX as u64);
-        for _ in 0..count {
-            let (capacity, items, bits) = (from.u64()?, from.u64()?, from.u64()?);
-            let (error, hashes, zero) = (inside(from.f64()?)?, from.u32()?, from.u32()?);
-            let fits = capacity > 0 && bits > 0 && bits.is_multiple_of(64) && bits / 8 <= left;
-            if !fits || hashes == 0 || hashes > HASHES_MAX || zero != 0 {
-                return Err(Corrupt);
-            }
-            // No layer ever takes more items than it has room for.
-            if items > capacity {
-                return Err(Corrupt);
-            }
-            left -= bits / 8;
-            let bits = Pages::new((bits / 64) as usize);
-            layers.push(Layer { bits, capacity, items, error, hashes });
-        }
-        Ok(Self { layers, error, tightening, expansion })
-    }
-
     /// Copies up to `max` bytes at offset `from` of the concatenated layers. A chunk never spans
     /// two layers, and is empty at the end.
     pub fn chunk(&self, from: u64, max: usize) -> Vec<u8> {
@@ -343,24 +301,12 @@ impl Bloom {
         }
         Err(Corrupt)
     }
-
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.header());
-        self.layers.iter().for_each(|layer| layer.bits.encode(out));
-    }
-
-    pub(super) fn decode(from: &mut Reader<'_>) -> Result<Self, Corrupt> {
-        let mut bloom = Self::read_header(from)?;
-        for layer in &mut bloom.layers {
-            layer.bits = Pages::decode(layer.bits.len(), from)?;
-        }
-        Ok(bloom)
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sketch::tests::parts;
     use proptest::prelude::*;
 
     fn filter(error: f64, capacity: u64, expansion: u32) -> Bloom {
@@ -451,12 +397,7 @@ mod tests {
             copy.load_chunk(at, &chunk).unwrap();
             at += chunk.len() as u64;
         }
-        let bytes = |bloom: &Bloom| {
-            let mut out = Vec::new();
-            bloom.encode(&mut out);
-            out
-        };
-        assert_eq!(bytes(&copy), bytes(&bloom));
+        assert_eq!(parts(|put| copy.save(put)), parts(|put| bloom.save(put)));
         assert_eq!(copy.load_chunk(at, b"12345678"), Err(Corrupt), "behind the end");
         assert_eq!(copy.load_chunk(u64::MAX, b"12345678"), Err(Corrupt));
         assert_eq!(copy.load_chunk(4, b"12345678"), Err(Corrupt), "not on a word");

@@ -7,21 +7,15 @@
 //! inequality a row is off by more than that with probability at most 1/2). Counters have 32 bits
 //! and saturate.
 //!
-//! Serialized layout, little-endian:
+//! Saved parts: `width depth total counters`. The counters are one string, row after row.
 //!
-//! ```text
-//! 0   u64  width   >= 1
-//! 8   u64  depth   >= 1
-//! 16  u64  total   sum of all increments
-//! 24  u32  width * depth counters, row after row
-//! ```
-//!
-//! Costs: O(depth). Limits: width * depth counters within [`BYTES_MAX`].
+//! Costs: O(depth) hashes of the item. Limits: width * depth counters within [`BYTES_MAX`].
 
-use super::codec::Reader;
-use super::hash::Hash128;
+use super::codec::{Put, integers, put_integers};
+use super::hash::cells;
 use super::pages::Pages;
-use super::{BYTES_MAX, Corrupt, TooLarge};
+use super::{BYTES_MAX, TooLarge};
+use crate::module::{Corrupt, NextPart};
 
 /// A counter would leave its range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,17 +47,11 @@ impl Cms {
         Ok(Self { counters: Pages::new(counters as usize), width, depth, total: 0 })
     }
 
-    /// The indices of an item's counters, one per row.
-    fn places(&self, item: &[u8]) -> impl Iterator<Item = usize> + use<> {
-        let (hash, width) = (Hash128::of(item), self.width);
-        (0..self.depth).map(move |row| (row * width + hash.place(row, width)) as usize)
-    }
-
     /// Adds `by` to an item's count and returns the new count. On overflow, counters saturate and
     /// an error is returned.
     pub fn add(&mut self, item: &[u8], by: u64) -> Result<u32, Overflow> {
         let (mut lowest, mut overflow) = (u32::MAX, false);
-        for at in self.places(item) {
+        for at in cells(item, self.width, self.depth) {
             let counter = self.counters.cell_mut(at);
             let sum = u32::try_from(u64::from(*counter).saturating_add(by));
             overflow |= sum.is_err();
@@ -76,7 +64,7 @@ impl Cms {
 
     /// An item's estimated count, which is never too low.
     pub fn count(&self, item: &[u8]) -> u32 {
-        self.places(item).map(|at| self.counters.cell(at)).min().unwrap_or(0)
+        cells(item, self.width, self.depth).map(|at| self.counters.cell(at)).min().unwrap_or(0)
     }
 
     /// Counters per row.
@@ -128,25 +116,23 @@ impl Cms {
         self.counters.heap_bytes()
     }
 
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        for field in [self.width, self.depth, self.total] {
-            out.extend_from_slice(&field.to_le_bytes());
-        }
-        self.counters.encode(out);
+    pub(super) fn save(&self, put: Put<'_>) {
+        put_integers(put, &[self.width, self.depth, self.total]);
+        put(self.counters.to_part());
     }
 
-    pub(super) fn decode(from: &mut Reader<'_>) -> Result<Self, Corrupt> {
-        let (width, depth, total) = (from.u64()?, from.u64()?, from.u64()?);
+    pub(super) fn load(next: NextPart<'_>) -> Result<Self, Corrupt> {
+        let [width, depth, total] = integers(next)?;
         let mut cms = Self::new(width, depth).map_err(|TooLarge| Corrupt)?;
-        cms.counters = Pages::decode(cms.counters.len(), from)?;
-        cms.total = total;
-        Ok(cms)
+        cms.counters.load(next()?)?;
+        Ok(Self { total, ..cms })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sketch::tests::parts;
     use proptest::prelude::*;
     use std::collections::BTreeMap;
 
@@ -196,33 +182,23 @@ mod tests {
     }
 
     proptest! {
-           #![proptest_config(ProptestConfig::with_cases(48))]
+        #![proptest_config(ProptestConfig::with_cases(48))]
 
-           /// A merge of two sketches is the sketch of both streams.
-           #[test]
-           fn merging_adds(
-               left in prop::collection::vec((0u8..30, 0u64..1000), 0..60),
-               right in prop::collection::vec((0u8..30, 0u64..1000), 0..60),
-               weight in 1i64..5,
-           ) {
-               let sketch = |items: &[(u8, u64)], times: u64| {
-                   let mut cms = Cms::new(50, 4).unwrap();
-                   for (item, by) in items {
-    cms.add(&[*item], by * times).unwrap();
+        /// A merge of two sketches is the sketch of both streams.
+        #[test]
+        fn merging_adds(
+            left in prop::collection::vec((0u8..30, 0u64..1000), 0..60),
+            right in prop::collection::vec((0u8..30, 0u64..1000), 0..60),
+            weight in 1i64..5,
+        ) {
+            let add = |mut cms: Cms, items: &[(u8, u64)], times: u64| {
+                items.iter().for_each(|(item, by)| _ = cms.add(&[*item], by * times).unwrap());
+                cms
+            };
+            let [left, alone] = [&left, &right].map(|it| add(Cms::new(50, 4).unwrap(), it, 1));
+            let merged = Cms::merged(&[(&left, 1), (&alone, weight)]).unwrap().unwrap();
+            let both = add(left, &right, weight as u64);
+            prop_assert_eq!(parts(|put| merged.save(put)), parts(|put| both.save(put)));
+        }
     }
-                   cms
-               };
-               let merged = Cms::merged(&[(&sketch(&left, 1), 1), (&sketch(&right, 1), weight)]);
-               let mut both = sketch(&left, 1);
-               for (item, by) in &right {
-    both.add(&[*item], by * weight as u64).unwrap();
-    }
-               let bytes = |cms: &Cms| {
-                   let mut out = Vec::new();
-                   cms.encode(&mut out);
-                   out
-               };
-               prop_assert_eq!(bytes(&merged.unwrap().unwrap()), bytes(&both));
-           }
-       }
 }

@@ -1,7 +1,22 @@
-//! Reading the fields of an encoded sketch, little-endian. Every read is checked; a length beyond
-//! the input is [`Corrupt`] before anything is reserved for it.
+//! Helpers for the saved parts of sketches, and for the little-endian headers of SCANDUMP.
 
-use super::Corrupt;
+use crate::module::{Corrupt, NextPart, Part};
+
+/// Receives the parts of a saved value.
+pub(super) type Put<'a> = &'a mut dyn FnMut(Part<'_>);
+
+pub(super) fn put_integers(put: Put<'_>, all: &[u64]) {
+    all.iter().for_each(|n| put(Part::Integer(*n)));
+}
+
+/// Reads the next `N` parts as integers.
+pub(super) fn integers<const N: usize>(next: NextPart<'_>) -> Result<[u64; N], Corrupt> {
+    let mut all = [0; N];
+    for n in &mut all {
+        *n = next()?.integer()?;
+    }
+    Ok(all)
+}
 
 /// A cursor over the unread bytes.
 #[derive(Debug)]
@@ -16,18 +31,6 @@ impl<'a> Reader<'a> {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.bytes.is_empty()
-    }
-
-    /// Number of unread bytes.
-    pub(crate) fn left(&self) -> usize {
-        self.bytes.len()
-    }
-
-    /// Consumes and returns the next `count` bytes.
-    pub(crate) fn take(&mut self, count: usize) -> Result<&'a [u8], Corrupt> {
-        let (head, tail) = self.bytes.split_at_checked(count).ok_or(Corrupt)?;
-        self.bytes = tail;
-        Ok(head)
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Corrupt> {

@@ -12,28 +12,25 @@
 //! With `b` slots a bucket, a table gives a false positive for about `2 b / 255` of the items when
 //! it is full.
 //!
-//! The header of a dump, little-endian; the slots of all tables follow, first table first:
+//! The saved parts, and the little-endian header of CF.SCANDUMP:
 //!
 //! ```text
-//! 0   u16  bucket_size      1 ..= 255
-//! 2   u16  max_iterations   1 ..= 65535
-//! 4   u16  expansion        a power of two up to 32768, or 0: no further table
-//! 6   u16  tables           1 ..= TABLES_MAX
-//! 8   u64  removed
-//! 16  u64  buckets of each  a power of two
+//! parts    tables buckets items removed bucket_size max_iterations expansion (buckets slots:string)..
+//! header   items:u64 buckets:u64 removed:u64 tables:u64 bucket_size:u16 max_iterations:u16 expansion:u16
 //! ```
 //!
-//! Invariants: the number of slots that are not free is the sum of `items`; only the first and the
-//! newest table may be empty. Costs: O(tables) for a lookup, O(tables + max_iterations) for an
-//! addition.
+//! Invariants: the number of slots that are not free is the sum of `items`; each table has
+//! `expansion` times the buckets of the one before it. Costs: O(tables) for a lookup, O(tables +
+//! max_iterations) for an addition. A removal may compact the filter.
 
-use super::codec::Reader;
-use super::hash::{Hash128, mix};
+use super::codec::{Put, Reader, integers, put_integers};
+use super::hash::{FACTOR_32, murmur64};
 use super::pages::Pages;
-use super::{BYTES_MAX, Corrupt, TooLarge};
+use super::{BYTES_MAX, TooLarge};
+use crate::module::{Corrupt, NextPart};
 
-/// Maximum tables: the documentation says that a filter can grow up to 32 times.
-const TABLES_MAX: usize = 33;
+/// Maximum tables: the default of `cf-max-expansions` in Redis.
+const TABLES_MAX: usize = 32;
 
 /// Parameters of a cuckoo filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +87,7 @@ impl Table {
 
     /// The other bucket of a fingerprint that is in `bucket`.
     fn other(&self, bucket: u64, byte: u8) -> u64 {
-        (bucket ^ mix(u64::from(byte))) & (self.buckets - 1)
+        (bucket ^ (u64::from(byte) * u64::from(FACTOR_32))) & (self.buckets - 1)
     }
 }
 
@@ -103,8 +100,8 @@ struct Print {
 
 impl Print {
     fn of(item: &[u8]) -> Self {
-        let Hash128 { a, b } = Hash128::of(item);
-        Self { hash: a, byte: (b % 255) as u8 + 1 }
+        let hash = murmur64(item, 0);
+        Self { hash, byte: (hash % 255) as u8 + 1 }
     }
 }
 
@@ -122,7 +119,7 @@ impl Cuckoo {
     /// Creates an empty filter. Fails if its first table would exceed [`BYTES_MAX`].
     pub fn new(options: Options) -> Result<Self, TooLarge> {
         let bucket_size = options.bucket_size.clamp(1, 255);
-        let buckets = options.capacity.div_ceil(u64::from(bucket_size)).max(1);
+        let buckets = (options.capacity / u64::from(bucket_size)).max(1);
         let buckets = buckets.checked_next_power_of_two().ok_or(TooLarge)?;
         Ok(Self {
             tables: vec![Table::new(buckets, bucket_size, BYTES_MAX)?],
@@ -246,38 +243,40 @@ impl Cuckoo {
         *table.slots.cell_mut(slot) = 0;
         table.items -= 1;
         self.removed = self.removed.saturating_add(1);
-        while self.tables.len() > 1 && self.tables.last().is_some_and(|table| table.items == 0) {
-            self.tables.pop();
+        if self.tables.len() > 1 && self.removed > self.items() / 10 {
+            self.move_back(false);
         }
         true
     }
 
-    /// Moves fingerprints into free slots of earlier tables, and drops emptied tables. Returns
-    /// whether any moved. O(slots * tables).
+    /// Moves fingerprints into free slots of earlier tables, and drops the newest tables if they are
+    /// empty then. O(slots * tables).
     ///
     /// No item is lost: bucket counts are non-decreasing powers of two, so a bucket's low bits are
     /// its index in an earlier table. The set of false positives may change.
-    pub fn compact(&mut self) -> bool {
+    pub fn compact(&mut self) {
+        self.move_back(true);
+    }
+
+    /// Unless it `is_thorough`, it stops after the first table that it cannot empty.
+    fn move_back(&mut self, is_thorough: bool) {
         let size = usize::from(self.bucket_size);
-        let mut moved = false;
+        self.removed = 0;
         for from in (1..self.tables.len()).rev() {
             for slot in 0..self.tables[from].slots.byte_len() {
                 let byte = self.tables[from].slots.cell(slot);
-                if byte == 0 || !self.put_before(from, (slot / size) as u64, byte) {
-                    continue;
+                if byte != 0 && self.put_before(from, (slot / size) as u64, byte) {
+                    let table = &mut self.tables[from];
+                    *table.slots.cell_mut(slot) = 0;
+                    table.items -= 1;
                 }
-                let table = &mut self.tables[from];
-                *table.slots.cell_mut(slot) = 0;
-                table.items -= 1;
-                moved = true;
+            }
+            match self.tables[from].items {
+                0 if from + 1 == self.tables.len() => drop(self.tables.pop()),
+                1.. if !is_thorough => break,
+                _ => {}
             }
         }
-        let mut at = 0;
-        self.tables.retain(|table| {
-            at += 1;
-            at == 1 || table.items > 0
-        });
-        moved
     }
 
     /// Puts a fingerprint that is in a bucket of table `from` into an earlier table, if one has a
@@ -295,7 +294,7 @@ impl Cuckoo {
         self.tables.iter().map(|table| table.items).sum()
     }
 
-    /// Number of items removed so far.
+    /// Number of items removed since the last compaction.
     pub fn removed(&self) -> u64 {
         self.removed
     }
@@ -339,49 +338,40 @@ impl Cuckoo {
         self.tables.capacity() * size_of::<Table>() + slots
     }
 
-    /// The header of a dump: everything but the slots.
+    /// The header of CF.SCANDUMP: everything but the slots.
     pub fn header(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(16 + 8 * self.tables.len());
-        let tables = self.tables.len() as u16;
-        for field in [self.bucket_size, self.max_iterations, self.expansion, tables] {
-            out.extend_from_slice(&field.to_le_bytes());
-        }
-        out.extend_from_slice(&self.removed.to_le_bytes());
-        for table in &self.tables {
-            out.extend_from_slice(&table.buckets.to_le_bytes());
-        }
-        out
+        let counts = [self.items(), self.buckets(), self.removed, self.tables.len() as u64];
+        let options = [self.bucket_size, self.max_iterations, self.expansion];
+        [counts.map(u64::to_le_bytes).concat(), options.map(u16::to_le_bytes).concat()].concat()
     }
 
-    /// Creates a filter from a dump header, with all slots free.
+    /// Creates a filter from the header of CF.SCANDUMP, with all slots free.
     pub fn from_header(bytes: &[u8]) -> Result<Self, Corrupt> {
         let mut from = Reader::new(bytes);
-        let cuckoo = Self::read_header(&mut from)?;
-        if from.is_empty() { Ok(cuckoo) } else { Err(Corrupt) }
+        let (_, buckets, removed, tables) = (from.u64()?, from.u64()?, from.u64()?, from.u64()?);
+        let options = [from.u16()?, from.u16()?, from.u16()?].map(u64::from);
+        if from.is_empty() {
+            Self::empty([tables, buckets, removed], options)
+        } else {
+            Err(Corrupt)
+        }
     }
 
-    fn read_header(from: &mut Reader<'_>) -> Result<Self, Corrupt> {
-        let (bucket_size, max_iterations) = (from.u16()?, from.u16()?);
-        let (expansion, count) = (from.u16()?, usize::from(from.u16()?));
-        let removed = from.u64()?;
-        let known = (1..=255).contains(&bucket_size)
-            && max_iterations > 0
-            && (expansion == 0 || expansion.is_power_of_two())
-            && (1..=TABLES_MAX).contains(&count);
-        if !known {
+    /// Checks a saved shape, and creates its tables.
+    fn empty([tables, buckets, removed]: [u64; 3], options: [u64; 3]) -> Result<Self, Corrupt> {
+        let [Ok(bucket_size @ 1..=255), Ok(max_iterations @ 1..), Ok(expansion)] =
+            options.map(u16::try_from)
+        else {
+            return Err(Corrupt);
+        };
+        if tables == 0 || !buckets.is_power_of_two() || expansion.count_ones() > 1 {
             return Err(Corrupt);
         }
-        let (mut tables, mut left) = (Vec::with_capacity(count), BYTES_MAX);
-        for _ in 0..count {
-            let buckets = from.u64()?;
-            if !buckets.is_power_of_two() {
-                return Err(Corrupt);
-            }
-            let table = Table::new(buckets, bucket_size, left).map_err(|TooLarge| Corrupt)?;
-            left -= table.slots.len();
-            tables.push(table);
-        }
-        Ok(Self { tables, bucket_size, max_iterations, expansion, removed })
+        let first = Table::new(buckets, bucket_size, BYTES_MAX).map_err(|TooLarge| Corrupt)?;
+        let mut cuckoo =
+            Self { tables: vec![first], bucket_size, max_iterations, expansion, removed };
+        (1..tables).try_for_each(|_| cuckoo.grow()).map_err(|_| Corrupt)?;
+        Ok(cuckoo)
     }
 
     /// Copies up to `max` slots at offset `from` of the concatenated tables. A chunk never spans
@@ -424,15 +414,21 @@ impl Cuckoo {
         Err(Corrupt)
     }
 
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.header());
-        self.tables.iter().for_each(|table| table.slots.encode(out));
+    pub(super) fn save(&self, put: Put<'_>) {
+        put_integers(put, &[self.tables.len() as u64, self.buckets(), self.items(), self.removed]);
+        put_integers(put, &[self.bucket_size, self.max_iterations, self.expansion].map(u64::from));
+        for table in &self.tables {
+            put_integers(put, &[table.buckets]);
+            put(table.slots.to_part());
+        }
     }
 
-    pub(super) fn decode(from: &mut Reader<'_>) -> Result<Self, Corrupt> {
-        let mut cuckoo = Self::read_header(from)?;
+    pub(super) fn load(next: NextPart<'_>) -> Result<Self, Corrupt> {
+        let [tables, buckets, _, removed] = integers(next)?;
+        let mut cuckoo = Self::empty([tables, buckets, removed], integers(next)?)?;
         for table in &mut cuckoo.tables {
-            table.slots = Pages::decode(table.slots.len(), from)?;
+            next()?.integer()?;
+            table.slots.load(next()?)?;
             let taken = (0..table.slots.len()).filter(|at| table.slots.cell(*at) != 0);
             table.items = taken.count() as u64;
         }
@@ -462,7 +458,7 @@ mod tests {
 
         (0..14_000).step_by(2).for_each(|n| assert!(cuckoo.remove(&item(n))));
         assert!((1..14_000).step_by(2).all(|n| cuckoo.contains(&item(n))));
-        assert_eq!((cuckoo.items(), cuckoo.removed()), (7000, 7000));
+        assert_eq!(cuckoo.items(), 7000);
         (1..14_000).step_by(2).for_each(|n| assert!(cuckoo.remove(&item(n))));
         assert_eq!((cuckoo.items(), cuckoo.filters()), (0, 1));
         assert!(!cuckoo.remove(b"item:1"));
@@ -475,13 +471,12 @@ mod tests {
             let options = Options { capacity: 256, expansion, ..Options::default() };
             let mut cuckoo = Cuckoo::new(options).unwrap();
             (0..4000).for_each(|n| cuckoo.add(&item(n)).unwrap());
+            let before = cuckoo.filters();
             (0..4000).filter(|n| n % 10 != 0).for_each(|n| assert!(cuckoo.remove(&item(n))));
-            let (before, items) = (cuckoo.filters(), cuckoo.items());
-            assert!(cuckoo.compact());
+            cuckoo.compact();
             assert!(cuckoo.filters() < before, "{before} with {expansion}");
-            assert_eq!(cuckoo.items(), items);
+            assert_eq!(cuckoo.items(), 400);
             assert!((0..4000).step_by(10).all(|n| cuckoo.contains(&item(n))));
-            assert!(!cuckoo.compact());
             (0..4000).step_by(10).for_each(|n| assert!(cuckoo.remove(&item(n))));
             assert_eq!((cuckoo.items(), cuckoo.filters()), (0, 1));
         }
@@ -506,7 +501,7 @@ mod tests {
         }
         assert_eq!(cuckoo.add(b"same"), Err(AddError::GrownOut));
         assert_eq!(cuckoo.count(b"same"), added);
-        assert!(added >= 33 * 2);
+        assert!(added >= 32 * 2);
         assert!(Cuckoo::new(Options { capacity: u64::MAX, ..Options::default() }).is_err());
         assert!(Cuckoo::new(Options { capacity: 1 << 33, ..Options::default() }).is_err());
     }

@@ -1,108 +1,62 @@
-//! The hash of an item: 128 bits, the same in every process and on every machine.
+//! The hash functions of sketches: MurmurHash2 in its 32-bit form and in the form 64A (Austin
+//! Appleby, public domain). Words are read little-endian on every machine.
 //!
-//! The process' keyed hash ([`ochre_base::hash`]) is unsuitable: a filter that was dumped here and
-//! loaded elsewhere must find its items. This is MurmurHash3 in its 128-bit form for 64-bit
-//! machines (Austin Appleby, public domain), with the seed 0; its 16-byte blocks are read
-//! little-endian on every machine.
-//!
-//! A client that knows the function can choose colliding items and degrade its own sketch. This
-//! applies to every portable filter.
+//! The process' keyed hash ([`ochre_base::hash`]) is unsuitable: a filter must find its items on any
+//! server that loads it. A client that knows the function can choose colliding items and degrade its
+//! own sketch. This applies to every portable filter.
 //!
 //! Cost: O(length).
 
-/// The two multipliers of the block step.
-const C1: u64 = 0x87C3_7B91_1142_53D5;
-const C2: u64 = 0x4CF5_AD43_2745_937F;
+/// The multiplier of [`murmur32`].
+pub(super) const FACTOR_32: u32 = 0x5bd1_e995;
+/// The multiplier of [`murmur64`].
+pub(super) const FACTOR_64: u64 = 0xc6a4_a793_5bd1_e995;
 
-/// The two halves of an item's hash.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Hash128 {
-    /// The first 64 bits of the hash.
-    pub a: u64,
-    /// The second 64 bits of the hash.
-    pub b: u64,
+pub(crate) fn murmur64(bytes: &[u8], seed: u64) -> u64 {
+    const SHIFT: u32 = 47;
+    let mut hash = seed ^ (bytes.len() as u64).wrapping_mul(FACTOR_64);
+    let (words, rest) = bytes.as_chunks::<8>();
+    for word in words {
+        let mut word = u64::from_le_bytes(*word).wrapping_mul(FACTOR_64);
+        word = (word ^ word >> SHIFT).wrapping_mul(FACTOR_64);
+        hash = (hash ^ word).wrapping_mul(FACTOR_64);
+    }
+    if !rest.is_empty() {
+        hash = (hash ^ u64::from_le_bytes(padded(rest))).wrapping_mul(FACTOR_64);
+    }
+    hash = (hash ^ hash >> SHIFT).wrapping_mul(FACTOR_64);
+    hash ^ hash >> SHIFT
 }
 
-impl Hash128 {
-    /// The hash of an item. O(length).
-    pub fn of(item: &[u8]) -> Self {
-        let (mut a, mut b) = (0u64, 0u64);
-        let (blocks, tail) = item.as_chunks::<16>();
-        for block in blocks {
-            let (low, high) = halves(*block);
-            a ^= low.wrapping_mul(C1).rotate_left(31).wrapping_mul(C2);
-            a = a.rotate_left(27).wrapping_add(b).wrapping_mul(5).wrapping_add(0x52DC_E729);
-            b ^= high.wrapping_mul(C2).rotate_left(33).wrapping_mul(C1);
-            b = b.rotate_left(31).wrapping_add(a).wrapping_mul(5).wrapping_add(0x3849_5AB5);
-        }
-        // Pad the last block with zeros, which do not affect the hash.
-        let mut last = [0; 16];
-        last[..tail.len()].copy_from_slice(tail);
-        let (low, high) = halves(last);
-        a ^= low.wrapping_mul(C1).rotate_left(31).wrapping_mul(C2);
-        b ^= high.wrapping_mul(C2).rotate_left(33).wrapping_mul(C1);
-
-        a ^= item.len() as u64;
-        b ^= item.len() as u64;
-        a = a.wrapping_add(b);
-        b = b.wrapping_add(a);
-        a = mix(a);
-        b = mix(b);
-        a = a.wrapping_add(b);
-        b = b.wrapping_add(a);
-        Self { a, b }
+pub(super) fn murmur32(bytes: &[u8], seed: u32) -> u32 {
+    let mut hash = seed ^ bytes.len() as u32;
+    let (words, rest) = bytes.as_chunks::<4>();
+    for word in words {
+        let word = u32::from_le_bytes(*word).wrapping_mul(FACTOR_32);
+        hash = hash.wrapping_mul(FACTOR_32) ^ (word ^ word >> 24).wrapping_mul(FACTOR_32);
     }
-
-    /// Derives the `n`-th hash in `0..range` by double hashing. For Bloom filters and count-min
-    /// sketches, this is as good as independent hashes (Kirsch and Mitzenmacher, 2006).
-    #[inline]
-    pub fn place(self, n: u64, range: u64) -> u64 {
-        let hash = self.a.wrapping_add(n.wrapping_mul(self.b | 1));
-        // Multiply and shift: as uniform as a remainder, without a division.
-        ((u128::from(hash) * u128::from(range)) >> 64) as u64
+    if !rest.is_empty() {
+        hash = (hash ^ u32::from_le_bytes(padded(rest))).wrapping_mul(FACTOR_32);
     }
+    hash = (hash ^ hash >> 13).wrapping_mul(FACTOR_32);
+    hash ^ hash >> 15
 }
 
-fn halves(block: [u8; 16]) -> (u64, u64) {
-    let whole = u128::from_le_bytes(block);
-    (whole as u64, (whole >> 64) as u64)
+fn padded<const N: usize>(rest: &[u8]) -> [u8; N] {
+    let mut word = [0; N];
+    word[..rest.len()].copy_from_slice(rest);
+    word
 }
 
-/// The MurmurHash3 finalizer, which makes each input bit affect all output bits.
-pub fn mix(mut x: u64) -> u64 {
-    x ^= x >> 33;
-    x = x.wrapping_mul(0xFF51_AFD7_ED55_8CCD);
-    x ^= x >> 33;
-    x = x.wrapping_mul(0xC4CE_B9FE_1A85_EC53);
-    x ^ (x >> 33)
+/// The index of an item's cell in each of `depth` rows of `width` cells. The row is the seed.
+pub(super) fn cells(item: &[u8], width: u64, depth: u64) -> impl Iterator<Item = usize> {
+    (0..depth)
+        .map(move |row| (row * width + u64::from(murmur32(item, row as u32)) % width) as usize)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The hash matches the published test vectors, so dumps are portable between builds.
-    #[test]
-    fn is_the_published_function() {
-        let cases: [(&[u8], u64, u64); 3] = [
-            (b"", 0, 0),
-            (b"hello", 0xCBD8_A7B3_41BD_9B02, 0x5B1E_906A_48AE_1D19),
-            (
-                b"The quick brown fox jumps over the lazy dog",
-                0xE34B_BC7B_BC07_1B6C,
-                0x7A43_3CA9_C49A_9347,
-            ),
-        ];
-        for (text, a, b) in cases {
-            assert_eq!(Hash128::of(text), Hash128 { a, b });
-        }
-    }
-
-    #[test]
-    fn places_stay_in_range() {
-        let hash = Hash128::of(b"x");
-        for range in [1, 2, 3, 64, 1000, u64::MAX] {
-            assert!((0..20).all(|n| hash.place(n, range) < range));
-        }
-    }
+/// Redis Stack 7.4 saves these fingerprints of "hello" in a cuckoo filter and in a top-k sketch.
+#[test]
+fn fingerprints_are_those_of_redis() {
+    assert_eq!(murmur64(b"hello", 0) % 255 + 1, 0x9f);
+    assert_eq!(murmur32(b"hello", 1919), 0x234d_ad03);
 }

@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 
-use super::Corrupt;
+use crate::module::{Corrupt, Part};
 
 /// Bytes of a full page. With its counters it fills the 4-KB size class of the allocator.
 pub const PAGE_BYTES: usize = 4096 - COUNTERS;
@@ -141,17 +141,17 @@ impl<T: Cell> Pages<T> {
         Ok(())
     }
 
-    /// Appends all cells.
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        self.copy_bytes(0, self.byte_len(), out);
+    /// All cells, as a saved string.
+    pub(super) fn to_part(&self) -> Part<'static> {
+        let mut bytes = Vec::new();
+        self.copy_bytes(0, self.byte_len(), &mut bytes);
+        Part::String(bytes.into())
     }
 
-    /// Reads `len` cells.
-    pub(crate) fn decode(len: usize, from: &mut super::Reader<'_>) -> Result<Self, Corrupt> {
-        let bytes = from.take(len.checked_mul(size_of::<T>()).ok_or(Corrupt)?)?;
-        let mut pages = Self::new(len);
-        pages.write_bytes(0, bytes)?;
-        Ok(pages)
+    /// Overwrites all cells with a saved string, which must have their size.
+    pub(super) fn load(&mut self, part: Part<'_>) -> Result<(), Corrupt> {
+        let bytes = part.string()?;
+        if bytes.len() == self.byte_len() { self.write_bytes(0, &bytes) } else { Err(Corrupt) }
     }
 }
 
@@ -182,9 +182,8 @@ mod tests {
             prop_assert_eq!(all(&pages), model);
             prop_assert_eq!(all(&copy), copied);
 
-            let mut bytes = Vec::new();
-            pages.encode(&mut bytes);
-            let again = Pages::<u32>::decode(len, &mut super::super::Reader::new(&bytes)).unwrap();
+            let mut again = Pages::<u32>::new(len);
+            again.load(pages.to_part()).unwrap();
             prop_assert_eq!(all(&again), all(&pages));
             pages.clear();
             prop_assert_eq!(all(&pages), vec![0; len]);

@@ -16,24 +16,25 @@
 //! leaves more than two thirds of the capacity (a low compression and very many numbers), the limit
 //! is raised until it does not. Queries are answered from centroids and buffer together, sorted but
 //! not merged: a digest that never filled its buffer answers exactly, and reading changes nothing,
-//! so that replicas stay equal byte by byte.
+//! so that replicas stay equal.
 //!
-//! Serialized layout, little-endian:
+//! The saved parts are doubles, but for the four in parentheses. Buffered samples are saved as
+//! centroids, which changes no later answer.
 //!
 //! ```text
-//! 0   u64  compression      1 ..= COMPRESSION_MAX
-//! 8   u64  compressions     how often the buffer was merged
-//! 16  f64  min, f64 max     of all numbers; infinity and -infinity when there is none
-//! 32  u64  centroids, u64 numbers in the buffer
-//! 48  16 bytes for each centroid: f64 mean, finite and ascending; u64 weight >= 1
-//! ..  f64 for each number in the buffer, finite
+//! compression min max (capacity centroids unmerged compressions) weight unmerged_weight mean.. weight..
 //! ```
+//!
+//! Redis leaves only a single sample unmerged, which is then the minimum. Ochre leaves none, and marks
+//! its own payloads with an unmerged weight of -0.0. Redis has heavier centroids, which are split
+//! when they are loaded. Otherwise later samples would make the quantiles between them jump.
 //!
 //! Costs, with `c` the capacity of `6 * compression + 10`: O(log c) for a number on average, O(c
 //! log c) for a query.
 
-use super::codec::Reader;
-use super::{BYTES_MAX, Corrupt, TooLarge};
+use super::codec::{Put, integers, put_integers};
+use super::{BYTES_MAX, TooLarge};
+use crate::module::{Corrupt, NextPart, Part};
 
 /// The largest compression whose nodes fit in [`BYTES_MAX`].
 const COMPRESSION_MAX: u64 = BYTES_MAX as u64 / 16 / 6 - 2;
@@ -94,7 +95,8 @@ impl TDigest {
 
     /// Adds a finite number.
     pub fn add(&mut self, number: f64) {
-        if self.centroids.len() + self.buffer.len() >= self.capacity() {
+        // Redis cannot add to a loaded digest that has no free node.
+        if self.centroids.len() + self.buffer.len() + 1 >= self.capacity() {
             self.compress();
         }
         // Adding 0 normalizes -0 to 0.
@@ -125,16 +127,15 @@ impl TDigest {
         for source in sources {
             merged.min = merged.min.min(source.min);
             merged.max = merged.max.max(source.max);
-            merged.weight = merged.weight.saturating_add(source.weight);
+            merged.weight = merged.weight.saturating_add(source.count());
             if merged.weight > WEIGHT_MAX {
                 return Err(TooLarge);
             }
-            merged.centroids.extend_from_slice(&source.centroids);
-            merged.buffer.extend_from_slice(&source.buffer);
+            merged.centroids.extend(source.nodes());
         }
         // A stable sort keeps equal means in source order.
         merged.centroids.sort_by(|a, b| a.mean.total_cmp(&b.mean));
-        if merged.centroids.len() + merged.buffer.len() > merged.capacity() {
+        if merged.centroids.len() >= merged.capacity() {
             merged.compress();
         }
         Ok(merged)
@@ -161,7 +162,7 @@ impl TDigest {
         let mut nodes = self.nodes();
         self.weight = self.count();
         self.buffer.clear();
-        self.compressions += 1;
+        self.compressions = self.compressions.saturating_add(1);
         let (most, mut factor) = (self.capacity() - self.capacity() / 3, 1.0);
         loop {
             nodes = joined_nodes(&nodes, self.weight, self.compression as f64, factor);
@@ -241,55 +242,65 @@ impl TDigest {
         self.centroids.capacity() * size_of::<Centroid>() + self.buffer.capacity() * 8
     }
 
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.compression.to_le_bytes());
-        out.extend_from_slice(&self.compressions.to_le_bytes());
-        out.extend_from_slice(&self.min.to_le_bytes());
-        out.extend_from_slice(&self.max.to_le_bytes());
-        out.extend_from_slice(&(self.centroids.len() as u64).to_le_bytes());
-        out.extend_from_slice(&(self.buffer.len() as u64).to_le_bytes());
-        for centroid in &self.centroids {
-            out.extend_from_slice(&centroid.mean.to_le_bytes());
-            out.extend_from_slice(&centroid.weight.to_le_bytes());
+    pub(super) fn save(&self, put: Put<'_>) {
+        let nodes = self.nodes();
+        // An empty digest has the largest finite numbers as its bounds.
+        for x in [self.compression as f64, self.min.min(f64::MAX), self.max.max(f64::MIN)] {
+            put(Part::Double(x));
         }
-        self.buffer.iter().for_each(|number| out.extend_from_slice(&number.to_le_bytes()));
+        put_integers(put, &[self.capacity() as u64, nodes.len() as u64, 0, self.compressions]);
+        let means = nodes.iter().map(|node| node.mean);
+        let weights = nodes.iter().map(|node| node.weight as f64);
+        let doubles = [self.count() as f64, -0.0].into_iter().chain(means).chain(weights);
+        doubles.for_each(|x| put(Part::Double(x)));
     }
 
-    pub(super) fn decode(from: &mut Reader<'_>) -> Result<Self, Corrupt> {
-        let mut digest = Self::new(from.u64()?).map_err(|TooLarge| Corrupt)?;
-        digest.compressions = from.u64()?;
-        (digest.min, digest.max) = (from.f64()?, from.f64()?);
-        let (centroids, buffered) = (from.u64()?, from.u64()?);
-        let nodes = centroids.checked_add(buffered).ok_or(Corrupt)?;
-        if nodes > digest.capacity() as u64 {
+    pub(super) fn load(next: NextPart<'_>) -> Result<Self, Corrupt> {
+        let mut digest = Self::new(next()?.double()? as u64).map_err(|TooLarge| Corrupt)?;
+        let (min, max) = (next()?.double()?, next()?.double()?);
+        let [_, count, _, compressions] = integers(next)?;
+        let (_, unmerged) = (next()?.double()?, next()?.double()?);
+        let has_bounds = min.is_finite() && max.is_finite() && min <= max;
+        if count > digest.capacity() as u64 || count > 0 && !has_bounds {
             return Err(Corrupt);
+        } else if count == 0 && unmerged == 1.0 && has_bounds {
+            digest.add(min);
+            return Ok(digest);
         }
-        let inside = |x: f64| x.is_finite() && (digest.min..=digest.max).contains(&x);
-        let (mut last, mut weight, mut means) = (f64::NEG_INFINITY, 0u64, Vec::new());
-        for _ in 0..centroids {
-            let one = Centroid { mean: from.f64()?, weight: from.u64()? };
-            weight = weight.checked_add(one.weight).ok_or(Corrupt)?;
+        let means = (0..count).map(|_| next()?.double()).collect::<Result<Vec<_>, _>>()?;
+        for mean in means {
+            let weight = next()?.double()? as u64;
+            digest.weight = digest.weight.saturating_add(weight);
             // The count, including the buffer, must fit a signed integer reply.
-            if !inside(one.mean) || one.mean < last || one.weight == 0 || weight > 2 * WEIGHT_MAX {
+            if digest.weight > 2 * WEIGHT_MAX {
                 return Err(Corrupt);
+            } else if weight == 0 {
+                continue;
             }
-            last = one.mean;
-            means.push(one);
+            // Rounding may have moved a peer's mean past a bound, or past its neighbour.
+            digest.centroids.push(Centroid { mean: mean.max(min).min(max), weight });
+            (digest.min, digest.max) = (min, max);
         }
-        let mut buffer = Vec::new();
-        for _ in 0..buffered {
-            let number = from.f64()?;
-            if !inside(number) {
-                return Err(Corrupt);
+        digest.centroids.sort_by(|a, b| a.mean.total_cmp(&b.mean));
+        if unmerged.is_sign_positive() && count + digest.compression < digest.capacity() as u64 {
+            digest.split();
+        }
+        Ok(Self { compressions, ..digest })
+    }
+
+    /// Splits the centroids that exceed the weight limit. That adds at most `compression` of them.
+    fn split(&mut self) {
+        let (sorted, most) = (self.sorted(), self.weight.div_ceil(self.compression));
+        self.centroids.clear();
+        for (node, before) in sorted.nodes.iter().zip(&sorted.before) {
+            for offset in (0..node.weight).step_by(most as usize) {
+                let weight = most.min(node.weight - offset);
+                let middle = (before + offset) as f64 + weight as f64 / 2.0;
+                let mean = if weight == node.weight { node.mean } else { sorted.at(middle) };
+                self.centroids.push(Centroid { mean, weight });
             }
-            buffer.push(number);
         }
-        let known = match nodes {
-            0 => digest.min == f64::INFINITY && digest.max == f64::NEG_INFINITY,
-            _ => digest.min.is_finite() && digest.max.is_finite(),
-        };
-        (digest.centroids, digest.buffer, digest.weight) = (means, buffer, weight);
-        if known { Ok(digest) } else { Err(Corrupt) }
+        self.centroids.sort_by(|a, b| a.mean.total_cmp(&b.mean));
     }
 }
 

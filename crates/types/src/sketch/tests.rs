@@ -1,10 +1,28 @@
-//! Encoding tests for all sketches: round trips, and no panic on arbitrary bytes.
+//! The saved forms of all sketches: round trips, and no panic on damaged parts.
 
+use super::codec::Put;
 use super::*;
 use proptest::prelude::*;
 
-pub(crate) fn samples() -> Vec<Sketch> {
+/// The parts that `save` writes.
+pub(crate) fn parts(save: impl FnOnce(Put<'_>)) -> Vec<Part<'static>> {
+    let mut parts = Vec::new();
+    save(&mut |part| parts.push(part.into_owned()));
+    parts
+}
+
+/// The value that `load` reads from these parts.
+pub(crate) fn loaded<T>(
+    parts: &[Part<'static>],
+    load: fn(NextPart<'_>) -> Result<T, Corrupt>,
+) -> Result<T, Corrupt> {
+    let mut parts = parts.iter().cloned();
+    load(&mut || parts.next().ok_or(Corrupt))
+}
+
+fn samples() -> Vec<Sketch> {
     let mut bloom = Bloom::new(bloom::Options { capacity: 5, ..Default::default() }).unwrap();
+    let tight = bloom::Options { tightening: 0.3, ..Default::default() };
     let mut cuckoo = Cuckoo::new(cuckoo::Options { capacity: 8, ..Default::default() }).unwrap();
     let mut cms = Cms::new(7, 3).unwrap();
     let mut topk = TopK::new(3, 4, 2, 0.9).unwrap();
@@ -18,51 +36,53 @@ pub(crate) fn samples() -> Vec<Sketch> {
     }
     vec![
         Sketch::Bloom(bloom),
+        Sketch::Bloom(Bloom::new(tight).unwrap()),
         Sketch::Cuckoo(cuckoo),
         Sketch::Cms(cms),
         Sketch::TopK(topk),
         Sketch::TDigest(digest),
+        Sketch::TDigest(TDigest::new(3).unwrap()),
     ]
 }
 
-fn encoded(sketch: &Sketch) -> Vec<u8> {
-    let mut out = Vec::new();
-    sketch.encode(&mut out);
-    out
-}
-
 #[test]
-fn come_back_from_their_bytes() {
+fn come_back_from_their_parts() {
     for sketch in samples() {
-        let bytes = encoded(&sketch);
-        let again = Sketch::decode(&bytes).unwrap();
+        let (saved, load) = (parts(|put| sketch.save(put)), sketch.module_type().load);
+        let again = loaded(&saved, load).unwrap();
         assert_eq!(again.module_type(), sketch.module_type());
-        assert_eq!(encoded(&again), bytes);
-        assert_eq!(encoded(&sketch.clone()), bytes);
-        // Truncated input and trailing bytes are rejected.
-        assert!((0..bytes.len()).all(|at| Sketch::decode(&bytes[..at]).is_err()));
-        assert!(Sketch::decode(&[&bytes[..], b"x"].concat()).is_err());
+        assert_eq!(parts(|put| again.save(put)), saved);
+        assert!((0..saved.len()).all(|count| loaded(&saved[..count], load).is_err()));
         assert!(sketch.heap_bytes() > 0 && sketch.free_effort() > 0);
     }
-    assert_eq!(Sketch::decode(&[9, 1]).err(), Some(Corrupt));
-    assert_eq!(Sketch::decode(&[1, 9]).err(), Some(Corrupt));
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(256))]
+    #![proptest_config(ProptestConfig::with_cases(1024))]
 
-    /// Any sketch that decodes is safe to use.
+    /// Any sketch that loads is safe to use.
     #[test]
-    fn damaged_bytes_do_no_harm(
-        which in 0usize..5,
-        damage in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..5),
+    fn damaged_parts_do_no_harm(
+        sketch in prop::sample::select(samples()),
+        damage in prop::collection::vec((any::<prop::sample::Index>(), any::<usize>(), any::<u8>()), 1..4),
     ) {
-        let mut bytes = encoded(&samples()[which]);
-        for (at, byte) in damage {
-            let at = at.index(bytes.len());
-            bytes[at] = byte;
+        let mut saved = parts(|put| sketch.save(put));
+        for (part, at, byte) in damage {
+            let mask = u64::from(byte) << (at % 8 * 8);
+            match part.get_mut(&mut saved) {
+                Part::Integer(n) if byte < 64 => *n = u64::from(byte % 2),
+                Part::Double(x) if byte < 64 => *x = f64::from(byte % 2),
+                Part::Integer(n) => *n ^= mask,
+                Part::Double(x) => *x = f64::from_bits(x.to_bits() ^ mask),
+                Part::String(bytes) => {
+                    let at = at % bytes.len();
+                    bytes.to_mut()[at] = byte;
+                }
+                Part::Float(_) => {}
+            }
         }
-        match Sketch::decode(&bytes) {
+        let value = loaded(&saved, sketch.module_type().load);
+        match value.map(|value| value.get::<Sketch>().unwrap().clone()) {
             Err(Corrupt) => {}
             Ok(Sketch::Bloom(mut bloom)) => {
                 assert!((0..50u8).all(|n| bloom.add(&[n, 1]).is_err() || bloom.contains(&[n, 1])));

@@ -14,28 +14,29 @@
 //! from repeated multiplication: the same commands give the same bytes here, on a replica and on
 //! replay.
 //!
-//! Serialized layout, little-endian:
+//! The saved parts. Numbers in strings are little-endian, and each item ends with a NUL.
 //!
 //! ```text
-//! 0   u32  k               >= 1
-//! 4   u32  width           >= 1
-//! 8   u32  depth           >= 1
-//! 12  f64  decay           0 < decay <= 1
-//! 20  u64  the generator's state
-//! 28  u64  width * depth buckets, row after row: the fingerprint, above the count in the lower 32 bits
-//! ..  k items as the heap has them: u32 count (0: none yet), u32 length, the bytes
+//! parts    k width depth decay buckets:string heap:string item..
+//! bucket   fingerprint:u32 count:u32
+//! heap     fingerprint:u32 length:u32 spare:u64 count:u32 0:u32, for each of the k items
 //! ```
 //!
-//! Invariants: `heap` is a min-heap of `k` entries by count, without duplicates; a count of zero
-//! marks an unused entry. Costs: O(depth) for an item below the heap's lowest, O(depth + k) for one
+//! Redis ignores `spare` when it loads. Ochre keeps the generator's state in the first one.
+//!
+//! Invariants: `heap` has `k` entries, and a count of zero marks an unused one. Nothing but accuracy
+//! depends on its order. Costs: O(depth) for an item below the heap's lowest, O(depth + k) for one
 //! above it; an increment of `n` draws at most `n` random numbers per row. Limits: buckets within
 //! [`BYTES_MAX`]; `k` likewise.
 
-use super::codec::Reader;
-use super::hash::{Hash128, mix};
+use super::codec::{Put, Reader, integers, put_integers};
+use super::hash::{cells, murmur32};
 use super::pages::Pages;
-use super::{BYTES_MAX, Corrupt, TooLarge};
+use super::{BYTES_MAX, TooLarge};
+use crate::module::{Corrupt, NextPart, Part};
 
+/// Bytes of a saved heap entry.
+const ENTRY_BYTES: usize = 24;
 /// The arbitrary initial seed of every sketch's generator.
 const SEED: u64 = 0x0C42_E0DD_5EED_0001;
 /// Number of precomputed powers of `decay`; 0.9 ^ 256 is about 2^-39.
@@ -68,7 +69,12 @@ pub struct TopK {
 }
 
 fn bucket(print: u32, count: u32) -> u64 {
-    u64::from(print) << 32 | u64::from(count)
+    u64::from(count) << 32 | u64::from(print)
+}
+
+/// An item's fingerprint.
+fn print(item: &[u8]) -> u32 {
+    murmur32(item, 1919)
 }
 
 impl TopK {
@@ -107,32 +113,18 @@ impl TopK {
     fn chance(&self, count: u32) -> u64 {
         match self.chances.get(count as usize) {
             Some(chance) => *chance,
-            // Multiply precomputed powers. The product soon reaches zero unless `decay` is close
-            // to 1.
+            // By squaring, because `powi` may round differently on another machine.
             None => {
-                let last = POWERS - 1;
-                let (times, rest) = (count as usize / last, count as usize % last);
-                let unit = |at: usize| self.chances[at] as f64 / u64::MAX as f64;
-                let mut power = unit(rest);
-                for _ in 0..times {
-                    power *= unit(last);
-                    if power < 1e-20 {
-                        return 0;
-                    }
-                }
-                (power * u64::MAX as f64) as u64
+                let squares = std::iter::successors(Some(self.decay), |x| Some(x * x));
+                let factors = (0..u32::BITS - count.leading_zeros()).zip(squares);
+                let used = factors.filter(|(bit, _)| count >> bit & 1 != 0);
+                (used.map(|(_, x)| x).product::<f64>() * u64::MAX as f64) as u64
             }
         }
     }
 
-    fn places(&self, hash: Hash128) -> impl Iterator<Item = usize> + use<> {
-        let width = u64::from(self.width);
-        (0..u64::from(self.depth)).map(move |row| (row * width + hash.place(row, width)) as usize)
-    }
-
-    fn print(hash: Hash128) -> u32 {
-        // Remix the hash so that the fingerprint is independent of the bucket indices.
-        (mix(hash.a ^ hash.b.rotate_left(32)) >> 32) as u32
+    fn places<'i>(&self, item: &'i [u8]) -> impl Iterator<Item = usize> + use<'i> {
+        cells(item, self.width.into(), self.depth.into())
     }
 
     /// Adds `by` to an item's count. Returns the item that it displaced from the top k, if any.
@@ -140,10 +132,9 @@ impl TopK {
         if by == 0 {
             return None;
         }
-        let hash = Hash128::of(item);
-        let print = Self::print(hash);
+        let print = print(item);
         let mut estimate = 0;
-        for at in self.places(hash) {
+        for at in self.places(item) {
             estimate = estimate.max(self.raise(at, print, by));
         }
         // The item may have won no bucket.
@@ -153,7 +144,7 @@ impl TopK {
     /// Increments or decays one bucket. Returns the item's count in it.
     fn raise(&mut self, at: usize, print: u32, by: u32) -> u32 {
         let cell = self.buckets.cell(at);
-        let (owner, mut count) = ((cell >> 32) as u32, cell as u32);
+        let (owner, mut count) = (cell as u32, (cell >> 32) as u32);
         if count == 0 || owner == print {
             count = count.saturating_add(by);
             *self.buckets.cell_mut(at) = bucket(print, count);
@@ -223,18 +214,21 @@ impl TopK {
 
     /// Whether the item is currently in the top k.
     pub fn contains(&self, item: &[u8]) -> bool {
-        self.find(item, Self::print(Hash128::of(item))).is_some()
+        self.find(item, print(item)).is_some()
     }
 
     /// An item's estimated count.
     pub fn count(&self, item: &[u8]) -> u32 {
-        let hash = Hash128::of(item);
-        let print = Self::print(hash);
+        let print = print(item);
         if let Some(at) = self.find(item, print) {
             return self.heap[at].count;
         }
-        let cells = self.places(hash).map(|at| self.buckets.cell(at));
-        cells.filter(|cell| (cell >> 32) as u32 == print).map(|cell| cell as u32).max().unwrap_or(0)
+        let cells = self.places(item).map(|at| self.buckets.cell(at));
+        cells
+            .filter(|cell| *cell as u32 == print)
+            .map(|cell| (cell >> 32) as u32)
+            .max()
+            .unwrap_or(0)
     }
 
     /// The top k items with their counts, most frequent first, with ties in heap order. O(k log k).
@@ -270,53 +264,52 @@ impl TopK {
         self.buckets.heap_bytes() + kept + self.chances.len() * 8
     }
 
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        for field in [self.k, self.width, self.depth] {
-            out.extend_from_slice(&field.to_le_bytes());
-        }
-        out.extend_from_slice(&self.decay.to_le_bytes());
-        out.extend_from_slice(&self.random.to_le_bytes());
-        self.buckets.encode(out);
+    pub(super) fn save(&self, put: Put<'_>) {
+        put_integers(put, &[self.k, self.width, self.depth].map(u64::from));
+        put(Part::Double(self.decay));
+        put(self.buckets.to_part());
+        let (mut heap, mut spare) = (Vec::new(), self.random);
         for kept in &self.heap {
-            out.extend_from_slice(&kept.count.to_le_bytes());
-            out.extend_from_slice(&(kept.item.len() as u32).to_le_bytes());
-            out.extend_from_slice(&kept.item);
+            heap.extend([kept.print, kept.item.len() as u32].map(u32::to_le_bytes).as_flattened());
+            heap.extend(
+                [std::mem::take(&mut spare), kept.count.into()]
+                    .map(u64::to_le_bytes)
+                    .as_flattened(),
+            );
         }
+        put(Part::String(heap.into()));
+        self.heap.iter().for_each(|kept| put(Part::String([&kept.item[..], &[0]].concat().into())));
     }
 
-    pub(super) fn decode(from: &mut Reader<'_>) -> Result<Self, Corrupt> {
-        let (k, width, depth, decay) = (from.u32()?, from.u32()?, from.u32()?, from.f64()?);
-        let random = from.u64()?;
-        // Each heap entry takes at least eight bytes.
-        let fits = k as usize <= from.left() / 8;
-        if k == 0 || width == 0 || depth == 0 || !fits || !(decay > 0.0 && decay <= 1.0) {
+    pub(super) fn load(next: NextPart<'_>) -> Result<Self, Corrupt> {
+        let [Ok(k @ 1..), Ok(width @ 1..), Ok(depth @ 1..)] = integers(next)?.map(u32::try_from)
+        else {
+            return Err(Corrupt);
+        };
+        let (decay, buckets, heap) = (next()?.double()?, next()?, next()?.string()?);
+        if heap.len() != k as usize * ENTRY_BYTES || !(decay > 0.0 && decay <= 1.0) {
             return Err(Corrupt);
         }
         let mut topk = Self::new(k, width, depth, decay).map_err(|TooLarge| Corrupt)?;
-        topk.random = random;
-        topk.buckets = Pages::decode(topk.buckets.len(), from)?;
-        for at in 0..k as usize {
-            let (count, len) = (from.u32()?, from.u32()? as usize);
-            let item = from.take(len)?;
-            topk.item_bytes += len;
-            let print = Self::print(Hash128::of(item));
+        topk.buckets.load(buckets)?;
+        for (at, mut entry) in heap.chunks(ENTRY_BYTES).map(Reader::new).enumerate() {
+            let (print, _, spare, count) = (entry.u32()?, entry.u32()?, entry.u64()?, entry.u32()?);
+            let mut item = next()?.string()?;
+            item.pop().ok_or(Corrupt)?;
+            topk.item_bytes += item.len();
             topk.heap[at] = Kept { count, print, item: item.into() };
+            if at == 0 {
+                topk.random = spare;
+            }
         }
-        let ordered = (1..topk.heap.len()).all(|at| {
-            let parent = &topk.heap[(at - 1) / 2];
-            parent.count <= topk.heap[at].count
-        });
-        let taken = topk.heap.iter().filter(|kept| kept.count > 0);
-        let mut names: Vec<&[u8]> = taken.map(|kept| &*kept.item).collect();
-        names.sort_unstable();
-        let doubled = names.windows(2).any(|pair| pair[0] == pair[1]);
-        if ordered && !doubled { Ok(topk) } else { Err(Corrupt) }
+        Ok(topk)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sketch::tests::{loaded, parts};
     use ochre_base::rng::Rng;
     use proptest::prelude::*;
     use std::collections::BTreeMap;
@@ -371,6 +364,15 @@ mod tests {
         );
     }
 
+    /// With a decay of 1, every unit of another item takes one off the count, however high that is.
+    #[test]
+    fn a_high_count_decays_in_little_time() {
+        let mut topk = TopK::new(1, 1, 1, 1.0).unwrap();
+        topk.add(b"a", u32::MAX);
+        topk.add(b"b", 100_000);
+        assert_eq!(topk.buckets.cell(0), bucket(print(b"a"), u32::MAX - 100_000));
+    }
+
     /// Ties resolve in the order that client libraries' tests expect.
     #[test]
     fn equal_ones_leave_in_the_published_order() {
@@ -398,9 +400,7 @@ mod tests {
             let mut exact = BTreeMap::new();
             for (item, by) in &items {
                 let left = once.add(&[*item], *by);
-                let mut bytes = Vec::new();
-                again.encode(&mut bytes);
-                again = TopK::decode(&mut Reader::new(&bytes)).unwrap();
+                again = loaded(&parts(|put| again.save(put)), TopK::load).unwrap();
                 prop_assert_eq!(left, again.add(&[*item], *by));
                 prop_assert!(once.list().len() <= k as usize);
                 roomy.add(&[*item], *by);

@@ -5,6 +5,7 @@ mod frameworks;
 mod json;
 mod search;
 mod settling;
+mod sketches;
 mod timeseries;
 mod together;
 mod vector;

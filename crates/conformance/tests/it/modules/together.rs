@@ -1,11 +1,13 @@
 //! Every bundled data type beside the features that move, copy or drop whole values.
 
+use ochre_testkit::line::show;
 use ochre_testkit::raw::wait_until;
-use ochre_testkit::{Client, Folder, Program, Server};
+use ochre_testkit::{Client, Folder, NO_PASSWORD, Program, Server};
 
 use super::STACK;
 use crate::cluster::atomic::migrate;
 use crate::cluster::nodes::Cluster;
+use crate::persistence::save_format::stop;
 use crate::support::debug_server;
 
 /// A key of one type. `#` in `write` is a rising number. All keys are in slot 15891.
@@ -18,7 +20,7 @@ struct Sample {
     peer: Program,
 }
 
-const SAMPLES: [Sample; 5] = [
+const SAMPLES: [Sample; 10] = [
     Sample {
         key: "{t}json",
         create: &["JSON.SET {t}json $ []"],
@@ -42,6 +44,41 @@ const SAMPLES: [Sample; 5] = [
         create: &[],
         write: "FT.SUGADD {t}words word# #",
         read: "FT.SUGGET {t}words wo",
+        peer: STACK,
+    },
+    Sample {
+        key: "{t}bloom",
+        create: &[],
+        write: "BF.ADD {t}bloom #",
+        read: "BF.CARD {t}bloom",
+        peer: STACK,
+    },
+    Sample {
+        key: "{t}cuckoo",
+        create: &[],
+        write: "CF.ADD {t}cuckoo #",
+        read: "CF.MEXISTS {t}cuckoo 1 650 9999",
+        peer: STACK,
+    },
+    Sample {
+        key: "{t}counts",
+        create: &["CMS.INITBYDIM {t}counts 9 3"],
+        write: "CMS.INCRBY {t}counts # 1",
+        read: "CMS.QUERY {t}counts 1 2",
+        peer: STACK,
+    },
+    Sample {
+        key: "{t}top",
+        create: &["TOPK.RESERVE {t}top 3"],
+        write: "TOPK.INCRBY {t}top a # b 1",
+        read: "TOPK.LIST {t}top WITHCOUNT",
+        peer: STACK,
+    },
+    Sample {
+        key: "{t}digest",
+        create: &["TDIGEST.CREATE {t}digest"],
+        write: "TDIGEST.ADD {t}digest #",
+        read: "TDIGEST.RANK {t}digest 1e9",
         peer: STACK,
     },
     Sample {
@@ -81,7 +118,7 @@ fn answers(client: &mut Client) -> Vec<String> {
     SAMPLES.iter().map(|sample| client.shown(sample.read)).collect()
 }
 
-fn follow(replica: &Server, primary: &Server) -> Client {
+pub(super) fn follow(replica: &Server, primary: &Server) -> Client {
     let mut client = replica.client();
     client.line(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     wait_until("the link is up", || {
@@ -155,6 +192,45 @@ fn the_references_are_primaries_and_replicas() {
     }
 }
 
+/// The reference, Ochre and the reference again run in one directory, with all of its types.
+#[test]
+fn files_and_migrate_carry_them_from_the_references_and_back() {
+    for peer in [STACK, Program::Redis("redis88")].into_iter().filter(Program::is_available) {
+        let samples = Vec::from_iter(SAMPLES.iter().filter(|sample| sample.peer == peer));
+        let read =
+            |client: &mut Client| Vec::from_iter(samples.iter().map(|it| client.shown(it.read)));
+        for options in [&[][..], &["--appendonly", "yes"]] {
+            let (folder, mut before) = (Folder::new("types"), None);
+            for (round, program) in (0..).zip([&peer, &Program::Ochre, &peer]) {
+                let server = folder.run(program, options);
+                let mut client = server.client();
+                assert!(
+                    before.is_none_or(|before| read(&mut client) == before),
+                    "{round} {options:?}"
+                );
+                samples.iter().for_each(|it| it.fill(&mut client, round * 300..round * 300 + 300));
+                before = Some(read(&mut client));
+                assert_eq!(client.shown("SAVE"), "OK");
+                stop(server);
+            }
+        }
+        let servers = [&peer, &Program::Ochre].map(|program| Server::start(program, &NO_PASSWORD));
+        samples.iter().for_each(|sample| sample.fill(&mut servers[0].client(), 0..600));
+        let expected = read(&mut servers[0].client());
+        for (from, to) in [(&servers[0], &servers[1]), (&servers[1], &servers[0])] {
+            let mut source = from.client();
+            for key in source.line("KEYS *").items().unwrap() {
+                let key = String::from_utf8_lossy(key.bytes().unwrap());
+                assert_eq!(
+                    source.shown(&format!("MIGRATE 127.0.0.1 {} {key} 0 10000", to.port())),
+                    "OK"
+                );
+            }
+            assert!(read(&mut to.client()) == expected, "MIGRATE to {}", to.name());
+        }
+    }
+}
+
 /// The values are large enough to be sent once, and then to be followed by their commands.
 #[test]
 fn both_kinds_of_slot_move_carry_them() {
@@ -209,4 +285,28 @@ fn eviction_frees_documents_and_their_index() {
             && used(&mut client) < limit + (1 << 20))
             .then_some(())
     });
+}
+
+#[test]
+fn an_acl_rule_allows_or_denies_every_command_by_its_name() {
+    let server = Server::ochre(&[]);
+    let (mut client, mut checked) = (server.client(), 0);
+    for row in client.line("COMMAND").items().unwrap() {
+        let [name, arity, flags, .., subcommands] = row.items().unwrap() else { panic!("{row:?}") };
+        if show(flags).contains("no_auth") || !subcommands.items().unwrap().is_empty() {
+            continue;
+        }
+        let name = String::from_utf8_lossy(name.bytes().unwrap());
+        let rest = " 1".repeat(arity.integer().unwrap().unsigned_abs() as usize - 1);
+        for (rules, is_allowed) in [("+@all -", false), ("-@all +", true)] {
+            assert_eq!(client.shown(&format!("ACL SETUSER u ~* &* {rules}{name}")), "OK");
+            let verdict = client.shown(&format!("ACL DRYRUN u {name}{rest}"));
+            assert_eq!(verdict == "OK", is_allowed, "{rules}{name}: {verdict}");
+        }
+        checked += 1;
+    }
+    assert!(checked > 400, "{checked}");
+    client.line("ACL SETUSER u -@all +ft.search|mine");
+    assert_eq!(client.shown("ACL DRYRUN u FT.SEARCH mine *"), "OK");
+    assert_ne!(client.shown("ACL DRYRUN u FT.SEARCH other *"), "OK");
 }

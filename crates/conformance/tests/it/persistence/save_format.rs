@@ -135,7 +135,7 @@ fn what_a_format_lacks_is_refused_and_not_lost() {
             &[&hset, &["HEXPIRE", "many", "1000", "FIELDS", "1", "field:7"]],
             "'many' of type hash with fields that expire",
         ),
-        (&[&["BF.ADD", "bloom", "x"]], "'bloom' of type MBbloom--"),
+        (&[&["ARSET", "seats", "1", "x"]], "'seats' of type array"),
     ];
     for (commands, what) in cases {
         for command in commands {
@@ -153,7 +153,7 @@ fn what_a_format_lacks_is_refused_and_not_lost() {
                 .then_some(())
         });
         // The refused save leaves the file unchanged and does not block the next save.
-        client.cmd(&["DEL", "few", "many", "bloom"]);
+        client.cmd(&["DEL", "few", "many", "seats"]);
         assert_eq!(client.shown("SAVE"), "OK", "{what}");
         assert_eq!(client.info("persistence", "rdb_last_bgsave_status"), "ok");
     }

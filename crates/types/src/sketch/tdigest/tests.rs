@@ -2,6 +2,7 @@
 //! vector in rank.
 
 use super::*;
+use crate::sketch::tests::{loaded, parts};
 use ochre_base::rng::Rng;
 use proptest::prelude::*;
 
@@ -120,9 +121,7 @@ fn a_digest_merged_with_itself_doubles_up_to_a_limit() {
     }
     assert!(merges > 50);
     assert!(one.merged_nodes() <= one.capacity());
-    let mut bytes = Vec::new();
-    one.encode(&mut bytes);
-    assert!(TDigest::decode(&mut Reader::new(&bytes)).is_ok());
+    assert!(loaded(&parts(|put| one.save(put)), TDigest::load).is_ok());
 }
 
 /// Crafted input that no command produces: all weight at one end, next to single samples.
@@ -198,11 +197,9 @@ proptest! {
             }
         }
 
-        let mut bytes = Vec::new();
-        digest.encode(&mut bytes);
-        let again = TDigest::decode(&mut Reader::new(&bytes)).unwrap();
-        let mut other = Vec::new();
-        again.encode(&mut other);
-        prop_assert_eq!(bytes, other);
+        // A loaded digest goes on as the original does, so a replica stays equal.
+        let mut both = [loaded(&parts(|put| digest.save(put)), TDigest::load).unwrap(), digest];
+        both.iter_mut().for_each(|one| numbers.iter().for_each(|number| one.add(*number)));
+        prop_assert_eq!(parts(|put| both[0].save(put)), parts(|put| both[1].save(put)));
     }
 }
