@@ -117,6 +117,10 @@ bitflags! {
         const COMPANIONS = 1 << 44;
         /// The command searches the keyspace. Only a few such commands run at a time.
         const QUERY = 1 << 45;
+        /// The command stores a value from a payload. Its companions are unknown at admission.
+        const LOADS_VALUE = 1 << 46;
+        /// A script or transaction whose commands have both flags between them needs exclusive mode.
+        const UNKNOWN_COMPANIONS = Self::LOADS_VALUE.bits() | Self::COMPANIONS.bits();
         /// The command's effects are not confined to the keys that it names.
         const BEYOND_KEYS = Self::ALL_KEYS.bits()
             | Self::WALKS_SHARDS.bits()

@@ -29,7 +29,7 @@ const BAD_FREQUENCY: ReplyError =
 const BAD_FOOTER: ReplyError = ReplyError::fixed("ERR DUMP payload version or checksum are wrong");
 const BAD_VALUE: ReplyError = ReplyError::fixed("ERR Bad data format");
 
-const RESTORES: Flags = Flags::WRITE.union(Flags::DENYOOM);
+const RESTORES: Flags = Flags::WRITE.union(Flags::DENYOOM).union(Flags::LOADS_VALUE);
 const TARGET: KeySpec = KeySpec::one(1, KeyFlags::OW.union(KeyFlags::UPDATE));
 const RESTORE_COMPLEXITY: &str = "O(1) to create the new key and additional O(N*M) to reconstruct \
      the serialized value, where N is the number of objects composing the value and M their average \

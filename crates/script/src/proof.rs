@@ -34,13 +34,17 @@ pub type Lookup<'l, 's> = &'l dyn Fn(&[u8], Option<&[u8]>) -> Option<&'s Command
 pub fn is_confined(code: &[u8], lookup: Lookup<'_, '_>) -> bool {
     let Some(facts) = parser::parse(code, Entry::Script) else { return false };
     let is_list = |list| facts.unshared(list) == Some(Value::Keys);
-    facts.commands.iter().all(|command| stays_within(&facts, command, lookup, &is_list))
+    !has_unknown_companions(&facts, lookup)
+        && facts.commands.iter().all(|command| stays_within(&facts, command, lookup, &is_list))
 }
 
 /// The names of a library's functions that stay within the keys declared by FCALL. `code` is the
 /// text after the shebang. Names are spelled as registered.
 pub fn confined_functions(code: &[u8], lookup: Lookup<'_, '_>) -> BTreeSet<String> {
-    let Some(facts) = parser::parse(code, Entry::Function) else { return BTreeSet::new() };
+    let facts = parser::parse(code, Entry::Function);
+    let Some(facts) = facts.filter(|facts| !has_unknown_companions(facts, lookup)) else {
+        return BTreeSet::new();
+    };
     let callbacks: BTreeSet<_> =
         facts.registered.iter().filter_map(|&(_, callback)| private(&facts, callback)).collect();
 
@@ -86,6 +90,20 @@ fn private(facts: &Facts<'_>, callback: Value<'_>) -> Option<FunctionId> {
     }
 }
 
+/// The spec of a command whose name is a literal.
+fn spec_of<'s>(command: &Command<'_>, lookup: Lookup<'_, 's>) -> Option<&'s CommandSpec> {
+    let literal = |index: usize| match command.arguments.get(index) {
+        Some(&Value::Text(text)) => Some(text),
+        _ => None,
+    };
+    lookup(literal(0)?, literal(1))
+}
+
+fn has_unknown_companions(facts: &Facts<'_>, lookup: Lookup<'_, '_>) -> bool {
+    let specs = facts.commands.iter().filter_map(|command| spec_of(command, lookup));
+    Flags::from_iter(specs.map(|spec| spec.flags)).contains(Flags::UNKNOWN_COMPANIONS)
+}
+
 /// Whether all keys of a command come from a variable that `is_list` accepts.
 fn stays_within(
     facts: &Facts<'_>,
@@ -93,11 +111,7 @@ fn stays_within(
     lookup: Lookup<'_, '_>,
     is_list: &dyn Fn(VariableId) -> bool,
 ) -> bool {
-    let literal = |index: usize| match command.arguments.get(index) {
-        Some(&Value::Text(text)) => Some(text),
-        _ => None,
-    };
-    let Some(spec) = literal(0).and_then(|name| lookup(name, literal(1))) else { return false };
+    let Some(spec) = spec_of(command, lookup) else { return false };
     let loose = Flags::BEYOND_KEYS.union(Flags::MOVABLEKEYS);
     if spec.flags.intersects(loose) || !spec.subcommands.is_empty() {
         return false;

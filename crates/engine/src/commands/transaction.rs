@@ -168,9 +168,10 @@ fn run_queue(cx: &mut Context<'_>, multi: &Multi, watches: &[Watch]) -> Option<(
     }));
     let mut keys: Vec<Key<'_>> = watches.iter().map(|watch| Key::new(&watch.name)).collect();
     keys.extend(commands.iter().flat_map(|command| &command.keys));
-    let has = |flags| commands.iter().any(|command| command.row.spec.flags.intersects(flags));
-    let writes = has(Flags::WRITE);
-    let is_exclusive = has(Flags::RUNS_SCRIPT)
+    let flags = Flags::from_iter(commands.iter().map(|command| command.row.spec.flags));
+    let writes = flags.contains(Flags::WRITE);
+    let is_exclusive = flags.contains(Flags::RUNS_SCRIPT)
+        || flags.contains(Flags::UNKNOWN_COMPANIONS)
         || commands.iter().any(|command| handler::goes_beyond(command.row, &command.keys));
     let scope = if is_exclusive { Scope::Exclusive } else { Scope::of(&keys, writes) };
     let mut locked = admit::sequence(cx, scope)?;

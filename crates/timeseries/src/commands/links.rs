@@ -17,10 +17,8 @@ use crate::rule::{Change, Links, Name, Rule};
 use crate::sample::Sample;
 use crate::series::{Changes, Series};
 
-const NOT_LOCKED: ReplyError = ReplyError::fixed(
-    "ERR TSDB: a series with compaction rules cannot be used in the transaction or script that \
-     restored it",
-);
+/// Admission locks both ends of a rule. This error turns a bug there into an error instead of a panic.
+const NOT_LOCKED: ReplyError = ReplyError::fixed("ERR TSDB: the other end of a rule is not locked");
 
 /// The links of a series that the other end confirms.
 #[derive(Debug, Default)]
@@ -170,7 +168,6 @@ pub(super) fn delete_rule(ctx: &mut Ctx<'_>) -> Result {
 
 /// Tells the other ends the new name of a series.
 pub(crate) fn renamed(data: &mut Data<'_>, old: Key<'_>, new: Key<'_>) {
-    // RENAME cannot fail any more. If an end is not locked, the series loses its links.
     let live = Live::known_as(data, new, old.name).unwrap_or(None).unwrap_or_default();
     let mut edit = |name: &[u8], change: &dyn Fn(&mut Links)| {
         let key = Key::new(name);
