@@ -3,6 +3,7 @@
 //! A value becomes one hash per element. Collections are read in pages, so a large key does not
 //! block its server. A key that changes between two pages gives a mixture, which `compare` notices.
 
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Instant;
 
@@ -32,8 +33,18 @@ pub(super) struct Contents {
 impl Contents {
     /// Whether the value is compared by its DUMP, which other families encode differently.
     pub(super) fn is_opaque(&self) -> bool {
-        let read =
-            ["none", "string", "list", "set", "zset", "hash", "stream", "array", "TSDB-TYPE"];
+        let read = [
+            "none",
+            "string",
+            "list",
+            "set",
+            "zset",
+            "hash",
+            "stream",
+            "array",
+            "TSDB-TYPE",
+            "ReJSON-RL",
+        ];
         !read.contains(&&*self.kind)
     }
 }
@@ -49,6 +60,19 @@ fn deep_hash(reply: &Value) -> u64 {
     match reply.items() {
         Some(items) => hash(Vec::from_iter(items.iter().map(deep_hash))),
         None => hash((reply.bytes(), reply.integer())),
+    }
+}
+
+/// The hash of a document. Redis Stack may reorder members, and change the last digit of a float.
+fn json_hash(value: &serde_json::Value) -> u64 {
+    use serde_json::Value::{Array, Number, Object};
+    match value {
+        Array(items) => hash(Vec::from_iter(items.iter().map(json_hash))),
+        Object(members) => {
+            hash(BTreeMap::from_iter(members.iter().map(|(name, it)| (name, json_hash(it)))))
+        }
+        Number(x) if x.is_f64() => hash(x.as_f64().map(|x| (x as f32).to_bits())),
+        other => hash(other.to_string()),
     }
 }
 
@@ -83,6 +107,7 @@ impl Reading<'_> {
             "stream" => format!("XRANGE KEY {next} + COUNT {PAGE}"),
             "TSDB-TYPE" => format!("TS.RANGE KEY {next} + COUNT {PAGE}"),
             "array" => format!("ARSCAN KEY {next} {ARRAY_END} LIMIT {PAGE}"),
+            "ReJSON-RL" => "JSON.GET KEY".into(),
             _ => "DUMP KEY".into(),
         };
         self.command(&words, &[])
@@ -121,6 +146,10 @@ impl Reading<'_> {
                 self.elements.extend(items.iter().map(deep_hash));
                 let last = items.get(PAGE - 1).and_then(Value::items).and_then(<[Value]>::first);
                 self.next = last.map(string);
+            }
+            "ReJSON-RL" => {
+                let document = serde_json::from_slice(reply.bytes().unwrap_or_default());
+                self.elements.push(document.map_or_else(|_| deep_hash(reply), |it| json_hash(&it)));
             }
             // The footer has the format's version and a checksum.
             _ => self

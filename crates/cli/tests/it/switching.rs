@@ -38,6 +38,20 @@ fn every_kind_of_difference_is_found() {
 }
 
 #[test]
+fn documents_are_compared_by_their_values() {
+    let servers = [Server::ochre(&[]), Server::ochre(&[])];
+    let documents =
+        [r#"{"a":0.43999203290475764,"b":[1,2]}"#, r#"{"b":[1,2],"a":0.4399920329047576}"#];
+    for (server, document) in servers.iter().zip(documents) {
+        server.client().cmd(&["JSON.SET", "doc", "$", document]);
+    }
+    let compare = || cli(&servers[0], &format!("--compare {}", address(&servers[1])));
+    compare().ends(0, &["1 keys are equal, 0 differ"]);
+    servers[1].client().line("JSON.SET doc $.b [2,1]");
+    compare().ends(1, &["0 keys are equal, 1 differ"]);
+}
+
+#[test]
 fn time_series_and_arrays_are_compared_by_their_elements() {
     let servers = [Server::ochre(&[]), Server::ochre(&[])];
     let fill = "for i = 1, 2500 do redis.call('ts.add', 'series', i, i) redis.call('arset', 'array', i * 9, i) end";
@@ -126,7 +140,7 @@ fn the_check_names_what_ochre_lacks_and_what_it_could_not_see() {
 }
 
 #[test]
-fn the_check_tells_bundled_types_that_load_from_those_that_do_not() {
+fn the_check_accepts_the_bundled_types() {
     let stack = Program::Redis("redis-stack");
     if !stack.is_available() {
         return;
@@ -136,9 +150,8 @@ fn the_check_tells_bundled_types_that_load_from_those_that_do_not() {
     for line in ["JSON.SET j $ 1", "TS.ADD t 1 1", "FT.CREATE i SCHEMA a TEXT", "FT.SUGADD s a 1"] {
         server.client().line(line);
     }
-    check().ends(0, &["Nothing was found"]);
     server.client().line("BF.ADD b 1");
-    check().ends(1, &["Keys of the type MBbloom--"]);
+    check().ends(0, &["Nothing was found"]);
 }
 
 #[test]
