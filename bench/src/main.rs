@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo run --release -p ochre-bench -- [speed] [families] [loops] [memory] [engine] [growth] [expiry]
-//!     [eviction] [persistence] [failover] [replication] [slow] [cluster] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]
+//!     [eviction] [persistence] [failover] [replication] [slow] [cluster] [modules] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]
 //! ```
 //!
 //! * `speed`: requests/s and CPU time per request for each workload, in two regimes ([`speed`]);
@@ -18,7 +18,8 @@
 //! * `failover`: write downtime when a primary dies ([`failover`]);
 //! * `replication`: what a replica costs its primary, and how far it lags ([`replication`]);
 //! * `slow`: what other clients notice of a slow command ([`slow`]);
-//! * `cluster`: failover, slot migration, and the cost of cluster mode ([`cluster`]).
+//! * `cluster`: failover, slot migration, and the cost of cluster mode ([`cluster`]);
+//! * `modules`: JSON, search, vectors and time series beside Redis Stack and Redis 8.8 ([`modules`]).
 //!
 //! `engine` and `growth` need a server with the feature `in-process`. Without `--ochre`, one is built.
 //!
@@ -43,6 +44,7 @@ mod load;
 mod loops;
 mod machine;
 mod memory;
+mod modules;
 mod options;
 mod persistence;
 mod replication;
@@ -79,6 +81,7 @@ fn main() -> Result<()> {
             options::Part::Replication => replication::run(&options)?,
             options::Part::Slow => slow::run(&options)?,
             options::Part::Cluster => cluster::run(&options)?,
+            options::Part::Modules => modules::run(&options)?,
         }
     }
     Ok(())

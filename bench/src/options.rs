@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const USAGE: &str = "usage: ochre-bench [speed] [families] [loops] [memory] [engine] [growth] [expiry] [eviction] \
-    [persistence] [failover] [replication] [slow] [cluster] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]";
+    [persistence] [failover] [replication] [slow] [cluster] [modules] [--peer PATH] [--client PATH] [--ochre PATH] [--pairs N] [--seconds S] [--only NAME,NAME] [--no-floor] [--results DIR]";
 
 /// One part of the benchmark.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -26,10 +26,11 @@ pub(crate) enum Part {
     Replication,
     Slow,
     Cluster,
+    Modules,
 }
 
 /// All benchmark parts, by command-line name.
-const PARTS: [(&str, Part); 13] = [
+const PARTS: [(&str, Part); 14] = [
     ("speed", Part::Speed),
     ("families", Part::Families),
     ("loops", Part::Loops),
@@ -43,6 +44,7 @@ const PARTS: [(&str, Part); 13] = [
     ("replication", Part::Replication),
     ("slow", Part::Slow),
     ("cluster", Part::Cluster),
+    ("modules", Part::Modules),
 ];
 
 /// All settings of a run.

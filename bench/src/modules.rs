@@ -1,0 +1,273 @@
+//! JSON, search, vectors and time series beside Redis Stack 7.4, and vector sets beside Redis 8.8.
+//!
+//! Both servers get the same pipelined commands. A time is the process's CPU time for one command,
+//! with the work of its background threads. A size is the growth of `used_memory` for one document.
+
+use anyhow::{Result, ensure};
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Program, Server, Value, line};
+
+use crate::chart::{self, Bar};
+use crate::load::scrambled;
+use crate::options::Options;
+use crate::report::{self, Table};
+
+const DOCUMENTS: u64 = 50_000;
+const VECTORS: u64 = 20_000;
+const DIMENSIONS: u64 = 256;
+/// Queries for the nearest ten vectors.
+const QUERIES: u64 = 200;
+
+const NOTES: &str = "B is Redis Stack 7.4, and Redis 8.8 for vector sets. One run of each, with one client and pipelines of \
+    100 commands. Times are CPU time, with background threads. There are 50,000 documents of 40 words, and 20,000 vectors of \
+    256 dimensions. The vectors are synthetic: random points of 16 dimensions, projected.\n";
+
+type Command = Vec<Vec<u8>>;
+type Suite = fn(&mut Run) -> Result<()>;
+
+/// One server's figures, in the order of their measurement.
+struct Run {
+    client: Client,
+    figures: Vec<(String, f64)>,
+}
+
+/// Runs the benchmark.
+pub(crate) fn run(options: &Options) -> Result<()> {
+    println!("\n## Bundled data types\n");
+    let suites: [(&str, Suite, &str); 5] = [
+        ("json", json, "redis-stack"),
+        ("search", search, "redis-stack"),
+        ("vectors", vector_fields, "redis-stack"),
+        ("vector-sets", vector_sets, "redis88"),
+        ("series", series, "redis-stack"),
+    ];
+    let (mut table, mut bars) = (Table::new(&["Measure", "A", "B", "A/B"]), Vec::new());
+    for (_, suite, peer) in suites.into_iter().filter(|(name, ..)| options.wants(name)) {
+        let measure = |program: &Program| {
+            let server = Server::start(program, &["--save", ""]);
+            let mut run = Run { client: server.client(), figures: Vec::new() };
+            suite(&mut run).map(|()| run.figures)
+        };
+        for ((label, a), (_, b)) in
+            measure(&options.ochre)?.into_iter().zip(measure(&Program::Redis(peer))?)
+        {
+            let shown =
+                |x: f64| format!("{x:.*}", if x < 1.5 { 3 } else { usize::from(x < 100.0) });
+            table.row(&[label.clone(), shown(a), shown(b), format!("{:.2}", a / b)]);
+            if !label.ends_with("recall") {
+                bars.push(Bar { label, value: a / b, quartiles: None, tick: Some(1.0) });
+            }
+        }
+    }
+    let chart = chart::svg("Time and memory, A/B", "lower is better", &bars);
+    report::write(options, "modules", "Bundled data types", &table, NOTES, &chart)
+}
+
+impl Run {
+    fn number(&mut self, section: &str, name: &str) -> Result<f64> {
+        Ok(self.client.info(section, name).parse()?)
+    }
+
+    fn cpu_s(&mut self) -> Result<f64> {
+        Ok(self.number("cpu", "used_cpu_user")? + self.number("cpu", "used_cpu_sys")?)
+    }
+
+    /// Sends commands, and returns the replies to the first [`QUERIES`].
+    fn send(&mut self, count: u64, command: impl Fn(u64) -> Command) -> Result<Vec<Value>> {
+        let mut replies = Vec::new();
+        for first in (0..count).step_by(100) {
+            let (batch, mut bytes) = (first..count.min(first + 100), Vec::new());
+            batch.clone().for_each(|i| ochre_testkit::push_command(&mut bytes, &command(i)));
+            self.client.try_send_raw(&bytes)?;
+            for i in batch {
+                let reply = self.client.try_reply()?;
+                ensure!(reply.error().is_none(), "{}", line::show(&reply));
+                replies.extend((i < QUERIES).then_some(reply));
+            }
+        }
+        Ok(replies)
+    }
+
+    /// Waits until the index `i`, if there is one, has all documents and all links of its graph.
+    fn await_index(&mut self) {
+        wait_until("the index is complete", || {
+            let info = self.client.shown("FT.INFO i");
+            let is_zero = |name| {
+                !info.contains(&format!(" {name}, (int)"))
+                    || info.contains(&format!(" {name}, (int) 0"))
+            };
+            (is_zero("indexing") && is_zero("unlinked_vectors")).then_some(())
+        });
+    }
+
+    /// Like [`Run::send`], and notes the time for each command.
+    fn time(
+        &mut self,
+        label: &str,
+        count: u64,
+        command: impl Fn(u64) -> Command,
+    ) -> Result<Vec<Value>> {
+        let before = self.cpu_s()?;
+        let replies = self.send(count, command)?;
+        self.await_index();
+        let time_us = (self.cpu_s()? - before) * 1e6 / count as f64;
+        self.figures.push((format!("{label}, us"), time_us));
+        Ok(replies)
+    }
+
+    /// Like [`Run::time`], and notes the memory for each command too.
+    fn fill(&mut self, label: &str, count: u64, command: impl Fn(u64) -> Command) -> Result<()> {
+        let before = self.number("memory", "used_memory")?;
+        self.time(label, count, command)?;
+        let bytes = (self.number("memory", "used_memory")? - before) / count as f64;
+        self.figures.push((format!("{label}, bytes"), bytes));
+        Ok(())
+    }
+
+    fn once(&mut self, text: &str) -> Result<()> {
+        self.send(1, |_| line::words(text)).map(drop)
+    }
+}
+
+fn words(text: String) -> Command {
+    line::words(&text)
+}
+
+/// A number from 0 to 1.
+fn unit(seed: u64) -> f64 {
+    (scrambled(seed) >> 11) as f64 / (1u64 << 53) as f64
+}
+
+fn json(run: &mut Run) -> Result<()> {
+    let members = |i: u64, count: u64| {
+        let member = |at| match (scrambled(i * 64 + at), at % 3) {
+            (n, 0) => format!(r#""count_{at}":{}"#, n % 100_000),
+            (n, 1) => format!(r#""name_{at}":"{n:x}""#),
+            (n, _) => format!(r#""price_{at}":{}.{}5"#, n % 1000, n % 7),
+        };
+        Vec::from_iter((0..count).map(member)).join(",")
+    };
+    let set = |key: String, text: String| {
+        vec![b"JSON.SET".to_vec(), key.into(), b"$".to_vec(), text.into()]
+    };
+    run.fill("JSON.SET of 11 fields", DOCUMENTS, |i| {
+        set(format!("u{i}"), format!("{{{}}}", members(i, 11)))
+    })?;
+    run.fill("JSON.SET of 128 floats", 20_000, |i| {
+        let floats = Vec::from_iter((0..128).map(|at| format!("{:.6}", unit(i * 128 + at))));
+        set(format!("p{i}"), format!(r#"{{"v":[{}]}}"#, floats.join(",")))
+    })?;
+    run.fill("JSON.SET of 60 nested fields", 20_000, |i| {
+        let parts = Vec::from_iter(
+            (0..5).map(|at| format!(r#""part{at}":{{{}}}"#, members(i * 5 + at, 12))),
+        );
+        set(format!("e{i}"), format!("{{{}}}", parts.join(",")))
+    })?;
+    for (name, rest) in
+        [("SET", "name_4 '\"changed\"'"), ("GET", "name_7"), ("NUMINCRBY", "count_9 1")]
+    {
+        let command = |i| words(format!("JSON.{name} e{} $.part3.{rest}", i % 20_000));
+        run.time(&format!("JSON.{name} at a path"), 200_000, command)?;
+    }
+    Ok(())
+}
+
+fn search(run: &mut Run) -> Result<()> {
+    // The frequency of a word falls with its number, as in real text.
+    let document = |prefix: &'static str| {
+        move |i: u64| {
+            let text = String::from_iter(
+                (0..40).map(|at| format!("w{}x ", 20_000f64.powf(unit(i * 40 + at)) as u64)),
+            );
+            words(format!(
+                "HSET {prefix}{i} text '{text}' n {} kind k{}",
+                scrambled(i) % 100_000,
+                i % 50
+            ))
+        }
+    };
+    run.fill("HSET without an index", DOCUMENTS, document("a:"))?;
+    run.once("FT.CREATE i PREFIX 1 d: SCHEMA text TEXT n NUMERIC SORTABLE kind TAG SORTABLE")?;
+    run.await_index();
+    run.time("HSET with another prefix", DOCUMENTS, document("b:"))?;
+    run.fill("HSET with indexing", DOCUMENTS, document("d:"))?;
+    for (label, query) in [
+        ("one word", "FT.SEARCH i w4x"),
+        ("two words", "FT.SEARCH i 'w4x w2x'"),
+        ("a phrase", "FT.SEARCH i '\"w4x w2x\"'"),
+        ("a range with half of the documents", "FT.SEARCH i '@n:[0 50000]'"),
+        ("the same, sorted", "FT.SEARCH i '@n:[0 50000]' SORTBY n"),
+        (
+            "GROUPBY with COUNT and AVG",
+            "FT.AGGREGATE i * GROUPBY 1 @kind REDUCE COUNT 0 REDUCE AVG 1 @n",
+        ),
+    ] {
+        run.time(label, 100, |_| line::words(query))?;
+    }
+    Ok(())
+}
+
+/// Vectors of length 1. The last [`QUERIES`] are not stored.
+fn vectors() -> Vec<Vec<f32>> {
+    let vector = |i: u64| {
+        let coordinate = |at: u64| {
+            (0..16).map(|k| (unit(i * 16 + k) - 0.5) * (unit(!(at * 16 + k)) - 0.5)).sum::<f64>()
+        };
+        let all = Vec::from_iter((0..DIMENSIONS).map(coordinate));
+        let length = all.iter().map(|x| x * x).sum::<f64>().sqrt();
+        all.iter().map(|x| (x / length) as f32).collect()
+    };
+    (0..VECTORS + QUERIES).map(vector).collect()
+}
+
+/// Fills a graph and queries it. `%` in a command stands for the vector, and `#` for a number.
+fn nearest(run: &mut Run, name: &str, add: &str, query: &str) -> Result<()> {
+    let all = vectors();
+    let command = |text: &str, number: u64, vector: u64| {
+        let bytes = Vec::from_iter(all[vector as usize].iter().flat_map(|x| x.to_le_bytes()));
+        let words = words(text.replace('#', &number.to_string())).into_iter();
+        words.map(|word| if word == b"%" { bytes.clone() } else { word }).collect()
+    };
+    run.fill(&format!("{name}: an insertion"), VECTORS, |i| command(add, i, i))?;
+    let (stored, queries) = all.split_at(VECTORS as usize);
+    let truth = Vec::from_iter(queries.iter().map(|query| {
+        let dot = |vector: &Vec<f32>| vector.iter().zip(query).map(|(x, y)| x * y).sum::<f32>();
+        let mut order = Vec::from_iter(stored.iter().map(dot).zip(0..));
+        order.sort_by(|a: &(f32, u64), b| b.0.total_cmp(&a.0));
+        Vec::from_iter(order[..10].iter().map(|(_, i)| format!("v{i}").into_bytes()))
+    }));
+    for ef in [10, 100] {
+        let label = format!("{name}: a query with EF {ef}");
+        let replies =
+            run.time(&label, 10 * QUERIES, |i| command(query, ef, VECTORS + i % QUERIES))?;
+        let found = replies.iter().zip(&truth).map(|(reply, truth)| {
+            let names = reply.items().unwrap_or_default().iter().filter_map(Value::bytes);
+            names.filter(|name| truth.iter().any(|known| known == name)).count()
+        });
+        run.figures.push((
+            format!("{label}, recall"),
+            found.sum::<usize>() as f64 / (10 * QUERIES) as f64,
+        ));
+    }
+    Ok(())
+}
+
+fn vector_fields(run: &mut Run) -> Result<()> {
+    run.once(&format!(
+        "FT.CREATE i SCHEMA v VECTOR HNSW 6 TYPE FLOAT32 DIM {DIMENSIONS} DISTANCE_METRIC COSINE"
+    ))?;
+    let query = "FT.SEARCH i '*=>[KNN 10 @v $q EF_RUNTIME #]' NOCONTENT PARAMS 2 q % DIALECT 2";
+    nearest(run, "HNSW field", "HSET v# v %", query)
+}
+
+fn vector_sets(run: &mut Run) -> Result<()> {
+    nearest(run, "vector set", "VADD s FP32 % v#", "VSIM s FP32 % COUNT 10 EF #")
+}
+
+fn series(run: &mut Run) -> Result<()> {
+    run.fill("TS.ADD of a gauge with one decimal", 500_000, |i| {
+        words(format!("TS.ADD s{} {} {:.1}", i % 10, i / 10 * 1000, 20.0 + 5.0 * unit(i)))
+    })?;
+    let query = "TS.RANGE s0 - + AGGREGATION avg 60000";
+    run.time("average by minute of 50,000 samples", 200, |_| line::words(query)).map(drop)
+}
