@@ -5,6 +5,7 @@
 //!
 //! Every test command selects the whole workspace, so all of them share one build.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -43,6 +44,7 @@ const SECOND_TIER: &[Stage] = &[
     stage("dependencies", "licences and sources, by cargo-deny", dependencies),
     stage("no-default-user", "files and links with the default user off", no_default_user),
     stage("buckets", "backups in S3, on a server with `object-stores`", buckets),
+    stage("redis-py", "its own tests of JSON, search and the other bundled types", redis_py),
     stage("bad-day", "ten minutes of saves, restarts and moves in a full cache", bad_day),
     stage("databases", "the kit with SQLite, PostgreSQL and axum", databases),
     stage("miri", "the unsafe code under Miri", |tally| miri(UNSAFE_PARTS, tally)),
@@ -220,14 +222,25 @@ fn no_default_user(tally: &mut Tally) -> Result<()> {
 /// The conformance module that needs a server with the feature `object-stores`.
 const BUCKETS: &str = "persistence::buckets::";
 
+/// Builds a server with the features of the packages, and returns its path.
+fn packaged_server() -> Result<PathBuf> {
+    cargo::run("build -p ochre-server --features object-stores,chinese,shapes --quiet")?;
+    // The next build of the usual server replaces this binary, so the tests get a copy.
+    let server = cargo::target_dir().join("debug/ochre-server-packaged");
+    std::fs::copy(server.with_file_name("ochre-server"), &server)?;
+    Ok(server)
+}
+
 fn buckets(tally: &mut Tally) -> Result<()> {
     lint("-p ochre-backup -p ochre-server --features object-stores,in-process")?;
-    // The next build of the usual server replaces this binary, so the tests get a copy.
-    cargo::run("build -p ochre-server --features object-stores --quiet")?;
-    let server = cargo::target_dir().join("debug/ochre-server-object-stores");
-    std::fs::copy(server.with_file_name("ochre-server"), &server)?;
-    let mut tests = conformance(&[BUCKETS])?;
+    let (server, mut tests) = (packaged_server()?, conformance(&[BUCKETS])?);
     tests.env("OCHRE_SERVER", server).env("OCHRE_TEST_BUCKETS", "1");
+    count_tests(tests.env("OCHRE_TIER", "full"), tally)
+}
+
+fn redis_py(tally: &mut Tally) -> Result<()> {
+    let (server, mut tests) = (packaged_server()?, conformance(&["frameworks::redis_py"])?);
+    tests.args(["--ignored", "--show-output"]).env("OCHRE_SERVER", server);
     count_tests(tests.env("OCHRE_TIER", "full"), tally)
 }
 

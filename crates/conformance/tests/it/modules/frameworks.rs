@@ -1,7 +1,7 @@
-//! Python frameworks and a semantic search, unchanged from PyPI, on Ochre and on Redis Stack.
+//! Python frameworks, a semantic search and redis-py's own tests, on Ochre and on the references.
 
 use ochre_conformance::libraries::{python_in, python_programs};
-use ochre_testkit::{NO_PASSWORD, Server};
+use ochre_testkit::{NO_PASSWORD, Program, Server};
 
 use super::STACK;
 
@@ -25,4 +25,21 @@ fn langchain_redisvl_langgraph_and_redis_om_print_the_same() {
 fn a_semantic_search_has_the_recall_of_the_reference() {
     let Some(servers) = servers() else { return };
     assert!(python("semantic.py", &servers.each_ref().map(Server::port)).contains("recall"));
+}
+
+/// Two of the tests need GEOSHAPE, so the stage `redis-py` runs this with the packages' features.
+#[test]
+#[ignore = "needs a server with the feature `shapes`"]
+fn redis_py_passes_the_tests_that_it_passes_on_the_references() {
+    let options =
+        |more: &[&'static str]| [&NO_PASSWORD, &["--enable-debug-command", "yes"], more].concat();
+    let servers = [
+        Server::ochre(&options(&[])),
+        Server::start(&STACK, &options(&[])),
+        Server::ochre(&options(&["--compat", "redis-8"])),
+        Server::start(&Program::Redis("redis88"), &options(&[])),
+    ];
+    let programs = python_programs("redis-py", "requirements-redis-py.txt");
+    let output = python_in(&programs, "redis_py_suite.py", &servers.each_ref().map(Server::port));
+    output.lines().filter(|line| line.starts_with("passed of")).for_each(|line| println!("{line}"));
 }
