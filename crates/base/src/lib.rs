@@ -9,6 +9,7 @@ pub mod lock_waits;
 pub mod long_double;
 pub mod lzf;
 pub mod memory;
+pub mod module_settings;
 pub mod num;
 pub mod rng;
 pub mod slot;

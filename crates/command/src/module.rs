@@ -79,6 +79,16 @@ pub trait Service: Any + Send + Sync {
     /// Does about a millisecond of work. Background threads call it, without any lock.
     fn work(&self, shards: &Shards) -> Work;
 
+    /// Whether a definition has expired by this time of the steady clock. None does on a replica.
+    fn has_expired(&self, steady_ms: i64, is_primary: bool) -> bool;
+
+    /// Deletes the definitions that have expired, and logs that. The caller holds all shards.
+    fn expire(&self, data: &mut Data<'_>);
+
+    /// Logs commands that create all definitions, and that change nothing where they exist. The caller
+    /// holds all shards.
+    fn log_definitions(&self, data: &mut Data<'_>);
+
     /// Whether so much work is left that writers should wait.
     fn is_behind(&self) -> bool;
 

@@ -20,7 +20,7 @@
 
 use crate::directive::Kind;
 use crate::store::{Config, Notice};
-use crate::table::{Id, RETIRED, find};
+use crate::table::{Id, RETIRED, find, modules};
 use crate::value::Value;
 use ochre_base::glob::{Case, matches};
 use ochre_resp::Args;
@@ -230,11 +230,9 @@ impl Loader<'_> {
                 self.loaded.users.push(values.to_vec());
                 Ok(())
             }
-            (b"loadmodule", [path]) if is_built_in_module(path) => Ok(()),
-            (b"loadmodule", [path, ..]) if is_built_in_module(path) => {
-                Err("this module is built in, and takes no arguments".into())
-            }
-            (b"loadmodule", [_, ..]) => Err("modules cannot be loaded".into()),
+            (b"loadmodule", [path, arguments @ ..]) => modules::arguments(path, arguments)?
+                .iter()
+                .try_for_each(|it| self.directive(it.id, &[it.value.to_vec()])),
             (b"sentinel", [_, ..]) if self.is_sentinel => {
                 self.loaded.sentinel.push((self.at, values.to_vec()));
                 Ok(())
@@ -312,12 +310,6 @@ pub fn words_of(line: &[u8]) -> Option<Vec<Vec<u8>>> {
 }
 
 /// Converts bytes to a path. Returns `None` if they are not UTF-8.
-/// Whether this is the file of a module that Redis 8 bundles.
-fn is_built_in_module(path: &[u8]) -> bool {
-    let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-    matches!(name, b"rejson.so" | b"redisearch.so" | b"redistimeseries.so" | b"redisbloom.so")
-}
-
 fn path_of(bytes: &[u8]) -> Option<PathBuf> {
     std::str::from_utf8(bytes).ok().map(PathBuf::from)
 }

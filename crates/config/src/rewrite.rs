@@ -17,6 +17,7 @@ use crate::directive::Kind;
 use crate::parse::words_of;
 use crate::special::class_of;
 use crate::store::Config;
+use crate::table::modules::{self, Argument};
 use crate::table::{Id, find};
 use crate::value::{Value, quoted};
 use std::collections::BTreeMap;
@@ -49,7 +50,7 @@ impl Config {
     /// Returns the updated configuration text, with its `user` lines replaced by `users`. `None`
     /// keeps the existing lines.
     pub fn rewritten_with(&self, old: &[u8], users: Option<&[Vec<u8>]>) -> Vec<u8> {
-        let mut text = Text::read(old);
+        let mut text = Text::read(old, self);
         let mut appended = Vec::new();
         let users = match users {
             None => text.old_users.clone(),
@@ -68,7 +69,10 @@ impl Config {
                         appended.push(line);
                     }
                 }
-            } else if !text.replace((Some(id), 0), lines.clone()) && !self.is_default(id) {
+            } else if !text.replace((Some(id), 0), lines.clone())
+                && !self.is_default(id)
+                && !text.arguments.contains(&id)
+            {
                 appended.extend(lines);
             }
         }
@@ -86,6 +90,26 @@ impl Config {
     }
 }
 
+/// A `loadmodule` line with the current values. It stays as it is if it has them, so that Redis Stack
+/// can still read the file.
+fn module_line(old: &[u8], path: &[u8], arguments: &[Argument<'_>], config: &Config) -> Vec<u8> {
+    let is_current = |it: &Argument<'_>| {
+        Value::parse(it.id.directive().kind, &[it.value], None)
+            .is_ok_and(|old| old == *config.value(it.id))
+    };
+    if arguments.iter().all(is_current) {
+        return old.to_vec();
+    }
+    let pairs = arguments
+        .iter()
+        .flat_map(|it| [it.name.to_vec(), config.value(it.id).show(it.id.directive().kind)]);
+    let is_plain = |word: &[u8]| {
+        !word.is_empty() && word.iter().all(|it| it.is_ascii_graphic() && !b"'\"".contains(it))
+    };
+    let words = [b"loadmodule".to_vec(), path.to_vec()].into_iter().chain(pairs);
+    Vec::from_iter(words.map(|word| if is_plain(&word) { word } else { quoted(&word) })).join(&b' ')
+}
+
 struct Text {
     /// The replacement for each old line.
     lines: Vec<Vec<Vec<u8>>>,
@@ -94,25 +118,28 @@ struct Text {
     signed: bool,
     /// The `user` lines of the old file.
     old_users: Vec<Vec<u8>>,
+    /// The directives that are arguments of a `loadmodule` line.
+    arguments: Vec<Id>,
 }
 
 impl Text {
-    fn read(old: &[u8]) -> Text {
+    fn read(old: &[u8], config: &Config) -> Text {
         let mut text = Text {
             lines: Vec::new(),
             places: BTreeMap::new(),
             signed: false,
             old_users: Vec::new(),
+            arguments: Vec::new(),
         };
         for line in old.split(|b| *b == b'\n') {
             let line = line.trim_ascii();
             text.signed |= line == SIGNATURE;
-            text.read_line(line);
+            text.read_line(line, config);
         }
         text
     }
 
-    fn read_line(&mut self, line: &[u8]) {
+    fn read_line(&mut self, line: &[u8], config: &Config) {
         if line.is_empty() || line[0] == b'#' {
             self.lines.push(vec![line.to_vec()]);
             return;
@@ -121,6 +148,14 @@ impl Text {
             self.lines.push(vec![[b"# ??? ", line].concat()]);
             return;
         };
+        if let [name, path, rest @ ..] = &words[..]
+            && name.eq_ignore_ascii_case(b"loadmodule")
+            && let Ok(arguments) = modules::arguments(path, rest)
+        {
+            self.arguments.extend(arguments.iter().map(|argument| argument.id));
+            self.lines.push(vec![module_line(line, path, &arguments, config)]);
+            return;
+        }
         match words.first().and_then(|name| find(name)) {
             None if words.first().is_some_and(|word| word.eq_ignore_ascii_case(b"user")) => {
                 self.places.entry(USERS).or_default().push(self.lines.len());

@@ -382,6 +382,8 @@ pub struct Settings {
     pub lazyfree: LazyFree,
     /// Size thresholds of the compact encodings (`*-max-listpack-*` and similar).
     pub encodings: EncodingLimits,
+    /// The settings of search and time series.
+    pub modules: ochre_base::module_settings::ModuleSettings,
     /// Settings of the slow log (`slowlog-*`).
     pub slowlog: CommandLog,
     /// Settings of the large-request log (`commandlog-*request*`).

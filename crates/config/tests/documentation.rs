@@ -39,8 +39,9 @@ redis-cli CONFIG REWRITE                                   # what is in force, i
 - A line that is wrong ends the start with exit code 1 and names the line.
 - `user` lines declare users, as ACL SETUSER does; they may not stand beside an `aclfile`. `rename-command` gives a
   command another name, or none with `\"\"`.
-- A `loadmodule` line without arguments is accepted for `rejson.so`, `redisearch.so`, `redistimeseries.so` and `redisbloom.so`,
-  whose commands are built in. All others are refused, and so are `sentinel` lines in the file of a server that is no sentinel.
+- A `loadmodule` line is accepted for the modules that are built in: `rejson.so`, `redisearch.so`, `redistimeseries.so`,
+  `redisbloom.so` and `rediscompat.so`. An argument such as `DEFAULT_DIALECT 2` sets its directive, here `search-default-dialect`.
+  Other modules are refused, and so are `sentinel` lines in the file of a server that is no sentinel.
 ";
 
 #[test]

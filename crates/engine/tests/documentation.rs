@@ -16,7 +16,7 @@ const SENTINEL: &str = include_str!("../../sentinel/src/commands/mod.rs");
 
 #[test]
 fn the_list_of_commands_is_up_to_date() {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../COMPAT.md");
+    let path = root().join("COMPAT.md");
     let expected = document();
     if std::env::var_os("OCHRE_UPDATE_DOCS").is_some() {
         std::fs::write(&path, &expected).unwrap();
@@ -74,7 +74,8 @@ fn document() -> String {
     }
     let mut out = format!(
         "# Commands\n\nEvery command of Redis 8.0, Redis 8.8 and Valkey 9.1, and whether Ochre has it: {have} of {all}. \
-         Written by `cargo xtask codegen` from the command table; a check fails when it is out of date.\n"
+         Written by `cargo xtask codegen` from the command table; a check fails when it is out of date. \
+         The differences of the bundled data types are at the end.\n"
     );
     for (family, rows) in families {
         // Writing to a string cannot fail.
@@ -90,7 +91,25 @@ fn document() -> String {
         let syntax = row.spec.syntax.replace('|', "\\|");
         let _ = writeln!(out, "| {name} | {syntax} | {} |", row.spec.summary);
     }
-    out
+    out + &differences()
+}
+
+/// The section on differences of each data type's chapter.
+#[expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
+fn differences() -> String {
+    let sections =
+        ["json", "search", "vector-sets", "time-series", "arrays", "sketches"].map(|name| {
+            let path = format!("docs/types/{name}.md");
+            let text = std::fs::read_to_string(root().join(&path)).unwrap();
+            let title = text.lines().next().unwrap().trim_start_matches("# ");
+            let (_, section) = text.split_once("\n## Differences").unwrap();
+            format!("\n## [{title}]({path}): differences{section}")
+        });
+    sections.concat()
+}
+
+fn root() -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
 /// Commands that neither Redis nor Valkey has, sorted by name.

@@ -12,8 +12,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering::SeqCst};
 
+use ochre_command::args::is;
 use ochre_command::outcome::Result;
 use ochre_keyspace::lock::ShardId;
 use parking_lot::{Mutex, RwLock};
@@ -35,6 +36,8 @@ pub(crate) const DICTIONARY: &[u8] = b"dictionary";
 
 /// The scan cursor of a shard that is done.
 const SCANNED: u64 = u64::MAX;
+/// The start of a timer that does not run.
+const STOPPED: i64 = i64::MIN;
 
 /// An index: its definition, its data, and the progress of the scan that fills it.
 #[derive(Debug)]
@@ -51,6 +54,8 @@ pub(crate) struct Index {
     pub(crate) unlinked_writes: AtomicUsize,
     pub(crate) expiring: Mutex<Expiring>,
     pub(crate) statistics: Mutex<Statistics>,
+    /// The start of a temporary index's timer on the steady clock, in milliseconds.
+    idle_since_ms: AtomicI64,
 }
 
 /// The counts that only FT.INFO shows.
@@ -90,12 +95,33 @@ impl Index {
             unlinked_writes: AtomicUsize::new(0),
             expiring: Mutex::default(),
             statistics: Mutex::default(),
+            idle_since_ms: AtomicI64::new(STOPPED),
         })
     }
 
     /// An empty index with the same definition.
     pub(crate) fn anew(&self) -> Arc<Self> {
         Self::new(&self.name, Arc::clone(&self.schema), self.synonyms(), self.cursors.len())
+    }
+
+    /// Stops the timer of a temporary index. The next [`Index::left_ms`] starts it anew.
+    pub(crate) fn touch(&self) {
+        if self.schema.idle_max_ms.is_some() {
+            self.idle_since_ms.store(STOPPED, SeqCst);
+        }
+    }
+
+    /// Milliseconds until a temporary index expires. Its timer does not run during its scan, because
+    /// queries wait for that.
+    pub(crate) fn left_ms(&self, steady_ms: i64) -> Option<i64> {
+        let idle_max_ms = self.schema.idle_max_ms?;
+        if self.is_scanning() {
+            return Some(idle_max_ms.max(1));
+        }
+        let since_ms =
+            self.idle_since_ms.compare_exchange(STOPPED, steady_ms, SeqCst, SeqCst).err();
+        let idle_ms = since_ms.map_or(0, |since_ms| (steady_ms - since_ms).max(0));
+        Some((idle_max_ms - idle_ms).max(0))
     }
 
     pub(crate) fn synonyms(&self) -> Arc<Synonyms> {
@@ -161,6 +187,28 @@ impl Catalog {
             .iter()
             .for_each(|(name, terms)| put(&[DICTIONARY, name], &mut terms.iter()));
         out
+    }
+
+    /// Passes on commands that create all definitions in RediSearch, and that may be repeated.
+    pub(crate) fn as_commands(&self, mut each: impl FnMut(&[&[u8]])) {
+        for (name, index) in &self.indexes {
+            let mut words = Vec::from_iter(index.schema.words.iter().map(Vec::as_slice));
+            // The receiver has the keys already, and must index them.
+            let skip = words.iter().position(|word| is(word, "skipinitialscan"));
+            skip.filter(|_| index.schema.skips_scan)
+                .into_iter()
+                .for_each(|at| _ = words.remove(at));
+            each(&[&[b"FT._CREATEIFNX", &name[..]], &words[..]].concat());
+            for (term, groups) in index.synonyms().iter() {
+                groups
+                    .iter()
+                    .for_each(|it| each(&[b"FT.SYNUPDATE", name, it, b"SKIPINITIALSCAN", term]));
+            }
+        }
+        self.aliases.iter().for_each(|(alias, name)| each(&[b"FT._ALIASADDIFNX", alias, name]));
+        for (name, terms) in &self.dictionaries {
+            terms.iter().for_each(|term| each(&[b"FT.DICTADD", name, term]));
+        }
     }
 
     /// Adds a saved definition.

@@ -103,7 +103,7 @@ impl Request {
         .hits
         .pop()?;
         for ((old, new), stored) in hit.values.iter_mut().zip(new.values).zip(&wanted.values) {
-            if *stored != Stored::Score {
+            if matches!(stored, Stored::Field(_) | Stored::Distance(_)) {
                 *old = new;
             }
         }

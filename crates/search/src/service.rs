@@ -11,6 +11,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::SeqCst};
 
+use ochre_command::data::Class;
 use ochre_command::module::{Service, Work};
 use ochre_command::spec::{CommandSpec, Extent};
 use ochre_command::{Data, Key};
@@ -22,7 +23,6 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use crate::aggregate::cursors::Cursors;
 use crate::analysis::analyse;
 use crate::catalog::{self, Catalog, Index};
-use crate::commands::settings::Settings;
 use crate::contents::Version;
 use crate::lane::{Lane, Listener, Prefixes, Totals};
 use crate::schema::foreign;
@@ -53,7 +53,6 @@ pub(crate) struct Search {
     /// Dropped indexes. A background thread frees them, because that takes long.
     dropped: Mutex<Vec<Arc<Index>>>,
     pub(crate) cursors: Cursors,
-    pub(crate) settings: Mutex<Settings>,
 }
 
 /// Copies of keys of one shard, with the lane's turn.
@@ -86,7 +85,6 @@ impl Search {
             fields_now: AtomicI64::new(0),
             dropped: Mutex::default(),
             cursors: Cursors::default(),
-            settings: Mutex::default(),
         }
     }
 
@@ -113,6 +111,28 @@ impl Search {
         self.dropped.lock().extend(dropped);
         *installed = Arc::new(new);
         result
+    }
+
+    /// Drops an index, and logs that. The caller holds all shards.
+    ///
+    /// Each deletion of a document is logged too, because a replica's index may have other keys.
+    pub(crate) fn drop_index(&self, data: &mut Data<'_>, index: &Arc<Index>, deletes: bool) {
+        if deletes {
+            self.settle(data, Some(index), || true);
+            let names = Vec::from_iter(index.contents.read().ids.keys().cloned());
+            for key in names.iter().map(|name| Key::new(name)) {
+                if let Some(bytes) = data.delete_measured(key) {
+                    data.work.deleted.add_key(0, key.name, bytes);
+                    data.changed(key, Class::Generic, "del");
+                    data.effect([data.env.log.deletion(), key.name].into_iter());
+                }
+            }
+        }
+        self.change(|catalog| catalog.indexes.remove(&index.name));
+        // Without the last word, a replica deletes the documents of a temporary index by itself.
+        let words = [b"FT._DROPINDEXIFX", &index.name[..], b"_FORCEKEEPDOCS"];
+        data.effect(words[..2 + usize::from(index.schema.idle_max_ms.is_some())].iter());
+        data.work.counts.dirty += 1;
     }
 
     /// Makes a shard report the keys that the catalog covers.
@@ -388,6 +408,25 @@ impl Service for Search {
             false if self.is_on() => Work::Idle,
             false => Work::Off,
         }
+    }
+
+    fn has_expired(&self, steady_ms: i64, is_primary: bool) -> bool {
+        let catalog = self.catalog();
+        // A replica does not see the queries on its primary. Its timers begin at its promotion.
+        catalog.indexes.values().filter(|_| !is_primary).for_each(|index| index.touch());
+        is_primary && catalog.indexes.values().any(|index| index.left_ms(steady_ms) == Some(0))
+    }
+
+    fn expire(&self, data: &mut Data<'_>) {
+        for index in self.catalog().indexes.values() {
+            if index.left_ms(data.env.now.steady_ms) == Some(0) {
+                self.drop_index(data, index, true);
+            }
+        }
+    }
+
+    fn log_definitions(&self, data: &mut Data<'_>) {
+        self.catalog().as_commands(|words| data.effect(words.iter()));
     }
 
     fn is_behind(&self) -> bool {

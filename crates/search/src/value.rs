@@ -65,6 +65,7 @@ impl Value {
     }
 
     /// The order for SORTBY. Absent values come last in both directions.
+    #[inline]
     pub(crate) fn sort_order(&self, other: &Self, is_descending: bool) -> Ordering {
         let order = if is_descending { other.cmp(self) } else { self.cmp(other) };
         self.is_absent().cmp(&other.is_absent()).then(order)
@@ -94,6 +95,7 @@ impl Value {
 
 /// A total order: absent values, numbers, texts, arrays.
 impl Ord for Value {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         match (self, other) {
             // Adding 0 makes -0 equal to 0.

@@ -41,6 +41,7 @@ pub(crate) enum Policy {
 }
 
 impl Policy {
+    /// In the order of [`ochre_base::module_settings::DUPLICATE_POLICIES`].
     pub(crate) const ALL: [Self; 6] =
         [Self::Block, Self::Last, Self::First, Self::Min, Self::Max, Self::Sum];
 
@@ -85,7 +86,7 @@ pub(crate) struct Settings {
     pub(crate) retention: Time,
     /// Within [`CHUNK_BYTES`]. It shapes the saved form only.
     pub(crate) chunk_bytes: u64,
-    /// `None` acts as [`Policy::Block`].
+    /// `None` stands for the server's default.
     pub(crate) policy: Option<Policy>,
     pub(crate) ignore: Ignore,
 }

@@ -8,6 +8,8 @@
 //! bytes (4, 8, 16, 32, 64 KB), a positive number bounds it by elements, and then by 8 KB as well.
 //! Source: redis.conf, "Advanced config".
 
+use ochre_base::module_settings::ModuleSettings;
+
 use crate::stream::BlockLimit;
 
 /// Conversion thresholds of all collection types.
@@ -42,6 +44,8 @@ pub struct Limits {
     pub stream_idmp_max_count: u32,
     /// Maximum bytes of a HyperLogLog in its sparse form.
     pub hll_sparse_max_bytes: usize,
+    /// The limits and defaults of search and time series.
+    pub modules: ModuleSettings,
 }
 
 impl Default for Limits {
@@ -61,6 +65,7 @@ impl Default for Limits {
             stream_idmp_duration_s: 100,
             stream_idmp_max_count: 100,
             hll_sparse_max_bytes: 3000,
+            modules: ModuleSettings::default(),
         }
     }
 }

@@ -24,8 +24,14 @@ const NEWEST: [(&str, &str, (u32, u32)); 2] =
 /// Commands that the counters show although no application sends them.
 const INTERNAL: [&str; 3] = ["search.", "_ft.", "timeseries."];
 
-/// The modules whose commands Ochre has built in.
-const BUILT_IN: [&str; 4] = ["ReJSON", "search", "timeseries", "bf"];
+/// The modules whose commands Ochre has built in, each with the prefix of its directives.
+const BUILT_IN: [(&str, &str); 5] = [
+    ("ReJSON", "json-"),
+    ("RedisCompat", "json-"),
+    ("search", "search-"),
+    ("timeseries", "ts-"),
+    ("bf", "bf-"),
+];
 
 /// Commands that read the keys of all nodes. Ochre refuses them in a cluster.
 const NOT_IN_CLUSTER: [&str; 7] = [
@@ -114,10 +120,11 @@ fn modules(connection: &mut Connection, _: &Target, findings: &mut Findings) -> 
             findings.notes.insert("Indexes are in use. After the copy, compare FT._LIST on both servers: docs/types/search.md".into());
         }
         // The commands and keys of built-in modules are checked like all others.
-        if BUILT_IN.contains(&name.as_str()) {
-            if field(module, "args").and_then(|it| it.items()).is_some_and(|it| !it.is_empty()) {
+        if let Some((_, prefix)) = BUILT_IN.iter().find(|(known, _)| *known == name) {
+            let words = field(module, "args").and_then(|it| it.items()).unwrap_or_default();
+            for argument in lacking(prefix, &Vec::from_iter(words.iter().map(string))) {
                 findings.problems.insert(format!(
-                    "The module {name} is loaded with arguments. Ochre has it built in, and takes none"
+                    "The module {name} is loaded with the argument {argument}, which Ochre lacks"
                 ));
             }
         } else if !path.is_empty() && path != "lua" || field(module, "path").is_none() {
@@ -127,6 +134,31 @@ fn modules(connection: &mut Connection, _: &Target, findings: &mut Findings) -> 
         }
     }
     Ok(())
+}
+
+/// The arguments of a module that the server would refuse. `ON_TIMEOUT` stands for `search-on-timeout`.
+fn lacking<'a>(prefix: &str, words: &'a [String]) -> Vec<&'a str> {
+    let letters = |name: &str| name.replace(['-', '_'], "").to_lowercase();
+    let find = |word: &str| {
+        let is_it =
+            |name: &str| name.strip_prefix(prefix).is_some_and(|it| letters(it) == letters(word));
+        OCHRE.directives.iter().find(|(name, _)| is_it(name)).map(|(_, directive)| directive)
+    };
+    let (mut words, mut lacking) = (words.iter().peekable(), Vec::new());
+    while let Some(name) = words.next() {
+        let value = words.next_if(|next| find(next).is_none());
+        if !find(name).is_some_and(|it| it.missing.is_empty() || value == Some(&it.default)) {
+            lacking.push(name.as_str());
+        }
+    }
+    lacking
+}
+
+#[test]
+fn arguments_of_modules_are_known_by_their_directives() {
+    let line = "NOGC DEFAULT_DIALECT 2 MINSTEMLEN 4 MULTI_TEXT_SLOP 5 NOTHING 1";
+    let words = Vec::from_iter(line.split(' ').map(String::from));
+    assert_eq!(lacking("search-", &words), ["MULTI_TEXT_SLOP", "NOTHING"]);
 }
 
 fn configuration(connection: &mut Connection, _: &Target, findings: &mut Findings) -> Result<()> {

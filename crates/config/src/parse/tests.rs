@@ -93,7 +93,12 @@ fn errors_as_the_peer_reports_them() {
         ("user", 1, "Bad directive or wrong number of arguments"),
         ("include a b", 1, "Bad directive or wrong number of arguments"),
         ("loadmodule /opt/rejson.so\nloadmodule /opt/my.so", 2, "modules cannot be loaded"),
-        ("loadmodule redisearch.so A 1", 1, "this module is built in, and takes no arguments"),
+        ("loadmodule redisearch.so A 1", 1, "the module's argument 'A' is unknown"),
+        (
+            "loadmodule redisearch.so NOGC DEFAULT_DIALECT 5",
+            1,
+            "argument must be between 1 and 4 inclusive",
+        ),
         ("sentinel monitor a", 1, "sentinel directive while not in sentinel mode"),
         ("dbfilename a/b", 1, "dbfilename can't be a path, just a filename"),
         ("appenddirname a/b", 1, "appenddirname can't be a path, just a dirname"),

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::defrag::DefragSettings;
 use crate::store::Config;
-use crate::table::id;
+use crate::table::{self, id};
 use ochre_base::compat::Compat;
 use std::path::PathBuf;
 
@@ -52,6 +52,7 @@ impl Settings {
             hz: view.number(const { id("hz") }) as u32,
             lazyfree: view.lazyfree(),
             encodings: view.encodings(),
+            modules: table::modules::settings(config),
             slowlog: view.command_log(
                 const { id("slowlog-log-slower-than") },
                 const { id("slowlog-max-len") },

@@ -3,7 +3,7 @@
 use super::{INT_MAX, bytes, count, number};
 use crate::directive::{Directive, Kind, row};
 
-const NO_ARRAYS: &str = "there are no arrays";
+const OTHER_LAYOUT: &str = "arrays have another layout";
 
 const fn size() -> Kind {
     bytes(0)
@@ -79,26 +79,26 @@ pub(super) const ROWS: &[Directive] = &[
         "Messages that a stream remembers of each producer.",
     ),
     row("array-slice-size", count(256, 65_536, "elements"), "4096", "Size of an array's slices.")
-        .inert(NO_ARRAYS),
+        .inert(OTHER_LAYOUT),
     row(
         "array-sparse-kmin",
         count(0, 256, "elements"),
         "5",
         "Size at which a slice becomes sparse.",
     )
-    .inert(NO_ARRAYS),
+    .inert(OTHER_LAYOUT),
     row(
         "array-sparse-kmax",
         count(0, 256, "elements"),
         "10",
         "Size at which a slice becomes dense.",
     )
-    .inert(NO_ARRAYS),
+    .inert(OTHER_LAYOUT),
     row(
         "vset-force-single-threaded-execution",
         Kind::Bool,
         "no",
         "Search vector sets in one thread.",
     )
-    .inert("there are no vector sets"),
+    .inert("a search always runs in one thread"),
 ];

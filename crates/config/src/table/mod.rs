@@ -12,6 +12,7 @@ mod cluster;
 mod connection;
 mod encoding;
 mod memory;
+pub mod modules;
 mod observe;
 mod persistence;
 mod replication;
@@ -40,7 +41,7 @@ const fn bytes(min: u64) -> Kind {
     Kind::Memory { min, max: i64::MAX as u64 }
 }
 
-const GROUPS: [&[Directive]; 10] = [
+const GROUPS: [&[Directive]; 11] = [
     connection::ROWS,
     server::ROWS,
     memory::ROWS,
@@ -51,6 +52,7 @@ const GROUPS: [&[Directive]; 10] = [
     cluster::ROWS,
     security::ROWS,
     observe::ROWS,
+    modules::ROWS,
 ];
 
 const COUNT: usize = {

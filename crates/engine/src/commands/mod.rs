@@ -22,6 +22,7 @@ pub mod pubsub;
 pub mod recorder;
 pub mod replication;
 pub mod scripting;
+mod search_config;
 pub mod server;
 pub mod table;
 mod tracking;
@@ -51,6 +52,7 @@ pub const TABLES: &[&[SessionRow]] = &[
     recorder::COMMANDS,
     scripting::COMMANDS,
     replication::COMMANDS,
+    search_config::COMMANDS,
     server::COMMANDS,
     transaction::COMMANDS,
 ];

@@ -9,16 +9,23 @@ use std::time::Duration;
 use ochre_command::Key;
 use ochre_command::module::Work;
 use ochre_command::spec::Flags;
+use ochre_keyspace::lazyfree::LazyFree;
 
 use crate::context::Context;
 use crate::engine::Engine;
+use crate::request::admit::Scope;
+use crate::request::commit::commit;
 use crate::request::{admit, handler};
 use crate::session::Wait;
+use crate::state::mailbox::Message;
 use crate::state::registry::Row;
 use crate::state::services::Permit;
+use crate::worker::{Caller, Worker};
 
 /// The sleep of a background thread that has found no work.
 const IDLE: Duration = Duration::from_millis(10);
+/// A wait for exclusive mode that is longer means that a slow command has held the clients up.
+const PROMPT_MS: i64 = 100;
 /// Most background threads. More would wait for each other at an index's lock.
 const THREADS_MAX: usize = 8;
 
@@ -70,7 +77,7 @@ pub fn start_threads(engine: &'static Engine) {
     let (services, count) = (&engine.services, engine.mailboxes.len().min(THREADS_MAX));
     if services.threads.load(Relaxed) != 0
         || engine.loading.is_on()
-        || !services.all().iter().any(|service| service.is_on())
+        || !(services.owes_definitions.load(Relaxed) || services.all().iter().any(|it| it.is_on()))
         || services.threads.compare_exchange(0, count, SeqCst, SeqCst).is_err()
     {
         return;
@@ -84,7 +91,7 @@ pub fn start_threads(engine: &'static Engine) {
 
 fn work(engine: &'static Engine) {
     let services = &engine.services;
-    let mut woken_ns = 0;
+    let (mut woken_ns, mut worker) = (0, Worker::new(engine, 0, LazyFree::inline(), 0));
     while !engine.is_stopping() {
         let work = services.all().iter().map(|service| service.work(&engine.shards)).max();
         let is_behind = services.all().iter().any(|service| service.is_behind());
@@ -94,6 +101,7 @@ fn work(engine: &'static Engine) {
         if work != Some(Work::Done) || is_due || (was_behind && !is_behind) {
             services.wake_clients();
             woken_ns = now_ns;
+            maintain(engine, &mut worker);
         }
         match work {
             Some(Work::Done) => {}
@@ -102,6 +110,48 @@ fn work(engine: &'static Engine) {
         }
     }
     end_thread(engine);
+}
+
+/// Makes the writes that no client asks for, under the rules for expired keys: deletes definitions
+/// that have expired, and logs all others if a replica needs them.
+fn maintain(engine: &'static Engine, worker: &mut Worker) {
+    let services = &engine.services;
+    let is_primary = || !engine.primary_link.is_on() && !engine.loading.is_on();
+    let may_run =
+        |worker: &Worker| is_primary() && !worker.keeps_expired(engine) && !engine.failover.is_on();
+    worker.read_clock(engine);
+    let asked_ms = worker.now.steady_ms;
+    let expired = services.all().iter().filter(|it| it.has_expired(asked_ms, is_primary()));
+    if !is_primary() {
+        services.owes_definitions.store(false, SeqCst);
+    }
+    if (expired.count() > 0 || services.owes_definitions.load(SeqCst))
+        && let Some(mut locked) = admit::blocking(engine, worker, Scope::Exclusive, may_run)
+    {
+        locked.widen_all();
+        worker.work.writes = true;
+        let owes_definitions = services.owes_definitions.swap(false, SeqCst);
+        // After a long wait, the queries that have waited too go first. They may end the idle time.
+        let is_prompt = worker.now.steady_ms - asked_ms < PROMPT_MS;
+        worker.with_data(engine, &mut locked, Caller::server(0), |data| {
+            for service in services.all() {
+                if is_prompt {
+                    service.expire(data);
+                }
+                if owes_definitions {
+                    service.log_definitions(data);
+                }
+            }
+        });
+        commit(engine, worker, &mut locked, 0);
+        drop(locked);
+        worker.runner.leave();
+        // The event loops write the AOF and feed the replicas.
+        engine.send_to_all(|| Message::Wake);
+        if !is_prompt {
+            engine.host.sleep(PROMPT_MS as f64 / 1000.0);
+        }
+    }
 }
 
 fn end_thread(engine: &Engine) {

@@ -66,6 +66,7 @@ impl RuntimeConfig {
                 stream_idmp_duration_s: encodings.stream_idmp_duration_s,
                 stream_idmp_max_count: encodings.stream_idmp_max_count,
                 hll_sparse_max_bytes: count(encodings.hll_sparse_bytes),
+                modules: settings.modules,
             },
             databases: match settings.cluster.enabled {
                 true => settings.cluster.databases,

@@ -26,6 +26,8 @@ pub struct Services {
     state: Mutex<State>,
     /// A service is behind. Only a running background thread sets it.
     pub(crate) is_behind: AtomicBool,
+    /// [`Services::repeat_definitions`] was called, and they are not logged yet.
+    pub(crate) owes_definitions: AtomicBool,
     /// Number of background threads.
     pub(crate) threads: AtomicUsize,
     /// Background threads sleep on it.
@@ -61,6 +63,7 @@ impl Services {
             all: makers.map(|make| make(shards)).collect(),
             state: Mutex::default(),
             is_behind: AtomicBool::new(false),
+            owes_definitions: AtomicBool::new(false),
             threads: AtomicUsize::new(0),
             news: Condvar::new(),
         }
@@ -69,6 +72,13 @@ impl Services {
     /// All services.
     pub fn all(&self) -> &[Box<dyn Service>] {
         &self.all
+    }
+
+    /// Has the definitions logged soon, for a replica that cannot read them in its snapshot.
+    pub fn repeat_definitions(&self) {
+        if self.all.iter().any(|service| service.save().is_some()) {
+            self.owes_definitions.store(true, Ordering::SeqCst);
+        }
     }
 
     /// Forgets all definitions.

@@ -18,6 +18,7 @@ use ochre_command::{Data, Reply};
 
 use self::expression::Expression;
 use self::reduce::{Reducer, State};
+use crate::commands::results;
 use crate::hits::{CHUNK, Request};
 use crate::query::run::{Found, Hit};
 use crate::schema::Place;
@@ -143,15 +144,17 @@ impl Group {
             }
             return Ok(());
         }
-        if !self.groups.contains_key(key) {
-            let states = Vec::from_iter(self.reducers.iter().map(|_| State::default()));
-            budget.spend(
-                64 + size_of_val(&states[..]) + key.iter().map(Value::weight).sum::<usize>(),
-            )?;
-            self.groups.insert(key.clone(), states);
+        let add = |states: &mut [State], budget: &mut Budget| {
+            let mut pairs = self.reducers.iter().zip(states);
+            pairs.try_for_each(|(reducer, state)| budget.spend(reducer.add(state, row)))
+        };
+        if let Some(states) = self.groups.get_mut(key) {
+            return add(states, budget);
         }
-        let mut pairs = self.reducers.iter().zip(self.groups.get_mut(key).into_iter().flatten());
-        pairs.try_for_each(|(reducer, state)| budget.spend(reducer.add(state, row)))
+        let states = Vec::from_iter(self.reducers.iter().map(|_| State::default()));
+        budget
+            .spend(64 + size_of_val(&states[..]) + key.iter().map(Value::weight).sum::<usize>())?;
+        add(self.groups.entry(key.clone()).or_insert(states), budget)
     }
 }
 
@@ -301,18 +304,29 @@ impl Pipeline {
     /// Replies with up to `count` of the rows that are ready. `more` adds pairs to the RESP3 map.
     pub(crate) fn write(&mut self, reply: &mut Reply<'_>, count: usize, more: usize) {
         let count = count.min(self.output.len());
-        crate::commands::results::begin(reply, self.total, (count, 1), more);
+        results::begin(reply, self.total, (count, 1), more);
+        self.take_rows(count, |pairs| {
+            if reply.is_resp3() {
+                reply.map(2);
+            }
+            results::fields(reply, Some(pairs));
+        });
+        results::end(reply, self.warning);
+    }
+
+    /// The number of all results, and of the rows that are ready.
+    pub(crate) fn counts(&self) -> (usize, usize) {
+        (self.total, self.output.len())
+    }
+
+    /// Passes on the names and values of the next `count` rows, which must be ready.
+    pub(crate) fn take_rows(&mut self, count: usize, mut each: impl FnMut(&[(&Vec<u8>, &Value)])) {
         for row in self.output.drain(..count) {
             let named =
                 self.names.iter().zip(&row.values).filter(|(_, it)| !matches!(it, Value::Missing));
             let rest = row.rest.iter().filter(|(name, _)| !self.names.contains(name));
-            let pairs = Vec::from_iter(named.chain(rest.map(|(name, value)| (name, value))));
-            if reply.is_resp3() {
-                reply.map(2);
-            }
-            crate::commands::results::fields(reply, Some(&pairs));
+            each(&Vec::from_iter(named.chain(rest.map(|(name, value)| (name, value)))));
             self.budget.release(&row);
         }
-        crate::commands::results::end(reply, self.warning);
     }
 }

@@ -1,4 +1,4 @@
-//! Parses the arguments of FT.AGGREGATE into a pipeline.
+//! Parses the steps of FT.AGGREGATE and FT.HYBRID into a pipeline.
 //!
 //! A name gets a column where it is first used. Until the first GROUPBY, a field of the schema is
 //! loaded by being named: from the index if it is sortable, and else from the document.
@@ -45,46 +45,82 @@ enum Written<'a> {
 /// A reducer's name, arguments and alias.
 type Reduction<'a> = (&'a [u8], &'a [&'a [u8]], Option<&'a [u8]>);
 
-/// Parses what follows the query `text`.
-pub(crate) fn parse<'a>(
-    index: &Arc<Index>,
-    text: &[u8],
-    mut args: Cursor<'a>,
-    mut options: QueryOptions<'a>,
-) -> Result<(Pipeline, Option<Paging>)> {
-    let (mut written, mut paging, mut loads_all, mut adds_scores) =
-        (Vec::new(), None, false, false);
-    let first = args.position();
-    while let Some(word) = args.take_next() {
-        match &*keyword(word) {
-            "LOAD" if args.take("*") => loads_all = true,
-            "ADDSCORES" => adds_scores = true,
-            "WITHCURSOR" => paging = Some(cursor_options(&mut args)?),
-            name => match step(name, &mut args)? {
-                Some(_) if written.len() >= STEPS_MAX => return Err(error!("Too many steps")),
-                Some(step) => written.push(step),
-                None => options.parse(word, &mut args, first)?,
-            },
+/// The arguments that follow a query, but for the options that all queries have.
+#[derive(Default)]
+pub(crate) struct Steps<'a> {
+    written: Vec<Written<'a>>,
+    pub(crate) paging: Option<Paging>,
+    loads_all: bool,
+    adds_scores: bool,
+}
+
+/// A value that the query computes, by the name under which steps see it.
+pub(crate) type Computed<'a> = (&'a [u8], Stored);
+
+impl<'a> Steps<'a> {
+    /// Parses all remaining arguments.
+    pub(crate) fn parse(mut args: Cursor<'a>, options: &mut QueryOptions<'a>) -> Result<Self> {
+        let (mut steps, first) = (Self::default(), args.position());
+        while let Some(word) = args.take_next() {
+            match &*keyword(word) {
+                "LOAD" if args.take("*") => steps.loads_all = true,
+                "ADDSCORES" => steps.adds_scores = true,
+                "WITHCURSOR" => steps.paging = Some(cursor_options(&mut args)?),
+                // The results of FT.HYBRID are in the order of their scores anyway.
+                "NOSORT" => {}
+                name => match step(name, &mut args)? {
+                    Some(_) if steps.written.len() >= STEPS_MAX => {
+                        return Err(error!("Too many steps"));
+                    }
+                    Some(step) => steps.written.push(step),
+                    None => options.parse(word, &mut args, first)?,
+                },
+            }
         }
+        Ok(steps)
     }
-    let query = options.query(index, text)?;
-    let mut builder =
-        Builder { schema: &index.schema, query: &query, loads_all, columns: Columns::default() };
-    for name in query.yields.iter().map(Vec::as_slice).chain(adds_scores.then_some(SCORE)) {
-        builder.column(name, "")?;
+
+    /// Adds the defaults of FT.HYBRID: ten rows, and without LOAD the key and the score.
+    pub(crate) fn default_for_hybrid(&mut self, shows_score: bool) -> Result {
+        let has = |test: fn(&Written<'_>) -> bool| self.written.iter().any(test);
+        if has(|step| matches!(step, Written::Limit(1.., 0))) {
+            return Err(error!("The `offset` of the LIMIT must be 0 when `num` is 0"));
+        }
+        let is_limited = has(|step| matches!(step, Written::Limit(..) | Written::Sort(_, Some(_))));
+        if !self.loads_all && !has(|step| matches!(step, Written::Load(_))) {
+            self.written.insert(0, Written::Load(&[KEY]));
+            self.adds_scores = shows_score;
+        }
+        self.written.extend((!is_limited).then_some(Written::Limit(0, 10)));
+        Ok(())
     }
-    // Loads come first, wherever they were written.
-    let grouped = written.iter().position(|step| matches!(step, Written::Group(..)));
-    let end = grouped.unwrap_or(written.len());
-    written[..end].sort_by_key(|step| !matches!(step, Written::Load(_)));
-    written.into_iter().try_for_each(|step| builder.add(step))?;
-    let Columns { names, inputs, stored, loaded, steps, .. } = builder.columns;
-    let is_scored = stored.contains(&Stored::Score);
-    let request = options.request(index, query, is_scored, stored);
-    let (hits, output, budget, total, warning) = Default::default();
-    let dialect = options.dialect;
-    Ok((
-        Pipeline {
+
+    /// Builds the pipeline. Every row shows the values of `computed`.
+    pub(crate) fn build(
+        mut self,
+        index: &Arc<Index>,
+        query: Query,
+        computed: &[Computed<'_>],
+        options: &QueryOptions<'_>,
+    ) -> Result<Pipeline> {
+        let loads_all = self.loads_all;
+        let mut builder = Builder { schema: &index.schema, loads_all, columns: Columns::default() };
+        for (name, stored) in computed {
+            builder.load(name, name, Some(*stored))?;
+        }
+        if self.adds_scores {
+            builder.column(SCORE, "")?;
+        }
+        // Loads come first, wherever they were written.
+        let grouped = self.written.iter().position(|step| matches!(step, Written::Group(..)));
+        let end = grouped.unwrap_or(self.written.len());
+        self.written[..end].sort_by_key(|step| !matches!(step, Written::Load(_)));
+        self.written.into_iter().try_for_each(|step| builder.add(step))?;
+        let Columns { names, inputs, stored, loaded, steps, .. } = builder.columns;
+        let request = options.request(index, query, stored.contains(&Stored::Score), stored);
+        let (hits, output, budget, total, warning) = Default::default();
+        let dialect = options.dialect;
+        Ok(Pipeline {
             request,
             dialect,
             inputs,
@@ -97,9 +133,8 @@ pub(crate) fn parse<'a>(
             budget,
             total,
             warning,
-        },
-        paging,
-    ))
+        })
+    }
 }
 
 fn cursor_options(args: &mut Cursor<'_>) -> Result<Paging> {
@@ -167,7 +202,6 @@ impl Columns {
 
 struct Builder<'a> {
     schema: &'a Schema,
-    query: &'a Query,
     loads_all: bool,
     columns: Columns,
 }
@@ -179,12 +213,11 @@ impl Builder<'_> {
             return Ok(known);
         }
         let field = self.schema.position(name);
-        let stored = match self.query.yields.iter().position(|known| known == name) {
-            Some(at) => Some(Stored::Distance(at)),
-            None if name == SCORE && field.is_none() => Some(Stored::Score),
-            None => field
-                .filter(|at| self.schema.fields[*at].is_stored() && !self.loads_all)
-                .map(Stored::Field),
+        let stored = match field {
+            None => (name == SCORE).then_some(Stored::Score),
+            Some(at) => {
+                (self.schema.fields[at].is_stored() && !self.loads_all).then_some(Stored::Field(at))
+            }
         };
         if self.columns.is_grouped
             || !(stored.is_some() || field.is_some() || name == KEY || self.loads_all)
@@ -229,11 +262,11 @@ impl Builder<'_> {
                         let field = &self.schema.fields[*at];
                         field.has(Flag::Unf) && field.kind != Kind::Geo && !self.schema.is_json
                     };
-                    self.load(
-                        name,
-                        alias,
-                        self.schema.position(name).filter(is_exact).map(Stored::Field),
-                    )?;
+                    let stored = match self.schema.position(name) {
+                        None => (name == SCORE).then_some(Stored::Score),
+                        field => field.filter(is_exact).map(Stored::Field),
+                    };
+                    self.load(name, alias, stored)?;
                 }
                 return Ok(());
             }

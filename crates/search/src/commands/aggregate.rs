@@ -9,8 +9,9 @@ use super::options::{self, QueryOptions};
 use super::{SINCE, UNKNOWN, find, queried, queries, service, walks};
 use crate::aggregate::Pipeline;
 use crate::aggregate::cursors::Waiting;
-use crate::aggregate::parse::{Paging, parse};
+use crate::aggregate::parse::{Paging, Steps};
 use crate::query::profile::Profile;
+use crate::query::run::Stored;
 use crate::words::{Words, error, keyword};
 
 /// Specs of the commands in this file.
@@ -39,8 +40,13 @@ fn begin(
     profile: &mut Option<Profile>,
 ) -> Result<(Pipeline, Option<Paging>)> {
     service(ctx)?.cursors.expire(ctx.now().steady_ms);
-    let (mut pipeline, paging) =
-        parse(&queried(ctx)?, ctx.arg(at), Cursor::new(ctx.args, at + 1), QueryOptions::new(ctx)?)?;
+    let (index, mut options) = (queried(ctx)?, QueryOptions::new(ctx));
+    let steps = Steps::parse(Cursor::new(ctx.args, at + 1), &mut options)?;
+    let (query, paging) = (options.query(&index, ctx.arg(at))?, steps.paging);
+    let yields = query.yields.clone();
+    let distances =
+        Vec::from_iter(yields.iter().map(Vec::as_slice).zip((0..).map(Stored::Distance)));
+    let mut pipeline = steps.build(&index, query, &distances, &options)?;
     pipeline.begin(options::find(ctx, &pipeline.request, profile)?);
     Ok((pipeline, paging))
 }

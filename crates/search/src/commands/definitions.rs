@@ -6,12 +6,11 @@
 use std::sync::Arc;
 
 use ochre_command::args::is;
-use ochre_command::data::Class;
 use ochre_command::outcome::{ReplyError, Result};
 use ochre_command::spec::{Categories, CommandSpec, Flags};
-use ochre_command::{Ctx, Cursor, Key};
+use ochre_command::{Ctx, Cursor};
 
-use super::{NO_RIGHT, SINCE, UNKNOWN, changed, check_rights, defines, find, looks, service};
+use super::{NO_RIGHT, SINCE, UNKNOWN, changed, check_rights, defines, find, looks, peek, service};
 use crate::catalog::Index;
 use crate::schema::Schema;
 use crate::text;
@@ -21,7 +20,7 @@ const GROWS: Flags = Flags::DENYOOM;
 const SCANS: &str = "O(1), and a scan of the keys in the background";
 const DROPS: &str = "O(1), or O(N) if the documents are deleted";
 const CREATE: &str = "index [ON <HASH | JSON>] [PREFIX count prefix [prefix ...]] [FILTER filter] \
-    [LANGUAGE language] [STOPWORDS count word [word ...]] [SKIPINITIALSCAN] SCHEMA field [field ...]";
+    [LANGUAGE language] [TEMPORARY seconds] [STOPWORDS count word [word ...]] [SKIPINITIALSCAN] SCHEMA field [field ...]";
 const ALTER: &str = "index [SKIPINITIALSCAN] SCHEMA ADD field [field ...]";
 const REPEATABLE: &str = "The form for the replication stream, which may be repeated.";
 
@@ -107,6 +106,12 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "O(N)",
         "index",
     ),
+    looks("ft.debug", 3, time_left).docs(
+        SINCE,
+        "Tells the seconds until a temporary index expires.",
+        "O(1)",
+        "TTL index",
+    ),
     looks("ft._list", -1, list).docs(SINCE, "Lists the indexes.", "O(N)", ""),
 ];
 
@@ -164,6 +169,9 @@ fn create(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
     }
     let schema = Schema::parse(&ctx.args[2..])?;
     check_rights(ctx, &schema)?;
+    if schema.idle_max_ms.is_some() {
+        check_deletion(ctx, &schema)?;
+    }
     let skips_scan = schema.skips_scan;
     if skips_scan {
         service(ctx)?.settle(&mut ctx.data, None, || false);
@@ -200,8 +208,8 @@ fn alter(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
     done(ctx, "FT._ALTERIFNX", &ctx.args[1..])
 }
 
-/// The documents are deleted if argument 2 is `deletes`. Each deletion is logged, because a replica's
-/// index may not be complete.
+/// The documents are deleted if argument 2 is `deletes`. Those of a temporary index are deleted unless
+/// it is `_FORCEKEEPDOCS`, as in RediSearch.
 fn drop_index(ctx: &mut Ctx<'_>, repeated: Repeated, deletes: &str) -> Result {
     let Some(index) = find(ctx, ctx.arg(1))? else {
         return repeated.reply(ctx, error!("Unknown Index name"));
@@ -212,23 +220,21 @@ fn drop_index(ctx: &mut Ctx<'_>, repeated: Repeated, deletes: &str) -> Result {
     {
         return Err(error!("Unknown argument"));
     }
-    if is(option, deletes) {
-        let user = ctx.data.env.user.filter(|_| !ctx.data.env.is_obeyed);
-        if user.is_some_and(|user| !index.schema.prefixes.iter().all(|it| user.writes_prefix(it))) {
-            return Err(NO_RIGHT);
-        }
-        search.settle(&mut ctx.data, Some(&index), || true);
-        let names = Vec::from_iter(index.contents.read().ids.keys().cloned());
-        for key in names.iter().map(|name| Key::new(name)) {
-            if let Some(bytes) = ctx.data.delete_measured(key) {
-                ctx.data.work.deleted.add_key(0, key.name, bytes);
-                ctx.data.changed(key, Class::Generic, "del");
-                ctx.data.effect([ctx.data.env.log.deletion(), key.name].into_iter());
-            }
-        }
+    let is_temporary = index.schema.idle_max_ms.is_some();
+    let deletes = is(option, deletes) || is_temporary && !is(option, "_forcekeepdocs");
+    if deletes {
+        check_deletion(ctx, &index.schema)?;
     }
-    search.change(|catalog| catalog.indexes.remove(&index.name));
-    done(ctx, "FT._DROPINDEXIFX", &[&index.name])
+    search.drop_index(&mut ctx.data, &index, deletes);
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Fails unless the caller may delete all keys that a schema covers.
+fn check_deletion(ctx: &Ctx<'_>, schema: &Schema) -> Result {
+    let user = ctx.data.env.user.filter(|_| !ctx.data.env.is_obeyed);
+    let may = user.is_none_or(|user| schema.prefixes.iter().all(|it| user.writes_prefix(it)));
+    if may { Ok(()) } else { Err(NO_RIGHT) }
 }
 
 fn add_alias(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
@@ -290,9 +296,18 @@ fn list_synonyms(ctx: &mut Ctx<'_>) -> Result {
 fn list(ctx: &mut Ctx<'_>) -> Result {
     let catalog = service(ctx)?.catalog();
     let names = Vec::from_iter(
-        catalog.indexes.keys().filter(|name| matches!(find(ctx, name), Ok(Some(_)))),
+        catalog.indexes.keys().filter(|name| matches!(peek(ctx, name), Ok(Some(_)))),
     );
     ctx.reply.set(names.len());
     names.into_iter().for_each(|name| ctx.reply.status(name));
+    Ok(())
+}
+
+fn time_left(ctx: &mut Ctx<'_>) -> Result {
+    if !is(ctx.arg(1), "ttl") {
+        return Err(error!("Unknown subcommand. Only TTL is supported"));
+    }
+    let left_ms = peek(ctx, ctx.arg(2))?.ok_or(UNKNOWN)?.left_ms(ctx.now().steady_ms);
+    ctx.reply.integer(left_ms.ok_or_else(|| error!("Index is not temporary"))? / 1000);
     Ok(())
 }

@@ -6,13 +6,13 @@
 mod aggregate;
 mod definitions;
 mod documents;
+mod hybrid;
 mod info;
 mod item;
 pub(crate) mod options;
 mod profile;
 pub(crate) mod results;
 mod search;
-pub(crate) mod settings;
 mod spelling;
 mod suggest;
 
@@ -32,10 +32,10 @@ pub(crate) const TABLES: &[&[CommandSpec]] = &[
     aggregate::COMMANDS,
     definitions::COMMANDS,
     documents::COMMANDS,
+    hybrid::COMMANDS,
     info::COMMANDS,
     profile::COMMANDS,
     search::COMMANDS,
-    settings::COMMANDS,
     spelling::COMMANDS,
     suggest::COMMANDS,
 ];
@@ -81,8 +81,15 @@ fn check_rights(ctx: &Ctx<'_>, schema: &Schema) -> Result {
     if may_read { Ok(()) } else { Err(NO_RIGHT) }
 }
 
-/// The index with this name or alias, if there is one.
+/// The index with this name or alias, if there is one. This counts as a use of a temporary index.
 fn find(ctx: &Ctx<'_>, name: &[u8]) -> Result<Option<Arc<Index>>> {
+    let index = peek(ctx, name)?;
+    index.iter().for_each(|index| index.touch());
+    Ok(index)
+}
+
+/// Like [`find`], but no use.
+fn peek(ctx: &Ctx<'_>, name: &[u8]) -> Result<Option<Arc<Index>>> {
     let index = service(ctx)?.catalog().find(name).filter(|_| ctx.db() == 0).cloned();
     index.map(|index| check_rights(ctx, &index.schema).map(|()| index)).transpose()
 }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use ochre_base::compat::Compat;
+use ochre_base::module_settings::ModuleSettings;
 use ochre_command::outcome::{ReplyError, Result};
 use ochre_command::{Ctx, Cursor};
 
 use super::service;
-use super::settings::Settings;
 use crate::catalog::Index;
 use crate::hits::Request;
 use crate::query::profile::Profile;
@@ -23,7 +23,7 @@ const PARAMETERS_MAX: usize = 4096;
 
 #[derive(Debug)]
 pub(crate) struct QueryOptions<'a> {
-    pub(crate) settings: Settings,
+    pub(crate) settings: ModuleSettings,
     pub(crate) dialect: u8,
     parameters: &'a [[&'a [u8]; 2]],
     pub(crate) language: Option<Language>,
@@ -32,17 +32,17 @@ pub(crate) struct QueryOptions<'a> {
     fields: Option<&'a [&'a [u8]]>,
     keys: Option<&'a [&'a [u8]]>,
     window: Window,
-    scorer: Scorer,
+    pub(crate) scorer: Scorer,
     payload: &'a [u8],
 }
 
 impl<'a> QueryOptions<'a> {
     /// The defaults of this server.
-    pub(crate) fn new(ctx: &Ctx<'_>) -> Result<Self> {
-        let settings = *service(ctx)?.settings.lock();
-        Ok(Self {
+    pub(crate) fn new(ctx: &Ctx<'_>) -> Self {
+        let settings = ctx.data.env.limits.modules;
+        Self {
             settings,
-            dialect: settings.dialect as u8,
+            dialect: settings.dialect,
             parameters: &[],
             language: None,
             is_verbatim: false,
@@ -56,7 +56,7 @@ impl<'a> QueryOptions<'a> {
                 Scorer::TfIdf
             },
             payload: &[],
-        })
+        }
     }
 
     /// Takes the option `word`, or fails. The options begin at argument `first`.
@@ -87,7 +87,7 @@ impl<'a> QueryOptions<'a> {
             "NOSTOPWORDS" => self.keeps_stop_words = true,
             "INFIELDS" => self.fields = Some(args.list("INFIELDS")?),
             "INKEYS" => self.keys = Some(args.list("INKEYS")?),
-            "TIMEOUT" => self.settings.timeout_ms = args.count("TIMEOUT")? as u64,
+            "TIMEOUT" => self.settings.query_timeout_ms = args.count("TIMEOUT")? as u64,
             "PAYLOAD" => self.payload = args.word("PAYLOAD")?,
             // There is one expander, and the count is always exact.
             "EXPANDER" => drop(args.word("EXPANDER")?),
@@ -134,16 +134,14 @@ impl<'a> QueryOptions<'a> {
         is_scored: bool,
         values: Vec<Stored>,
     ) -> Request {
-        let Settings { prefix_min, expansions_max, timeout_ms, .. } = self.settings;
+        let ModuleSettings { prefix_min, expansions_max, query_timeout_ms: timeout_ms, .. } =
+            self.settings;
         index.statistics.lock().queries[usize::from(self.dialect) - 1] += 1;
         let wanted = Wanted {
             scorer: is_scored.then_some(self.scorer),
             explains: false,
             payload: self.payload.to_vec(),
-            limits: Limits {
-                prefix_min: prefix_min as usize,
-                expansions_max: expansions_max as usize,
-            },
+            limits: Limits { prefix_min, expansions_max },
             values,
             order: None,
             page: (0, usize::MAX),
@@ -158,9 +156,8 @@ pub(super) fn find(
     request: &Request,
     profile: &mut Option<Profile>,
 ) -> Result<Found> {
-    let search = service(ctx)?;
-    let found = request.find(search, &mut ctx.data, profile.as_mut());
-    let fails = found.warning == Some(TIMED_OUT) && search.settings.lock().fails_on_timeout != 0;
+    let found = request.find(service(ctx)?, &mut ctx.data, profile.as_mut());
+    let fails = found.warning == Some(TIMED_OUT) && ctx.data.env.limits.modules.fails_on_timeout;
     if fails { Err(ReplyError::fixed(TIMED_OUT)) } else { Ok(found) }
 }
 

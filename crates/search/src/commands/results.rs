@@ -40,15 +40,20 @@ pub(crate) fn label(reply: &mut Reply<'_>, name: &str) {
 pub(crate) fn fields(reply: &mut Reply<'_>, pairs: Option<&[(&Vec<u8>, &Value)]>) {
     if let Some(pairs) = pairs {
         label(reply, "extra_attributes");
-        reply.map(pairs.len());
-        for (name, value) in pairs {
-            reply.bulk(name);
-            value.write(reply);
-        }
+        row(reply, pairs);
     }
     if reply.is_resp3() {
         reply.status("values");
         reply.empty_array();
+    }
+}
+
+/// Writes names and values as a map.
+pub(crate) fn row(reply: &mut Reply<'_>, pairs: &[(&Vec<u8>, &Value)]) {
+    reply.map(pairs.len());
+    for (name, value) in pairs {
+        reply.bulk(name);
+        value.write(reply);
     }
 }
 

@@ -71,7 +71,7 @@ fn parse<'a>(
     at: usize,
 ) -> Result<(Query, QueryOptions<'a>, Options<'a>)> {
     let (mut common, mut own) =
-        (QueryOptions::new(ctx)?, Options { page: (0, 10), ..Options::default() });
+        (QueryOptions::new(ctx), Options { page: (0, 10), ..Options::default() });
     let (mut args, mut conditions, mut has_no_content) =
         (Cursor::new(ctx.args, at + 1), Vec::new(), false);
     let field =
@@ -114,7 +114,7 @@ fn parse<'a>(
             _ => common.parse(word, &mut args, at + 1)?,
         }
     }
-    let max = common.settings.results_max as usize;
+    let max = common.settings.results_max;
     if own.page.1 > max {
         return Err(error!("LIMIT exceeds maximum of {max}"));
     } else if own.page.0 > max {

@@ -86,7 +86,7 @@ fn tags(ctx: &mut Ctx<'_>) -> Result {
 fn check(ctx: &mut Ctx<'_>) -> Result {
     let (search, index) = (service(ctx)?, find(ctx, ctx.arg(1))?.ok_or(UNKNOWN)?);
     let (catalog, mut options, mut args) =
-        (search.catalog(), QueryOptions::new(ctx)?, Cursor::new(ctx.args, 3));
+        (search.catalog(), QueryOptions::new(ctx), Cursor::new(ctx.args, 3));
     let (mut distance, mut included, mut excluded) = (1, Vec::new(), Vec::new());
     while let Some(word) = args.take_next() {
         match &*keyword(word) {

@@ -40,6 +40,8 @@ pub(crate) enum Stored {
     /// A distance, by its position in [`Query::yields`].
     Distance(usize),
     Score,
+    /// The score in one list of FT.HYBRID, which fills it in.
+    ListScore(usize),
 }
 
 /// What the caller needs of a query's results.
@@ -62,6 +64,8 @@ pub(crate) struct Wanted {
 pub(crate) struct Hit {
     pub(crate) key: Arc<[u8]>,
     pub(crate) fingerprint: u64,
+    /// The number of the document's last write.
+    pub(crate) write: u64,
     pub(crate) score: f64,
     /// One for each of [`Wanted::values`].
     pub(crate) values: Vec<Value>,
@@ -236,6 +240,7 @@ impl<'a> Run<'a, '_> {
                 .get(&found.id)
                 .map_or(Value::Missing, |it| Value::Number(*it)),
             Stored::Score => Value::Number(found.score),
+            Stored::ListScore(_) => Value::Missing,
         }
     }
 
@@ -259,6 +264,7 @@ impl<'a> Run<'a, '_> {
         Some(Hit {
             key: Arc::clone(&doc.key),
             fingerprint: doc.version.fingerprint,
+            write: found.write,
             score: found.score,
             values: self.wanted.values.iter().map(|stored| self.value(*stored, found)).collect(),
             explanation: None,
@@ -280,11 +286,11 @@ impl<'a> Run<'a, '_> {
     }
 }
 
-/// Keeps the first `count` items, sorted. O(n + count log count).
+/// Keeps the first `count` items, sorted. No two may be equal. O(n + count log count).
 fn keep_first<T>(items: &mut Vec<T>, count: usize, order: impl Fn(&T, &T) -> Ordering) {
     if count < items.len() {
         items.select_nth_unstable_by(count, &order);
         items.truncate(count);
     }
-    items.sort_by(order);
+    items.sort_unstable_by(order);
 }

@@ -31,6 +31,7 @@ pub(crate) const DICTIONARIES: &str = "scdtype00";
 
 const HAS_STOP_WORDS: u64 = 0x08;
 const HAS_SYNONYMS: u64 = 0x100;
+const TEMPORARY: u64 = 0x200;
 /// Options that clear a bit of an index's flags.
 const CLEARED: [(u64, &str); 4] =
     [(1, "NOOFFSETS"), (2, "NOFIELDS"), (0x10, "NOFREQS"), (0x40, "NOHL")];
@@ -124,13 +125,17 @@ impl Input<'_> {
         if flags & HAS_STOP_WORDS != 0 {
             self.list("STOPWORDS", &mut words)?;
         }
-        push(&mut words, "SCHEMA");
-        records.push([words, fields].concat());
+        let at = records.len();
         for _ in 0..if flags & HAS_SYNONYMS != 0 { self.integer()? } else { 0 } {
             let head = vec![catalog::SYNONYM.to_vec(), name.clone(), self.string()?];
             records.push([head, self.strings()?].concat());
         }
-        self.integer()?;
+        let timeout_ms = self.integer()?;
+        if flags & TEMPORARY != 0 {
+            push(&mut words, &format!("TEMPORARY {}", timeout_ms / 1000));
+        }
+        push(&mut words, "SCHEMA");
+        records.insert(at, [words, fields].concat());
         let aliases = self.strings()?.into_iter();
         records.extend(aliases.map(|alias| vec![catalog::ALIAS.to_vec(), alias, name.clone()]));
         Ok(())

@@ -36,6 +36,8 @@ pub(crate) struct Schema {
     /// The options that FT.INFO lists, such as NOOFFSETS. They save memory in RediSearch only.
     pub(crate) options: Vec<&'static str>,
     pub(crate) skips_scan: bool,
+    /// TEMPORARY: the milliseconds without a use after which the index and its documents are deleted.
+    pub(crate) idle_max_ms: Option<i64>,
     pub(crate) fields: Vec<Field>,
 }
 

@@ -104,8 +104,9 @@ impl Schema {
                 self.has_own_stop_words = true;
             }
             "SKIPINITIALSCAN" => self.skips_scan = true,
+            "TEMPORARY" if args.take("-1") => self.idle_max_ms = None,
             "TEMPORARY" => {
-                return Err(error!("TEMPORARY is not supported: use FT.DROPINDEX with DD"));
+                self.idle_max_ms = Some((args.count("TEMPORARY")? as i64).saturating_mul(1000));
             }
             "ASYNC" => {}
             other => {

@@ -61,6 +61,10 @@ impl EventLoop {
             let line = format!("+FULLRESYNC {} {}{checked}\r\n", snapshot.history, snapshot.offset);
             out.extend_from_slice(line.as_bytes());
         }
+        // Only Ochre's replicas say `keep-history`. One that does not loses nothing by the repetition.
+        if session.replica_says.idle_bytes.is_none() && !session.replica_says.rdb_only {
+            self.engine.services.repeat_definitions();
+        }
         state.took_ms = self.worker.now.steady_ms;
         state.supply = match snapshot.form {
             Form::File { file, bytes } => {

@@ -113,8 +113,9 @@ impl Given {
         }
     }
 
-    pub(super) fn into_series(self, name: &[u8]) -> Series {
-        let settings = self.over(Settings::default());
+    /// A new series. `retention` is the server's default.
+    pub(super) fn into_series(self, name: &[u8], retention: Time) -> Series {
+        let settings = self.over(Settings { retention, ..Settings::default() });
         Series::new(name, settings, self.encoding, self.labels.unwrap_or_default())
     }
 }

@@ -1,7 +1,8 @@
 //! Commands that create series and change their samples.
 //!
-//! They are logged as given, so a replica runs the rules itself. Only a time that was read from the
-//! clock is replaced by its number. A sample that is refused or ignored is not logged.
+//! They are logged as given, so a replica runs the rules itself. What came from the clock or from the
+//! server's defaults is added, because a replay may have others. A sample that is refused or ignored
+//! is not logged.
 
 use std::borrow::Cow;
 
@@ -29,13 +30,39 @@ const BEYOND_RETENTION: ReplyError = ReplyError::fixed(
      series retention period is not possible",
 );
 
+/// Stores a new series. Returns the options that the log needs in addition.
+fn put_new(ctx: &mut Ctx<'_>, given: Given, options: Options<'_>) -> Vec<String> {
+    let (key, retention) = (ctx.key(1), ctx.data.env.limits.modules.retention_ms);
+    ctx.data.put_module(key, given.into_series(key.name, retention));
+    if options.has("RETENTION") {
+        Vec::new()
+    } else {
+        vec!["RETENTION".into(), retention.to_string()]
+    }
+}
+
+/// Logs a command with some words in front of its options. The first occurrence of an option counts.
+fn log_with(data: &mut Data<'_>, head: &[&[u8]], added: &[String], options: &[&[u8]]) {
+    let added = Vec::from_iter(added.iter().map(String::as_bytes));
+    data.effect([head, &added, options].concat().iter());
+}
+
+/// The server's duplicate policy, if it applies to the series at `key` and allows duplicates.
+fn default_policy(data: &mut Data<'_>, key: Key<'_>) -> Option<Policy> {
+    let policy = Policy::ALL[data.env.limits.modules.duplicate_policy];
+    let has_none = |series: &Series| series.settings().policy.is_none();
+    (policy != Policy::Block && data.peek_module(key).ok()?.is_some_and(has_none)).then_some(policy)
+}
+
 pub(super) fn create(ctx: &mut Ctx<'_>) -> Result {
-    let (key, given) = (ctx.key(1), Given::parse(Options::new(ctx, 2))?);
+    let (key, options) = (ctx.key(1), Options::new(ctx, 2));
+    let given = Given::parse(options)?;
     if ctx.data.find(key).is_some() {
         return Err(error("key already exists"));
     }
-    ctx.data.put_module(key, given.into_series(key.name));
+    let added = put_new(ctx, given, options);
     ctx.data.changed(key, Class::Module, "ts.create");
+    log_with(&mut ctx.data, &ctx.args[..2], &added, options.words);
     ctx.reply.ok();
     Ok(())
 }
@@ -101,18 +128,24 @@ fn live_for_add(data: &mut Data<'_>, key: Key<'_>) -> Result<Option<Live>> {
 pub(super) fn add(ctx: &mut Ctx<'_>) -> Result {
     let (key, options) = (ctx.key(1), Options::new(ctx, 4));
     let sample = options::sample(ctx.arg(2), ctx.arg(3), ctx.now().unix_ms)?;
-    let (live, policy) = match live_for_add(&mut ctx.data, key)? {
-        Some(live) => (live, options.policy("ON_DUPLICATE")?),
+    let (live, mut policy, mut words) = match live_for_add(&mut ctx.data, key)? {
+        Some(live) => (live, options.policy("ON_DUPLICATE")?, Vec::new()),
+        // An empty series refuses no sample.
         None => {
-            // An empty series refuses no sample.
-            ctx.data.put_module(key, Given::parse(options)?.into_series(key.name));
-            (Live::default(), None)
+            (Live::default(), Some(Policy::Block), put_new(ctx, Given::parse(options)?, options))
         }
     };
+    if policy.is_none() {
+        policy = default_policy(&mut ctx.data, key);
+        words.extend(policy.iter().flat_map(|it| ["ON_DUPLICATE".into(), it.name().into()]));
+    }
     let added = add_sample(&mut ctx.data, (key, &live), sample, policy, "ts.add")?;
-    if let (Added::Stored(time), b"*") = (added, ctx.arg(2)) {
+    if let Added::Stored(time) = added
+        && (ctx.arg(2) == b"*" || !words.is_empty())
+    {
         let time = time.to_string();
-        ctx.data.effect([&ctx.args[..2], &[time.as_bytes()], &ctx.args[3..]].concat().iter());
+        let head = [ctx.args[0], ctx.args[1], time.as_bytes(), ctx.args[3]];
+        log_with(&mut ctx.data, &head, &words, options.words);
     }
     ctx.reply.integer(added.time());
     Ok(())
@@ -124,25 +157,39 @@ pub(super) fn madd(ctx: &mut Ctx<'_>) -> Result {
     };
     let now = ctx.now().unix_ms;
     let mut logged = vec![Cow::Borrowed(ctx.arg(0))];
+    let flush = |data: &mut Data<'_>, logged: &mut Vec<Cow<'_, [u8]>>| {
+        if logged.len() > 1 {
+            data.effect(logged.iter());
+            logged.truncate(1);
+        }
+    };
     ctx.reply.array(triples.len());
     for &[name, time, value] in triples {
         let (key, data) = (ctx.data.key(name), &mut ctx.data);
+        let policy = default_policy(data, key);
         let added = options::sample(time, value, now).and_then(|sample| {
             let live = live_for_add(data, key)?.ok_or(NOT_SERIES)?;
-            add_sample(data, (key, &live), sample, None, "ts.add")
+            add_sample(data, (key, &live), sample, policy, "ts.add")
         });
         if let Ok(Added::Stored(_)) = added {
             let time = if time == b"*" { now.to_string().into_bytes().into() } else { time.into() };
-            logged.extend([name.into(), time, value.into()]);
+            match policy {
+                None => logged.extend([name.into(), time, value.into()]),
+                // TS.MADD has no option for the policy.
+                Some(policy) => {
+                    flush(data, &mut logged);
+                    let words =
+                        [b"TS.ADD", name, &time, value, b"ON_DUPLICATE", policy.name().as_bytes()];
+                    data.effect(words.into_iter());
+                }
+            }
         }
         match added {
             Ok(added) => ctx.reply.integer(added.time()),
             Err(error) => ctx.reply.error(error.0.as_bytes()),
         }
     }
-    if logged.len() > 1 {
-        ctx.data.effect(logged.iter());
-    }
+    flush(&mut ctx.data, &mut logged);
     Ok(())
 }
 
@@ -159,18 +206,17 @@ pub(super) fn step(ctx: &mut Ctx<'_>, sign: f64, event: &'static str) -> Result 
     if time < last.time {
         return Err(NOT_NEWEST);
     }
-    if let Some(given) = given {
-        ctx.data.put_module(key, given.into_series(key.name));
-    }
+    let words = given.map(|given| put_new(ctx, given, options)).unwrap_or_default();
     let (live, sample) =
         (live.unwrap_or_default(), Sample { time, value: last.value + sign * amount });
     let added = add_sample(&mut ctx.data, (key, &live), sample, Some(Policy::Last), event)?;
-    if let (Added::Stored(time), None) = (added, word) {
-        // The first TIMESTAMP counts. A later one stays, because it may be a label.
+    if let Added::Stored(time) = added
+        && (word.is_none() || !words.is_empty())
+    {
+        // A later TIMESTAMP stays, because it may be a label.
         let skipped = if options.position("TIMESTAMP") == Some(0) { 2 } else { 0 };
-        let time = time.to_string();
-        let words = [&ctx.args[..3], &[b"TIMESTAMP", time.as_bytes()], &options.words[skipped..]];
-        ctx.data.effect(words.concat().iter());
+        let words = [vec!["TIMESTAMP".into(), time.to_string()], words].concat();
+        log_with(&mut ctx.data, &ctx.args[..3], &words, &options.words[skipped..]);
     }
     ctx.reply.integer(added.time());
     Ok(())

@@ -1,10 +1,13 @@
 //! Search over a socket, compared with RediSearch 2.10.
 
 use ochre_base::rng::Rng;
+use ochre_testkit::line::show;
 use ochre_testkit::oracle::{Norm, Pair, Resp};
-use ochre_testkit::{Folder, Server};
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Folder, Program, Server};
 
 use super::STACK;
+use super::together::follow;
 use crate::{PrintSeed, both_protocols, check_pinned, seed};
 
 const DOCUMENTS: &str = r#"
@@ -112,6 +115,165 @@ fn pinned_replies() {
     check_pinned(Resp::Two, &script);
 }
 
+/// No reference has FT.HYBRID. The scores follow from the formulas of its documentation.
+#[test]
+fn a_hybrid_query_fuses_two_lists() {
+    let setup = r#"FT.CREATE h ON JSON SCHEMA $.t AS t TEXT $.n AS n NUMERIC $.v AS v-1 VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2
+        JSON.MSET a $ '{"t":"red red","n":1,"v":[3]}' b $ '{"t":"red car","n":2,"v":[1]}' c $ '{"t":"blue","n":3,"v":[0]}'"#;
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    setup.lines().for_each(|line| assert_eq!(client.shown(line.trim()), "OK"));
+    let mut rows = |rest: &str| {
+        let reply =
+            client.line(&format!(r#"FT.HYBRID h SEARCH {rest} PARAMS 2 zero "\x00\x00\x00\x00""#));
+        show(reply.items().map_or(&reply, |items| &items[3])).replace('"', "")
+    };
+    for (rest, expected) in [
+        (
+            "red VSIM @v-1 $zero KNN 2 K 2 COMBINE RRF 2 CONSTANT 1",
+            "[[__score, 0.666666666667, __key, b], [__score, 0.5, __key, a], [__score, 0.5, __key, c]]",
+        ),
+        (
+            "red SCORER DOCSCORE YIELD_SCORE_AS x VSIM @v-1 $zero RANGE 2 RADIUS 1 YIELD_SCORE_AS y \
+             COMBINE LINEAR 6 ALPHA 1 BETA 4 YIELD_SCORE_AS z LOAD 1 @n",
+            "[[y, 1, z, 4, n, 3], [x, 1, y, 0.5, z, 3, n, 2], [x, 1, z, 1, n, 1]]",
+        ),
+        ("none VSIM @v-1 $zero FILTER '@n:[1 2]' LOAD 1 @__key LIMIT 0 1", "[[__key, b]]"),
+        ("red VSIM @v-1 $zero COMBINE RRF 2 WINDOW 1 GROUPBY 0 REDUCE SUM 1 @n AS s", "[[s, 4]]"),
+        ("red VSIM @t $zero", "(err) Expected a VECTOR field `t`"),
+        ("red VSIM @v-1 $zero RANGE 0", "(err) Missing required argument RADIUS"),
+    ] {
+        assert_eq!(rows(rest), expected, "{rest}");
+    }
+}
+
+#[test]
+fn a_temporary_index_ends_on_the_primary_and_takes_its_documents() {
+    let pairs =
+        [[Program::Ochre, Program::Ochre], [STACK, Program::Ochre], [Program::Ochre, STACK]];
+    for programs in pairs.iter().filter(|it| it.iter().all(Program::is_available)) {
+        let [primary, replica] =
+            programs.each_ref().map(|it| Server::start(it, &["--repl-diskless-sync-delay", "0"]));
+        let (mut client, mut follower) = (primary.client(), follow(&replica, &primary));
+        client.line("FT.CREATE short PREFIX 1 d: TEMPORARY 2 SCHEMA t TEXT");
+        client.line("HSET d:1 t word");
+        client.line("HSET other t word");
+        // Queries keep it alive, and the replica does not end it by itself.
+        for _ in 0..30 {
+            assert_eq!(client.shown("FT.SEARCH short word LIMIT 0 0"), "[(int) 1]");
+            std::thread::sleep(std::time::Duration::from_millis(100));
+        }
+        assert_eq!(follower.shown("FT._LIST"), "[short]");
+        for client in [&mut client, &mut follower] {
+            wait_until("it has ended", || (client.shown("FT._LIST") == "[]").then_some(()));
+            assert_eq!(client.shown("KEYS *"), r#"["other"]"#);
+        }
+    }
+}
+
+#[test]
+fn a_temporary_index_stays_temporary_in_files_and_waits_during_a_pause() {
+    for program in [Program::Ochre, STACK].into_iter().filter(Program::is_available) {
+        let folder = Folder::new("temporary");
+        let mut server = folder.run(&program, &[]);
+        for line in ["FT.CREATE short TEMPORARY 3 SCHEMA t TEXT", "HSET d t word", "SAVE"] {
+            server.client().line(line);
+        }
+        server.kill();
+        let server = folder.server(&[]);
+        let mut client = server.client();
+        client.line("CLIENT PAUSE 60000 WRITE");
+        wait_until("it is due", || (client.integer("FT.DEBUG TTL short") == 0).then_some(()));
+        std::thread::sleep(std::time::Duration::from_millis(1200));
+        assert_eq!(client.integer("DBSIZE"), 1);
+        client.line("CLIENT UNPAUSE");
+        wait_until("it has ended", || (client.integer("DBSIZE") == 0).then_some(()));
+    }
+}
+
+#[test]
+fn a_temporary_index_outlives_the_wait_of_a_query() {
+    let server = Server::ochre(&["--io-threads", "2", "--enable-debug-command", "yes"]);
+    let (mut client, mut other) = (server.client(), server.client());
+    client.line("FT.CREATE short TEMPORARY 2 SCHEMA t TEXT");
+    client.line("HSET d t word");
+    for _ in 0..2 {
+        assert_eq!(client.shown("FT.SEARCH short word LIMIT 0 0"), "[(int) 1]");
+        // KEYS makes the transaction exclusive.
+        ["MULTI", "KEYS *", "DEBUG SLEEP 2.5"].iter().for_each(|line| drop(other.line(line)));
+        other.send(&["EXEC"]);
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        assert_eq!(client.shown("FT.SEARCH short word LIMIT 0 0"), "[(int) 1]");
+        other.reply();
+    }
+}
+
+#[test]
+fn the_reference_gets_the_definitions_after_a_full_synchronization() {
+    if !STACK.is_available() {
+        return;
+    }
+    let primary = Server::ochre(&["--repl-diskless-sync-delay", "0"]);
+    let mut client = primary.client();
+    for line in [
+        "FT.CREATE i SKIPINITIALSCAN SCHEMA t TEXT",
+        "HSET d t fox",
+        "FT.SYNUPDATE i animals fox wolf",
+        "FT.ALIASADD a i",
+        "FT.DICTADD names reynard",
+    ] {
+        client.line(line);
+    }
+    let replicas = [Program::Ochre, STACK].map(|program| Server::start(&program, &[]));
+    let followers = replicas.each_ref().map(|replica| follow(replica, &primary));
+    for mut follower in followers {
+        let answers = |client: &mut ochre_testkit::Client| {
+            ["FT.SEARCH a wolf", "FT.DICTDUMP names"].map(|it| client.shown(it))
+        };
+        wait_until("it has them", || {
+            (answers(&mut follower) == answers(&mut client)).then_some(())
+        });
+        assert_eq!(client.integer("WAIT 2 10000"), 2);
+        assert_eq!(follower.info("stats", "unexpected_error_replies"), "0");
+    }
+}
+
+#[test]
+fn a_setting_has_a_directive_a_module_argument_and_an_option_of_ft_config() {
+    let server =
+        Server::ochre(&["--loadmodule", "/lib/redisearch.so", "NOGC", "DEFAULT_DIALECT", "2"]);
+    let mut client = server.client();
+    client.line("FT.CREATE i SCHEMA n NUMERIC");
+    for (line, expected) in [
+        ("FT.SEARCH i @n>1", "[(int) 0]"),
+        ("FT.CONFIG GET default_dialect", r#"[[DEFAULT_DIALECT, "2"]]"#),
+        ("FT.CONFIG SET MAXSEARCHRESULTS 5", "OK"),
+        ("CONFIG GET search-max-search-results", r#"["search-max-search-results", "5"]"#),
+        ("FT.SEARCH i * LIMIT 0 6", "(err) LIMIT exceeds maximum of 5"),
+        ("CONFIG SET search-max-search-results -1", "OK"),
+        ("FT.SEARCH i * LIMIT 0 2000000", "[(int) 0]"),
+        ("FT.CONFIG SET NOTHING 1", "(err) Invalid option"),
+    ] {
+        assert_eq!(client.shown(line), expected, "{line}");
+    }
+}
+
+#[test]
+fn config_rewrite_keeps_a_setting_among_the_modules_arguments() {
+    let folder = Folder::new("arguments");
+    let (file, line) =
+        (folder.join("ochre.conf"), "loadmodule /lib/redisearch.so DEFAULT_DIALECT 2 TIMEOUT 9\n");
+    std::fs::write(&file, line).unwrap();
+    let server = folder.server(&[file.to_str().unwrap()]);
+    let mut client = server.client();
+    for expected in [line, &line.replace('2', "1")] {
+        assert_eq!(client.shown("CONFIG REWRITE"), "OK");
+        let text = std::fs::read_to_string(&file).unwrap();
+        assert!(text.starts_with(expected) && !text.contains("search-"), "{text}");
+        client.line("CONFIG SET search-default-dialect 1");
+    }
+}
+
 #[test]
 fn a_user_needs_all_prefixes_of_an_index() {
     let server = Server::ochre(&[]);
@@ -128,6 +290,8 @@ fn a_user_needs_all_prefixes_of_an_index() {
         "FT.TAGVALS wide t",
         "FT.CREATE all SCHEMA t TEXT",
         "FT.DROPINDEX own DD",
+        "FT.CREATE short PREFIX 1 app: TEMPORARY 1 SCHEMA t TEXT",
+        "FT.HYBRID wide SEARCH * VSIM @v $v",
         "FT.CONFIG SET TIMEOUT 1",
         "EVAL \"return redis.call('FT.SEARCH', 'wide', '*')\" 0",
     ] {

@@ -423,3 +423,67 @@ fn a_replica_and_the_append_only_file_reach_the_same_digest() {
         assert_eq!(writer.shown("DEBUG DIGEST"), digest, "{line}");
     }
 }
+
+/// The rule is not there when the transaction or script takes its locks.
+#[test]
+fn a_restored_rule_works_within_the_same_transaction_or_script() {
+    const SCRIPT: &str = "redis.call('RESTORE', KEYS[1], 0, ARGV[1]) \
+        redis.call('RENAME', KEYS[1], KEYS[2]) return redis.call('TS.ADD', KEYS[2], 10, 0)";
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    for n in 0..10 {
+        let [old, new, sums] = ["old", "new", "sums"].map(|name| format!("{name}{n}"));
+        client.line(&format!("TS.CREATE {sums}"));
+        client.line(&format!("TS.CREATE {old}"));
+        client.line(&format!("TS.CREATERULE {old} {sums} AGGREGATION sum 10"));
+        client.line(&format!("TS.ADD {old} 1 7"));
+        let payload = client.cmd(&["DUMP", &old]).bytes().unwrap().to_vec();
+        client.cmd(&["DEL", &old]);
+        if n % 2 == 0 {
+            client.cmd(&[
+                b"EVAL",
+                SCRIPT.as_bytes(),
+                b"2",
+                old.as_bytes(),
+                new.as_bytes(),
+                &payload,
+            ]);
+        } else {
+            client.line("MULTI");
+            client.cmd(&[b"RESTORE", old.as_bytes(), b"0", &payload]);
+            client.cmd(&["RENAME", &old, &new]);
+            client.cmd(&["TS.ADD", &new, "10", "0"]);
+            client.line("EXEC");
+        }
+        assert_eq!(client.shown(&format!("TS.GET {sums}")), "[(int) 0, 7]", "{n}");
+    }
+}
+
+#[test]
+fn the_servers_defaults_apply_and_a_replay_does_not_depend_on_them() {
+    let module = ["--loadmodule", "redistimeseries.so", "DUPLICATE_POLICY", "sum"];
+    let server = Server::ochre(&[DEBUG, &["--appendonly", "yes"], &module].concat());
+    let mut client = server.client();
+    for line in [
+        "TS.ADD all 1 1",
+        "CONFIG SET ts-retention-policy 10",
+        "TS.CREATE short LABELS a b",
+        "TS.INCRBY own 1 TIMESTAMP 1 DUPLICATE_POLICY max",
+        "TS.MADD all 1 2 short 1 1 own 1 5 all 50 1 short 50 1",
+        "TS.ADD short 50 3",
+    ] {
+        assert_eq!(client.line(line).error(), None, "{line}");
+    }
+    let samples = |client: &mut Client| {
+        ["all", "short", "own"].map(|key| client.shown(&format!("TS.RANGE {key} - +")))
+    };
+    let expected = ["[[(int) 1, 3], [(int) 50, 1]]", "[[(int) 50, 4]]", "[[(int) 1, 5]]"];
+    assert_eq!(samples(&mut client), expected);
+    client.line("CONFIG SET ts-retention-policy 1 ts-duplicate-policy block");
+    let digest = client.shown("DEBUG DIGEST");
+    assert_eq!(client.shown("DEBUG LOADAOF"), "OK");
+    assert_eq!(
+        (samples(&mut client), client.shown("DEBUG DIGEST")),
+        (expected.map(Into::into), digest)
+    );
+}

@@ -1,0 +1,213 @@
+//! The directives of the modules that Redis 8 bundles: search, time series and sketches.
+//!
+//! Before Redis 8 they were arguments of `loadmodule` and options of FT.CONFIG. Such a name is the
+//! directive's without its prefix, in upper case, and with or without `_` for each `-`.
+//!
+//! Source: the configuration pages of these modules on redis.io.
+
+use ochre_base::module_settings::{DUPLICATE_POLICIES, ModuleSettings};
+
+use super::{INT_MAX, Id, NAMES, count, id, number};
+use crate::directive::{Directive, Kind, row};
+use crate::store::Config;
+
+const ANY: Kind = number(0, i64::MAX);
+
+/// A directive that tunes a part of RediSearch which Ochre does not have.
+const fn tuning(name: &'static str, kind: Kind, default: &'static str) -> Directive {
+    row(name, kind, default, "Tunes the indexes of RediSearch.")
+        .inert("indexes are built differently")
+}
+
+/// A directive that would change which documents a query finds.
+const fn analysis(name: &'static str, kind: Kind, default: &'static str) -> Directive {
+    row(name, kind, default, "Changes how text is indexed.").later("another analysis of text")
+}
+
+/// A default for the filters that an addition creates.
+const fn filters(name: &'static str, kind: Kind, default: &'static str) -> Directive {
+    row(name, kind, default, "A default of new filters.").later("other defaults for filters")
+}
+
+pub(super) const ROWS: &[Directive] = &[
+    row(
+        "search-timeout",
+        count(0, i64::MAX, "ms"),
+        "500",
+        "Time in which a query must find its matches; 0 for no limit.",
+    ),
+    row(
+        "search-on-timeout",
+        Kind::Choice(&[("return", 0), ("fail", 1)]),
+        "return",
+        "Whether a late query returns what it has, or fails.",
+    ),
+    row("search-default-dialect", number(1, 4), "1", "The dialect of queries that name none."),
+    row(
+        "search-min-prefix",
+        count(1, INT_MAX, "bytes"),
+        "2",
+        "Shortest prefix, suffix or infix in a query.",
+    ),
+    row(
+        "search-max-prefix-expansions",
+        Kind::Clamped { min: 1, max: 100_000, unit: "words" },
+        "200",
+        "Most words that one prefix or fuzzy term stands for.",
+    )
+    .also(&["search-max-expansions"]),
+    row(
+        "search-max-search-results",
+        number(-1, i64::MAX),
+        "1000000",
+        "Largest offset and count in LIMIT of FT.SEARCH; -1 for no limit.",
+    ),
+    row(
+        "search-max-aggregate-results",
+        number(-1, i64::MAX),
+        "-1",
+        "Largest count in LIMIT of FT.AGGREGATE.",
+    )
+    .inert("an aggregation is limited to 512 MB instead"),
+    row(
+        "search-cursor-max-idle",
+        count(1, i64::MAX, "ms"),
+        "300000",
+        "Longest pause between two reads of a cursor.",
+    )
+    .later("other limits for cursors"),
+    tuning("search-bg-index-sleep-gap", ANY, "100"),
+    tuning("search-fork-gc-clean-threshold", ANY, "100"),
+    tuning("search-fork-gc-retry-interval", ANY, "5"),
+    tuning("search-fork-gc-run-interval", ANY, "30"),
+    tuning("search-fork-gc-sleep-before-exit", ANY, "0"),
+    tuning("search-gc-scan-size", ANY, "100"),
+    tuning("search-index-cursor-limit", ANY, "128"),
+    tuning("search-max-doctablesize", ANY, "1000000"),
+    tuning("search-min-operation-workers", ANY, "4"),
+    tuning("search-no-gc", Kind::Bool, "no"),
+    tuning("search-no-mem-pools", Kind::Bool, "no"),
+    tuning("search-partial-indexed-docs", Kind::Bool, "no"),
+    tuning("search-raw-docid-encoding", Kind::Bool, "no"),
+    tuning("search-tiered-hnsw-buffer-limit", ANY, "1024"),
+    tuning("search-union-iterator-heap", ANY, "20"),
+    tuning("search-vss-max-resize", ANY, "0"),
+    tuning("search-workers", ANY, "0"),
+    analysis("search-ext-load", Kind::Text, ""),
+    analysis("search-friso-ini", Kind::Text, ""),
+    analysis("search-min-phonetic-term-len", ANY, "3"),
+    analysis("search-min-stem-len", ANY, "4"),
+    analysis("search-multi-text-slop", ANY, "100"),
+    row(
+        "ts-retention-policy",
+        count(0, i64::MAX, "ms"),
+        "0",
+        "RETENTION of a new time series that names none; 0 keeps all samples.",
+    ),
+    row(
+        "ts-duplicate-policy",
+        Kind::Choice(DUPLICATE_POLICIES),
+        "block",
+        "DUPLICATE_POLICY of the time series that have none.",
+    ),
+    row(
+        "ts-chunk-size-bytes",
+        count(48, 1 << 20, "bytes"),
+        "4096",
+        "CHUNK_SIZE of a new time series.",
+    )
+    .inert("samples are kept in blocks of 512"),
+    row(
+        "ts-encoding",
+        Kind::Choice(&[("compressed", 0), ("uncompressed", 1)]),
+        "compressed",
+        "ENCODING of a new time series.",
+    )
+    .inert("a series is compressed unless its own command says otherwise"),
+    row("ts-num-threads", number(1, 16), "3", "Threads for queries by label in a cluster.")
+        .inert("such queries run on one server only"),
+    row("ts-compaction-policy", Kind::Text, "", "Compaction rules of new time series.")
+        .later("automatic compaction rules"),
+    row("ts-ignore-max-time-diff", ANY, "0", "IGNORE of a new time series.")
+        .later("a default for IGNORE"),
+    row("ts-ignore-max-val-diff", Kind::Text, "0", "IGNORE of a new time series.")
+        .later("a default for IGNORE"),
+    filters("bf-error-rate", Kind::Text, "0.01"),
+    filters("bf-expansion-factor", ANY, "2"),
+    filters("bf-initial-size", ANY, "100"),
+    filters("cf-bucket-size", ANY, "2"),
+    filters("cf-expansion-factor", ANY, "1"),
+    filters("cf-initial-size", ANY, "1024"),
+    filters("cf-max-expansions", ANY, "32"),
+    filters("cf-max-iterations", ANY, "20"),
+];
+
+/// One argument of a `loadmodule` line.
+#[derive(Debug)]
+pub(crate) struct Argument<'a> {
+    pub(crate) name: &'a [u8],
+    pub(crate) id: Id,
+    /// The value, as the directive takes it.
+    pub(crate) value: &'a [u8],
+}
+
+/// Reads the words after `loadmodule`. Fails for a module that is not built in.
+pub(crate) fn arguments<'a>(
+    path: &[u8],
+    words: &'a [Vec<u8>],
+) -> Result<Vec<Argument<'a>>, String> {
+    let prefix = match path.rsplit(|byte| *byte == b'/').next().unwrap_or_default() {
+        b"redisearch.so" => "search-",
+        b"redistimeseries.so" => "ts-",
+        b"redisbloom.so" => "bf-",
+        b"rejson.so" | b"rediscompat.so" => "json-",
+        _ => return Err("modules cannot be loaded".into()),
+    };
+    let (mut words, mut all) = (words.iter().peekable(), Vec::new());
+    while let Some(name) = words.next() {
+        let wrong = |why| format!("the module's argument '{}' {why}", name.escape_ascii());
+        let id = find_argument(prefix, name).ok_or_else(|| wrong("is unknown"))?;
+        let value = match words.next_if(|next| find_argument(prefix, next).is_none()) {
+            Some(value) => argument_value(id, value),
+            // A switch may stand without a value.
+            None if id.directive().kind == Kind::Bool => b"yes",
+            None => return Err(wrong("needs a value")),
+        };
+        all.push(Argument { name, id, value });
+    }
+    Ok(all)
+}
+
+/// The directive with this prefix that an older name such as `MINPREFIX` or `ON_TIMEOUT` stands for.
+pub fn find_argument(prefix: &str, argument: &[u8]) -> Option<Id> {
+    let letters = |name: &[u8]| {
+        Vec::from_iter(name.iter().filter(|it| !b"-_".contains(it)).map(u8::to_ascii_lowercase))
+    };
+    let wanted = letters(argument);
+    let is_it =
+        |name: &[u8]| name.strip_prefix(prefix.as_bytes()).is_some_and(|it| letters(it) == wanted);
+    NAMES.iter().find(|(name, _)| is_it(name)).map(|(_, id)| *id)
+}
+
+/// An older form of a value, as the directive takes it.
+pub fn argument_value(id: Id, value: &[u8]) -> &[u8] {
+    match (id.directive().kind, &value.to_ascii_lowercase()[..]) {
+        (Kind::Bool, b"true" | b"1") => b"yes",
+        (Kind::Bool, b"false" | b"0") => b"no",
+        _ => value,
+    }
+}
+
+pub(crate) fn settings(config: &Config) -> ModuleSettings {
+    let size = |id| usize::try_from(config.int(id)).unwrap_or(usize::MAX);
+    ModuleSettings {
+        query_timeout_ms: config.int(const { id("search-timeout") }) as u64,
+        fails_on_timeout: config.int(const { id("search-on-timeout") }) == 1,
+        dialect: config.int(const { id("search-default-dialect") }) as u8,
+        prefix_min: size(const { id("search-min-prefix") }),
+        expansions_max: size(const { id("search-max-prefix-expansions") }),
+        results_max: size(const { id("search-max-search-results") }),
+        retention_ms: config.int(const { id("ts-retention-policy") }),
+        duplicate_policy: size(const { id("ts-duplicate-policy") }),
+    }
+}

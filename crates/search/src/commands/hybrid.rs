@@ -1,0 +1,320 @@
+//! FT.HYBRID: runs a text query and a vector query, and fuses their best results into one list.
+//!
+//! Each query contributes its first WINDOW results. A document's score is the sum of its shares in the
+//! lists that have it. The fused list then passes through the steps of FT.AGGREGATE.
+//!
+//! ```text
+//! RRF      1 / (CONSTANT + rank), with ranks from 1
+//! LINEAR   ALPHA * text score, and BETA * similarity
+//! ```
+//!
+//! Source: the command's page on redis.io, and what redis-py 8.2 expects of it. No server that has
+//! the command was at hand.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ochre_base::num::parse_u64;
+use ochre_command::outcome::Result;
+use ochre_command::spec::CommandSpec;
+use ochre_command::{Ctx, Cursor};
+use ochre_vector::index::Metric;
+
+use super::options::{self, QueryOptions};
+use super::{queried, queries, results};
+use crate::aggregate::parse::Steps;
+use crate::catalog::Index;
+use crate::query::run::{Found, Hit, Stored};
+use crate::query::score::Scorer;
+use crate::query::{Clause, Node, Query};
+use crate::schema::Kind;
+use crate::value::Value;
+use crate::words::{Words, bare, error, keyword, shown};
+
+/// Specs of the commands in this file.
+pub(super) const COMMANDS: &[CommandSpec] = &[queries("ft.hybrid", -7, hybrid).docs(
+    "8.4.0",
+    "Combines the results of a text query and a vector query.",
+    "O(N) in the number of matches",
+    "index SEARCH query [SCORER scorer] [YIELD_SCORE_AS name] VSIM field vector \
+     [<KNN | RANGE> count option [option ...]] [FILTER filter] [YIELD_SCORE_AS name] \
+     [COMBINE <RRF | LINEAR> count option [option ...]] [LOAD count field [field ...]] \
+     [LIMIT offset num] PARAMS count name value [name value ...] [TIMEOUT timeout]",
+)];
+
+/// The clauses of the two lists.
+const LISTS: [&str; 2] = ["SEARCH", "VSIM"];
+/// The name of the vector query's distance. No step sees it.
+const DISTANCE: &str = "__distance";
+
+/// The clause VSIM.
+#[derive(Default)]
+struct Similar<'a> {
+    field: &'a [u8],
+    parameter: &'a [u8],
+    /// K, unless there is a radius.
+    count: usize,
+    radius: Option<f64>,
+    /// Attributes in the syntax of the query language.
+    attributes: String,
+    filter: Option<&'a [u8]>,
+}
+
+/// The clause COMBINE.
+struct Fusion {
+    is_linear: bool,
+    window: usize,
+    constant: f64,
+    weights: [f64; 2],
+}
+
+/// The names of YIELD_SCORE_AS: for the two lists, and for the fused score.
+type Aliases<'a> = [Option<&'a [u8]>; 3];
+
+fn take_alias<'a>(args: &mut Cursor<'a>, alias: &mut Option<&'a [u8]>) -> Result<bool> {
+    let is_next = args.take("yield_score_as");
+    if is_next {
+        *alias = Some(args.word("YIELD_SCORE_AS")?);
+    }
+    Ok(is_next)
+}
+
+fn expect<'a>(args: &mut Cursor<'a>, clause: &str) -> Result<&'a [u8]> {
+    if args.take(clause) {
+        args.word(clause)
+    } else {
+        Err(error!("{clause} parameter is required"))
+    }
+}
+
+impl<'a> Similar<'a> {
+    fn parse(args: &mut Cursor<'a>, alias: &mut Option<&'a [u8]>) -> Result<Self> {
+        let field = bare(expect(args, "VSIM")?);
+        let parameter = args.word("VSIM")?.strip_prefix(b"$");
+        let parameter = parameter
+            .filter(|name| name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_'))
+            .ok_or_else(|| {
+                error!("Invalid vector argument, expected a parameter name starting with $")
+            })?;
+        let mut similar = Self { field, parameter, count: 10, ..Self::default() };
+        if let Some(method) = ["KNN", "RANGE"].into_iter().find(|method| args.take(method)) {
+            similar.parse_options(method, Cursor::new(args.list(method)?, 0), alias)?;
+            if method == "RANGE" && similar.radius.is_none() {
+                return Err(error!("Missing required argument RADIUS"));
+            }
+        }
+        take_alias(args, alias)?;
+        if args.take("filter") {
+            // The filter may be the first of some counted words.
+            let word = args.word("FILTER")?;
+            let counted = parse_u64(word).and_then(|count| args.take_slice(count as usize).ok());
+            let (filter, rest) = counted.and_then(<[_]>::split_first).unwrap_or((&word, &[]));
+            similar.filter = Some(filter);
+            similar.parse_options("FILTER", Cursor::new(rest, 0), alias)?;
+        }
+        take_alias(args, alias)?;
+        Ok(similar)
+    }
+
+    fn parse_options(
+        &mut self,
+        clause: &str,
+        mut args: Cursor<'a>,
+        alias: &mut Option<&'a [u8]>,
+    ) -> Result {
+        while let Some(word) = args.take_next() {
+            match (clause, &*keyword(word)) {
+                ("KNN", "K") => self.count = args.count("K")?,
+                ("RANGE", "RADIUS") => self.radius = Some(args.number("RADIUS")?),
+                ("KNN", name @ "EF_RUNTIME") | ("RANGE", name @ "EPSILON") => {
+                    self.attributes += &format!("; ${name}: {}", args.number(name)?);
+                }
+                // They tune another implementation's search.
+                ("KNN", "SHARD_K_RATIO") | ("FILTER", "POLICY" | "BATCH_SIZE") => {
+                    args.word(clause)?;
+                }
+                (_, "YIELD_SCORE_AS") => *alias = Some(args.word("YIELD_SCORE_AS")?),
+                _ => return Err(error!("Unknown argument `{}` in {clause}", shown(word))),
+            }
+        }
+        Ok(())
+    }
+
+    /// The vector query, and its field's metric.
+    fn query(&self, index: &Index, options: &QueryOptions<'_>) -> Result<(Query, Metric)> {
+        let kind = index.schema.position(self.field).map(|at| index.schema.fields[at].kind);
+        let Some(Kind::Vector(vector)) = kind else {
+            return Err(error!("Expected a VECTOR field `{}`", shown(self.field)));
+        };
+        let escaped =
+            |byte: &u8| (!byte.is_ascii_alphanumeric() && byte.is_ascii()).then_some(b'\\');
+        let field =
+            Vec::from_iter(self.field.iter().flat_map(|it| escaped(it).into_iter().chain([*it])));
+        let (before, after) = match self.radius {
+            Some(radius) => ("@".to_owned(), format!(":[VECTOR_RANGE {radius}")),
+            None => (format!("*=>[KNN {} @", self.count), String::new()),
+        };
+        let parameter = shown(self.parameter);
+        let after =
+            format!("{after} ${parameter}]=>{{$yield_distance_as: {DISTANCE}{}}}", self.attributes);
+        let mut query =
+            options.query(index, &[before.as_bytes(), &field, after.as_bytes()].concat())?;
+        if let Some(filter) = self.filter {
+            query.restrict(plain(index, options, filter)?);
+        }
+        Ok((query, vector.space.metric))
+    }
+}
+
+/// Parses a query that has no vector clause.
+fn plain(index: &Index, options: &QueryOptions<'_>, text: &[u8]) -> Result<Node> {
+    match options.query(index, text)? {
+        Query { root, knn: None, yields } if yields.is_empty() => Ok(root),
+        _ => Err(error!("Vector expressions are not allowed in FT.HYBRID SEARCH or FILTER")),
+    }
+}
+
+/// Makes tags select documents without adding to their scores, as in Redis 8.4.
+fn unweigh_tags(node: &mut Node) {
+    match &mut node.clause {
+        Clause::Tags(..) => node.weight = 0.0,
+        Clause::And(children, _) | Clause::Or(children) => {
+            children.iter_mut().for_each(unweigh_tags);
+        }
+        Clause::Optional(child) => unweigh_tags(child),
+        _ => {}
+    }
+}
+
+impl Fusion {
+    fn parse<'a>(args: &mut Cursor<'a>, alias: &mut Option<&'a [u8]>) -> Result<Self> {
+        let mut fusion = Self { is_linear: false, window: 20, constant: 60.0, weights: [0.3, 0.7] };
+        if !args.take("combine") {
+            return Ok(fusion);
+        }
+        fusion.is_linear = args.take("linear");
+        if !fusion.is_linear && !args.take("rrf") {
+            return Err(error!("COMBINE must be followed by RRF or LINEAR"));
+        }
+        let mut options = Cursor::new(args.list("COMBINE")?, 0);
+        while let Some(word) = options.take_next() {
+            match (&*keyword(word), fusion.is_linear) {
+                ("WINDOW", _) => fusion.window = options.count("WINDOW")?,
+                ("CONSTANT", false) => fusion.constant = options.number("CONSTANT")?,
+                ("ALPHA", true) => fusion.weights[0] = options.number("ALPHA")?,
+                ("BETA", true) => fusion.weights[1] = options.number("BETA")?,
+                ("YIELD_SCORE_AS", _) => *alias = Some(options.word("YIELD_SCORE_AS")?),
+                _ => return Err(error!("Unknown argument `{}` in COMBINE", shown(word))),
+            }
+        }
+        take_alias(args, alias)?;
+        Ok(fusion)
+    }
+
+    /// Fuses the lists, best first, and fills in the scores among the `stored` values.
+    fn fuse(&self, lists: [Vec<Hit>; 2], stored: &[Stored]) -> Vec<Hit> {
+        let mut all = BTreeMap::new();
+        for (list, hits) in lists.into_iter().enumerate() {
+            for (rank, hit) in (1u32..).zip(hits) {
+                let own = hit.score;
+                let (fused, scores) = all
+                    .entry(Arc::clone(&hit.key))
+                    .or_insert((Hit { score: 0.0, ..hit }, [None; 2]));
+                scores[list] = Some(own);
+                fused.score += match self.is_linear {
+                    true => self.weights[list] * own,
+                    false => 1.0 / (self.constant + f64::from(rank)),
+                };
+            }
+        }
+        let mut fused = Vec::from_iter(all.into_values().map(|(mut hit, scores)| {
+            for (value, stored) in hit.values.iter_mut().zip(stored) {
+                match stored {
+                    Stored::Score => *value = Value::Number(hit.score),
+                    Stored::ListScore(list) => {
+                        *value = scores[*list].map_or(Value::Missing, Value::Number);
+                    }
+                    Stored::Field(_) | Stored::Distance(_) => {}
+                }
+            }
+            hit
+        }));
+        fused.sort_by(|a, b| b.score.total_cmp(&a.score).then(a.write.cmp(&b.write)));
+        fused
+    }
+}
+
+/// Turns a distance into a score that is 1 for equal vectors.
+fn similarity(metric: Metric, distance: f64) -> f64 {
+    match metric {
+        Metric::L2 => 1.0 / (1.0 + distance),
+        Metric::Ip | Metric::Cosine => 1.0 - distance / 2.0,
+    }
+}
+
+fn hybrid(ctx: &mut Ctx<'_>) -> Result {
+    let (began_ns, index) = (ctx.data.env.server.ticks_ns(), queried(ctx)?);
+    let (mut args, mut aliases) = (Cursor::new(ctx.args, 2), Aliases::default());
+    let mut options = QueryOptions::new(ctx);
+    (options.dialect, options.scorer) = (options.dialect.max(2), Scorer::Bm25Std);
+    let text = expect(&mut args, "SEARCH")?;
+    take_alias(&mut args, &mut aliases[0])?;
+    if args.take("scorer") {
+        options.parse(b"SCORER", &mut args, 2)?;
+    }
+    take_alias(&mut args, &mut aliases[0])?;
+    let similar = Similar::parse(&mut args, &mut aliases[1])?;
+    let fusion = Fusion::parse(&mut args, &mut aliases[2])?;
+    let mut steps = Steps::parse(args, &mut options)?;
+    if steps.paging.is_some() || options.dialect < 2 {
+        return Err(error!("FT.HYBRID supports neither WITHCURSOR nor DIALECT 1"));
+    }
+    steps.default_for_hybrid(aliases[2].is_none())?;
+
+    // A document that changes before it is read must still be a candidate for one of the lists.
+    let either = [text, similar.filter.unwrap_or(b"*")].map(|text| plain(&index, &options, text));
+    let root = Clause::Or(either.into_iter().collect::<Result<_>>()?).into();
+    let scores = [Stored::ListScore(0), Stored::ListScore(1), Stored::Score];
+    let named =
+        Vec::from_iter(aliases.into_iter().zip(scores).filter_map(|(name, it)| Some((name?, it))));
+    let mut pipeline =
+        steps.build(&index, Query { root, knn: None, yields: Vec::new() }, &named, &options)?;
+
+    let stored = pipeline.request.wanted.values.clone();
+    let mut query = options.query(&index, text)?;
+    unweigh_tags(&mut query.root);
+    let by_text = options.request(&index, query, true, stored.clone());
+    let (query, metric) = similar.query(&index, &options)?;
+    let by_vector =
+        options.request(&index, query, false, [&stored[..], &[Stored::Distance(0)]].concat());
+    let (mut lists, mut warnings) = ([Vec::new(), Vec::new()], Vec::new());
+    let orders = [(Stored::Score, true), (Stored::Distance(0), false)];
+    for (list, mut request) in [by_text, by_vector].into_iter().enumerate() {
+        (request.wanted.order, request.wanted.page) = (Some(orders[list]), (0, fusion.window));
+        let found = options::find(ctx, &request, &mut None)?;
+        warnings.extend(found.warning.map(|text| format!("{text} ({})", LISTS[list])));
+        lists[list] = found.hits;
+    }
+    for hit in &mut lists[1] {
+        if let Some(Value::Number(distance)) = hit.values.pop() {
+            hit.score = similarity(metric, distance);
+        }
+    }
+    let hits = fusion.fuse(lists, &stored);
+    pipeline.begin(Found { total: hits.len(), hits, warning: None });
+    pipeline.advance(&mut ctx.data, usize::MAX)?;
+
+    let (reply, (total, count)) = (&mut ctx.reply, pipeline.counts());
+    reply.map(4);
+    reply.status("total_results");
+    reply.integer(total as i64);
+    reply.status("results");
+    reply.array(count);
+    pipeline.take_rows(count, |pairs| results::row(reply, pairs));
+    reply.status("warnings");
+    reply.array(warnings.len());
+    warnings.iter().for_each(|warning| reply.status(warning));
+    reply.status("execution_time");
+    reply.double((ctx.data.env.server.ticks_ns() - began_ns) as f64 / 1e6);
+    Ok(())
+}
