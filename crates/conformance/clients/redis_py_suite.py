@@ -26,15 +26,16 @@ def download():
         archive.extractall(sys.prefix)
 
 
-def passed(family, port):
-    """The names of the synchronous and asynchronous tests that pass."""
+def run(family, port, *selection):
+    """The names of the synchronous and asynchronous tests that pass, and of those that are skipped."""
     url = f"redis://127.0.0.1:{port}/0"
     files = [f"tests/test_{family}.py", f"tests/test_asyncio/test_{family}.py"]
     with tempfile.NamedTemporaryFile() as report:
         options = ["--redis-url", url, "--redis-mod-url", url, "--timeout=120", f"--junitxml={report.name}"]
-        subprocess.run([sys.executable, "-m", "pytest", "--tb=short", "-q", *options, *files], cwd=SOURCE)
+        subprocess.run([sys.executable, "-m", "pytest", "--tb=short", "-q", *options, *selection, *files], cwd=SOURCE)
         cases = ElementTree.parse(report.name).iter("testcase")
-        return {f"{case.get('classname')}.{case.get('name')}" for case in cases if len(case) == 0}
+        marks = {f"{it.get('classname')}.{it.get('name')}": [mark.tag for mark in it] for it in cases}
+        return [{name for name in marks if marks[name] == wanted} for wanted in ([], ["skipped"])]
 
 
 if not SOURCE.exists():
@@ -43,7 +44,10 @@ ochre, stack, ochre_8, redis_8 = sys.argv[1:]
 pairs = {family: (ochre, stack) for family in ["bloom", "json", "search", "timeseries"]}
 missing = []
 for family, ports in {**pairs, "vsets": (ochre_8, redis_8)}.items():
-    ours, theirs = (passed(family, port) for port in ports)
+    (ours, skipped), (theirs, _) = (run(family, port) for port in ports)
+    # Some tests need Redis 7.4, and Ochre calls itself 7.2 by default.
+    if newer := skipped & theirs:
+        ours |= run(family, ochre_8, "-k", " or ".join(name.split(".")[-1] for name in newer))[0]
     print(f"passed of {family}: {len(ours)} on Ochre, {len(theirs)} on the reference", flush=True)
     assert len(theirs) > 50, "too few tests ran to say anything"
     missing += sorted(theirs - ours)
