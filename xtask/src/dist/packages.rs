@@ -8,7 +8,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::{PROGRAMS, SERVER_NAMES, VERSION, copy, host, manual, write};
+use super::{FEATURES, PROGRAMS, SERVER_NAMES, VERSION, copy, host, manual, write};
 use crate::{cargo, output_of, root, succeed};
 
 /// Makes the tree and its archive, and returns the tree.
@@ -42,8 +42,7 @@ pub(super) fn archive(programs: &Path, work: &Path, dist: &Path) -> Result<PathB
 fn notices() -> Result<String> {
     let mut tree = cargo::command("tree --edges normal --prefix none --format {p} --locked");
     tree.args(PROGRAMS.iter().flat_map(|it| ["--package", it]));
-    let crates =
-        output_of(tree.args(["--features", "ochre-server/object-stores", "--target", &host()]))?;
+    let crates = output_of(tree.args(["--features", FEATURES, "--target", &host()]))?;
     let mut metadata = cargo::command("metadata --format-version 1 --all-features --locked");
     let metadata = output_of(metadata.args(["--filter-platform", &host()]))?;
     let manifests =

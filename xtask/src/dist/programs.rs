@@ -16,7 +16,7 @@ use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
 
-use super::host;
+use super::{FEATURES, host};
 use crate::{root, succeed};
 
 /// Maximum number of polls of a starting server, 100 ms apart.
@@ -73,14 +73,7 @@ fn measure(folder: &Path) -> Result<PathBuf> {
 fn build(folder: &Path, (profile, flags): (&str, &str), packages: &[&str]) -> Result<PathBuf> {
     let mut build = Command::new("cargo");
     build
-        .args([
-            "build",
-            "--locked",
-            "--profile",
-            profile,
-            "--features",
-            "ochre-server/object-stores,ochre-server/chinese,ochre-server/shapes",
-        ])
+        .args(["build", "--locked", "--profile", profile, "--features", FEATURES])
         .args(packages.iter().flat_map(|package| ["--package", package]))
         .args(["--target", &host(), "--target-dir"])
         .arg(folder)
