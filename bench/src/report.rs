@@ -3,9 +3,9 @@
 use crate::machine;
 use crate::options::Options;
 use anyhow::Result;
-use ochre_testkit::Program;
 use std::fmt::Write as _;
 use std::fs;
+use std::process::Command;
 
 /// A table that grows row by row.
 #[derive(Debug)]
@@ -44,16 +44,18 @@ pub(crate) fn write(
     chart: &str,
 ) -> Result<()> {
     fs::create_dir_all(&options.results)?;
-    let version = |program: &Program| program.version().unwrap_or_else(|| "?".into());
+    // The field `v=` of Ochre has the version that it reports to Redis clients.
+    let ours = Command::new(&options.ochre_path).arg("--version").output()?.stdout;
+    let ours = String::from_utf8_lossy(&ours);
     let client = options.client.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let mut text = format!("# {title}\n\n");
     writeln!(
         text,
         "Ochre {} (A) beside {} {} (B), driven by {client}; {} interleaved pairs of {:.1} s each.\n\
          Machine: {}.\n\n![chart]({name}.svg)\n",
-        version(&options.ochre),
+        ours.split_once("ochre=").map_or("?", |(_, version)| version.trim()),
         options.peer.name(),
-        version(&options.peer),
+        options.peer.version().unwrap_or_else(|| "?".into()),
         options.pairs,
         options.seconds,
         machine::description(),
