@@ -190,9 +190,8 @@ impl Value {
         }
     }
 
-    /// Formats the value as one or more configuration file lines.
-    pub fn lines(&self, directive: &Directive) -> Vec<Vec<u8>> {
-        let name = directive.name;
+    /// Formats the value as the configuration file lines of the directive `name`.
+    pub fn lines(&self, name: &str, kind: Kind) -> Vec<Vec<u8>> {
         let one = |rest: String| vec![format!("{name} {rest}").into_bytes()];
         match self {
             Value::Memory(bytes) | Value::Share(Share::Bytes(bytes)) => one(show_memory(*bytes)),
@@ -211,10 +210,12 @@ impl Value {
                 let port = port.to_string();
                 vec![[name.as_bytes(), &word(host), port.as_bytes()].join(&b' ')]
             }
+            // Redis and Valkey refuse `replicaof ""`.
+            Value::HostPort(None) => Vec::new(),
             Value::Text(text) => vec![[name.as_bytes(), &quoted(text)].join(&b' ')],
             Value::Events(classes) => vec![[name.as_bytes(), &quoted(&classes.show())].join(&b' ')],
             _ => {
-                let shown = self.show(directive.kind);
+                let shown = self.show(kind);
                 let rest = if shown.is_empty() { b"\"\"".to_vec() } else { shown };
                 vec![[name.as_bytes(), &rest].join(&b' ')]
             }
