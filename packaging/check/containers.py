@@ -73,7 +73,7 @@ class Container:
     def command(self, words):
         user, group = SETTINGS["User"].split(":")
         place = [f"--root={self.root}", f"--wd={SETTINGS['WorkingDir']}", f"--setuid={user}", f"--setgid={group}"]
-        return [shutil.which("nsenter"), f"--net=/run/netns/{self.network}", shutil.which("unshare"), *place, *words]
+        return [shutil.which("nsenter"), f"--net=/run/netns/{self.network}", shutil.which("unshare"), "--cgroup", *place, *words]
 
     def start(self):
         self.connect()
@@ -118,6 +118,20 @@ def check_command_lines():
         server.start()
         eventually("SIGTERM has saved", lambda: server.execute(["redis-cli", "get", "kept"]).stdout == "yes\n")
         server.stop()
+
+
+def check_limits():
+    """The server sees the limits of its control group, in the files of cgroup v1 and v2."""
+    files = {"cgroup.controllers": "cpu memory", "cpu.max": "100000 100000", "memory.max": 200 << 20}
+    if ":cpu" in Path("/proc/self/cgroup").read_text():
+        files = {"cpu/cpu.cfs_quota_us": 100000, "cpu/cpu.cfs_period_us": 100000, "memory/memory.limit_in_bytes": 200 << 20}
+    files = {f"/sys/fs/cgroup/{name}": f"{text}\n" for name, text in files.items()}
+    for limits, loops in [({}, min(len(os.sched_getaffinity(0)), 8)), (files, 1)]:
+        server = Container(["limited"], ["--maxmemory", "199mb"], files=limits).start()
+        eventually("it answers", lambda: server.cli("ping") == "PONG")
+        assert server.cli("config get io-threads").split()[1] == str(loops)
+        server.stop()
+        assert ("may use only 200 MB" in Path(f"{server.root}.log").read_text()) == bool(limits)
 
 
 def from_compose(mode):
@@ -193,6 +207,7 @@ run("mount", "-t", "tmpfs", "networks", "/run/netns")
 run("ip", "-batch", "-", input="link add switch type bridge\naddr add 10.9.0.1/24 dev switch\nlink set switch up\n")
 IMAGE, SETTINGS = build_image()
 check_command_lines()
+check_limits()
 print("The image works.", flush=True)
 for mode in ("single", "sentinel", "cluster"):
     for source in (from_compose, from_helm):
