@@ -25,7 +25,8 @@ pub(super) fn archive(programs: &Path, work: &Path, dist: &Path) -> Result<PathB
         .iter()
         .try_for_each(|name| symlink("ochre-server", tree.join("bin").join(name)))?;
     manual::add(&tree)?;
-    for file in ["README.md", "CHANGELOG.md", "LICENSE-APACHE", "LICENSE-MIT"] {
+    let pages = ["README.md", "CHANGELOG.md", "COMPAT.md", "SECURITY.md", "docs"];
+    for file in pages.into_iter().chain(["LICENSE-APACHE", "LICENSE-MIT"]) {
         copy(file, &doc.join(file))?;
     }
     for file in ["ochre.conf", "sentinel.conf", "systemd", "prometheus", "grafana"] {
