@@ -78,11 +78,13 @@ pub struct Grant<'a> {
     pub user: &'a User,
     /// The command.
     pub row: RowId,
+    /// Its arguments, including its name.
+    pub args: &'a [&'a [u8]],
 }
 
 impl Grant<'_> {
     fn any(&self, allows: impl Fn(&Selector) -> bool) -> bool {
-        self.user.all_selectors().any(|it| it.allows_row(self.row) && allows(it))
+        self.user.all_selectors().any(|it| it.allows_call(self.row, self.args) && allows(it))
     }
 }
 
@@ -101,6 +103,11 @@ impl Rights for Grant<'_> {
 }
 
 impl Selector {
+    /// Whether the rules allow this command, as a whole or with its first argument.
+    fn allows_call(&self, row: RowId, args: &[&[u8]]) -> bool {
+        self.allows_row(row) || self.allows_first_arg(row, args.get(1).copied())
+    }
+
     /// Whether one pattern covers all keys with this prefix: it matches the prefix, and ends in a
     /// wildcard.
     fn allows_prefix(&self, prefix: &[u8], grants: fn(&KeyPattern) -> bool) -> bool {
@@ -119,10 +126,7 @@ impl Selector {
         if let Some(allowed) = &self.databases {
             check_databases(request, allowed)?;
         }
-        if !spec.flags.contains(Flags::NO_AUTH)
-            && !self.allows_row(row)
-            && !self.allows_first_arg(row, args.get(1).copied())
-        {
+        if !spec.flags.contains(Flags::NO_AUTH) && !self.allows_call(row, args) {
             return Err(Denied::Command);
         }
         if !self.all_keys && !spec.keys.is_empty() {

@@ -60,8 +60,9 @@ pub const CATEGORIES: &[(Categories, &str)] = &[
 
 /// Commands of Redis 6.2 to 8.8 that this server lacks, or can be built without.
 const ABSENT_COMMANDS: &str = "arcount ardel ardelrange arget argetrange argrep arinfo arinsert \
-    arlastitems arlen armget armset arnext arop arring arscan arseek arset cluster|migration stralgo \
-    trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim";
+    arlastitems arlen armget armset arnext arop arring arscan arseek arset cf.debug cluster|migration \
+    stralgo trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem \
+    vsetattr vsim";
 /// Prefixes of the commands of modules that Redis 8 bundles.
 const ABSENT_PREFIXES: [&str; 6] = ["json.", "ft.", "_ft.", "search.", "ts.", "timeseries."];
 
@@ -72,7 +73,11 @@ pub fn is_absent(name: &[u8], commands: &dyn Commands) -> bool {
     let is_listed = ABSENT_COMMANDS.split(' ').any(|absent| absent.as_bytes() == name);
     let has_prefix = name.iter().all(u8::is_ascii_graphic)
         && ABSENT_PREFIXES.iter().any(|prefix| name.starts_with(prefix.as_bytes()));
-    is_listed && commands.by_name(name).is_none()
+    // This server's FT.DEBUG takes only TTL.
+    let is_debugging =
+        has_prefix && command == b"ft.debug" && name != command && name != b"ft.debug|ttl";
+    is_debugging
+        || is_listed && commands.by_name(name).is_none()
         || has_prefix && commands.by_name(command).is_none()
 }
 

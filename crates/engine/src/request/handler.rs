@@ -72,7 +72,8 @@ pub(crate) fn run_data(
     call: Call<'_>,
     (reply, reply_max): (Reply<'_>, usize),
 ) -> Result<Option<Box<Block>>> {
-    let user = session.access.user.as_deref().map(|user| Grant { user, row: call.row.id });
+    let grant = |user| Grant { user, row: call.row.id, args: call.args };
+    let user = session.access.user.as_deref().map(grant);
     let caller = Caller { db: session.db, no_touch: session.no_touch, reply_max, user };
     let result = worker.with_data(engine, locked, caller, |data| call_handler(data, call, reply));
     if worker.follows && !worker.must_obey() && call.row.spec.flags.contains(Flags::WRITE) {
