@@ -193,6 +193,13 @@ impl Catalog {
     pub(crate) fn as_commands(&self, mut each: impl FnMut(&[&[u8]])) {
         for (name, index) in &self.indexes {
             let mut words = Vec::from_iter(index.schema.words.iter().map(Vec::as_slice));
+            // An alias or a synonym starts the timer of a RediSearch replica. It does not see the
+            // queries here, and would delete the documents. So its index is permanent.
+            let is_named = self.aliases.values().any(|it| it == name);
+            if index.schema.idle_max_ms.is_some() && (is_named || !index.synonyms().is_empty()) {
+                let end = index.schema.options_end;
+                words.splice(end..end, [&b"TEMPORARY"[..], b"-1"]);
+            }
             // The receiver has the keys already, and must index them.
             let skip = words.iter().position(|word| is(word, "skipinitialscan"));
             skip.filter(|_| index.schema.skips_scan)

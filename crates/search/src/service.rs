@@ -420,7 +420,7 @@ impl Service for Search {
     fn expire(&self, data: &mut Data<'_>) {
         for index in self.catalog().indexes.values() {
             if index.left_ms(data.env.now.steady_ms) == Some(0) {
-                self.drop_index(data, index, true);
+                self.drop_index(data, index, index.schema.owns_documents());
             }
         }
     }

@@ -169,7 +169,7 @@ fn create(ctx: &mut Ctx<'_>, repeated: Repeated) -> Result {
     }
     let schema = Schema::parse(&ctx.args[2..])?;
     check_rights(ctx, &schema)?;
-    if schema.idle_max_ms.is_some() {
+    if schema.owns_documents() {
         check_deletion(ctx, &schema)?;
     }
     let skips_scan = schema.skips_scan;
@@ -220,7 +220,7 @@ fn drop_index(ctx: &mut Ctx<'_>, repeated: Repeated, deletes: &str) -> Result {
     {
         return Err(error!("Unknown argument"));
     }
-    let is_temporary = index.schema.idle_max_ms.is_some();
+    let is_temporary = index.schema.owns_documents();
     let deletes = is(option, deletes) || is_temporary && !is(option, "_forcekeepdocs");
     if deletes {
         check_deletion(ctx, &index.schema)?;

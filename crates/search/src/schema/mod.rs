@@ -38,6 +38,8 @@ pub(crate) struct Schema {
     pub(crate) skips_scan: bool,
     /// TEMPORARY: the milliseconds without a use after which the index and its documents are deleted.
     pub(crate) idle_max_ms: Option<i64>,
+    /// The position of SCHEMA among the words.
+    pub(crate) options_end: usize,
     pub(crate) fields: Vec<Field>,
 }
 

@@ -56,6 +56,7 @@ impl Schema {
                 _ => schema.option(word, &mut args)?,
             }
         }
+        schema.options_end = words.len() - args.left() - 1;
         [schema.language_field, schema.score_field, schema.payload_field] =
             special.map(|name| name.map(|name| schema.raw_place(name)));
         if args.left() == 0 {
@@ -74,6 +75,11 @@ impl Schema {
             schema.filter = Some(Filter { text: text.to_vec(), expression, inputs });
         }
         Ok(schema)
+    }
+
+    /// Whether the documents end with the index. RediSearch ends `TEMPORARY 0` before it has any.
+    pub(crate) fn owns_documents(&self) -> bool {
+        self.idle_max_ms.is_some_and(|ms| ms > 0)
     }
 
     fn option(&mut self, word: &[u8], args: &mut Cursor<'_>) -> Result {

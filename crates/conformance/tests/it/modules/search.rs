@@ -172,6 +172,44 @@ fn a_temporary_index_ends_on_the_primary_and_takes_its_documents() {
 }
 
 #[test]
+fn a_new_replica_keeps_the_documents_of_a_temporary_index_that_is_in_use() {
+    for program in [Program::Ochre, STACK].into_iter().filter(Program::is_available) {
+        let primary = Server::ochre(&["--repl-diskless-sync-delay", "0"]);
+        let (replica, mut client) = (Server::start(&program, &[]), primary.client());
+        let lines = "FT.CREATE a TEMPORARY 3 PREFIX 1 a SCHEMA t TEXT;FT.ALIASADD other a;HSET a t x;\
+            FT.CREATE b TEMPORARY 3 PREFIX 1 b SCHEMA t TEXT;FT.SYNUPDATE b g x y;HSET b t x;FT.DICTADD d w";
+        lines.split(';').for_each(|line| assert_eq!(client.line(line).error(), None, "{line}"));
+        let mut follower = replica.client();
+        follower.line(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+        let mut query = || {
+            for line in ["FT.SEARCH a x LIMIT 0 0", "FT.SEARCH b x LIMIT 0 0"] {
+                assert_eq!(client.shown(line), "[(int) 1]");
+            }
+        };
+        wait_until("the definitions have arrived", || {
+            query();
+            (follower.shown("FT.DICTDUMP d") == r#"["w"]"#).then_some(())
+        });
+        for _ in 0..40 {
+            query();
+            std::thread::sleep(std::time::Duration::from_millis(100));
+        }
+        assert_eq!(follower.integer("DBSIZE"), 2);
+        assert_eq!(follower.shown("FT.SEARCH other x LIMIT 0 0"), "[(int) 1]");
+    }
+}
+
+#[test]
+fn an_index_without_a_lifetime_deletes_nothing() {
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    client.line("HSET d t word");
+    assert_eq!(client.shown("FT.CREATE none TEMPORARY 0 SCHEMA t TEXT"), "OK");
+    wait_until("it has ended", || (client.shown("FT._LIST") == "[]").then_some(()));
+    assert_eq!(client.integer("DBSIZE"), 1);
+}
+
+#[test]
 fn a_temporary_index_stays_temporary_in_files_and_waits_during_a_pause() {
     for program in [Program::Ochre, STACK].into_iter().filter(Program::is_available) {
         let folder = Folder::new("temporary");
@@ -297,6 +335,19 @@ fn a_user_needs_all_prefixes_of_an_index() {
     ] {
         assert!(user.shown(line).contains("NOPERM"), "{line}");
     }
+}
+
+#[test]
+fn a_user_can_be_bound_to_one_index() {
+    let server = Server::ochre(&[]);
+    let mut client = server.client();
+    client.line("FT.CREATE own SCHEMA t TEXT");
+    client.line("FT.CREATE other SCHEMA t TEXT");
+    let rules = "on >pw ~* +ft.search|own -cf.debug -ft.debug|gc_forceinvoke";
+    assert_eq!(client.shown(&format!("ACL SETUSER reader {rules}")), "OK");
+    client.line("AUTH reader pw");
+    assert_eq!(client.shown("FT.SEARCH own *"), "[(int) 0]");
+    assert!(client.shown("FT.SEARCH other *").contains("NOPERM"));
 }
 
 #[test]
