@@ -35,6 +35,6 @@ for (;;) {
   const [found, id, body, attempt] = await call("job_take", "queue", "mail", delivery, 30_000, 5);
   if (!found) break;
   console.log(`job ${id}, attempt ${attempt}: a mail to ${JSON.parse(body)}`);
-  await call("job_end", "queue", "mail", delivery);
+  await call("job_end", "queue", "mail", delivery, id);
 }
 await server.close();

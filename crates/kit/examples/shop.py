@@ -42,4 +42,4 @@ finally:
 while (reply := call("job_take", "queue", "mail", delivery := new_id(), 30_000, 5))[0]:
     _, job_id, body, attempt, _ = reply
     print(f"job {job_id}, attempt {attempt}: a mail to {json.loads(body)}")
-    call("job_end", "queue", "mail", delivery)
+    call("job_end", "queue", "mail", delivery, job_id)

@@ -117,10 +117,10 @@ define('job_renew', 'id lease_ms:n', WHEN_FULL, function(key, id, lease_ms)
   return run(queue_renew, {name('job'), name('due')}, {id, lease_ms})
 end)
 
-define('job_end', 'id [retry_in_ms:z]', WHEN_FULL, function(key, id, retry_in_ms)
+define('job_end', 'id job_id [retry_in_ms:z]', WHEN_FULL, function(key, id, job_id, retry_in_ms)
   local name = names_of(key, 'queue')
   -- The next job_take counts the tries.
-  local args = {id, retry_in_ms and 'RETRY' or 'DONE', retry_in_ms or 0, 2 ^ 53, name('wake'), publish()}
+  local args = {id, retry_in_ms and 'RETRY' or 'DONE', retry_in_ms or 0, 2 ^ 53, name('wake'), publish(), job_id}
   return run(queue_done, {name('job'), name('due'), name('dead')}, args)
 end)
 

@@ -88,11 +88,16 @@ async fn repeated_calls_count_once() {
         twice("job_take mail a 30000 2")[1].starts_with("[(int) 1, \"order7\", \"5\", (int) 1, ")
     );
     assert_eq!(twice("job_renew mail a 30000"), ["(int) 1"; 2]);
-    assert_eq!(twice("job_end mail a 0"), ["(int) 1"; 2]);
+    assert_eq!(twice("job_end mail a order7 0"), ["(int) 1"; 2]);
     assert!(
         twice("job_take mail b 30000 2")[1].starts_with("[(int) 1, \"order7\", \"5\", (int) 2, ")
     );
-    assert_eq!(twice("job_end mail b"), ["(int) 1", "(int) 0"]);
+    assert_eq!(twice("job_end mail b order7"), ["(int) 1", "(int) 0"]);
+    // A delayed job_take takes another job under the same id. The repeated job_end must spare it.
+    twice("job_send mail order9 7");
+    twice("job_take mail b 30000 2");
+    assert_eq!(twice("job_end mail b order7"), ["(int) 0"; 2]);
+    assert_eq!(twice("job_end mail b order9"), ["(int) 1", "(int) 0"]);
     assert!(twice("job_take mail c 30000 2")[1].starts_with("[(int) 0, "));
     assert_eq!(kit.queue::<u32>("mail").len().await.unwrap(), 1);
 }
@@ -144,13 +149,13 @@ async fn bad_arguments_and_a_full_server_change_nothing() {
     }
     assert_eq!(client.integer("DBSIZE"), 0);
     call(client, "lock stock a 999999999999");
-    kit_of(&server).await.queue("mail").send(&1).await.unwrap();
+    kit_of(&server).await.queue("mail").send_with_id("j", &1).await.unwrap();
     client.line("CONFIG SET maxmemory 1");
     for line in ["lock other a 1000", "job_send mail a 1", "limit a a 1 1 1", "cache_fill a a 1"] {
         assert!(call(client, line).contains("OOM"), "{line}");
     }
     for line in
-        ["unlock stock a", "job_take mail a 30000 5", "job_end mail a", "cache_invalidate a a"]
+        ["unlock stock a", "job_take mail a 30000 5", "job_end mail a j", "cache_invalidate a a"]
     {
         assert!(call(client, line).trim_start_matches('[').starts_with("(int) 1"), "{line}");
     }
