@@ -52,7 +52,7 @@ const SECOND_TIER: &[Stage] = &[
     stage("packages", "the Debian package, image, compose files and chart; needs root", |_| {
         crate::dist::check()
     }),
-    stage("crates", "the crates as they would be published", crates),
+    stage("crates", "the crates as they would be published, and a server without features", crates),
 ];
 
 /// Runs the first tier.
@@ -200,6 +200,7 @@ fn docs(tally: &mut Tally) -> Result<()> {
 
 /// `cargo package` builds each crate from its own archive, with the others as if from a registry.
 fn crates(_: &mut Tally) -> Result<()> {
+    cargo::run("clippy -p ochre-server --no-default-features --quiet -- -D warnings")?;
     let mut package = cargo::command("package --workspace --allow-dirty --quiet");
     let private = "bench conformance features fuzz kit-integrations sim testkit".split(' ');
     package.args(private.map(|name| format!("--exclude=ochre-{name}")));
