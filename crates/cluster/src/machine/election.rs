@@ -64,8 +64,14 @@ impl Machine {
         };
         if !is_manual && !self.has_fresh_data() {
             if !std::mem::replace(&mut self.election.is_refusal_logged, true) {
-                let text = "Not taking over from the failed primary: the data is older than cluster-replica-validity-factor allows";
-                self.log(Level::Notice, text.into());
+                let reason = match self.facts.data_age {
+                    Some(_) => "the data is older than cluster-replica-validity-factor allows",
+                    None => "this replica has not synchronized with it",
+                };
+                let text = format!(
+                    "Not taking over from the failed primary: {reason}. CLUSTER FAILOVER FORCE overrides this."
+                );
+                self.log(Level::Notice, text);
             }
             return;
         }
