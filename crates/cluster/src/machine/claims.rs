@@ -188,9 +188,9 @@ impl Machine {
             self.deferred_steps.remove(&slot);
         }
         // The import continues from the source's successor, but ends if another shard takes the
-        // slot.
+        // slot. It also ends if this shard does, which the source may have joined by now.
         if let Some(source) = self.importing.get(&slot).copied() {
-            match self.nodes[source].facts.shard == shard {
+            match self.nodes[source].facts.shard == shard && shard != self.my().facts.shard {
                 true => self.importing.insert(slot, to),
                 false => self.importing.remove(&slot),
             };

@@ -113,6 +113,24 @@ fn a_lagging_replica_forgets_the_steps_of_an_old_move() {
 }
 
 #[test]
+fn a_replica_ends_an_import_whose_source_has_joined_its_shard() {
+    let mut net = Net::cluster(1);
+    let (target, source) = (net.id(0), net.id(1));
+    for action in [Action::Importing(source), Action::Node(target)] {
+        net.handle(3, Input::Replicated(Replicated::Step(SetSlot { slot: 6000, action })));
+    }
+    // A source that has lost its last slot follows the target. That news may outrun the target's claim.
+    let replica = &mut net.hosts[3].machine;
+    let key = replica.nodes.find(&source).unwrap();
+    replica.nodes[key].facts.shard = replica.my().facts.shard;
+    assert_eq!(net.run(0, &format!("SETSLOT 6000 IMPORTING {source}")), Answer::Ok);
+    assert_eq!(net.run(0, &format!("SETSLOT 6000 NODE {target}")), Answer::Ok);
+    net.pass(1000);
+    assert_eq!(net.view(3).owner(6000).unwrap().id, target);
+    assert_eq!(net.view(3).open_slots().count(), 0);
+}
+
+#[test]
 fn a_forgotten_node_stays_away_from_all_for_a_minute() {
     let mut net = Net::cluster(1);
     let id = net.id(3);
