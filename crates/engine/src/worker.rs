@@ -19,6 +19,7 @@ use ochre_keyspace::shard::DbIndex;
 use ochre_resp::request::ArgRange;
 
 use crate::engine::Engine;
+use crate::maintenance::field_expiry::FieldRound;
 use crate::state::config::RuntimeConfig;
 use crate::state::own_keys::OwnKeys;
 use crate::state::pause::Pause;
@@ -52,6 +53,7 @@ pub struct Worker {
     pub evictor: Evictor,
     /// The progress of active expiry.
     pub expire: ExpireCycle,
+    pub(crate) field_round: FieldRound,
     /// The queue for freeing large values in the background.
     pub bin: LazyFree,
     /// Calls that are not yet in the shared statistics: row and nanoseconds.
@@ -158,6 +160,7 @@ impl Worker {
             work: PendingEffects::new(seed),
             evictor: Evictor::new(seed ^ 0x5DEE_CE66),
             expire: ExpireCycle::default(),
+            field_round: FieldRound::default(),
             bin,
             calls: Vec::new(),
             calls_attributed: 0,

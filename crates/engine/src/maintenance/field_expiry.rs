@@ -1,7 +1,7 @@
 //! Active expiry of hash fields.
 //!
-//! Each event loop handles its share of the shards, as for keys. A run first collects the due
-//! hashes and visits each once, so an early deadline costs one check per run.
+//! Each event loop handles its share of the shards, as for keys. A round visits each of them, and may
+//! span several runs. A visit first collects the due hashes, so an early deadline costs one check.
 
 use std::sync::Arc;
 
@@ -13,25 +13,34 @@ use crate::engine::Engine;
 use crate::request::commit::commit;
 use crate::worker::{Caller, Worker};
 
-/// Maximum hashes processed per shard and run.
+/// Maximum hashes processed per visit of a shard.
 const HASHES: usize = 64;
 /// Maximum fields removed from one hash at a time.
 const FIELDS: usize = 64;
 /// Fields removed under one lock, after which each further hash loses only one.
 const FIELDS_PER_LOCK: usize = 256;
 
-/// Removes expired fields in the shards `owner`, `owner + loops`, ... for one pass, or until
-/// `out_of_time`. Returns true if work remains.
+/// The position of one event loop's round.
+#[derive(Debug, Default)]
+pub(crate) struct FieldRound {
+    /// Shards that this round has visited.
+    visited: usize,
+    /// A visit has left expired fields behind.
+    has_left_some: bool,
+}
+
+/// Removes expired fields in the shards `owner`, `owner + loops`, ..., resuming where the last run
+/// stopped. Ends with the round, or at `out_of_time`. Returns true if work remains.
 pub fn run(
     engine: &'static Engine,
     worker: &mut Worker,
     (owner, loops): (usize, usize),
     mut out_of_time: impl FnMut() -> bool,
 ) -> bool {
-    let mut more = false;
-    for id in (owner..engine.shards.count()).step_by(loops) {
+    for id in (owner..engine.shards.count()).step_by(loops).skip(worker.field_round.visited) {
         let id = id as ShardId;
-        // A busy shard is skipped; the next run visits it again.
+        worker.field_round.visited += 1;
+        // A busy shard is skipped; the next round visits it again.
         let Ok(mut locked) = worker.runner.lock_shards(id..id + 1) else { continue };
         let mut due: Vec<(u16, Arc<[u8]>)> = Vec::new();
         let now = worker.now.unix_ms;
@@ -45,7 +54,7 @@ pub fn run(
                 }
             }
         }
-        more |= due.len() == HASHES;
+        worker.field_round.has_left_some |= due.len() == HASHES;
         let mut left = FIELDS_PER_LOCK;
         for (db, name) in due {
             // This also indexes the hash again if fields with TTLs remain.
@@ -55,12 +64,12 @@ pub fn run(
             });
             commit(engine, worker, &mut locked, db);
             left = left.saturating_sub(dropped);
-            more |= dropped == most;
+            worker.field_round.has_left_some |= dropped == most;
         }
         drop(locked);
         if out_of_time() {
             return true;
         }
     }
-    more
+    std::mem::take(&mut worker.field_round).has_left_some
 }

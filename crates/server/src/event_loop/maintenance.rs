@@ -3,12 +3,17 @@
 //! An event loop checks for work `hz` times a second. Expiry runs in steps of [`STEP_NS`] and uses
 //! a bounded share of the loop's time. Sockets are polled between steps, so a client waits for at
 //! most one step. Loop 0 also runs the steps of [`crate::event_loop::defrag`], which has its own share of time.
+//!
+//! Each tick starts a round of expiry for keys and one for hash fields. A round that has ended waits
+//! for the next tick, so an idle loop goes to sleep however many steps its rounds take.
 
 use std::sync::atomic::Ordering;
 
 use ochre_engine::engine::Engine;
+use ochre_engine::maintenance::{expiry, field_expiry};
 use ochre_engine::state::pause::Pause;
 use ochre_engine::worker::Worker;
+use ochre_keyspace::expire::Expired;
 
 use crate::event_loop::defrag::Defragmenter;
 use crate::process::clock::Clock;
@@ -30,12 +35,15 @@ pub(crate) struct Maintenance {
     loops: usize,
     /// Start of the last step, in nanoseconds.
     last_ns: u64,
-    /// Time of the last RSS query, in nanoseconds.
-    asked_ns: u64,
+    /// Time of the last tick, in nanoseconds.
+    tick_ns: u64,
     /// Remaining time budget, in nanoseconds.
     credit_ns: u64,
-    /// The last step of expiry stopped for lack of time.
+    /// The last step has left work.
     more: bool,
+    /// Whether the rounds of expiry for keys and for hash fields are unfinished.
+    has_keys_left: bool,
+    has_fields_left: bool,
     files_at_ms: i64,
     defrag: Option<Defragmenter>,
     huge_pages: HugePages,
@@ -52,9 +60,11 @@ impl Maintenance {
             owner,
             loops,
             last_ns: 0,
-            asked_ns: 0,
+            tick_ns: 0,
             credit_ns: 0,
             more: false,
+            has_keys_left: false,
+            has_fields_left: false,
             files_at_ms: 0,
             defrag: (owner == 0).then(Defragmenter::new),
             huge_pages: HugePages::begin(),
@@ -135,10 +145,12 @@ impl Maintenance {
     fn look(&mut self, engine: &'static Engine, worker: &mut Worker, clock: &Clock, now_ns: u64) {
         ochre_base::memory::note_peak();
         self.more = false;
+        let is_tick = now_ns - self.tick_ns >= Self::look_ms(worker) * 1_000_000;
+        if is_tick {
+            (self.tick_ns, self.has_keys_left, self.has_fields_left) = (now_ns, true, true);
+        }
         // Steps run back to back; query the kernel only once per tick.
-        let is_time = now_ns - self.asked_ns >= Self::look_ms(worker) * 1_000_000;
-        if self.owner == 0 && is_time {
-            self.asked_ns = now_ns;
+        if self.owner == 0 && is_tick {
             let (used, resident) = (ochre_base::memory::used() as u64, resident() as u64);
             self.huge_pages.look(worker.runtime.settings.huge_pages, used, resident);
         }
@@ -174,18 +186,15 @@ impl Maintenance {
         began_ns: u64,
         step_ns: u64,
     ) {
-        let done = ochre_engine::maintenance::expiry::run(
-            engine,
-            worker,
-            (self.owner, self.loops),
-            || clock.ticks_ns() - began_ns >= step_ns,
-        );
-        let fields_left = ochre_engine::maintenance::field_expiry::run(
-            engine,
-            worker,
-            (self.owner, self.loops),
-            || clock.ticks_ns() - began_ns >= step_ns,
-        );
+        let share = (self.owner, self.loops);
+        let out_of_time = || clock.ticks_ns() - began_ns >= step_ns;
+        let mut done = Expired::default();
+        if self.has_keys_left {
+            done = expiry::run(engine, worker, share, out_of_time);
+            self.has_keys_left = done.out_of_time;
+        }
+        self.has_fields_left =
+            self.has_fields_left && field_expiry::run(engine, worker, share, out_of_time);
         let elapsed_us = (clock.ticks_ns() - began_ns) / 1000;
         let elapsed_ms = elapsed_us / 1000;
         let threshold_ms = worker.runtime.settings.latency_monitor_threshold_ms;
@@ -193,10 +202,10 @@ impl Maintenance {
             let now_s = worker.now.unix_ms / 1000;
             engine.latency(|monitor| monitor.add("expire-cycle", now_s, elapsed_ms));
         }
-        self.more = done.out_of_time || fields_left;
+        self.more = self.has_keys_left || self.has_fields_left;
         let mut stats = engine.stats(worker.index);
         stats.expire_cycle_us += elapsed_us;
-        if done.out_of_time {
+        if done.out_of_time && done.keys > 0 {
             stats.expire_time_cap_reached += 1;
         }
     }

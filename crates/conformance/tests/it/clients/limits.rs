@@ -378,6 +378,19 @@ fn open_files_max() -> usize {
     line.and_then(|line| line.split_whitespace().nth(3)?.parse().ok()).unwrap_or(1024)
 }
 
+/// A round of active expiry takes several steps, and must come to its end all the same.
+#[test]
+fn an_idle_server_sleeps() {
+    let server = Server::ochre(&["--hz", "1"]);
+    let mut client = server.client();
+    let mut count = |name| client.info("stats", name).parse::<f64>().unwrap();
+    let (began, before) = (Instant::now(), count("eventloop_cycles"));
+    std::thread::sleep(Duration::from_secs(3));
+    let cycles = count("eventloop_cycles") - before;
+    assert!(cycles < 200.0 * began.elapsed().as_secs_f64(), "{cycles} iterations");
+    assert_eq!(count("expired_time_cap_reached_count"), 0.0);
+}
+
 #[test]
 fn ten_thousand_idle_connections_cost_little() {
     let count = (open_files_max() - 400).min(10_000);
