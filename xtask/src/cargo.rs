@@ -44,6 +44,36 @@ pub(crate) fn target_dir() -> PathBuf {
     root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 
+/// Removes the sources and builds that an earlier `cargo package` has left of this workspace's crates.
+/// Cargo takes them for published, so it would use them again as long as the version is the same.
+pub(crate) fn forget_packaged_crates() -> Result<()> {
+    let entries =
+        |folder: PathBuf| std::fs::read_dir(folder).into_iter().flatten().map(|it| Ok(it?.path()));
+    let name_of =
+        |path: &PathBuf| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    let home = std::env::var_os("CARGO_HOME").context("CARGO_HOME is not set")?;
+    // A registry without a host is a local one.
+    for registry in entries(PathBuf::from(home).join("registry/src")).collect::<Result<Vec<_>>>()? {
+        for source in entries(registry.clone()).filter(|_| name_of(&registry).starts_with('-')) {
+            let source = source?;
+            if name_of(&source).starts_with("ochre-") {
+                std::fs::remove_dir_all(source)?;
+            }
+        }
+    }
+    for list in entries(target_dir().join("debug/deps")) {
+        let (name, list) = list.map(|list| (name_of(&list), list))?;
+        if let Some(stem) = name.strip_suffix(".d").filter(|it| it.starts_with("ochre_"))
+            && std::fs::read_to_string(&list)?.contains("/registry/src/-")
+            && let library = list.with_file_name(format!("lib{stem}.rlib"))
+            && library.exists()
+        {
+            std::fs::remove_file(library)?;
+        }
+    }
+    Ok(())
+}
+
 /// Builds the programs and the conformance tests. Selecting the test gives the dependencies the
 /// features that they have in all other tests, so nothing is compiled twice.
 pub(crate) fn build_server() -> Result<()> {

@@ -201,6 +201,7 @@ fn docs(tally: &mut Tally) -> Result<()> {
 /// `cargo package` builds each crate from its own archive, with the others as if from a registry.
 fn crates(_: &mut Tally) -> Result<()> {
     cargo::run("clippy -p ochre-server --no-default-features --quiet -- -D warnings")?;
+    cargo::forget_packaged_crates()?;
     let mut package = cargo::command("package --workspace --allow-dirty --quiet");
     let private = "bench conformance features fuzz kit-integrations sim testkit".split(' ');
     package.args(private.map(|name| format!("--exclude=ochre-{name}")));
