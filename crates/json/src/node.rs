@@ -19,7 +19,7 @@
 //! inside never moves it.
 //!
 //! Invariants: only this crate writes these bytes, so readers trust them. The names in an object are
-//! distinct. At most [`DEPTH_MAX`] containers enclose a value.
+//! distinct. At most `DEPTH_MAX` containers enclose a value.
 
 use std::cmp::Ordering;
 

@@ -1,7 +1,7 @@
 //! Admits queries, slows writers down, and runs the background threads of the services.
 //!
 //! The threads exist while a service is on. Writers do not wake them: that would cost a system call.
-//! They look for work every [`IDLE`], and a query does what is left itself.
+//! They look for work every `IDLE`, and a query does what is left itself.
 
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;

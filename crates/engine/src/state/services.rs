@@ -2,7 +2,7 @@
 //!
 //! No thread waits here. A client leaves a waker and is put back, in three cases:
 //!
-//! - [`QUERIES_MAX`] queries are running. A slow query occupies a spare thread, and the other
+//! - `QUERIES_MAX` queries are running. A slow query occupies a spare thread, and the other
 //!   commands must find one too.
 //! - Its query needs an index that is still being built.
 //! - It would add to the work of a service that is behind.
