@@ -19,7 +19,6 @@ use ochre_keyspace::shard::DbIndex;
 use ochre_resp::request::ArgRange;
 
 use crate::engine::Engine;
-use crate::maintenance::field_expiry::FieldRound;
 use crate::state::config::RuntimeConfig;
 use crate::state::own_keys::OwnKeys;
 use crate::state::pause::Pause;
@@ -122,6 +121,15 @@ pub(crate) struct Obeyed {
 pub(crate) struct PutBack {
     pub(crate) refusal: Refusal,
     pub(crate) need: Need,
+}
+
+/// The position of an event loop's round of active expiry for hash fields.
+#[derive(Debug, Default)]
+pub(crate) struct FieldRound {
+    /// Shards that this round has visited.
+    pub(crate) visited: usize,
+    /// A visit has left expired fields behind.
+    pub(crate) has_left_some: bool,
 }
 
 /// The facts about a command's caller that its handler sees.

@@ -20,15 +20,6 @@ const FIELDS: usize = 64;
 /// Fields removed under one lock, after which each further hash loses only one.
 const FIELDS_PER_LOCK: usize = 256;
 
-/// The position of one event loop's round.
-#[derive(Debug, Default)]
-pub(crate) struct FieldRound {
-    /// Shards that this round has visited.
-    visited: usize,
-    /// A visit has left expired fields behind.
-    has_left_some: bool,
-}
-
 /// Removes expired fields in the shards `owner`, `owner + loops`, ..., resuming where the last run
 /// stopped. Ends with the round, or at `out_of_time`. Returns true if work remains.
 pub fn run(
