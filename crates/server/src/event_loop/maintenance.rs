@@ -169,7 +169,10 @@ impl Maintenance {
         if engine.active_expire.load(Ordering::Relaxed) && !paused {
             ochre_engine::maintenance::own_keys::expire(engine, worker);
         }
+        // A replica that leaves eviction to its primary may stay above the limit for good.
+        let evicts = !(worker.follows && worker.runtime.settings.replica.ignore_maxmemory);
         self.more |= !paused
+            && evicts
             && over_maxmemory(worker)
             && ochre_engine::maintenance::eviction::make_room(engine, worker) == Ok(true)
             && over_maxmemory(worker);

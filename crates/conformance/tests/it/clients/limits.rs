@@ -381,7 +381,16 @@ fn open_files_max() -> usize {
 /// A round of active expiry takes several steps, and must come to its end all the same.
 #[test]
 fn an_idle_server_sleeps() {
-    let server = Server::ochre(&["--hz", "1"]);
+    check_sleep(&["--hz", "1"]);
+}
+
+#[test]
+fn an_idle_replica_sleeps_above_maxmemory() {
+    check_sleep(&["--hz", "1", "--maxmemory", "1", "--replicaof", "127.0.0.1", "1"]);
+}
+
+fn check_sleep(options: &[&str]) {
+    let server = Server::ochre(options);
     let mut client = server.client();
     let mut count = |name| client.info("stats", name).parse::<f64>().unwrap();
     let (began, before) = (Instant::now(), count("eventloop_cycles"));
