@@ -78,7 +78,7 @@ pub struct Grant<'a> {
     pub user: &'a User,
     /// The command.
     pub row: RowId,
-    /// Its arguments, including its name.
+    /// The command's arguments, including its name.
     pub args: &'a [&'a [u8]],
 }
 
