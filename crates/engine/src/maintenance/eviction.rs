@@ -12,23 +12,33 @@ use crate::request::commit::commit;
 use crate::state::pause::Pause;
 use crate::worker::{Caller, Worker};
 
-/// Evicts keys until memory is below `maxmemory` or the time budget runs out. Returns false if
-/// memory stays above and no key can be evicted, and fails if the keys to evict are in use. The
-/// worker has entered.
+/// The state of memory after [`make_room`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Room {
+    /// Memory is within the limit, or the limit does not apply now.
+    Enough,
+    /// The time budget ran out. Commands may run, and a further call evicts more.
+    Evicting,
+    /// Memory is above the limit, and no key can be evicted.
+    Full,
+}
+
+/// Evicts keys until memory is below `maxmemory` or the time budget runs out. Fails if the keys to
+/// evict are in use. The worker has entered.
 #[cold]
-pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<bool, Refusal> {
+pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<Room, Refusal> {
     let limit = worker.runtime.maxmemory;
     if worker.follows && worker.runtime.settings.replica.ignore_maxmemory {
         // A replica leaves eviction to its primary.
-        return Ok(true);
+        return Ok(Room::Enough);
     }
     if ochre_base::memory::counted() <= limit || engine.pause(worker.now.steady_ms) != Pause::Off {
         // CLIENT PAUSE promises that the data stays as it is.
-        return Ok(true);
+        return Ok(Room::Enough);
     }
     let evicts = worker.runtime.policy != ochre_keyspace::evict::Policy::NoEviction;
     if !evicts || worker.runtime.settings.import_mode {
-        return Ok(false);
+        return Ok(Room::Full);
     }
     let order = Order {
         policy: worker.runtime.policy,
@@ -38,12 +48,13 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<bool, R
     let start = engine.host.ticks_ns();
     let patience = patience_ns(worker.runtime.settings.eviction_tenacity);
     let mut evicted = 0u64;
-    let fits = loop {
+    let room = loop {
         let keeps = |name: &[u8]| engine.cluster.imports_key(name);
         let Victim { mut locked, db, name } =
             match worker.evictor.choose(&worker.runner, &order, &keeps) {
                 Ok(Some(victim)) => victim,
-                Ok(None) => break Ok(ochre_base::memory::counted() <= limit),
+                Ok(None) if ochre_base::memory::counted() <= limit => break Ok(Room::Enough),
+                Ok(None) => break Ok(Room::Full),
                 Err(refusal) => break Err(refusal),
             };
         worker.with_data(engine, &mut locked, Caller::server(db), |data| {
@@ -52,16 +63,16 @@ pub fn make_room(engine: &'static Engine, worker: &mut Worker) -> Result<bool, R
         commit(engine, worker, &mut locked, db);
         evicted += 1;
         if ochre_base::memory::counted() <= limit {
-            break Ok(true);
+            break Ok(Room::Enough);
         }
         // Values queued for lazy freeing still count as used memory. After the time budget the
         // command proceeds, as in Redis while eviction makes progress.
         if evicted.is_multiple_of(16) && engine.host.ticks_ns() - start > patience {
-            break Ok(true);
+            break Ok(Room::Evicting);
         }
     };
     engine.stats(worker.index).evicted_keys += evicted;
-    fits
+    room
 }
 
 /// Converts `maxmemory-eviction-tenacity` to a time budget: zero at 0, 500 us at 10, unlimited

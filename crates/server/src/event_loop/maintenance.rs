@@ -10,6 +10,7 @@
 use std::sync::atomic::Ordering;
 
 use ochre_engine::engine::Engine;
+use ochre_engine::maintenance::eviction::{Room, make_room};
 use ochre_engine::maintenance::{expiry, field_expiry};
 use ochre_engine::state::pause::Pause;
 use ochre_engine::worker::Worker;
@@ -49,7 +50,7 @@ pub(crate) struct Maintenance {
     huge_pages: HugePages,
 }
 
-/// Whether eviction work remains that commands did not finish.
+/// Whether a limit is set, and memory is above it.
 fn over_maxmemory(worker: &Worker) -> bool {
     worker.runtime.maxmemory > 0 && ochre_base::memory::counted() > worker.runtime.maxmemory
 }
@@ -169,13 +170,7 @@ impl Maintenance {
         if engine.active_expire.load(Ordering::Relaxed) && !paused {
             ochre_engine::maintenance::own_keys::expire(engine, worker);
         }
-        // A replica that leaves eviction to its primary may stay above the limit for good.
-        let evicts = !(worker.follows && worker.runtime.settings.replica.ignore_maxmemory);
-        self.more |= !paused
-            && evicts
-            && over_maxmemory(worker)
-            && ochre_engine::maintenance::eviction::make_room(engine, worker) == Ok(true)
-            && over_maxmemory(worker);
+        self.more |= over_maxmemory(worker) && make_room(engine, worker) == Ok(Room::Evicting);
         if self.owner == 0 {
             engine.over_maxmemory.lock().sample(over_maxmemory(worker), worker.now.steady_ms);
         }

@@ -14,7 +14,7 @@ use crate::actions::acl;
 use crate::cluster::route;
 use crate::context::Context;
 use crate::engine::Engine;
-use crate::maintenance::eviction::make_room;
+use crate::maintenance::eviction::{Room, make_room};
 use crate::request::handler;
 use crate::state::acl::is_one_command;
 use crate::state::clients::{FLAG_CAPA_REDIRECT, FLAG_READONLY};
@@ -211,11 +211,12 @@ pub(super) fn busy_script(cx: &mut Context<'_>, request: &Request<'_>) -> Verdic
 /// can allocate.
 pub(super) fn out_of_memory(cx: &mut Context<'_>, request: &Request<'_>) -> Verdict {
     // No key is evicted from a data set that is still loading.
-    let fits = if cx.engine.loading.is_on() { Ok(true) } else { make_room(cx.engine, cx.worker) };
-    cx.worker.is_out_of_memory = fits == Ok(false);
-    match fits {
-        Ok(true) => Ok(()),
-        Ok(false) => refuse_if(any_has(cx, request, Flags::DENYOOM), OOM),
+    let room =
+        if cx.engine.loading.is_on() { Ok(Room::Enough) } else { make_room(cx.engine, cx.worker) };
+    cx.worker.is_out_of_memory = room == Ok(Room::Full);
+    match room {
+        Ok(Room::Enough | Room::Evicting) => Ok(()),
+        Ok(Room::Full) => refuse_if(any_has(cx, request, Flags::DENYOOM), OOM),
         Err(refusal) if any_has(cx, request, Flags::DENYOOM | Flags::RUNS_SCRIPT) => {
             Err(Stop::PutBack(refusal))
         }
