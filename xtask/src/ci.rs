@@ -176,19 +176,23 @@ fn unit(tally: &mut Tally) -> Result<()> {
 }
 
 fn server(tally: &mut Tally) -> Result<()> {
-    count_tests(integration_tests().env("OCHRE_TIER", "first"), tally)
+    count_tests(integration_tests()?.env("OCHRE_TIER", "first"), tally)
 }
 
 /// The bucket tests and the bad day have stages of their own.
 fn peers(tally: &mut Tally) -> Result<()> {
-    let mut tests = integration_tests();
+    let mut tests = integration_tests()?;
     count_tests(tests.args(["--skip", BUCKETS, "--skip", BAD_DAY]).env("OCHRE_TIER", "full"), tally)
 }
 
-fn integration_tests() -> Command {
+/// Builds the server, and returns the command for all integration tests. They check the server's
+/// age against its list of sources. The stage `crates` replaces that list, and `cargo test` does not
+/// write it again.
+fn integration_tests() -> Result<Command> {
+    cargo::build_server()?;
     let mut tests = cargo::command("test --workspace --test * --no-fail-fast --");
     tests.arg(TEST_THREADS);
-    tests
+    Ok(tests)
 }
 
 fn docs(tally: &mut Tally) -> Result<()> {
