@@ -1,18 +1,21 @@
-//! Elections: a replica of a failed primary asks the voting primaries for their votes in a new epoch, and takes over with a
-//! majority. Each primary votes once in an epoch.
+//! Elections: a replica of a failed primary asks the voting primaries for their votes in a new epoch,
+//! and takes over with a majority. Each primary votes for one candidate in an epoch.
 //!
 //! The delay before the request grows with the replica's rank, so that the one with the most data
 //! asks first. Redis waits half a second or more; here, as in Valkey 9, the delay is a fraction of
 //! the node timeout, and zero for a replica that knows itself to be the best.
 //!
 //! A manual failover ends long before an election expires, so its request is repeated: a voter may
-//! have just started, or have lost its link.
+//! have just started, or a message may have been lost. A voter answers the repeated request with the
+//! same vote, and the candidate counts each voter once. Redis and Valkey count every vote that
+//! arrives, but they never ask twice in an epoch.
 
 use std::collections::BTreeSet;
 
 use ochre_base::clock::Millis;
 
 use super::{Key, Machine, Unsaved, WARM_UP};
+use crate::LinkId;
 use crate::mutation::Mutation;
 use crate::output::Level;
 use crate::wire::{Body, Header, flags, message_flags};
@@ -272,16 +275,20 @@ impl Machine {
         self.ask_for_claims(old);
     }
 
-    /// Handles a replica's vote request.
-    pub(super) fn consider_vote(&mut self, sender: Key, header: &Header) {
+    /// Handles a replica's vote request. The vote returns on the request's `link`, because this
+    /// node's own link to the candidate may not be open.
+    pub(super) fn consider_vote(&mut self, sender: Key, link: LinkId, header: &Header) {
         if !self.my().votes() || self.now - self.started_at < WARM_UP {
             return;
         }
         let is_forced = header.message_flags & message_flags::FORCE_ACK != 0;
         let primary = self.primary_of(sender).filter(|_| self.nodes[sender].facts.is_replica);
+        let is_taken = self.last_vote_epoch >= self.current_epoch
+            && self.voted_for != Some(header.sender)
+            && !self.has(Mutation::VoteTwice);
         let refusal = if header.current_epoch < self.current_epoch {
             Some(format!("reqEpoch ({}) < curEpoch({})", header.current_epoch, self.current_epoch))
-        } else if self.last_vote_epoch >= self.current_epoch && !self.has(Mutation::VoteTwice) {
+        } else if is_taken {
             Some(format!("already voted for epoch {}", self.current_epoch))
         } else {
             match primary {
@@ -309,7 +316,7 @@ impl Machine {
             self.send_update(sender, owner);
             return;
         }
-        self.last_vote_epoch = self.current_epoch;
+        (self.last_vote_epoch, self.voted_for) = (self.current_epoch, Some(header.sender));
         self.promised();
         let text = format!(
             "Failover auth granted to {} for epoch {}",
@@ -317,7 +324,7 @@ impl Machine {
             self.current_epoch
         );
         self.log(Level::Notice, text);
-        self.send_to(sender, Body::AuthAck, 0);
+        self.send_on(link, Body::AuthAck, 0);
     }
 
     /// Finds a requested slot whose owner has a newer claim than the candidate.

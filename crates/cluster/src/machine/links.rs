@@ -249,10 +249,15 @@ impl Machine {
         let Some(link) = self.nodes[key].link.filter(|link| self.links[link].is_open) else {
             return false;
         };
+        self.send_on(link, body, message_flags);
+        true
+    }
+
+    /// Sends a message on a link, unless that has been closed.
+    pub(super) fn send_on(&mut self, link: LinkId, body: Body, message_flags: u8) {
         let number = body.number();
         let message = Message { header: Some(self.header(message_flags)), body };
         self.send(link, number, &message.encode().into());
-        true
     }
 
     /// Sends a message to all connected nodes.

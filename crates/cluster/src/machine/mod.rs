@@ -98,6 +98,8 @@ pub struct Machine {
     next_link: LinkId,
     current_epoch: u64,
     last_vote_epoch: u64,
+    /// The candidate that got the last vote. It is not saved, so a restarted node repeats no vote.
+    voted_for: Option<NodeId>,
     unknown_vars: String,
     /// Blacklisted nodes and the time at which each ban expires.
     forgotten: BTreeMap<NodeId, Millis>,
@@ -185,6 +187,7 @@ impl Machine {
             next_link: 1,
             current_epoch: 0,
             last_vote_epoch: 0,
+            voted_for: None,
             unknown_vars: String::new(),
             forgotten: BTreeMap::new(),
             is_ok: false,

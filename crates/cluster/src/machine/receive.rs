@@ -46,7 +46,7 @@ impl Machine {
             body => {
                 // Only known nodes are trusted. A node in handshake still has a temporary ID.
                 if let Some(sender) = known {
-                    self.obey(sender, &header, body);
+                    self.obey(sender, link, &header, body);
                 }
             }
         }
@@ -160,7 +160,7 @@ impl Machine {
     }
 
     /// Handles any message other than a heartbeat from a known node.
-    fn obey(&mut self, sender: Key, header: &Header, body: Body) {
+    fn obey(&mut self, sender: Key, link: LinkId, header: &Header, body: Body) {
         match body {
             Body::Fail(id) => {
                 if let Some(key) = self.nodes.find(&id) {
@@ -170,7 +170,7 @@ impl Machine {
             Body::Publish { kind, channel, message } => {
                 self.out.push(Output::Deliver { kind, channel, message });
             }
-            Body::AuthRequest => self.consider_vote(sender, header),
+            Body::AuthRequest => self.consider_vote(sender, link, header),
             Body::AuthAck => self.count_vote(sender, header),
             Body::Update { config_epoch, id, slots } => self.take_update(config_epoch, &id, &slots),
             Body::ManualFailover => self.asked_to_pause(sender),

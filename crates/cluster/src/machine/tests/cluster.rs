@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::output::PubSub;
+use crate::wire::Body;
 
 #[test]
 fn nodes_that_meet_agree() {
@@ -74,6 +75,34 @@ fn a_manual_failover_asks_again_a_voter_that_had_just_started() {
     assert_eq!(net.run(3, "FAILOVER FORCE"), Answer::Ok);
     net.pass(2500);
     assert_eq!(net.view(2).owner(0).unwrap().id, net.id(3));
+}
+
+#[test]
+fn a_voter_needs_no_link_of_its_own_to_the_candidate() {
+    let mut net = Net::cluster(1);
+    net.kill(0);
+    assert_eq!(net.run(1, &format!("CLUSTERLINK KILL TO {}", net.id(3))), Answer::Ok);
+    assert_eq!(net.run(3, "FAILOVER FORCE"), Answer::Ok);
+    assert_eq!(net.view(2).owner(0).unwrap().id, net.id(3));
+}
+
+#[test]
+fn a_lost_vote_is_repeated_for_the_same_candidate_only() {
+    let mut net = Net::cluster(2);
+    let filter = |number| format!("DROP-CLUSTER-PACKET-FILTER {number}");
+    let votes = |net: &Net| net.hosts[2].machine.stats.sent[usize::from(Body::AuthAck.number())];
+    let epoch = net.hosts[4].machine.current_epoch;
+    assert_eq!(net.run(3, &filter(i32::from(Body::AuthAck.number()))), Answer::Ok);
+    assert_eq!(net.run(3, "FAILOVER FORCE"), Answer::Ok);
+    assert_eq!((votes(&net), net.view(2).owner(0).unwrap().id), (1, net.id(0)));
+    // Another replica asks in the same epoch.
+    net.hosts[4].machine.current_epoch = epoch;
+    assert_eq!(net.run(4, "FAILOVER FORCE"), Answer::Ok);
+    assert_eq!(votes(&net), 1);
+    net.kill(4);
+    assert_eq!(net.run(3, &filter(-1)), Answer::Ok);
+    net.pass(1100);
+    assert_eq!((votes(&net), net.view(2).owner(0).unwrap().id), (2, net.id(3)));
 }
 
 #[test]
