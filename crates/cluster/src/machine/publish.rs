@@ -122,11 +122,13 @@ impl Machine {
         }
     }
 
+    /// Lists the links of known nodes. One that is still connecting is included: it may be open a
+    /// moment later, and the view stays for [`VITALS_PERIOD`].
     fn shown_links(&self) -> Vec<view::Link> {
         let mut links = Vec::new();
         for (_, node) in self.nodes.iter() {
             for id in [node.link, node.inbound].into_iter().flatten() {
-                let Some(link) = self.links.get(&id).filter(|link| link.is_open) else { continue };
+                let Some(link) = self.links.get(&id) else { continue };
                 links.push(view::Link {
                     node: node.facts.id,
                     is_outbound: link.is_outbound,

@@ -98,7 +98,7 @@ impl Cluster {
         view.replicas(&view.me().id).filter(|node| node.health == Health::Up).count() as u64
     }
 
-    /// Number of open bus links, and the bytes queued on them.
+    /// Number of bus links, and the bytes queued on them.
     pub(crate) fn links(&self) -> (usize, u64) {
         let Some(view) = self.handle().map(|handle| handle.view()) else { return (0, 0) };
         (view.links.len(), view.links.iter().map(|link| link.queued_bytes).sum())

@@ -106,6 +106,25 @@ fn a_lost_vote_is_repeated_for_the_same_candidate_only() {
 }
 
 #[test]
+fn a_link_that_is_being_replaced_is_listed_in_every_view() {
+    // The replacement falls on each tick between two views in turn.
+    for ticks in 0..5 {
+        let mut net = Net::cluster(0);
+        let config = Config { link_sendbuf_limit: 1, ..config() };
+        net.handle(0, Input::Config(Box::new(config)));
+        net.pass(1000 + 100 * ticks);
+        let machine = &net.hosts[0].machine;
+        let link = machine.nodes[machine.nodes.find(&net.id(1)).unwrap()].link.unwrap();
+        net.handle(0, Input::Queued { link, bytes: 2 });
+        for _ in 0..5 {
+            net.pass(100);
+            assert_eq!(net.view(0).links.iter().filter(|link| link.is_outbound).count(), 2);
+        }
+        assert_eq!(net.view(0).stats.links_over_limit, 1);
+    }
+}
+
+#[test]
 fn an_orphaned_primary_gets_a_replica_of_another_one() {
     let mut net = Net::cluster(3);
     let id = net.id(0);
