@@ -50,19 +50,22 @@ impl OomScore {
     /// Updates the score if the role `version` has changed.
     #[inline]
     pub(crate) fn follow_role(&self, version: u64, is_replica: impl FnOnce() -> bool) {
-        if self.role.load(Ordering::Relaxed) != version {
-            self.change_role(version, is_replica());
+        if self.role.load(Ordering::Acquire) != version {
+            self.change_role(version, is_replica);
         }
     }
 
+    /// All event loops race here. The role is read under the lock, so a late loop writes no old score.
+    /// The version is stored last, so no loop replies while another is still writing.
     #[cold]
-    fn change_role(&self, version: u64, is_replica: bool) {
+    fn change_role(&self, version: u64, is_replica: impl FnOnce() -> bool) {
         let mut state = self.state.lock();
-        self.role.store(version, Ordering::Relaxed);
-        let Some(rule) = state.rule else { return };
-        if let Err(error) = state.act(rule, is_replica) {
+        if let Some(rule) = state.rule
+            && let Err(error) = state.act(rule, is_replica())
+        {
             log::warning(&format!("Unable to write {FILE}: {error}"));
         }
+        self.role.store(version, Ordering::Release);
     }
 }
 
@@ -100,6 +103,18 @@ fn read() -> io::Result<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_role_is_read_under_the_lock_and_before_its_version_is_stored() {
+        let score = OomScore::default();
+        score.change(Rule { mode: OomMode::Left, primary: 0, replica: 0 }, false).unwrap();
+        let mut seen = None;
+        score.follow_role(1, || {
+            seen = Some((score.state.is_locked(), score.role.load(Ordering::Acquire)));
+            true
+        });
+        assert_eq!((seen, score.role.load(Ordering::Acquire)), (Some((true, 0)), 1));
+    }
 
     #[test]
     fn values_are_added_or_taken() {
