@@ -296,6 +296,9 @@ impl Running {
 
     fn start_loops(&self, polls: Vec<LoopPoll>, seed: u64) -> io::Result<()> {
         let (engine, shared) = (self.engine, self.shared);
+        // Once a loop runs, only CONFIG SET may change the ports.
+        let settings = &engine.runtime().0.settings;
+        self.host.open_web(engine, settings).map_err(|(_, why)| io::Error::other(why))?;
         let (bin, queue) = LazyFree::with_thread();
         instance::spawn("lazy-free", move || lazyfree::drain(&queue))?;
         for (index, poll) in polls.into_iter().enumerate() {
@@ -308,9 +311,7 @@ impl Running {
         (1..=2).try_for_each(|spare| {
             let worker = Worker::new(engine, 0, bin.clone(), seed ^ spare);
             EventLoop::spare(engine, shared, worker).start()
-        })?;
-        let settings = &engine.runtime().0.settings;
-        self.host.open_web(engine, settings).map_err(|(_, why)| io::Error::other(why))
+        })
     }
 }
 

@@ -77,6 +77,17 @@ fn a_replica_is_ready_only_with_its_link() {
     assert_eq!(get(port, "/livez").status, 200);
 }
 
+/// If the start opened the ports later, it could undo an early CONFIG SET of them.
+#[test]
+fn the_port_is_open_before_the_first_command_runs() {
+    for _ in 0..5 {
+        let port = free_port();
+        // The first loops serve while the others start.
+        let _server = Server::ochre(&["--io-threads", "128", "--metrics-port", &port.to_string()]);
+        assert_eq!(get(port, "/livez").status, 200);
+    }
+}
+
 #[test]
 fn a_sentinel_has_metrics_and_probes() {
     let (primary, port) = (ochre(&[]), free_port());
