@@ -102,6 +102,15 @@ impl Machine {
         self.count();
     }
 
+    /// Plans the election at once if `failed` is this replica's primary, and a sibling ranks higher.
+    /// That sibling waits for this replica's offset. It asks for votes only at a tick, which keeps
+    /// apart the elections of shards that fail together.
+    pub(super) fn plan_if_outranked(&mut self, failed: Key) {
+        if self.my_primary() == Some(failed) && self.rank(failed) > 0 {
+            self.run_election();
+        }
+    }
+
     /// Whether this replica's data is recent enough for a failover.
     fn has_fresh_data(&self) -> bool {
         let timeout = self.config.node_timeout;

@@ -86,6 +86,7 @@ impl Machine {
         let node = &mut self.nodes[key];
         (node.facts.health, node.failed_at) = (Health::Failed, Some(now));
         self.changed();
+        self.plan_if_outranked(key);
     }
 
     /// Handles a PONG: clears the suspicion, and possibly the failure.

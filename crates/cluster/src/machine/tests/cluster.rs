@@ -36,6 +36,28 @@ fn a_replica_takes_the_place_of_its_failed_primary() {
 }
 
 #[test]
+fn the_best_replica_does_not_wait_for_the_tick_of_its_sibling() {
+    let mut net = Net::cluster(2);
+    assert_eq!(net.run(4, &format!("REPLICATE {}", net.id(0))), Answer::Ok);
+    net.pass(2000);
+    net.kill(0);
+    // Only the primaries tick, so the replicas learn of the failure from a message.
+    for _ in 0..40 {
+        net.now += 100;
+        for at in [1, 2] {
+            net.handle(at, Input::Tick);
+            net.deliver();
+        }
+    }
+    let (best, other) = if net.id(3) < net.id(4) { (3, 4) } else { (4, 3) };
+    assert!(net.hosts[other].log.iter().any(|line| line.contains("(rank #1,")));
+    assert_eq!(net.view(1).owner(7).unwrap().id, net.id(0));
+    net.handle(best, Input::Tick);
+    net.deliver();
+    assert_eq!(net.view(1).owner(7).unwrap().id, net.id(best));
+}
+
+#[test]
 fn a_minority_stops_serving_and_the_rest_does_not() {
     let mut net = Net::cluster(1);
     net.kill(1);
