@@ -90,14 +90,14 @@ fn planted_bugs_are_found() {
     // To save time, start at a seed known to expose the bug. Later seeds expose it too.
     for (mutation, rules, from) in [
         (Mutation::UnsyncedVote, &["C3"][..], 0),
-        (Mutation::VoteTwice, &["C1"], 75),
+        (Mutation::VoteTwice, &["C1"], 181),
         (Mutation::CountReplicas, &["C4"], 1),
-        (Mutation::ReportsNeverAge, &["C4"], 5),
-        (Mutation::KeepEpoch, &["C2", "C7"], 12),
+        (Mutation::ReportsNeverAge, &["C4"], 12),
+        (Mutation::KeepEpoch, &["C2", "C7"], 18),
         (Mutation::WinByPlurality, &["C2", "C5", "C6", "C7"], 160),
         (Mutation::ServeInMinority, &["C5"], 221),
         (Mutation::TrustOldClaims, &["C2", "C6", "C7", "C8"], 1),
-        (Mutation::YieldImportedSlots, &["C6", "C7"], 6197),
+        (Mutation::YieldImportedSlots, &["C6", "C7"], 6543),
         (Mutation::TrustEmptyStart, &["C6"], 9),
         (Mutation::ForgetOpenSlots, &["C6", "C7", "C8"], 180),
     ] {
