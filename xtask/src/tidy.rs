@@ -2,7 +2,6 @@
 
 mod features;
 mod layers;
-mod links;
 
 use std::path::{Path, PathBuf};
 
@@ -95,7 +94,7 @@ const LINES_MAX: usize = 800;
 pub(crate) fn run() -> Result<()> {
     let mut complaints = edges()?;
     complaints.extend(features::complaints()?);
-    complaints.extend(links::complaints()?);
+    complaints.extend(crate::pages::dead_links()?);
     for path in sources(&root())? {
         let text = std::fs::read_to_string(&path)?;
         let name = path.strip_prefix(root()).unwrap_or(&path).display().to_string();

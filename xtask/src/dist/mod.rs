@@ -7,7 +7,7 @@
 //!
 //! The task stops at the first failed step. `packaging/check` tests the result.
 
-pub(crate) mod book;
+mod book;
 mod manual;
 mod packages;
 mod programs;

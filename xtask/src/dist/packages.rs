@@ -8,7 +8,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::{FEATURES, PROGRAMS, SERVER_NAMES, VERSION, copy, host, manual, write};
+use super::{FEATURES, PROGRAMS, SERVER_NAMES, VERSION, book, copy, host, manual, write};
 use crate::{cargo, output_of, root, succeed};
 
 /// Makes the tree and its archive, and returns the tree.
@@ -25,8 +25,8 @@ pub(super) fn archive(programs: &Path, work: &Path, dist: &Path) -> Result<PathB
         .iter()
         .try_for_each(|name| symlink("ochre-server", tree.join("bin").join(name)))?;
     manual::add(&tree)?;
-    let pages = ["README.md", "CHANGELOG.md", "COMPAT.md", "SECURITY.md", "docs"];
-    for file in pages.into_iter().chain(["LICENSE-APACHE", "LICENSE-MIT"]) {
+    book::copy_pages(&doc)?;
+    for file in ["LICENSE-APACHE", "LICENSE-MIT"] {
         copy(file, &doc.join(file))?;
     }
     for file in ["ochre.conf", "sentinel.conf", "systemd", "prometheus", "grafana"] {
@@ -83,6 +83,7 @@ pub(super) fn debian(tree: &Path, work: &Path, dist: &Path) -> Result<()> {
     }
     fs::create_dir_all(top.join("var/lib/ochre"))?;
     fs::remove_file(doc.join("LICENSE-APACHE"))?;
+    symlink("../../common-licenses/Apache-2.0", doc.join("LICENSE-APACHE"))?;
     fs::remove_dir_all(doc.join("examples/systemd"))?;
     let date = output_of(Command::new("date").arg("--rfc-email"))?;
     let control = fs::read_to_string(root().join("packaging/debian/control"))?;
