@@ -188,7 +188,7 @@ impl PendingEffects {
     pub fn discard(&mut self) {
         self.effects.clear();
         self.ready.clear();
-        self.raw.clear();
+        ochre_keyspace::log::recycle(&mut self.raw);
         self.deleted.keys = 0;
         self.pushes = None;
     }

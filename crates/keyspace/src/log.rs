@@ -34,6 +34,18 @@ const CHUNK: usize = 64 * 1024;
 const CHUNK_MIN: usize = 4 * 1024;
 /// Minimum backlog size, as in Redis and Valkey.
 const LIMIT_MIN: usize = 16 * 1024;
+/// Maximum bytes that a buffer keeps between two records.
+const BUFFER_KEPT: usize = 256 * 1024;
+
+/// Empties a buffer that carries records to or from the log. A large one is freed, because it would
+/// count against `maxmemory` for good.
+#[inline]
+pub fn recycle<T>(buffer: &mut Vec<T>) {
+    buffer.clear();
+    if buffer.capacity() * size_of::<T>() > BUFFER_KEPT {
+        *buffer = Vec::new();
+    }
+}
 
 /// Effects of one command, transaction or script, in order; built without a lock and appended once.
 #[derive(Debug, Default)]
@@ -82,10 +94,10 @@ impl Effects {
         self.ends.is_empty()
     }
 
-    /// Removes all effects and keeps the capacity.
+    /// Removes all effects.
     pub fn clear(&mut self) {
-        self.bytes.clear();
-        self.ends.clear();
+        recycle(&mut self.bytes);
+        recycle(&mut self.ends);
         (self.done, self.mark) = (false, None);
     }
 

@@ -78,7 +78,7 @@ pub(crate) fn log(engine: &Engine, work: &mut PendingEffects, db: DbIndex) {
     if !work.raw.is_empty() {
         engine.log.append_raw(&work.raw, db, work.effects.mark);
         work.effects.clear();
-        work.raw.clear();
+        ochre_keyspace::log::recycle(&mut work.raw);
     } else if !work.effects.is_empty() {
         work.logged_to = engine.log.append(&work.effects);
         work.logged_bytes = work.effects.bytes();

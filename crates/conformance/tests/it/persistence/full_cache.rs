@@ -4,6 +4,8 @@ use ochre_base::rng::Rng;
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Server};
 
+use crate::replication::replica::{await_link, follow, ochre};
+
 const VALUE_BYTES: usize = 3000;
 
 /// A cache of 30 MB that has evicted for a while. Each snapshot stands still until [`let_go`].
@@ -213,5 +215,25 @@ fn a_cancelled_save_or_rewrite_has_not_failed() {
         cache.let_go();
         let log = cache.server.log();
         assert!(log.contains("was cancelled") && !log.contains("error"), "{log}");
+    }
+}
+
+/// A replica's backlog holds the whole record for a while, but that memory does not count.
+#[test]
+fn no_copy_of_a_large_write_counts_against_maxmemory() {
+    let servers =
+        [(); 2].map(|()| ochre(&["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"]));
+    let mut clients = servers.each_ref().map(Server::client);
+    follow(&mut clients[1], &servers[0]);
+    await_link(&mut clients[1]);
+    let script = "for _ = 1, 5000 do redis.call('SET', 'key', ('x'):rep(10000)) end return 1";
+    assert_eq!(clients[0].integer(&format!("EVAL \"{script}\" 0")), 1);
+    assert!(clients[0].line("WAITAOF 1 1 0").error().is_none());
+    for (client, role) in clients.iter_mut().zip(["primary", "replica"]) {
+        wait_until(&format!("the {role} has freed the 50 MB of commands"), || {
+            let [used, uncounted] = ["used_memory", "mem_not_counted_for_evict"]
+                .map(|name| client.info("memory", name).parse::<u64>().unwrap());
+            (used < uncounted + (30 << 20)).then_some(())
+        });
     }
 }

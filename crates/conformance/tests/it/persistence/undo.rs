@@ -305,7 +305,8 @@ fn a_recovery_evicts_no_newer_key_and_works_with_renamed_commands() {
     let mut client = server.client();
     let fill =
         "EVAL \"for id = 1, 10000 do redis.call('SET', ARGV[1] .. id, ('x'):rep(1000)) end\" 0";
-    run(&mut client, &format!("{fill} old;FLUSHALL;{fill} new"));
+    // The AOF's buffers must not shrink between the two readings.
+    run(&mut client, &format!("{fill} old;FLUSHALL;{fill} new;WAITAOF 1 0 0"));
     let [used, uncounted] = ["used_memory", "mem_not_counted_for_evict"]
         .map(|name| client.info("memory", name).parse::<u64>().unwrap());
     run(&mut client, &format!("CONFIG SET maxmemory {}", used - uncounted + 7_000_000));

@@ -331,7 +331,6 @@ impl Aof {
 fn write_pending(state: &mut State, engine: &Engine, settings: &Settings) -> io::Result<()> {
     let Some(file) = state.file.clone() else { return Ok(()) };
     let mut scratch = std::mem::take(&mut state.scratch);
-    scratch.clear();
     scratch.extend_from_slice(&state.head);
     let head = scratch.len();
     let read = engine.log.read_for_aof(state.written, &mut scratch);
@@ -376,7 +375,7 @@ fn write_pending(state: &mut State, engine: &Engine, settings: &Settings) -> io:
         // Remove any partial write, so that the retry starts at a record boundary.
         file.set_len(state.file_bytes)?;
     }
-    scratch.shrink_to(64 << 10);
+    ochre_keyspace::log::recycle(&mut scratch);
     state.scratch = scratch;
     result
 }
