@@ -162,7 +162,7 @@ fn replicas_files_and_copies_have_the_same_digest() {
     let expected = state(&mut client);
     assert!(expected[1].contains("{t}json") && expected[2].contains("{t}series"), "{expected:?}");
     wait_until("the replica has it all", || (state(&mut follower) == expected).then_some(()));
-    // It would resynchronize after the first reload, and DEBUG RELOAD is refused during a snapshot.
+    // The replica would resynchronize after DEBUG LOADAOF, and its snapshot would fail DEBUG RELOAD.
     drop(replica);
     for reload in ["DEBUG LOADAOF", "DEBUG RELOAD"] {
         assert_eq!((client.shown(reload), state(&mut client)), ("OK".into(), expected.clone()));
