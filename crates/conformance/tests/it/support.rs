@@ -1,5 +1,8 @@
 //! Small helpers that tests of several subjects share.
 
+use std::path::Path;
+use std::process::Command;
+
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Server, Value};
 
@@ -39,4 +42,14 @@ pub(crate) fn await_blocked(client: &mut Client, count: usize) {
     wait_until("clients wait", || {
         (client.info("clients", "blocked_clients") == count.to_string()).then_some(())
     });
+}
+
+/// Creates an executable shell script that runs `line`.
+///
+/// A child process writes the file. If this process did, a fork by another test could inherit the
+/// open file, and running the script would fail with "Text file busy".
+pub(crate) fn write_script(path: &Path, line: &str) {
+    const WRITE: &str = r#"printf '#!/bin/sh\n%s\n' "$1" > "$2" && chmod 755 "$2""#;
+    let status = Command::new("sh").args(["-c", WRITE, "sh", line]).arg(path).status().unwrap();
+    assert!(status.success(), "cannot write {}", path.display());
 }

@@ -8,7 +8,7 @@ use ochre_testkit::oracle::{Norm, Resp};
 use ochre_testkit::{Client, Program, Server, Value};
 
 use super::launch::value_of;
-use crate::support::{debug_server, reply_text};
+use crate::support::{debug_server, reply_text, write_script};
 use crate::{check, redis7_pair};
 
 #[test]
@@ -255,10 +255,7 @@ fn with_file(text: &str, options: &[&str]) -> (Server, std::path::PathBuf) {
     // The file is the first argument, before the options that every test server gets.
     let launcher = folder.join(format!("{stamp}.sh"));
     let binary = Program::Ochre.find().expect("ochre-server is built");
-    let script = format!("#!/bin/sh\nexec {} {} \"$@\"\n", binary.display(), file.display());
-    std::fs::write(&launcher, script).unwrap();
-    let run = Command::new("chmod").arg("755").arg(&launcher).status().unwrap();
-    assert!(run.success());
+    write_script(&launcher, &format!("exec {} {} \"$@\"", binary.display(), file.display()));
     (Server::start(&Program::At(launcher), options), file)
 }
 

@@ -10,10 +10,10 @@ mod failover_load;
 pub(crate) mod watch;
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 
 use ochre_testkit::{Program, Server, Value};
 
+use crate::support::write_script;
 use watch::{Kind, Watcher, eventually, watch};
 
 /// An INFO field of a server; empty if it is unavailable, as during a role change.
@@ -251,9 +251,7 @@ fn scripts_are_told() {
     let folder = servers[1].dir().to_owned();
     let script = |name: &str| {
         let path = folder.join(name);
-        let text = format!("#!/bin/sh\necho \"$@\" >> {}/{name}.out\n", folder.display());
-        fs::write(&path, text).unwrap();
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+        write_script(&path, &format!("echo \"$@\" >> {}.out", path.display()));
         path.display().to_string()
     };
     let lines = [

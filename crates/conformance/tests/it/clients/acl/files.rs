@@ -6,6 +6,7 @@ use ochre_testkit::line::words;
 use ochre_testkit::{Program, Server};
 
 use crate::peers::personality::{Side, families};
+use crate::support::write_script;
 
 /// Ochre and each family start with the same ACL file and change it in the same way.
 #[test]
@@ -83,10 +84,7 @@ fn with_file(program: &Program, compat: Option<&str>, text: &str) -> (Server, Pa
     let launcher = folder.join("launch.sh");
     let (binary, file_name) = (program.find().unwrap(), file.display());
     let compat = compat.map(|name| format!(" --compat {name}")).unwrap_or_default();
-    let script = format!("#!/bin/sh\nexec {} {file_name} \"$@\"{compat}\n", binary.display());
-    std::fs::write(&launcher, script).unwrap();
-    let run = std::process::Command::new("chmod").arg("755").arg(&launcher).status().unwrap();
-    assert!(run.success());
+    write_script(&launcher, &format!("exec {} {file_name} \"$@\"{compat}", binary.display()));
     (Server::start(&Program::At(launcher), &[]), file)
 }
 
