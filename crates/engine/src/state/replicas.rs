@@ -89,6 +89,8 @@ struct DoubtfulStart {
     loaded: Option<String>,
     /// The offset up to which that history has no write that the snapshot lacks.
     complete_to: AtomicU64,
+    /// The server has found a snapshot file.
+    had_file: bool,
 }
 
 impl History {
@@ -240,10 +242,10 @@ impl Replicas {
     }
 
     /// Records that the data comes from no AOF, but from a snapshot with this ID and offset, or from none.
-    pub fn doubt_start(&self, snapshot: Option<(String, u64)>) {
+    pub fn doubt_start(&self, snapshot: Option<(String, u64)>, had_file: bool) {
         let (loaded, offset) = snapshot.unzip();
         let (id, complete_to) = (self.history().id, offset.unwrap_or(0).into());
-        self.doubtful_start.get_or_init(|| DoubtfulStart { id, loaded, complete_to });
+        self.doubtful_start.get_or_init(|| DoubtfulStart { id, loaded, complete_to, had_file });
     }
 
     /// The doubtful start, while its history lasts.
@@ -256,7 +258,7 @@ impl Replicas {
         Some(self.doubt()?.complete_to.load(Ordering::Relaxed))
     }
 
-    /// Whether the start has lost writes of a replica that had followed the history `id` up to `offset`.
+    /// Whether the start has certainly lost writes of a replica that had followed `id` up to `offset`.
     /// The last `idle_bytes` of its stream have changed no data. If nothing is lost, the start is
     /// complete up to `offset` from now on.
     pub(crate) fn has_lost(&self, id: &[u8], offset: u64, idle_bytes: u64) -> bool {
@@ -266,7 +268,8 @@ impl Replicas {
         let is_same_history = start.loaded.as_ref().is_some_and(|loaded| loaded.as_bytes() == id);
         let written_to = offset.saturating_sub(idle_bytes);
         if !is_same_history || written_to > start.complete_to.load(Ordering::Relaxed) {
-            return true;
+            // A snapshot names only its last history, so it may be newer than the replica's data.
+            return !start.had_file;
         }
         start.complete_to.fetch_max(offset, Ordering::Relaxed);
         false

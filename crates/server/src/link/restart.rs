@@ -5,7 +5,7 @@
 //! INFO, and an Ochre sentinel fails over. Otherwise, and after that time, it saves its data under
 //! another name and synchronizes.
 //!
-//! An Ochre primary knows whether it may have lost writes, and answers NOHISTORY. Of any other primary
+//! An Ochre primary answers NOHISTORY if it has started without any data file. Of any other primary
 //! the replica knows only that its ID is new and its offset lower.
 
 use std::io;

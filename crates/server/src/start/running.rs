@@ -271,7 +271,8 @@ impl Running {
                 link::history::take_up(engine, &settings.dbfilename, expired);
             }
             if !has_aof {
-                engine.replicas.doubt_start(link::history::of_file(&settings.dbfilename));
+                let snapshot = link::history::of_file(&settings.dbfilename);
+                engine.replicas.doubt_start(snapshot, files::may_exist(&settings.dbfilename));
             }
             drop(loading);
         }

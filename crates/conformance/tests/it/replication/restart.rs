@@ -86,11 +86,9 @@ fn sentinels_fail_over_a_primary_that_comes_back_empty() {
 fn without_sentinels_the_replica_keeps_its_data_in_a_file() {
     let mut primary = Primary::start(Program::Ochre, &[]);
     let replica = primary.replica(&[]);
-    primary.write("saved", 1);
-    assert_eq!(primary.server.client().shown("SAVE"), "OK");
     primary.write("precious", 1);
     primary.restart();
-    await_keys(&replica, 1);
+    await_keys(&replica, 0);
     assert!(
         replica.log().contains("The old data is in dump.rdb.before-resync"),
         "{}",
@@ -136,6 +134,24 @@ fn a_primary_that_has_lost_nothing_is_followed_at_once() {
         await_keys(&replica, 3);
         assert!(!replica.log().contains("restarted without"), "{options:?}: {}", replica.log());
     }
+}
+
+/// After two restarts, the primary's snapshot no longer names the replica's history.
+#[test]
+fn a_primary_with_a_snapshot_never_answers_nohistory() {
+    let mut primary = Primary::start(Program::Ochre, &[]);
+    let replica = primary.replica(&[]);
+    primary.write("old", 1);
+    // The replica is refused until it gets its right password back.
+    assert_eq!(replica.client().shown("CONFIG SET masteruser unknown masterauth wrong"), "OK");
+    for key in ["first", "second"] {
+        primary.write(key, 0);
+        assert_eq!(primary.server.client().shown("SAVE"), "OK");
+        primary.restart();
+    }
+    assert_eq!(replica.client().shown("CONFIG SET masteruser '' masterauth ''"), "OK");
+    await_keys(&replica, 3);
+    assert!(!replica.log().contains("restarted without"), "{}", replica.log());
 }
 
 #[test]
