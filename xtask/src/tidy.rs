@@ -27,7 +27,8 @@ const EDGES: &[(&str, &[&str])] = &[
     ("config", &["base", "resp"]),
     ("observe", &["base"]),
     ("aof", &["base"]),
-    ("backup", &["rdb"]),
+    ("disk", &[]),
+    ("backup", &["disk", "rdb"]),
     ("script", &["base", "resp", "command"]),
     ("pubsub", &["base"]),
     ("replication", &["base", "resp"]),
@@ -48,6 +49,7 @@ const EDGES: &[(&str, &[&str])] = &[
         "server",
         &[
             "backup",
+            "disk",
             "base",
             "resp",
             "types",
@@ -145,7 +147,8 @@ fn imports(manifest: &str) -> Vec<String> {
     names
 }
 
-fn sources(folder: &Path) -> Result<Vec<PathBuf>> {
+/// The Rust files under `folder`.
+pub(crate) fn sources(folder: &Path) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(folder)? {
         let path = entry?.path();

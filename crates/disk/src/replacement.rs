@@ -1,0 +1,122 @@
+//! The only way to replace a file: write a temporary one, sync it, rename it, sync the directory.
+//!
+//! The types enforce that order. A [`Temporary`] can be written but not renamed. Its sync turns it
+//! into a [`Replacement`], which can be renamed but not written. Dropping either removes the file.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use crate::device::Access;
+use crate::file::File;
+use crate::names::{link, metadata, remove, rename};
+
+/// A new file under a temporary name.
+#[derive(Debug)]
+pub struct Temporary {
+    file: File,
+    path: PathBuf,
+    is_renamed: bool,
+}
+
+impl Temporary {
+    /// Creates an empty file. An older file of that name is removed.
+    pub fn create(path: &Path) -> io::Result<Self> {
+        Self::with_mode(path, None)
+    }
+
+    /// Creates an empty file in the directory of `target`, with a name derived from it.
+    pub fn beside(target: &Path) -> io::Result<Self> {
+        Self::create(&name_beside(target))
+    }
+
+    fn with_mode(path: &Path, mode: Option<u32>) -> io::Result<Self> {
+        let file = match File::with(path, Access::Create(mode)) {
+            // The old file is not truncated: after a power cut it may have its final name too.
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                remove(path)?;
+                File::with(path, Access::Create(mode))?
+            }
+            other => other?,
+        };
+        Ok(Self { file, path: path.to_owned(), is_renamed: false })
+    }
+
+    /// The open file, for writing.
+    pub fn file(&self) -> &File {
+        &self.file
+    }
+
+    /// The temporary name.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Ends the writing, and makes the content durable.
+    pub fn finish(self) -> io::Result<Replacement> {
+        self.file.sync()?;
+        Ok(Replacement(self))
+    }
+
+    /// Writes all of `content`, and durably renames the file to `target`.
+    pub fn store(self, mut content: impl io::Read, target: &Path) -> io::Result<()> {
+        io::copy(&mut content, &mut self.file())?;
+        self.finish()?.commit(target)
+    }
+}
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        if !self.is_renamed {
+            // A leftover file only takes space, and the caller has an error of its own to report.
+            drop(remove(&self.path));
+        }
+    }
+}
+
+/// A complete and synced file under a temporary name.
+#[derive(Debug)]
+pub struct Replacement(Temporary);
+
+impl Replacement {
+    /// The temporary name.
+    pub fn path(&self) -> &Path {
+        self.0.path()
+    }
+
+    /// Renames the file to `target`, atomically and durably.
+    ///
+    /// # Errors
+    /// `target` is then the old file or the new one, and a power cut may change which.
+    pub fn commit(mut self, target: &Path) -> io::Result<()> {
+        rename(self.path(), target)?;
+        self.0.is_renamed = true;
+        Ok(())
+    }
+}
+
+/// Replaces or creates a small file, atomically and durably. An existing file keeps its permissions.
+pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    let mode = match metadata(path) {
+        Ok(old) => Some(old.mode),
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        Err(error) => return Err(error),
+    };
+    Temporary::with_mode(&name_beside(path), mode)?.store(content, path)
+}
+
+/// Like [`replace`], for a file that only its owner may read.
+pub fn replace_private(path: &Path, content: &[u8]) -> io::Result<()> {
+    Temporary::with_mode(&name_beside(path), Some(0o600))?.store(content, path)
+}
+
+/// Keeps a file under the unused name `to`. It is copied if the file system has no hard links.
+pub fn link_or_copy(from: &Path, to: &Path) -> io::Result<()> {
+    match link(from, to) {
+        Ok(()) => File::adopt(to, u64::MAX),
+        Err(_) => Temporary::beside(to)?.store(File::open(from)?, to),
+    }
+}
+
+fn name_beside(target: &Path) -> PathBuf {
+    target.with_added_extension(format!("{}.tmp", std::process::id()))
+}
