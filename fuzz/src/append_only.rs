@@ -1,6 +1,7 @@
 //! Fuzzes the AOF and manifest parsers.
 
 use ochre_aof::manifest::Manifest;
+use ochre_aof::verify::verify;
 use ochre_aof::walk::{Step, Walk};
 
 /// Parses the input as an AOF and as a manifest.
@@ -15,6 +16,8 @@ pub fn check(data: &[u8]) {
             Err(_) => assert!(written.is_empty() || written.lines().any(|line| line.len() > 1024)),
         }
     }
+    let verdict = verify(&mut std::io::Cursor::new(data), 0..data.len() as u64);
+    assert!(verdict.is_ok_and(|verdict| verdict.good <= data.len() as u64));
     let mut walk = Walk::new(data, Vec::new(), 0);
     let mut before = 0;
     while let Ok(step) = walk.step(16) {

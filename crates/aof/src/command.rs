@@ -36,6 +36,10 @@ pub fn record(bytes: &[u8], args: &mut Vec<Range<usize>>) -> Record {
     match bytes.first() {
         None => Record::Incomplete,
         Some(b'#') => match notes::note(bytes) {
+            // A hole would otherwise hide all up to the next line's end.
+            Some(length) if bytes[..length].contains(&0) => {
+                Record::Broken("a note has a zero byte")
+            }
             Some(length) if length > 0 => Record::Note(length),
             _ => Record::Incomplete,
         },

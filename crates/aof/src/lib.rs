@@ -3,11 +3,13 @@
 //! - [`manifest`]: the ordered list of files;
 //! - [`command`]: parses one command or annotation;
 //! - [`walk`]: iterates over a file's commands and finds where to truncate a torn write;
-//! - [`notes`]: annotations between commands.
+//! - [`notes`]: timestamps, checksums and positions between commands;
+//! - [`verify`]: tells a torn tail from damage, by those notes.
 
 #![forbid(unsafe_code)]
 
 pub mod command;
 pub mod manifest;
 pub mod notes;
+pub mod verify;
 pub mod walk;

@@ -126,6 +126,11 @@ impl Manifest {
         Ok(manifest)
     }
 
+    /// The base file and the incremental files, in the order in which they are loaded.
+    pub fn files(&self) -> impl Iterator<Item = &Entry> {
+        self.base.iter().chain(&self.increments)
+    }
+
     /// The highest sequence number of any incremental file, including history; 0 if there is none.
     pub fn last_increment(&self) -> u64 {
         let kept = self.increments.last().map_or(0, |entry| entry.seq);
@@ -226,6 +231,8 @@ fn entry(line: &str) -> Result<Entry, &'static str> {
                     _ => return Err("Unknown AOF file type"),
                 });
             }
+            // A damaged line end has joined two lines.
+            "file" => return Err(FORM),
             // Ignore other fields, such as Redis 8's replication offsets.
             _ => {}
         }

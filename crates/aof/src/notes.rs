@@ -1,9 +1,147 @@
-//! Annotations between the commands of an append-only file: lines that begin with `#` and are not
-//! commands.
+//! Notes between the commands of an append-only file: lines that begin with `#`. Redis 7 and Valkey
+//! skip them.
 //!
-//! Ochre writes only timestamps, `#TS:<unix seconds>\r\n`, for point-in-time recovery
-//! (aof-timestamp-enabled). Other annotations are skipped. Annotations occur at the start of a
-//! record only.
+//! Each write to the file is one **part**, which ends with a **seal**:
+//!
+//! ```text
+//! #+SIZE                       only in a part of a sector or more: the bytes from here to the seal
+//! #TS:UNIX_SECONDS             only with `aof-timestamp-enabled`
+//! ...commands...
+//! #POS:ID OFFSET               the replication position; `#POS:none` if there is none
+//! #LENGTH CHECKSUM [UNSYNCED]  the seal
+//! ```
+//!
+//! The numbers of `#+` and of the seal are hexadecimal. A part without `#POS` advances the position
+//! of the part before by the size of its commands. Other notes are skipped.
+//!
+//! Source: `#TS` is the annotation of Redis 7. The others are Ochre's own.
+
+use std::io::Write;
+
+/// The smallest unit that a disk stores or loses, in bytes.
+pub(crate) const SECTOR: u64 = 512;
+/// Maximum length of a seal's line, in bytes.
+pub(crate) const SEAL_MAX: u64 = 48;
+
+/// A place in a replication history.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Position {
+    /// The replication ID.
+    pub id: String,
+    /// The replication offset.
+    pub offset: u64,
+}
+
+/// The note that ends a part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Seal {
+    /// The bytes that were written before this note. It counts from the file's start, so that a
+    /// damaged or swallowed seal does not make the next part look edited.
+    pub(crate) length: u64,
+    /// CRC-32 of the bytes since the seal before.
+    pub(crate) checksum: u32,
+    /// Present after a sync: all was on the disk, except this many bytes before this note.
+    pub(crate) unsynced: Option<u64>,
+}
+
+/// A note that [`mod@crate::verify`] understands.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Note {
+    /// A seal follows after this many bytes. Without this note, a lost sector inside a value of an
+    /// unsealed part would look like a value of zeros that another server has appended.
+    Announcement(u64),
+    Position(Option<Position>),
+    Seal(Seal),
+}
+
+impl Note {
+    /// Parses a whole line. Returns `None` for any other note.
+    pub(crate) fn parse(line: &[u8]) -> Option<Self> {
+        let text = std::str::from_utf8(line.strip_prefix(b"#")?.strip_suffix(b"\r\n")?).ok()?;
+        let hex = |word| u64::from_str_radix(word, 16).ok();
+        if let Some(size) = text.strip_prefix('+') {
+            return Some(Self::Announcement(hex(size)?));
+        }
+        if let Some(words) = text.strip_prefix("POS:") {
+            let position = words.split_once(' ').and_then(|(id, offset)| {
+                Some(Position { id: id.to_owned(), offset: offset.parse().ok()? })
+            });
+            return Some(Self::Position(position));
+        }
+        let mut words = text.splitn(3, ' ');
+        let length = hex(words.next()?)?;
+        let checksum = hex(words.next().filter(|word| word.len() == 8)?)? as u32;
+        let unsynced = match words.next() {
+            Some(word) => Some(hex(word)?),
+            None => None,
+        };
+        Some(Self::Seal(Seal { length, checksum, unsynced }))
+    }
+
+    fn append_to(&self, out: &mut Vec<u8>) {
+        // Writing to a vector cannot fail.
+        drop(match self {
+            Self::Announcement(size) => write!(out, "#+{size:x}\r\n"),
+            Self::Position(None) => write!(out, "#POS:none\r\n"),
+            Self::Position(Some(Position { id, offset })) => write!(out, "#POS:{id} {offset}\r\n"),
+            Self::Seal(Seal { length, checksum, unsynced: None }) => {
+                write!(out, "#{length:x} {checksum:08x}\r\n")
+            }
+            Self::Seal(Seal { length, checksum, unsynced: Some(unsynced) }) => {
+                write!(out, "#{length:x} {checksum:08x} {unsynced:x}\r\n")
+            }
+        });
+    }
+}
+
+/// Seals the parts of one file. The default is for an empty file.
+#[derive(Debug, Clone, Default)]
+pub struct Sealer {
+    /// The length that a seal would state at the end of the file.
+    pub(crate) length: u64,
+    /// The checksum of the bytes since the last seal.
+    pub(crate) checksum: crc32fast::Hasher,
+}
+
+impl Sealer {
+    /// Turns the bytes in `part` into the file's next part. `unsynced` is the number of bytes at the
+    /// file's end that no sync has covered; pass it once after each sync. Returns the number of bytes
+    /// that were inserted in front.
+    pub fn seal(&mut self, part: &mut Vec<u8>, unsynced: Option<u64>) -> usize {
+        let mut announcement = Vec::new();
+        if part.len() as u64 >= SECTOR {
+            Note::Announcement(part.len() as u64).append_to(&mut announcement);
+            part.splice(..0, announcement.iter().copied());
+        }
+        self.add(part);
+        let size = part.len() as u64;
+        let seal = Seal {
+            length: self.length,
+            checksum: self.checksum.clone().finalize(),
+            unsynced: unsynced.map(|bytes| bytes + size),
+        };
+        Note::Seal(seal).append_to(part);
+        self.restart(seal, part.len() as u64 - size);
+        announcement.len()
+    }
+
+    /// Adds bytes to the open part. A length from a file may be any number, so the sums wrap.
+    pub(crate) fn add(&mut self, bytes: &[u8]) {
+        self.checksum.update(bytes);
+        self.length = self.length.wrapping_add(bytes.len() as u64);
+    }
+
+    /// Begins the part after `seal`, whose line has `line_bytes`.
+    pub(crate) fn restart(&mut self, seal: Seal, line_bytes: u64) {
+        self.checksum.reset();
+        self.length = seal.length.wrapping_add(line_bytes);
+    }
+}
+
+/// Appends the note of a replication position, or of its absence.
+pub fn push_position(out: &mut Vec<u8>, position: Option<Position>) {
+    Note::Position(position).append_to(out);
+}
 
 /// Encodes a timestamp annotation.
 pub fn time(unix_s: i64) -> Vec<u8> {

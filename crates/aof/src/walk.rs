@@ -309,12 +309,7 @@ mod tests {
             let (found, good) = steps(&file, usize::MAX);
             assert_eq!((found.last(), good), (Some(&Step::Cut), steps(&FILE[..end], 9).1), "{end}");
             file.extend_from_slice(b"\r\n*1\r\n$4\r\nPING\r\n");
-            let is_in_note =
-                FILE[..end].split(|byte| *byte == b'\n').next_back().unwrap().starts_with(b"#");
-            assert!(
-                is_in_note || matches!(steps(&file, 9).0.last(), Some(Step::Broken(_))),
-                "{end}"
-            );
+            assert!(matches!(steps(&file, 9).0.last(), Some(Step::Broken(_))), "{end}");
         }
     }
 

@@ -1,0 +1,161 @@
+//! Every flipped bit, lost sector and cut of a sealed file, and the edits that must go on working: R4.9.
+
+use std::io::Cursor;
+
+use super::*;
+use crate::notes::push_position;
+
+const FLUSHALL: &[u8] = b"*1\r\n$8\r\nFLUSHALL\r\n";
+
+fn set(value: &[u8]) -> Vec<u8> {
+    let head = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n", value.len());
+    [head.as_bytes(), value, b"\r\n"].concat()
+}
+
+/// The commands of each write. Some sizes let one flipped bit swallow exactly one seal.
+fn writes() -> Vec<Vec<u8>> {
+    let mut writes = Vec::from_iter((0..24).map(|size| set(&vec![b'v'; size])));
+    writes.push([set(b"#10 12345678\r\n"), set(&[b'w'; 1500]), set(b"x")].concat());
+    writes.push(FLUSHALL.to_vec());
+    writes.push([b"*1\r\n$5\r\nMULTI\r\n", &set(b"y")[..], b"*1\r\n$4\r\nEXEC\r\n"].concat());
+    writes.extend((10..30).map(|size| set(&vec![b'z'; size])));
+    writes
+}
+
+/// A file of [`writes`] that was never synced, and its sealer.
+fn unsynced_file() -> (Vec<u8>, Sealer) {
+    let mut sealer = Sealer::default();
+    let mut file = Vec::new();
+    for mut part in writes() {
+        if file.is_empty() {
+            let position = position(part.len());
+            push_position(&mut part, position);
+        }
+        sealer.seal(&mut part, None);
+        file.extend(part);
+    }
+    (file, sealer)
+}
+
+fn synced_file() -> Vec<u8> {
+    let (file, mut sealer) = unsynced_file();
+    let mut seal = Vec::new();
+    sealer.seal(&mut seal, Some(0));
+    [file, seal].concat()
+}
+
+fn position(offset: usize) -> Option<Position> {
+    Some(Position { id: "id".into(), offset: offset as u64 })
+}
+
+fn verdict(file: &[u8]) -> Verdict {
+    verify(&mut Cursor::new(file), 0..file.len() as u64).unwrap()
+}
+
+/// The commands that a start would run.
+fn loaded(file: &[u8], verdict: &Verdict) -> Vec<u8> {
+    let mut walk = Walk::new(&file[..verdict.good as usize], Vec::new(), 0);
+    let mut commands = Vec::new();
+    loop {
+        match walk.step(usize::MAX).unwrap() {
+            Step::Commands => commands.extend(walk.bytes()),
+            Step::Note(_) => {}
+            Step::End => break,
+            other => panic!("{other:?}"),
+        }
+    }
+    assert!(verdict.position.is_none() || verdict.position == position(commands.len()));
+    commands
+}
+
+fn is_damaged(verdict: &Verdict) -> bool {
+    matches!(verdict.tail, Tail::Damaged(_))
+}
+
+#[test]
+fn a_sound_file_has_its_position() {
+    let found = verdict(&synced_file());
+    assert_eq!(found.tail, Tail::Whole);
+    assert_eq!(found.position, position(writes().concat().len()));
+    assert_eq!(found.synced, unsynced_file().0.len() as u64);
+}
+
+#[test]
+fn no_flipped_bit_changes_or_drops_a_command_unnoticed() {
+    let (mut file, _) = unsynced_file();
+    let all = writes().concat();
+    for bit in 0..8 * file.len() {
+        file[bit / 8] ^= 1 << (bit % 8);
+        let found = verdict(&file);
+        assert!(is_damaged(&found) || loaded(&file, &found) == all, "bit {bit}");
+        file[bit / 8] ^= 1 << (bit % 8);
+    }
+}
+
+#[test]
+fn an_unsynced_file_with_any_hole_and_any_end_is_a_prefix() {
+    let (whole, _) = unsynced_file();
+    let all = writes().concat();
+    for hole in (0..whole.len()).step_by(512) {
+        for end in 0..=whole.len() {
+            let mut file = whole[..end].to_vec();
+            file[hole.min(end)..end.min(hole + 512)].fill(0);
+            let found = verdict(&file);
+            assert!(!is_damaged(&found), "hole {hole}, end {end}: {found:?}");
+            assert!(all.starts_with(&loaded(&file, &found)), "hole {hole}, end {end}");
+        }
+    }
+}
+
+#[test]
+fn a_hole_in_synced_bytes_is_damage() {
+    for hole in (0..unsynced_file().0.len() - 512).step_by(512) {
+        let mut file = synced_file();
+        file[hole..hole + 512].fill(0);
+        assert!(is_damaged(&verdict(&file)), "hole {hole}");
+    }
+}
+
+#[test]
+fn a_hole_in_the_middle_of_a_peers_file_is_damage() {
+    for hole in [0, 4096] {
+        let mut file = set(b"v").repeat(1000);
+        file[hole..hole + 4096].fill(0);
+        assert!(is_damaged(&verdict(&file)), "hole {hole}");
+    }
+}
+
+#[test]
+fn a_peer_may_append_and_its_bytes_can_be_sealed() {
+    let file = [synced_file(), set(&[0; 5000])].concat();
+    let mut found = verdict(&file);
+    assert_eq!(found.tail, Tail::Whole);
+    assert_eq!(found.sealed, synced_file().len() as u64);
+    assert_eq!(found.position, None);
+    let mut part = Vec::new();
+    push_position(&mut part, None);
+    found.sealer.seal(&mut part, Some(0));
+    let file = [file, part].concat();
+    let found = verdict(&file);
+    assert_eq!(found.sealed, file.len() as u64);
+    assert_eq!((found.edited, found.position), (None, None));
+}
+
+#[test]
+fn a_person_may_delete_a_command_with_or_without_its_seal() {
+    let whole = synced_file();
+    let start = whole.windows(FLUSHALL.len()).position(|bytes| bytes == FLUSHALL).unwrap();
+    let end = start + FLUSHALL.len();
+    let seal_end = end + crate::notes::note(&whole[end..]).unwrap();
+    for end in [end, seal_end] {
+        let mut file = [&whole[..start], &whole[end..]].concat();
+        let found = verdict(&file);
+        assert_eq!(loaded(&file, &found).len(), writes().concat().len() - FLUSHALL.len());
+        assert_eq!(found.edited.unwrap().start, start as u64);
+        assert_eq!(found.position, None);
+        // The parts after the edit are still checked.
+        let value = file.iter().rposition(|byte| *byte == b'z').unwrap();
+        file[value] = b'Z';
+        assert!(is_damaged(&verdict(&file)));
+    }
+}
