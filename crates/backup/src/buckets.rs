@@ -15,7 +15,6 @@
 //!
 //! **Failure.** `object_store` retries a request for up to a minute.
 
-use std::fs::File;
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +27,7 @@ use object_store::{
     GetOptions, GetRange, MultipartUpload, ObjectStore, ObjectStoreExt, ObjectStoreScheme,
     PutPayload, RetryConfig,
 };
+use ochre_disk::File;
 use ochre_rdb::checksum::Crc64;
 use tokio::runtime::Runtime;
 use url::Url;

@@ -10,10 +10,10 @@
 //!
 //! Only names of the form of [`mod@crate::name`] directly under the prefix are ever listed or removed.
 
-use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use ochre_disk::File;
 use ochre_rdb::checksum::Crc64;
 
 #[cfg(feature = "object-stores")]

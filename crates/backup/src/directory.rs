@@ -7,11 +7,11 @@
 //! is not interrupted.
 
 use std::ffi::OsString;
-use std::fs::{self, File, Metadata};
 use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
+use ochre_disk::{self as disk, File, Metadata, Temporary};
 use ochre_rdb::checksum::Crc64;
 
 use crate::destination::{Error, Object, PART_BYTES, Sent, Stop, Store, next_part};
@@ -78,88 +78,61 @@ impl Directory<'_> {
             missing: error.kind() == ErrorKind::NotFound,
         })
     }
-
-    /// Copies `file` to `temporary`, and renames that to `path`.
-    fn write(&self, mut file: File, temporary: &Path, path: &Path) -> Result<Sent, Error> {
-        let mut copy = self.step("sending", path, || {
-            create_directory(&self.path)?;
-            File::create(temporary)
-        })?;
-        let (mut bytes, mut sum) = (0, Crc64::default());
-        loop {
-            let part = next_part(&mut file, PART_BYTES, &mut sum)?;
-            // Sync each part, so that shutdown never waits for the fsync of a whole backup.
-            self.step("sending", path, || copy.write_all(&part).and_then(|()| copy.sync_all()))?;
-            bytes += part.len() as u64;
-            if (part.len() as u64) < PART_BYTES {
-                break;
-            }
-        }
-        self.step("ending", path, || {
-            fs::rename(temporary, path)?;
-            sync_directory(&self.path)
-        })?;
-        Ok(Sent { bytes, sum: sum.sum() })
-    }
-}
-
-/// Makes the names in a directory durable. Some network volumes cannot, and answer EINVAL or ENOTSUP.
-/// That is no error: they store each change of a name at once.
-pub fn sync_directory(path: &Path) -> io::Result<()> {
-    use io::ErrorKind::{InvalidInput, Unsupported};
-    match File::open(path)?.sync_all() {
-        Err(error) if matches!(error.kind(), InvalidInput | Unsupported) => Ok(()),
-        result => result,
-    }
-}
-
-/// Creates a directory and its missing parents, and makes their names durable.
-fn create_directory(path: &Path) -> io::Result<()> {
-    let missing = path.ancestors().take_while(|path| !path.exists()).count();
-    fs::create_dir_all(path)?;
-    path.ancestors().skip(1).take(missing).try_for_each(sync_directory)
 }
 
 impl Store for Directory<'_> {
     fn names(&self) -> Result<Vec<String>, Error> {
         self.step("listing", &self.path, || {
             let mut names = Vec::new();
-            for entry in fs::read_dir(&self.path)? {
-                let entry = entry?;
-                if entry.path().is_file() {
-                    names.extend(entry.file_name().into_string());
+            for name in disk::list(&self.path)? {
+                // An unreadable backup is listed, so that a restore does not silently take an older one.
+                if !disk::metadata(&self.path.join(&name)).is_ok_and(|found| found.is_directory) {
+                    names.extend(name.into_string());
                 }
             }
             Ok(names)
         })
     }
 
-    fn send(&self, file: File, name: &str) -> Result<Sent, Error> {
-        let temporary = self.path.join(format!("{name}.tmp"));
-        // Report the original error, not that of the cleanup.
-        self.write(file, &temporary, &self.path.join(name))
-            .inspect_err(|_| drop(fs::remove_file(&temporary)))
+    fn send(&self, mut file: File, name: &str) -> Result<Sent, Error> {
+        let path = &self.path.join(name);
+        let copy = self.step("sending", path, || {
+            disk::create_directory(&self.path)?;
+            Temporary::create(&path.with_added_extension("tmp"))
+        })?;
+        let mut bytes = 0;
+        let mut sum = Crc64::default();
+        loop {
+            let part = next_part(&mut file, PART_BYTES, &mut sum)?;
+            self.step("sending", path, || copy.file().write_all(&part))?;
+            bytes += part.len() as u64;
+            if (part.len() as u64) < PART_BYTES {
+                break;
+            }
+            // A shutdown must never wait for the fsync of a whole backup.
+            self.step("sending", path, || copy.file().write_back())?;
+        }
+        self.step("ending", path, || copy.finish()?.commit(path))?;
+        Ok(Sent { bytes, sum: sum.sum() })
     }
 
     fn read(&self, name: Option<&str>) -> Result<Object<'_>, Error> {
         let path = name.map_or_else(|| self.path.clone(), |name| self.path.join(name));
         let (opened, file) = self.step("looking for", &path, || {
-            let file = File::open(&path)?;
-            match file.metadata()? {
-                opened if opened.is_dir() => {
-                    Err(io::Error::new(ErrorKind::NotFound, "it is a directory"))
-                }
-                opened => Ok((opened, file)),
+            if disk::metadata(&path)?.is_directory {
+                return Err(io::Error::new(ErrorKind::NotFound, "it is a directory"));
             }
+            let file = File::open(&path)?;
+            Ok((file.metadata()?, file))
         })?;
-        let bytes = opened.len();
+        let bytes = opened.bytes;
         let reader = Reader { directory: self, path, file, opened };
         Ok(Object::new(bytes, BufReader::with_capacity(BUFFER, reader)))
     }
 
     fn remove(&self, name: &str) -> Result<(), Error> {
         let path = self.path.join(name);
-        self.step("removing", &path, || fs::remove_file(&path))
+        self.step("removing", &path, || disk::remove(&path))
     }
 }
 
@@ -177,7 +150,7 @@ impl Read for Reader<'_> {
         let read = || {
             let count = self.file.read(room)?;
             let now = self.file.metadata()?;
-            if (now.len(), now.modified()?) != (self.opened.len(), self.opened.modified()?) {
+            if now.bytes != self.opened.bytes || now.modified_ns != self.opened.modified_ns {
                 return Err(io::Error::other("the file has changed"));
             }
             Ok(count)

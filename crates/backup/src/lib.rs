@@ -9,6 +9,10 @@
 //! Scheduling and retention take the time as an argument; this crate reads no clock.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(
+    test,
+    expect(clippy::disallowed_methods, reason = "tests prepare their files directly")
+)]
 
 #[cfg(feature = "object-stores")]
 mod buckets;
@@ -20,7 +24,6 @@ pub mod retention;
 pub mod schedule;
 
 pub use destination::{Destination, Error, Found, Object, Sent};
-pub use directory::sync_directory;
 pub use inspect::{Inspected, Tee, inspect};
 pub use retention::{Keep, surplus};
 pub use schedule::{Schedule, retry_after_s};

@@ -71,9 +71,6 @@ pub enum Output {
     Persist {
         /// The complete contents of nodes.conf.
         text: String,
-        /// The text holds a vote or a new epoch, which must survive a power loss. Other changes may
-        /// be lost.
-        is_promise: bool,
     },
     /// Make this the view that event loops read.
     Publish(Arc<View>),

@@ -353,6 +353,7 @@ export const zh = {
   'The last snapshot failed': '上一次快照失败',
   'The last AOF rewrite failed': '上一次 AOF 重写失败',
   'Check the free space and permissions of the directory. The log has the error.': '请检查目录的剩余空间和权限。错误见日志。',
+  'The error was: {0}. Repair the disk or free space, and do not restart. The server recovers by itself.': '错误为：{0}。请修复磁盘或腾出空间，不要重启。服务器会自行恢复。',
   'The error was: {0}': '错误为：{0}',
   'The last backup failed': '上一次备份失败',
   'Another snapshot may be in its way, or the destination is slow.': '可能有另一个快照正在进行，或备份目标过慢。',

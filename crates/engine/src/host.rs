@@ -67,6 +67,10 @@ pub trait Host: Send + Sync {
     /// No lock is held.
     fn write_log(&self, engine: &Engine, settings: &Settings);
 
+    /// Makes all effects so far durable in the AOF, whatever `appendfsync` says. Call it before a
+    /// durable step that depends on them. Does nothing without an AOF.
+    fn sync_log(&self, engine: &Engine) -> io::Result<()>;
+
     /// Rewrites the AOF on a background thread. The caller must have claimed the rewrite with
     /// `SnapshotStatus::begin_rewrite`.
     fn rewrite_aof(&self, engine: &'static Engine) -> io::Result<()>;

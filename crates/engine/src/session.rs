@@ -3,6 +3,7 @@
 //! [`Session`] belongs to the client's loop and needs no lock. [`ClientInfo`] is the part that other
 //! loops may read (CLIENT LIST, INFO): atomics that only the owner writes, and names behind a mutex.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +23,7 @@ use crate::state::registry::{Row, RowId};
 use crate::state::replicas::{AckWait, Replica};
 use crate::state::slot_migration::Move;
 use crate::state::slot_stats::OpenCall;
-use crate::state::transfer::{SnapshotKind, StreamReader};
+use crate::state::transfer::{SnapshotFile, SnapshotKind, StreamReader};
 
 /// Commands queued since MULTI.
 #[derive(Debug, Default)]
@@ -144,7 +145,7 @@ pub enum Supply {
     /// Nothing: the snapshot has not started.
     Nothing,
     /// The remainder of an RDB file.
-    File(std::fs::File),
+    File(Box<dyn SnapshotFile>),
     /// The remainder of a snapshot that is streamed as it is produced.
     Stream(StreamReader),
     /// Nothing until the replica acknowledges that it has loaded the snapshot.
@@ -231,6 +232,8 @@ pub struct Session {
     pub reply_mode: ReplyMode,
     /// Close the connection once the output is written.
     pub close_after_reply: bool,
+    /// The output lets another node delete its copy of keys, so the AOF must be synced first.
+    pub must_sync: Cell<bool>,
     /// The client is in MONITOR mode.
     pub monitor: bool,
     /// The client sent ASKING, so its next command may access an importing slot.
@@ -278,6 +281,7 @@ impl Session {
             waited_us: 0,
             reply_mode: ReplyMode::On,
             close_after_reply: false,
+            must_sync: Cell::new(false),
             monitor: false,
             asking: false,
             no_touch: false,

@@ -3,6 +3,8 @@
 //!
 //! `OCHRE_UPDATE_DOCS=1 cargo test -p ochre-engine --test documentation`
 
+#![expect(clippy::disallowed_methods, reason = "tests use their files directly")]
+
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::PathBuf;

@@ -164,11 +164,19 @@ fn mass_deletion(it: &Evidence<'_>) -> Found {
 
 fn persistence(it: &Evidence<'_>) -> Found {
     let has_failed = |field| it.report.text(field) == "err";
-    let title = match () {
-        () if has_failed("aof_last_write_status") => phrase!("The AOF cannot be written"),
-        () if has_failed("rdb_last_bgsave_status") => phrase!("The last snapshot failed"),
-        () if has_failed("aof_last_bgrewrite_status") => phrase!("The last AOF rewrite failed"),
-        () => return None,
+    if has_failed("aof_last_write_status") {
+        let detail = phrase!(
+            "The error was: {0}. Repair the disk or free space, and do not restart. The server recovers by itself.",
+            it.report.text("aof_last_write_error")
+        );
+        return Some((Action, phrase!("The AOF cannot be written"), detail, "recovery".into()));
+    }
+    let title = if has_failed("rdb_last_bgsave_status") {
+        phrase!("The last snapshot failed")
+    } else if has_failed("aof_last_bgrewrite_status") {
+        phrase!("The last AOF rewrite failed")
+    } else {
+        return None;
     };
     let detail =
         phrase!("Check the free space and permissions of the directory. The log has the error.");

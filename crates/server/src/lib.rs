@@ -4,6 +4,11 @@
 //! The directories are layers. Each imports only those before it: `process`, `sockets`, `web`, `persist`,
 //! `link`, `cluster`, `sentinel`, `check`, `event_loop`, `start`.
 
+#![cfg_attr(
+    test,
+    expect(clippy::disallowed_methods, reason = "tests prepare their files directly")
+)]
+
 mod check;
 mod cluster;
 mod event_loop;

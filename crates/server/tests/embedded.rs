@@ -1,6 +1,7 @@
 //! Tests of the embedded server, [`Ochre`].
 
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
+#![expect(clippy::disallowed_methods, reason = "tests use their files directly")]
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

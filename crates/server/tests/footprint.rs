@@ -2,6 +2,7 @@
 //! whole process.
 
 #![expect(clippy::unwrap_used, reason = "a failure here is a failed test")]
+#![expect(clippy::disallowed_methods, reason = "the test measures time, and reads /proc")]
 
 use std::time::Instant;
 
@@ -22,7 +23,6 @@ fn count() -> (usize, usize) {
 }
 
 fn use_one() -> (u128, u128) {
-    #[expect(clippy::disallowed_methods, reason = "the time is what is measured")]
     let now = Instant::now;
     let began = now();
     let ochre = Ochre::start().unwrap();

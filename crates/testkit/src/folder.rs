@@ -67,7 +67,8 @@ impl Folder {
         self.start_behind(&[], &Program::Ochre, options)
     }
 
-    fn start_behind(&self, prefix: &[&str], program: &Program, options: &[&str]) -> Server {
+    /// Like `run_behind`, without waiting for the server to load.
+    pub fn start_behind(&self, prefix: &[&str], program: &Program, options: &[&str]) -> Server {
         let Some(dir) = self.0.to_str() else { panic!("{} is not text", self.0.display()) };
         // A configuration file comes first.
         let file_count = usize::from(options.first().is_some_and(|word| !word.starts_with('-')));

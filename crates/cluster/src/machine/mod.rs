@@ -330,7 +330,9 @@ impl Machine {
         if self.is_view_stale {
             self.judge_state();
         }
-        if self.unsaved >= least {
+        // The next view starts the deletion of keys. After a power cut, the node must not own their slots.
+        let drops_keys = || self.out.iter().any(|output| matches!(output, Output::DropSlots(_)));
+        if self.unsaved >= least || (self.unsaved == Unsaved::Facts && drops_keys()) {
             self.persist();
         }
         if self.is_view_stale {

@@ -142,10 +142,9 @@ impl Machine {
 
     /// Writes nodes.conf.
     pub(super) fn persist(&mut self) {
-        let is_promise = self.unsaved == Unsaved::Promise;
         self.unsaved = Unsaved::Nothing;
         let text = self.saved().text(self.config.has_tls);
-        self.out.push(Output::Persist { text, is_promise });
+        self.out.push(Output::Persist { text });
     }
 
     fn saved(&self) -> Saved {

@@ -98,7 +98,12 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
                     engine.send_to_all(|| Message::Wake);
                 }
             }
-            Job::DropAll(now) => apply::empty(engine, &LazyFree::inline(), now, false),
+            Job::DropAll(now) => {
+                apply::empty(engine, &LazyFree::inline(), now, false);
+                // That is not logged, so the AOF still has the old keys.
+                let has_aof = engine.runtime().0.settings.append_only;
+                engine.saves.change(|state| state.rewrite_scheduled |= has_aof);
+            }
             Job::Pause(limit) => {
                 let until_ms = engine.host.now().steady_ms.saturating_add(limit.as_millis() as i64);
                 engine.pauses.held_until_ms.store(until_ms, std::sync::atomic::Ordering::Relaxed);
@@ -219,7 +224,7 @@ pub fn drop_foreign_keys(engine: &Engine) {
 }
 
 /// The slots of other shards in which this primary has keys, ascending.
-fn foreign_slots(engine: &Engine) -> Vec<u16> {
+pub fn foreign_slots(engine: &Engine) -> Vec<u16> {
     let view = engine.cluster.handle().map(|handle| handle.view());
     let Some(view) = view.filter(|view| !view.me().is_replica) else { return Vec::new() };
     let has_keys = |&slot: &u16| {

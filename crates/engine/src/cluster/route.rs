@@ -262,6 +262,10 @@ fn decide(
         };
     }
     if is_importing && (cx.session.asking || row.spec.flags.contains(Flags::ASKING)) {
+        if row.spec.flags.contains(Flags::ASKING) {
+            // MIGRATE deletes the key when it has the reply.
+            cx.session.must_sync.set(true);
+        }
         let is_whole = is_queueing || keys.names.len() < 2 || missing(cx, &keys.names)? == 0;
         return if is_whole { Ok(()) } else { Err(TRY_AGAIN.into()) };
     }

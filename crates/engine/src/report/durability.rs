@@ -49,6 +49,9 @@ pub(super) fn persistence(server: &Observed, out: &mut Report) {
         "module_fork_in_progress": 0,
         "module_fork_last_cow_size": 0,
     );
+    if let Some(why) = engine.saves.aof_error() {
+        fields!(out, "aof_last_write_error": why,);
+    }
     let backup = &saves.backup;
     fields!(out,
         "backup_enabled": backup.enabled,

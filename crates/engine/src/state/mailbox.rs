@@ -17,7 +17,7 @@ use std::sync::{Arc, PoisonError};
 use std::sync::{Mutex, MutexGuard};
 
 use crate::state::tracking::{Cause, Names};
-use crate::state::transfer::StreamReader;
+use crate::state::transfer::{SnapshotFile, StreamReader};
 
 /// A message to a loop.
 #[derive(Debug)]
@@ -104,7 +104,7 @@ pub enum Form {
     /// The snapshot is a complete RDB file.
     File {
         /// The RDB file, positioned at its start.
-        file: std::fs::File,
+        file: Box<dyn SnapshotFile>,
         /// The file's size.
         bytes: u64,
     },

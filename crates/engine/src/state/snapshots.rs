@@ -68,7 +68,7 @@ pub struct State {
     pub predecessor: Predecessor,
     /// Successful rewrites since startup.
     pub rewrites: u64,
-    /// A complete AOF was disabled, so any later snapshot is newer than it.
+    /// A complete AOF was disabled or lost, so any later snapshot is newer than it.
     pub aof_left: bool,
     /// The status of backups.
     pub backup: Backup,

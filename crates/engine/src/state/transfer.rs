@@ -20,6 +20,11 @@ use std::time::Duration;
 use ochre_base::memory::Uncounted;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
+/// A snapshot file that the host has opened for one replica.
+pub trait SnapshotFile: std::io::Read + std::fmt::Debug + Send {}
+
+impl<F: std::io::Read + std::fmt::Debug + Send> SnapshotFile for F {}
+
 /// Maximum bytes queued for the slowest reader.
 const QUEUE_BYTES: usize = 1 << 20;
 /// Interval at which a blocked producer checks for cancellation.

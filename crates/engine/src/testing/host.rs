@@ -100,6 +100,10 @@ impl Host for NoProcess {
 
     fn write_log(&self, _: &Engine, _: &Settings) {}
 
+    fn sync_log(&self, _: &Engine) -> io::Result<()> {
+        Ok(())
+    }
+
     fn rewrite_aof(&self, _: &'static Engine) -> io::Result<()> {
         unsupported()
     }

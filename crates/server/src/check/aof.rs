@@ -1,25 +1,26 @@
 //! `ochre-check-aof [--fix | --truncate-to-timestamp SECONDS] FILE`: checks a multi-part AOF (given
-//! its manifest), one part, or a legacy single-file AOF. Validates record syntax, transactions and
-//! the RDB preamble. Commands are not executed.
+//! its manifest), one part, or a legacy single-file AOF. Validates record syntax, transactions,
+//! checksums and the RDB preamble. Commands are not executed.
 //!
 //! `--fix` asks for confirmation, then truncates a torn or corrupt file to the last valid record
 //! outside a transaction. `--truncate-to-timestamp` truncates before the first later timestamp
 //! annotation (`aof-timestamp-enabled`). Both only truncate the last file of a manifest, because
-//! later files would no longer be consistent. For non-destructive recovery, use the server's
-//! `--recover-until`.
+//! later files would no longer be consistent. The bytes that they cut off are kept in a file beside it.
 //!
 //! The output format matches `redis-check-aof`, for scripts that parse it.
 
 use std::ffi::OsString;
-use std::fs::{File, OpenOptions};
 use std::io::{BufRead, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use ochre_aof::manifest::Manifest;
+use ochre_aof::verify::{Tail, verify};
 use ochre_aof::walk::{Step, Walk};
+use ochre_disk::{self as disk, File};
 
 use super::{Report, rdb};
 use crate::persist::aof::load::begins_with_snapshot;
+use crate::persist::keep;
 use crate::process::reason;
 
 const USAGE: &str = "Usage: ochre-check-aof [--fix|--truncate-to-timestamp $timestamp] \
@@ -118,7 +119,7 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
     /// Checks the files listed in a manifest.
     fn parts(&mut self, path: &Path) -> Result<(), String> {
         self.report.line("Start checking Multi Part AOF");
-        let text = std::fs::read_to_string(path)
+        let text = disk::read_text(path)
             .map_err(|error| format!("Cannot open file {}: {}", path.display(), reason(&error)))?;
         let manifest = Manifest::parse(&text)
             .map_err(|invalid| format!("AOF manifest {}: {invalid}", path.display()))?;
@@ -202,44 +203,48 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
         Ok(())
     }
 
-    fn cut(&self, part: &Part, bytes: u64) -> Result<(), String> {
-        let file = OpenOptions::new().write(true).open(&part.path);
-        let cut = file.and_then(|file| {
-            file.set_len(bytes)?;
-            file.sync_all()
-        });
-        cut.map_err(|error| format!("Failed to truncate AOF {}: {}", part.name, reason(&error)))
+    fn cut(&mut self, part: &Part, bytes: u64) -> Result<(), String> {
+        let failed = |error| format!("Failed to truncate AOF {}: {}", part.name, reason(&error));
+        let copy = keep::cut_tail(&part.path, bytes).map_err(failed)?;
+        File::adopt(&part.path, bytes).map_err(failed)?;
+        self.report.line(&format!("The bytes that were cut off are kept in {}", copy.display()));
+        Ok(())
     }
 
     /// Opens a file and reports whether it starts with an RDB preamble.
     fn magic(&self, part: &Part) -> Result<(File, bool), String> {
         let cannot = |error| format!("Cannot open file {}: {}", part.name, reason(&error));
         let mut file = File::open(&part.path).map_err(cannot)?;
-        let mut magic = Vec::new();
-        (&mut file).take(6).read_to_end(&mut magic).map_err(cannot)?;
-        file.seek(SeekFrom::Start(0)).map_err(cannot)?;
-        Ok((file, begins_with_snapshot(&magic)))
+        let has_snapshot = begins_with_snapshot(&mut file).map_err(cannot)?;
+        Ok((file, has_snapshot))
     }
 
     /// Scans a file up to its end, the first error, or the requested timestamp.
     fn look(&mut self, part: &Part) -> Result<Found, String> {
         let cannot = |error| format!("Cannot open file {}: {}", part.name, reason(&error));
         let (mut file, has_snapshot) = self.magic(part)?;
-        let bytes = file.metadata().map_err(cannot)?.len();
-        let (mut ahead, mut at) = (Vec::new(), 0);
+        let bytes = file.metadata().map_err(cannot)?.bytes;
+        let mut at = 0;
         if has_snapshot {
             self.report.line("The AOF appears to start with an RDB preamble.");
             self.report.line("Checking the RDB preamble to start:");
-            (ahead, file) = rdb::check(file, bytes, &part.name, self.report)
+            let (ahead, _) = rdb::check(&mut file, bytes, &part.name, self.report)
                 .ok_or("RDB preamble of AOF file is not sane, aborting.")?;
             at = file.stream_position().map_err(cannot)? - ahead.len() as u64;
             self.report.line("RDB preamble is OK, proceeding with AOF tail...");
         }
-        let mut walk = Walk::new(file, ahead, at);
+        let verdict = verify(&mut file, at..bytes).map_err(cannot)?;
+        file.seek(SeekFrom::Start(at)).map_err(cannot)?;
+        let mut walk = Walk::new(file, Vec::new(), at);
         let mut found = Found { bytes, good: at, lines: 0, wrong: None, later: None };
         loop {
             let step = walk.step(RUN).map_err(cannot)?;
             let wrong = match step {
+                // The syntax is valid beyond the usable records, so the notes have found the fault.
+                _ if walk.good() > verdict.good => Some(match &verdict.tail {
+                    Tail::Damaged(why) => format!("Damaged: {why}"),
+                    _ => "An unsynced write has a hole".to_owned(),
+                }),
                 Step::Commands | Step::Note(None) => None,
                 Step::Note(Some(time)) => {
                     if matches!(self.task, Task::CutTo(wanted) if time > wanted) {
@@ -256,7 +261,7 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
                 Step::Cut => Some("Unexpected end of the file within a record".to_owned()),
                 Step::Broken(why) => Some(format!("Expected another record: {why}")),
             };
-            found.good = walk.good();
+            found.good = walk.good().min(verdict.good);
             if let Some(wrong) = wrong {
                 found.wrong = Some(format!("0x{:>16x}: {wrong}", walk.offset()));
                 return Ok(found);

@@ -4,11 +4,11 @@
 //! The output format matches `redis-check-rdb`, for scripts that parse it.
 
 use std::ffi::OsString;
-use std::fs::File;
 use std::io::{Read, Write};
 use std::path::Path;
 
 use ochre_base::clock::has_expired;
+use ochre_disk::File;
 use ochre_rdb::{Item, LoadError, RdbReader, ReadOptions};
 
 use super::Report;
@@ -54,7 +54,7 @@ pub(super) fn run<W: Write>(args: &[OsString], report: &mut Report<W>) -> bool {
         return false;
     };
     let path = Path::new(path);
-    let opened = File::open(path).and_then(|file| Ok((file.metadata()?.len(), file)));
+    let opened = File::open(path).and_then(|file| Ok((file.metadata()?.bytes, file)));
     match opened {
         Ok((bytes, file)) => check(file, bytes, &path.display().to_string(), report).is_some(),
         Err(error) => {

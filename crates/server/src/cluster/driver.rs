@@ -387,7 +387,7 @@ impl Driver {
                     self.lose(id, &error);
                 }
             }
-            Output::Persist { text, is_promise } => self.save(&text, is_promise),
+            Output::Persist { text } => self.save(&text),
             Output::Publish(view) => self.publish(view),
             Output::Reply { ticket, answers } => {
                 if let Some(answer) = self.answerers.remove(&ticket) {
@@ -409,8 +409,8 @@ impl Driver {
         }
     }
 
-    fn save(&mut self, text: &str, is_promise: bool) {
-        let Err(error) = self.file.write(text, is_promise) else { return };
+    fn save(&mut self, text: &str) {
+        let Err(error) = self.file.write(text) else { return };
         let path = self.settings.cluster.config_file.display();
         log::warning(&format!(
             "Could not write the cluster config file {path}: {}",

@@ -273,7 +273,16 @@ impl Connection {
             if done.broken {
                 self.session.close_after_reply = true;
             }
-            if end == bytes.len() || self.session.is_waiting() || self.session.close_after_reply {
+            let is_last =
+                end == bytes.len() || self.session.is_waiting() || self.session.close_after_reply;
+            let may_flush = is_last || self.output.pending() > WRITE_AT;
+            if may_flush && self.session.must_sync.take() && shared.aof.sync_now(engine).is_err() {
+                // Without its replies, the other node keeps its copy of the keys.
+                self.output = Output::default();
+                self.session.close_after_reply = true;
+                return (at, done.wanted);
+            }
+            if is_last {
                 return (at, done.wanted);
             }
             if self.output.pending() > WRITE_AT {

@@ -194,7 +194,7 @@ struct Seen {
 
 /// CPU time that a thread has used, in nanoseconds.
 fn processor_time(thread: i32) -> u64 {
-    let text = std::fs::read_to_string(format!("/proc/self/task/{thread}/schedstat"));
+    let text = crate::process::read_system_file(&format!("/proc/self/task/{thread}/schedstat"));
     text.ok().and_then(|text| text.split(' ').next()?.parse().ok()).unwrap_or(0)
 }
 

@@ -108,7 +108,7 @@ fn keep_aof(engine: &'static Engine, shared: &Shared, worker: &Worker) {
         return;
     }
     let (saves, now_s) = (engine.saves.state(), worker.now.steady_ms / 1000);
-    let wanted = (settings.append_only && !aof.is_on())
+    let wanted = (settings.append_only && aof.needs_rewrite())
         || saves.rewrite_scheduled
         || aof.is_rewrite_due(settings) && now_s >= saves.rewrite_not_before_s;
     if wanted && engine.saves.begin_rewrite(now_s) {

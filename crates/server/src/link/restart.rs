@@ -13,17 +13,18 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ochre_config::Settings;
+use ochre_disk as disk;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::primary_link::{Freshness, LostHistory};
 
 use super::transfer::is_empty;
 use crate::persist::save;
-use crate::process::{files, log, reason};
+use crate::process::{log, reason, unfinished_snapshot};
 
 /// Time for which a replica waits for a failover, in milliseconds.
 const HOLD_MS: i64 = 30_000;
-/// Age after which a kept file is replaced even by a smaller one.
-const KEPT_FOR: Duration = Duration::from_secs(24 * 3600);
+/// Age after which a kept file is replaced even by a smaller one, in seconds.
+const KEPT_FOR_S: i64 = 24 * 3600;
 /// Polling interval while another snapshot runs.
 const STEP: Duration = Duration::from_millis(10);
 
@@ -98,7 +99,6 @@ impl Guard {
 /// Saves the data beside the RDB file. A primary that restarts again must not cost the first copy,
 /// nor fill the disk. So there are two names, and the larger copy keeps the first for a day.
 fn save_aside(engine: &'static Engine, settings: &Settings) -> io::Result<PathBuf> {
-    let temporary = settings.dir.join(format!("temp-{}.rdb", std::process::id()));
     while !engine.saves.begin_beside(engine.host.now().steady_ms / 1000) {
         if engine.is_stopping() {
             return Err(io::Error::other("the server is shutting down"));
@@ -106,21 +106,18 @@ fn save_aside(engine: &'static Engine, settings: &Settings) -> io::Result<PathBu
         std::thread::sleep(STEP);
     }
     let write = || {
-        save::write_aside(engine, &temporary, engine.host.now())?;
-        let (first, bytes) = (
-            settings.dbfilename.with_added_extension("before-resync"),
-            temporary.metadata()?.len(),
-        );
-        let is_precious = first.metadata().is_ok_and(|old| {
-            let age = old.modified().ok().and_then(|at| at.elapsed().ok());
-            old.len() > bytes && age.is_none_or(|age| age < KEPT_FOR)
-        });
+        let now = engine.host.now();
+        let file = save::write_aside(engine, &unfinished_snapshot(&settings.dir), now)?;
+        let bytes = disk::metadata(file.path())?.bytes;
+        let first = settings.dbfilename.with_added_extension("before-resync");
+        let is_precious = match disk::metadata(&first) {
+            Ok(old) => old.bytes > bytes && now.unix_ms / 1000 - old.modified_s() < KEPT_FOR_S,
+            Err(error) => error.kind() != io::ErrorKind::NotFound,
+        };
         let path = if is_precious { first.with_added_extension("2") } else { first };
-        std::fs::rename(&temporary, &path)?;
-        files::sync_name(&path).map(|()| path)
+        file.commit(&path).map(|()| path)
     };
-    // Only the first error matters.
-    let saved = write().inspect_err(|_| drop(std::fs::remove_file(&temporary)));
+    let saved = write();
     engine.saves.end(engine.host.now().steady_ms / 1000, None, false);
     saved
 }

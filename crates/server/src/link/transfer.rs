@@ -21,25 +21,24 @@
 //! The AOF describes the old data, so it is off during the load. The event loop's periodic work
 //! restarts it afterwards.
 
-use std::fs::File;
 use std::io::{self, Read, Write};
 use std::time::Duration;
 
 use ochre_cluster::Replicated;
 use ochre_cluster::setslot::OPEN_SLOTS_FIELD;
 use ochre_config::snapshot::DisklessLoad;
+use ochre_disk::{File, Replacement};
 use ochre_engine::engine::Engine;
 use ochre_engine::request::apply;
 use ochre_engine::state::primary_link::Incoming;
 use ochre_keyspace::lock::ShardId;
 use ochre_rdb::{Item, LoadError, RdbReader, ReadOptions};
 
-use super::history::Origin;
 use super::replica::{Broken, Conversation};
-use crate::persist::aof::rewrite;
-use crate::persist::load::{self, Aside, Counts, How, load_functions};
+use crate::persist::aof::directory;
+use crate::persist::load::{self, Aside, Counts, How, Origin, load_functions};
 use crate::persist::received::Received;
-use crate::process::{files, log, reason};
+use crate::process::{log, reason};
 
 /// Size of the RDB prefix that is parsed for metadata.
 const HEADER: usize = 16 << 10;
@@ -87,9 +86,10 @@ pub(super) fn receive(
     }
     let mut received = Received::create(&engine.runtime().0.settings.dir, total)?;
     to_file(talk, &mut received)?;
+    let received = received.finish()?;
     let origin = Origin::read(File::open(received.path())?);
     let file = File::open(received.path())?;
-    let bytes = file.metadata()?.len();
+    let bytes = file.metadata()?.bytes;
     replace(talk, From::File(file), Some(bytes), (id, offset, origin.db))?;
     adopt_open_slots(engine, origin);
     keep(talk, received);
@@ -111,7 +111,7 @@ fn adopt_open_slots(engine: &Engine, origin: Origin) {
 
 /// Installs the received RDB as this server's own, so that a restart finds the new data. A failure
 /// is only logged, because the data is in memory for the next save.
-fn keep(talk: &Conversation<'_>, received: Received) {
+fn keep(talk: &Conversation<'_>, received: Replacement) {
     const STEP: Duration = Duration::from_millis(2);
     let (engine, clock) = (talk.wire.engine, &talk.wire.services.clock);
     let settings = &engine.runtime().0.settings;
@@ -130,10 +130,9 @@ fn keep(talk: &Conversation<'_>, received: Received) {
     let dirty = engine.counters().dirty;
     let is_logged = talk.wire.services.aof.is_on();
     let kept = received
-        .place(&settings.dbfilename)
-        .and_then(|()| files::sync_name(&settings.dbfilename))
+        .commit(&settings.dbfilename)
         // The AOF holds the old data until it is restarted.
-        .and_then(|()| if is_logged { Ok(()) } else { rewrite::outdate(settings) });
+        .and_then(|()| if is_logged { Ok(()) } else { directory::outdate(settings) });
     if let Err(error) = &kept {
         log::warning(&format!(
             "Failed to keep the primary's snapshot as {}: {}",
@@ -163,7 +162,7 @@ fn to_file(talk: &mut Conversation<'_>, file: &mut Received) -> Result<(), Broke
         over = talk.pull(&mut part)?;
         file.write_all(&part)?;
     }
-    Ok(file.sync()?)
+    Ok(())
 }
 
 /// Fails if these bytes cannot be the start of an RDB.

@@ -25,6 +25,7 @@ use std::time::Duration;
 use ochre_backup::{Destination, Keep, Schedule, name, retry_after_s, surplus};
 use ochre_config::snapshot::BackupSettings;
 use ochre_config::special;
+use ochre_disk::Replacement;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::snapshots::Backup;
 
@@ -189,18 +190,14 @@ impl BackupTask {
         settings: &BackupSettings,
     ) -> Result<(), String> {
         let folder = self.engine.runtime().0.settings.dir.clone();
-        let file = folder.join(format!("temp-backup-{}.rdb", std::process::id()));
-        let result = self.take(&file).and_then(|at_s| {
-            let name = name::of(&self.run_id, at_s);
-            let sent = destination.send(&file, &name).map_err(|error| error.to_string())?;
-            if settings.verify {
-                verify(destination, &name, sent)?;
-            }
-            Ok((at_s, name, sent))
-        });
-        // If removal fails, the next backup overwrites the file.
-        drop(std::fs::remove_file(&file));
-        let (at_s, name, sent) = result?;
+        let path = folder.join(format!("temp-backup-{}.rdb", std::process::id()));
+        let (file, at_s) = self.take(&path)?;
+        let name = name::of(&self.run_id, at_s);
+        let sent = destination.send(file.path(), &name).map_err(|error| error.to_string())?;
+        drop(file);
+        if settings.verify {
+            verify(destination, &name, sent)?;
+        }
         let url = destination.url_of(&name);
         log::notice(&format!("Backup of {} bytes saved to {url}", sent.bytes));
         self.newest_s = Some(at_s);
@@ -220,8 +217,8 @@ impl BackupTask {
         Ok(())
     }
 
-    /// Writes a snapshot once no other is running. Returns the Unix second of its cut.
-    fn take(&self, file: &Path) -> Result<i64, String> {
+    /// Writes a snapshot once no other is running. Also returns the Unix second of its cut.
+    fn take(&self, file: &Path) -> Result<(Replacement, i64), String> {
         let engine = self.engine;
         self.saves.store(true, Ordering::Release);
         let result = loop {
@@ -240,7 +237,7 @@ impl BackupTask {
             if engine.loading.is_on() {
                 written = Err("the data set was reloaded during the snapshot".to_owned());
             }
-            break written.map(|()| now.unix_ms / 1000);
+            break written.map(|file| (file, now.unix_ms / 1000));
         };
         self.saves.store(false, Ordering::Release);
         result

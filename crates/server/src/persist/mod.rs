@@ -6,6 +6,7 @@
 //! - [`save`]: writing the RDB file atomically;
 //! - [`sync`]: a snapshot for a replica;
 //! - [`load`]: RDB loading;
+//! - [`keep`]: copies of all that a start cuts off or deletes;
 //! - [`backup`]: scheduled backups;
 //! - [`received`]: files that another server sends;
 //! - [`restore`]: fetching a backup when the server starts without data.
@@ -14,6 +15,7 @@ pub(crate) mod aof;
 pub(crate) mod backup;
 mod capture;
 mod copies;
+pub(crate) mod keep;
 pub(crate) mod load;
 pub(crate) mod received;
 pub(crate) mod restore;
@@ -21,19 +23,9 @@ pub(crate) mod save;
 mod share;
 pub(crate) mod sync;
 
-use std::fs::DirBuilder;
-use std::io;
-use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
-
 use ochre_base::compat::{Compat, Predecessor, Readers};
 use ochre_config::Settings;
 use ochre_rdb::{Content, Dialect};
-
-/// Creates the AOF directory, writable only by its owner regardless of the umask.
-fn make_folder(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o755).create(path)
-}
 
 /// The purpose of a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

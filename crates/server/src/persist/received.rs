@@ -1,20 +1,19 @@
 //! Files received over the network: a primary's RDB or a restored backup.
 //!
 //! A malicious primary could send unlimited data. The writer therefore keeps some disk space free
-//! ([`Room::reserve`]) for the AOF and the server log. It checks free space up front if the size is
+//! ([`reserve`]) for the AOF and the server log. It checks free space up front if the size is
 //! announced, and after every [`LOOK_EVERY`] bytes.
 //!
-//! The file is removed when its [`Received`] is dropped, unless [`Received::place`] has renamed it.
+//! The file is removed unless it is finished and committed.
 //! Its writer holds a lock on it. A process that is killed leaves the file without a lock, and the
 //! next start removes it ([`remove_left`]).
 //!
 //! Failure: file system errors, or an error that states how much space must stay free.
 
-use std::fs::File;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use rustix::fs::fstatvfs;
+use ochre_disk::{self as disk, File, Replacement, Space, Temporary};
 
 use crate::process::log;
 
@@ -27,61 +26,44 @@ const RESERVE_MAX: u64 = 1 << 30;
 /// Name prefix of the temporary files in the working directory.
 const PREFIX: &str = "temp-received-";
 
-/// Total and free bytes of a file system.
-#[derive(Debug, Clone, Copy)]
-struct Room {
-    free: u64,
-    total: u64,
-}
-
-impl Room {
-    fn of(file: &File) -> io::Result<Self> {
-        let found = fstatvfs(file)?;
-        let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-        Ok(Self { free: bytes(found.f_bavail), total: bytes(found.f_blocks) })
-    }
-
-    /// Bytes to keep free: 2% of the file system, at most 1 GB.
-    fn reserve(self) -> u64 {
-        (self.total / RESERVE_SHARE).min(RESERVE_MAX)
-    }
+/// Bytes to keep free: 2% of the file system, at most 1 GB.
+fn reserve(space: Space) -> u64 {
+    (space.total / RESERVE_SHARE).min(RESERVE_MAX)
 }
 
 /// A temporary file being received. Guards free disk space and is removed on drop.
 #[derive(Debug)]
 pub(crate) struct Received {
-    file: File,
-    path: PathBuf,
+    temporary: Temporary,
     /// Bytes that may be written before the next check.
     unchecked: u64,
-    is_placed: bool,
-    room: fn(&File) -> io::Result<Room>,
+    room: fn(&Path) -> io::Result<Space>,
 }
 
 impl Received {
     /// Creates the file. `bytes` is the announced size, if any.
     pub(crate) fn create(folder: &Path, bytes: Option<u64>) -> io::Result<Self> {
-        Self::create_in(folder, bytes, Room::of)
+        Self::create_in(folder, bytes, disk::space)
     }
 
     fn create_in(
         folder: &Path,
         bytes: Option<u64>,
-        room: fn(&File) -> io::Result<Room>,
+        room: fn(&Path) -> io::Result<Space>,
     ) -> io::Result<Self> {
         let path = folder.join(format!("{PREFIX}{}.rdb", std::process::id()));
-        let file = File::create(&path)?;
+        let temporary = Temporary::create(&path)?;
         // If the file system lacks locks, a killed process's file may be left behind.
-        drop(file.try_lock());
-        let mut received = Self { file, path, unchecked: 0, is_placed: false, room };
+        drop(temporary.file().try_lock());
+        let mut received = Self { temporary, unchecked: 0, room };
         received.look(bytes.unwrap_or(0))?;
         Ok(received)
     }
 
     /// Fails if writing `bytes` more would leave too little free space.
     fn look(&mut self, bytes: u64) -> io::Result<()> {
-        let room = (self.room)(&self.file)?;
-        if room.free < room.reserve().saturating_add(bytes) {
+        let room = (self.room)(self.temporary.path())?;
+        if room.free < reserve(room).saturating_add(bytes) {
             let mb = |bytes: u64| bytes >> 20;
             return Err(io::Error::other(format!(
                 "{} does not fit on the disk: {} MB are free, and {} MB of them have to stay free",
@@ -90,28 +72,16 @@ impl Received {
                     _ => format!("a file of {} MB", mb(bytes)),
                 },
                 mb(room.free),
-                mb(room.reserve()),
+                mb(reserve(room)),
             )));
         }
         self.unchecked = LOOK_EVERY;
         Ok(())
     }
 
-    /// The temporary path.
-    pub(crate) fn path(&self) -> &Path {
-        &self.path
-    }
-
-    /// Makes the content durable.
-    pub(crate) fn sync(&self) -> io::Result<()> {
-        self.file.sync_all()
-    }
-
-    /// Renames the file to its final path and keeps it.
-    pub(crate) fn place(mut self, to: &Path) -> io::Result<()> {
-        std::fs::rename(&self.path, to)?;
-        self.is_placed = true;
-        Ok(())
+    /// Ends the transfer, and makes the content durable.
+    pub(crate) fn finish(self) -> io::Result<Replacement> {
+        self.temporary.finish()
     }
 }
 
@@ -120,36 +90,26 @@ impl Write for Received {
         if self.unchecked == 0 {
             self.look(0)?;
         }
-        let count = self.file.write(bytes)?;
+        let count = self.temporary.file().write(bytes)?;
         self.unchecked = self.unchecked.saturating_sub(count as u64);
         Ok(count)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
-    }
-}
-
-impl Drop for Received {
-    fn drop(&mut self) {
-        if !self.is_placed {
-            // The next start removes a file that cannot be removed now.
-            drop(std::fs::remove_file(&self.path));
-        }
+        Ok(())
     }
 }
 
 /// Removes partial files left by killed processes. Called at startup.
 pub(crate) fn remove_left(folder: &Path) -> io::Result<()> {
-    for entry in std::fs::read_dir(folder)? {
-        let entry = entry?;
-        if !entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes()) {
+    for name in disk::list(folder)? {
+        if !name.as_encoded_bytes().starts_with(PREFIX.as_bytes()) {
             continue;
         }
         // Another server that uses this directory may be writing it.
-        let path = entry.path();
-        if File::open(&path)?.try_lock().is_ok() {
-            std::fs::remove_file(&path)?;
+        let path = folder.join(name);
+        if File::open(&path)?.try_lock()? {
+            disk::remove(&path)?;
             log::notice(&format!(
                 "Removed {}, left over from an incomplete transfer",
                 path.display()
@@ -168,9 +128,9 @@ mod tests {
     fn some_of_the_disk_stays_free() {
         /// Simulates a file system whose free space shrinks with each write. Its 2% reserve is 20
         /// MB.
-        fn room(file: &File) -> io::Result<Room> {
+        fn room(file: &Path) -> io::Result<Space> {
             let written = file.metadata()?.len();
-            Ok(Room { free: (120 << 20) - written, total: 1000 << 20 })
+            Ok(Space { free: (120 << 20) - written, total: 1000 << 20 })
         }
         let folder = scratch_folder("received");
         let refused = Received::create_in(&folder, Some(101 << 20), room).unwrap_err();
@@ -197,9 +157,9 @@ mod tests {
         let mut written = Received::create(&folder, None).unwrap();
         written.write_all(b"snapshot").unwrap();
         remove_left(&folder).unwrap();
-        assert!(!left.exists() && written.path().exists());
+        assert!(!left.exists() && written.temporary.path().exists());
         let name = folder.join("dump.rdb");
-        written.place(&name).unwrap();
+        written.finish().unwrap().commit(&name).unwrap();
         assert_eq!(std::fs::read(&name).unwrap(), b"snapshot");
         assert_eq!(std::fs::read_dir(&folder).unwrap().count(), 1);
         drop(std::fs::remove_dir_all(folder));

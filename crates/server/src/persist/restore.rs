@@ -11,20 +11,20 @@
 //!
 //! A server that has data ignores the URL and logs that.
 
-use std::fs::File;
-use std::io::{BufWriter, Write};
+use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
-use ochre_aof::manifest::Manifest;
 use ochre_backup::destination::Object;
 use ochre_backup::{Destination, Inspected, Tee, inspect};
 use ochre_config::Settings;
+use ochre_disk::{self as disk, Replacement};
 use ochre_engine::engine::Engine;
 use ochre_rdb::LoadError;
 
+use crate::persist::aof::directory::Directory;
 use crate::persist::received::Received;
-use crate::process::{files, log, reason};
+use crate::process::{log, reason};
 
 /// Capacity of the write buffer.
 const BUFFER: usize = 256 << 10;
@@ -53,10 +53,10 @@ pub(crate) fn at_start(engine: &'static Engine, now_s: i64) -> anyhow::Result<()
 
 /// Finds a data file that startup would load under this or another persistence setting.
 fn data_file(settings: &Settings) -> Option<PathBuf> {
-    let manifest = settings.append_folder.join(format!("{}.manifest", settings.append_name));
+    let manifest = Directory::of(settings).manifest_path();
     [settings.dbfilename.clone(), manifest, settings.dir.join(&settings.append_name)]
         .into_iter()
-        .find(|path| files::may_exist(path))
+        .find(|path| disk::may_exist(path))
 }
 
 fn restore(engine: &'static Engine, settings: &Settings, url: &str) -> Result<(), String> {
@@ -67,7 +67,7 @@ fn restore(engine: &'static Engine, settings: &Settings, url: &str) -> Result<()
 }
 
 /// Downloads the backup into a temporary file in `folder`.
-fn fetch(destination: &Destination<'_>, folder: &Path) -> Result<Received, String> {
+fn fetch(destination: &Destination<'_>, folder: &Path) -> Result<Replacement, String> {
     if let Some(object) = destination.read_itself().map_err(|error| error.to_string())? {
         let (file, good) = copy(object, folder).map_err(|error| error.to_string())?;
         say(&good, "the object");
@@ -99,33 +99,19 @@ fn say(good: &Inspected, what: &str) {
 }
 
 /// Downloads an object into a file while validating it.
-fn copy(object: Object<'_>, folder: &Path) -> Result<(Received, Inspected), LoadError> {
+fn copy(object: Object<'_>, folder: &Path) -> Result<(Replacement, Inspected), LoadError> {
     let bytes = object.size();
     let mut file = BufWriter::with_capacity(BUFFER, Received::create(folder, Some(bytes))?);
     let good = inspect(Tee::new(object, &mut file), bytes)?;
     let file = file.into_inner().map_err(std::io::IntoInnerError::into_error)?;
-    file.sync()?;
-    Ok((file, good))
+    Ok((file.finish()?, good))
 }
 
 /// Moves the file to the path that startup loads.
-fn place(settings: &Settings, file: Received) -> std::io::Result<()> {
-    if !settings.append_only {
-        file.place(&settings.dbfilename)?;
-        return files::sync_directory(&settings.dir);
+fn place(settings: &Settings, file: Replacement) -> std::io::Result<()> {
+    if settings.append_only {
+        Directory::for_new_base(settings)?.replace_all(file)
+    } else {
+        file.commit(&settings.dbfilename)
     }
-    let folder = &settings.append_folder;
-    std::fs::create_dir_all(folder)?;
-    let base = Manifest::default().next_base(&settings.append_name);
-    file.place(&folder.join(&base.name))?;
-    // Make the base file's name durable before the manifest refers to it.
-    files::sync_directory(folder)?;
-    let manifest = Manifest { base: Some(base), ..Manifest::default() };
-    let temporary = folder.join(format!("temp_{}.manifest", settings.append_name));
-    let mut written = File::create(&temporary)?;
-    written.write_all(manifest.to_string().as_bytes())?;
-    written.sync_all()?;
-    std::fs::rename(&temporary, folder.join(format!("{}.manifest", settings.append_name)))?;
-    files::sync_directory(folder)?;
-    files::sync_directory(&settings.dir)
 }

@@ -5,7 +5,6 @@
 //! client's loop, while the other loops keep running; BGSAVE uses a background thread.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::sync::Arc;
@@ -16,6 +15,7 @@ use ochre_base::clock::Now;
 use ochre_base::memory::Uncounted;
 use ochre_cluster::setslot::{OPEN_SLOTS_FIELD, encode_open_slots};
 use ochre_config::Settings;
+use ochre_disk::{File, Replacement, Temporary};
 use ochre_engine::engine::Engine;
 use ochre_engine::state::shutdown::LastSave;
 use ochre_keyspace::evict::AccessClock;
@@ -27,7 +27,7 @@ use super::capture::{Encoded, Records};
 use super::share::Share;
 use super::{Form, Reader, aof};
 use crate::process::clock::Clock;
-use crate::process::{files, instance, log, reason};
+use crate::process::{instance, log, reason, unfinished_snapshot};
 
 /// Bytes between incremental fsyncs, which keep the final one short.
 const SYNC_EVERY: u64 = 4 << 20;
@@ -58,19 +58,25 @@ fn save_cut(
 ) -> Result<(), String> {
     let settings = &engine.runtime().0.settings;
     let path = &settings.dbfilename;
-    let temporary = files::unfinished_snapshot(&settings.dir);
+    let temporary = unfinished_snapshot(&settings.dir);
     let is_newer_than_aof = cut.is_newer_than_aof;
-    let result = cut.write(engine, settings, &temporary, false).and_then(|saved| {
-        std::fs::rename(&temporary, path)?;
-        files::sync_name(path)?;
+    let dirty = cut.dirty;
+    let result = cut.write(engine, settings, &temporary, false).and_then(|file| {
+        file.finish()?.commit(path)?;
+        // A start prefers the AOF. So that must have all that the snapshot has, or give way to it.
         if is_newer_than_aof {
-            aof::rewrite::outdate(settings)?;
+            return aof::directory::outdate(settings);
         }
-        Ok(saved)
+        engine.host.sync_log(engine).map_err(|error| {
+            let why = reason(&error);
+            io::Error::other(format!(
+                "the snapshot is saved, but a start would load the AOF: {why}"
+            ))
+        })
     });
     let ended_s = now().steady_ms / 1000;
     match result {
-        Ok(dirty) => {
+        Ok(()) => {
             log::notice("DB saved on disk");
             if background {
                 log::notice("Background saving terminated with success");
@@ -79,8 +85,6 @@ fn save_cut(
             Ok(())
         }
         Err(error) => {
-            // Best-effort cleanup; the original error is reported.
-            drop(std::fs::remove_file(&temporary));
             let reason = reason(&error);
             if engine.saves.is_cancelled() {
                 log::notice("Saving was cancelled");
@@ -96,27 +100,32 @@ fn save_cut(
     }
 }
 
-/// Takes a snapshot into a file, which may be the base of an append-only file; returns the count of
-/// changes at the cut. `at_cut` runs while all locks are held.
-pub(super) fn write(
+/// Takes a snapshot for the base of an append-only file, under the temporary name `path`. `at_cut`
+/// runs while all locks are held, and its error ends the snapshot.
+pub(super) fn write_base(
     engine: &'static Engine,
     settings: &Settings,
     path: &Path,
     now: Now,
-    is_aof_base: bool,
-    at_cut: impl FnOnce(),
-) -> io::Result<u64> {
-    let reader = if is_aof_base { Reader::AofBase } else { Reader::File };
-    Cut::take(reader, engine, now, at_cut).write(engine, settings, path, is_aof_base)
+    at_cut: impl FnOnce() -> io::Result<()>,
+) -> io::Result<Replacement> {
+    let mut switched = Ok(());
+    let cut = Cut::take(Reader::AofBase, engine, now, || switched = at_cut());
+    switched.inspect_err(|_| cut.abandon(engine))?;
+    cut.write(engine, settings, path, true)?.finish()
 }
 
 /// Writes a snapshot for a backup. The caller must have claimed the save. The file has no
 /// replication ID, so a server restored from it cannot be mistaken for this one.
-pub(crate) fn write_aside(engine: &'static Engine, path: &Path, now: Now) -> io::Result<()> {
+pub(crate) fn write_aside(
+    engine: &'static Engine,
+    path: &Path,
+    now: Now,
+) -> io::Result<Replacement> {
     let settings = &engine.runtime().0.settings;
     let mut cut = Cut::take(Reader::File, engine, now, || ());
     cut.origin = None;
-    cut.write(engine, settings, path, false).map(drop)
+    cut.write(engine, settings, path, false)?.finish()
 }
 
 /// The number of keys and of TTLs in each database at the cut.
@@ -136,9 +145,9 @@ pub(super) trait Target: Write {
     fn settle(&self) -> io::Result<()>;
 }
 
-impl Target for BufWriter<File> {
+impl Target for BufWriter<&File> {
     fn settle(&self) -> io::Result<()> {
-        self.get_ref().sync_data()
+        self.get_ref().write_back()
     }
 }
 
@@ -231,7 +240,8 @@ impl Cut {
             }
             at_cut();
             // After a restart, a replica that lacks a write must synchronize in full.
-            let is_sound = reader != Reader::File || engine.primary_link.divergence().is_none();
+            let is_sound = matches!(reader, Reader::Replica { .. })
+                || engine.primary_link.divergence().is_none();
             let origin = Origin::at_cut(engine).filter(|_| is_sound);
             let capture: Arc<dyn Capture> = Arc::clone(&records) as Arc<dyn Capture>;
             (capture, (records, form, origin, engine.counters().dirty))
@@ -264,28 +274,24 @@ impl Cut {
         }
     }
 
-    /// Writes the whole snapshot to a file. Returns the dirty counter at the cut.
+    /// Writes the whole snapshot to a file with the temporary name `path`.
     pub(super) fn write(
         self,
         engine: &'static Engine,
         settings: &Settings,
         path: &Path,
         is_aof_base: bool,
-    ) -> io::Result<u64> {
-        let file = match File::create(path) {
-            Ok(file) => file,
-            Err(error) => {
-                self.records.give_up();
-                self.walker.walk(&engine.shards, &|| 0, || self.records.discard());
-                return Err(error);
-            }
-        };
-        let dirty = self.dirty;
-        let buffer = BufWriter::with_capacity(BUFFER, file);
-        let mut buffer = self.write_to(engine, settings, buffer, is_aof_base)?;
-        buffer.flush()?;
-        buffer.get_ref().sync_all()?;
-        Ok(dirty)
+    ) -> io::Result<Temporary> {
+        let temporary = Temporary::create(path).inspect_err(|_| self.abandon(engine))?;
+        let buffer = BufWriter::with_capacity(BUFFER, temporary.file());
+        self.write_to(engine, settings, buffer, is_aof_base)?.flush()?;
+        Ok(temporary)
+    }
+
+    /// Completes the scan without writing anything.
+    fn abandon(&self, engine: &'static Engine) {
+        self.records.give_up();
+        self.walker.walk(&engine.shards, &|| 0, || self.records.discard());
     }
 
     /// Writes the whole snapshot to `target` and returns it.
@@ -311,7 +317,7 @@ impl Cut {
         writer: &mut RdbWriter<IoSink<T>>,
     ) -> io::Result<()> {
         let records = &self.records;
-        let origin = self.origin.as_ref().filter(|_| !is_aof_base);
+        let origin = self.origin.as_ref();
         let mut result = header(self.form, self.now, (is_aof_base, origin), writer)
             .and_then(|()| self.libraries.iter().try_for_each(|source| writer.function(source)));
         for (name, value) in &self.definitions {
@@ -371,8 +377,8 @@ impl Cut {
 }
 
 /// Writes an empty RDB as the base file of a new AOF.
-pub(super) fn empty(engine: &'static Engine, path: &Path, now: Now) -> io::Result<()> {
-    without_keys(engine, path, now, Reader::AofBase, true)
+pub(super) fn empty(engine: &'static Engine, path: &Path, now: Now) -> io::Result<Replacement> {
+    without_keys(engine, path, now, Reader::AofBase, true)?.finish()
 }
 
 /// Writes a file without keys.
@@ -382,18 +388,18 @@ pub(super) fn without_keys(
     now: Now,
     reader: Reader,
     with_functions: bool,
-) -> io::Result<()> {
+) -> io::Result<Temporary> {
     let settings = &engine.runtime().0.settings;
-    let sink = IoSink(BufWriter::new(File::create(path)?));
+    let temporary = Temporary::create(path)?;
+    let sink = IoSink(BufWriter::new(temporary.file()));
     let sources = if with_functions { engine.scripts.sources() } else { Vec::new() };
     let content = Content { has_functions: !sources.is_empty(), has_field_expiry: false };
     let form = Form::of(settings, engine.saves.predecessor(), reader, content);
     let mut writer = RdbWriter::new(sink, form.dialect, settings.rdb_checksum);
     header(form, now, (reader == Reader::AofBase, None), &mut writer)?;
     sources.iter().try_for_each(|source| writer.function(source))?;
-    let mut buffer = writer.finish()?.0;
-    buffer.flush()?;
-    buffer.get_ref().sync_all()
+    writer.finish()?.0.flush()?;
+    Ok(temporary)
 }
 
 fn sizes(engine: &Engine) -> Sizes {

@@ -119,7 +119,7 @@ fn thread_ns() -> u64 {
 }
 
 fn look(clock: &Clock) -> Option<Look> {
-    let text = std::fs::read_to_string("/proc/stat").ok()?;
+    let text = crate::process::read_system_file("/proc/stat").ok()?;
     // cpu user nice system idle ...
     let idle: u64 = text.lines().next()?.split_whitespace().nth(4)?.parse().ok()?;
     let others_ns = time_ns(ClockId::ProcessCPUTime).saturating_sub(thread_ns());

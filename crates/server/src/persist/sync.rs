@@ -18,13 +18,13 @@
 //!
 //! Source: behaviour of redis-server 7.0.15, and the published redis.conf.
 
-use std::fs::File;
-use std::io::{self, Seek, SeekFrom, Write};
+use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ochre_base::clock::Now;
+use ochre_disk::File;
 use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::mailbox::{Form, Message, Snapshot};
@@ -297,7 +297,7 @@ fn send_file(engine: &'static Engine, now: Now, requests: &[SyncRequest]) -> io:
     let content = requests.first().map(|request| request.wants.content).unwrap_or_default();
     let written = if content == SnapshotContent::All {
         let cut = Cut::take(reader(requests), engine, now, at_cut);
-        cut.write(engine, settings, &path, false).map(drop)
+        cut.write(engine, settings, &path, false)
     } else {
         let all = engine.shards.lock_all();
         at_cut();
@@ -305,20 +305,11 @@ fn send_file(engine: &'static Engine, now: Now, requests: &[SyncRequest]) -> io:
         let with_functions = content == SnapshotContent::Functions;
         save::without_keys(engine, &path, now, reader(requests), with_functions)
     };
-    let opened = written.and_then(|()| {
-        // Open the file once per replica, so that each has its own position.
-        requests.iter().map(|_| File::open(&path)).collect::<io::Result<Vec<File>>>()
-    });
-    // The open files survive the unlink. If it fails, the next sync overwrites the file.
-    let removed = std::fs::remove_file(&path);
-    let sent = opened.and_then(|files| {
-        removed?;
-        let sized = files.into_iter().map(|mut file| {
-            let bytes = file.seek(SeekFrom::End(0))?;
-            file.seek(SeekFrom::Start(0))?;
-            Ok(Form::File { file, bytes })
-        });
-        sized.collect::<io::Result<Vec<Form>>>()
+    let sent = written.and_then(|temporary| {
+        let bytes = temporary.file().metadata()?.bytes;
+        // Each replica needs a position of its own. The open files outlive the temporary name.
+        let open = |_| Ok(Form::File { file: Box::new(File::open(&path)?), bytes });
+        requests.iter().map(open).collect::<io::Result<Vec<Form>>>()
     });
     match sent {
         Ok(forms) => {

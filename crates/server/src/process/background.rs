@@ -1,5 +1,7 @@
 //! Daemonizing (`daemonize`) and the PID file.
 
+#![expect(clippy::disallowed_methods, reason = "the PID file ends with the process")]
+
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -19,7 +19,7 @@ impl Files for Disk {
     }
 
     fn list(&self, folder: &Path) -> io::Result<Vec<OsString>> {
-        std::fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.file_name())).collect()
+        ochre_disk::list(folder)
     }
 }
 

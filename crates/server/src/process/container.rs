@@ -10,14 +10,14 @@
 //! file must be in a volume, and only the first start may fill it.
 
 use std::ffi::OsString;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, ExitCode};
 
+use ochre_disk as disk;
+
 use crate::process::usage::memory_max;
-use crate::process::{files, log, reason};
+use crate::process::{log, reason};
 
 /// Under the name `ochre-entrypoint`, replaces this process. Returns an exit code if that fails.
 pub(crate) fn enter(args: &[OsString]) -> Option<ExitCode> {
@@ -41,20 +41,11 @@ pub(crate) fn is_unprotected() -> bool {
 /// Creates the configuration file that the arguments name from its template, unless it exists.
 pub(crate) fn create_config(args: &[OsString]) -> Result<(), String> {
     let file = args.first().filter(|first| !first.as_encoded_bytes().starts_with(b"-"));
-    let file = file.map(Path::new).filter(|file| !files::may_exist(file));
+    let file = file.map(Path::new).filter(|file| !disk::may_exist(file));
     let (Some(file), Some(template)) = (file, std::env::var_os("OCHRE_INITIAL_CONFIG")) else {
         return Ok(());
     };
-    let copy = || -> io::Result<()> {
-        // A crash must not leave half a file, because no later start would complete it.
-        let (text, temporary) = (std::fs::read(&template)?, file.with_extension("temp"));
-        let mut options = std::fs::OpenOptions::new();
-        let mut copy =
-            options.write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        copy.write_all(&text)?;
-        copy.sync_all()?;
-        std::fs::rename(&temporary, file)
-    };
+    let copy = || disk::replace_private(file, &disk::read(Path::new(&template))?);
     copy().map_err(|error| {
         format!("Cannot create {} from {}: {}", file.display(), template.display(), reason(&error))
     })

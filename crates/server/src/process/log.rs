@@ -10,6 +10,11 @@
 //!
 //! Source: formats of redis-server 7.2 and valkey-server 9.1 (`log-format`, `log-timestamp-format`).
 
+#![expect(
+    clippy::disallowed_types,
+    reason = "the log is no data, and must work when the disk fails"
+)]
+
 use std::fmt::Write as _;
 use std::fs::OpenOptions;
 use std::io::{self, Write};

@@ -6,8 +6,6 @@ pub(crate) mod clock;
 pub(crate) mod configuration;
 pub(crate) mod container;
 pub(crate) mod crash;
-pub(crate) mod fault;
-pub(crate) mod files;
 pub(crate) mod huge_pages;
 pub(crate) mod instance;
 pub(crate) mod log;
@@ -37,10 +35,21 @@ pub(crate) fn enter_folder(folder: &Path) -> io::Result<PathBuf> {
         return Ok(std::env::current_dir().unwrap_or_else(|_| folder.to_owned()));
     }
     let path = folder.canonicalize()?;
-    if !path.is_dir() {
+    if !ochre_disk::metadata(&path)?.is_directory {
         return Err(io::ErrorKind::NotADirectory.into());
     }
     Ok(path)
+}
+
+/// The file in `dir` that this process writes a snapshot to, before it renames it.
+pub(crate) fn unfinished_snapshot(dir: &Path) -> PathBuf {
+    dir.join(format!("temp-{}.rdb", std::process::id()))
+}
+
+/// Reads a file that describes the system, such as one in /proc.
+#[expect(clippy::disallowed_methods, reason = "the server does not store these files")]
+pub(crate) fn read_system_file(path: &str) -> io::Result<String> {
+    std::fs::read_to_string(path)
 }
 
 /// Logs the text of Redis' startup banner, which some launchers search for.

@@ -78,6 +78,7 @@ impl State {
             Some(base) => base,
             None => read()?,
         };
+        #[expect(clippy::disallowed_methods, reason = "a setting of the kernel")]
         std::fs::write(FILE, score(rule, base, is_replica).to_string())?;
         self.base = (rule.mode != OomMode::Left).then_some(base);
         Ok(())
@@ -95,7 +96,7 @@ fn score(rule: Rule, base: i64, is_replica: bool) -> i64 {
 }
 
 fn read() -> io::Result<i64> {
-    let text = std::fs::read_to_string(FILE)?;
+    let text = crate::process::read_system_file(FILE)?;
     let bad = |_| io::Error::new(io::ErrorKind::InvalidData, "no number in oom_score_adj");
     text.trim().parse().map_err(bad)
 }

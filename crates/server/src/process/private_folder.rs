@@ -6,6 +6,12 @@
 //! `static`, leaves it behind, so each process first removes stale directories. A directory is in
 //! use while its `lock` file is locked; the kernel releases that lock at process exit.
 
+#![expect(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "this directory ends with the process"
+)]
+
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};

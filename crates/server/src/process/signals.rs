@@ -18,7 +18,7 @@ use signal_hook::consts::{SIGABRT, SIGALRM, SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::process::clock::Clock;
-use crate::process::{files, log};
+use crate::process::{log, unfinished_snapshot};
 
 /// Polling interval while periodic work is paused.
 const STEP: Duration = Duration::from_millis(10);
@@ -55,7 +55,7 @@ pub(crate) fn watch(engine: &'static Engine, clock: &'static Clock) -> io::Resul
                     log::warning("You insist... exiting now.");
                     // There is such a file only if a save is running.
                     let dir = &engine.runtime().0.settings.dir;
-                    drop(std::fs::remove_file(files::unfinished_snapshot(dir)));
+                    drop(ochre_disk::remove(&unfinished_snapshot(dir)));
                     std::process::exit(1);
                 }
                 // The receiving thread runs until the process exits.

@@ -1,9 +1,10 @@
 //! Reads configuration and ACL files into memory. [`BYTES_MAX`] guards against a mistyped path that
 //! names an endless device.
 
-use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
+
+use ochre_disk::File;
 
 /// Maximum file size, enough for hundreds of thousands of users.
 const BYTES_MAX: u64 = 64 << 20;

@@ -61,6 +61,7 @@ pub(crate) fn take(config: &Config, mode: &str, folder: &Path) {
 
 /// The path used to start this program. Its last component becomes the process name.
 fn program(name: &OsStr, folder: &Path) -> Option<PathBuf> {
+    #[expect(clippy::disallowed_methods, reason = "the program's own file")]
     let identity = |path: &Path| path.metadata().ok().map(|meta| (meta.dev(), meta.ino()));
     let own = std::env::current_exe().ok()?;
     let search = std::env::var_os("PATH").unwrap_or_default();

@@ -2,6 +2,8 @@
 
 use rustix::process::{Resource, getrlimit};
 
+use super::read_system_file;
+
 /// Memory of the machine, in bytes.
 pub(crate) fn system_memory() -> usize {
     let info = rustix::system::sysinfo();
@@ -10,7 +12,7 @@ pub(crate) fn system_memory() -> usize {
 
 /// Memory that the machine can give without swapping, in bytes.
 pub(crate) fn available_memory() -> usize {
-    let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let text = read_system_file("/proc/meminfo").unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"));
     let kb = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<usize>().ok());
     kb.map_or_else(system_memory, |kb| kb.saturating_mul(1024))
@@ -18,14 +20,14 @@ pub(crate) fn available_memory() -> usize {
 
 /// Resident pages of this process, in bytes.
 pub(crate) fn resident() -> usize {
-    let text = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let text = read_system_file("/proc/self/statm").unwrap_or_default();
     let pages = text.split(' ').nth(1).and_then(|word| word.parse::<usize>().ok()).unwrap_or(0);
     pages * rustix::param::page_size()
 }
 
 /// CPU time in the kernel and in user mode, in seconds: fields 15 and 14 of /proc/self/stat.
 pub(crate) fn processor_time() -> (f64, f64) {
-    let text = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let text = read_system_file("/proc/self/stat").unwrap_or_default();
     // The name in parentheses may contain spaces; later fields do not.
     let rest = text.rsplit_once(')').map_or("", |(_, rest)| rest);
     let field = |at: usize| {
@@ -39,6 +41,6 @@ pub(crate) fn processor_time() -> (f64, f64) {
 pub(crate) fn memory_max() -> usize {
     let limits = [Resource::As, Resource::Data].map(|resource| getrlimit(resource).current);
     let of_group = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"]
-        .map(|path| std::fs::read_to_string(path).ok()?.trim().parse().ok());
+        .map(|path| read_system_file(path).ok()?.trim().parse().ok());
     limits.into_iter().chain(of_group).flatten().fold(system_memory() as u64, u64::min) as usize
 }

@@ -227,7 +227,7 @@ impl Driver {
         let shown = path.display().to_string();
         if save {
             let text = self.users.file_text(self.settings.compat);
-            match crate::process::files::replace(&path, &text) {
+            match ochre_disk::replace(&path, &text) {
                 Ok(()) => reply.ok(),
                 Err(error) => reply.error(format!(
                     "ERR There was an error trying to save the ACLs: {}",

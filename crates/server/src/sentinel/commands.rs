@@ -50,7 +50,14 @@ impl Driver {
             self.dispatch(id, args, &mut reply);
         }
         let votes = args.get(1).is_some_and(|name| is_vote(name));
-        if !self.perform() && (votes || args.get(1).is_some_and(|name| is_kept(name))) {
+        let mut is_saved = self.perform();
+        // A repeated request changes nothing, but its reply tells of the vote that was not saved.
+        let names_candidate = votes && args.last().is_some_and(|candidate| *candidate != b"*");
+        if is_saved && names_candidate && self.unsaved {
+            self.save();
+            is_saved = !self.unsaved;
+        }
+        if !is_saved && (votes || args.get(1).is_some_and(|name| is_kept(name))) {
             // An unsaved vote could be cast twice, and an operator's changes must survive a
             // restart.
             out.clear();

@@ -5,15 +5,14 @@
 //! or the new file. Failure: the old file stays, the error is logged, and the next change tries
 //! again.
 
+use std::io;
 use std::path::Path;
-use std::{fs, io};
 
 use ochre_config::parse::words_of;
 use ochre_config::rewrite::quote_user_line;
 use ochre_config::value::word;
+use ochre_disk as disk;
 use ochre_sentinel::{Sentinel, rewrite};
-
-use crate::process::files;
 
 /// Saves the state. `users` and `level` replace the `user` and `loglevel` lines if given.
 pub(super) fn save(
@@ -22,7 +21,7 @@ pub(super) fn save(
     users: Option<&[Vec<u8>]>,
     level: Option<&str>,
 ) -> io::Result<()> {
-    let mut text = fs::read(path)?;
+    let mut text = disk::read(path)?;
     if let Some(users) = users {
         let lines: Vec<_> = users.iter().map(|line| quote_user_line(line)).collect();
         text = with_lines(&text, b"user", &lines);
@@ -31,7 +30,7 @@ pub(super) fn save(
         text = with_lines(&text, b"loglevel", &[format!("loglevel {level}").into_bytes()]);
     }
     let text = rewrite::rewritten(&text, &machine.lines(), words_of, quote);
-    files::replace(path, &text)
+    disk::replace(path, &text)
 }
 
 fn quote(text: &str) -> String {

@@ -2,7 +2,6 @@
 
 use std::ffi::OsString;
 use std::net::{IpAddr, ToSocketAddrs};
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -80,7 +79,7 @@ fn load(args: &[OsString]) -> Result<(Config, Loaded), String> {
     };
     let path = std::path::absolute(file).map_err(failed)?;
     let text = crate::process::text_file::read(&path).map_err(failed)?;
-    std::fs::OpenOptions::new().append(true).open(&path).map_err(|error| {
+    ochre_disk::File::open_log(&path).map_err(|error| {
         format!("Sentinel config file {shown} is not writable: {}. Exiting...", reason(&error))
     })?;
     config.set_file(path);
@@ -107,8 +106,8 @@ impl Host for Machine {
     }
 
     fn is_executable(&mut self, path: &str) -> bool {
-        let meta = std::fs::metadata(path);
-        meta.is_ok_and(|meta| meta.is_file() && meta.permissions().mode() & 0o111 != 0)
+        let meta = ochre_disk::metadata(Path::new(path));
+        meta.is_ok_and(|meta| !meta.is_directory && meta.mode & 0o111 != 0)
     }
 }
 

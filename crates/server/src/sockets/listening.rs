@@ -151,7 +151,7 @@ fn group_id(name: &str) -> io::Result<u32> {
     }
     let id_of =
         |line: &str| line.strip_prefix(name)?.strip_prefix(':')?.split(':').nth(1)?.parse().ok();
-    let found = std::fs::read_to_string("/etc/group")?.lines().find_map(id_of);
+    let found = crate::process::read_system_file("/etc/group")?.lines().find_map(id_of);
     found.ok_or_else(|| io::Error::other(format!("/etc/group has no group '{name}'")))
 }
 

@@ -24,6 +24,8 @@ const USAGE: &str = include_str!("help.txt");
 /// the working directory, limits and signal handlers, and may exit or abort.
 pub fn run() -> ExitCode {
     crate::process::instance::own_process();
+    #[cfg(debug_assertions)]
+    ochre_disk::testing::remote::attach();
     let mut args = title::arguments();
     // Run this before spawning threads, or their first allocations would get huge pages.
     HugePages::begin();
@@ -86,15 +88,17 @@ pub fn run() -> ExitCode {
     }
 }
 
-/// Runs as the second process of a recovery. The hold is the working directory.
+/// Runs as the second process of a recovery. The first argument is the hold's directory.
 fn extract(args: &[OsString]) -> ExitCode {
     // If memory runs out, the kernel should end this process and not the server.
+    #[expect(clippy::disallowed_methods, reason = "a setting of the kernel")]
     drop(std::fs::write("/proc/self/oom_score_adj", "1000"));
     let run = || {
-        let (config, _) = load(defaults()?, args)?;
+        let (folder, options) = args.split_first().ok_or("the held directory is missing")?;
+        let (config, _) = load(defaults()?, options)?;
         let settings = Settings::of(&config);
         let parts = running::assemble(config, &settings, &Manager::Nobody);
-        aof::extract::run(parts.map_err(|error| error.to_string())?.engine, &settings.dir)
+        aof::extract::run(parts.map_err(|error| error.to_string())?.engine, folder.as_ref())
     };
     run().inspect_err(|why| eprintln!("{why}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }

@@ -14,6 +14,7 @@ use ochre_base::clock::Now;
 use ochre_cluster::NodeId;
 use ochre_config::snapshot::{OomMode, Supervised};
 use ochre_config::{Id, Settings, table};
+use ochre_disk as disk;
 use ochre_engine::actions::events;
 use ochre_engine::engine::Engine;
 use ochre_engine::host::{Facts, Host, MemoryFacts};
@@ -36,7 +37,7 @@ use crate::process::clock::Clock;
 use crate::process::oom_score::OomScore;
 use crate::process::supervise::Manager;
 use crate::process::usage::{memory_max, processor_time, system_memory};
-use crate::process::{enter_folder, files, instance, log, open_files, reason, text_file};
+use crate::process::{enter_folder, instance, log, open_files, reason, text_file};
 use crate::sockets::guest::{Entrance, Guest};
 use crate::sockets::listening::Listening;
 use crate::sockets::tls::{self, Tls};
@@ -193,8 +194,11 @@ impl Process {
         if !engine.runtime().0.settings.append_only || lacks_data {
             return true;
         }
-        // The AOF is off for up to a second after a full synchronization.
-        if !self.aof.is_on() || engine.saves.state().rewrite_scheduled {
+        if self.aof.finish(engine) && !engine.saves.state().rewrite_scheduled {
+            return true;
+        }
+        // The AOF is off for up to a second after a full synchronization, or an fsync has failed.
+        if self.aof.needs_rewrite() || engine.saves.state().rewrite_scheduled {
             while !engine.saves.begin_rewrite(self.now().steady_ms / 1000) {
                 engine.saves.cancel();
                 std::thread::sleep(save::CANCEL_STEP);
@@ -366,11 +370,11 @@ impl Host for Process {
     }
 
     fn rewrite_file(&self, path: &Path, rewrite: &dyn Fn(&[u8]) -> Vec<u8>) -> io::Result<()> {
-        let old = match std::fs::read(path) {
+        let old = match disk::read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             other => other?,
         };
-        files::replace(path, &rewrite(&old))
+        disk::replace(path, &rewrite(&old))
     }
 
     fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
@@ -444,6 +448,10 @@ impl Host for Process {
 
     fn write_log(&self, engine: &Engine, settings: &Settings) {
         self.aof.secure(engine, settings);
+    }
+
+    fn sync_log(&self, engine: &Engine) -> io::Result<()> {
+        self.aof.sync_now(engine)
     }
 
     fn rewrite_aof(&self, engine: &'static Engine) -> io::Result<()> {

@@ -9,8 +9,9 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use ochre_config::{Config, Settings};
+use ochre_disk as disk;
 use ochre_engine::actions::acl;
-use ochre_engine::cluster::data::{NodeData, drop_foreign_keys};
+use ochre_engine::cluster::data::{NodeData, drop_foreign_keys, foreign_slots};
 use ochre_engine::commands;
 use ochre_engine::engine::Engine;
 use ochre_engine::state::config::RuntimeConfig;
@@ -23,11 +24,11 @@ use crate::event_loop::{EventLoop, Intake, LoopPoll, Shared, ThreadPool};
 use crate::persist::aof::recover::{self, Recovery};
 use crate::persist::aof::{self, Aof, holds};
 use crate::persist::backup::Backups;
-use crate::persist::{load, received, restore};
+use crate::persist::{keep, load, received, restore};
 use crate::process::clock::Clock;
 use crate::process::oom_score::OomScore;
 use crate::process::supervise::Manager;
-use crate::process::{allocator, files, instance, log, reason, show_logo, signals};
+use crate::process::{allocator, instance, log, reason, show_logo, signals, unfinished_snapshot};
 use crate::sockets::listening::{Early, Listening};
 use crate::sockets::tls::Tls;
 use crate::start::host::Process;
@@ -174,11 +175,12 @@ impl Running {
         self.backups.into_iter().for_each(Backups::finish);
         shared.aof.finish(engine);
         // There is such a file only if a background save is running.
-        drop(std::fs::remove_file(files::unfinished_snapshot(&engine.runtime().0.settings.dir)));
+        drop(disk::remove(&unfinished_snapshot(&engine.runtime().0.settings.dir)));
         self.manager.stopping();
         if let Some(path) = &self.unixsocket {
             log::notice("Removing the unix socket file.");
             // Ignore errors: another process may have taken over the path.
+            #[expect(clippy::disallowed_methods, reason = "a socket is no stored file")]
             drop(std::fs::remove_file(path));
         }
         match shared.pool.take_failure() {
@@ -235,7 +237,6 @@ impl Running {
         let has_aof = settings.append_only && aof::exists(settings);
         restore::at_start(engine, began.steady_ms / 1000)?;
         link::history::take_primary(engine);
-        holds::take_up(engine, settings);
         let bytes = match settings.append_only {
             _ if recovery.from.is_some() => 1,
             true => shared.aof.find(engine)?,
@@ -255,6 +256,7 @@ impl Running {
             None if settings.append_only => shared.aof.start(engine, &now, until),
             None => load::at_start(engine, began, &now, &expired),
         };
+        let loaded = loaded.and_then(|()| keep_foreign_keys(engine));
         drop(busy);
         // A shutdown during loading is not a load failure.
         if loaded.is_err() && !engine.stopping.load(Ordering::Relaxed) {
@@ -267,12 +269,13 @@ impl Running {
         instance::spawn("aof-sync", move || shared.aof.sync_forever(engine))?;
         let has_loops = loading.is_some();
         if loaded.is_ok() {
+            holds::take_up(engine, settings);
             if !settings.append_only {
                 link::history::take_up(engine, &settings.dbfilename, expired);
             }
             if !has_aof {
                 let snapshot = link::history::of_file(&settings.dbfilename);
-                engine.replicas.doubt_start(snapshot, files::may_exist(&settings.dbfilename));
+                engine.replicas.doubt_start(snapshot, disk::may_exist(&settings.dbfilename));
             }
             drop(loading);
         }
@@ -314,6 +317,19 @@ impl Running {
             EventLoop::spare(engine, shared, worker).start()
         })
     }
+}
+
+/// Keeps a copy of the loaded data if the start is about to delete some of its keys.
+fn keep_foreign_keys(engine: &'static Engine) -> anyhow::Result<()> {
+    if foreign_slots(engine).is_empty() {
+        return Ok(());
+    }
+    keep::loaded_data(engine).map_err(|error| {
+        let why = reason(&error);
+        anyhow::anyhow!(
+            "Cannot keep a copy of the loaded keys that other nodes own: {why}. Exiting."
+        )
+    })
 }
 
 /// Makes the server a node of a cluster: reads nodes.conf and opens the port of the bus. Nothing is sent before the data

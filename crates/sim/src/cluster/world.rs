@@ -292,7 +292,7 @@ impl World {
             Output::Open { link, ip, .. } => self.open(node, link, &ip),
             Output::Close { link } => self.hang_up(node, link),
             Output::Send { link, bytes } => self.send(node, link, &bytes),
-            Output::Persist { text, .. } => {
+            Output::Persist { text } => {
                 let epoch = |line: &str| line.split(' ').nth(2).and_then(|word| word.parse().ok());
                 let vars = text.lines().last().filter(|line| line.starts_with("vars "));
                 process.saved_epoch = vars.and_then(epoch).unwrap_or(0);

@@ -171,7 +171,7 @@ impl Trial {
         let (folder, peer, mut before) = (Folder::new("matrix"), self.peer.clone(), None);
         for program in [&peer, &Program::Ochre, &peer] {
             if before.is_some() && *program == Program::Redis("redis62") && way == "AOF" {
-                join_aof(program, &folder);
+                go_back_to_single_file(program, &folder);
             }
             let server = folder.run(program, options);
             let mut client = server.client();
@@ -256,7 +256,7 @@ impl Trial {
 }
 
 /// Sees that Redis 6 refuses to start beside an AOF directory, and takes the documented step back.
-fn join_aof(redis_6: &Program, folder: &Folder) {
+fn go_back_to_single_file(redis_6: &Program, folder: &Folder) {
     let mut command = Command::new(redis_6.find().unwrap());
     command.args([
         "--port",
@@ -273,15 +273,10 @@ fn join_aof(redis_6: &Program, folder: &Folder) {
     drop(server.kill());
     server.wait().unwrap();
     assert!(verdict.as_ref().is_some_and(|line| line.contains("Unknown command")), "{verdict:?}");
-    let join = "(cd appendonlydir && cat $(awk '$6 == \"b\" || $6 == \"i\" {print $2}' *.manifest)) > appendonly.aof";
-    assert!(
-        Command::new("sh")
-            .args(["-c", join])
-            .current_dir(folder.path())
-            .status()
-            .unwrap()
-            .success()
-    );
+    let mut ochre = folder.server(&["--appendonly", "yes"]);
+    ochre.client().send(&["SHUTDOWN", "SAVE"]);
+    assert_eq!(ochre.await_exit(), Some(0));
+    std::fs::copy(folder.join("dump.rdb"), folder.join("appendonly.aof")).unwrap();
 }
 
 fn keys(client: &mut Client) -> Vec<Vec<u8>> {

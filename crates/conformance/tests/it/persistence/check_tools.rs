@@ -77,7 +77,8 @@ fn the_tools_have_names_of_their_own() {
     let manifest = server.dir().join("appendonlydir/appendonly.aof.manifest");
     let manifest = manifest.to_str().unwrap();
     let whole = std::fs::read(&increment).unwrap();
-    std::fs::write(&increment, &whole[..whole.len() - 3]).unwrap();
+    let last_argument = whole.iter().rposition(|byte| *byte == b'$').unwrap();
+    std::fs::write(&increment, &whole[..last_argument]).unwrap();
     assert_eq!(run(&aof, &[manifest], "").0, 1);
     let (code, text) = run(&aof, &["--fix", manifest], "n\n");
     assert!(code == 1 && text.contains("Continue? [y/N]: "), "{text}");

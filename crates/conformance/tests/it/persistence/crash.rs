@@ -6,7 +6,6 @@
 //! whatever `appendfsync` says; so nothing that was acknowledged may be missing in any of the
 //! modes.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -36,12 +35,8 @@ enum Meanwhile {
 
 /// Starts a server on `folder` and waits until it has loaded.
 fn start(folder: &Folder, fsync: &str) -> Server {
-    start_behind(folder, &[], fsync)
-}
-
-fn start_behind(folder: &Folder, prefix: &[&str], fsync: &str) -> Server {
     let options = ["--appendonly", "yes", "--appendfsync", fsync, "--io-threads", "2"];
-    folder.run_behind(prefix, &Program::Ochre, &options)
+    folder.server(&options)
 }
 
 /// Writes acknowledged during an endless script are in the AOF, including those of the script's own
@@ -188,68 +183,4 @@ fn while_the_file_is_rewritten() {
 #[test]
 fn while_a_snapshot_is_taken() {
     rounds("crash-save", "everysec", Meanwhile::Save);
-}
-
-/// The names of the files beside the manifest, and those that it lists.
-fn files(folder: &Folder) -> (BTreeSet<String>, BTreeSet<String>) {
-    let dir = folder.join("appendonlydir");
-    let manifest = std::fs::read_to_string(dir.join("appendonly.aof.manifest")).unwrap();
-    // History files may already be deleted.
-    let lines = manifest.lines().filter(|line| !line.ends_with("type h"));
-    let listed = lines.filter_map(|line| line.split(' ').nth(1));
-    let there = std::fs::read_dir(dir).unwrap();
-    let there = there.map(|entry| entry.unwrap().file_name().into_string().unwrap());
-    let there = there.filter(|name| !name.ends_with(".manifest"));
-    (there.collect(), listed.map(str::to_owned).collect())
-}
-
-/// The process dies between any two steps of a rewrite.
-#[test]
-fn at_every_step_of_a_rewrite() {
-    let folder = Folder::new("crash-steps");
-    let writers: Vec<Writer> = (0..WRITERS).map(|_| Writer::default()).collect();
-    // Continue until a rewrite runs out of crash points and completes.
-    for step in 1..100 {
-        let fault = format!("OCHRE_FAULT={step}");
-        let mut server = start_behind(&folder, &["env", &fault], "always");
-        let port = server.port();
-        let survived = std::thread::scope(|scope| {
-            for (number, writer) in writers.iter().enumerate() {
-                scope.spawn(move || write(writer, port, number, step));
-            }
-            let survived = rewrite(&mut server);
-            server.kill();
-            survived
-        });
-        let mut server = start(&folder, "always");
-        check(&mut server.client(), &writers, &format!("step {step}"));
-        let (there, listed) = files(&folder);
-        assert!(listed.is_subset(&there), "step {step}: {listed:?} of {there:?}");
-        // The next rewrite reuses or removes the leftover files.
-        assert!(rewrite(&mut server), "step {step}: the server has ended");
-        let (there, listed) = files(&folder);
-        assert_eq!(there, listed, "step {step}: files that nobody will remove");
-        if survived {
-            assert!(step > 15, "there are more steps than {step}");
-            return;
-        }
-    }
-    panic!("a rewrite has fewer steps than that");
-}
-
-/// Triggers an AOF rewrite. Returns false if the server died.
-fn rewrite(server: &mut Server) -> bool {
-    let mut client = server.client();
-    if client.try_cmd(&["BGREWRITEAOF"]).is_err() {
-        return false;
-    }
-    loop {
-        let Ok(reply) = client.try_cmd(&["INFO", "persistence"]) else { return false };
-        let text = String::from_utf8_lossy(reply.bytes().unwrap_or_default()).into_owned();
-        if text.contains("aof_rewrite_in_progress:0") && text.contains("aof_rewrite_scheduled:0") {
-            assert!(text.contains("aof_last_bgrewrite_status:ok"), "{text}");
-            return true;
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }

@@ -52,8 +52,13 @@ fn info(client: &mut Client, field: &str) -> String {
 }
 
 fn make_room(server: &Server) {
+    set_limit(server, "unlimited");
+}
+
+fn set_limit(server: &Server, limit: &str) {
+    let limit = format!("--fsize={limit}:");
     let pid = server.pid().to_string();
-    let status = Command::new("prlimit").args(["--pid", &pid, "--fsize=unlimited:"]).status();
+    let status = Command::new("prlimit").args(["--pid", &pid, &limit]).status();
     assert!(status.unwrap().success());
 }
 
@@ -203,16 +208,17 @@ fn a_snapshot_that_does_not_fit_leaves_the_old_one() {
 fn a_rewrite_that_does_not_fit_harms_nothing() {
     let folder = Folder::new("full-rewrite");
     let options = ["--appendonly", "yes", "--aof-use-rdb-preamble", "yes"];
-    let mut server = start(&folder, &[], &options);
+    let mut server = start(&folder, &LIMITED, &options);
+    make_room(&server);
     let mut client = server.client();
     let count = 2 * LIMIT / 1024;
     for n in 0..count {
         assert_eq!(client.cmd(&["SET", &format!("key:{n}"), &value(n)]), ok("OK"));
     }
-    server.kill();
+    // A save syncs the AOF, so no note is left to be written.
+    assert_eq!(client.cmd(&["SAVE"]), ok("OK"));
     // The files are larger than the limit already: the next increment is the first that has room.
-    let mut server = start(&folder, &LIMITED, &options);
-    let mut client = server.client();
+    set_limit(&server, &LIMIT.to_string());
     for round in 0..2 {
         client.cmd(&["BGREWRITEAOF"]);
         await_that("the rewrite fails", || {

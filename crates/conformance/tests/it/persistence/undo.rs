@@ -17,7 +17,7 @@ fn run(client: &mut Client, commands: &str) {
 }
 
 /// `key:0 key:1 ...`, each followed by `after`.
-fn keys(range: std::ops::Range<usize>, after: &str) -> String {
+pub(super) fn keys(range: std::ops::Range<usize>, after: &str) -> String {
     String::from_iter(range.map(|id| format!(" key:{id}{after}")))
 }
 
@@ -27,7 +27,7 @@ fn field(record: &Value, name: &str) -> Value {
 }
 
 /// A field of the first deletion.
-fn first(client: &mut Client, name: &str) -> Value {
+pub(super) fn first(client: &mut Client, name: &str) -> Value {
     field(client.line("RECOVER LIST").items().unwrap().last().unwrap(), name)
 }
 
@@ -36,13 +36,13 @@ fn begin(client: &mut Client, verb: &str) {
     run(client, &format!("RECOVER {verb} {id}"));
 }
 
-fn job(client: &mut Client, verb: &str) -> ([i64; 3], String) {
+pub(super) fn job(client: &mut Client, verb: &str) -> ([i64; 3], String) {
     begin(client, verb);
     await_job(client)
 }
 
 /// Returns the keys restored, kept and refused, and the error.
-fn await_job(client: &mut Client) -> ([i64; 3], String) {
+pub(super) fn await_job(client: &mut Client) -> ([i64; 3], String) {
     let ended =
         || Some(first(client, "job")).filter(|it| text_of(&field(it, "state")) != "running");
     let job = wait_until("the job has ended", ended);

@@ -56,6 +56,11 @@ fn with_code(text: impl std::fmt::Display) -> ReplyError {
 pub(super) fn set_slot(cx: &mut Context<'_>, args: &[&[u8]], row: &Row) -> Result {
     let (step, timeout) = SetSlot::parse(&args[2..]).map_err(with_code)?;
     check(cx, step)?;
+    if matches!(step.action, Action::Importing(_)) {
+        // The mark would revive the slot's old keys if their deletion were lost.
+        let failed = |error| format!("MISCONF Errors writing to the AOF file: {error}");
+        cx.engine.host.sync_log(cx.engine).map_err(|error| ReplyError::new(failed(error)))?;
+    }
     // Replicas hear of another node's claim on the bus. With the last slot they even leave this node.
     let me = cx.engine.cluster.handle().ok_or(DISABLED)?.view().me().id;
     let names_other_owner = matches!(step.action, Action::Node(id) if id != me);

@@ -138,6 +138,14 @@ pub fn finish(engine: &'static Engine, round: Round) {
             return engine.host.migrate(engine, Box::new(Round::new(target, items, migration)));
         }
     }
+    // Writers wait until the deletions are durable. Otherwise a power cut here would bring back old
+    // values that hide their writes to the target.
+    if engine.cluster.handle().is_some()
+        && let Err(error) = engine.host.sync_log(engine)
+    {
+        let text = format!("MISCONF Errors writing to the AOF file: {error}");
+        note_error(&mut migration, Some(text));
+    }
     let mut out = Vec::new();
     let mut reply = Reply::new(&mut out, migration.protocol);
     match &migration.error {

@@ -6,13 +6,14 @@
 //! Cost: about 40 bytes per key; O(file size).
 
 use std::collections::HashMap;
-use std::fs::File;
-use std::io::{Read, Seek, SeekFrom};
+use std::io::{Seek, SeekFrom};
 use std::path::Path;
 
-use ochre_aof::manifest::{Entry, Manifest};
+use ochre_aof::manifest::Manifest;
+use ochre_aof::verify::{Tail, verify};
 use ochre_aof::walk::{Step, Walk};
 use ochre_base::hash::hash;
+use ochre_disk::File;
 use ochre_rdb::reader::key_of;
 use ochre_rdb::{Item, Piece, RdbReader, ReadOptions};
 
@@ -79,8 +80,7 @@ pub(crate) fn scan(
         db: 0,
         commands_to_good: 0,
     };
-    let parts: Vec<&Entry> = manifest.base.iter().chain(&manifest.increments).collect();
-    for (at, entry) in parts.into_iter().enumerate() {
+    for (at, entry) in manifest.files().enumerate() {
         let path = folder.join(&entry.name);
         scanner.file(at, &entry.name, &path).map_err(|why| format!("{}: {why}", path.display()))?;
     }
@@ -131,15 +131,14 @@ impl Scanner<'_> {
     fn file(&mut self, index: usize, name: &str, path: &Path) -> Result<(), String> {
         let failed = |error: std::io::Error| reason(&error);
         let mut file = File::open(path).map_err(failed)?;
-        let bytes = file.metadata().map_err(failed)?.len();
-        let mut magic = Vec::new();
-        (&mut file).take(6).read_to_end(&mut magic).map_err(failed)?;
-        file.seek(SeekFrom::Start(0)).map_err(failed)?;
-        let (mut ahead, mut at) = (Vec::new(), 0);
-        if begins_with_snapshot(&magic) {
-            (ahead, file) = self.snapshot(file, bytes)?;
+        let bytes = file.metadata().map_err(failed)?.bytes;
+        let mut at = 0;
+        if begins_with_snapshot(&mut file).map_err(failed)? {
+            let ahead = self.snapshot(&mut file, bytes)?;
             at = file.stream_position().map_err(failed)? - ahead.len() as u64;
         }
+        let verdict = verify(&mut file, at..bytes).map_err(failed)?;
+        file.seek(SeekFrom::Start(at)).map_err(failed)?;
         self.db = 0;
         let place = |offset| Place { file: index, name: name.to_owned(), offset };
         let wanted = match self.until {
@@ -153,11 +152,22 @@ impl Scanner<'_> {
             }
             _ => None,
         };
-        self.commands(Walk::new(file, ahead, at), &place, wanted)
+        self.commands(Walk::new(file, Vec::new(), at).stop_at(verdict.good), &place, wanted)?;
+        if wanted == Some(verdict.good) {
+            self.stop_at(place(verdict.good));
+        }
+        // Damage after a time or an offset does no harm. It may hide the last of some commands.
+        let is_found = self.scan.place.is_some() && !matches!(self.until, Some(Until::Before(_)));
+        match verdict.tail {
+            Tail::Damaged(why) if !is_found => {
+                Err(format!("corrupt at offset {}: {why}", verdict.good))
+            }
+            _ => Ok(()),
+        }
     }
 
-    /// Records the keys of an RDB preamble. Returns the bytes read past it, and the file.
-    fn snapshot(&mut self, file: File, bytes: u64) -> Result<(Vec<u8>, File), String> {
+    /// Records the keys of an RDB preamble. Returns the bytes read past it.
+    fn snapshot(&mut self, file: &mut File, bytes: u64) -> Result<Vec<u8>, String> {
         let options = ReadOptions { size: Some(bytes), ..ReadOptions::default() };
         let mut reader = RdbReader::new(file, options).map_err(|error| error.to_string())?;
         let (mut record, mut db) = (Vec::new(), 0);
@@ -174,7 +184,7 @@ impl Scanner<'_> {
                 Piece::Item(Item::Aux { name, value }) if name == b"ctime" => {
                     self.scan.base_written_s = String::from_utf8_lossy(&value).parse().ok();
                 }
-                Piece::Item(Item::End) => return Ok(reader.into_rest()),
+                Piece::Item(Item::End) => return Ok(reader.into_rest().0),
                 Piece::Item(_) | Piece::Foreign(_) => {}
             }
         }
@@ -325,7 +335,7 @@ fn shown(walk: &Walk<File>) -> String {
 mod tests {
     use super::*;
     use crate::testing::scratch_folder;
-    use ochre_aof::manifest::Part;
+    use ochre_aof::manifest::{Entry, Part};
 
     fn request(words: &[&str]) -> String {
         let mut text = format!("*{}\r\n", words.len());

@@ -12,16 +12,17 @@
 //! payload of a kept key is empty. A key that has expired by now is left out. No file is changed.
 
 use std::collections::{BTreeSet, HashMap};
-use std::fs::File;
-use std::io::{BufWriter, Write};
+use std::io::{BufWriter, Seek, Write};
 use std::ops::Range;
 use std::path::Path;
 
 use ochre_aof::manifest::Manifest;
+use ochre_aof::verify::{Tail, verify};
 use ochre_aof::walk::{Step, Walk};
 use ochre_base::num::parse_i64;
 use ochre_command::keys::each_key;
 use ochre_command::spec::{Databases, KeyFlags};
+use ochre_disk::File;
 use ochre_engine::engine::Engine;
 use ochre_engine::request::replay::Replay;
 use ochre_families::dump::value_ref;
@@ -33,8 +34,9 @@ use ochre_observe::deletions::Verb;
 use ochre_rdb::Dialect;
 use ochre_resp::push_command;
 
+use super::directory::read_manifest;
 use super::holds::{MANIFEST, read_about, read_marks};
-use super::load::{read_all, read_manifest};
+use super::load::read_all;
 use super::recover::Place;
 use crate::process::reason;
 
@@ -52,9 +54,15 @@ fn read_file(
     mut visit: impl FnMut(u64, DbIndex, &[&[u8]]) -> Result<(), String>,
 ) -> Result<u64, String> {
     let failed = |error| format!("{}: {}", path.display(), reason(&error));
-    let file = File::open(path).map_err(failed)?;
+    let mut file = File::open(path).map_err(failed)?;
     // The server may write faster than this reads, so the reading ends at the present size.
-    let stop = stop.min(file.metadata().map_err(failed)?.len());
+    let bytes = file.metadata().map_err(failed)?.bytes;
+    let verdict = verify(&mut file, 0..bytes).map_err(failed)?;
+    if let Tail::Damaged(why) = verdict.tail {
+        return Err(format!("{} is corrupt: {why}", path.display()));
+    }
+    file.rewind().map_err(failed)?;
+    let stop = stop.min(verdict.good);
     let (mut walk, mut db) = (Walk::new(file, Vec::new(), 0).stop_at(stop), 0);
     loop {
         match walk.step(1).map_err(failed)? {
@@ -171,9 +179,11 @@ struct Extractor<'a> {
 
 /// Prints the deleted keys of the hold in `folder`. The engine must be empty.
 pub(crate) fn run(engine: &'static Engine, folder: &Path) -> Result<(), String> {
-    let deletion = read_about(folder).ok_or("the held files are gone")?;
+    let deletion = read_about(folder)
+        .map_err(|error| format!("the held files are gone: {}", reason(&error)))?;
     // The manifest is read last, so that it has the file of every mark.
-    let (marks, manifest) = (read_marks(folder)?, read_manifest(&folder.join(MANIFEST))?);
+    let marks = read_marks(folder).map_err(|error| reason(&error))?;
+    let manifest = read_manifest(&folder.join(MANIFEST))?;
     let position = |(name, record): &(String, Range<u64>)| {
         let file = manifest.increments.iter().position(|entry| entry.name == *name);
         file.map(|file| (file, record.start)..(file, record.end))

@@ -6,7 +6,7 @@
 //! ```text
 //! held.manifest   the base file at the deletion, and every incremental file from then on
 //! marks           one line for each deleting record: file, first offset, end offset
-//! about           the deletion, so that it is listed again after a restart
+//! about           the deletion, so that it is listed again after a restart; later lines win
 //! ```
 //!
 //! Without an AOF the base is the last snapshot, and there are no marks.
@@ -17,25 +17,27 @@
 //! **Release.** A hold ends after `recovery-hold`, by RECOVER FORGET, or when the disk runs short: the
 //! free space must stay above the size of the held and the live files together.
 //!
-//! Failure: an error is logged, and that deletion cannot be undone. Nothing is synced, so a hold
-//! survives a restart but may not survive a power cut.
+//! **Power cuts.** A hold and its mark are durable before the deletion is written. `about` is created
+//! last and removed first, so a hold that has it is whole. A start drops the marks of records that
+//! did not reach the disk.
+//!
+//! Failure: an error is logged, and that deletion cannot be undone.
 
 use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, ErrorKind, Write};
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use ochre_aof::manifest::{Entry, Manifest, Part};
 use ochre_config::Settings;
+use ochre_disk::{self as disk, File};
 use ochre_engine::engine::Engine;
+use ochre_keyspace::log::Mark;
 use ochre_observe::deletions::{Deletion, Hold, Verb};
 use ochre_observe::events::Who;
 
-use super::load::read_manifest;
-use super::{Aof, State};
-use crate::persist::make_folder;
+use super::directory::{Directory, read_manifest};
+use super::{Aof, Phase, State};
 use crate::process::{log, reason};
 
 const PARENT: &str = "ochre-recovery";
@@ -58,82 +60,104 @@ pub(crate) fn begin(aof: &Aof, settings: &Settings, deletion: &Deletion) -> Opti
         return Some(Hold { folder, snapshot_s: None, is_exact: true });
     }
     // A snapshot cannot tell which keys a DEL has removed.
-    let snapshot = settings.dbfilename.metadata().ok().filter(|_| deletion.verb != Verb::Del)?;
-    let hold = Hold { folder, snapshot_s: Some(snapshot.mtime()), is_exact: false };
+    let snapshot =
+        disk::metadata(&settings.dbfilename).ok().filter(|_| deletion.verb != Verb::Del)?;
+    let hold = Hold { folder, snapshot_s: Some(snapshot.modified_s()), is_exact: false };
     let base = Entry { name: "snapshot.rdb".into(), seq: 1, part: Part::Base };
     let link = || {
-        make_folder(&hold.folder)?;
-        fs::hard_link(&settings.dbfilename, hold.folder.join(&base.name))?;
+        create_folder(&hold.folder)?;
+        disk::link(&settings.dbfilename, &hold.folder.join(&base.name))?;
         write_manifest(&hold.folder, &Manifest { base: Some(base), ..Manifest::default() })?;
-        write_about(deletion, &hold)
+        disk::replace(&hold.folder.join(ABOUT), about(deletion, &hold).as_bytes())
     };
     link().map_err(|error| give_up(&hold, &error)).ok().map(|()| hold)
 }
 
-/// Notes where a record of deletion `id` lies in the current incremental file.
+fn create_folder(folder: &Path) -> io::Result<()> {
+    folder.parent().map_or(Ok(()), disk::create_directory)?;
+    disk::create_directory(folder)
+}
+
+/// Notes where deleting records will lie in the incremental file `name`. `directory` is `None` while
+/// its files lack data.
 #[cold]
-pub(super) fn mark(state: &State, engine: &Engine, id: u64, record: Range<u64>) {
-    let deletion = engine.past.deletions.lock().find(id).cloned();
-    let Some(deletion @ Deletion { hold: Some(hold), .. }) = &deletion else { return };
-    let note = || {
-        if state.writes_first {
-            return Err(io::Error::other("the first AOF is still being written"));
+pub(super) fn mark(engine: &Engine, directory: Option<&Directory>, name: &str, marks: &[Mark]) {
+    for records in marks.chunk_by(|(one, _), (other, _)| one == other) {
+        let id = records[0].0;
+        let deletion = engine.past.deletions.lock().find(id).cloned();
+        let Some(deletion @ Deletion { hold: Some(hold), .. }) = &deletion else { continue };
+        let lines = String::from_iter(records.iter().map(|(_, record)| mark_line(name, record)));
+        let noted = match directory {
+            Some(directory) => add_marks(directory, &hold.folder, &lines, &about(deletion, hold)),
+            None => Err(io::Error::other("the AOF is still being written")),
+        };
+        if let Err(error) = noted {
+            take_hold(engine, id);
+            give_up(hold, &error);
         }
-        let inode = state.file.as_ref().map(|file| file.metadata()).transpose()?.map(|it| it.ino());
-        let mut increments = state.manifest.increments.iter();
-        let current = increments.rfind(|entry| inode_of(&state.folder, entry) == inode);
-        let current = current.ok_or_else(|| io::Error::other("the AOF's file was replaced"))?;
-        if !hold.folder.exists() {
-            make_folder(&hold.folder)?;
-            let Manifest { base, increments, .. } = state.manifest.clone();
-            base.iter()
-                .chain(&increments)
-                .try_for_each(|entry| link(state, &hold.folder, entry))?;
-            write_manifest(&hold.folder, &Manifest { base, increments, ..Manifest::default() })?;
-        }
-        let mut marks =
-            OpenOptions::new().create(true).append(true).open(hold.folder.join(MARKS))?;
-        marks
-            .write_all(format!("{} {} {}\n", current.name, record.start, record.end).as_bytes())?;
-        write_about(deletion, hold)
-    };
-    if let Err(error) = note() {
-        take_hold(engine, id);
-        give_up(hold, &error);
     }
 }
 
+fn mark_line(name: &str, record: &Range<u64>) -> String {
+    format!("{name} {} {}\n", record.start, record.end)
+}
+
+/// Stores marks durably. The first ones create the hold.
+fn add_marks(directory: &Directory, folder: &Path, lines: &str, about: &str) -> io::Result<()> {
+    if disk::may_exist(folder) {
+        let marks = File::open_log(&folder.join(MARKS))?;
+        (&marks).write_all(lines.as_bytes())?;
+        marks.sync()?;
+        // Only the figures have changed, and they are not worth a sync.
+        return (&File::open_log(&folder.join(ABOUT))?).write_all(about.as_bytes());
+    }
+    create_folder(folder)?;
+    let manifest = Manifest { history: Vec::new(), ..directory.manifest.clone() };
+    manifest.files().try_for_each(|entry| link(directory, folder, entry))?;
+    write_manifest(folder, &manifest)?;
+    disk::replace(&folder.join(MARKS), lines.as_bytes())?;
+    disk::replace(&folder.join(ABOUT), about.as_bytes())
+}
+
+/// Reads the lines of a file that is appended to, without the tail that a power cut has torn.
+fn read_whole_lines(path: &Path) -> io::Result<String> {
+    let bytes = disk::read(path)?;
+    let lines = bytes.split_inclusive(|byte| *byte == b'\n');
+    let whole = lines.take_while(|line| line.ends_with(b"\n") && !line.contains(&0));
+    Ok(whole.map(String::from_utf8_lossy).collect())
+}
+
 /// The records of a hold, in order: each one's file and range.
-pub(super) fn read_marks(folder: &Path) -> Result<Vec<(String, Range<u64>)>, String> {
-    let text = match fs::read_to_string(folder.join(MARKS)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-        other => other.map_err(|error| reason(&error))?,
+pub(super) fn read_marks(folder: &Path) -> io::Result<Vec<(String, Range<u64>)>> {
+    let text = match read_whole_lines(&folder.join(MARKS)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+        other => other?,
     };
     let parse = |line: &str| {
         let [end, start, name] = Vec::from_iter(line.rsplitn(3, ' '))[..] else { return None };
         Some((name.to_owned(), start.parse().ok()?..end.parse().ok()?))
     };
-    text.lines().map(|line| parse(line).ok_or(format!("the mark '{line}' is invalid"))).collect()
+    let invalid = |line| io::Error::other(format!("the mark '{line}' is invalid"));
+    text.lines().map(|line| parse(line).ok_or_else(|| invalid(line))).collect()
 }
 
 fn inode_of(folder: &Path, entry: &Entry) -> Option<u64> {
-    folder.join(&entry.name).metadata().ok().map(|file| file.ino())
+    disk::metadata(&folder.join(&entry.name)).ok().map(|file| file.inode)
 }
 
-fn link(state: &State, folder: &Path, entry: &Entry) -> io::Result<()> {
-    fs::hard_link(state.folder.join(&entry.name), folder.join(&entry.name))
+fn link(directory: &Directory, folder: &Path, entry: &Entry) -> io::Result<()> {
+    disk::link(&directory.path.join(&entry.name), &folder.join(&entry.name))
 }
 
-/// Replaces the manifest in one step, because a recovery may be reading it.
 fn write_manifest(folder: &Path, manifest: &Manifest) -> io::Result<()> {
-    fs::write(folder.join("temp"), manifest.to_string())?;
-    fs::rename(folder.join("temp"), folder.join(MANIFEST))
+    disk::replace(&folder.join(MANIFEST), manifest.to_string().as_bytes())
 }
 
-fn write_about(it: &Deletion, hold: &Hold) -> io::Result<()> {
+/// The text of the file `about`.
+fn about(it: &Deletion, hold: &Hold) -> String {
     let snapshot = hold.snapshot_s.map(|unix_s| format!("snapshot {unix_s}\n")).unwrap_or_default();
     let Who { user, addr, name } = &it.who;
-    let text = format!(
+    format!(
         "id {}\nlast {}\ncommand {}\ndb {}\nkeys {}\nexample {}\nmemory {}\n\
          user {user}\naddr {addr}\nname {name}\n{snapshot}",
         it.id,
@@ -143,15 +167,16 @@ fn write_about(it: &Deletion, hold: &Hold) -> io::Result<()> {
         it.keys,
         it.example,
         it.memory,
-    );
-    // A reader sees the old text or the new one.
-    fs::write(hold.folder.join("temp"), text)?;
-    fs::rename(hold.folder.join("temp"), hold.folder.join(ABOUT))
+    )
 }
 
-/// The deletion that a hold is for; `None` if the directory is no whole hold.
-pub(super) fn read_about(folder: &Path) -> Option<Deletion> {
-    let text = fs::read_to_string(folder.join(ABOUT)).ok()?;
+/// The deletion that a hold is for. The error is "not found" if the directory is no whole hold.
+pub(super) fn read_about(folder: &Path) -> io::Result<Deletion> {
+    let text = read_whole_lines(&folder.join(ABOUT))?;
+    parse_about(folder, &text).ok_or_else(|| io::Error::other("its file 'about' is invalid"))
+}
+
+fn parse_about(folder: &Path, text: &str) -> Option<Deletion> {
     let fields = BTreeMap::from_iter(text.lines().filter_map(|line| line.split_once(' ')));
     let word = |name| fields.get(name).map(|value| (*value).to_owned());
     let number = |name| fields.get(name)?.parse::<u64>().ok();
@@ -171,19 +196,57 @@ pub(super) fn read_about(folder: &Path) -> Option<Deletion> {
     })
 }
 
-/// Lists the holds of an earlier process, and removes those that are incomplete.
+/// Lists the holds of an earlier process. Runs after the load, and before the first write.
 pub(crate) fn take_up(engine: &Engine, settings: &Settings) {
-    let (stem, mut deletions) = (stem(settings), Vec::new());
-    for entry in fs::read_dir(settings.dir.join(PARENT)).into_iter().flatten().flatten() {
-        let name = entry.file_name();
-        let id = name.to_str().and_then(|name| name.strip_prefix(&stem)?.parse::<u64>().ok());
-        match id.map(|_| read_about(&entry.path())) {
-            Some(Some(deletion)) => deletions.push(deletion),
-            Some(None) => remove(&entry.path()),
-            None => {}
+    let stem = stem(settings);
+    let mut deletions = Vec::new();
+    for folder in paths_in(&settings.dir.join(PARENT)) {
+        let name = folder.file_name().unwrap_or_default().to_string_lossy();
+        if name.strip_prefix(&stem).is_none_or(|id| id.parse::<u64>().is_err()) {
+            continue;
+        }
+        let shown = settings.shown(&folder);
+        match take_up_one(&folder) {
+            Ok(Some(deletion)) => deletions.push(deletion),
+            Ok(None) => {
+                log::notice(&format!("Removing {shown}: it was released, or nothing was deleted"));
+                remove(&folder);
+            }
+            Err(error) => log::warning(&format!(
+                "The deletion that {shown} is held for cannot be undone: {}. The files stay until \
+                 you delete them.",
+                reason(&error)
+            )),
         }
     }
     engine.past.deletions.lock().take_up(deletions);
+}
+
+/// Returns `None` if the hold is incomplete, or if its deletion has not reached the disk.
+fn take_up_one(folder: &Path) -> io::Result<Option<Deletion>> {
+    let deletion = match read_about(folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        other => other?,
+    };
+    let mut lines = String::new();
+    for (name, record) in read_marks(folder)? {
+        if record.end <= disk::metadata(&folder.join(&name))?.bytes {
+            lines.push_str(&mark_line(&name, &record));
+            continue;
+        }
+        if lines.is_empty() {
+            return Ok(None);
+        }
+        // Other records are about to take the place of the lost ones.
+        disk::replace(&folder.join(MARKS), lines.as_bytes())?;
+        break;
+    }
+    Ok(Some(deletion))
+}
+
+/// The paths in a directory; none if it cannot be read.
+fn paths_in(folder: &Path) -> Vec<PathBuf> {
+    disk::list(folder).into_iter().flatten().map(|name| folder.join(name)).collect()
 }
 
 fn held(engine: &Engine) -> Vec<(Deletion, Hold)> {
@@ -199,7 +262,7 @@ fn take_hold(engine: &Engine, id: u64) -> Option<Hold> {
 pub(super) fn follow(state: &State, engine: &Engine) {
     for (deletion, hold) in held(engine).into_iter().filter(|(_, hold)| hold.snapshot_s.is_none()) {
         // The first mark creates the directory, with all files that exist by then.
-        let is_exact = !hold.folder.exists() || extend(state, &hold.folder).is_some();
+        let is_exact = !disk::may_exist(&hold.folder) || extend(state, &hold.folder).is_some();
         let mut deletions = engine.past.deletions.lock();
         if let Some(hold) = deletions.find(deletion.id).and_then(|it| it.hold.as_mut()) {
             hold.is_exact = is_exact;
@@ -209,13 +272,16 @@ pub(super) fn follow(state: &State, engine: &Engine) {
 
 /// Returns `None` if the hold does not lead to the running AOF.
 fn extend(state: &State, folder: &Path) -> Option<()> {
-    state.file.as_ref().filter(|_| !state.writes_first)?;
+    if state.phase != Phase::Complete {
+        return None;
+    }
+    let directory = &state.directory;
     let mut manifest = read_manifest(&folder.join(MANIFEST)).ok()?;
     let last = inode_of(folder, manifest.increments.last()?)?;
-    let live = &state.manifest.increments;
-    let known = live.iter().position(|entry| inode_of(&state.folder, entry) == Some(last))?;
+    let live = &directory.manifest.increments;
+    let known = live.iter().position(|entry| inode_of(&directory.path, entry) == Some(last))?;
     live[known + 1..].iter().try_for_each(|entry| {
-        link(state, folder, entry).ok()?;
+        link(directory, folder, entry).ok()?;
         manifest.increments.push(entry.clone());
         write_manifest(folder, &manifest).ok()
     })
@@ -237,7 +303,7 @@ pub(crate) fn tend(engine: &Engine, aof: &Aof) {
     holds.retain(|(deletion, hold)| {
         let age_s = now_s - deletion.last_s;
         let is_over = (age_s >= runtime.settings.backup.recovery_hold_s && !deletion.is_busy())
-            || (age_s >= MARKED_AFTER_S && !hold.folder.exists());
+            || (age_s >= MARKED_AFTER_S && !disk::may_exist(&hold.folder));
         !is_over || release(deletion.id).is_none()
     });
     if let Some((oldest, _)) = holds.first()
@@ -253,19 +319,15 @@ pub(crate) fn tend(engine: &Engine, aof: &Aof) {
 
 /// Whether the holds take space that the server may need for its own files.
 fn lacks_space<'p>(settings: &Settings, holds: impl Iterator<Item = &'p PathBuf>) -> bool {
-    let files = |folder: &PathBuf| fs::read_dir(folder).into_iter().flatten().flatten();
-    let size = |path: &Path| path.metadata().ok().map(|file| (file.ino(), file.len()));
-    let live = files(&settings.append_folder)
-        .map(|entry| entry.path())
-        .chain([settings.dbfilename.clone()]);
-    let live = BTreeMap::from_iter(live.filter_map(|path| size(&path)));
-    let held = BTreeMap::from_iter(holds.flat_map(files).filter_map(|entry| size(&entry.path())));
+    let size = |path: PathBuf| disk::metadata(&path).ok().map(|file| (file.inode, file.bytes));
+    let live = paths_in(&settings.append_folder).into_iter().chain([settings.dbfilename.clone()]);
+    let live = BTreeMap::from_iter(live.filter_map(size));
+    let held = BTreeMap::from_iter(holds.flat_map(|folder| paths_in(folder)).filter_map(size));
     let extra: u64 =
         held.iter().filter(|(inode, _)| !live.contains_key(inode)).map(|it| it.1).sum();
-    let Ok(disk) = rustix::fs::statvfs(&settings.dir) else { return false };
+    let Ok(space) = disk::space(&settings.dir) else { return false };
     // The notes of a hold are a few lines. Releasing it for those would free nothing.
-    extra > 64 << 10
-        && disk.f_bavail.saturating_mul(disk.f_frsize) < extra + live.values().sum::<u64>()
+    extra > 64 << 10 && space.free < extra + live.values().sum::<u64>()
 }
 
 fn give_up(hold: &Hold, error: &io::Error) {
@@ -278,8 +340,12 @@ fn give_up(hold: &Hold, error: &io::Error) {
 
 /// Removes a hold's directory.
 pub(crate) fn remove(folder: &Path) {
-    match fs::remove_dir_all(folder) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+    let ended = match disk::remove(&folder.join(ABOUT)) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        _ => disk::sync_directory(folder),
+    };
+    match ended.and_then(|()| disk::remove_directory(folder)) {
+        Err(error) if error.kind() != ErrorKind::NotFound => {
             log::warning(&format!("Cannot remove {}: {}", folder.display(), reason(&error)));
         }
         _ => {}

@@ -14,21 +14,18 @@
 //!
 //! Source: R4.6; the form of times in the files is that of Redis 7 (`aof-timestamp-enabled`).
 
-use std::fs::File;
-use std::io;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
-use ochre_aof::manifest::{Entry, Manifest, Part};
-use ochre_base::clock::Now;
+use ochre_aof::manifest::Manifest;
 use ochre_config::Settings;
 use ochre_engine::engine::Engine;
 
 use super::candidates::{self, Scan};
-use super::load::{read_all, read_manifest};
-use super::{Aof, State, holds, open_increment};
-use crate::persist::save;
-use crate::process::{files, log, reason};
+use super::directory::{Directory, read_manifest};
+use super::holds;
+use super::load::read_all;
+use crate::process::reason;
 
 /// The recovery target given by `--recover-until`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,16 +60,18 @@ pub(crate) fn load_copy(
     until: Option<&Until>,
 ) -> Result<(), String> {
     let failed = |why: String| format!("Cannot recover from {}: {why}", folder.display());
-    let files = std::fs::read_dir(folder).map_err(|error| failed(reason(&error)))?;
-    let mut manifests = files.flatten().map(|file| file.path());
+    let names = ochre_disk::list(folder).map_err(|error| failed(reason(&error)))?;
+    let mut manifests = names.iter().map(|name| folder.join(name));
     let path = manifests.find(|path| path.extension().is_some_and(|it| it == "manifest"));
     let manifest = read_manifest(&path.ok_or_else(|| failed("it has no AOF manifest".into()))?)
         .map_err(failed)?;
-    let first_mark = holds::read_marks(folder).map_err(failed)?.into_iter().next();
-    let marked = first_mark.map(|(file, record)| Until::Offset { file, offset: record.start });
+    let marks = holds::read_marks(folder).map_err(|error| failed(reason(&error)))?;
+    let marked =
+        marks.into_iter().next().map(|(file, record)| Until::Offset { file, offset: record.start });
     let place = until.or(marked.as_ref()).map(|until| until.find(folder, &manifest)).transpose()?;
     let settings = &engine.runtime().0.settings;
     read_all(engine, folder, &manifest, settings, &|| engine.host.now(), place.as_ref())
+        .map(drop)
         .map_err(failed)
 }
 
@@ -169,7 +168,7 @@ impl Until {
 
 /// Lists the recovery points of the AOF in the working directory. Read-only.
 pub(crate) fn list(settings: &Settings, until: Option<&Until>) -> Result<String, String> {
-    let path = settings.append_folder.join(format!("{}.manifest", settings.append_name));
+    let path = Directory::of(settings).manifest_path();
     let manifest =
         read_manifest(&path).map_err(|why| format!("{}: {why}", settings.shown(&path)))?;
     let scan = candidates::scan(&settings.append_folder, &manifest, until)?;
@@ -196,86 +195,6 @@ pub(crate) fn list(settings: &Settings, until: Option<&Until>) -> Result<String,
         ));
     }
     Ok(text)
-}
-
-impl Aof {
-    /// Replaces the AOF with the recovered in-memory state.
-    pub(super) fn keep_recovered(
-        &self,
-        engine: &'static Engine,
-        now: &dyn Fn() -> Now,
-    ) -> Result<(), String> {
-        let now_s = now().steady_ms / 1000;
-        if !engine.saves.begin_rewrite(now_s) {
-            return Err("Cannot recover: a snapshot is in progress".to_owned());
-        }
-        let result = self.write_recovered(engine, now());
-        engine.saves.rewrite_ended(now().steady_ms / 1000, result.is_ok());
-        let aside = result.map_err(|error| {
-            format!(
-                "Cannot save the recovered data; the old files are untouched: {}",
-                reason(&error)
-            )
-        })?;
-        log::warning(&format!("Recovered. The original AOF files are kept in {aside}"));
-        Ok(())
-    }
-
-    fn write_recovered(&self, engine: &'static Engine, now: Now) -> io::Result<String> {
-        let settings = &engine.runtime().0.settings;
-        let (folder, stem, old) = {
-            let state = self.state();
-            (state.folder.clone(), state.stem.clone(), state.manifest.clone())
-        };
-        let aside = folder.join(format!("{stem}.before-recovery.{}", now.unix_ms));
-        put_aside(&folder, &aside, &stem, &old)?;
-        let base = old.next_base(&stem);
-        let temporary = folder.join(format!("temp-recovery-{}.aof", std::process::id()));
-        let written = save::write(engine, settings, &temporary, now, true, || ());
-        written.and_then(|_| std::fs::rename(&temporary, folder.join(&base.name))).inspect_err(
-            |_| {
-                // Best-effort cleanup; the original error is reported.
-                drop(std::fs::remove_file(&temporary));
-            },
-        )?;
-        let seq = old.last_increment() + 1;
-        let name = format!("{stem}.{seq}.incr.aof");
-        let increment = Entry { name, seq, part: Part::Increment };
-        open_increment(&folder.join(&increment.name))?.sync_all()?;
-        let mut state = self.state();
-        state.manifest =
-            Manifest { base: Some(base), increments: vec![increment], ..Manifest::default() };
-        state.write_manifest()?;
-        remove_names(&state, &old);
-        Ok(settings.shown(&aside).to_string())
-    }
-}
-
-/// Links the files and writes their manifest into a directory of their own.
-fn put_aside(folder: &Path, aside: &Path, stem: &str, manifest: &Manifest) -> io::Result<()> {
-    std::fs::create_dir(aside)?;
-    for entry in manifest.base.iter().chain(&manifest.increments) {
-        let (from, to) = (folder.join(&entry.name), aside.join(&entry.name));
-        // Copy if the file system has no hard links.
-        if std::fs::hard_link(&from, &to).is_err() {
-            std::fs::copy(&from, &to)?;
-            File::open(&to)?.sync_all()?;
-        }
-    }
-    let kept = Manifest { history: Vec::new(), ..manifest.clone() };
-    let path = aside.join(format!("{stem}.manifest"));
-    std::fs::write(&path, kept.to_string())?;
-    File::open(&path)?.sync_all()?;
-    files::sync_directory(aside)?;
-    files::sync_directory(folder)
-}
-
-/// Unlinks the old files, which are preserved in another directory.
-fn remove_names(state: &State, old: &Manifest) {
-    for entry in old.base.iter().chain(&old.increments).chain(&old.history) {
-        // A leftover file is in no manifest, so it is harmless.
-        drop(std::fs::remove_file(state.folder.join(&entry.name)));
-    }
 }
 
 #[cfg(test)]

@@ -1,28 +1,32 @@
 //! AOF rewrite: a snapshot becomes the new base file, and incremental files before its cut are
 //! removed.
 //!
-//! The next incremental file is opened and added to the manifest before the snapshot cut. At the
-//! cut, under all locks, the log is flushed to the old file and the writer switches to the new one.
-//! Once the base is complete, the manifest is replaced atomically, and only then are old files
-//! removed. After a crash at any point, the manifest's files still contain every effect.
+//! The next incremental file is created and listed before the snapshot cut. At the cut, under all
+//! locks, the old file is completed and synced, and the writer switches. So only the last file with
+//! data can be torn. Once the base is complete, the manifest is replaced, and only then are old files
+//! removed. After a power cut at any point, the manifest's files are a prefix of the history.
+//!
+//! If the AOF is off or lost, the new incremental file does not continue the listed ones. It is then
+//! listed only together with its base.
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
-use ochre_aof::manifest::Manifest;
 use ochre_base::clock::Now;
 use ochre_config::Settings;
+use ochre_disk::{self as disk, Replacement};
 use ochre_engine::actions::replication;
 use ochre_engine::engine::Engine;
 
-use super::load::{is_outdated, sizes};
-use super::{Aof, PIN, State, create_increment, holds, write_pending};
+use super::directory::Directory;
+use super::writer::Writer;
+use super::{Aof, Phase, State, holds};
 use crate::persist::save;
-use crate::process::{fault, files, log, reason};
+use crate::process::{log, reason};
 
 /// Temporary path of the base file being written.
-fn temporary(settings: &Settings) -> PathBuf {
+pub(super) fn temporary(settings: &Settings) -> PathBuf {
     settings.dir.join(format!("temp-rewriteaof-bg-{}.aof", std::process::id()))
 }
 
@@ -30,51 +34,6 @@ fn temporary(settings: &Settings) -> PathBuf {
 /// holds while the caller has that mutex.
 fn check_wanted(engine: &Engine) -> io::Result<()> {
     if engine.saves.is_cancelled() { Err(io::Error::other("cancelled")) } else { Ok(()) }
-}
-
-impl State {
-    /// Sets up the directory and reads the manifest of a disabled AOF.
-    fn take_manifest(&mut self, settings: &Settings) -> io::Result<()> {
-        self.folder.clone_from(&settings.append_folder);
-        self.stem.clone_from(&settings.append_name);
-        crate::persist::make_folder(&self.folder)?;
-        let known = std::fs::read_to_string(self.manifest_path()).ok();
-        self.manifest = known.and_then(|text| Manifest::parse(&text).ok()).unwrap_or_default();
-        Ok(())
-    }
-
-    /// Removes the files that were replaced, unless they are to be kept.
-    pub(super) fn forget_history(&mut self, settings: &Settings) -> io::Result<()> {
-        if settings.aof_keeps_history {
-            return Ok(());
-        }
-        for gone in std::mem::take(&mut self.manifest.history) {
-            // A leftover file is no longer listed, so it is harmless.
-            drop(std::fs::remove_file(self.folder.join(gone.name)));
-            fault::point();
-        }
-        self.write_manifest()
-    }
-}
-
-/// Marks the manifest, if any, as older than the RDB file, so that the next start with
-/// `appendonly yes` loads the RDB. The caller must have claimed the save.
-pub(crate) fn outdate(settings: &Settings) -> io::Result<()> {
-    let mut state = State::default();
-    state.folder.clone_from(&settings.append_folder);
-    state.stem.clone_from(&settings.append_name);
-    if !files::may_exist(&state.manifest_path()) {
-        return Ok(());
-    }
-    match Manifest::parse(&String::from_utf8_lossy(&std::fs::read(state.manifest_path())?)) {
-        Ok(manifest) if !is_outdated(&state.folder, &manifest) => {
-            let outdated_at = Some(sizes(&state.folder, &manifest).iter().sum());
-            state.manifest = Manifest { outdated_at, ..manifest };
-            state.write_manifest()
-        }
-        // A corrupt manifest is reported by the startup that needs it.
-        _ => Ok(()),
-    }
 }
 
 /// The state of the AOF after a rewrite.
@@ -89,17 +48,15 @@ pub(crate) enum After {
 impl Aof {
     /// Rewrites the AOF, or creates it if it was just enabled. The caller must have called
     /// `SnapshotStatus::begin`.
-    pub(crate) fn rewrite(
-        &'static self,
-        engine: &'static Engine,
-        after: After,
-        now: &dyn Fn() -> Now,
-    ) {
-        fault::arm();
-        let result = match (self.is_on(), after) {
-            (false, After::Off) => self.write_base(engine, now()),
-            _ => self.try_rewrite(engine, now()),
+    pub(crate) fn rewrite(&self, engine: &'static Engine, after: After, now: &dyn Fn() -> Now) {
+        let settings = &engine.runtime().0.settings;
+        let phase = self.state().phase;
+        let result = match (phase, after) {
+            (Phase::Complete, _) => self.compact(engine, settings, now()),
+            (Phase::Off, After::Off) => write_base_only(engine, settings, now()),
+            _ => self.write_anew(engine, settings, now()),
         };
+        replication::serve_waiting(engine);
         match &result {
             Ok(()) => log::notice("Background AOF rewrite finished successfully"),
             Err(_) if engine.saves.is_cancelled() => {
@@ -112,131 +69,89 @@ impl Aof {
         engine.saves.rewrite_ended(now().steady_ms / 1000, result.is_ok());
     }
 
-    /// Replaces a disabled AOF with a new base file, for BGREWRITEAOF.
-    fn write_base(&'static self, engine: &'static Engine, now: Now) -> io::Result<()> {
-        let runtime = engine.runtime().0;
-        let settings = &runtime.settings;
-        let base = {
+    /// Rewrites an AOF that has all data.
+    fn compact(&self, engine: &'static Engine, settings: &Settings, now: Now) -> io::Result<()> {
+        // This keeps the sync at the cut short.
+        self.sync_now(engine)?;
+        let directory = self.state().directory.clone();
+        let (next, manifest) = directory.create_increment()?;
+        {
             let mut state = self.state();
-            state.take_manifest(settings)?;
-            state.manifest.next_base(&state.stem)
-        };
-        let temporary = temporary(settings);
-        let written = save::write(engine, settings, &temporary, now, true, || ());
-        let result = written.and_then(|_| {
-            let mut state = self.state();
-            std::fs::rename(&temporary, state.folder.join(&base.name))?;
-            state.sync_folder()?;
-            let after_all = state.manifest.last_increment() + 1;
-            state.manifest.replace_base(base, after_all);
-            state.write_manifest()?;
-            state.forget_history(settings)
-        });
-        if result.is_err() {
-            // Best-effort cleanup; the original error is reported.
-            drop(std::fs::remove_file(&temporary));
+            state.directory.commit(manifest)?;
+            holds::follow(&state, engine);
         }
-        result
-    }
-
-    fn try_rewrite(&'static self, engine: &'static Engine, now: Now) -> io::Result<()> {
-        let runtime = engine.runtime().0;
-        let settings = &runtime.settings;
-        let is_first = !self.is_on();
-        let had_left = engine.saves.state().aof_left;
-        let (base, path, next, name) = {
-            let mut state = self.state();
-            if is_first {
-                state.take_manifest(settings)?;
-            }
-            let base = state.manifest.next_base(&state.stem);
-            let stem = state.stem.clone();
-            let name = state.manifest.add_increment(&stem);
-            let next = create_increment(&state.folder.join(&name)).inspect_err(|_| {
-                // A listed but missing file would prevent startup.
-                state.manifest.increments.pop();
-            })?;
-            fault::point();
-            if !is_first {
-                state.write_manifest()?;
-                holds::follow(&state, engine);
-            }
-            // Every return path below must reset this flag.
-            state.writes_first = is_first;
-            (base.clone(), state.folder.join(&base.name), next, name)
-        };
-        let temporary = temporary(settings);
-        let mut switched = Ok(());
-        let written = save::write(engine, settings, &temporary, now, true, || {
-            let mut state = self.state();
-            switched = check_wanted(engine);
-            if switched.is_err() {
-                return;
-            }
-            if is_first {
-                engine.log.turn_on();
-                state.written = engine.log.end();
-                state.synced = state.written;
-                self.on.store(true, Ordering::Release);
-                engine.saves.change(|state| state.aof_left = false);
-            } else if let Err(error) = write_pending(&mut state, engine, settings) {
-                // Keep appending to the old incremental file; the new one stays empty.
-                switched = Err(error);
-                return;
-            }
-            let (_, db) = engine.log.begin_reader();
-            engine.log.pin(PIN, state.written);
-            fault::point();
-            let old = state.file.replace(next);
-            state.to_sync.extend(old);
-            state.other_bytes += std::mem::take(&mut state.file_bytes);
-            if engine.log.follows() {
-                // The primary sends SELECT only when the database changes, so the new file needs
-                // its own.
-                let db = db.to_string();
-                state.head = format!("*2\r\n$6\r\nSELECT\r\n${}\r\n{db}\r\n", db.len()).into();
-            }
-        });
-        let result = switched.and(written.map(drop)).and_then(|()| {
-            fault::point();
+        let base = save::write_base(engine, settings, &temporary(settings), now, || {
             let mut state = self.state();
             check_wanted(engine)?;
-            std::fs::rename(&temporary, &path)?;
-            // Make the base file's name durable before the manifest refers to it.
-            state.sync_folder()?;
-            let from = state.manifest.last_increment();
-            state.manifest.replace_base(base, from);
-            state.write_manifest()?;
-            state.other_bytes = std::fs::metadata(&path)?.len();
-            state.base_bytes = state.size();
-            state.forget_history(settings)
-        });
-        if result.is_err() {
-            // Best-effort cleanup; the original error is reported.
-            drop(std::fs::remove_file(&temporary));
-            if is_first {
-                self.stop(&mut self.state(), engine);
-                engine.saves.change(|state| state.aof_left = had_left);
-                drop(std::fs::remove_file(settings.append_folder.join(name)));
+            state.check_not_lost()?;
+            // After a failure the old file stays in use, and the new one stays empty.
+            let written = state.write_durably(engine, settings);
+            written.map_err(|failure| state.fail(engine, settings, failure))?;
+            state.switch_to(engine, next);
+            Ok(())
+        })?;
+        let mut state = self.state();
+        check_wanted(engine)?;
+        state.install(base, settings)
+    }
+
+    /// Replaces an AOF that is off or lost by the data in memory.
+    fn write_anew(&self, engine: &'static Engine, settings: &Settings, now: Now) -> io::Result<()> {
+        let mut directory = Directory::for_new_base(settings)?;
+        let (next, manifest) = directory.create_increment()?;
+        let next_path = directory.path.join(&next.name);
+        directory.manifest = manifest;
+        let base = save::write_base(engine, settings, &temporary(settings), now, || {
+            let mut state = self.state();
+            check_wanted(engine)?;
+            if state.phase == Phase::Off {
+                state.phase = Phase::First;
             }
+            state.directory = directory;
+            engine.log.turn_on();
+            state.switch_to(engine, next);
+            self.on.store(true, Ordering::Release);
+            Ok(())
+        });
+        let mut state = self.state();
+        let base = base.and_then(|base| {
+            check_wanted(engine)?;
+            if state.writer.is_none() {
+                state.check_not_lost()?;
+            }
+            Ok(base)
+        });
+        let result = match base {
+            // After a failure the new manifest may be in place, and a later snapshot is newer.
+            Ok(base) => state.install(base, settings).inspect_err(|_| set_left(engine, true)),
+            Err(error) => {
+                // No manifest lists the file. If it stays, the next rewrite sets it aside.
+                drop(disk::remove(&next_path));
+                Err(error)
+            }
+        };
+        match (&result, state.phase) {
+            (Ok(()), before) => {
+                state.phase = Phase::Complete;
+                set_left(engine, false);
+                if before == Phase::Lost {
+                    log::warning(
+                        "The AOF has been rewritten from memory. Writes are accepted again.",
+                    );
+                    engine.saves.aof_works();
+                }
+            }
+            (Err(_), Phase::Lost) => state.close_writer(engine),
+            (Err(_), _) => self.stop(&mut state, engine),
         }
-        self.state().writes_first = false;
-        replication::serve_waiting(engine);
         result
     }
 
-    /// Removes history files on `CONFIG SET aof-disable-auto-gc no`. On failure, the next rewrite
-    /// removes them.
+    /// Removes history files on `CONFIG SET aof-disable-auto-gc no`.
     pub(crate) fn end_history(&self, settings: &Settings) {
         let mut state = self.state();
-        if state.manifest.history.is_empty() || settings.aof_keeps_history || !self.is_on() {
-            return;
-        }
-        if let Err(error) = state.forget_history(settings) {
-            log::warning(&format!(
-                "Old append-only files could not be removed: {}",
-                reason(&error)
-            ));
+        if state.phase == Phase::Complete {
+            state.directory.remove_history(settings);
         }
     }
 
@@ -252,15 +167,44 @@ impl Aof {
     }
 
     fn stop(&self, state: &mut State, engine: &Engine) {
-        if self.on.swap(false, Ordering::AcqRel) {
-            engine.saves.change(|state| state.aof_left = true);
+        self.on.store(false, Ordering::Release);
+        if std::mem::take(&mut state.phase) == Phase::Complete {
+            set_left(engine, true);
         }
-        engine.log.unpin(PIN);
         engine.saves.aof_works();
-        engine.past.deletions.lock().close();
-        state.file = None;
-        state.file_bytes = 0;
-        state.head.clear();
-        state.to_sync.clear();
+        state.close_writer(engine);
     }
+}
+
+impl State {
+    /// Sends the log's further records to `next`. The caller holds all shard locks.
+    fn switch_to(&mut self, engine: &Engine, mut next: Writer) {
+        next.begin(engine);
+        self.other_bytes = self.size();
+        self.writer = Some(next);
+    }
+
+    /// Makes `base` and the last incremental file the whole AOF.
+    fn install(&mut self, base: Replacement, settings: &Settings) -> io::Result<()> {
+        let bytes = disk::metadata(base.path())?.bytes;
+        self.directory.replace_base(base, self.directory.manifest.last_increment())?;
+        self.other_bytes = bytes;
+        self.base_bytes = self.size();
+        self.directory.remove_history(settings);
+        Ok(())
+    }
+}
+
+/// Records whether a snapshot from now on is newer than the listed files.
+fn set_left(engine: &Engine, is_left: bool) {
+    engine.saves.change(|state| state.aof_left = is_left);
+}
+
+/// Replaces a disabled AOF with a new base file, for BGREWRITEAOF.
+fn write_base_only(engine: &'static Engine, settings: &Settings, now: Now) -> io::Result<()> {
+    let mut directory = Directory::for_new_base(settings)?;
+    let base = save::write_base(engine, settings, &temporary(settings), now, || Ok(()))?;
+    directory.replace_all(base)?;
+    directory.remove_history(settings);
+    Ok(())
 }

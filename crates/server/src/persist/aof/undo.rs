@@ -132,7 +132,7 @@ fn spawn(engine: &Engine, deletion: &Deletion) -> std::io::Result<(Extraction, U
     let folder = deletion.hold.as_ref().map(|hold| hold.folder.clone()).unwrap_or_default();
     // This path leads to the running program, even if an upgrade has replaced its file.
     let mut command = Command::new("/proc/self/exe");
-    command.arg0("ochre-server").arg(OPTION).arg("--dir").arg(folder);
+    command.arg0("ochre-server").arg(OPTION).arg(folder);
     command.args(["--io-threads", "1", "--save", "", "--loglevel", "nothing"]);
     command.args(["--aof-load-truncated", "no", "--latency-tracking", "no"]);
     for id in

@@ -16,10 +16,10 @@
 mod aside;
 mod expired;
 mod foreign;
+mod origin;
 mod pace;
 mod parallel;
 
-use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,6 +27,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use ochre_base::clock::{Now, has_expired};
 use ochre_base::compat::Predecessor;
 use ochre_command::module::AUX_PREFIX;
+use ochre_disk::{self as disk, File};
 use ochre_engine::engine::Engine;
 use ochre_engine::request::replay::Replay;
 use ochre_families::dump::new_value;
@@ -42,10 +43,11 @@ use ochre_types::table::Lines;
 
 use self::foreign::ForeignKeys;
 use self::parallel::{Feeder, Load, with_workers};
-use crate::process::{files, log, reason};
+use crate::process::{log, reason};
 
 pub(crate) use self::aside::Aside;
 pub(crate) use self::expired::Expired;
+pub(crate) use self::origin::Origin;
 pub(crate) use self::pace::Pace;
 
 /// Batch size in bytes that triggers a hand-over to a worker.
@@ -104,11 +106,7 @@ impl How<'_> {
 pub(crate) fn size_at_start(engine: &Engine) -> u64 {
     let path = &engine.runtime().0.settings.dbfilename;
     // If stat fails, attempt the load anyway so that it reports the error.
-    if files::may_exist(path) {
-        std::fs::metadata(path).map_or(1, |meta| meta.len().max(1))
-    } else {
-        0
-    }
+    if disk::may_exist(path) { disk::metadata(path).map_or(1, |meta| meta.bytes.max(1)) } else { 0 }
 }
 
 /// Loads the configured file if there is one.
@@ -119,7 +117,7 @@ pub(crate) fn at_start(
     expired: &Expired,
 ) -> anyhow::Result<()> {
     let path = engine.runtime().0.settings.dbfilename.clone();
-    if !files::may_exist(&path) {
+    if !disk::may_exist(&path) {
         return Ok(());
     }
     let counts = load_noting(engine, &path, now, Twice::Refused, Some(expired)).map_err(|why| {
@@ -156,7 +154,7 @@ fn load_noting(
     expired: Option<&Expired>,
 ) -> Result<Counts, String> {
     let file = File::open(path).map_err(|error| reason(&error))?;
-    let size = file.metadata().map_err(|error| reason(&error))?.len();
+    let size = file.metadata().map_err(|error| reason(&error))?.bytes;
     // A replica leaves expiry to its primary.
     let keep_expired = engine.primary_link.is_on();
     let how = How { twice, keep_expired, expired, ..How::alone(now, Some(size)) };

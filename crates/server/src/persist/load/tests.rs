@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use ochre_aof::manifest::Manifest;
 use ochre_base::clock::Now;
 use ochre_base::rng::Rng;
 use ochre_config::{Config, Settings, Surroundings, Value, table};
@@ -16,7 +17,7 @@ use ochre_rdb::{Dialect, Item, KeyMeta, RdbReader, RdbWriter, ReadOptions, Value
 use ochre_resp::{Output, Parser, push_command};
 
 use super::{Counts, How, Twice, load_from};
-use crate::persist::aof::Aof;
+use crate::persist::aof::load::read_all;
 use crate::persist::save;
 use crate::start::running::{Parts, assemble};
 use crate::testing::scratch_folder;
@@ -122,10 +123,10 @@ fn fill(engine: &'static Engine) {
 }
 
 fn snapshot(engine: &'static Engine, folder: &Path) -> Vec<u8> {
-    let settings = &engine.runtime().0.settings;
     let path = folder.join("sample.rdb");
     assert!(engine.saves.begin(0));
-    save::write(engine, settings, &path, now(), false, || ()).unwrap();
+    let file = save::write_aside(engine, &path.with_extension("tmp"), now()).unwrap();
+    file.commit(&path).unwrap();
     engine.saves.end(0, None, false);
     std::fs::read(path).unwrap()
 }
@@ -275,7 +276,9 @@ fn changed_and_cut_append_only_files_are_loaded_or_refused() {
     let path = folder.join("a.aof");
     let try_load = |bytes: &[u8]| {
         std::fs::write(&path, bytes).unwrap();
-        let result = Aof::try_file(engine, &path, &now);
+        let manifest = Manifest::parse("file a.aof seq 1 type i").unwrap();
+        let settings = &engine.runtime().0.settings;
+        let result = read_all(engine, &folder, &manifest, settings, &now, None).map(drop);
         let left = std::fs::read(&path).unwrap();
         run(engine, "FLUSHALL");
         (result, left)

@@ -1,0 +1,162 @@
+//! The AOF's directory: the manifest and the files that it lists.
+//!
+//! Invariant: a file is durable before a manifest lists it, and is removed only after a durable
+//! manifest has retired it. After a failed [`Directory::commit`] either manifest may be on the disk,
+//! so the files of both stay.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use ochre_aof::manifest::{Entry, Manifest};
+use ochre_config::Settings;
+use ochre_disk::{self as disk, File, Replacement};
+
+use super::writer::Writer;
+use crate::persist::keep;
+use crate::process::{log, reason};
+
+/// An AOF directory and its manifest.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Directory {
+    pub(super) path: PathBuf,
+    /// Common prefix of the file names.
+    pub(super) stem: String,
+    pub(super) manifest: Manifest,
+}
+
+impl Directory {
+    /// The configured directory, with an empty manifest. No file is touched.
+    pub(crate) fn of(settings: &Settings) -> Self {
+        let path = settings.append_folder.clone();
+        Self { path, stem: settings.append_name.clone(), manifest: Manifest::default() }
+    }
+
+    /// Prepares the configured directory for a new base file. Without a valid manifest the numbers
+    /// begin again, so the files that are there are set aside.
+    pub(crate) fn for_new_base(settings: &Settings) -> io::Result<Self> {
+        let mut directory = Self::of(settings);
+        disk::create_directory(&directory.path)?;
+        match directory.stored_manifest()? {
+            Some(manifest) => directory.manifest = manifest,
+            None => directory.keep_unlisted()?,
+        }
+        Ok(directory)
+    }
+
+    pub(crate) fn manifest_path(&self) -> PathBuf {
+        self.path.join(format!("{}.manifest", self.stem))
+    }
+
+    /// The manifest on the disk; `None` if it is missing or invalid.
+    fn stored_manifest(&self) -> io::Result<Option<Manifest>> {
+        match disk::read(&self.manifest_path()) {
+            Ok(bytes) => Ok(Manifest::parse(&String::from_utf8_lossy(&bytes)).ok()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Sets aside all base and incremental files. The caller has found no manifest.
+    pub(super) fn keep_unlisted(&self) -> io::Result<()> {
+        for name in disk::list(&self.path)? {
+            let text = name.to_string_lossy();
+            let rest = text.strip_prefix(&self.stem).and_then(|rest| rest.strip_prefix('.'));
+            if let Some((number, "base.rdb" | "incr.aof")) = rest.and_then(|it| it.split_once('.'))
+                && number.parse::<u64>().is_ok()
+            {
+                keep::unlisted(&self.path.join(&name))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the manifest, durably.
+    pub(super) fn commit(&mut self, manifest: Manifest) -> io::Result<()> {
+        disk::replace(&self.manifest_path(), manifest.to_string().as_bytes())?;
+        self.manifest = manifest;
+        Ok(())
+    }
+
+    /// Creates the next incremental file. Also returns a manifest that lists it, to be committed.
+    pub(super) fn create_increment(&self) -> io::Result<(Writer, Manifest)> {
+        let mut manifest = self.manifest.clone();
+        let name = manifest.add_increment(&self.stem);
+        let path = self.path.join(&name);
+        // A crash during a first rewrite leaves such a file, whose commands must not be replayed.
+        keep::unlisted(&path)?;
+        Ok((Writer::new(name, File::create_log(&path)?), manifest))
+    }
+
+    /// Makes `base` the whole AOF.
+    pub(crate) fn replace_all(&mut self, base: Replacement) -> io::Result<()> {
+        self.replace_base(base, u64::MAX)
+    }
+
+    /// Stores and lists a new base file. The incremental files below `first_kept` become history.
+    pub(super) fn replace_base(&mut self, base: Replacement, first_kept: u64) -> io::Result<()> {
+        let mut manifest = self.manifest.clone();
+        let entry = manifest.next_base(&self.stem);
+        base.commit(&self.path.join(&entry.name))?;
+        manifest.replace_base(entry, first_kept);
+        self.commit(manifest)
+    }
+
+    /// Removes the files that a rewrite has replaced, unless they are to be kept. A failure is
+    /// logged, and the next rewrite or start tries again.
+    pub(super) fn remove_history(&mut self, settings: &Settings) {
+        if settings.aof_keeps_history || self.manifest.history.is_empty() {
+            return;
+        }
+        let mut manifest = self.manifest.clone();
+        let removed = manifest.history.drain(..).try_for_each(|entry| {
+            log::notice(&format!("Removing the history file {}", entry.name));
+            match disk::remove(&self.path.join(entry.name)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                other => other,
+            }
+        });
+        if let Err(error) = removed.and_then(|()| self.commit(manifest)) {
+            let why = reason(&error);
+            log::warning(&format!("Old append-only files could not be removed: {why}"));
+        }
+    }
+
+    /// The total size of the listed files, in bytes.
+    pub(super) fn bytes(&self) -> io::Result<u64> {
+        Ok(sizes(&self.path, &self.manifest)?.iter().sum())
+    }
+
+    /// Whether the snapshot file is newer than the AOF, and no server has appended to the AOF since.
+    /// A power cut may have shortened it.
+    pub(super) fn is_outdated(&self) -> io::Result<bool> {
+        let Some(bytes) = self.manifest.outdated_at else { return Ok(false) };
+        Ok(self.bytes()? <= bytes)
+    }
+}
+
+/// Marks the manifest, if any, as older than the RDB file, so that the next start with
+/// `appendonly yes` loads the RDB. The caller must have claimed the save.
+pub(crate) fn outdate(settings: &Settings) -> io::Result<()> {
+    let mut directory = Directory::of(settings);
+    // An invalid manifest is reported by the start that needs it.
+    let Some(mut manifest) = directory.stored_manifest()? else { return Ok(()) };
+    manifest.outdated_at = Some(sizes(&directory.path, &manifest)?.iter().sum());
+    directory.commit(manifest)
+}
+
+/// Reads and parses a manifest file.
+pub(super) fn read_manifest(path: &Path) -> Result<Manifest, String> {
+    let text = disk::read_text(path).map_err(|error| reason(&error))?;
+    Manifest::parse(&text)
+        .map_err(|invalid| format!("Found an invalid AOF manifest file: {invalid}"))
+}
+
+/// File sizes in manifest order. A missing file counts as one byte, so that loading runs and
+/// reports it.
+pub(super) fn sizes(folder: &Path, manifest: &Manifest) -> io::Result<Vec<u64>> {
+    let bytes = |entry: &Entry| match disk::metadata(&folder.join(&entry.name)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(1),
+        other => Ok(other?.bytes),
+    };
+    manifest.files().map(bytes).collect()
+}

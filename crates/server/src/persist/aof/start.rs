@@ -1,0 +1,273 @@
+//! Takes over the AOF at the start: finds it, loads it, and opens it for appending.
+//!
+//! **The page cache is not believed.** The last process may have been killed before a sync, or after
+//! a failed one. So all files and names are made durable before anything is appended, and the bytes
+//! that no seal calls synced are written again. If that fails, the server starts with a lost AOF: it
+//! serves reads, and refuses writes until a rewrite succeeds.
+
+use std::io;
+use std::sync::atomic::Ordering;
+
+use anyhow::anyhow;
+use ochre_aof::manifest::{Manifest, Part};
+use ochre_aof::verify::Verdict;
+use ochre_base::clock::Now;
+use ochre_base::compat::Predecessor;
+use ochre_config::Settings;
+use ochre_disk::{self as disk, File};
+use ochre_engine::engine::Engine;
+
+use super::directory::{Directory, read_manifest};
+use super::load::read_all;
+use super::recover::Until;
+use super::rewrite::temporary;
+use super::writer::{Failure, Writer};
+use super::{Aof, Phase, single};
+use crate::persist::load::{Expired, at_start, size_at_start, succeed};
+use crate::persist::{keep, save};
+use crate::process::{log, reason};
+
+fn cannot_open(error: io::Error) -> anyhow::Error {
+    anyhow!("Can't open the append-only file: {}", reason(&error))
+}
+
+impl Aof {
+    /// Locates the AOF at startup, and returns the number of bytes to load.
+    pub(crate) fn find(&self, engine: &'static Engine) -> anyhow::Result<u64> {
+        let settings = &engine.runtime().0.settings;
+        let mut directory = Directory::of(settings);
+        if disk::may_exist(&directory.manifest_path()) {
+            let manifest = read_manifest(&directory.manifest_path());
+            directory.manifest = manifest.map_err(anyhow::Error::msg)?;
+            check_history(&directory)?;
+            single::complete_take_over(&directory, settings).map_err(anyhow::Error::msg)?;
+        } else {
+            disk::create_directory(&directory.path)
+                .map_err(|error| anyhow!("Can't open or create append-only dir: {error}"))?;
+            single::take_over(&mut directory, settings).map_err(anyhow::Error::msg)?;
+            directory.keep_unlisted().map_err(cannot_open)?;
+        }
+        let bytes = if is_snapshot_newer(engine, &directory)? {
+            size_at_start(engine)
+        } else {
+            directory.bytes().map_err(cannot_open)?
+        };
+        self.state().directory = directory;
+        Ok(bytes)
+    }
+
+    /// Loads the AOF, up to the recovery point if one is given, and opens it for writing.
+    pub(crate) fn start(
+        &self,
+        engine: &'static Engine,
+        now: &dyn Fn() -> Now,
+        until: Option<&Until>,
+    ) -> anyhow::Result<()> {
+        let settings = &engine.runtime().0.settings;
+        let mut directory = self.state().directory.clone();
+        // A single-file AOF comes from Redis 6, even if it has no snapshot that says so.
+        if single::is_base(&directory, settings) {
+            succeed(engine, Predecessor::Redis6);
+        }
+        let mut verdicts = Vec::new();
+        if let Some(until) = until {
+            recover(engine, &mut directory, until, now)?;
+        } else if is_snapshot_newer(engine, &directory)? {
+            begin_with_snapshot(engine, &mut directory, now)?;
+        } else if is_empty(&directory) {
+            let base = save::empty(engine, &temporary(settings), now()).map_err(cannot_open)?;
+            directory.replace_all(base).map_err(cannot_open)?;
+        } else {
+            verdicts = read_all(engine, &directory.path, &directory.manifest, settings, now, None)
+                .map_err(anyhow::Error::msg)?;
+        }
+        let opened = open(&mut directory, verdicts, settings);
+        let bytes = directory.bytes().map_err(cannot_open)?;
+        let _all = engine.shards.lock_all();
+        let mut state = self.state();
+        state.directory = directory;
+        state.other_bytes = bytes;
+        state.phase = Phase::Complete;
+        engine.log.turn_on();
+        match opened {
+            Ok(mut writer) => {
+                writer.begin(engine);
+                state.other_bytes = bytes.saturating_sub(writer.written.bytes);
+                state.writer = Some(writer);
+                // This seals what a peer has appended. The event loops retry a failed write.
+                if let Err(Failure::Loss(error)) = state.write_durably(engine, settings) {
+                    state.lose(engine, &reason(&error));
+                }
+            }
+            Err(error) if is_misconfiguration(&error) => return Err(cannot_open(error)),
+            Err(error) => state.lose(engine, &reason(&error)),
+        }
+        state.base_bytes = state.size();
+        self.on.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// DEBUG LOADAOF: reads the files again, on top of an empty keyspace.
+    pub(crate) fn reload(
+        &self,
+        engine: &'static Engine,
+        now: &dyn Fn() -> Now,
+    ) -> Result<(), String> {
+        let settings = &engine.runtime().0.settings;
+        let mut directory = Directory::of(settings);
+        directory.manifest = read_manifest(&directory.manifest_path())?;
+        let bytes = directory.bytes().map_err(|error| reason(&error))?;
+        let was_on = self.is_on();
+        if was_on {
+            let _all = engine.shards.lock_all();
+            self.on.store(false, Ordering::Release);
+            engine.stop_log();
+        }
+        let _loading = engine.loading.begin(now().steady_ms / 1000, bytes);
+        let result = read_all(engine, &directory.path, &directory.manifest, settings, now, None);
+        if was_on {
+            let _all = engine.shards.lock_all();
+            engine.log.turn_on();
+            if let Some(writer) = &mut self.state().writer {
+                writer.begin(engine);
+            }
+            self.on.store(true, Ordering::Release);
+        }
+        result.map(drop)
+    }
+}
+
+/// Whether an error needs an operator, and not just a disk that works again.
+fn is_misconfiguration(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem)
+}
+
+fn is_empty(directory: &Directory) -> bool {
+    directory.manifest.files().next().is_none()
+}
+
+fn is_snapshot_newer(engine: &Engine, directory: &Directory) -> anyhow::Result<bool> {
+    let is_stale = is_empty(directory) || directory.is_outdated().map_err(cannot_open)?;
+    Ok(is_stale && size_at_start(engine) > 0)
+}
+
+/// Refuses a manifest that retires an incremental file without a base file, which no rewrite does.
+/// One flipped bit turns `type i` into `type h`, and the start would delete that file.
+fn check_history(directory: &Directory) -> anyhow::Result<()> {
+    let history = &directory.manifest.history;
+    if let [only] = &history[..]
+        && only.name.ends_with(".incr.aof")
+        && disk::may_exist(&directory.path.join(&only.name))
+    {
+        anyhow::bail!(
+            "The AOF manifest {} is damaged: it lists {} as history, but no base file has been \
+             replaced. Change 'type h' to 'type i' to load that file, or delete the line to ignore it.",
+            directory.manifest_path().display(),
+            only.name
+        );
+    }
+    Ok(())
+}
+
+/// Replays the AOF up to a recovery point, and makes the result the new AOF.
+fn recover(
+    engine: &'static Engine,
+    directory: &mut Directory,
+    until: &Until,
+    now: &dyn Fn() -> Now,
+) -> anyhow::Result<()> {
+    let settings = &engine.runtime().0.settings;
+    let place = until.find(&directory.path, &directory.manifest).map_err(anyhow::Error::msg)?;
+    log::notice(&format!("Recovering: replaying the AOF up to {}", place.shown()));
+    read_all(engine, &directory.path, &directory.manifest, settings, now, Some(&place))
+        .map_err(anyhow::Error::msg)?;
+    replace_by_memory(engine, directory, "before-recovery", now)
+        .map_err(|error| anyhow!("Cannot save the recovered data: {}", reason(&error)))?;
+    log::warning("Recovered. The AOF now ends at the recovery point");
+    Ok(())
+}
+
+/// Loads the RDB file and makes it the base of a new AOF. Applies when `appendonly` is on but
+/// the AOF is missing or older than the RDB. Redis and Valkey instead start empty or with stale
+/// data, and overwrite the RDB at the next save.
+fn begin_with_snapshot(
+    engine: &'static Engine,
+    directory: &mut Directory,
+    now: &dyn Fn() -> Now,
+) -> anyhow::Result<()> {
+    let settings = &engine.runtime().0.settings;
+    let why = if is_empty(directory) {
+        "There is no append-only file yet"
+    } else {
+        "The append-only file was off when the last snapshot was saved"
+    };
+    let file = settings.shown(&settings.dbfilename);
+    log::warning(&format!("{why}. Creating the AOF from the data in {file}"));
+    at_start(engine, now(), now, &Expired::default())?;
+    replace_by_memory(engine, directory, "outdated", now)
+        .map_err(|error| anyhow!("Can't write the append-only file: {}", reason(&error)))
+}
+
+/// Makes the loaded data the whole AOF. The old files are kept in a directory named after `label`.
+fn replace_by_memory(
+    engine: &'static Engine,
+    directory: &mut Directory,
+    label: &str,
+    now: &dyn Fn() -> Now,
+) -> io::Result<()> {
+    let settings = &engine.runtime().0.settings;
+    if !engine.saves.begin_rewrite(now().steady_ms / 1000) {
+        return Err(io::Error::other("a snapshot is in progress"));
+    }
+    let base = save::write_base(engine, settings, &temporary(settings), now(), || Ok(()));
+    engine.saves.rewrite_ended(now().steady_ms / 1000, base.is_ok());
+    let base = base?;
+    if !is_empty(directory) {
+        let copy = directory.path.join(format!("{}.{label}.{}", directory.stem, now().unix_ms));
+        let copy = keep::whole_aof(&directory.manifest_path(), &directory.manifest, &copy)?;
+        log::warning(&format!("The original AOF files are kept in {}", settings.shown(&copy)));
+    }
+    directory.replace_all(base)
+}
+
+/// Makes the files durable, and opens the last incremental one. `verdicts` has an entry for each
+/// listed file if they were loaded, and none if this process has written them.
+fn open(
+    directory: &mut Directory,
+    mut verdicts: Vec<Verdict>,
+    settings: &Settings,
+) -> io::Result<Writer> {
+    if !verdicts.is_empty() {
+        adopt(directory, &verdicts)?;
+    }
+    let (writer, manifest) = match directory.manifest.increments.last().zip(verdicts.pop()) {
+        Some((last, verdict)) => {
+            let file = File::open_log(&directory.path.join(&last.name))?;
+            let mut writer = Writer::new(last.name.clone(), file);
+            writer.resume(verdict);
+            (writer, directory.manifest.clone())
+        }
+        None => directory.create_increment()?,
+    };
+    // From here on these files are written again, and newer than any snapshot.
+    let manifest = Manifest { outdated_at: None, ..manifest };
+    if manifest != directory.manifest {
+        directory.commit(manifest)?;
+    }
+    directory.remove_history(settings);
+    Ok(writer)
+}
+
+/// Makes the loaded files and their names durable.
+fn adopt(directory: &Directory, verdicts: &[Verdict]) -> io::Result<()> {
+    let last_with_data = verdicts.iter().rposition(|verdict| verdict.good > 0);
+    for (index, (entry, verdict)) in directory.manifest.files().zip(verdicts).enumerate() {
+        // A file is synced before the next one gets data.
+        let was_open = entry.part == Part::Increment && Some(index) == last_with_data;
+        let doubtful_from = if was_open { verdict.synced } else { verdict.good };
+        File::adopt(&directory.path.join(&entry.name), doubtful_from)?;
+    }
+    File::adopt(&directory.manifest_path(), u64::MAX)?;
+    disk::sync_directory(&directory.path)?;
+    disk::create_directory(&directory.path)
+}

@@ -1,0 +1,219 @@
+//! Appends the replication log to one incremental file, as sealed parts (`ochre_aof::notes`).
+//!
+//! Invariant: `synced <= written`, in the file and in the log. The file ends with a whole part.
+//!
+//! **Failure.** A failed write is cut off, and the same bytes are tried again. Any other failure
+//! leaves the file in an unknown state, and the writer must be dropped.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use ochre_aof::notes::{self, Position, Sealer};
+use ochre_aof::verify::Verdict;
+use ochre_base::memory::Uncounted;
+use ochre_config::Settings;
+use ochre_disk::File;
+use ochre_engine::engine::Engine;
+use ochre_keyspace::log::{Mark, recycle};
+use ochre_resp::push_command;
+
+/// The AOF's reader ID in the log. Replicas use their client IDs, which start at 1.
+pub(super) const PIN: u64 = 0;
+
+/// A disk error of the AOF, by its consequence.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// The file is sound, and the write can be tried again.
+    Write(io::Error),
+    /// The file may lack data that it has accepted.
+    Loss(io::Error),
+}
+
+/// The end of a part.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Progress {
+    /// The offset in the file.
+    pub(super) bytes: u64,
+    /// The offset in the replication log.
+    pub(super) offset: u64,
+}
+
+/// The writer of the current incremental file.
+#[derive(Debug)]
+pub(super) struct Writer {
+    pub(super) name: String,
+    pub(super) file: Arc<File>,
+    pub(super) written: Progress,
+    pub(super) synced: Progress,
+    sealer: Sealer,
+    /// Commands were synced, and no seal states that yet.
+    owes_sync_note: bool,
+    /// The replication epoch of the last noted position; `None` if the next part must note its own.
+    noted_epoch: Option<u64>,
+    /// Unix second of the last timestamp.
+    noted_s: i64,
+    /// The SELECT that must precede the first command.
+    select: Vec<u8>,
+    /// A sealed part that is not in the file yet.
+    part: Vec<u8>,
+    /// The log offset after that part.
+    part_end: u64,
+    uncounted: Uncounted,
+}
+
+impl Writer {
+    /// A writer for an empty file. [`Writer::begin`] must follow.
+    pub(super) fn new(name: String, file: File) -> Self {
+        Self {
+            name,
+            file: Arc::new(file),
+            written: Progress::default(),
+            synced: Progress::default(),
+            sealer: Sealer::default(),
+            owes_sync_note: false,
+            noted_epoch: None,
+            noted_s: 0,
+            select: Vec::new(),
+            part: Vec::new(),
+            part_end: 0,
+            uncounted: Uncounted::default(),
+        }
+    }
+
+    /// Continues a file that was loaded and synced. Its unsealed bytes become the next part.
+    pub(super) fn resume(&mut self, verdict: Verdict) {
+        self.written.bytes = verdict.good;
+        self.synced.bytes = verdict.good;
+        self.sealer = verdict.sealer;
+        if verdict.sealed < verdict.good {
+            notes::push_position(&mut self.part, None);
+            self.sealer.seal(&mut self.part, Some(0));
+        }
+    }
+
+    /// Starts to follow the log at its end. The caller holds all shard locks.
+    pub(super) fn begin(&mut self, engine: &Engine) {
+        let (end, db) = engine.log.begin_reader();
+        engine.log.pin(PIN, end);
+        self.written.offset = end;
+        self.synced.offset = end;
+        self.part_end = end;
+        self.noted_epoch = None;
+        self.select.clear();
+        if engine.log.follows() {
+            // The primary sends SELECT only when the database changes, so the file needs its own.
+            push_command(&mut self.select, &["SELECT", &db.to_string()]);
+        }
+    }
+
+    /// Makes the log's new records the next part. Returns the marked ones, with their ranges in the file.
+    pub(super) fn prepare(
+        &mut self,
+        engine: &Engine,
+        settings: &Settings,
+    ) -> Result<Vec<Mark>, Failure> {
+        debug_assert!(self.part.is_empty());
+        let Ok((end, mut marks)) = engine.log.read_for_aof(self.written.offset, &mut self.part)
+        else {
+            let why = "unwritten data is missing from the replication log";
+            return Err(Failure::Loss(io::Error::other(why)));
+        };
+        if end == self.written.offset {
+            return Ok(marks);
+        }
+        self.uncounted.set(self.part.capacity());
+        let mut head = std::mem::take(&mut self.select);
+        let command_bytes = (head.len() + self.part.len()) as u64;
+        if settings.aof_timestamps {
+            // The clock is read after the log, so that no command is dated before it ran. Recovery
+            // to a point in time relies on that.
+            let now_s = engine.host.now().unix_ms / 1000;
+            if std::mem::replace(&mut self.noted_s, now_s) != now_s {
+                head.extend(notes::time(now_s));
+            }
+        }
+        // The notes must not double the buffer of a large write.
+        self.part.reserve_exact(head.len() + NOTES_MAX);
+        self.part.splice(..0, head.iter().copied());
+        self.note_position(engine, end, command_bytes);
+        self.part_end = end;
+        let start = self.written.bytes + (self.seal() + head.len()) as u64;
+        for (_, record) in &mut marks {
+            *record = start + record.start..start + record.end;
+        }
+        let wait_us = engine.aof_flush_sleep_us.load(Ordering::Relaxed);
+        if wait_us > 0 {
+            // DEBUG AOF-FLUSH-SLEEP, for tests.
+            std::thread::sleep(Duration::from_micros(wait_us));
+        }
+        Ok(marks)
+    }
+
+    /// Notes the position after the part, unless it follows from the size of the part's commands.
+    fn note_position(&mut self, engine: &Engine, offset: u64, command_bytes: u64) {
+        let epoch = Some(engine.replicas.epoch());
+        if engine.primary_link.divergence().is_some() {
+            // The data lacks a write of this history.
+            self.noted_epoch = None;
+            notes::push_position(&mut self.part, None);
+        } else if self.noted_epoch != epoch || self.written.offset + command_bytes != offset {
+            self.noted_epoch = epoch;
+            let id = engine.replicas.history().id;
+            notes::push_position(&mut self.part, Some(Position { id, offset }));
+        }
+    }
+
+    /// Makes a seal without commands the next part, if the last sync is not noted yet. A later
+    /// start can then tell damage in the synced bytes from a torn write.
+    pub(super) fn prepare_sync_note(&mut self) {
+        if self.owes_sync_note && self.part.is_empty() {
+            self.seal();
+        }
+    }
+
+    fn seal(&mut self) -> usize {
+        let unsynced = self.written.bytes - self.synced.bytes;
+        let is_news = std::mem::take(&mut self.owes_sync_note);
+        self.sealer.seal(&mut self.part, is_news.then_some(unsynced))
+    }
+
+    /// Writes the prepared part, if there is one.
+    pub(super) fn flush(&mut self, engine: &Engine) -> Result<(), Failure> {
+        if self.part.is_empty() {
+            return Ok(());
+        }
+        if let Err(error) = (&*self.file).write_all(&self.part) {
+            self.file.truncate(self.written.bytes).map_err(Failure::Loss)?;
+            return Err(Failure::Write(error));
+        }
+        self.written.bytes += self.part.len() as u64;
+        self.written.offset = self.part_end;
+        engine.log.pin(PIN, self.part_end);
+        recycle(&mut self.part);
+        self.uncounted.set(0);
+        Ok(())
+    }
+
+    /// Makes the whole file durable.
+    pub(super) fn make_durable(&mut self) -> Result<(), Failure> {
+        if self.synced.bytes < self.written.bytes {
+            self.file.sync().map_err(Failure::Loss)?;
+            self.confirm(self.written);
+        }
+        Ok(())
+    }
+
+    /// Records that a sync has succeeded which began when the file was written up to `reached`.
+    pub(super) fn confirm(&mut self, reached: Progress) {
+        debug_assert!(reached.bytes <= self.written.bytes);
+        if reached.bytes > self.synced.bytes {
+            self.owes_sync_note |= reached.offset > self.synced.offset;
+            self.synced = reached;
+        }
+    }
+}
+
+/// Room for the announcement, the position and the seal of a part, in bytes.
+const NOTES_MAX: usize = 160;
