@@ -43,6 +43,7 @@ const SECOND_TIER: &[Stage] = &[
     stage("docs", "rustdoc, and the examples in the documentation", docs),
     stage("dependencies", "licences and sources, by cargo-deny", dependencies),
     stage("no-default-user", "files and links with the default user off", no_default_user),
+    stage("syncs", "all power cuts, and the same without each fsync, which must fail", syncs),
     stage("buckets", "backups in S3, on a server with `object-stores`", buckets),
     stage("redis-py", "its own tests of JSON, search and the other bundled types", redis_py),
     stage("bad-day", "ten minutes of saves, restarts and moves in a full cache", bad_day),
@@ -223,6 +224,28 @@ fn no_default_user(tally: &mut Tally) -> Result<()> {
     let mut tests = conformance(&["scripts::function", "persistence::", "replication::roles"])?;
     tests.args(["--skip", BUCKETS]).env("OCHRE_TIER", "full");
     count_tests(tests.env("OCHRE_DEFAULT_USER", "off"), tally)
+}
+
+/// Tries all second power cuts. Then leaves out each fsync in turn, and demands that a test notices.
+fn syncs(tally: &mut Tally) -> Result<()> {
+    const POWER_CUTS: &str = "persistence::power_cut::";
+    let mut all = conformance(&[POWER_CUTS, "persistence::failing_disk::"])?;
+    count_tests(all.env("OCHRE_ALL_CUTS", "1"), tally)?;
+    let calls = crate::syncs::calls()?;
+    anyhow::ensure!(!calls.is_empty(), "found no fsync in the sources");
+    for call in calls {
+        let mut tests = conformance(&[POWER_CUTS])?;
+        let output = tests.env("OCHRE_SKIP_SYNC", &call).env("RUST_BACKTRACE", "0").output()?;
+        let failures = String::from_utf8_lossy(&output.stdout).matches("... FAILED").count();
+        println!("without the fsync at {call}, {failures} tests fail");
+        if failures == 0 {
+            tally.failed.push(format!("no test needs the fsync at {call}"));
+        } else {
+            tally.passed += 1;
+        }
+    }
+    anyhow::ensure!(tally.failed.is_empty(), "an fsync is not needed, or not tested");
+    Ok(())
 }
 
 /// The conformance module that needs a server with the feature `object-stores`.

@@ -8,6 +8,7 @@ mod fuzz;
 mod install;
 mod pages;
 mod report;
+mod syncs;
 mod tidy;
 mod upstream;
 

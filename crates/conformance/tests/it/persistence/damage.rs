@@ -1,0 +1,176 @@
+//! Damaged, edited and foreign AOF files, on the real disk: R4.4, R4.9.
+//!
+//! The tests of `ochre_aof::verify` try every bit and every sector.
+
+use std::fs;
+use std::process::Command;
+
+use ochre_testkit::{Client, Folder, Program};
+
+use super::machine::{await_idle, await_info};
+use crate::replication::replica::{await_link, follow, ochre};
+
+const AOF: &[&str] = &["--appendonly", "yes", "--appendfsync", "always"];
+const INCREMENT: &str = "appendonlydir/appendonly.aof.1.incr.aof";
+const MANIFEST: &str = "appendonlydir/appendonly.aof.manifest";
+const NO_POSITION: &str = "The AOF has no replication position";
+
+/// The directory of a killed server that has set 100 keys and then run `commands`.
+fn written(commands: &[&str]) -> Folder {
+    let folder = Folder::new("damage");
+    let server = folder.server(AOF);
+    let mut client = server.client();
+    for key in 0..100 {
+        client.line(&format!("SET key:{key} value:{key}:{}", "x".repeat(1000)));
+    }
+    for command in commands {
+        client.line(command);
+    }
+    folder
+}
+
+fn edit(folder: &Folder, name: &str, from: &str, to: &str) {
+    let text = fs::read_to_string(folder.join(name)).unwrap();
+    assert!(text.contains(from), "{from}");
+    fs::write(folder.join(name), text.replacen(from, to, 1)).unwrap();
+}
+
+/// Runs the program in `folder`, and returns its output. It must fail without changing the AOF.
+fn refusal(folder: &Folder, options: &[&str]) -> String {
+    let before = fs::read(folder.join(INCREMENT)).unwrap();
+    let mut command = Command::new("timeout");
+    command.arg("30").arg(Program::Ochre.find().unwrap()).args(options);
+    let ended = command.current_dir(folder.path()).output().unwrap();
+    let log = String::from_utf8_lossy(&ended.stdout).into_owned();
+    assert_eq!(ended.status.code(), Some(1), "{log}");
+    assert!(fs::read(folder.join(INCREMENT)).unwrap() == before);
+    log
+}
+
+fn refused_start(folder: &Folder) -> String {
+    refusal(folder, &["--port", "0", "--unixsocket", "socket", "--appendonly", "yes"])
+}
+
+#[test]
+fn damage_stops_the_start_and_the_named_way_out_works() {
+    let value = format!("value:95:{}", "x".repeat(1000));
+    for (from, to) in [
+        ("value:95:x", "value:95:y"),
+        ("$1009\r\nvalue:95", "$9009\r\nvalue:95"),
+        ("$6\r\nkey:95", "%6\r\nkey:95"),
+        (&value, &"\0".repeat(value.len())),
+    ] {
+        let folder = written(&[]);
+        edit(&folder, INCREMENT, from, to);
+        assert!(refusal(&folder, &["--check-aof", MANIFEST]).contains("is not valid"));
+        let log = refused_start(&folder);
+        let (_, advice) = log.split_once("--recover-until ").expect(&log);
+        let (place, _) = advice.split_once(',').unwrap();
+        let server = folder.server(&[AOF, &["--recover-until", place]].concat());
+        assert_eq!(server.client().integer("DBSIZE"), 95);
+        assert!(server.log().contains("The original AOF files are kept in"));
+    }
+}
+
+#[test]
+fn a_damaged_manifest_or_an_emptied_base_stops_the_start() {
+    for (from, to) in [("type i", "type h"), ("type b\n", "type b\x0b")] {
+        let folder = written(&[]);
+        edit(&folder, MANIFEST, from, to);
+        assert!(refused_start(&folder).contains("manifest"));
+    }
+    let folder = written(&[]);
+    fs::write(folder.join("appendonlydir/appendonly.aof.1.base.rdb"), "").unwrap();
+    assert!(refused_start(&folder).contains("is no snapshot"));
+}
+
+#[test]
+fn each_tail_that_is_cut_off_is_kept_and_named() {
+    let folder = written(&[]);
+    let whole = fs::read(folder.join(INCREMENT)).unwrap();
+    let first = format!("{INCREMENT}.cut-at-{}", whole.len());
+    let copies = [(first.clone(), "*2\r\n$3\r\nDE"), (first + ".2", "*1\r\n$5\r\nMULTI\r\n")];
+    for (name, tail) in &copies {
+        fs::write(folder.join(INCREMENT), [&whole, tail.as_bytes()].concat()).unwrap();
+        assert!(folder.server(AOF).log().contains(&format!("are kept in {name}\n")));
+    }
+    for (name, tail) in copies {
+        assert_eq!(fs::read_to_string(folder.join(name)).unwrap(), tail);
+    }
+}
+
+#[test]
+fn files_whose_manifest_is_missing_are_kept() {
+    let folder = written(&[]);
+    let path = |name| folder.join(format!("appendonlydir/appendonly.aof.1.{name}"));
+    let before = ["base.rdb", "incr.aof"].map(|name| fs::read(path(name)).unwrap());
+    for _ in 0..2 {
+        fs::remove_file(folder.join(MANIFEST)).unwrap();
+        folder.server(AOF).client().line("SET other 1");
+    }
+    assert!(["base.unlisted", "incr.unlisted"].map(|name| fs::read(path(name)).unwrap()) == before);
+}
+
+#[test]
+fn a_person_deletes_a_flushall_with_an_editor() {
+    let folder = written(&["FLUSHALL", "SET later 1"]);
+    edit(&folder, INCREMENT, "*1\r\n$8\r\nFLUSHALL\r\n", "");
+    for round in 1..=2 {
+        let server = folder.server(AOF);
+        assert_eq!(server.client().integer("INCR round"), round);
+        assert_eq!(server.client().integer("DBSIZE"), 102);
+        assert!(server.log().contains("was edited") && server.log().contains(NO_POSITION));
+    }
+}
+
+#[test]
+fn a_peer_appends_to_our_file() {
+    for peer in [Program::Redis7, Program::Valkey9, Program::Redis("redis88")] {
+        if !peer.is_available() {
+            continue;
+        }
+        let folder = written(&["INCR n"]);
+        assert_eq!(folder.run(&peer, AOF).client().integer("INCR n"), 2);
+        let server = folder.server(AOF);
+        assert!(server.log().contains("has no checksum") && server.log().contains(NO_POSITION));
+        assert_eq!(server.client().integer("INCR n"), 3);
+        let position = position(&mut server.client());
+        drop(server);
+        let log = folder.server(AOF).log();
+        assert!(log.contains(&position) && !log.contains("unchecked"), "{log}");
+    }
+}
+
+/// The log line of a start that finds the server's present position.
+fn position(client: &mut Client) -> String {
+    let id = client.info("replication", "master_replid");
+    let offset = client.info("replication", "master_repl_offset");
+    format!("The AOF ends at replication ID {id}, offset {offset}\n")
+}
+
+#[test]
+fn the_aof_has_the_position_of_a_replica_also_after_a_rewrite_or_a_promotion() {
+    let primary = ochre(&["--repl-ping-replica-period", "3600"]);
+    let mut writer = primary.client();
+    for commands in [&[][..], &["BGREWRITEAOF"], &["REPLICAOF NO ONE", "SET own 1"]] {
+        let folder = Folder::new("position");
+        let replica = folder.server(&[AOF, &["--aof-timestamp-enabled", "yes"]].concat());
+        let mut client = replica.client();
+        follow(&mut client, &primary);
+        await_link(&mut client);
+        await_info(&mut client, "aof_rewrites", "1");
+        for _ in 0..3 {
+            writer.line("INCR n");
+            let offset = writer.info("replication", "master_repl_offset");
+            await_info(&mut client, "master_repl_offset", &offset);
+        }
+        for command in commands {
+            client.line(command);
+        }
+        await_idle(&mut client);
+        let position = position(&mut client);
+        drop(replica);
+        let log = folder.server(AOF).log();
+        assert!(log.contains(&position), "{commands:?}: {position}{log}");
+    }
+}

@@ -1,0 +1,95 @@
+//! Runs the real binary on the test disk (`ochre_disk::testing`).
+
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io;
+
+use ochre_base::rng::Rng;
+use ochre_disk::testing::remote::{SOCKET_VARIABLE, Service};
+use ochre_disk::testing::{Call, Image, TestDisk};
+use ochre_testkit::raw::wait_until;
+use ochre_testkit::{Client, Folder, Program, Server, free_port};
+
+use crate::support::text_of;
+
+/// The place and the options of a server that is started many times.
+pub(super) struct Machine {
+    /// The server's `dir`. It exists on the real disk too, but its files do not.
+    pub(super) folder: Folder,
+    pub(super) options: String,
+    pub(super) port: u16,
+}
+
+/// One life of a server. Dropping it kills the process.
+pub(super) struct Life {
+    pub(super) server: Server,
+    pub(super) client: Client,
+    _service: Service,
+}
+
+impl Machine {
+    /// `options` are separated by spaces, and `{dir}` stands for the data directory.
+    pub(super) fn new(options: &str) -> Self {
+        Self { folder: Folder::new("disk"), options: options.to_owned(), port: free_port() }
+    }
+
+    pub(super) fn empty_image(&self) -> Image {
+        Image::new(self.folder.path())
+    }
+
+    /// Starts the server with some more options, and waits until it has loaded its data.
+    pub(super) fn start(&self, disk: &TestDisk, more: &str) -> Life {
+        let socket = self.folder.join("disk");
+        let service = Service::start(disk.clone(), &socket).unwrap();
+        let variable = format!("{SOCKET_VARIABLE}={}", socket.display());
+        let options = format!("{} {more} --port {} --set-proc-title no", self.options, self.port);
+        let options = options.replace("{dir}", self.folder.path().to_str().unwrap());
+        let options = Vec::from_iter(options.split_whitespace());
+        let server = self.folder.start_behind(&["env", &variable], &Program::Ochre, &options);
+        let mut client = server.client();
+        wait_until("it has loaded", || (!client.shown("PING").contains("LOADING")).then_some(()));
+        Life { server, client, _service: service }
+    }
+}
+
+/// Makes the calls that `fails` selects fail with EIO.
+pub(super) fn fail(disk: &TestDisk, fails: impl Fn(&Call) -> bool + Send + Sync + 'static) {
+    disk.intercept(move |call| if fails(call) { Err(io::Error::other("EIO")) } else { Ok(()) });
+}
+
+/// A value that does not compress.
+pub(super) fn noise(bytes: usize) -> String {
+    let mut rng = Rng::new(bytes as u64);
+    (0..bytes).map(|_| char::from(b'a' + rng.below(26) as u8)).collect()
+}
+
+pub(super) fn hash_of(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// The keys of the selected database, each with the start of its value's digest.
+pub(super) fn data(client: &mut Client) -> String {
+    let keys = BTreeSet::from_iter(client.line("KEYS *").items().unwrap().iter().map(text_of));
+    let describe = |key| {
+        let digest =
+            text_of(&client.line(&format!("DEBUG DIGEST-VALUE {key}")).items().unwrap()[0]);
+        format!("{key}={} ", &digest[..6])
+    };
+    keys.into_iter().map(describe).collect()
+}
+
+/// Waits until a field of INFO has a value.
+pub(super) fn await_info(client: &mut Client, field: &str, value: &str) {
+    wait_until(&format!("{field} is {value}"), || {
+        (client.info("all", field) == value).then_some(())
+    });
+}
+
+/// Waits until no snapshot or rewrite is running or scheduled.
+pub(super) fn await_idle(client: &mut Client) {
+    for field in ["aof_rewrite_scheduled", "aof_rewrite_in_progress", "rdb_bgsave_in_progress"] {
+        await_info(client, field, "0");
+    }
+}

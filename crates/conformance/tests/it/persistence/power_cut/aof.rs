@@ -1,0 +1,152 @@
+//! Power cuts while the AOF is created, appended to, rewritten, switched and taken over.
+
+use std::path::Path;
+use std::sync::{Mutex, mpsc};
+
+use ochre_disk::device::{Access, Disk};
+use ochre_disk::testing::{Operation, TestDisk};
+use ochre_testkit::{Folder, Program};
+
+use super::{ALWAYS, EVERYSEC, NEVER};
+use crate::persistence::machine::{Machine, await_idle, data, noise};
+use crate::persistence::trial::Trial;
+
+/// Two effects, which the AOF has as a transaction.
+const SCRIPT: &str = "EVAL \"redis.call('INCR','x') redis.call('INCR','y')\" 0";
+
+fn set_large(key: &str) -> String {
+    format!("SET {key} {}", noise(14_000))
+}
+
+/// Starts a rewrite with `command`, and runs `meanwhile` after its cut, while its base is written.
+fn during_rewrite(trial: &mut Trial, command: &str, meanwhile: impl FnOnce(&mut Trial)) {
+    let (tell, has_stalled) = mpsc::channel();
+    let (release, released) = mpsc::channel::<()>();
+    let released = Mutex::new(released);
+    trial.disk.intercept(move |call| {
+        let is_base = call.path.to_string_lossy().contains("temp-rewriteaof");
+        if is_base && call.operation == Operation::Sync && tell.send(()).is_ok() {
+            released.lock().unwrap().recv().unwrap_err();
+        }
+        Ok(())
+    });
+    trial.run(command);
+    has_stalled.recv_timeout(ochre_testkit::raw::PATIENCE).unwrap();
+    meanwhile(trial);
+    drop(release);
+    await_idle(trial.client());
+}
+
+#[test]
+fn always_keeps_each_write_from_the_first_start_on() {
+    let mut trial = Trial::new(ALWAYS);
+    for command in ["SET a 1", &set_large("b"), SCRIPT, "DEL a"] {
+        trial.run(command).confirmed();
+    }
+    trial.cut_everywhere();
+}
+
+#[test]
+fn everysec_keeps_what_waitaof_has_confirmed() {
+    let mut trial = Trial::new(EVERYSEC);
+    let first = trial.disk.moment_count();
+    trial.run("SET a 1").run(&set_large("b")).wait_aof();
+    trial.run(&set_large("c")).run(SCRIPT).cut_from(first);
+}
+
+#[test]
+fn without_fsyncs_a_save_and_a_shutdown_keep_everything() {
+    let mut trial = Trial::new(NEVER);
+    let first = trial.disk.moment_count();
+    trial.run("SET a 1").run("SAVE").confirmed();
+    trial.run(&set_large("b")).run(SCRIPT).shut_down().cut_from(first);
+}
+
+#[test]
+fn a_rewrite_keeps_the_confirmed_writes_on_both_sides_of_its_cut() {
+    let mut trial = Trial::new(ALWAYS);
+    let first = trial.run("INCR n").confirmed().disk.moment_count();
+    during_rewrite(&mut trial, "BGREWRITEAOF", |trial| _ = trial.run("INCR n").confirmed());
+    trial.run("INCR n").confirmed().cut_from(first);
+}
+
+#[test]
+fn a_rewrite_keeps_no_later_write_without_the_earlier_ones() {
+    let mut trial = Trial::new(NEVER);
+    let first = trial.run("SET a 1").disk.moment_count();
+    during_rewrite(&mut trial, "BGREWRITEAOF", |trial| _ = trial.run("SET b 2"));
+    trial.cut_from(first);
+}
+
+#[test]
+fn switching_the_aof_on_keeps_the_snapshot_until_the_rewrite_has_ended() {
+    let mut trial = Trial::new("--appendfsync always");
+    trial.machine.options = ALWAYS.into();
+    let first = trial.run("INCR n").run("SAVE").confirmed().disk.moment_count();
+    during_rewrite(&mut trial, "CONFIG SET appendonly yes", |trial| _ = trial.run("INCR n"));
+    trial.wait_aof().cut_from(first);
+}
+
+#[test]
+fn after_switching_the_aof_off_the_newer_file_is_loaded() {
+    let mut trial = Trial::new(NEVER);
+    let first = trial.run("INCR n").disk.moment_count();
+    trial.run("CONFIG SET appendonly no").confirmed();
+    trial.run("INCR n").run("SAVE").confirmed();
+    trial.run("INCR n").finish("BGREWRITEAOF").confirmed().cut_from(first);
+}
+
+#[test]
+fn recover_until_happens_whole_or_not_at_all() {
+    let mut trial = Trial::new(ALWAYS);
+    let first = trial.run("SET a 1").run("DEL a").run("SET b 2").confirmed().disk.moment_count();
+    trial.restart("--recover-until before:DEL").confirmed();
+    assert!(trial.state().starts_with("a="));
+    trial.cut_from(first);
+}
+
+#[test]
+fn the_single_file_of_redis_6_is_taken_over() {
+    let machine = Machine::new(ALWAYS);
+    let mut image = machine.empty_image();
+    image.put(&machine.folder.join("appendonly.aof"), b"*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n");
+    let mut trial = Trial::on(image, machine, data);
+    assert!(trial.state().starts_with("n="));
+    trial.run("INCR n").confirmed().cut_everywhere();
+}
+
+/// The files of an AOF directory that Redis has written, by their names in `folder`.
+fn files_of_redis(folder: &Path) -> Vec<(std::path::PathBuf, Vec<u8>)> {
+    let theirs = Folder::new("peer");
+    let redis = theirs.run(&Program::Redis7, &["--appendonly", "yes", "--appendfsync", "always"]);
+    redis.client().cmd(&[&b"SET"[..], b"zeros", &[0; 10_000]]);
+    let read = |entry: std::fs::DirEntry| {
+        (folder.join(entry.file_name()), std::fs::read(entry.path()).unwrap())
+    };
+    std::fs::read_dir(theirs.join("appendonlydir")).unwrap().map(|it| read(it.unwrap())).collect()
+}
+
+#[test]
+fn the_directory_of_a_peer_is_continued() {
+    let machine = Machine::new(ALWAYS);
+    let mut image = machine.empty_image();
+    for (path, bytes) in files_of_redis(&machine.folder.join("appendonlydir")) {
+        image.put(&path, &bytes);
+    }
+    let mut trial = Trial::on(image, machine, data);
+    assert!(trial.state().starts_with("zeros="));
+    trial.run(&set_large("b")).confirmed().cut_everywhere();
+}
+
+/// `cp` syncs nothing.
+#[test]
+fn a_directory_that_was_just_copied_is_durable_before_the_first_write() {
+    let machine = Machine::new(ALWAYS);
+    let disk = TestDisk::new(machine.empty_image());
+    let folder = machine.folder.join("appendonlydir");
+    disk.create_directory(&folder).unwrap();
+    for (path, bytes) in files_of_redis(&folder) {
+        disk.open(&path, Access::Append).unwrap().write(&bytes).unwrap();
+    }
+    Trial::on(disk.image(), machine, data).run("SET a 1").confirmed().cut_now("after a write");
+}
