@@ -43,7 +43,7 @@ const SECOND_TIER: &[Stage] = &[
     stage("docs", "rustdoc, and the examples in the documentation", docs),
     stage("dependencies", "licences and sources, by cargo-deny", dependencies),
     stage("no-default-user", "files and links with the default user off", no_default_user),
-    stage("syncs", "all power cuts, and the same without each fsync, which must fail", syncs),
+    stage("syncs", "the power cuts without each fsync in turn, which must fail", syncs),
     stage("buckets", "backups in S3, on a server with `object-stores`", buckets),
     stage("redis-py", "its own tests of JSON, search and the other bundled types", redis_py),
     stage("bad-day", "ten minutes of saves, restarts and moves in a full cache", bad_day),
@@ -226,11 +226,10 @@ fn no_default_user(tally: &mut Tally) -> Result<()> {
     count_tests(tests.env("OCHRE_DEFAULT_USER", "off"), tally)
 }
 
-/// Tries all second power cuts. Then leaves out each fsync in turn, and demands that a test notices.
+/// Leaves out each fsync in turn, and demands that a test notices.
 fn syncs(tally: &mut Tally) -> Result<()> {
     const POWER_CUTS: &str = "persistence::power_cut::";
-    let mut all = conformance(&[POWER_CUTS, "persistence::failing_disk::"])?;
-    count_tests(all.env("OCHRE_ALL_CUTS", "1"), tally)?;
+    count_tests(&mut conformance(&[POWER_CUTS])?, tally)?;
     let calls = crate::syncs::calls()?;
     anyhow::ensure!(!calls.is_empty(), "found no fsync in the sources");
     for call in calls {

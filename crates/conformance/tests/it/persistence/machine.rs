@@ -47,7 +47,8 @@ impl Machine {
         let options = Vec::from_iter(options.split_whitespace());
         let server = self.folder.start_behind(&["env", &variable], &Program::Ochre, &options);
         let mut client = server.client();
-        wait_until("it has loaded", || (!client.shown("PING").contains("LOADING")).then_some(()));
+        // On a failing disk, PING gets MISCONF even during the load.
+        wait_until("it has loaded", || (!client.shown("DBSIZE").contains("LOADING")).then_some(()));
         Life { server, client, _service: service }
     }
 }

@@ -4,11 +4,10 @@
 //! server confirmed one as durable. For each moment, the server is started on
 //!
 //! - each disk that a power cut may leave;
-//! - the disk as SIGKILL leaves it. It then confirms one more write, and loses power.
+//! - the disk as SIGKILL leaves it, with its unsynced state.
 //!
 //! It must start without help, in a state of the history that is not older than the last confirmed
-//! one. The power is also cut after each operation of those starts. The first tier tries one in
-//! [`SAMPLE`] of these second cuts, and `OCHRE_ALL_CUTS=1` tries all.
+//! one. The power is also cut after each operation of those starts, and after one more confirmed write.
 
 use std::collections::HashSet;
 
@@ -16,8 +15,6 @@ use ochre_disk::testing::{Image, TestDisk};
 use ochre_testkit::Client;
 
 use super::machine::{Life, Machine, await_idle, data, hash_of};
-
-const SAMPLE: usize = 12;
 
 /// Describes all of a server that must survive.
 pub(super) type Observer = fn(&mut Client) -> String;
@@ -185,9 +182,8 @@ impl<'a> Cuts<'a> {
         let recovery = disk.moments();
         let has_written = write_probe(&mut life.client);
         drop(life);
-        let was_killed = hash_of_files(image) != hash_of_files(&image.after_total_loss());
         let last = disk.image().after_total_loss();
-        if has_written && (was_killed || self.is_sampled(&last)) {
+        if has_written {
             let when = format!("{when}; then a restart, a confirmed write and a power cut");
             let (mut life, again) = self.start(&TestDisk::new(last), &when);
             assert_eq!(again, state, "{when}");
@@ -196,7 +192,7 @@ impl<'a> Cuts<'a> {
         }
         for moment in recovery {
             for outcome in moment.image.power_cuts() {
-                if self.is_sampled(&outcome.image) {
+                if self.is_new(&outcome.image) {
                     let when = format!("{when}; after {:?}: {}", moment.call, outcome.description);
                     self.start(&TestDisk::new(outcome.image), &when);
                 }
@@ -204,12 +200,10 @@ impl<'a> Cuts<'a> {
         }
     }
 
-    /// Whether to try a disk that a second fault has left.
-    fn is_sampled(&mut self, image: &Image) -> bool {
+    /// Whether a disk that a second fault has left is untried.
+    fn is_new(&mut self, image: &Image) -> bool {
         let print = fingerprint(image);
-        let is_new = !self.first_faults.contains(&print) && self.second_faults.insert(print);
-        let tries_all = std::env::var_os("OCHRE_ALL_CUTS").is_some();
-        is_new && (tries_all || self.second_faults.len().is_multiple_of(SAMPLE))
+        !self.first_faults.contains(&print) && self.second_faults.insert(print)
     }
 }
 

@@ -70,6 +70,13 @@ impl Directory {
         Ok(())
     }
 
+    /// Makes the manifest and the names that an earlier process has left durable.
+    pub(super) fn adopt_manifest(&self) -> io::Result<()> {
+        File::adopt(&self.manifest_path(), u64::MAX)?;
+        disk::sync_directory(&self.path)?;
+        disk::create_directory(&self.path)
+    }
+
     /// Replaces the manifest, durably.
     pub(super) fn commit(&mut self, manifest: Manifest) -> io::Result<()> {
         disk::replace(&self.manifest_path(), manifest.to_string().as_bytes())?;

@@ -71,6 +71,7 @@ pub(super) fn complete_take_over(directory: &Directory, settings: &Settings) -> 
         return Ok(());
     }
     if is_listed(directory) && !disk::may_exist(&moved) {
+        directory.adopt_manifest().map_err(failed)?;
         move_file(directory, &old).map_err(failed)?;
         log::notice("Finished the migration of an old-style AOF that was interrupted");
     } else if disk::metadata(&old).is_ok_and(|file| !file.is_directory) {

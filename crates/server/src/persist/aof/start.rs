@@ -237,9 +237,7 @@ fn open(
     mut verdicts: Vec<Verdict>,
     settings: &Settings,
 ) -> io::Result<Writer> {
-    if !verdicts.is_empty() {
-        adopt(directory, &verdicts)?;
-    }
+    adopt(directory, &verdicts)?;
     let (writer, manifest) = match directory.manifest.increments.last().zip(verdicts.pop()) {
         Some((last, verdict)) => {
             let file = File::open_log(&directory.path.join(&last.name))?;
@@ -267,7 +265,5 @@ fn adopt(directory: &Directory, verdicts: &[Verdict]) -> io::Result<()> {
         let doubtful_from = if was_open { verdict.synced } else { verdict.good };
         File::adopt(&directory.path.join(&entry.name), doubtful_from)?;
     }
-    File::adopt(&directory.manifest_path(), u64::MAX)?;
-    disk::sync_directory(&directory.path)?;
-    disk::create_directory(&directory.path)
+    directory.adopt_manifest()
 }
