@@ -3,7 +3,6 @@
 //! [`Session`] belongs to the client's loop and needs no lock. [`ClientInfo`] is the part that other
 //! loops may read (CLIENT LIST, INFO): atomics that only the owner writes, and names behind a mutex.
 
-use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -233,7 +232,7 @@ pub struct Session {
     /// Close the connection once the output is written.
     pub close_after_reply: bool,
     /// The output lets another node delete its copy of keys, so the AOF must be synced first.
-    pub must_sync: Cell<bool>,
+    pub must_sync: bool,
     /// The client is in MONITOR mode.
     pub monitor: bool,
     /// The client sent ASKING, so its next command may access an importing slot.
@@ -281,7 +280,7 @@ impl Session {
             waited_us: 0,
             reply_mode: ReplyMode::On,
             close_after_reply: false,
-            must_sync: Cell::new(false),
+            must_sync: false,
             monitor: false,
             asking: false,
             no_touch: false,

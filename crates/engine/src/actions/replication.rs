@@ -31,6 +31,7 @@ pub fn promote(engine: &'static Engine) {
     // The AOF lacks the writes of a writable replica's clients, and has commands that failed.
     let is_behind = settings.append_only && (!settings.replica.read_only || divergence.is_some());
     engine.saves.change(|state| state.rewrite_scheduled |= is_behind);
+    engine.saves.aof_gaps.fetch_add(is_behind.into(), Ordering::Relaxed);
     // The role changes last. A write that is accepted before the log leads would not be logged.
     engine.primary_link.set(None);
     if engine.saves.has_trouble() {
@@ -119,7 +120,9 @@ impl AckWait {
             replica.online.load(Ordering::Relaxed) && at.load(Ordering::Relaxed) >= self.offset
         };
         let replicas = engine.replicas.all().iter().filter(|replica| reached(replica)).count();
-        let local = is_disk && engine.host.aof_synced().is_some_and(|synced| synced >= self.offset);
+        let local = is_disk
+            && engine.saves.aof_gaps.load(Ordering::Relaxed) == 0
+            && engine.host.aof_synced().is_some_and(|synced| synced >= self.offset);
         (u64::from(local), replicas as u64)
     }
 

@@ -98,12 +98,7 @@ fn work(engine: &'static Engine, handle: &Handle, queue: &Receiver<Job>) {
                     engine.send_to_all(|| Message::Wake);
                 }
             }
-            Job::DropAll(now) => {
-                apply::empty(engine, &LazyFree::inline(), now, false);
-                // That is not logged, so the AOF still has the old keys.
-                let has_aof = engine.runtime().0.settings.append_only;
-                engine.saves.change(|state| state.rewrite_scheduled |= has_aof);
-            }
+            Job::DropAll(now) => apply::empty(engine, &LazyFree::inline(), now, false),
             Job::Pause(limit) => {
                 let until_ms = engine.host.now().steady_ms.saturating_add(limit.as_millis() as i64);
                 engine.pauses.held_until_ms.store(until_ms, std::sync::atomic::Ordering::Relaxed);

@@ -36,7 +36,7 @@ use super::client_of;
 use crate::actions::pubsub;
 use crate::context::Context;
 use crate::engine::Engine;
-use crate::request::gate::{Stop, says_it_writes};
+use crate::request::gate::{self, Stop, says_it_writes};
 use crate::session::Session;
 use crate::state::clients::FLAG_READONLY;
 use crate::state::registry::Row;
@@ -142,6 +142,10 @@ fn is_served(worker: &mut Worker, handle: &Handle, key: &[u8]) -> bool {
 /// Returns the redirect or error for a command that cannot run on this node. Requires cluster mode.
 pub(crate) fn refusal(cx: &mut Context<'_>, row: &Row, args: &[&[u8]]) -> Option<Stop> {
     let handle = cx.engine.cluster.handle()?;
+    if row.spec.flags.contains(Flags::ASKING) {
+        // MIGRATE deletes the key when it has the reply.
+        cx.session.must_sync = true;
+    }
     if row.one_key && row.spec.group != Group::Generic && is_served(cx.worker, handle, args[1]) {
         return None;
     }
@@ -255,17 +259,14 @@ fn decide(
             0 => Ok(()),
             // The target of the slot has no keys of other slots.
             count if count < keys.names.len() || !is_only => Err(TRY_AGAIN.into()),
-            _ => Err(view
-                .ask(slot, client_of(cx.session))
-                .map_or(NOT_SERVED, ReplyError::new)
-                .into()),
+            _ => {
+                gate::before_ask(cx, row, args)?;
+                let ask = view.ask(slot, client_of(cx.session));
+                Err(ask.map_or(NOT_SERVED, ReplyError::new).into())
+            }
         };
     }
     if is_importing && (cx.session.asking || row.spec.flags.contains(Flags::ASKING)) {
-        if row.spec.flags.contains(Flags::ASKING) {
-            // MIGRATE deletes the key when it has the reply.
-            cx.session.must_sync.set(true);
-        }
         let is_whole = is_queueing || keys.names.len() < 2 || missing(cx, &keys.names)? == 0;
         return if is_whole { Ok(()) } else { Err(TRY_AGAIN.into()) };
     }

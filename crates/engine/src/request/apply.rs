@@ -22,6 +22,7 @@ use std::sync::Arc;
 use ochre_base::clock::Now;
 use ochre_keyspace::db::Db;
 use ochre_keyspace::lazyfree::LazyFree;
+use ochre_keyspace::log::Effects;
 use ochre_keyspace::shard::DbIndex;
 use ochre_resp::{Output, Parser};
 
@@ -94,6 +95,13 @@ pub fn empty(engine: &'static Engine, bin: &LazyFree, now: Now, lazy: bool) {
     {
         let mut locked = engine.shards.lock_all();
         engine.replicas.forget_history();
+        if engine.log.is_on() {
+            // After CLUSTER RESET the AOF goes on, and must not bring the old data back.
+            let mut effects = Effects::default();
+            effects.push(0, ["FLUSHALL"].iter());
+            effects.push(0, ["FUNCTION", "FLUSH"].iter());
+            engine.log.append(&effects);
+        }
         engine.primary_link.forget_data();
         engine.primary_link.end_divergence();
         for shard in locked.each_mut() {

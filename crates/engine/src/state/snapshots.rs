@@ -2,7 +2,7 @@
 //!
 //! The host takes the snapshots. Commands, INFO and the gate read their status here.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use ochre_base::compat::Predecessor;
 use parking_lot::{Mutex, MutexGuard};
@@ -20,6 +20,8 @@ pub struct SnapshotStatus {
     /// The reason the append-only file cannot be written.
     aof_error: Mutex<Option<String>>,
     aof_failed: AtomicBool,
+    /// Promotions that have left the AOF without some writes. A rewrite that begins later closes the gap.
+    pub aof_gaps: AtomicU64,
     /// Time of a replica's last warning about disk errors, in steady milliseconds.
     complained_ms: AtomicI64,
 }

@@ -276,7 +276,8 @@ impl Connection {
             let is_last =
                 end == bytes.len() || self.session.is_waiting() || self.session.close_after_reply;
             let may_flush = is_last || self.output.pending() > WRITE_AT;
-            if may_flush && self.session.must_sync.take() && shared.aof.sync_now(engine).is_err() {
+            let must_sync = may_flush && std::mem::take(&mut self.session.must_sync);
+            if must_sync && shared.aof.sync_now(engine).is_err() {
                 // Without its replies, the other node keeps its copy of the keys.
                 self.output = Output::default();
                 self.session.close_after_reply = true;

@@ -108,9 +108,10 @@ fn keep_aof(engine: &'static Engine, shared: &Shared, worker: &Worker) {
         return;
     }
     let (saves, now_s) = (engine.saves.state(), worker.now.steady_ms / 1000);
+    let has_gaps = aof.is_on() && engine.saves.aof_gaps.load(Ordering::Relaxed) > 0;
     let wanted = (settings.append_only && aof.needs_rewrite())
         || saves.rewrite_scheduled
-        || aof.is_rewrite_due(settings) && now_s >= saves.rewrite_not_before_s;
+        || (has_gaps || aof.is_rewrite_due(settings)) && now_s >= saves.rewrite_not_before_s;
     if wanted && engine.saves.begin_rewrite(now_s) {
         // A failure is logged, shown in INFO and retried later.
         drop(engine.host.rewrite_aof(engine));

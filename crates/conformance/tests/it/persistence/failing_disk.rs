@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use ochre_disk::testing::{Call, Operation, TestDisk};
 use ochre_testkit::raw::wait_until;
 
-use super::machine::{await_idle, await_info, fail, noise};
+use super::machine::{Stall, await_idle, await_info, fail, noise};
 use super::trial::Trial;
 use crate::replication::replica::{await_link, follow, ochre};
 
@@ -104,14 +104,20 @@ fn a_replica_follows_through_a_failed_fsync_and_confirms_after_its_repair() {
 #[test]
 fn a_stalled_fsync_delays_no_write_and_confirms_none() {
     let mut trial = Trial::new(EVERYSEC);
-    let gate = Arc::new(std::sync::Mutex::new(()));
-    let closed = gate.lock().unwrap();
-    let shared = Arc::clone(&gate);
-    fail(&trial.disk, move |call| is_sync(call) && shared.lock().is_err());
+    let stall = Stall::new(&trial.disk, is_sync);
     await_info(trial.run("SET a 1").client(), "aof_pending_bio_fsync", "1");
     assert_eq!(trial.run("SET b 2").client().shown("WAITAOF 1 0 1"), "[(int) 0, (int) 0]");
-    drop(closed);
+    drop(stall);
     trial.wait_aof().cut_now("after the stall");
+}
+
+#[test]
+fn failed_attempts_leave_no_files() {
+    let mut trial = Trial::new("");
+    fail(&trial.disk, |call| is_sync(call) && call.path.to_string_lossy().contains("manifest"));
+    trial.run("SET a 1").finish("CONFIG SET appendonly yes").finish("CONFIG SET appendonly no");
+    assert_eq!(trial.client().info("persistence", "aof_last_bgrewrite_status"), "err");
+    assert_eq!(trial.disk.image().files().count(), 0);
 }
 
 /// Each call of the workload fails in turn, whatever its kind. The power then fails too.

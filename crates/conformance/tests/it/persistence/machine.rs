@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
+use std::sync::{Mutex, mpsc};
 
 use ochre_base::rng::Rng;
 use ochre_disk::testing::remote::{SOCKET_VARIABLE, Service};
 use ochre_disk::testing::{Call, Image, TestDisk};
-use ochre_testkit::raw::wait_until;
+use ochre_testkit::raw::{PATIENCE, wait_until};
 use ochre_testkit::{Client, Folder, Program, Server, free_port};
 
 use crate::support::text_of;
@@ -56,6 +57,32 @@ impl Machine {
 /// Makes the calls that `fails` selects fail with EIO.
 pub(super) fn fail(disk: &TestDisk, fails: impl Fn(&Call) -> bool + Send + Sync + 'static) {
     disk.intercept(move |call| if fails(call) { Err(io::Error::other("EIO")) } else { Ok(()) });
+}
+
+/// Holds some calls to a disk until it is dropped.
+pub(super) struct Stall {
+    arrived: mpsc::Receiver<()>,
+    _release: mpsc::Sender<()>,
+}
+
+impl Stall {
+    pub(super) fn new(disk: &TestDisk, stalls: fn(&Call) -> bool) -> Self {
+        let (tell, arrived) = mpsc::channel();
+        let (release, released) = mpsc::channel();
+        let released = Mutex::new(released);
+        disk.intercept(move |call| {
+            if stalls(call) && tell.send(()).is_ok() {
+                released.lock().unwrap().recv().unwrap_err();
+            }
+            Ok(())
+        });
+        Self { arrived, _release: release }
+    }
+
+    /// Waits until a call is held.
+    pub(super) fn await_call(&self) {
+        self.arrived.recv_timeout(PATIENCE).unwrap();
+    }
 }
 
 /// A value that does not compress.

@@ -237,12 +237,12 @@ fn advance(
         ("SNAPSHOT-EOF", State::WaitingForAck | State::Receiving) => {
             import.set(State::WaitingForPaused, now_s);
             // This keeps the sync during the pause short.
-            cx.session.must_sync.set(true);
+            cx.session.must_sync = true;
             replicate::request_pause(cx, row);
         }
         ("PAUSED", State::WaitingForPaused) => {
             import.set(State::Requested, now_s);
-            cx.session.must_sync.set(true);
+            cx.session.must_sync = true;
             replicate::request_failover(cx, row, limit_s * 1000);
         }
         ("FAILOVER-GRANTED", State::Requested) => import.set(State::Granted, now_s),

@@ -138,8 +138,7 @@ pub fn finish(engine: &'static Engine, round: Round) {
             return engine.host.migrate(engine, Box::new(Round::new(target, items, migration)));
         }
     }
-    // Writers wait until the deletions are durable. Otherwise a power cut here would bring back old
-    // values that hide their writes to the target.
+    // The keys stay held until their deletion is durable: see `gate::before_ask`.
     if engine.cluster.handle().is_some()
         && let Err(error) = engine.host.sync_log(engine)
     {

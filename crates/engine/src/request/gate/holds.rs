@@ -20,7 +20,8 @@ use ochre_base::slot::slot_of;
 use ochre_command::keys::each_key;
 use ochre_command::spec::{Flags, Group, KeyFlags};
 
-use super::checks::may_write;
+use super::Stop;
+use super::checks::{disk_error, may_write};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::state::mailbox::Message;
@@ -59,6 +60,23 @@ impl Engine {
         drop(held);
         self.migrations.holding.fetch_sub(1, Ordering::AcqRel);
         self.send_to_all(|| Message::Wake);
+    }
+}
+
+/// Keeps a writer from following a moved key until the key's deletion is durable. After a power cut,
+/// the old value would otherwise return and hide that write.
+pub(crate) fn before_ask(cx: &Context<'_>, row: &Row, args: &[&[u8]]) -> Result<(), Stop> {
+    let engine = cx.engine;
+    let settings = &cx.worker.runtime.settings;
+    if !settings.append_only || !may_write(cx, row, args) {
+        return Ok(());
+    }
+    if engine.migrations.hold_any() && touches(cx, row, args) {
+        return Err(Stop::Pause);
+    }
+    match engine.saves.aof_error().and_then(|_| disk_error(engine, settings)) {
+        Some(error) => Err(error.into()),
+        None => Ok(()),
     }
 }
 

@@ -25,6 +25,7 @@ use crate::state::registry::Row;
 use crate::worker::Source;
 
 pub(crate) use self::checks::{disk_error, loading_error, says_it_writes, unknown};
+pub(crate) use self::holds::before_ask;
 pub(crate) use self::script::ScriptState;
 
 /// A set of the origins of a command, one bit each.

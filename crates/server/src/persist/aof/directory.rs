@@ -56,18 +56,36 @@ impl Directory {
         }
     }
 
-    /// Sets aside all base and incremental files. The caller has found no manifest.
-    pub(super) fn keep_unlisted(&self) -> io::Result<()> {
+    /// The names of the base and incremental files that the manifest does not list.
+    pub(super) fn unlisted(&self) -> io::Result<Vec<String>> {
+        let mut found = Vec::new();
         for name in disk::list(&self.path)? {
-            let text = name.to_string_lossy();
-            let rest = text.strip_prefix(&self.stem).and_then(|rest| rest.strip_prefix('.'));
+            let name = name.to_string_lossy().into_owned();
+            let rest = name.strip_prefix(&self.stem).and_then(|rest| rest.strip_prefix('.'));
             if let Some((number, "base.rdb" | "incr.aof")) = rest.and_then(|it| it.split_once('.'))
                 && number.parse::<u64>().is_ok()
+                && !self.manifest.files().any(|entry| entry.name == name)
             {
-                keep::unlisted(&self.path.join(&name))?;
+                found.push(name);
             }
         }
-        Ok(())
+        Ok(found)
+    }
+
+    /// Sets aside all base and incremental files. The caller has found no manifest.
+    pub(super) fn keep_unlisted(&self) -> io::Result<()> {
+        self.unlisted()?.iter().try_for_each(|name| keep::unlisted(&self.path.join(name)))
+    }
+
+    /// Removes the files of a failed rewrite, unless its manifest has taken the place of the old one.
+    pub(super) fn remove_unlisted(&self, names: &[String]) {
+        let Ok(stored) = self.stored_manifest() else { return };
+        if stored.iter().flat_map(Manifest::files).all(|entry| !names.contains(&entry.name)) {
+            for name in names {
+                // The file may not exist yet. If it stays, the next rewrite deals with it.
+                drop(disk::remove(&self.path.join(name)));
+            }
+        }
     }
 
     /// Makes the manifest and the names that an earlier process has left durable.

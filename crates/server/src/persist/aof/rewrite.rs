@@ -25,6 +25,9 @@ use super::{Aof, Phase, State, holds};
 use crate::persist::save;
 use crate::process::{log, reason};
 
+/// Of the failed attempts to replace a lost AOF, one in this many is logged.
+const LOG_EVERY: u64 = 30;
+
 /// Temporary path of the base file being written.
 pub(super) fn temporary(settings: &Settings) -> PathBuf {
     settings.dir.join(format!("temp-rewriteaof-bg-{}.aof", std::process::id()))
@@ -51,17 +54,23 @@ impl Aof {
     pub(crate) fn rewrite(&self, engine: &'static Engine, after: After, now: &dyn Fn() -> Now) {
         let settings = &engine.runtime().0.settings;
         let phase = self.state().phase;
+        let gaps = engine.saves.aof_gaps.load(Ordering::Relaxed);
         let result = match (phase, after) {
             (Phase::Complete, _) => self.compact(engine, settings, now()),
             (Phase::Off, After::Off) => write_base_only(engine, settings, now()),
             _ => self.write_anew(engine, settings, now()),
         };
+        if result.is_ok() {
+            engine.saves.aof_gaps.fetch_sub(gaps, Ordering::Relaxed);
+        }
         replication::serve_waiting(engine);
+        let failures = engine.saves.state().failed_rewrites;
         match &result {
             Ok(()) => log::notice("Background AOF rewrite finished successfully"),
             Err(_) if engine.saves.is_cancelled() => {
                 log::notice("Background AOF rewrite was cancelled");
             }
+            Err(_) if phase == Phase::Lost && !failures.is_multiple_of(LOG_EVERY) => {}
             Err(error) => {
                 log::warning(&format!("Background AOF rewrite failed: {}", reason(error)));
             }
@@ -99,7 +108,7 @@ impl Aof {
     fn write_anew(&self, engine: &'static Engine, settings: &Settings, now: Now) -> io::Result<()> {
         let mut directory = Directory::for_new_base(settings)?;
         let (next, manifest) = directory.create_increment()?;
-        let next_path = directory.path.join(&next.name);
+        let new_names = [manifest.next_base(&directory.stem).name, next.name.clone()];
         directory.manifest = manifest;
         let base = save::write_base(engine, settings, &temporary(settings), now, || {
             let mut state = self.state();
@@ -107,29 +116,24 @@ impl Aof {
             if state.phase == Phase::Off {
                 state.phase = Phase::First;
             }
-            state.directory = directory;
+            state.directory = directory.clone();
             engine.log.turn_on();
             state.switch_to(engine, next);
             self.on.store(true, Ordering::Release);
             Ok(())
         });
         let mut state = self.state();
-        let base = base.and_then(|base| {
+        let result = base.and_then(|base| {
             check_wanted(engine)?;
             if state.writer.is_none() {
                 state.check_not_lost()?;
             }
-            Ok(base)
-        });
-        let result = match base {
             // After a failure the new manifest may be in place, and a later snapshot is newer.
-            Ok(base) => state.install(base, settings).inspect_err(|_| set_left(engine, true)),
-            Err(error) => {
-                // No manifest lists the file. If it stays, the next rewrite sets it aside.
-                drop(disk::remove(&next_path));
-                Err(error)
-            }
-        };
+            state.install(base, settings).inspect_err(|_| set_left(engine, true))
+        });
+        if result.is_err() {
+            directory.remove_unlisted(&new_names);
+        }
         match (&result, state.phase) {
             (Ok(()), before) => {
                 state.phase = Phase::Complete;

@@ -98,7 +98,9 @@ pub(crate) fn start(
             .map_err(|error| reason(&error))
             .and_then(|(process, keys)| transfer.run(process, Client::new(Stream::Unix(keys))));
         record_writes(engine, false);
-        transfer.finish(outcome, who);
+        // The user may release the held files as soon as the job has ended.
+        let synced = engine.host.sync_log(engine).map_err(|error| reason(&error));
+        transfer.finish(outcome.and(synced), who);
     };
     instance::spawn("recovery", work).map_err(failed)
 }

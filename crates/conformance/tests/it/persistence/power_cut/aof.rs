@@ -1,14 +1,13 @@
 //! Power cuts while the AOF is created, appended to, rewritten, switched and taken over.
 
 use std::path::Path;
-use std::sync::{Mutex, mpsc};
 
 use ochre_disk::device::{Access, Disk};
 use ochre_disk::testing::{Operation, TestDisk};
 use ochre_testkit::{Folder, Program};
 
 use super::{ALWAYS, EVERYSEC, NEVER};
-use crate::persistence::machine::{Machine, await_idle, data, noise};
+use crate::persistence::machine::{Machine, Stall, await_idle, data, noise};
 use crate::persistence::trial::Trial;
 
 /// Two effects, which the AOF has as a transaction.
@@ -20,20 +19,13 @@ fn set_large(key: &str) -> String {
 
 /// Starts a rewrite with `command`, and runs `meanwhile` after its cut, while its base is written.
 fn during_rewrite(trial: &mut Trial, command: &str, meanwhile: impl FnOnce(&mut Trial)) {
-    let (tell, has_stalled) = mpsc::channel();
-    let (release, released) = mpsc::channel::<()>();
-    let released = Mutex::new(released);
-    trial.disk.intercept(move |call| {
-        let is_base = call.path.to_string_lossy().contains("temp-rewriteaof");
-        if is_base && call.operation == Operation::Sync && tell.send(()).is_ok() {
-            released.lock().unwrap().recv().unwrap_err();
-        }
-        Ok(())
+    let stall = Stall::new(&trial.disk, |call| {
+        call.operation == Operation::Sync && call.path.to_string_lossy().contains("temp-rewriteaof")
     });
     trial.run(command);
-    has_stalled.recv_timeout(ochre_testkit::raw::PATIENCE).unwrap();
+    stall.await_call();
     meanwhile(trial);
-    drop(release);
+    drop(stall);
     await_idle(trial.client());
 }
 

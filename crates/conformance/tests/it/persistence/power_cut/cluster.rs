@@ -2,11 +2,12 @@
 //!
 //! The moves run with `appendfsync no`. The keys were safe before, so no policy may lose them.
 
+use ochre_disk::testing::{Operation, TestDisk};
 use ochre_testkit::raw::wait_until;
 use ochre_testkit::{Client, Server, free_port};
 
 use super::NEVER;
-use crate::persistence::machine::data;
+use crate::persistence::machine::{Stall, await_info, data};
 use crate::persistence::trial::Trial;
 use crate::replication::replica::await_link;
 use crate::support::text_of;
@@ -122,7 +123,23 @@ fn the_source_revives_no_key_that_migrate_has_moved() {
     let mut theirs = target.client();
     ok(&mut theirs, &format!("CLUSTER SETSLOT {SLOT} IMPORTING {}", id(trial.client())));
     trial.run(&format!("CLUSTER SETSLOT {SLOT} MIGRATING {}", id(&mut theirs))).confirmed();
-    trial.run(&migrate(target.port())).confirmed();
+    let stall = Stall::new(&trial.disk, |call| {
+        call.operation == Operation::Sync && call.path.extension().unwrap() == "aof"
+    });
+    trial.client().send(&Vec::from_iter(migrate(target.port()).split(' ')));
+    stall.await_call();
+    // A writer is sent to the target only when the deletion is durable.
+    let mut writer = trial.life().server.client();
+    writer.send(&["SET", "b", "new"]);
+    await_info(&mut trial.life().server.client(), "blocked_clients", "2");
+    drop(stall);
+    assert!(text_of(&writer.reply()).contains("ASK"));
+    assert_eq!(text_of(&trial.client().reply()), "OK");
+    trial.observe().confirmed();
+    // The move is rolled back, so the owner of the slot becomes the target.
+    trial.run(&format!("CLUSTER SETSLOT {SLOT} STABLE"));
+    ok(&mut theirs, &migrate(trial.machine.port));
+    trial.observe().confirmed();
     drop(target);
     trial.cut_from(first);
 }
@@ -144,7 +161,7 @@ fn the_source_of_an_atomic_move_never_has_the_slot_without_its_keys() {
     drop(target);
     trial.observe().confirmed().cut_from(first);
     // The deletion was not synced, so this start repeats it. It must keep a copy first.
-    let disk = ochre_disk::testing::TestDisk::new(trial.disk.image().after_total_loss());
+    let disk = TestDisk::new(trial.disk.image().after_total_loss());
     let life = trial.machine.start(&disk, "");
     assert!(life.server.log().contains("A copy is kept in dump.rdb.before-cleanup"));
     let image = disk.image().after_total_loss();
@@ -177,4 +194,20 @@ fn a_node_remembers_its_vote() {
     }
     drop(others);
     trial.cut_from(first);
+}
+
+#[test]
+fn a_reset_replica_does_not_get_its_old_keys_back() {
+    let mut trial = Trial::new(&format!("{NEVER} {}", node_options()));
+    let primary = other_node();
+    let mut theirs = primary.client();
+    ok(&mut theirs, "CLUSTER ADDSLOTSRANGE 0 16383");
+    join(&mut [&mut theirs, trial.client()]);
+    ok(&mut theirs, "SET b old");
+    ok(trial.client(), &format!("CLUSTER REPLICATE {}", id(&mut theirs)));
+    await_info(trial.client(), "aof_rewrites", "1");
+    let client = trial.client();
+    ok(client, "CLUSTER RESET HARD");
+    wait_until("it is empty", || (client.integer("DBSIZE") == 0).then_some(()));
+    trial.run("SAVE").confirmed().cut_now("after the reset");
 }

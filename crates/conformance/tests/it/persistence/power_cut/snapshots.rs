@@ -54,6 +54,20 @@ fn a_diskless_load_never_mixes_the_old_aof_with_the_new_stream() {
 }
 
 #[test]
+fn a_promoted_writable_replica_confirms_nothing_before_its_aof_has_its_own_writes() {
+    let mut trial = Trial::new(&format!("{ALWAYS} --replica-read-only no"));
+    let primary = ochre(&[]);
+    follow(trial.client(), &primary);
+    await_info(trial.client(), "aof_rewrites", "1");
+    trial
+        .run("SET n 100")
+        .run("REPLICAOF NO ONE")
+        .run("INCR n")
+        .wait_aof()
+        .cut_now("after WAITAOF");
+}
+
+#[test]
 fn a_reported_backup_is_restored_through_any_power_cut() {
     for options in ["", ALWAYS] {
         let mut trial = Trial::new("--enable-protected-configs yes");

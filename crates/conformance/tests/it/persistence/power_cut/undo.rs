@@ -56,8 +56,9 @@ fn the_snapshot_is_held_before_a_flush_replaces_it() {
 
 #[test]
 fn an_undo_is_kept_or_can_be_repeated() {
-    let mut trial = Trial::observing(ALWAYS, keys_and_undo);
-    let start = trial.run("SET a 1").run("FLUSHALL").confirmed().disk.moment_count();
+    let mut trial = Trial::observing(NEVER, keys_and_undo);
+    let start = trial.run("SET a 1").run("FLUSHALL").run("SAVE").confirmed().disk.moment_count();
     assert_eq!(job(trial.client(), "START"), ([1, 0, 0], String::new()));
-    trial.observe().confirmed().cut_from(start);
+    // The observer's own job would sync the AOF.
+    trial.assume("1 keys, 0 to undo ").confirmed().cut_from(start);
 }
