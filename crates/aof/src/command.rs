@@ -47,20 +47,20 @@ pub fn record(bytes: &[u8], args: &mut Vec<Range<usize>>) -> Record {
             Ok(length) => Record::Command(length),
             Err(why) => why,
         },
-        Some(_) => Record::Broken("a command begins with '*'"),
+        Some(_) => Record::Broken("a command does not begin with '*'"),
     }
 }
 
 fn command(bytes: &[u8], args: &mut Vec<Range<usize>>) -> Result<usize, Record> {
     let (count, mut at) = number(bytes, 0)?;
     if count == 0 {
-        return Err(Record::Broken("a command has a name"));
+        return Err(Record::Broken("a command has no name"));
     }
     for _ in 0..count {
         match bytes.get(at) {
             None => return Err(Record::Incomplete),
             Some(b'$') => {}
-            Some(_) => return Err(Record::Broken("an argument begins with '$'")),
+            Some(_) => return Err(Record::Broken("an argument does not begin with '$'")),
         }
         let (length, start) = number(bytes, at)?;
         if length > ARGUMENT_MAX {
@@ -69,7 +69,7 @@ fn command(bytes: &[u8], args: &mut Vec<Range<usize>>) -> Result<usize, Record> 
         let end = start + length;
         match bytes.get(end..end + 2) {
             Some(b"\r\n") => {}
-            Some(_) => return Err(Record::Broken("an argument ends with a line's end")),
+            Some(_) => return Err(Record::Broken("an argument does not end with CRLF")),
             None => return Err(Record::Incomplete),
         }
         args.push(start..end);

@@ -19,7 +19,7 @@
 use std::io::Write;
 
 /// The smallest unit that a disk stores or loses, in bytes.
-pub(crate) const SECTOR: u64 = 512;
+pub const SECTOR: u64 = 512;
 /// Maximum length of a seal's line, in bytes.
 pub(crate) const SEAL_MAX: u64 = 48;
 

@@ -76,7 +76,7 @@ pub fn verify(file: &mut (impl Read + Seek), span: Range<u64>) -> io::Result<Ver
 
 /// The place at which the first pass has ended.
 struct Stop {
-    /// The last step. A note stands for a seal whose checksum is wrong.
+    /// The last step. A note stands for a seal that is wrong.
     step: Step,
     /// The offset of the record of that step.
     at: u64,
@@ -134,7 +134,10 @@ impl Check {
                 }
                 Step::Note(_) => match Note::parse(walk.bytes()) {
                     Some(Note::Seal(seal)) => {
-                        if seal.length != part.length {
+                        if seal.length < self.sealed_length {
+                            // No edit does that, but a page that was written to the wrong place.
+                            return Ok(stop);
+                        } else if seal.length != part.length {
                             self.edited.get_or_insert(self.sealed..stop.at);
                         } else if seal.checksum != part.checksum.clone().finalize() {
                             return Ok(stop);
@@ -167,18 +170,30 @@ impl Check {
         if let Some(later) = self.later_seals(file)? {
             return self.judge_sealed(file, stop, &later);
         }
+        if let Step::Note(_) = stop.step {
+            // The misplaced bytes may have begun with what looked like an edit.
+            let good = self.edited.as_ref().map_or(self.sealed, |part| part.start);
+            let why = format!("the note at offset {} is out of order", stop.at);
+            return Ok((good, Tail::Damaged(why)));
+        }
         if let Step::Broken(why) = stop.step
             && !self.has_lost_its_seal(file, stop.at)?
         {
             return Ok((stop.good, broken(stop.at, why)));
         }
         // A hole inside a value leaves the syntax intact.
-        let announced = self.sealed..self.announced.unwrap_or(0).min(stop.good);
-        if first_hole(file, announced)?.is_some() {
+        if self.ends_in_own_write(stop) && first_hole(file, self.sealed..stop.good)?.is_some() {
             return Ok((self.sealed, Tail::Torn));
         }
         let tail = if stop.step == Step::End { Tail::Whole } else { Tail::Torn };
         Ok((stop.good, tail))
+    }
+
+    /// Whether a power cut may have ended the file inside the announced part. A peer that repairs a
+    /// torn tail removes the last seal too, and zeros in that part are then data.
+    fn ends_in_own_write(&self, stop: &Stop) -> bool {
+        let is_cut_on_purpose = stop.step == Step::End && !stop.good.is_multiple_of(SECTOR);
+        !is_cut_on_purpose && self.announced.is_some_and(|due| stop.good <= due)
     }
 
     /// Judges a bad part that a seal follows.
@@ -221,7 +236,11 @@ impl Check {
         let follows_seal = self.sealed > self.span.start;
         let seal_due = self.announced.or(follows_seal.then_some(self.sealed + SECTOR));
         let is_in_own_part = seal_due.is_some_and(|due| hole < due.saturating_add(SEAL_MAX));
-        Ok(is_in_own_part || self.span.end - at <= LAST_PAGES)
+        // A hole in the first write takes all notes. Unlike a peer's synced file, that has no proper end.
+        let mut last = Vec::new();
+        section(file, self.span.end.saturating_sub(2)..self.span.end)?.read_to_end(&mut last)?;
+        let is_in_first_part = hole == 0 && last != b"\r\n";
+        Ok(is_in_own_part || is_in_first_part || self.span.end - at <= LAST_PAGES)
     }
 
     /// Searches the raw bytes, because the records can no longer be told apart. A seal inside a

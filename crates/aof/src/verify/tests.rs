@@ -99,6 +99,14 @@ fn an_unsynced_file_with_any_hole_and_any_end_is_a_prefix() {
     for hole in (0..whole.len()).step_by(512) {
         for end in 0..=whole.len() {
             let mut file = whole[..end].to_vec();
+            let without_hole = verdict(&file);
+            if without_hole.tail == Tail::Whole
+                && without_hole.sealed < end as u64
+                && end % 512 != 0
+            {
+                // A tool or a peer cuts between two records of one write, but a disk does not.
+                continue;
+            }
             file[hole.min(end)..end.min(hole + 512)].fill(0);
             let found = verdict(&file);
             assert!(!is_damaged(&found), "hole {hole}, end {end}: {found:?}");
@@ -157,5 +165,39 @@ fn a_person_may_delete_a_command_with_or_without_its_seal() {
         let value = file.iter().rposition(|byte| *byte == b'z').unwrap();
         file[value] = b'Z';
         assert!(is_damaged(&verdict(&file)));
+    }
+}
+
+#[test]
+fn zeros_are_data_after_a_peer_has_removed_their_seal() {
+    let mut part = set(&[0; 2000]);
+    let size = part.len() + Sealer::default().seal(&mut part, None);
+    for appended in [Vec::new(), set(b"v"), [&set(b"v")[..], b"*3"].concat()] {
+        let file = [&part[..size], &appended].concat();
+        assert!(verdict(&file).good + 2 >= file.len() as u64);
+    }
+}
+
+#[test]
+fn a_large_first_write_may_lose_its_start_and_its_end() {
+    let mut file = set(&[b'v'; 30_000]);
+    Sealer::default().seal(&mut file, None);
+    file[..4096].fill(0);
+    assert_eq!(verdict(&file[..20_480]).tail, Tail::Torn);
+}
+
+#[test]
+fn a_part_in_the_wrong_place_is_no_edit() {
+    let mut sealer = Sealer::default();
+    let mut parts = Vec::from_iter((b'a'..b'z').map(|letter| set(&[letter])));
+    for part in &mut parts {
+        sealer.seal(part, None);
+    }
+    for source in [10, 20] {
+        let mut parts = parts.clone();
+        parts[15] = parts[source].clone();
+        let found = verdict(&parts.concat());
+        assert!(is_damaged(&found), "{found:?}");
+        assert_eq!(found.good, parts[..15].concat().len() as u64);
     }
 }

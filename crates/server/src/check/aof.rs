@@ -234,6 +234,11 @@ impl<W: Write, A: BufRead> Check<'_, W, A> {
             self.report.line("RDB preamble is OK, proceeding with AOF tail...");
         }
         let verdict = verify(&mut file, at..bytes).map_err(cannot)?;
+        let is_whole = verdict.tail == Tail::Whole;
+        let unsealed = (is_whole && verdict.sealed < verdict.good).then_some(verdict.sealed);
+        if let Some(offset) = verdict.edited.as_ref().map(|part| part.start).or(unsealed) {
+            self.report.line(&format!("No checksum covers the commands at offset {offset}"));
+        }
         file.seek(SeekFrom::Start(at)).map_err(cannot)?;
         let mut walk = Walk::new(file, Vec::new(), at);
         let mut found = Found { bytes, good: at, lines: 0, wrong: None, later: None };

@@ -421,7 +421,9 @@ impl Host for Process {
         }
         let is_logged = how == LastSave::Never || self.complete_aof(engine);
         if !is_logged {
-            log::warning("The AOF lacks acknowledged writes, can't exit.");
+            log::warning(
+                "The AOF lacks acknowledged writes, can't exit. SHUTDOWN FORCE gives them up.",
+            );
         }
         let saves = match how {
             LastSave::Never => false,

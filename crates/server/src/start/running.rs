@@ -269,7 +269,7 @@ impl Running {
         instance::spawn("aof-sync", move || shared.aof.sync_forever(engine))?;
         let has_loops = loading.is_some();
         if loaded.is_ok() {
-            holds::take_up(engine, settings);
+            holds::take_up(engine, &shared.aof, settings);
             if !settings.append_only {
                 link::history::take_up(engine, &settings.dbfilename, expired);
             }

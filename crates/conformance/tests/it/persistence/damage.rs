@@ -74,7 +74,9 @@ fn damage_stops_the_start_and_the_named_way_out_works() {
 
 #[test]
 fn a_damaged_manifest_or_an_emptied_base_stops_the_start() {
-    for (from, to) in [("type i", "type h"), ("type b\n", "type b\x0b")] {
+    for (from, to) in
+        [("type i", "type h"), ("type b", "type h"), ("file ", "# "), ("type b\n", "type b\x0b")]
+    {
         let folder = written(&[]);
         edit(&folder, MANIFEST, from, to);
         assert!(refused_start(&folder).contains("manifest"));
@@ -82,6 +84,22 @@ fn a_damaged_manifest_or_an_emptied_base_stops_the_start() {
     let folder = written(&[]);
     fs::write(folder.join("appendonlydir/appendonly.aof.1.base.rdb"), "").unwrap();
     assert!(refused_start(&folder).contains("is no snapshot"));
+}
+
+#[test]
+fn a_file_that_the_manifest_has_lost_is_named() {
+    let folder = written(&[]);
+    fs::copy(folder.join(INCREMENT), folder.join("appendonlydir/appendonly.aof.7.incr.aof"))
+        .unwrap();
+    assert!(folder.server(AOF).log().contains("7.incr.aof, because the manifest does not list it"));
+}
+
+#[test]
+fn bytes_that_a_start_has_synced_are_no_torn_write() {
+    let folder = written(&["CONFIG SET appendfsync no", &format!("SET last {}", "y".repeat(2000))]);
+    drop(folder.server(AOF));
+    edit(&folder, INCREMENT, &"y".repeat(2000), &"\0".repeat(2000));
+    assert!(refused_start(&folder).contains("do not match the checksum"));
 }
 
 #[test]

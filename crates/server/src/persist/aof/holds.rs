@@ -197,7 +197,7 @@ fn parse_about(folder: &Path, text: &str) -> Option<Deletion> {
 }
 
 /// Lists the holds of an earlier process. Runs after the load, and before the first write.
-pub(crate) fn take_up(engine: &Engine, settings: &Settings) {
+pub(crate) fn take_up(engine: &Engine, aof: &Aof, settings: &Settings) {
     let stem = stem(settings);
     let mut deletions = Vec::new();
     for folder in paths_in(&settings.dir.join(PARENT)) {
@@ -220,6 +220,7 @@ pub(crate) fn take_up(engine: &Engine, settings: &Settings) {
         }
     }
     engine.past.deletions.lock().take_up(deletions);
+    follow(&aof.state(), engine);
 }
 
 /// Returns `None` if the hold is incomplete, or if its deletion has not reached the disk.

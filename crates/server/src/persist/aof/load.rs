@@ -26,6 +26,9 @@ use crate::persist::keep;
 use crate::persist::load::{How, Origin, load_from, seconds_since};
 use crate::process::{log, reason};
 
+/// The way out for a file of which no part can be used.
+const NO_REPAIR: &str = "If the file is damaged or gone, take the data from a replica or a backup.";
+
 /// The AOF file being loaded.
 struct Source<'a> {
     path: PathBuf,
@@ -110,7 +113,8 @@ fn read(
     now: Now,
 ) -> Result<Verdict, String> {
     let failed = |error: io::Error| reason(&error);
-    let mut file = File::open(&source.path).map_err(failed)?;
+    let mut file =
+        File::open(&source.path).map_err(|error| format!("{}. {NO_REPAIR}", reason(&error)))?;
     let mut at = 0;
     if begins_with_snapshot(&mut file).map_err(failed)? {
         log::notice(&format!("Reading RDB base file {} on AOF loading...", source.name));
@@ -119,17 +123,15 @@ fn read(
             keep_expired: true,
             ..How::alone(now, Some(source.bytes))
         };
-        let (_, (rest, _)) = load_from(engine, &mut file, &how)?;
+        let (_, (rest, _)) =
+            load_from(engine, &mut file, &how).map_err(|why| format!("{why}. {NO_REPAIR}"))?;
         at = file.stream_position().map_err(failed)? - rest.len() as u64;
     }
     let mut reader = UntilShutdown { engine, file: &mut file };
     let mut verdict = verify(&mut reader, at..source.bytes).map_err(failed)?;
     if verdict.good == 0 && source.name.ends_with(".base.rdb") {
         // An emptied base would pass for an AOF without commands.
-        return Err(
-            "is damaged at offset 0: it is no snapshot. Take the data from a replica or a backup."
-                .to_owned(),
-        );
+        return Err(format!("at offset 0: it is no snapshot. {NO_REPAIR}"));
     }
     let stop = source.stop.filter(|stop| *stop <= verdict.good);
     if stop.is_none() {
@@ -207,7 +209,10 @@ fn cut_tail(source: &Source<'_>, good: u64, settings: &Settings) -> Result<(), S
     let bytes = source.bytes - good;
     let copy = keep::cut_tail(&source.path, good).map_err(|error| {
         let why = reason(&error);
-        format!("has a torn tail of {bytes} bytes, which cannot be moved to another file: {why}")
+        format!(
+            "has a torn tail of {bytes} bytes, which cannot be moved to another file: {why}. \
+             Make room for those bytes or repair the disk, and start again."
+        )
     })?;
     let copy = settings.shown(&copy);
     log::warning(&format!("The {bytes} bytes that were cut off are kept in {copy}"));

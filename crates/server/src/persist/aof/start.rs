@@ -39,7 +39,7 @@ impl Aof {
         if disk::may_exist(&directory.manifest_path()) {
             let manifest = read_manifest(&directory.manifest_path());
             directory.manifest = manifest.map_err(anyhow::Error::msg)?;
-            check_history(&directory)?;
+            check_manifest(&directory)?;
             single::complete_take_over(&directory, settings).map_err(anyhow::Error::msg)?;
         } else {
             disk::create_directory(&directory.path)
@@ -151,20 +151,34 @@ fn is_snapshot_newer(engine: &Engine, directory: &Directory) -> anyhow::Result<b
     Ok(is_stale && size_at_start(engine) > 0)
 }
 
-/// Refuses a manifest that retires an incremental file without a base file, which no rewrite does.
-/// One flipped bit turns `type i` into `type h`, and the start would delete that file.
-fn check_history(directory: &Directory) -> anyhow::Result<()> {
-    let history = &directory.manifest.history;
-    if let [only] = &history[..]
-        && only.name.ends_with(".incr.aof")
-        && disk::may_exist(&directory.path.join(&only.name))
-    {
-        anyhow::bail!(
-            "The AOF manifest {} is damaged: it lists {} as history, but no base file has been \
-             replaced. Change 'type h' to 'type i' to load that file, or delete the line to ignore it.",
-            directory.manifest_path().display(),
-            only.name
+/// Compares the manifest with the directory. It has no checksum, because people and peers edit it.
+fn check_manifest(directory: &Directory) -> anyhow::Result<()> {
+    let manifest = &directory.manifest;
+    for name in directory.unlisted().map_err(cannot_open)? {
+        let path = directory.path.join(&name);
+        if disk::metadata(&path).map_err(cannot_open)?.bytes == 0 {
+            continue;
+        }
+        let is_history = manifest.history.iter().any(|entry| entry.name == name);
+        let is_needed = if name.ends_with(".base.rdb") {
+            manifest.base.is_none()
+        } else {
+            // A rewrite retires a base file too. One flipped bit turns `type i` into `type h`.
+            is_history && manifest.history.len() == 1
+        };
+        anyhow::ensure!(
+            !is_needed,
+            "The AOF manifest {} is damaged: it does not load {name}, and no rewrite has replaced \
+             that file. List it with 'type b' (base) or 'type i' (incr), or move it away to ignore it.",
+            directory.manifest_path().display()
         );
+        if !is_history {
+            log::warning(&format!(
+                "Not loading {}, because the manifest does not list it. An interrupted rewrite leaves \
+                 such a file. If data is missing, the manifest has lost a line.",
+                path.display()
+            ));
+        }
     }
     Ok(())
 }

@@ -21,6 +21,8 @@ use ochre_resp::push_command;
 
 /// The AOF's reader ID in the log. Replicas use their client IDs, which start at 1.
 pub(super) const PIN: u64 = 0;
+/// Room for the announcement, the position and the seal of a part, in bytes.
+const NOTES_MAX: usize = 160;
 
 /// A disk error of the AOF, by its consequence.
 #[derive(Debug)]
@@ -89,6 +91,9 @@ impl Writer {
         self.sealer = verdict.sealer;
         if verdict.sealed < verdict.good {
             notes::push_position(&mut self.part, None);
+        }
+        // Otherwise later damage in these bytes would pass for the hole of an unsynced write.
+        if !self.part.is_empty() || verdict.good - verdict.synced >= notes::SECTOR {
             self.sealer.seal(&mut self.part, Some(0));
         }
     }
@@ -214,6 +219,3 @@ impl Writer {
         }
     }
 }
-
-/// Room for the announcement, the position and the seal of a part, in bytes.
-const NOTES_MAX: usize = 160;
