@@ -189,7 +189,7 @@ fn a_large_first_write_may_lose_its_start_and_its_end() {
 #[test]
 fn a_part_in_the_wrong_place_is_no_edit() {
     let mut sealer = Sealer::default();
-    let mut parts = Vec::from_iter((b'a'..b'z').map(|letter| set(&[letter])));
+    let mut parts = Vec::from_iter((b'a'..=b'z').map(|letter| set(&[letter])));
     for part in &mut parts {
         sealer.seal(part, None);
     }

@@ -6,8 +6,9 @@
 //! - each disk that a power cut may leave;
 //! - the disk as SIGKILL leaves it, with its unsynced state.
 //!
-//! It must start without help, in a state of the history that is not older than the last confirmed
-//! one. The power is also cut after each operation of those starts, and after one more confirmed write.
+//! The server must start without help, in a state of the history that is not older than the last
+//! confirmed one. The power is also cut after each operation of those starts, and after one more
+//! confirmed write.
 
 use std::collections::HashSet;
 

@@ -130,6 +130,17 @@ impl State {
         self.writer.as_mut().map_or(Ok(()), Writer::make_durable)
     }
 
+    /// Leaves nothing unwritten or unsynced. Returns whether the listed files now hold all data.
+    fn finish(&mut self, engine: &Engine) -> bool {
+        let settings = &engine.runtime().0.settings;
+        let written = self.write(engine, settings);
+        let written = written.map_err(|failure| self.fail(engine, settings, failure));
+        // The earlier writes are synced even if the disk has no room for the last.
+        let synced = self.writer.as_mut().map_or(Ok(()), |writer| writer.finish(engine));
+        let synced = synced.map_err(|failure| self.fail(engine, settings, failure));
+        written.is_ok() && synced.is_ok() && self.phase == Phase::Complete
+    }
+
     /// Handles a disk error, and returns it.
     #[cold]
     fn fail(&mut self, engine: &Engine, settings: &Settings, failure: Failure) -> io::Error {
@@ -274,17 +285,7 @@ impl Aof {
 
     /// Writes and fsyncs everything. Returns whether the files now hold all data. An error is logged.
     pub(crate) fn finish(&self, engine: &Engine) -> bool {
-        if !self.is_on() || self.sync_now(engine).is_err() {
-            return false;
-        }
-        // The note of that sync is synced too, so that a power cut leaves no torn tail.
-        let settings = &engine.runtime().0.settings;
-        let mut state = self.state();
-        if let Err(failure) = state.write_durably(engine, settings) {
-            state.fail(engine, settings, failure);
-            return false;
-        }
-        state.phase == Phase::Complete
+        self.is_on() && self.state().finish(engine)
     }
 
     /// Closes the files and frees the buffers after shutdown.

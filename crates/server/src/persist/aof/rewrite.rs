@@ -162,8 +162,8 @@ impl Aof {
     /// Flushes and stops the AOF, and cancels its rewrite. Takes no shard lock, because CONFIG SET may
     /// run in a transaction. The replication log stays on until `repl-backlog-ttl` has passed.
     pub(crate) fn switch_off(&self, engine: &Engine) {
-        self.finish(engine);
         let mut state = self.state();
+        state.finish(engine);
         if engine.saves.cancel_rewrite() {
             log::notice("Killing the running AOF rewrite (a thread, not a child process)");
         }

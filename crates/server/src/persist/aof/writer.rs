@@ -210,6 +210,14 @@ impl Writer {
         Ok(())
     }
 
+    /// Makes the file durable, and then the note of that sync, so that a power cut tears nothing.
+    pub(super) fn finish(&mut self, engine: &Engine) -> Result<(), Failure> {
+        self.make_durable()?;
+        self.prepare_sync_note();
+        self.flush(engine)?;
+        self.make_durable()
+    }
+
     /// Records that a sync has succeeded which began when the file was written up to `reached`.
     pub(super) fn confirm(&mut self, reached: Progress) {
         debug_assert!(reached.bytes <= self.written.bytes);

@@ -180,6 +180,7 @@ fn a_node_remembers_its_vote() {
     ok(&mut primary, "CLUSTER ADDSLOTSRANGE 1 16383");
     join(&mut [trial.client(), &mut primary, &mut replica]);
     ok(&mut replica, &format!("CLUSTER REPLICATE {}", id(&mut primary)));
+    await_info(&mut replica, "role", "slave");
     await_link(&mut replica);
     let replicas = format!("CLUSTER REPLICAS {}", id(&mut primary));
     for voter in [trial.client(), &mut primary] {
